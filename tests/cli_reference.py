@@ -40,7 +40,11 @@ def row(name: str, command: click.Command) -> str:
         for one in command.params
         if isinstance(one, click.Option) and one.opts[0] not in {*COMMON_OPTIONS, *linked}
     ]
-    cells = (f"`{' '.join([name, *arguments])}`", command.get_short_help_str(200), ", ".join(filter(None, [*options, link])))
+    cells = (
+        f"`{' '.join([name, *arguments])}`",
+        command.get_short_help_str(200),
+        ", ".join(filter(None, [*options, link])),
+    )
     return "| " + " | ".join(cell.replace("|", r"\|") for cell in cells) + " |"
 
 

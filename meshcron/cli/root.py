@@ -180,7 +180,7 @@ class Root(Group):
 
 
 def _print_error(message: str, code: int) -> int:
-    line = click.style("meshcron:", fg="red") + " " + message
+    line = ("meshcron:" if os.environ.get("NO_COLOR") else click.style("meshcron:", fg="red")) + " " + message
     with suppress(OSError):  # the exit code still reports the error
         click.echo(systemd.with_priority("error", line) if systemd.is_journal(STDERR_FD) else line, err=True)
     return code

@@ -38,6 +38,10 @@ STATES = frozenset({"STATE", "state", "status"})
 """The columns and fields that hold a state. Elsewhere "failed" may be a job's name, and "lost" a setting."""
 
 
+NAMES_SHOWN = 5
+"""The maximum number of names that a message lists."""
+
+
 class Screen:
     """The output of one command. `as_json` and `utc` are its options, and `now_us` is its start time.
 
@@ -208,6 +212,12 @@ def clean(text: str) -> str:
     return "".join(char if char.isprintable() else "�" for char in text)
 
 
+def listed(names: Iterable[str], most: int = NAMES_SHOWN) -> str:
+    """`a, b, c`, or `a, b and 7 more`. Duplicates are removed."""
+    unique = list(dict.fromkeys(names))
+    return ", ".join(unique[:most]) + (f" and {len(unique) - most} more" if len(unique) > most else "")
+
+
 def pairs(values: object) -> str:
     """`role=web, os=linux` of an object, sorted by key. A list is written as `to=a,b`."""
     if not isinstance(values, dict):
@@ -239,4 +249,5 @@ def _cell_text(value: object) -> str:
 def _colored(title: str, value: str, text: str) -> str:
     """`text` in the color of `value`, if `title` is a column or field with states."""
     color = COLORS.get(value.partition(" ")[0].rstrip(":,")) if title in STATES else None
-    return click.style(text, fg=color) if color and text.strip() else text
+    content = text.rstrip()
+    return click.style(content, fg=color) + text[len(content) :] if color and content else text

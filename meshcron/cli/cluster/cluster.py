@@ -12,7 +12,7 @@ from meshcron.cli.base.client import TRANSIENT_CODES, Client, url_path
 from meshcron.cli.base.failures import NO_AGENT, NOT_ALLOWED, ApiFailure, Failure, unknown_machine
 from meshcron.cli.base.groups import Group
 from meshcron.cli.base.options import WIDE, filled, machine_names, with_client, with_optional_client, with_screen
-from meshcron.cli.base.screen import Screen, pairs
+from meshcron.cli.base.screen import NAMES_SHOWN, Screen, listed, pairs
 from meshcron.cli.base.tables import Layout
 from meshcron.cli.jobs.pauses import paused_members, paused_parts
 from meshcron.domain.model import DEFAULT_UMASK
@@ -25,8 +25,6 @@ Member = dict[str, Any]
 
 LAYOUT = Layout(optional=("CLOCK", "RUNNING", "VERSION", "ADDRESS"))
 
-NAMES_SHOWN = 5
-"""The maximum number of job names in a warning."""
 
 SKEW_MS_SHOWN = 50
 """The smallest clock difference that is shown. Smaller differences are normal in a LAN."""
@@ -93,10 +91,9 @@ def _warn_of_old_imports(client: Client, screen: Screen) -> None:
     except Failure:  # an older agent, a token that may not see jobs, or no leader at the moment
         return
     if names := [job["name"] for job in jobs if lacks_umask(job.get("umask", ""), job.get("command", ""))]:
-        more = f" and {len(names) - NAMES_SHOWN} more" if len(names) > NAMES_SHOWN else ""
         screen.warning(
             f"jobs from crontabs create files with umask {DEFAULT_UMASK} (cron: {UMASK}): "
-            f"{', '.join(names[:NAMES_SHOWN])}{more}. Try: meshcron set {names[0]} --umask {UMASK} "
+            f"{listed(names)}. Try: meshcron set {names[0]} --umask {UMASK} "
             f"(or {DEFAULT_UMASK} to keep it). For lost variables, see meshcron import crontab --all-agents --dry-run"
         )
 

@@ -7,8 +7,9 @@ from collections.abc import Iterator
 
 from meshcron.cli.base import times
 from meshcron.cli.base.client import Client, url_path
+from meshcron.cli.base.screen import listed
 from meshcron.cli.cluster.cluster import count_stranded, two_machines_warning
-from meshcron.cli.doctor.findings import Finding, counted, from_warnings, listed, without_own_name
+from meshcron.cli.doctor.findings import Finding, counted, from_warnings, without_own_name
 from meshcron.cli.doctor.network import others
 from meshcron.domain.backups import BACKUP_AGE_US_MAX
 from meshcron.domain.diagnosis import Diagnosis

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Literal, NamedTuple
 
 import click
@@ -19,8 +19,6 @@ CHECKS = tuple("agent configuration ports multicast key clocks disk versions quo
 
 COLORS: dict[Status, str] = {"ok": "green", "warning": "yellow", "problem": "red", "not_checked": "cyan"}
 
-NAMES_SHOWN = 5
-
 
 class Finding(NamedTuple):
     """One result of a check. Warnings and problems always have a remedy."""
@@ -29,13 +27,6 @@ class Finding(NamedTuple):
     status: Status
     message: str
     remedy: str = ""
-
-
-def listed(names: Iterable[str]) -> str:
-    """`a, b, c`, with the number of the rest if there are many."""
-    every = list(dict.fromkeys(names))
-    rest = len(every) - NAMES_SHOWN
-    return ", ".join(every[:NAMES_SHOWN]) + (f" and {rest} more" if rest > 0 else "")
 
 
 def counted(count: int, noun: str) -> str:

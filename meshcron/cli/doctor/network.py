@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from meshcron.cli.doctor.findings import Finding, counted, from_warnings, listed
+from meshcron.cli.base.screen import listed
+from meshcron.cli.doctor.findings import Finding, counted, from_warnings
 from meshcron.domain.diagnosis import Diagnosis, MachineReport, PortResult, PortState, tcp_ports
 from meshcron.runtime.doctor.survey import Neighbor, Survey
 

@@ -17,7 +17,7 @@ from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NO_AGENT, NOT_FOUND, USAGE, Failure
 from meshcron.cli.base.inputs import read_input, too_large
 from meshcron.cli.base.options import with_client, with_screen
-from meshcron.cli.base.screen import Screen
+from meshcron.cli.base.screen import Screen, listed
 from meshcron.cli.files.apply import checked, parent_names, parents_first, show, store, summary
 from meshcron.cli.files.job_files import FILE_BYTES_MAX, FileJob, decoded
 from meshcron.cli.jobs.job_options import named_zone
@@ -78,7 +78,9 @@ def dkron(client: Client, screen: Screen, /, source: str, tz: str | None, dry_ru
         screen.line(summary(plan))
         _print_enable_command(client, screen, found)
     if skipped := sorted(bodies.keys() - {job.body["name"] for job in jobs}):
-        raise Failure(f"not imported: {_listed(skipped)}. Correct these jobs, and repeat the import", USAGE)
+        raise Failure(
+            f"not imported: {listed(skipped, NAMES_SHOWN_MAX)}. Correct these jobs, and repeat the import", USAGE
+        )
 
 
 def _zone(option: str) -> str:
@@ -117,7 +119,7 @@ def _warn_of_differences(client: Client, screen: Screen, bodies: Sequence[Job], 
         for difference in (*warnings[body["name"]], *_differences(body, members)):
             affected.setdefault(difference, []).append(body["name"])
     for difference, names in affected.items():
-        screen.warning(f"{_listed(names)}: {difference}")
+        screen.warning(f"{listed(names, NAMES_SHOWN_MAX)}: {difference}")
     if bodies:
         screen.note("Unlike Dkron, meshcron catches up on a missed run. To skip it: meshcron set JOB --catch-up skip")
 
@@ -138,11 +140,6 @@ def _differences(body: Job, members: Sequence[Mapping[str, Any]]) -> Iterator[st
         matched = any(has_tags({key: value}, member["Tags"], member["facts"]) for member in members)
         if not matched and BUILT_IN_TAGS.fullmatch(tag := f"{key}={value}"):
             yield f"will not run: Dkron sets the tag {key} itself. Start the agents that should run it with --tag {tag}"
-
-
-def _listed(names: Sequence[str]) -> str:
-    more = len(names) - NAMES_SHOWN_MAX
-    return ", ".join(names[:NAMES_SHOWN_MAX]) + (f" and {more} more" if more > 0 else "")
 
 
 def _print_enable_command(client: Client, screen: Screen, found: Sequence[dict[str, Any]]) -> None:

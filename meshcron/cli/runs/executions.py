@@ -16,7 +16,7 @@ from meshcron.cli.base.options import ID, NAME, RAW, WIDE, filled, job_names, ma
 from meshcron.cli.base.screen import Screen, terminal_width
 from meshcron.cli.base.tables import EMPTY, Cell, Layout
 from meshcron.cli.base.times import instant, read, short
-from meshcron.cli.jobs.jobs import Job, find_job, get_job, with_nearest
+from meshcron.cli.jobs.jobs import SKIPPED, Job, find_job, get_job, with_nearest
 from meshcron.cli.runs.terminal import Cleaner
 from meshcron.domain import results
 from meshcron.domain.excerpts import excerpt_of
@@ -38,7 +38,6 @@ STATUSES = ("armed", "waiting", "running", "success", "failed", "timeout", "kill
 PROBLEMS = ("failed", "timeout", "killed", "lost", "skipped")
 """The states that `history --problems` selects."""
 
-SKIPPED = "skipped"
 
 NOT_STARTED = frozenset({SKIPPED, "armed", "waiting"})
 """States without an output. A skipped execution never has one; an armed or waiting one has none yet."""

@@ -143,6 +143,17 @@ def test_a_wrapped_state_keeps_its_color(terminal, cluster, monkeypatch):
     assert [line.count("\x1b[33m") for line in printed[2:5]] == [1, 1, 1]
 
 
+def test_no_color_also_applies_to_errors(monkeypatch):
+    """Errors are printed outside click's context, which has the setting."""
+    monkeypatch.setenv("NO_COLOR", "1")
+    reader, writer = pty.openpty()
+    with os.fdopen(writer, "w", encoding="utf-8") as stream, monkeypatch.context() as patch:
+        patch.setattr(sys, "stderr", stream)
+        with pytest.raises(SystemExit):
+            root.main(["xyzzy"], prog_name="meshcron")
+    assert drain(reader).startswith(b"meshcron: unknown command")
+
+
 def test_width_agrees_with_the_c_library():
     assert [width(word) for word in WIDE.split()] == [display_width(word) for word in WIDE.split()]
 
