@@ -67,7 +67,7 @@ def test_through_the_history(page: Page) -> None:
     """All runs, those that failed, only one half hour of them; then all that say a certain word."""
     page.get_by_role("link", name="History").click()
     expect(page.locator("tbody .name")).to_have_text(["mail", "photos", "certificates", "certificates"])
-    page.get_by_role("link", name="Failed").click()
+    page.get_by_role("link", name="Failed", exact=True).click()
     expect(page.locator("tbody .name")).to_have_text(["photos", "certificates"])
     page.locator(".counts a:has(.act)").click()
     expect(page.locator("tbody .name")).to_have_text(["photos"])

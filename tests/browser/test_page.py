@@ -193,7 +193,7 @@ def test_token_signs_somebody_in(page: Page, with_script: bool) -> None:
     page.goto(re.sub("/ui/.*", "/ui/login", page.url))
     page.get_by_label("Or enter a token").fill(secret)
     page.get_by_role("button", name="Sign in").click()
-    expect(page.get_by_role("link", name="Machines")).to_be_visible()
+    expect(page.get_by_role("link", name="Machines", exact=True)).to_be_visible()
     expect(page.get_by_role("link", name="Settings")).to_have_count(0)
 
 
