@@ -70,6 +70,32 @@ _SHOWN = {
     Reason.NO_EXIT_STATUS: "killed without an exit status (signal 9?)",
 }
 
+_REWORDED = {
+    Reason.AGENT_DOWN: {
+        "agent down: it starts when the agent is back": "machine offline: the run starts when it is back online",
+        "agent down": "machine offline",
+    },
+    Reason.AGENT_DOWN_SUPERSEDED: {
+        "agent down: a later run makes up for it": "machine offline: a later run catches up"
+    },
+    Reason.NOT_A_MEMBER: {"its agent is no member any more": "the machine is no longer in the cluster"},
+    Reason.AGENT_GONE: {
+        "its agent was removed": "the machine was removed",
+        "its agent has started anew": "the agent was restarted",
+        "its agent": "the agent",
+    },
+    Reason.NO_MATCHING_AGENT: {"no agent matches its tags": "no machine matches the job's tags"},
+    Reason.MISSED: {"missed: nobody could run it in time": "missed: it could not be started in time"},
+    Reason.MISSED_SUPERSEDED: {"missed: a later tick makes up for it": "missed: a later run catches up"},
+    Reason.CLUSTER_RECOVERED: {"recovered": "the cluster was recovered"},
+    Reason.LATE: {"late: the agent was away": "late: the machine was offline"},
+    Reason.OVERLAP: {
+        "overlap: the last run is still open": "overlap: the previous run had not finished",
+        "overlap: one run waits already": "overlap: another run is already queued",
+    },
+}
+"""For each code, the beginnings of its stored texts in today's terms. The first match applies, and details are kept."""
+
 _SIGNALS = {
     4: "illegal instruction",
     6: "aborted",
@@ -98,6 +124,19 @@ def explained(text: str) -> str:
     if rest.startswith(WAS_LOST):
         rest = explained(rest)
     return _SHOWN.get(reason_of(first), _explained_ending(first)) + separator + rest
+
+
+def reworded(text: str) -> str:
+    """Like `explained`, but in today's terms. Not for piped output or notifications, which scripts may parse."""
+    first, *rest = explained(text).split("; ")
+    return "; ".join([_reworded(first), *(_reworded(part) if part.startswith(WAS_LOST) else part for part in rest)])
+
+
+def _reworded(text: str) -> str:
+    if text.startswith(WAS_LOST):
+        return WAS_LOST + _reworded(text.removeprefix(WAS_LOST))
+    phrases = _REWORDED.get(reason_of(text), {})
+    return next((new + text.removeprefix(old) for old, new in phrases.items() if text.startswith(old)), text)
 
 
 def _explained_ending(text: str) -> str:

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from meshcron.domain.excerpts import Excerpt, excerpt_of, last_line
 from meshcron.domain.model import HOUR_US, MINUTE_US, SECOND_US, Execution, Status
-from meshcron.domain.reasons import explained
+from meshcron.domain.reasons import reworded
 from meshcron.domain.results import FAILURES, Attempt, decisive, worst
 
 PAST_US = 18 * HOUR_US
@@ -272,7 +272,7 @@ def _together(executions: Iterable[Execution]) -> list[Execution]:
 
 
 def _part(one: Execution, now_us: int) -> Part:
-    why = explained(one.reason) if one.reason else ""
+    why = reworded(one.reason) if one.reason else ""
     if why == f"exit code {one.exit_code}":
         why = ""
     has_failed = one.status in FAILURES
@@ -287,7 +287,7 @@ def _part(one: Execution, now_us: int) -> Part:
         finished_us=one.finished_wall_us,
         exit_code=one.exit_code,
         signal=one.signal,
-        last_line=(why if has_failed else "") or excerpt.error or last_line(one.output_tail) or explained(one.reason),
+        last_line=(why if has_failed else "") or excerpt.error or last_line(one.output_tail) or reworded(one.reason),
         why=why,
         excerpt=excerpt,
         awaits_agent=one.awaits_agent,

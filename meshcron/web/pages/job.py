@@ -8,7 +8,7 @@ from meshcron.api.schema import fields, forms
 from meshcron.domain.commands import JobView
 from meshcron.domain.model import notified_receivers
 from meshcron.domain.pauses import of_job
-from meshcron.domain.reasons import explained
+from meshcron.domain.reasons import reworded
 from meshcron.domain.results import FAILURES
 from meshcron.errors import Conflict, UnknownJob
 from meshcron.service.actions.jobs import acknowledge, delete_job, set_disabled
@@ -64,8 +64,8 @@ class JobPage(Page):
             seen=seen_of(attributes),
             receivers=notified_receivers(job, service.receivers()),
             paused=paused if paused and paused.covers(times.now_us) else None,
-            skipped=explained(service.skip_reason(view)),
-            waits=[explained(reason) for reason in service.wait_reasons(job.name).values()],
+            skipped=reworded(service.skip_reason(view)),
+            waits=[reworded(reason) for reason in service.wait_reasons(job.name).values()],
             lock_holder=service.lock_holder(job.lock),
             waits_for=service.waits_for(view),
         )

@@ -11,7 +11,7 @@ from msgspec import Struct
 from meshcron.domain.commands import JobView
 from meshcron.domain.excerpts import error_at
 from meshcron.domain.model import Execution, is_named_run
-from meshcron.domain.reasons import explained
+from meshcron.domain.reasons import reworded
 from meshcron.domain.results import FAILURES
 from meshcron.errors import Conflict, NoLeader
 from meshcron.service.actions.runs import kill_run, run_job
@@ -71,7 +71,7 @@ class RunPage(Page):
         name = self._job_name(executions)
         attributes = service.job_attributes(name)
         if not executions:
-            waits = explained(service.wait_reasons(name).get(run_id, "")) if attributes else ""
+            waits = reworded(service.wait_reasons(name).get(run_id, "")) if attributes else ""
             self.show_page("waiting.html", name or "Run", name=name, run_id=run_id, waits=waits)
             return
         view = service.job(name) if attributes and attributes.uid == executions[0].uid else None

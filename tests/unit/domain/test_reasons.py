@@ -10,7 +10,7 @@ from meshcron.core.catalog.notify.rules import problem_of
 from meshcron.core.leader.scheduling import intents, overlap
 from meshcron.domain.model import AWAITS_AGENT, Status
 from meshcron.domain.pauses import Paused
-from meshcron.domain.reasons import Reason, explained, reason_of
+from meshcron.domain.reasons import Reason, explained, reason_of, reworded
 from meshcron.formats.messages import AGENT_WAS_AWAY, ORDER_TOO_LATE
 from tests.unit.api.api_fake import FakeCluster
 
@@ -86,3 +86,22 @@ def test_a_reason_is_explained(stored, shown):
 )
 def test_other_reasons_are_shown_as_stored(text):
     assert explained(text) == text
+
+
+def test_pages_reword_every_outdated_term():
+    outdated = ("agent", "make", "tick", "away", "nobody", "still open")
+    assert [text for text in map(reworded, CODES) if any(term in text for term in outdated)] == []
+
+
+@pytest.mark.parametrize(
+    ("stored", "shown"),
+    [
+        ("agent down for longer than start_deadline (2 s)", "machine offline for longer than start_deadline (2 s)"),
+        ("exit code 1; was lost: its agent was removed", "exit code 1; was lost: the machine was removed"),
+        ("was lost: its agent is gone", "was lost: the machine stopped responding"),
+        ("recovered=no is paused by anna", "recovered=no is paused by anna"),
+        ("calendar a; agent down", "calendar a; agent down"),
+    ],
+)
+def test_rewording_keeps_details_and_names(stored, shown):
+    assert reworded(stored) == shown

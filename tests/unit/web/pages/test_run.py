@@ -151,3 +151,13 @@ def test_an_old_command_is_text(admin, cluster):
     execution = cluster.add_execution("a")
     edit(cluster, command="true")
     assert "&lt;script&gt;" in command(admin, execution)
+
+
+def test_a_stored_reason_is_shown_in_todays_terms(admin, cluster):
+    cluster.add_job("a")
+    empty = {"started_wall_us": 0, "finished_wall_us": 0, "output_tail": ""}
+    on(cluster, "agent2", "skipped", reason="agent down: a later run makes up for it", **empty)
+    cluster.wall_us = cluster.rows[0].scheduled_wall_us
+    for path in ("/ui/runs/r", "/ui/jobs/a", "/ui/history", "/ui/machines/agent2"):
+        text = words(page(admin, path))
+        assert ("machine offline: a later run catches up" in text, "agent down" in text) == (True, False), path
