@@ -34,6 +34,12 @@ BACK_US = 1000
 """How far a follower may move its estimate of cluster time back after each window: 200 ppm, more than any real
 drift."""
 
+RESYNC_ABOVE_US = SECOND_US
+"""How far a new leader must be behind a follower's estimate before the follower steps back to it."""
+
+RESYNC_STAMPS = 4
+"""How many stamps of a new leader a follower needs before it steps back. Fewer may be left over from a suspend."""
+
 
 class ClusterClock:
     """Converts readings of this machine's clocks to cluster time and the cluster's wall time."""
@@ -49,8 +55,20 @@ class ClusterClock:
         self._best_us = 0
         self._window_boot_us = 0
         self._slewed_boot_us = 0
+        self._term = (0, 0)
+        self._new_stamps: int | None = None
+        """How many stamps have arrived since the leader changed. None once the estimate was compared with them."""
 
     # As a follower
+
+    def see_term(self, now: Instant, term: tuple[int, int]) -> None:
+        """Note the generation and term of the leader's heartbeat, before its stamp is passed to `hear`.
+
+        After a cold start with a slow wall clock, a new leader's cluster time is behind the estimate of an agent that
+        kept running. That agent would decline every order as late, so it estimates again for each new leader.
+        """
+        if term != self._term:
+            self._term, self._new_stamps, self._window_boot_us = term, 0, now.boot_us
 
     def hear(self, now: Instant, cluster_us: int) -> None:
         """Update the estimate of cluster time from a leader's timestamp. The least delayed timestamp is the most
@@ -62,9 +80,16 @@ class ClusterClock:
             self._lead_us = self._best_us = sample_us
             self._window_boot_us = now.boot_us
             self.running = True
-        self._best_us = max(self._best_us, sample_us)
+        self._best_us = sample_us if self._new_stamps == 0 else max(self._best_us, sample_us)
         self._lead_us = max(self._lead_us, sample_us)
+        if self._new_stamps is not None:
+            self._new_stamps += 1
+            if self._new_stamps < RESYNC_STAMPS:
+                return
         if now.boot_us - self._window_boot_us >= WINDOW_US:
+            if self._new_stamps is not None and self._lead_us - self._best_us > RESYNC_ABOVE_US:
+                self._lead_us = self._best_us
+            self._new_stamps = None
             self._lead_us = max(self._best_us, self._lead_us - BACK_US)
             self._best_us, self._window_boot_us = sample_us, now.boot_us
 

@@ -184,6 +184,7 @@ class Heartbeats:
             if ours is None:
                 self._ring.take_verdict(beat.failed)
                 self._digest.asked_index = beat.digest_index
+                self._clock.see_term(turn.now, (beat.fence.generation, beat.fence.term))
                 self._clock.hear(turn.now, beat.cluster_us)
                 self._may_pause = beat.may_pause
                 self.keep_time(turn)

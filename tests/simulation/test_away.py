@@ -208,3 +208,27 @@ def test_with_catch_up_all_each_tick_runs() -> None:
     ran = {one.id: one.status for one in runs_of(world, uid)}
     assert {ran[one.id] for one in waiting} == {Status.SUCCESS}
     at_end(world)
+
+
+@pytest.mark.parametrize("behind_s", [20, 100, 3600])
+def test_a_worker_runs_jobs_after_the_only_voter_restarts_with_a_slow_clock(behind_s: int) -> None:
+    """A machine without a real-time clock boots with an old time, so cluster time restarts behind the worker's."""
+    world = Cluster(5, SHORT)
+    voter, worker = world.add({}), world.add({"role": "worker"}, can_vote=False)
+    voter.start()
+    world.run_for(5)
+    worker.start()
+    world.run_for(5)
+    uid = put(world, "often", "@every 5s", tags={"role": "worker"})
+    world.run_for(12)
+    voter.crash()
+    world.run_for(100)
+    voter.turn_clock(-behind_s * SECOND_US)
+    voter.start()
+    world.run_for(30)
+    assert abs(worker.agent.clock.cluster_us(worker.now()) - voter.agent.clock.cluster_us(voter.now())) < SECOND_US
+    before = {one.id for one in runs_of(world, uid)}
+    world.run_for(30)
+    finished = [one.status for one in runs_of(world, uid) if one.id not in before and one.status.final]
+    assert len(finished) >= 5
+    assert set(finished) <= {Status.SUCCESS, Status.FAILED}  # simulated processes fail at random

@@ -355,10 +355,12 @@ class Runner:
         self._forgot_boot_us = turn.now.boot_us
         old: list[str] = []
         while self._forgettable and self._forgettable[0][0] <= cluster_us:
-            old.append(heapq.heappop(self._forgettable)[1])
-            self._seen.pop(old[-1], None)
+            start_by_us, execution_id = heapq.heappop(self._forgettable)
+            old.append(execution_id)
+            self._seen.pop(execution_id, None)
         # The high-water mark is raised in the same transaction, so a deleted execution can never be accepted again.
-        self.fencing.mark(cluster_us, turn)
+        # It is the latest forgotten deadline, not the current time, because our estimate may be ahead of the leader.
+        self.fencing.mark(start_by_us, turn)
         turn.write(Drop("seen", tuple(old)))
 
     # Stopping

@@ -112,6 +112,28 @@ def test_the_fastest_stamp_tells_the_time() -> None:
     assert clock.cluster_us(at(3)) == second(2.999)
 
 
+def test_the_estimate_steps_back_to_a_new_leader_that_is_behind() -> None:
+    clock = ClusterClock()
+    clock.hear(at(0), second(0))
+    for beat in range(4, 30):
+        clock.see_term(at(beat / 4), (0, 2))
+        clock.hear(at(beat / 4), second(beat / 4 - 20))
+    assert clock.cluster_us(at(8)) == second(-12)
+
+
+@pytest.mark.parametrize(("term", "beats_s"), [((0, 1), [10 + n / 4 for n in range(60)]), ((0, 2), [10, 300, 300])])
+def test_delayed_stamps_do_not_step_the_estimate_back(term, beats_s) -> None:
+    """Neither many from the same leader, nor a few from a new one that were queued during a suspend."""
+    clock = ClusterClock()
+    for beat in range(40):
+        clock.see_term(at(beat / 4), (0, 1))
+        clock.hear(at(beat / 4), second(beat / 4))
+    for beat_s in beats_s:
+        clock.see_term(at(beat_s), term)
+        clock.hear(at(beat_s), second(beat_s - 9))
+    assert clock.cluster_us(at(400)) > second(399.9)
+
+
 def test_a_leader_hears_nobody() -> None:
     """A stamp of the one before it may still be under way; nor does an agent that leads nobody's stamp say 0."""
     clock = leading()

@@ -26,6 +26,9 @@ CHECKS_PER_TURN = 100
 LOCK_POLL_US = SECOND_US
 """The polling interval for a run whose machine is back, but whose job is paused or whose lock is held."""
 
+BACKOFF_MAX_US = 60 * SECOND_US
+"""The longest delay between two attempts of a run that its machine keeps declining. The delay doubles from 1 s."""
+
 STALE_MAX = 1000
 """The heap is rebuilt when its stale items exceed the number of waiting runs by this many."""
 
@@ -53,6 +56,8 @@ class OfflineRuns:
         several turns."""
         self._held: dict[int, set[str]] = {}
         """The runs to check again when the next entry about their job is applied, by job uid."""
+        self._not_before: dict[str, int] = {}
+        """The end of the backoff of each run that was declined repeatedly, in cluster time."""
         self._anywhere: set[str] = set()
         """The keys of the runs that any matching machine may take, because their job runs on only one machine."""
         self._candidates: list[Candidate] = []
@@ -64,6 +69,7 @@ class OfflineRuns:
         self._checks, self._next_check = [], {}
         self._held.clear()
         self._anywhere.clear()
+        self._not_before.clear()
         self._candidates, self._present = [], {}
         self._machines = deque(self._state.away)
 
@@ -91,6 +97,7 @@ class OfflineRuns:
                 for key in row.keys:
                     self._next_check.pop(str(key), None)
                     self._anywhere.discard(str(key))
+                    self._not_before.pop(str(key), None)
             elif isinstance(row, JobRow) and row.current:
                 for key in self._state.pending_keys.get(row.uid, ()):
                     if self._state.owed[key].kind == "away":
@@ -184,6 +191,8 @@ class OfflineRuns:
             return None
         wall_us = self._clock.wall_us(now)
         quiet = self._intents.quiet.of_job(state, wall_us) or self._intents.quiet.of_machine(one, wall_us)
+        if row.attempt > 2 and self._backs_off(row, now, until_us):
+            return None
         if quiet or not is_free(self._state.locks, state.job, row.run_id):
             self._schedule_check(row.key, min(until_us, self._clock.cluster_us(now) + LOCK_POLL_US))
             return None
@@ -199,6 +208,15 @@ class OfflineRuns:
         if row.key not in self._anywhere:
             return None
         return next((one for one in self._present.values() if matches(state.job.tags, one)), None)
+
+    def _backs_off(self, row: PendingRow, now: Instant, until_us: int) -> bool:
+        """Whether a run that was declined twice or more must still wait. This prevents a tight loop of attempts."""
+        cluster_us = self._clock.cluster_us(now)
+        delay_us = min(BACKOFF_MAX_US, SECOND_US << min(row.attempt - 3, 6))
+        not_before_us = self._not_before.setdefault(row.key, cluster_us + delay_us)
+        if cluster_us < not_before_us:
+            self._schedule_check(row.key, min(until_us, not_before_us))
+        return cluster_us < not_before_us
 
     def _intent(self, state: JobState, row: PendingRow, now: Instant, selected: Selected, reason: str) -> Intent:
         offset_us = self._clock.offset_us

@@ -64,6 +64,19 @@ def test_a_run_starts_when_its_machine_is_back() -> None:
     assert leader.decide(111) == []
 
 
+def test_a_run_that_its_machine_keeps_declining_backs_off() -> None:
+    leader = Leader()
+    leader.intents.candidates = leader.candidates
+    started = []
+    for tenth in range(1000, 3000):
+        for intent in leader.look(tenth / 10):
+            started.append(tenth // 10)
+            leader.apply(leader.book.intents(intent))
+            (execution,) = leader.book.state.open.values()
+            leader.apply(leader.book.result(execution, kind="skipped", reason=AGENT_WAS_AWAY))
+    assert started == [100, 100, 101, 103, 107, 115, 131, 163, 223, 284]
+
+
 def test_a_run_is_given_up_at_its_deadline() -> None:
     """Not before, and whether or not its machine is there then."""
     leader = Leader()
