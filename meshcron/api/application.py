@@ -37,12 +37,12 @@ from meshcron.api.base.context import Context
 from meshcron.api.base.handler import AuthResult, Handler, NoSuchPathHandler
 from meshcron.api.base.local import HOST, LocalConnection
 from meshcron.api.base.router import RouteMatch, Router
-from meshcron.api.schema.bodies import printable
-from meshcron.api.schema.views import encode
 from meshcron.domain.model import JOB_BYTES_MAX, SECOND_US
 from meshcron.errors import InvalidRequest, MeshcronError, TooLarge
 from meshcron.service.admin.resources import KINDS
 from meshcron.service.forwarder import VIA_HEADER, ForwardedResponse
+from meshcron.service.schema.bodies import printable
+from meshcron.service.schema.views import encode
 
 SIZE_HINTS = {
     **dict.fromkeys(("jobs", "exec"), f"a job has at most {JOB_BYTES_MAX} bytes, including its command and payload"),

@@ -15,7 +15,7 @@ import msgspec
 from meshcron.api.base.operation import JSON, Listing, Operation, Section
 from meshcron.api.base.parameters import Parameter
 from meshcron.api.base.router import Router
-from meshcron.api.schema.json_types import ErrorJson, Texts
+from meshcron.service.schema.json_types import ErrorJson, Texts
 from meshcron.text.times import NEVER
 
 Json = dict[str, Any]

@@ -34,7 +34,6 @@ from meshcron.api.cluster import (
 from meshcron.api.cluster import backup as backups
 from meshcron.api.jobs import calendars, crontab_import, explain, job_sets, jobs, pauses, restore, upcoming
 from meshcron.api.runs import counts, day, executions, manual_runs, output, runs, stats
-from meshcron.api.schema import fields
 from meshcron.domain.diagnosis import Diagnosis
 from meshcron.domain.notices import Message, Receiver, ReceiverTestResult
 from meshcron.service.admin.calendars import Calendars
@@ -47,6 +46,7 @@ from meshcron.service.forwarder import Forwarder
 from meshcron.service.job_cache import JobCache
 from meshcron.service.keyring import Keyring, Rotator
 from meshcron.service.last_run import LastRuns
+from meshcron.service.schema import fields
 from meshcron.service.service import Service
 from meshcron.vault import Vault
 

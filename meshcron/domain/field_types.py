@@ -1,6 +1,6 @@
 """The types that the table of job fields (job_fields.py) is made of. They are plain data.
 
-A new type needs a case wherever types are matched: api/schema/job_json.py, api/schema/job_schema.py,
+A new type needs a case wherever types are matched: service/schema/job_json.py, service/schema/job_schema.py,
 cli/jobs/job_options.py and web/widgets/job_fields.py.
 """
 

@@ -6,7 +6,7 @@ docs/job-fields.md are derived from it. To add a field:
 1. Add an attribute with a default to `Job` in model.py.
 2. Add a row at the end of FIELDS, with the newest protocol version.
 3. Run `python -m tests.job_reference`.
-4. Add a valid and an invalid value to tests/unit/api/schema/test_forms.py.
+4. Add a valid and an invalid value to tests/unit/service/schema/test_forms.py.
 """
 
 from __future__ import annotations
@@ -192,7 +192,7 @@ REQUEST_FIELDS = (
         "Accept any server certificate. This is insecure.",
     ),
 )
-"""The request of an http job, under Dkron's keys. They are stored as strings; api/schema/http_jobs.py checks them."""
+"""The request of an http job, under Dkron's keys. They are strings; service/schema/http_jobs.py checks them."""
 
 FIELDS = (
     Field(

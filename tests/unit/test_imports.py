@@ -15,6 +15,19 @@ FILES = sorted((ROOT / "meshcron").rglob("*.py"))
 INNER = {"domain", "formats", "errors", "text.durations", "text.sizes", "text.times"}
 """What everybody may import: plain values, which import nothing of ours but each other."""
 
+HTTP_BASE = {
+    "api.access",
+    "api.base.context",
+    "api.base.handler",
+    "api.base.operation",
+    "api.base.router",
+    "api.openapi",
+}
+"""What the web pages may import of the API. Everything else that the two share belongs in `service`.
+
+`api.openapi` is for the page that shows the OpenAPI document.
+"""
+
 ROOMS: dict[str, set[str]] = {
     "__init__": set(),
     "cache": set(),
@@ -28,7 +41,9 @@ ROOMS: dict[str, set[str]] = {
     "formats": {"formats", "domain", "errors"},
     "text": {"text", "domain", "errors"},
     "config": {"domain.model", "text.toml_text", "text.values", "errors", "files"},
-    "service": {"service", "domain", "formats", "text.receivers", "errors", "vault", "cache", "pacing"},
+    "service": INNER
+    | {"service", "cache", "pacing", "files", "vault", "text.receivers", "text.tag_warning", "text.values"}
+    | {"text.cron_environment", "text.crontab", "text.crontab_schedules"},
     "core": INNER | {"core"},
     "store": INNER | {"store", "files"},
     "net": INNER | {"net", "files", "text.values"},
@@ -48,7 +63,7 @@ ROOMS: dict[str, set[str]] = {
     "web": INNER
     | {
         "web",
-        "api",
+        *HTTP_BASE,
         "service",
         "cache",
         "pacing",

@@ -13,9 +13,9 @@ from msgspec import Struct
 from tornado.httputil import HTTPHeaders
 
 from meshcron.api.access.settings import ProxySettings
-from meshcron.api.schema.bodies import printable
 from meshcron.domain.model import RANKS, Role
 from meshcron.errors import Forbidden
+from meshcron.service.schema.bodies import printable
 
 NAME_CHARS_MAX = 128
 """The maximum length of a user name in the audit log."""

@@ -12,10 +12,10 @@ from typing import Protocol
 
 from msgspec.structs import replace
 
-from meshcron.api.schema import views
 from meshcron.errors import NoEvents
 from meshcron.formats.rows import LOCK, Drop, DropHistory, ExecutionRow, JobRow, JobStateRow, MetaRow, Row
 from meshcron.service.cluster_views import MemberView
+from meshcron.service.schema import views
 from meshcron.service.service import Service
 
 TURN_SECONDS = 1.0

@@ -22,14 +22,14 @@ from meshcron.api.access.auth import Need
 from meshcron.api.base.local import LocalConnection
 from meshcron.api.base.operation import Item, Listing, Operation
 from meshcron.api.base.parameters import KEY_CHARS_MAX
-from meshcron.api.schema.bodies import JsonObject, parse_object, printable
-from meshcron.api.schema.query import Query
-from meshcron.api.schema.views import encode
 from meshcron.domain.audit import VIA
 from meshcron.errors import Forbidden, InvalidRequest, MeshcronError, NoLeader, OutcomeUnknown
 from meshcron.formats.api_constants import UNIX_USER
 from meshcron.service.caller import Caller, with_unix_user
 from meshcron.service.forwarder import ADDRESS_HEADER, USER_HEADER
+from meshcron.service.schema.bodies import JsonObject, parse_object, printable
+from meshcron.service.schema.query import Query
+from meshcron.service.schema.views import encode
 
 if TYPE_CHECKING:
     from meshcron.api.base.context import Context

@@ -11,10 +11,6 @@ from typing import Annotated, Any
 from msgspec.structs import replace
 
 from meshcron.api.base.parameters import TAGS, Parameter
-from meshcron.api.schema import fields, views
-from meshcron.api.schema.job_schema import JobJson
-from meshcron.api.schema.json_types import Name, Texts, about, one_of
-from meshcron.api.schema.query import Paging, Query
 from meshcron.cache import SharedResults
 from meshcron.domain.commands import JobView
 from meshcron.domain.model import Status
@@ -22,6 +18,10 @@ from meshcron.errors import InvalidRequest
 from meshcron.formats.api_constants import UNTRIGGERED
 from meshcron.pacing import Turnstile, batches, paced
 from meshcron.service.last_run import LastRuns
+from meshcron.service.schema import fields, views
+from meshcron.service.schema.job_schema import JobJson
+from meshcron.service.schema.json_types import Name, Texts, about, one_of
+from meshcron.service.schema.query import Paging, Query
 from meshcron.service.service import Service
 from meshcron.service.sources import JobAttributes
 

@@ -10,17 +10,17 @@ from urllib.parse import quote
 from tornado.httputil import HTTPHeaders
 
 from meshcron.api.base.handler import Handler
-from meshcron.api.schema import forms
-from meshcron.api.schema.bodies import JsonObject
-from meshcron.api.schema.job_schema import JobJson
-from meshcron.api.schema.job_warnings import (
-    paused_cluster,
-    warnings,
-)
 from meshcron.domain.commands import JobResponse, JobView
 from meshcron.domain.model import Job
 from meshcron.errors import InvalidRequest, PreconditionFailed, UnknownJob
 from meshcron.service.actions.jobs import NO_JOB, Precondition, edit_job, save_job
+from meshcron.service.schema import forms
+from meshcron.service.schema.bodies import JsonObject
+from meshcron.service.schema.job_schema import JobJson
+from meshcron.service.schema.job_warnings import (
+    paused_cluster,
+    warnings,
+)
 from meshcron.text.times import instant_text
 
 HINT = 'the ETag that GET returned, with its quotes: "7"'

@@ -6,7 +6,7 @@ from typing import Annotated, Literal, NamedTuple
 
 from msgspec import Meta
 
-from meshcron.api.schema.json_types import Texts, Time, about
+from meshcron.service.schema.json_types import Texts, Time, about
 
 KEY_CHARS_MAX = 256
 """The maximum length of an Idempotency-Key. A UUID has 36 characters."""

@@ -1,48 +1,19 @@
-"""Serves the audit log: who changed what, from where, with the old and new values."""
+"""Serves the audit log."""
 
 from __future__ import annotations
 
-from itertools import repeat
-from typing import Annotated, Any
+from typing import Annotated
 
-from msgspec import Meta, Struct
+from msgspec import Meta
 
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import Parameter
-from meshcron.api.schema.job_files import compact
-from meshcron.api.schema.json_types import about
-from meshcron.api.schema.query import INDEX_MAX, Query
-from meshcron.domain.audit import VIA, Record
-from meshcron.domain.rotation import KIND as CLUSTER_KEY
-from meshcron.pacing import paced
-from meshcron.service.caller import LOCAL, split_local
-from meshcron.service.job_metadata import SEEN
-from meshcron.service.service import Service
-from meshcron.text.times import instant_text
-from meshcron.vault import DATA_KEY
+from meshcron.service.reads.audit import PAGE_ROWS, AuditEntry, search
+from meshcron.service.schema.json_types import about
 
 COUNT_DEFAULT = 100
 COUNT_MAX = 1000
-
-PAGE_ROWS = 50
-"""The number of records in one database query."""
-
-
-class AuditEntry(Struct, frozen=True):
-    """One change."""
-
-    id: int
-    at: str
-    who: str
-    user: Annotated[str, about("With the local token: the Unix user that the client reported. Not verified.")]
-    address: str
-    agent: str
-    action: str
-    name: str
-    detail: str
-    fields: dict[str, list[Any]]
-    """Job field -> its old and new value; null is the default value."""
 
 
 class AuditHandler(Handler):
@@ -60,37 +31,3 @@ class AuditHandler(Handler):
         count = self.query.whole("count", 1, COUNT_MAX) or COUNT_DEFAULT
         found = await search(self.context.service, self.query, count)
         return Listing(found[at : at + PAGE_ROWS] for at in range(0, len(found), PAGE_ROWS))
-
-
-async def search(service: Service, query: Query, count: int) -> list[AuditEntry]:
-    """The newest changes that pass the filters `before`, `name`, `who` and `action`."""
-    before = query.whole("before", 1) or INDEX_MAX
-    name, who, action = (query.text(key) or "" for key in ("name", "who", "action"))
-    found: list[AuditEntry] = []
-    async for _ in paced(repeat(None)):
-        if len(found) >= count or not (records := service.audit(before, PAGE_ROWS)):
-            break
-        some = [entry_of(one) for one in records if name in {"", one.note.name}]
-        found += [one for one in some if who in {"", one.who, one.user} and one.action.startswith(action)]
-        before = records[-1].index
-    return found[:count]
-
-
-def entry_of(record: Record) -> AuditEntry:
-    """Converts a stored record to its API form."""
-    note = record.note
-    who, _, where = note.actor.rpartition("@")
-    address, _, agent = where.partition(VIA)
-    old, new = (compact(job) if job else {} for job in (record.old, record.new))
-    fields = {key: [old.get(key), new.get(key)] for key in old | new if key != "name" and old.get(key) != new.get(key)}
-    action, name = note.action, note.name
-    if not fields and record.new and SEEN in (record.new.metadata or {}):
-        action = "job.seen"
-    if name.startswith(DATA_KEY):
-        action, name = action.replace("secret", "secrets_key"), ""
-    if action.startswith(CLUSTER_KEY):
-        action, name = f"{CLUSTER_KEY}.rotate", ""
-    who, user = ("local token", split_local(who)[1]) if who.startswith(LOCAL) else (who, "")
-    return AuditEntry(
-        record.index, instant_text(note.wall_us), who, user, address, agent, action, name, note.detail, fields
-    )

@@ -10,13 +10,13 @@ from typing import ClassVar, TypedDict
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Section, operation
 from meshcron.api.base.parameters import IDEMPOTENCY_KEY
-from meshcron.api.schema import fields
-from meshcron.api.schema.json_types import Time
 from meshcron.domain.backups import last_backup_resource
 from meshcron.domain.commands import PutResource
 from meshcron.domain.model import MINUTE_US
 from meshcron.errors import Conflict, InvalidRequest, NoLeader, OutcomeUnknown
 from meshcron.service.cluster_views import ALIVE
+from meshcron.service.schema import fields
+from meshcron.service.schema.json_types import Time
 from meshcron.text.times import instant_text
 
 MEDIA_TYPE = "application/octet-stream"

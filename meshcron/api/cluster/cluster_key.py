@@ -7,9 +7,9 @@ from msgspec.structs import asdict
 
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Section, operation
-from meshcron.api.schema import fields
 from meshcron.domain.rotation import KeyReport, MachineKey
 from meshcron.errors import InvalidRequest, NoLeader
+from meshcron.service.schema import fields
 
 
 class KeyOfMachine(Struct, frozen=True):

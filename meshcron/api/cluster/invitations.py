@@ -8,12 +8,12 @@ from meshcron.api.base.context import Context
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import IDEMPOTENCY_KEY, LOCATION, PAGE
-from meshcron.api.schema import fields
-from meshcron.api.schema.bodies import JsonObject
-from meshcron.api.schema.json_types import Duration, Time, about
 from meshcron.domain.invitations import LIFETIME_MAX_US, LIFETIME_US, USES_MAX, Invitation, InvitationState
 from meshcron.domain.model import DAY_US, SECOND_US
 from meshcron.errors import InvalidRequest
+from meshcron.service.schema import fields
+from meshcron.service.schema.bodies import JsonObject
+from meshcron.service.schema.json_types import Duration, Time, about
 from meshcron.text.times import instant_text
 
 

@@ -8,12 +8,12 @@ from urllib.parse import quote
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import IDEMPOTENCY_KEY, PAGE
-from meshcron.api.schema import fields
-from meshcron.api.schema.json_types import Named, Texts, Time, about, one_of
 from meshcron.domain.model import Member
 from meshcron.errors import NotFound
 from meshcron.formats.api_constants import MEMBER_STATUS
 from meshcron.service.cluster_views import MemberView
+from meshcron.service.schema import fields
+from meshcron.service.schema.json_types import Named, Texts, Time, about, one_of
 from meshcron.text.times import instant_text
 
 

@@ -9,12 +9,12 @@ from meshcron.api.base.context import Context
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import TEXT, Section, operation
 from meshcron.api.base.parameters import Parameter
-from meshcron.api.schema.json_types import about
 from meshcron.domain.commands import JobView, RunCounts
 from meshcron.domain.model import SECOND_US, Status
 from meshcron.domain.results import FAILURES
 from meshcron.formats.api_constants import MEMBER_STATUS
 from meshcron.pacing import batches
+from meshcron.service.schema.json_types import about
 
 MEDIA_TYPE = "text/plain; version=1.0.0; charset=utf-8"
 

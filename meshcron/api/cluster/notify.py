@@ -10,11 +10,17 @@ from urllib.parse import quote
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import IDEMPOTENCY_KEY, LOCATION, PAGE
-from meshcron.api.cluster.receiver_form import ReceiverEvent, ReceiverInput, ReceiverKind, receiver_variants, recipients
-from meshcron.api.schema.json_types import Named, Time, about
 from meshcron.domain.notices import Delivery, Receiver
 from meshcron.service.admin.receivers import last_delivery, receiver_of
 from meshcron.service.keyring import LockedReceiver
+from meshcron.service.schema.json_types import Named, Time, about
+from meshcron.service.schema.receiver_form import (
+    ReceiverEvent,
+    ReceiverInput,
+    ReceiverKind,
+    receiver_variants,
+    recipients,
+)
 from meshcron.text.receivers import redacted_address
 from meshcron.text.times import instant_text
 

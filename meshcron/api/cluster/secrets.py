@@ -11,11 +11,11 @@ from msgspec import Meta
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import IDEMPOTENCY_KEY, PAGE
-from meshcron.api.schema import fields
-from meshcron.api.schema.json_types import Named, Time, about
 from meshcron.domain.model import SECRET_BYTES_MAX, Resource
 from meshcron.errors import InvalidRequest
 from meshcron.service.admin.secrets import VALUE_CHARS_MIN, secret_of
+from meshcron.service.schema import fields
+from meshcron.service.schema.json_types import Named, Time, about
 from meshcron.text.times import instant_text
 from meshcron.vault import Vault
 

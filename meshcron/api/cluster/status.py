@@ -10,12 +10,12 @@ from typing import Annotated, Any, ClassVar, Literal, TypedDict
 from meshcron.api.access.auth import secret_of
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Section, operation
-from meshcron.api.schema.json_types import Texts, Time, about
 from meshcron.domain.diagnosis import Diagnosis
 from meshcron.errors import NoLeader
 from meshcron.formats.api_constants import MEMBER_STATUS
 from meshcron.service.cluster_views import AgentView, MemberView
 from meshcron.service.forwarder import Forwarder
+from meshcron.service.schema.json_types import Texts, Time, about
 from meshcron.text.times import instant_text
 
 NOT_IN_SERF = frozenset({"started_at", "last_backup", "warnings"})

@@ -2,26 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Annotated, NotRequired, TypedDict
-
-import msgspec
+from typing import Annotated, TypedDict
 
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import IDEMPOTENCY_KEY, PAGE
-from meshcron.api.schema import fields
-from meshcron.api.schema.json_types import Named, about
-from meshcron.domain.model import Resource
-from meshcron.errors import InvalidRequest
-
-Days = TypedDict("Days", {"from": str, "to": str, "name": str})
-
-
-class CalendarJson(Named):
-    days: list[Days]
-    jobs: Annotated[Sequence[str], about("The jobs that skip these days.")]
-    warnings: NotRequired[Annotated[Sequence[str], about("Days that were guessed or omitted. Only after PUT.")]]
+from meshcron.service.reads.calendars import CalendarJson, calendar_json
+from meshcron.service.schema import fields
+from meshcron.service.schema.json_types import about
 
 
 class CalendarInput(TypedDict):
@@ -60,16 +48,3 @@ class CalendarHandler(Handler):
     async def delete(self, name: str) -> CalendarJson:
         deleted = await self.context.calendars.delete(self.caller, name, self.key)
         return calendar_json(deleted, self.context.calendars.users())
-
-
-def calendar_json(calendar: Resource, users: Mapping[str, Sequence[str]]) -> CalendarJson:
-    """A calendar with its days. `users` has the jobs that use each calendar."""
-    days: list[list[str]] = msgspec.json.decode(calendar.body)
-    if any(len(day) != 3 for day in days):
-        raise InvalidRequest("name", "is not a calendar that this version can read", "store it again")
-    return {
-        "id": calendar.name,
-        "name": calendar.name,
-        "days": [{"from": first, "to": last, "name": name} for first, last, name in days],
-        "jobs": users.get(calendar.name, []),
-    }

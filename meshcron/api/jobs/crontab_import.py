@@ -8,11 +8,11 @@ from typing import Annotated, NotRequired, TypedDict
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Section, operation
 from meshcron.api.base.parameters import Parameter
-from meshcron.api.jobs.import_plan import (
+from meshcron.service.actions.crontab_import import (
     ImportPlan,
 )
-from meshcron.api.schema.job_schema import JobInput
-from meshcron.api.schema.json_types import Name, Texts, about
+from meshcron.service.schema.job_schema import JobInput
+from meshcron.service.schema.json_types import Name, Texts, about
 from meshcron.text.crontab_schedules import Dialect
 
 

@@ -9,9 +9,9 @@ from msgspec import Meta
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Section, operation
 from meshcron.api.base.parameters import Parameter
-from meshcron.api.schema import fields
-from meshcron.api.schema.json_types import Time, about
 from meshcron.errors import InvalidRequest
+from meshcron.service.schema import fields
+from meshcron.service.schema.json_types import Time, about
 from meshcron.text.times import instant_text
 
 TICKS_DEFAULT = 5

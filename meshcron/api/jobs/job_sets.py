@@ -10,15 +10,15 @@ from msgspec import Meta
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import Parameter
-from meshcron.api.jobs.job_set import Change, JobMistake, JobSet, apply_jobs
-from meshcron.api.schema import fields
-from meshcron.api.schema.bodies import JsonObject, kind
-from meshcron.api.schema.job_files import compact
-from meshcron.api.schema.job_schema import JobInput
-from meshcron.api.schema.json_types import Name, about
 from meshcron.errors import InvalidRequest, TooLarge
 from meshcron.pacing import batches, paced
+from meshcron.service.actions.job_sets import Change, JobMistake, JobSet, apply_jobs
 from meshcron.service.job_metadata import source_of
+from meshcron.service.schema import fields
+from meshcron.service.schema.bodies import JsonObject, kind
+from meshcron.service.schema.job_files import compact
+from meshcron.service.schema.job_schema import JobInput
+from meshcron.service.schema.json_types import Name, about
 
 SET_MAX = 200
 """The most jobs in one request. `meshcron apply` splits larger sets into several requests."""

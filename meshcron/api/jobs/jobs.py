@@ -23,13 +23,13 @@ from meshcron.api.base.job_writes import (
 from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import ETAG, IF_MATCH, IF_NONE_MATCH, JOB_EDIT, LOCATION, PAGE, RUN_ID, Parameter
 from meshcron.api.runs import runs
-from meshcron.api.schema import fields, forms
-from meshcron.api.schema.bodies import JsonObject
-from meshcron.api.schema.job_schema import JobInput, JobJson, RecentRunJson
-from meshcron.api.schema.job_warnings import managed_by_apply, warnings
-from meshcron.api.schema.json_types import about
 from meshcron.pacing import batches
 from meshcron.service.actions.jobs import NO_JOB, acknowledge, delete_job
+from meshcron.service.schema import fields, forms
+from meshcron.service.schema.bodies import JsonObject
+from meshcron.service.schema.job_schema import JobInput, JobJson, RecentRunJson
+from meshcron.service.schema.job_warnings import managed_by_apply, warnings
+from meshcron.service.schema.json_types import about
 from meshcron.service.timeline import usual_us
 
 RECENT_MAX = 100

@@ -10,12 +10,12 @@ from meshcron.api.base.handler import Handler
 from meshcron.api.base.job_writes import precondition
 from meshcron.api.base.operation import Section, operation
 from meshcron.api.base.parameters import IDEMPOTENCY_KEY
-from meshcron.api.schema import fields
-from meshcron.api.schema.bodies import JsonObject
-from meshcron.api.schema.json_types import Duration, Name, Time, about
 from meshcron.domain.pauses import FOR_GOOD_US, Paused, of_job
 from meshcron.errors import InvalidRequest
 from meshcron.service.actions.pauses import pause_job, pause_schedules, resume_schedules
+from meshcron.service.schema import fields
+from meshcron.service.schema.bodies import JsonObject
+from meshcron.service.schema.json_types import Duration, Name, Time, about
 from meshcron.text.times import instant_text
 
 

@@ -11,14 +11,14 @@ from tornado.httputil import HTTPFile, HTTPInputError, parse_multipart_form_data
 
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import JSON, Section, operation
-from meshcron.api.jobs.job_set import JobSet, restore_jobs
-from meshcron.api.schema.bodies import JsonObject, parse_object, printable
-from meshcron.api.schema.job_schema import JobInput
-from meshcron.api.schema.json_types import about
-from meshcron.api.schema.views import encode
 from meshcron.errors import InvalidRequest, TooLarge
 from meshcron.files import SAVE_AS_UTF_8, saved_text
 from meshcron.pacing import paced
+from meshcron.service.actions.job_sets import JobSet, restore_jobs
+from meshcron.service.schema.bodies import JsonObject, parse_object, printable
+from meshcron.service.schema.job_schema import JobInput
+from meshcron.service.schema.json_types import about
+from meshcron.service.schema.views import encode
 from meshcron.text import dkron
 
 JOBS_MAX = 1000

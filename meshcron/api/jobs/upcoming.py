@@ -9,13 +9,13 @@ from msgspec import Meta
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import END, START, TAGS, Parameter
-from meshcron.api.schema import fields
-from meshcron.api.schema.execution_json import JobTickJson, TickJson
-from meshcron.api.schema.json_types import about
 from meshcron.domain.model import HOUR_US, lowest_count
 from meshcron.pacing import paced
 from meshcron.service.cluster_views import fitting
 from meshcron.service.reads.upcoming import next_ticks
+from meshcron.service.schema import fields
+from meshcron.service.schema.execution_json import JobTickJson, TickJson
+from meshcron.service.schema.json_types import about
 from meshcron.service.timeline import usual_us
 from meshcron.text.times import instant_text
 

@@ -8,13 +8,13 @@ from typing import Annotated, TypedDict
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import Parameter
-from meshcron.api.schema import fields
-from meshcron.api.schema.json_types import Duration, From, Time, about
-from meshcron.api.schema.query import Query
 from meshcron.domain.model import DAY_US, SECOND_US
 from meshcron.errors import InvalidRequest
 from meshcron.pacing import batches
 from meshcron.service.reads.counts import Count, Counting
+from meshcron.service.schema import fields
+from meshcron.service.schema.json_types import Duration, From, Time, about
+from meshcron.service.schema.query import Query
 from meshcron.service.timeline import Window
 from meshcron.text.durations import go_format
 from meshcron.text.times import instant_text

@@ -8,12 +8,12 @@ from typing import Annotated, NotRequired, TypedDict
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import END, START, TOTAL_COUNT, Parameter
-from meshcron.api.schema.json_types import From, Time, about
-from meshcron.api.schema.query import Query
 from meshcron.domain.model import DAY_US
 from meshcron.errors import InvalidRequest
 from meshcron.pacing import paced
 from meshcron.service.reads.day import JobDay, day_of, jobs_of_day
+from meshcron.service.schema.json_types import From, Time, about
+from meshcron.service.schema.query import Query
 from meshcron.service.timeline import Mark, Window, hours_around, marks
 from meshcron.text.times import instant_text
 

@@ -8,12 +8,12 @@ from typing import Annotated, Any
 
 from meshcron.api.base.operation import Listing
 from meshcron.api.base.parameters import Parameter
-from meshcron.api.schema.execution_json import ExecutionJson, execution_json
-from meshcron.api.schema.json_types import about
-from meshcron.api.schema.query import Paging
 from meshcron.domain.model import Execution, Selection
 from meshcron.errors import InvalidRequest
 from meshcron.pacing import batches
+from meshcron.service.schema.execution_json import ExecutionJson, execution_json
+from meshcron.service.schema.json_types import about
+from meshcron.service.schema.query import Paging
 from meshcron.service.service import Service
 
 NATURAL = frozenset({"id", "started_at", "scheduled_at", "group", "run_id"})

@@ -15,17 +15,23 @@ from meshcron.api.runs import execution_list
 from meshcron.api.runs.counts import SINCE, UNTIL
 from meshcron.api.runs.execution_list import OUTPUT_SIZE_LIMIT, PAGE_ROWS
 from meshcron.api.runs.runs import KilledRunJson, kill_json
-from meshcron.api.schema import fields
-from meshcron.api.schema.execution_json import WAITING, ExecutionJson, ExecutionStatus, execution_json, execution_status
-from meshcron.api.schema.job_schema import JobJson
-from meshcron.api.schema.json_types import Name
-from meshcron.api.schema.query import Query
 from meshcron.domain.model import OUTPUT_TAIL_BYTES, Execution, Status
 from meshcron.errors import InvalidRequest, NoLeader, UnknownExecution
 from meshcron.pacing import paced
 from meshcron.service.actions.jobs import clear_history
 from meshcron.service.actions.runs import kill_execution
 from meshcron.service.reads.executions import read_output
+from meshcron.service.schema import fields
+from meshcron.service.schema.execution_json import (
+    WAITING,
+    ExecutionJson,
+    ExecutionStatus,
+    execution_json,
+    execution_status,
+)
+from meshcron.service.schema.job_schema import JobJson
+from meshcron.service.schema.json_types import Name
+from meshcron.service.schema.query import Query
 from meshcron.service.service import Service
 
 if TYPE_CHECKING:

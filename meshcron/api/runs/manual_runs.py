@@ -11,15 +11,15 @@ from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Section, operation
 from meshcron.api.base.parameters import IF_MATCH
 from meshcron.api.runs import runs
-from meshcron.api.schema import fields, forms
-from meshcron.api.schema.bodies import JsonObject, printable
-from meshcron.api.schema.job_schema import ANNOTATIONS, JobJson, optional
 from meshcron.domain.job_fields import HISTORY_RUNS_MAX
 from meshcron.domain.model import FACT_PREFIX, History, Job, has_tags, without_counts
 from meshcron.errors import InvalidRequest
 from meshcron.service.actions.runs import run_command
 from meshcron.service.admin.credentials import new_id
 from meshcron.service.cluster_views import LEFT
+from meshcron.service.schema import fields, forms
+from meshcron.service.schema.bodies import JsonObject, printable
+from meshcron.service.schema.job_schema import ANNOTATIONS, JobJson, optional
 
 WHERE = ("agents", "tags", "all")
 """Keys of a command that say where it runs."""

@@ -10,13 +10,13 @@ from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import EVENTS, TEXT, Section, operation
 from meshcron.api.base.parameters import Parameter
 from meshcron.api.runs.runs import OVER_HEADER
-from meshcron.api.schema import fields, views
-from meshcron.api.schema.execution_json import execution_json
-from meshcron.api.schema.json_types import about
 from meshcron.domain.model import Execution
 from meshcron.errors import NoLeader
 from meshcron.formats.api_constants import OFFSET, OVER
 from meshcron.service.reads.executions import read_output
+from meshcron.service.schema import fields, views
+from meshcron.service.schema.execution_json import execution_json
+from meshcron.service.schema.json_types import about
 from meshcron.service.service import COMMIT_WAIT_SECONDS
 from meshcron.service.sources import OutputChunk
 

@@ -15,15 +15,15 @@ from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import ETAG, IDEMPOTENCY_KEY, IF_MATCH, PAGE, RUN_ID, Parameter
 from meshcron.api.runs import execution_list
 from meshcron.api.runs.execution_list import OUTPUT_SIZE_LIMIT
-from meshcron.api.schema import fields, forms
-from meshcron.api.schema.execution_json import ExecutionJson
-from meshcron.api.schema.job_schema import JobJson
-from meshcron.api.schema.json_types import Texts, about
 from meshcron.domain.commands import JobResponse
 from meshcron.errors import InvalidRequest
 from meshcron.formats.api_constants import OVER
 from meshcron.service.actions.runs import KillResult, kill_run, run_job
 from meshcron.service.reads.executions import is_over
+from meshcron.service.schema import fields, forms
+from meshcron.service.schema.execution_json import ExecutionJson
+from meshcron.service.schema.job_schema import JobJson
+from meshcron.service.schema.json_types import Texts, about
 
 WAIT_SECONDS_MAX = 3600.0
 """The limit of `?wait=`. No client holds a connection open for longer."""

@@ -9,11 +9,11 @@ from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Section, operation
 from meshcron.api.base.parameters import Parameter
 from meshcron.api.runs.counts import DAYS_MAX, Outcomes, outcomes
-from meshcron.api.schema.execution_json import JobTickJson
-from meshcron.api.schema.json_types import Time, about
 from meshcron.domain.model import DAY_US, MINUTE_US, SECOND_US, Status
 from meshcron.service.cluster_views import ALIVE
 from meshcron.service.reads.counts import Counting
+from meshcron.service.schema.execution_json import JobTickJson
+from meshcron.service.schema.json_types import Time, about
 from meshcron.service.timeline import Window
 from meshcron.text.times import instant_text
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from typing import ClassVar
 
-from meshcron.api.cluster.audit import AuditEntry, search
+from meshcron.service.reads.audit import AuditEntry, search
 from meshcron.text.times import instant_us
 from meshcron.web.page import Page
 from meshcron.web.widgets.markup import Markup, tag

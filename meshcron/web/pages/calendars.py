@@ -10,9 +10,9 @@ from typing import Any, ClassVar
 
 from msgspec import Struct
 
-from meshcron.api.jobs.calendars import calendar_json
-from meshcron.api.schema import fields
 from meshcron.errors import Conflict, InvalidRequest
+from meshcron.service.reads.calendars import calendar_json
+from meshcron.service.schema import fields
 from meshcron.web.page import Page
 from meshcron.web.widgets import links
 from meshcron.web.widgets.form_fields import FormFields

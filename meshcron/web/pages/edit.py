@@ -11,7 +11,6 @@ from zoneinfo import ZoneInfo
 from msgspec import Struct
 from msgspec.structs import replace
 
-from meshcron.api.schema import fields, forms
 from meshcron.domain.job_fields import BLANK_JOB
 from meshcron.domain.model import OS_TAG, Job
 from meshcron.errors import (
@@ -27,6 +26,7 @@ from meshcron.service.actions.jobs import as_stored, save_job
 from meshcron.service.actions.runs import run_job
 from meshcron.service.cluster_views import ALIVE, MemberView, fitting
 from meshcron.service.job_metadata import own_metadata
+from meshcron.service.schema import fields, forms
 from meshcron.service.sources import Explained
 from meshcron.web.page import Page
 from meshcron.web.widgets import form_fields, job_form, job_yaml, links, where

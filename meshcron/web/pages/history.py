@@ -11,13 +11,13 @@ from typing import ClassVar
 
 from msgspec import Struct
 
-from meshcron.api.schema import fields
 from meshcron.domain.model import DAY_US, HOUR_US, MINUTE_US, Execution, Status
 from meshcron.domain.results import FAILURES
 from meshcron.errors import InvalidRequest
 from meshcron.pacing import paced
 from meshcron.service.job_cache import JobCache
 from meshcron.service.reads.counts import Count, Counting
+from meshcron.service.schema import fields
 from meshcron.service.service import Service
 from meshcron.service.timeline import RunSummary, Window, run_of
 from meshcron.web.page import Page

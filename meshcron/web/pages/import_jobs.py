@@ -7,9 +7,9 @@ from typing import ClassVar
 
 from msgspec.structs import replace
 
-from meshcron.api.jobs.import_plan import ImportPlan, Planned
-from meshcron.api.schema import fields
 from meshcron.errors import InvalidRequest, MeshcronError
+from meshcron.service.actions.crontab_import import ImportPlan, Planned
+from meshcron.service.schema import fields
 from meshcron.text.cron_environment import UNLIKE_CRON
 from meshcron.text.crontab import DIALECTS
 from meshcron.web.page import Form, Page

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from meshcron.api.schema import fields, forms
 from meshcron.domain.commands import JobView
 from meshcron.domain.model import notified_receivers
 from meshcron.domain.pauses import of_job
@@ -15,6 +14,7 @@ from meshcron.service.actions.jobs import acknowledge, delete_job, set_disabled
 from meshcron.service.actions.pauses import pause_job
 from meshcron.service.actions.runs import allowed_machines, run_job
 from meshcron.service.reads.chains import chain_of
+from meshcron.service.schema import fields, forms
 from meshcron.service.seen import seen_of
 from meshcron.service.sources import JobAttributes
 from meshcron.service.timeline import usual_us

@@ -13,11 +13,11 @@ from meshcron.api.access.proxy import scheme
 from meshcron.api.access.session import LINK_US, SESSION_US
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Section, operation
-from meshcron.api.schema.json_types import about
 from meshcron.domain.model import SECOND_US
 from meshcron.errors import Forbidden, Unauthenticated
 from meshcron.service.admin.credentials import new_id, token_hash
 from meshcron.service.forwarder import ForwardedResponse
+from meshcron.service.schema.json_types import about
 from meshcron.web.page import Page
 from meshcron.web.widgets import links
 

@@ -9,11 +9,11 @@ from typing import Any, ClassVar
 from msgspec import Struct
 
 from meshcron.api.base.context import Context
-from meshcron.api.cluster.receiver_form import recipients
 from meshcron.domain.notices import FORMATS, NO_MACHINE_ALERTS, Delivery, EventType, Receiver, ReceiverTestResult
 from meshcron.errors import Conflict, InvalidRequest
 from meshcron.service.admin.credentials import new_id
 from meshcron.service.admin.receivers import Receivers, last_delivery, receiver_of
+from meshcron.service.schema.receiver_form import recipients
 from meshcron.text.headers import header_lines
 from meshcron.text.receivers import redacted_address
 from meshcron.web.page import Page

@@ -7,12 +7,12 @@ from http import HTTPStatus
 from types import MappingProxyType
 from typing import ClassVar
 
-from meshcron.api.cluster.receiver_form import receiver_variants
-from meshcron.api.schema.forms import token_form
 from meshcron.domain.backups import BACKUP_AGE_US_MAX
 from meshcron.domain.model import History
 from meshcron.errors import Conflict, InvalidRequest, NotFound
 from meshcron.service.admin.secrets import secret_of
+from meshcron.service.schema.forms import token_form
+from meshcron.service.schema.receiver_form import receiver_variants
 from meshcron.web.page import Form, Page, unknown_action
 from meshcron.web.pages import notify
 from meshcron.web.widgets import links

@@ -13,8 +13,6 @@ from collections.abc import Iterable, Mapping
 from typing import Any, assert_never
 from zlib import crc32
 
-from meshcron.api.schema import fields, http_jobs
-from meshcron.api.schema.bodies import JsonObject, parse_object, printable
 from meshcron.domain import field_types as types
 from meshcron.domain.field_types import Field
 from meshcron.domain.job_fields import ALL_FIELDS, REQUEST_FIELDS, default_of
@@ -22,6 +20,8 @@ from meshcron.domain.model import HOST_TAG, OS_TAG, Job, on_one_agent, tag_and_c
 from meshcron.errors import InvalidRequest
 from meshcron.formats.api_constants import NO_RECEIVERS
 from meshcron.service.job_metadata import own_metadata
+from meshcron.service.schema import fields, http_jobs
+from meshcron.service.schema.bodies import JsonObject, parse_object, printable
 from meshcron.text.durations import typed_format
 from meshcron.text.times import instant_text
 

@@ -8,11 +8,11 @@ from types import MappingProxyType
 
 from msgspec.structs import replace
 
-from meshcron.api.schema import forms, views
-from meshcron.api.schema.bodies import JsonObject, merge_patch
-from meshcron.api.schema.job_files import compact, refuse_unknown_keys
 from meshcron.domain.model import Job
 from meshcron.errors import InvalidRequest, MissingField
+from meshcron.service.schema import forms, views
+from meshcron.service.schema.bodies import JsonObject, merge_patch
+from meshcron.service.schema.job_files import compact, refuse_unknown_keys
 from meshcron.web.widgets.job_fields import Texts, merged, patch
 
 VALUES_MAX = 10_000

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from datetime import UTC, datetime, tzinfo
 
-from meshcron.api.schema.bodies import printable
 from meshcron.domain.model import DAY_US, SECOND_US, Job
 from meshcron.domain.pauses import FOR_GOOD_US, Paused
 from meshcron.errors import InvalidRequest
+from meshcron.service.schema.bodies import printable
 from meshcron.text.durations import ALMOST_AN_HOUR_US, rounded, short
 from meshcron.web.widgets.markup import Markup, join, tag
 

@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from meshcron.api.schema.job_files import DERIVED
-from meshcron.api.schema.views import definition
 from meshcron.domain.model import Job
+from meshcron.service.schema.job_files import DERIVED
+from meshcron.service.schema.views import definition
 from tests.integration.agent.real_agent import RealAgent, environment, meshcron, wait_for
 from tests.unit.api.jobs.test_job_sets import EVERY_FIELD
 

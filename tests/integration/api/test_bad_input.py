@@ -14,7 +14,7 @@ from urllib.parse import quote
 import psutil
 import pytest
 
-from meshcron.api.schema import forms
+from meshcron.service.schema import forms
 from tests.integration.agent.real_agent import RealAgent
 from tests.unit.api.api_client import Respond
 from tests.unit.api.api_fake import SECRETS

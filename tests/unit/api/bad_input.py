@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from meshcron.api.schema.bodies import DIGITS_MAX
+from meshcron.service.schema.bodies import DIGITS_MAX
 from tests.unit.api.api_client import Respond
 from tests.unit.api.api_fake import SECRETS
 

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from meshcron.api import routes as app
-from meshcron.api.schema import forms
-from meshcron.api.schema.job_schema import JobInput
+from meshcron.service.schema import forms
+from meshcron.service.schema.job_schema import JobInput
 from tests import api_reference
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import FakeCluster

@@ -17,9 +17,9 @@ from meshcron.api.access.settings import ApiSettings
 from meshcron.api.application import DRAIN_BYTES_MAX
 from meshcron.api.base.streams import MALFORMED
 from meshcron.api.routes import make_app
-from meshcron.api.schema import views
 from meshcron.api.server import serve
 from meshcron.domain.commands import JobView
+from meshcron.service.schema import views
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import FakeCluster
 from tests.unit.virtual_time import AdvanceableLoop

@@ -82,7 +82,7 @@ def test_many_starts_of_one_moment_are_cut_into_entries() -> None:
 
 def test_a_backoff_that_overflows() -> None:
     book = Book()
-    book.put(retries=1000, retry_backoff=100.0)  # both allowed by api/schema/forms.py; delay 0
+    book.put(retries=1000, retry_backoff=100.0)  # both allowed by service/schema/forms.py; delay 0
     execution = book.launch(1).opened[0]
     for _ in range(160):
         book.end(execution, success=False)

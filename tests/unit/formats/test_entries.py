@@ -11,8 +11,6 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.api.access.settings import HEADER_BYTES_MAX
-from meshcron.api.schema.fields import NAME_BYTES_MAX, TAG_CHANGES_MAX
-from meshcron.api.schema.forms import RUN_ENV_BYTES_MAX
 from meshcron.core.catalog.state.notice_queues import ERROR_CHARS_MAX
 from meshcron.core.chunks import ENTRY_ITEMS_BYTES, json_bytes, pieces
 from meshcron.core.leader import notifier, reports
@@ -37,6 +35,8 @@ from meshcron.formats import entries
 from meshcron.formats.entries import ENTRY_BYTES_MAX, Entry, Intent
 from meshcron.formats.messages import ResultItem, StartedItem
 from meshcron.net.codec import CLUSTER_LETTERS_MAX, INTEGER_MAX, MESSAGE_BYTES_MAX
+from meshcron.service.schema.fields import NAME_BYTES_MAX, TAG_CHANGES_MAX
+from meshcron.service.schema.forms import RUN_ENV_BYTES_MAX
 from meshcron.text.values import TAG_BYTES_MAX
 
 WORST = "\x01"

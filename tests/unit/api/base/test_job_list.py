@@ -17,9 +17,9 @@ from hypothesis import strategies as st
 from meshcron import pacing
 from meshcron.api.base import job_list
 from meshcron.api.base.job_list import COLUMNS, JobLists
-from meshcron.api.schema.query import Query
 from meshcron.errors import InvalidRequest
 from meshcron.service.last_run import LastRuns
+from meshcron.service.schema.query import Query
 from tests.unit.api.api_fake import FakeCluster
 
 

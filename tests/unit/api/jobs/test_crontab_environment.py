@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from meshcron.api.jobs.crontab_environment import with_umask_in_command
+from meshcron.service.actions.crontab_environment import with_umask_in_command
 from meshcron.text.crontab import TAKEN_OVER
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import FakeCluster

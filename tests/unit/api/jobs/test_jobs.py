@@ -7,11 +7,11 @@ from typing import Any
 import msgspec
 import pytest
 
-from meshcron.api.schema import forms
 from meshcron.domain.commands import PutJob
 from meshcron.domain.model import Status
 from meshcron.errors import NoLeader, OutcomeUnknown, PreconditionFailed
 from meshcron.service import service
+from meshcron.service.schema import forms
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import SECRETS, FakeCluster
 from tests.unit.api.bad_input import BAD_NAMES

@@ -15,11 +15,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from meshcron.api.routes import error_response
-from meshcron.api.schema.job_warnings import no_agent
 from meshcron.cli.jobs import add
 from meshcron.cli.jobs.job_options import command_line
 from meshcron.domain.model import Job
 from meshcron.errors import Conflict, InvalidRequest, InvalidSchedule, MeshcronError, PreconditionFailed, TooLarge
+from meshcron.service.schema.job_warnings import no_agent
 from tests.unit.cli.conftest import Reply, make_job, make_member, refused
 
 

@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from meshcron.api.schema.execution_json import WAITING
 from meshcron.cli.base.times import iso
 from meshcron.cli.runs import executions
 from meshcron.cli.runs.executions import OPEN, PAGE_SIZE, STATUSES, kill_lines
 from meshcron.domain.model import Status
+from meshcron.service.schema.execution_json import WAITING
 
 NEVER = "0001-01-01T00:00:00Z"
 SENT = "Sent SIGTERM to {} of job hello. SIGKILL follows in 10 s if it is still running.\n"

@@ -6,7 +6,6 @@ from itertools import pairwise
 
 import pytest
 
-from meshcron.api.schema.forms import RUN_ENV_BYTES_MAX
 from meshcron.core.chunks import json_bytes
 from meshcron.core.leader.dispatch import order_bytes
 from meshcron.domain import commands
@@ -27,6 +26,7 @@ from meshcron.formats.messages import (
     StopAckItem,
 )
 from meshcron.net.codec import INTEGER_MAX
+from meshcron.service.schema.forms import RUN_ENV_BYTES_MAX
 from tests.unit.core.disk import second
 from tests.unit.core.lab import TURN_US, Lab
 

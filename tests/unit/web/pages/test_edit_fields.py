@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from meshcron.api.schema.forms import job_form, job_patch
 from meshcron.domain.job_fields import ALL_FIELDS
 from meshcron.domain.model import Job
+from meshcron.service.schema.forms import job_form, job_patch
 from meshcron.web.widgets.job_fields import form_values, normalized, patch
 from tests.browser.demo import DemoCluster
 from tests.unit.api.jobs.test_job_sets import EVERY_FIELD

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from meshcron.api.schema.http_jobs import KEYS
+from meshcron.service.schema.http_jobs import KEYS
 from tests.unit.web.pages.test_edit import fields, new_form
 from tests.unit.web.test_pages import EVIL, page
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from meshcron.api.schema.forms import job_patch
 from meshcron.domain.model import SECOND_US, History, Job, Limits
 from meshcron.domain.notices import NotifyRule
 from meshcron.errors import InvalidRequest
+from meshcron.service.schema.forms import job_patch
 from meshcron.web.widgets.job_fields import Texts, checksums, form_values, merged, normalized, patch
 
 SYSTEMS = ["linux", "linux", "darwin"]

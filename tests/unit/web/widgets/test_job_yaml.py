@@ -7,8 +7,8 @@ from html import unescape
 import pytest
 from msgspec.structs import replace
 
-from meshcron.api.schema.forms import job_form
 from meshcron.service.job_metadata import SOURCE
+from meshcron.service.schema.forms import job_form
 from meshcron.web.widgets import job_yaml
 from tests.unit.api.api_fake import FakeCluster
 from tests.unit.api.jobs.test_job_sets import EVERY_FIELD

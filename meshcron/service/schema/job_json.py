@@ -8,13 +8,13 @@ from typing import Any, assert_never
 
 from msgspec import Struct
 
-from meshcron.api.schema import fields
-from meshcron.api.schema.bodies import JsonObject
-from meshcron.api.schema.fields import Check
 from meshcron.domain import field_types as types
 from meshcron.domain.field_types import Field, FieldType
 from meshcron.domain.job_fields import default_of
 from meshcron.errors import InvalidRequest
+from meshcron.service.schema import fields
+from meshcron.service.schema.bodies import JsonObject
+from meshcron.service.schema.fields import Check
 from meshcron.text.durations import go_format
 from meshcron.text.times import instant_text
 

@@ -11,10 +11,10 @@ import unicodedata
 from collections.abc import Callable, Mapping
 from typing import TypeVar
 
-from meshcron.api.schema.bodies import JsonObject, kind, printable
 from meshcron.domain.field_types import LINE_CHARS_MAX
 from meshcron.domain.model import SECOND_US
 from meshcron.errors import InvalidRequest
+from meshcron.service.schema.bodies import JsonObject, kind, printable
 from meshcron.text import values
 from meshcron.text.receivers import MAIL_ADDRESS
 from meshcron.text.times import instant_us

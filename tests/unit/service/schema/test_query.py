@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from meshcron.api.schema.query import Paging, Query
 from meshcron.errors import InvalidRequest
+from meshcron.service.schema.query import Paging, Query
 
 
 def test_values() -> None:

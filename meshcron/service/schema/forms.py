@@ -12,9 +12,6 @@ from typing import Any
 
 import msgspec
 
-from meshcron.api.schema import fields, http_jobs, job_json, views
-from meshcron.api.schema.bodies import JsonObject, merge_patch, printable
-from meshcron.api.schema.fields import Check
 from meshcron.domain.field_types import Map, Object, Time
 from meshcron.domain.job_fields import BLANK_JOB, FIELDS, keys_of
 from meshcron.domain.model import JOB_BYTES_MAX, ROLES, Job
@@ -22,6 +19,9 @@ from meshcron.errors import InvalidRequest, MissingField, TooLarge
 from meshcron.formats.api_constants import MANUALLY
 from meshcron.service.admin.tokens import TokenForm
 from meshcron.service.job_metadata import keep_marks
+from meshcron.service.schema import fields, http_jobs, job_json, views
+from meshcron.service.schema.bodies import JsonObject, merge_patch, printable
+from meshcron.service.schema.fields import Check
 from meshcron.text.sizes import size_bytes
 from meshcron.text.times import with_midnight
 

@@ -13,9 +13,9 @@ from hypothesis import strategies as st
 from meshcron.api.cluster.members import member_json
 from meshcron.api.cluster.status import status_json
 from meshcron.api.cluster.tokens import token_json
-from meshcron.api.schema import views
-from meshcron.api.schema.execution_json import execution_json, last_bytes
 from meshcron.domain.model import SECOND_US, Execution, Status, Token
+from meshcron.service.schema import views
+from meshcron.service.schema.execution_json import execution_json, last_bytes
 from meshcron.text.times import NEVER
 from tests.unit.api.api_fake import FakeCluster
 

@@ -11,9 +11,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from meshcron.api.schema import fields
 from meshcron.domain.model import SECOND_US
 from meshcron.errors import InvalidRequest
+from meshcron.service.schema import fields
 
 GOOD: list[tuple[Any, object, object]] = [
     (fields.line(), "", ""),

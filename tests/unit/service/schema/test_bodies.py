@@ -11,8 +11,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from meshcron.api.schema.bodies import DEPTH_MAX, VALUES_MAX, kind, merge_patch, parse, parse_object, printable
 from meshcron.errors import InvalidRequest
+from meshcron.service.schema.bodies import DEPTH_MAX, VALUES_MAX, kind, merge_patch, parse, parse_object, printable
 from tests.unit.api.bad_input import HUGE_BODIES, REFUSED_BODIES
 
 MIB = 1024 * 1024

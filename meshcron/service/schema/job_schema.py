@@ -5,11 +5,11 @@ from typing import TYPE_CHECKING, Annotated, Any, NotRequired, TypedDict, assert
 
 from msgspec import Meta
 
-from meshcron.api.schema.json_types import Duration, Name, Time, about, one_of
 from meshcron.domain import field_types as types
 from meshcron.domain.field_types import Field, FieldType
 from meshcron.domain.job_fields import FIELDS, default_of, default_text
 from meshcron.domain.model import SecretForm
+from meshcron.service.schema.json_types import Duration, Name, Time, about, one_of
 
 _MAP_VALUES: dict[str, Any] = {"secrets": SecretForm, "maps": dict[str, str]}
 """The type of the values of a map, unless they are strings."""

@@ -8,17 +8,17 @@ from collections.abc import Iterable
 from datetime import UTC, datetime
 from typing import NamedTuple, cast
 
-from meshcron.api.jobs.crontab_environment import CronEnvironment, outdated, with_umask_in_command
-from meshcron.api.schema import fields, forms
-from meshcron.api.schema.bodies import JsonObject
 from meshcron.domain.commands import PutJob
 from meshcron.domain.model import SECOND_US, Job
 from meshcron.errors import Conflict, InvalidRequest
 from meshcron.pacing import paced
+from meshcron.service.actions.crontab_environment import CronEnvironment, outdated, with_umask_in_command
 from meshcron.service.actions.jobs import NO_JOB, save_job
 from meshcron.service.caller import Caller
 from meshcron.service.job_cache import JobCache
 from meshcron.service.job_metadata import with_source
+from meshcron.service.schema import fields, forms
+from meshcron.service.schema.bodies import JsonObject
 from meshcron.service.service import Service
 from meshcron.text import crontab
 from meshcron.text.crontab import Line

@@ -10,14 +10,14 @@ from typing import Any
 
 import ujson
 
-from meshcron.api.schema import job_json
-from meshcron.api.schema.bodies import JsonObject
-from meshcron.api.schema.job_schema import JobJson, JobStateJson
 from meshcron.domain.commands import JobView
 from meshcron.domain.job_fields import BLANK_JOB, FIELDS
 from meshcron.domain.model import Job
 from meshcron.service.job_metadata import own_metadata
 from meshcron.service.last_run import LastRun
+from meshcron.service.schema import job_json
+from meshcron.service.schema.bodies import JsonObject
+from meshcron.service.schema.job_schema import JobJson, JobStateJson
 from meshcron.service.seen import seen_of
 from meshcron.text.durations import go_format
 from meshcron.text.times import NEVER, instant_text

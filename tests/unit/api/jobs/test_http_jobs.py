@@ -8,10 +8,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from meshcron.api.schema import forms, http_jobs, views
 from meshcron.errors import InvalidRequest
 from meshcron.formats.entries import JobPut
 from meshcron.formats.protocol import PROTOCOL_SCHEMA
+from meshcron.service.schema import forms, http_jobs, views
 from tests.unit.api.api_client import Client
 
 

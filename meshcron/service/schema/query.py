@@ -9,9 +9,9 @@ from typing import Any, TypeVar
 
 from msgspec import Struct
 
-from meshcron.api.schema import fields
-from meshcron.api.schema.bodies import printable
 from meshcron.errors import InvalidRequest
+from meshcron.service.schema import fields
+from meshcron.service.schema.bodies import printable
 
 INDEX_MAX = 2**53
 """The largest integer parameter. Every JSON client can represent it exactly."""

@@ -11,10 +11,10 @@ from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
-from meshcron.api.schema import fields, job_json
 from meshcron.domain.job_fields import ALL_FIELDS, REQUEST_FIELDS
 from meshcron.domain.model import Job
 from meshcron.errors import InvalidRequest, MissingField
+from meshcron.service.schema import fields, job_json
 
 KEYS = tuple(field.name for field in REQUEST_FIELDS)
 """The members of `executor_config` that describe the request."""

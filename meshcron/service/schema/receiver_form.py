@@ -9,12 +9,12 @@ from zoneinfo import ZoneInfo
 
 from msgspec.structs import replace
 
-from meshcron.api.schema import fields
-from meshcron.api.schema.bodies import JsonObject, parse
-from meshcron.api.schema.json_types import Name, Texts, about, one_of
 from meshcron.domain.notices import DEFAULT_EVENTS, FORMATS, MACHINE_EVENTS, RECEIVER_EVENTS, Receiver
 from meshcron.errors import InvalidRequest
 from meshcron.formats.api_constants import RECEIVER_KINDS
+from meshcron.service.schema import fields
+from meshcron.service.schema.bodies import JsonObject, parse
+from meshcron.service.schema.json_types import Name, Texts, about, one_of
 from meshcron.text import receivers
 
 PING_EVENTS = ("success", "failure", "missed")

@@ -9,17 +9,17 @@ from typing import Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
-from meshcron.api.schema import forms
-from meshcron.api.schema.bodies import JsonObject
-from meshcron.api.schema.job_files import compact, refuse_unknown_keys
-from meshcron.api.schema.job_warnings import likely_mistakes, paused_cluster
-from meshcron.api.schema.json_types import Mistake
 from meshcron.domain.commands import JobView, PutJob
 from meshcron.domain.model import Job, ResourceKind
 from meshcron.errors import InvalidRequest, InvalidSchedule
 from meshcron.service.actions.jobs import NO_JOB, as_stored, delete_job, save_job
 from meshcron.service.caller import Caller
 from meshcron.service.job_metadata import with_source
+from meshcron.service.schema import forms
+from meshcron.service.schema.bodies import JsonObject
+from meshcron.service.schema.job_files import compact, refuse_unknown_keys
+from meshcron.service.schema.job_warnings import likely_mistakes, paused_cluster
+from meshcron.service.schema.json_types import Mistake
 from meshcron.service.service import Service
 
 CONCURRENT_WRITES = 25

@@ -10,11 +10,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from meshcron.api.schema import forms, views
-from meshcron.api.schema.bodies import parse_object
 from meshcron.domain.model import SECOND_US, History, Job, Limits
 from meshcron.domain.notices import NotifyRule
 from meshcron.errors import InvalidRequest, TooLarge
+from meshcron.service.schema import forms, views
+from meshcron.service.schema.bodies import parse_object
 from tests.unit.api.bad_input import BAD_FIELDS, BAD_RUNS, BAD_TOKENS
 
 SEED = {

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from meshcron.api.schema import forms, views
-from meshcron.api.schema.bodies import JsonObject
 from meshcron.domain.field_types import Duration
 from meshcron.domain.job_fields import ALL_FIELDS, keys_of
 from meshcron.domain.model import Job
 from meshcron.errors import InvalidRequest
 from meshcron.formats.api_constants import MANUALLY
+from meshcron.service.schema import forms, views
+from meshcron.service.schema.bodies import JsonObject
 from meshcron.text.durations import typed_format
 
 DERIVED = frozenset({"id", "parent_job", "executor_config", "executor", "paused_by"})

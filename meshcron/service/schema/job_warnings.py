@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from meshcron.api.schema import forms, http_jobs
-from meshcron.api.schema.bodies import JsonObject, printable
 from meshcron.domain.model import Job, has_tags, without_counts
 from meshcron.service.cluster_views import LEFT, MemberView
 from meshcron.service.job_metadata import source_of
+from meshcron.service.schema import forms, http_jobs
+from meshcron.service.schema.bodies import JsonObject, printable
 from meshcron.service.service import Service
 from meshcron.text import tag_warning
 

@@ -8,11 +8,11 @@ from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
-from meshcron.api.schema import fields
-from meshcron.api.schema.bodies import JsonObject, printable
 from meshcron.domain.model import DEFAULT_UMASK, Job
 from meshcron.domain.notices import DEFAULT_EVENTS, EventType, Receiver
 from meshcron.errors import InvalidRequest
+from meshcron.service.schema import fields
+from meshcron.service.schema.bodies import JsonObject, printable
 from meshcron.text.cron_environment import FILES, UMASK, lacks_umask
 from meshcron.text.crontab import Line
 
