@@ -221,7 +221,7 @@ def make_app(
     context = Context(
         service=service,
         settings=settings,
-        authenticator=Authenticator(settings, service.token_by_hash, wall_clock_us, monotonic),
+        authenticator=Authenticator(settings, service.catalog.token_by_hash, wall_clock_us, monotonic),
         refusal=error_response,
         wall_clock_us=wall_clock_us,
         monotonic=monotonic,

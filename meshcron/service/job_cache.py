@@ -103,7 +103,7 @@ class JobCache:
 
     def _scan(self) -> tuple[Sequence[JobAttributes], Sequence[JobAttributes]]:
         """All jobs, and the jobs that need attention. Scans the jobs again only when the log index has changed."""
-        index = self.service.index(), self.service.index_on_disk()
+        index = self.service.index(), self.service.tables.applied_index()
         if (known := self._jobs.get(None, index)) is None:
             found = self.service.all_job_attributes()
             needing = [attrs for attrs in found if self.needs_attention(attrs)]
@@ -132,7 +132,7 @@ class JobCache:
         async for attrs in paced(
             [one for one in self.service.all_job_attributes() if not self.last_runs.is_known(one)]
         ):
-            if self.service.job_attributes(attrs.job.name) is not None:
+            if self.service.catalog.named(attrs.job.name) is not None:
                 self.last_runs.of(attrs)
         self.has_results = True
 
@@ -231,11 +231,11 @@ class JobCache:
             return ComingTicks(job.schedule, (), complete=True)
 
     def _explain(self, job: Job, count: int) -> Explained:
-        return self.service.explain(job.schedule, job.timezone, job.name, count, crontab_days=job.crontab_days)
+        return self.service.cluster.explain(job.schedule, job.timezone, job.name, count, crontab_days=job.crontab_days)
 
     def mended(self, run: RunSummary, name: str) -> RunSummary:
         """Marks a failed run as resolved if a later run succeeded or a user acknowledged the failure."""
-        attrs = self.service.job_attributes(name)
+        attrs = self.service.catalog.named(name)
         if attrs is None or run.status not in FAILURES:
             return run
         good = self.last_runs.succeeded_us(attrs) > run.finished_us > 0

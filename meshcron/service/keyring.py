@@ -65,19 +65,19 @@ class Keyring:
             if self.vault.may_seal_with(key.body):
                 return key
         name, body = self.vault.new_data_key()
-        return await self._service.put_resource(PutResource(Resource("secret", name, body), actor))
+        return await self._service.write(Resource, PutResource(Resource("secret", name, body), actor))
 
     async def prepare_rotation(self, new: Vault) -> None:
         """Re-encrypt the data keys for the next cluster key, and stop using them for new values."""
         for key in self._own_data_keys():
             body = self.vault.protected_for(key.name, key.body, new, close=True)
-            await self._service.put_resource(PutResource(replace(key, body=body)))
+            await self._service.write(Resource, PutResource(replace(key, body=body)))
 
     async def finish_rotation(self, retired: Collection[str]) -> None:
         """Revoke the access of the `retired` cluster keys to all data keys."""
         for key in self._own_data_keys():
             if (body := self.vault.without(key.name, key.body, retired)) != key.body:
-                await self._service.put_resource(PutResource(replace(key, body=body), replaces=key))
+                await self._service.write(Resource, PutResource(replace(key, body=body), replaces=key))
 
     def _own_data_keys(self) -> list[Resource]:
         return [key for key in self.data_keys() if self.vault.has_key_of(key.body)]
@@ -115,11 +115,11 @@ class Keyring:
         changes a receiver at the same time.
         """
         plain = self.plain_receivers()
-        if not plain or self._service.agent().protocol < ENCRYPTED_SINCE:
+        if not plain or self._service.cluster.agent_view().protocol < ENCRYPTED_SINCE:
             return []
         for old, receiver in plain:
             new = resource_of(old.name, await self.encrypted(old.name, receiver))
-            await self._service.put_resource(PutResource(new, replaces=old))
+            await self._service.write(Resource, PutResource(new, replaces=old))
         return [old.name for old, _ in plain]
 
 

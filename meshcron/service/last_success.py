@@ -43,7 +43,7 @@ def last_success(service: Service, attrs: JobAttributes, agent: str, run_id: str
     for one in service.history(filters=earlier, limit=PAGE_ROWS):
         if one.run_id != run_id:
             return LastSuccess(agent, one.finished_wall_us, one.run_id)
-    if not service.has_pruned_successes(attrs.uid):
+    if not service.tables.has_pruned_successes(attrs.uid):
         return LastSuccess(agent, is_never=True)
     if attrs.last_success_wall_us < due_us and not service.history(filters=successes, limit=1):
         return LastSuccess("", attrs.last_success_wall_us)  # only the job's counters remember it
@@ -68,7 +68,7 @@ def _completed(service: Service, notice: Notice) -> Notice:
 
 
 def _looked_up(service: Service, notice: Notice) -> Notice:
-    execution, attrs = service.execution(notice.job, notice.execution_id), service.job_attributes(notice.job)
+    execution, attrs = service.execution(notice.job, notice.execution_id), service.catalog.named(notice.job)
     if attrs is None:
         raise UnknownJob(notice.job)
     found = last_success(service, attrs, notice.agent, notice.run_id, execution.scheduled_wall_us)

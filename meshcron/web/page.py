@@ -193,7 +193,7 @@ class Page(Handler):
     def _state(self) -> str:
         """A text that changes with the leader, and with each change in the cluster once that change is on disk."""
         service = self.context.service
-        return f"{service.index_on_disk()} {service.agent().leader}"
+        return f"{service.tables.applied_index()} {service.cluster.agent_view().leader}"
 
     def _form_key(self) -> str:
         tickets, caller = self.context.authenticator.tickets, self.clearance.caller
@@ -203,7 +203,10 @@ class Page(Handler):
         """The template variables of the common frame."""
         signed_in = self.clearance.caller is not None
         needing = self.job_cache.needing() if signed_in else []
-        agent, members = self.context.service.agent(), self.context.service.members() if signed_in else ()
+        agent, members = (
+            self.context.service.cluster.agent_view(),
+            self.context.service.cluster.member_views() if signed_in else (),
+        )
         return {
             "title": title,
             "here": self.HERE,

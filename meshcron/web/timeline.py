@@ -110,7 +110,7 @@ class Timeline:
 
     def _exists(self, attributes: JobAttributes) -> bool:
         """A job may be deleted while the timeline yields to the event loop."""
-        return self._service.job_attributes(attributes.job.name) is not None
+        return self._service.catalog.named(attributes.job.name) is not None
 
     def _distance_us(self, attributes: JobAttributes) -> float:
         """The shortest range that shows a past, current or upcoming run of a job."""

@@ -123,7 +123,7 @@ class Changes:
     def _note_lock(self, key: str) -> None:
         """Notes all jobs that use a lock whose holder changed, because they show the holder."""
         if key.startswith(LOCK):
-            for uid in self._service.jobs_with_lock(key.removeprefix(LOCK)):
+            for uid in self._service.catalog.jobs_with_lock(key.removeprefix(LOCK)):
                 self._note_job(uid)
 
     def turn(self) -> None:
@@ -152,7 +152,7 @@ class Changes:
     def _end_revoked(self) -> None:
         """Ends the streams whose token has expired or was revoked."""
         now_us = self._wall_clock_us()
-        valid = {one.id for one in self._service.tokens() if not 0 < one.expires_wall_us <= now_us}
+        valid = {one.id for one in self._service.catalog.tokens() if not 0 < one.expires_wall_us <= now_us}
         for client in [one for one in self._clients if one.token_id and one.token_id not in valid]:
             client.end()
 
@@ -165,7 +165,7 @@ class Changes:
             for name in set(self._names).difference(names):
                 self._note("job", name, name)
             self._names = names
-        members = {one.node_id: one for one in self._service.members()}
+        members = {one.node_id: one for one in self._service.cluster.member_views()}
         leader = next(((one.node_id, one.name) for one in members.values() if one.leader), ("", ""))
         if leader != self._leader:
             self._leader = leader

@@ -248,7 +248,7 @@ class Handler(RequestHandler):
         name = with_unix_user(caller.name, unquote(self.request.headers.get(UNIX_USER, "")))
         if not via:
             return f"{name}@{caller.address}"
-        agent = next((one.name for one in self.context.service.members() if one.node_id == via), via)
+        agent = next((one.name for one in self.context.service.cluster.member_views() if one.node_id == via), via)
         address = self.request.headers.get(ADDRESS_HEADER, "")
         return f"{name}@{address if ADDRESS.fullmatch(address) else 'unknown'}{VIA}{agent}"
 

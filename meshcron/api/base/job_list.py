@@ -113,7 +113,7 @@ class JobLists:
 
     def show(self, view: JobView) -> JobJson:
         """Renders a job for a response, including the fields that come from its executions."""
-        attrs = self._service.job_attributes(view.job.name)
+        attrs = self._service.catalog.named(view.job.name)
         last_run = None  # the job was just deleted, or has run since: a repeated write gets its first view again
         if attrs and (attrs.success_count, attrs.error_count) == (view.success_count, view.error_count):
             last_run = self._last_runs.of(attrs)
@@ -125,7 +125,7 @@ class JobLists:
             last_run,
             self._armed_us(view),
             self._service.wait_reason(view.uid),
-            self._service.waits_for(view),
+            self._service.catalog.waits_for(view.uid),
         )
 
     def _armed_us(self, view: JobView) -> int | None:
@@ -140,7 +140,7 @@ class JobLists:
 
     def last_status(self, name: str) -> str:
         """The worst outcome of the last finished run of a job; "" before the first."""
-        attrs = self._service.job_attributes(name)
+        attrs = self._service.catalog.named(name)
         return self._last_runs.of(attrs).status if attrs else ""
 
     def state(self, attrs: JobAttributes) -> str:
@@ -167,7 +167,7 @@ class JobLists:
     async def _find(self, wanted: Test | None, page: Paging) -> list[str]:
         """The names of all jobs that pass the filter, in the requested order."""
         key = self._service.job_status if page.sort == STATUS else COLUMNS[page.sort or "name"]
-        names, named = self._service.job_names(), self._service.job_attributes
+        names, named = self._service.job_names(), self._service.catalog.named
         pairs = (
             (key(attrs), name) if (attrs := named(name)) is not None and (wanted is None or wanted(attrs)) else None
             for name in names

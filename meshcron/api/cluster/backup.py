@@ -12,7 +12,7 @@ from meshcron.api.base.operation import Section, operation
 from meshcron.api.base.parameters import IDEMPOTENCY_KEY
 from meshcron.domain.backups import last_backup_resource
 from meshcron.domain.commands import PutResource
-from meshcron.domain.model import MINUTE_US
+from meshcron.domain.model import MINUTE_US, Resource
 from meshcron.errors import Conflict, InvalidRequest, NoLeader, OutcomeUnknown
 from meshcron.service.cluster_views import ALIVE
 from meshcron.service.schema import fields
@@ -48,7 +48,7 @@ class BackupHandler(Handler):
         is_replica = self.clearance.is_verified and (context.forwarder is None or context.forwarder.knows_tokens())
         if not is_replica or context.backup is None:
             raise self._use_a_voter()
-        if reason := context.service.why_not_ready():
+        if reason := context.service.cluster.why_not_ready():
             raise NoLeader(f"this agent's data may be out of date: {reason}")
         await self._written()
         self.stream_as(MEDIA_TYPE)
@@ -67,7 +67,9 @@ class BackupHandler(Handler):
         log.info("sent a backup to %s", self.actor)
 
     def _use_a_voter(self) -> Conflict:
-        voters = ", ".join(one.name for one in self.context.service.members() if one.voter and one.status == ALIVE)
+        voters = ", ".join(
+            one.name for one in self.context.service.cluster.member_views() if one.voter and one.status == ALIVE
+        )
         why = f"{self.context.settings.agent} has no copy of the cluster's data"
         return Conflict("agent", why, f"take the backup on a voter{f': {voters}' if voters else ''}")
 
@@ -75,7 +77,7 @@ class BackupHandler(Handler):
         service = self.context.service
         index = service.index()
         for _ in range(round(WRITTEN_SECONDS / POLL_SECONDS)):
-            if service.index_on_disk() >= index:
+            if service.tables.applied_index() >= index:
                 return
             await asyncio.sleep(POLL_SECONDS)
         raise NoLeader(f"this agent's disk has not stored the latest changes within {WRITTEN_SECONDS:g} s")
@@ -88,5 +90,5 @@ class LastBackupHandler(Handler):
         taken_us = fields.instant(self.body().get("taken_at"), "taken_at")
         if not 0 < taken_us <= self.context.wall_clock_us() + AHEAD_US:
             raise InvalidRequest("taken_at", "is missing or in the future", "check the clocks of the machines")
-        await self.context.service.put_resource(PutResource(last_backup_resource(taken_us), self.actor), self.key)
+        await self.context.service.write(Resource, PutResource(last_backup_resource(taken_us), self.actor), self.key)
         return {"taken_at": instant_text(taken_us)}

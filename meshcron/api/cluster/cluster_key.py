@@ -51,7 +51,7 @@ class ClusterKeyHandler(Handler):
     async def get(self) -> KeyStatus:
         found = await self.context.rotator.machines()
         machines = [KeyOfMachine(one.name, bool(one.key), **asdict(one.key or KeyReport())) for one in found]
-        return KeyStatus(self.context.service.agent().fingerprint, machines)
+        return KeyStatus(self.context.service.cluster.agent_view().fingerprint, machines)
 
 
 class RotateHandler(Handler):

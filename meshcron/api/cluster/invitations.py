@@ -77,7 +77,7 @@ def invitation_limits(body: JsonObject) -> tuple[int, int]:
 def _invitation_json(context: Context, invitation: Invitation) -> InvitationJson:
     return {
         "id": invitation.id,
-        "state": invitation.state(context.service.agent().fingerprint, context.wall_clock_us()),
+        "state": invitation.state(context.service.cluster.agent_view().fingerprint, context.wall_clock_us()),
         "uses": invitation.uses,
         "used_by": [use.name for use in invitation.used_by],
         "created_at": instant_text(invitation.created_wall_us),

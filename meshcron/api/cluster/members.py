@@ -62,7 +62,7 @@ TagChanges = Annotated[dict[str, str | None], about("The tags to assign, such as
 class MembersHandler(Handler):
     @operation(Section.CLUSTER, "local", "List the members", *PAGE)
     def get(self) -> Listing[MemberJson]:
-        return self.table([member_json(each) for each in self.context.service.members()])
+        return self.table([member_json(each) for each in self.context.service.cluster.member_views()])
 
 
 class MemberHandler(Handler):
@@ -104,7 +104,9 @@ class IsLeaderHandler(Handler):
     @operation(Section.CLUSTER, "local", "Check that this agent is the leader (404 if not)")
     def get(self) -> Leading:
         settings = self.context.settings
-        if not any(one.leader and one.node_id == settings.node_id for one in self.context.service.members()):
+        if not any(
+            one.leader and one.node_id == settings.node_id for one in self.context.service.cluster.member_views()
+        ):
             raise NotFound("leader", settings.agent)
         return {"leader": True}
 

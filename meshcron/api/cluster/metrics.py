@@ -84,14 +84,14 @@ class MetricsHandler(Handler):
 
 
 def _add_agent(metrics: Exposition, context: Context) -> None:
-    agent, members = context.service.agent(), context.service.members()
+    agent, members = context.service.cluster.agent_view(), context.service.cluster.member_views()
     own = next((one for one in members if one.name == agent.name), None)
     metrics.declare("info", "gauge", "The identity of this agent and its cluster.")
     identity = (label(name, getattr(agent, name)) for name in ("cluster", "fingerprint", "name", "version"))
     metrics.add("info", 1.0, ",".join(identity))
     for name, value, description in (
         ("up", 1, "1 if the process responds."),
-        ("ready", context.service.why_not_ready() is None, "1 if this agent can accept writes."),
+        ("ready", context.service.cluster.why_not_ready() is None, "1 if this agent can accept writes."),
         ("start_time_seconds", agent.started_wall_us / SECOND_US, "Unix time at which the process started."),
         ("is_leader", agent.leader == agent.name, "1 if this agent is the leader."),
         ("has_leader", bool(agent.leader), "1 if this agent knows a leader."),
@@ -126,7 +126,7 @@ async def _add_jobs(metrics: Exposition, context: Context) -> None:
     def add_job(name: str) -> None:
         for view in service.jobs([name]):
             failed = not view.job.disabled and lists.last_status(name) in FAILURES
-            _add_job(metrics, view, service.run_counts(view.uid), failed=failed)
+            _add_job(metrics, view, service.cluster.run_counts(view.uid), failed=failed)
 
     for _ in batches(map(add_job, service.job_names())):
         await lists.turnstile.wait()

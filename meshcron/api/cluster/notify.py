@@ -78,7 +78,7 @@ class ReceiversHandler(Handler):
     @operation(Section.NOTIFICATIONS, "viewer", "List the receivers", *PAGE)
     def get(self) -> Listing[ReceiverJson]:
         service, warnings = self.context.service, self.context.receivers.warnings
-        deliveries = service.deliveries()
+        deliveries = service.catalog.deliveries()
         return self.table(
             [_receiver_json(name, one, deliveries, warnings(name, one)) for name, one in service.receivers().items()]
         )
@@ -127,7 +127,7 @@ class ReceiverHandler(Handler):
 
     def _current(self, name: str, receiver: Receiver) -> ReceiverJson:
         warnings = self.context.receivers.warnings(name, receiver)
-        return _receiver_json(name, receiver, self.context.service.deliveries(), warnings)
+        return _receiver_json(name, receiver, self.context.service.catalog.deliveries(), warnings)
 
 
 class ReceiverTestHandler(Handler):

@@ -76,7 +76,7 @@ class StatusHandler(Handler):
 
     @operation(Section.CLUSTER, "local", "Show the status of this agent")
     def get(self) -> StatusJson:
-        return status_json(self.context.service.agent(), self.context.service.members())
+        return status_json(self.context.service.cluster.agent_view(), self.context.service.cluster.member_views())
 
 
 class DiagnosisHandler(Handler):
@@ -102,7 +102,7 @@ class VariablesHandler(Handler):
             "cmdline": ["meshcron"],
             "node": self.context.settings.agent,
             "memstats": {"Sys": resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024},  # Linux counts KiB
-            "mesh": _mesh(self.context.service.agent(), self.context.service.members()),
+            "mesh": _mesh(self.context.service.cluster.agent_view(), self.context.service.cluster.member_views()),
         }
 
 
@@ -119,7 +119,7 @@ class ReadyHandler(Handler):
 
     @operation(Section.MONITORING, "open", "Check that this agent can accept writes")
     def get(self) -> Health:
-        reason = self.context.service.why_not_ready()
+        reason = self.context.service.cluster.why_not_ready()
         if reason is not None:
             raise NoLeader(reason)
         return {"status": "ready"}
@@ -132,7 +132,7 @@ class OpenApiHandler(Handler):
     def get(self) -> dict[str, Any]:
         from meshcron.api.openapi import document  # noqa: PLC0415 - loaded on first use
 
-        described = document(self.settings["router"], self.context.service.agent().version)
+        described = document(self.settings["router"], self.context.service.cluster.agent_view().version)
         prefix = self.context.settings.prefix
         return described | {"servers": [{"url": prefix}]} if prefix else described
 

@@ -31,7 +31,7 @@ class TokenInput(TypedDict):
 class TokensHandler(Handler):
     @operation(Section.SECRETS, "admin", "List the tokens", *PAGE)
     def get(self) -> Listing[TokenJson]:
-        return self.table([token_json(each) for each in self.context.service.tokens()])
+        return self.table([token_json(each) for each in self.context.service.catalog.tokens()])
 
     @operation(Section.SECRETS, "admin", "Create a token", IDEMPOTENCY_KEY, LOCATION, body=TokenInput, statuses=(201,))
     async def post(self) -> TokenJson:

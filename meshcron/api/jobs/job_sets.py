@@ -55,7 +55,7 @@ class ExportHandler(Handler):
     async def get(self) -> Listing[JobInput]:
         source, service = self.query.text("source"), self.context.service
         names = sorted({fields.name(name, "name") for name in self.query.all("name")}) or service.job_names()
-        found = paced(map(service.job_attributes, names))
+        found = paced(map(service.catalog.named, names))
         jobs = [attrs.job async for attrs in found if attrs and (source is None or source_of(attrs.job) == source)]
         return Listing(batches(map(compact, jobs)))
 

@@ -80,7 +80,7 @@ class JobsHandler(Handler):
 
     def _recent(self, name: str, count: int) -> JsonObject:
         """The extra keys of `?recent=`: the schedule in words, the usual duration and the last runs."""
-        attrs = self.context.service.job_attributes(name) if count else None
+        attrs = self.context.service.catalog.named(name) if count else None
         if attrs is None:
             return {}
         job_cache, now_us = self.context.job_cache, self.context.wall_clock_us()

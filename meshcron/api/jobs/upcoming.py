@@ -55,7 +55,7 @@ class UpcomingHandler(Handler):
         ticks = await next_ticks(job_cache, now_us, now_us + hours * HOUR_US, page.start + most)
         usual_ms: dict[str, int] = {}
         async for name in paced({tick.name for tick in ticks[page.start :]}):
-            attrs = self.context.service.job_attributes(name)
+            attrs = self.context.service.catalog.named(name)
             usual_ms[name] = usual_us(job_cache.runs(attrs, now_us)) // 1000 if attrs else 0
         rows: list[JobTickJson] = [
             {"job": tick.name, "at": instant_text(tick.at_us), "usual_ms": usual_ms[tick.name]}
@@ -68,7 +68,7 @@ class MatchHandler(Handler):
     @operation(Section.CLUSTER, "viewer", "Find the machines that have the given tags", TAGS)
     def get(self) -> MatchJson:
         tags = fields.tags(dict(self.query.members("tags")), "tags")
-        agents = [member.name for member in fitting(tags, self.context.service.members())]
+        agents = [member.name for member in fitting(tags, self.context.service.cluster.member_views())]
         return {"agents": agents, "take": min(lowest_count(tags) or len(agents), len(agents))}
 
 
@@ -82,7 +82,7 @@ class NextTicksHandler(Handler):
     def get(self, name: str) -> Listing[TickJson]:
         """Lists the next ticks that no blackout, calendar or pause excludes."""
         job = self.context.service.job(fields.name(name, "name")).job
-        attrs = self.context.service.job_attributes(job.name)
+        attrs = self.context.service.catalog.named(job.name)
         count = self.query.whole("count", 1, TICKS_MAX) or NEXT_DEFAULT
         ticks = self.context.job_cache.next_ticks(attrs, self.context.wall_clock_us(), count) if attrs else []
         return Listing([[{"at": instant_text(tick)} for tick in ticks]])

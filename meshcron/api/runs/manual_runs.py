@@ -95,7 +95,7 @@ class ExecHandler(Handler):
         mark = (self.key or new_id())[:MARK_LETTERS]
         job = forms.job_form({**made, "name": f"exec-{_program(command)}{mark}", "schedule": "@manually"})
         wanted = without_counts(job.tags)
-        members = self.context.service.members()
+        members = self.context.service.cluster.member_views()
         if not any(has_tags(wanted, each.tags, each.facts) for each in members if each.status != LEFT):
             asked = ", ".join(f"{key}={value}" for key, value in wanted.items())
             raise InvalidRequest("tags", f"no machine has {printable(asked)}", '"meshcron members" shows their tags')

@@ -66,7 +66,7 @@ class StatsHandler(Handler):
         await self.context.job_cache.load_results()
         days = self.query.whole("days", 1, DAYS_MAX) or DAYS_DEFAULT
         context, now_us = self.context, self.context.wall_clock_us()
-        service, jobs, members = context.service, context.job_cache.jobs(), context.service.members()
+        service, jobs, members = context.service, context.job_cache.jobs(), context.service.cluster.member_views()
         return {
             "jobs": {
                 "total": len(jobs),
@@ -81,7 +81,7 @@ class StatsHandler(Handler):
                 "alive": sum(one.status == ALIVE for one in members),
                 "voters": sum(one.voter for one in members),
             },
-            "paused": service.agent().paused,
+            "paused": service.cluster.agent_view().paused,
             "stats": await self._by_day(days, now_us),
         }
 

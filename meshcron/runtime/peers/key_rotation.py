@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from meshcron.core.agent import Agent
 from meshcron.domain.commands import PutResource
-from meshcron.domain.model import Member
+from meshcron.domain.model import Member, Resource
 from meshcron.domain.rotation import KIND, NAME, KeyReport, MachineKey, Rotation, rotation_of
 from meshcron.errors import Conflict, MeshcronError, NoLeader, OutcomeUnknown, PreconditionFailed
 from meshcron.formats.messages import Call
@@ -129,7 +129,7 @@ class KeyRotation:
 
     async def machines(self) -> list[MachineKey]:
         """Ask every online member which key it uses."""
-        return list(await asyncio.gather(*map(self._machine, self._service.members())))
+        return list(await asyncio.gather(*map(self._machine, self._service.cluster.member_views())))
 
     async def _machine(self, member: MemberView) -> MachineKey:
         if member.node_id == self._identity.node_id:
@@ -164,13 +164,13 @@ class KeyRotation:
             self._check(old, fingerprint)
             if (KIND, NAME) not in self._agent.state.resources:
                 # This raises the protocol version, or names the machines to upgrade, before anything else changes.
-                await self._service.put_resource(PutResource(Rotation().as_resource()))
+                await self._service.write(Resource, PutResource(Rotation().as_resource()))
             before = self._agent.state.resources[KIND, NAME]
             await self._keyring.prepare_rotation(Vault(new.derive(LABEL)))
             self._check_no_removal()  # again, because a removal may have begun meanwhile
             rotation = replace(self._next_rotation(old, new), request=request)
             try:
-                await self._service.put_resource(PutResource(rotation.as_resource(), actor, replaces=before))
+                await self._service.write(Resource, PutResource(rotation.as_resource(), actor, replaces=before))
             except PreconditionFailed:
                 raise NoLeader("another change was in progress; try again") from None
             self.read_log()

@@ -2,7 +2,8 @@
 
 This is a separate program, so timeout, kill, output and at-most-once work as for any command. It reads the job's
 `executor_config` as JSON from standard input, because headers contain tokens and every user can read a process's
-arguments. It imports nothing from meshcron, so that it starts fast. service/schema/http_jobs.py has validated the values.
+arguments. It imports nothing from meshcron, so that it starts fast. service/schema/http_jobs.py has validated the
+values.
 """
 
 import base64

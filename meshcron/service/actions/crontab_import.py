@@ -179,7 +179,7 @@ class ImportPlan:
             return Planned(line.number, "left", {}, (f"stays with cron: {obstacle}",))
         body["name"] = same.name if same else self._free_name(line.command)
         job = with_source(forms.job_form(body), SOURCE)
-        service.check_job(PutJob(job=job))
+        service.cluster.check_job(PutJob(job=job))
         self._taken.add(job.name)
         if same and (same.timezone or "UTC") != (job.timezone or "UTC"):
             remarks.append(f"the stored job has the time zone {same.timezone or 'UTC'}, not {job.timezone or 'UTC'}")
@@ -208,7 +208,7 @@ class ImportPlan:
         parts = (_UNUSABLE.sub("-", part).strip("-") or "job" for part in (program, self._origin.agent))
         name = plain = "-".join(part.encode()[:NAME_BYTES].decode(errors="ignore") for part in parts)
         number = 1
-        while name in self._taken or self._service.job_attributes(name):
+        while name in self._taken or self._service.catalog.named(name):
             number += 1
             name = f"{plain}-{number}"
         return name
@@ -217,8 +217,8 @@ class ImportPlan:
 def _origin(service: Service, body: JsonObject, own_agent: str) -> CrontabOrigin:
     agent = fields.line()(body.get("agent") or own_agent, "agent")
     zone = fields.timezone(body.get("timezone") or "", "timezone")
-    service.explain("@daily", zone, count=0)  # refuses an unknown zone once, and not for each line
-    facts = next((one.facts for one in service.members() if one.name == agent), None)
+    service.cluster.explain("@daily", zone, "", 0)  # rejects an unknown zone once, and not for each line
+    facts = next((one.facts for one in service.cluster.member_views() if one.name == agent), None)
     return CrontabOrigin(
         agent=agent,
         user=fields.account(body.get("user") or "", "user"),

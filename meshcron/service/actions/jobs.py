@@ -92,7 +92,7 @@ async def delete_job(
 
 async def clear_history(service: Service, caller: Caller, name: str, *, key: str = "") -> JobResponse:
     """Deletes the finished executions of a job and resets its counters. Raises UnknownJob."""
-    return await service.clear_history(ClearHistory(name=name, actor=caller.actor), key)
+    return await service.write(JobResponse, ClearHistory(name=name, actor=caller.actor), key)
 
 
 async def acknowledge(
@@ -110,7 +110,7 @@ async def acknowledge(
     Raises UnknownJob, and Conflict if the last run did not fail or a newer run has failed.
     """
     service = job_cache.service
-    attrs = service.job_attributes(name)
+    attrs = service.catalog.named(name)
     if attrs is None:
         raise UnknownJob(name)
     failed = next((run for run in job_cache.runs(attrs, now_us) if run.status in FAILURES), None)
@@ -130,7 +130,9 @@ def display_name(service: Service, caller: Caller) -> str:
         return caller.name
     node_id, user = split_local(caller.name)
     user = user or "somebody"
-    return next((f"{user} on {one.name}" for one in service.members() if one.node_id.startswith(node_id)), user)
+    return next(
+        (f"{user} on {one.name}" for one in service.cluster.member_views() if one.node_id.startswith(node_id)), user
+    )
 
 
 def as_stored(job: Job, service: Service) -> Job:
@@ -138,6 +140,7 @@ def as_stored(job: Job, service: Service) -> Job:
     if not job.crontab_days:
         return job
     words = {
-        service.explain(job.schedule, job.timezone, job.name, 0, crontab_days=days).words for days in (False, True)
+        service.cluster.explain(job.schedule, job.timezone, job.name, 0, crontab_days=days).words
+        for days in (False, True)
     }
     return replace(job, crontab_days=len(words) > 1)

@@ -30,9 +30,9 @@ async def pause_schedules(
 ) -> None:
     """Pauses scheduled runs on the machines with `tag`, or everywhere. `until_us` 0 = until they are resumed."""
     command = SetPaused(True, caller.actor, until_us, tag, display_name(service, caller), allow_new_jobs)
-    await service.set_paused(command, key)
+    await service.write(bool, command, key)
 
 
 async def resume_schedules(service: Service, caller: Caller, *, tag: str = "", key: str = "") -> None:
     """Ends the pause of the machines with `tag`, or that of the whole cluster."""
-    await service.set_paused(SetPaused(False, caller.actor, 0, tag, "", False), key)
+    await service.write(bool, SetPaused(False, caller.actor, 0, tag, "", False), key)

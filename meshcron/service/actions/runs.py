@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
-from meshcron.domain.commands import JobResponse, RunJob, StopRun
+from meshcron.domain.commands import JobResponse, RunJob, StopResponse, StopRun
 from meshcron.domain.model import Execution, Job, Status, has_tags, without_counts
 from meshcron.errors import Conflict, Forbidden, InvalidRequest, UnknownExecution, UnknownJob
 from meshcron.service.actions.jobs import NO_JOB, delete_job, save_job
@@ -57,12 +57,12 @@ async def run_job(
     if not caller.may("editor"):
         if on:
             _check_machines(service, caller, name, on)
-        attrs = service.job_attributes(name)  # a repeated request may name a job that is already deleted
+        attrs = service.catalog.named(name)  # a repeated request may name a job that is already deleted
         if attrs is not None and not attrs.job.listed:
             raise Forbidden(f"{name!r} is a one-off command; like exec, running it needs the role editor")
         if env:
             _check_env(service.job(name).job, env)
-    return await service.run_job(RunJob(name=name, env=env, on=on, actor=caller.actor), key)
+    return await service.write(JobResponse, RunJob(name=name, env=env, on=on, actor=caller.actor), key)
 
 
 async def run_command(
@@ -83,7 +83,7 @@ async def kill_run(
 ) -> KillResult:
     """Kills a run, or only the execution with this internal id. Raises UnknownExecution."""
     before = [one for one in service.open_executions() if one.run_id == run_id]
-    response = await service.stop_run(StopRun(run_id, execution_id, caller.actor), key)
+    response = await service.write(StopResponse, StopRun(run_id, execution_id, caller.actor), key)
     offline, killed = service.offline(), set(response.public_ids)
     unreached = {one.public_id: one.agent for one in before if one.node_id in offline and one.public_id in killed}
     return KillResult(response.run_id, response.public_ids, unreached)
@@ -105,14 +105,16 @@ def allowed_machines(service: Service, caller: Caller, job: Job) -> list[str]:
     """The names of the machines on which the caller may run a job. An operator may use only those that match the job's
     tags. An editor may use all, because an editor could change the tags anyway."""
     wanted, everywhere = without_counts(job.tags), caller.may("editor")
-    return [each.name for each in service.members() if everywhere or has_tags(wanted, each.tags, each.facts)]
+    return [
+        each.name for each in service.cluster.member_views() if everywhere or has_tags(wanted, each.tags, each.facts)
+    ]
 
 
 def _check_machines(service: Service, caller: Caller, name: str, machines: Sequence[str]) -> None:
     """Raises Forbidden if the caller may not run the job on one of these machines. The leader rejects unknown names."""
     allowed = allowed_machines(service, caller, service.job(name).job)
     for machine in machines:
-        if machine not in allowed and any(machine == each.name for each in service.members()):
+        if machine not in allowed and any(machine == each.name for each in service.cluster.member_views()):
             raise Forbidden(f"{machine!r} does not have the tags of {name!r}: this needs a token with the role editor")
 
 

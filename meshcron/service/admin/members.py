@@ -7,7 +7,7 @@ from itertools import chain, zip_longest
 
 from meshcron.domain.commands import AssignTags, DeleteResource, PutResource, RemoveMember
 from meshcron.domain.invitations import LIFETIME_US, Invitation, invitation_of
-from meshcron.domain.model import Member
+from meshcron.domain.model import Member, Resource
 from meshcron.errors import NotFound
 from meshcron.formats.invitation_code import SECRET_BYTES, InvitationCode, cluster_tag
 from meshcron.service.admin.credentials import random_bytes
@@ -30,12 +30,12 @@ class Members:
 
     async def remove(self, caller: Caller, name: str, key: str = "") -> Member:
         """Starts to remove a member permanently, by name or node ID. Raises NotFound, Conflict."""
-        return await self._service.remove_member(RemoveMember(name, caller.actor), key)
+        return await self._service.write(Member, RemoveMember(name, caller.actor), key)
 
     async def assign_tags(self, caller: Caller, name: str, tags: dict[str, str | None], key: str = "") -> MemberView:
         """Assigns tags; None removes a tag. Raises NotFound, InvalidRequest, Conflict."""
-        member = await self._service.assign_tags(AssignTags(name, tags, caller.actor), key)
-        for view in self._service.members():
+        member = await self._service.write(Member, AssignTags(name, tags, caller.actor), key)
+        for view in self._service.cluster.member_views():
             if view.node_id == member.node_id:
                 return view
         raise NotFound("member", name)
@@ -48,12 +48,12 @@ class Members:
         self, caller: Caller, uses: int = 1, lifetime_us: int = LIFETIME_US, key: str = ""
     ) -> tuple[Invitation, str]:
         """Returns a new invitation and its code, which is not stored. A repeated request gets "" as the code."""
-        agent, now_us = self._service.agent(), self._wall_clock_us()
+        agent, now_us = self._service.cluster.agent_view(), self._wall_clock_us()
         code = InvitationCode(
             gate_key=self._gate_key(),
             secret=random_bytes(SECRET_BYTES),
             cluster_tag=cluster_tag(agent.cluster),
-            gates=_gates(self._service.members()),
+            gates=_gates(self._service.cluster.member_views()),
         )
         resource = Invitation(
             credential=public_key_of(code.credential).hex(),
@@ -63,12 +63,12 @@ class Members:
             expires_wall_us=now_us + lifetime_us,
             created_by=caller.actor,
         ).resource
-        stored = await self._service.put_resource(PutResource(resource, caller.actor), key)
+        stored = await self._service.write(Resource, PutResource(resource, caller.actor), key)
         return invitation_of(stored), code.text if stored == resource else ""
 
     async def revoke_invitation(self, caller: Caller, id_: str, key: str = "") -> Invitation:
         """Machines that have used the invitation remain members. Raises NotFound."""
-        return invitation_of(await self._service.delete_resource(DeleteResource("invitation", id_, caller.actor), key))
+        return invitation_of(await self._service.write(Resource, DeleteResource("invitation", id_, caller.actor), key))
 
 
 def _gates(members: Iterable[MemberView]) -> tuple[tuple[str, int], ...]:

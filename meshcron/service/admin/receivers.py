@@ -58,7 +58,9 @@ class Receivers(Resources):
     async def put(self, caller: Caller, name: str, variants: Sequence[Receiver], key: str = "") -> Receiver:
         """Stores the first variant that all agents support, and returns its stored form."""
         name = self.valid_name(name)
-        is_supported = self._service.agent().protocol >= MACHINE_EVENTS_SINCE or self._all_speak(MACHINE_EVENTS_SINCE)
+        is_supported = self._service.cluster.agent_view().protocol >= MACHINE_EVENTS_SINCE or self._all_speak(
+            MACHINE_EVENTS_SINCE
+        )
         if len(variants) > 1 and is_supported:
             try:
                 return await self._store(caller, name, variants[0], key)
@@ -82,7 +84,7 @@ class Receivers(Resources):
     def require_replica(self) -> None:
         """Raises Conflict unless this agent is a replica. Other agents do not know the receivers."""
         if self._forwarder is not None and not self._forwarder.knows_tokens():
-            leader = self._service.agent().leader or "another agent"
+            leader = self._service.cluster.agent_view().leader or "another agent"
             raise Conflict(
                 "agent", f"{self._agent} is not a replica, so it cannot send notifications", f"connect to {leader}"
             )
@@ -103,7 +105,9 @@ class Receivers(Resources):
             await self._put(caller, name, resource_of(name, stored).body, key)
             return stored
 
-        protocol = max(self._service.agent().protocol, PROTOCOL_SCHEMA.needs(ResourcePut(resource_of(name, receiver))))
+        protocol = max(
+            self._service.cluster.agent_view().protocol, PROTOCOL_SCHEMA.needs(ResourcePut(resource_of(name, receiver)))
+        )
         is_optional = protocol < ENCRYPTED_SINCE
         if not receiver.is_plain or (is_optional and not self._all_speak(ENCRYPTED_SINCE)):
             return await put(receiver)
@@ -115,7 +119,7 @@ class Receivers(Resources):
         return await put(receiver)  # a voter has just gone offline, so the protocol cannot be raised
 
     def _all_speak(self, protocol: int) -> bool:
-        return all(one.status != FAILED and one.protocol >= protocol for one in self._service.members())
+        return all(one.status != FAILED and one.protocol >= protocol for one in self._service.cluster.member_views())
 
 
 def receiver_of(resource: Resource) -> Receiver:

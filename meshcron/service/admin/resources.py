@@ -119,7 +119,7 @@ class Resources:
         """Deletes a resource and returns it. Raises NotFound, and Conflict if jobs depend on it."""
         if self._rules.internal_prefix:
             self.valid_name(name)  # internal names are invalid
-        return await self._service.delete_resource(DeleteResource(self.KIND, name, caller.actor), key)
+        return await self._service.write(Resource, DeleteResource(self.KIND, name, caller.actor), key)
 
     def _check_size(self, size_bytes: int) -> None:
         limit = self._rules.size
@@ -127,4 +127,4 @@ class Resources:
             raise TooLarge(limit.field, f"is larger than {limit.bytes_max} bytes", limit.hint)
 
     async def _put(self, caller: Caller, name: str, body: str, key: str = "") -> Resource:
-        return await self._service.put_resource(PutResource(Resource(self.KIND, name, body), caller.actor), key)
+        return await self._service.write(Resource, PutResource(Resource(self.KIND, name, body), caller.actor), key)

@@ -43,9 +43,9 @@ class Tokens:
             created_wall_us=now_us,
             expires_wall_us=expires_us,
         )
-        stored = await self._service.put_token(PutToken(token=token, actor=caller.actor), key)
+        stored = await self._service.write(Token, PutToken(token=token, actor=caller.actor), key)
         return stored, secret if stored.sha256 == token.sha256 else ""
 
     async def revoke(self, caller: Caller, token_id: str, key: str = "") -> Token:
         """Raises NotFound."""
-        return await self._service.revoke_token(RevokeToken(id=token_id, actor=caller.actor), key)
+        return await self._service.write(Token, RevokeToken(id=token_id, actor=caller.actor), key)

@@ -45,7 +45,7 @@ async def search(service: Service, query: Query, count: int) -> list[AuditEntry]
     name, who, action = (query.text(key) or "" for key in ("name", "who", "action"))
     found: list[AuditEntry] = []
     async for _ in paced(repeat(None)):
-        if len(found) >= count or not (records := service.audit(before, PAGE_ROWS)):
+        if len(found) >= count or not (records := service.tables.audit(before, PAGE_ROWS)):
             break
         some = [entry_of(one) for one in records if name in {"", one.note.name}]
         found += [one for one in some if who in {"", one.who, one.user} and one.action.startswith(action)]

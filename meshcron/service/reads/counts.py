@@ -70,11 +70,11 @@ class Counting:
         end_us = min(from_us + self._step_us, self._window.to_us)
         for since_us in range(from_us, end_us, SPAN_US):
             until_us = min(since_us + SPAN_US, end_us)
-            due = self._service.count_due(since_us, until_us)
+            due = self._service.tables.count_due(since_us, until_us)
             yield {"due": due}
             for status in UNSUCCESSFUL if due else ():
                 for offset in itertools.count(0, PAGE_ROWS):
-                    ended = self._service.failed_executions(status, since_us, until_us, offset, PAGE_ROWS)
+                    ended = self._service.tables.failed_executions(status, since_us, until_us, offset, PAGE_ROWS)
                     if ended:
                         yield Counter(self._word(status, uid, finished_us) for uid, finished_us in ended)
                     if len(ended) < PAGE_ROWS:
@@ -84,6 +84,6 @@ class Counting:
         if status not in FAILURES:
             return str(status)
         if uid not in self._succeeded_since:
-            attrs = self._service.job_attributes(self._service.job_name(uid))
+            attrs = self._service.catalog.named(self._service.job_name(uid))
             self._succeeded_since[uid] = self._last_runs.succeeded_us(attrs) if attrs else 0
         return "mended" if self._succeeded_since[uid] > finished_us > 0 else "failed"

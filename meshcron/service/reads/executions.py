@@ -30,7 +30,7 @@ async def definition_of(service: Service, view: JobView, revision: int) -> Job |
     async for _ in paced(range(EDITS_MAX)):
         if at <= revision:
             break
-        record = next(iter(service.audit(at + 1, 1)), None)
+        record = next(iter(service.tables.audit(at + 1, 1)), None)
         if not record or (record.index, record.note.name) != (at, view.job.name):
             return None
         if not (record.replaced and record.old and record.new):
@@ -65,7 +65,7 @@ async def is_over(
     if service.run_goes_on(run_id):
         return False
     index, deadline = service.index(), monotonic() + seconds
-    while service.index_on_disk() < index:
+    while service.tables.applied_index() < index:
         if monotonic() >= deadline or await pause(DISK_POLL_SECONDS):
             return False
     return True

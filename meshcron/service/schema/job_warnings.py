@@ -23,7 +23,7 @@ def warnings(service: Service, body: JsonObject, job: Job) -> list[str]:
     """Warnings for input that is accepted but is probably a mistake."""
     messages = [f"{key} {message}" for key, message in forms.unknown_keys(body).items()]
     messages += managed_by_apply(job) if body.keys() - {"paused_until"} else []  # apply keeps a pause
-    return messages + likely_mistakes(job, service.members() if job.tags else ())
+    return messages + likely_mistakes(job, service.cluster.member_views() if job.tags else ())
 
 
 def likely_mistakes(job: Job, members: Sequence[MemberView]) -> list[str]:

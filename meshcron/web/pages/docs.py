@@ -17,7 +17,7 @@ class DocsPage(Page):
 
     def get(self) -> None:
         """Shows the reference, which is the same for every role."""
-        reference = _reference(self.settings["router"], self.context.service.agent().version)
+        reference = _reference(self.settings["router"], self.context.service.cluster.agent_view().version)
         self.show_page("docs.html", "API", reference=reference)
 
 

@@ -120,7 +120,7 @@ class JobForm(Page):
         draft, is_blank = self._draft(stored), stored.job == BLANK_JOB
         if is_blank:
             draft.texts["timezone"] = self.context.settings.job_timezone
-            draft.texts[ON] = UNANSWERED if len(self.context.service.members()) > 1 else ALL
+            draft.texts[ON] = UNANSWERED if len(self.context.service.cluster.member_views()) > 1 else ALL
         self._show(draft, proposes_zone=is_blank)
 
     async def post(self, *_: str) -> None:
@@ -273,7 +273,7 @@ class JobForm(Page):
 
     def _preview(self, texts: Texts, job: Job, errors: dict[str, object]) -> Preview:
         """Builds the preview, and adds errors in the schedule or the tags to `errors`."""
-        explained, placement, members = None, "", self.context.service.members()
+        explained, placement, members = None, "", self.context.service.cluster.member_views()
         matching: list[MemberView] = []
         try:
             explained = self._explained(texts, job)
@@ -298,16 +298,16 @@ class JobForm(Page):
             return None
         zone, schedule = fields.timezone(texts["timezone"], "timezone"), fields.line()(texts["schedule"], "schedule")
         service, days = self.context.service, texts["crontab_days"] == TRUE
-        explained = service.explain(schedule, zone, texts["name"], NEXT_RUNS_SHOWN, crontab_days=days)
+        explained = service.cluster.explain(schedule, zone, texts["name"], NEXT_RUNS_SHOWN, crontab_days=days)
         if not any(texts[key] for key in SHIFTING_KEYS):
             return explained
         job = replace(job, name=texts["name"], schedule=schedule, timezone=zone, crontab_days=days)
         job = forms.with_fields(job, {key: json_value(INPUTS[key], texts[key]) for key in SHIFTING_KEYS})
-        return replace(explained, next_wall_us=service.coming_of(job, NEXT_RUNS_SHOWN))
+        return replace(explained, next_wall_us=service.cluster.coming_of(job, NEXT_RUNS_SHOWN))
 
     def _placements(self, chosen: str) -> dict[str, str]:
         """The choices of where a job runs, with their labels."""
-        names = {member.name for member in self.context.service.members()}
+        names = {member.name for member in self.context.service.cluster.member_views()}
         if chosen.startswith(ONLY):
             names.add(chosen.removeprefix(ONLY))
         choices = {UNANSWERED: "Select an option"} if chosen == UNANSWERED else {}
@@ -315,7 +315,9 @@ class JobForm(Page):
         return choices | {f"{ONLY}{name}": f"Only {name}" for name in sorted(names)}
 
     def _systems(self) -> list[str]:
-        return [member.facts[OS_TAG] for member in self.context.service.members() if OS_TAG in member.facts]
+        return [
+            member.facts[OS_TAG] for member in self.context.service.cluster.member_views() if OS_TAG in member.facts
+        ]
 
 
 class NewJob(JobForm):

@@ -145,7 +145,7 @@ class RunSearch:
 
     def _is_routine(self, name: str, run: list[Execution]) -> bool:
         """Whether this is a successful run of a job that runs every few minutes."""
-        attributes = self._service.job_attributes(name)
+        attributes = self._service.catalog.named(name)
         succeeded = all(one.status is Status.SUCCESS for one in run)
         return succeeded and attributes is not None and self._job_cache.is_frequent(attributes.job)
 
@@ -187,7 +187,7 @@ class HistoryPage(Page):
             asked=asked,
             chips={key: value for key, value in {"job": texts["job"], "at": half_hour}.items() if value},
             range_error="The range ends before it begins. Swap the two dates." if is_reversed else "",
-            machines=[member.name for member in service.members()],
+            machines=[member.name for member in service.cluster.member_views()],
             chart=await self._chart(since_us, end_us, asked, times),
             chart_period=times.date(since_us) if since_us else "last 24 hours",
         )

@@ -32,7 +32,9 @@ class ImportPage(Page):
     def get(self) -> None:
         """The empty form."""
         settings = self.context.settings
-        attributes = next((one.facts for one in self.context.service.members() if one.name == settings.agent), {})
+        attributes = next(
+            (one.facts for one in self.context.service.cluster.member_views() if one.name == settings.agent), {}
+        )
         given = {
             "agent": settings.agent,
             "user": attributes.get("meshcron.user", "root"),
@@ -80,7 +82,7 @@ class ImportPage(Page):
             name = form.get(key, "").strip() or line.job.name
             lines[at] = line._replace(job=replace(line.job, name=name))
             try:
-                if fields.name(name, key) in used or self.context.service.job_attributes(name):
+                if fields.name(name, key) in used or self.context.service.catalog.named(name):
                     wrong[key] = "Another job has this name."
             except InvalidRequest as error:
                 wrong[key] = message(error)
@@ -96,7 +98,7 @@ class ImportPage(Page):
             "import.html",
             "Import a crontab",
             form=FormFields(texts, wrong),
-            agents={member.name: member.name for member in self.context.service.members()},
+            agents={member.name: member.name for member in self.context.service.cluster.member_views()},
             dialects={name: f"{systems} ({name})" for name, systems in DIALECTS.items()},
             pasted=texts["crontab"].split("\n"),
             shown=checksums(texts),

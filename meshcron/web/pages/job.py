@@ -59,15 +59,15 @@ class JobPage(Page):
             children=view.dependents,
             conditions=chain.CONDITIONS,
             upcoming=job_cache.next_ticks(attributes, times.now_us, NEXT_SHOWN),
-            place=where.found(job, service.members()),
+            place=where.found(job, service.cluster.member_views()),
             machines=allowed_machines(service, self.caller, job),
             seen=seen_of(attributes),
             receivers=notified_receivers(job, service.receivers()),
             paused=paused if paused and paused.covers(times.now_us) else None,
             skipped=reworded(service.skip_reason(view)),
             waits=[reworded(reason) for reason in service.wait_reasons(job.name).values()],
-            lock_holder=service.lock_holder(job.lock),
-            waits_for=service.waits_for(view),
+            lock_holder=service.catalog.lock_holder(job.lock),
+            waits_for=service.catalog.waits_for(view.uid),
         )
 
     async def post(self, name: str) -> None:
@@ -125,7 +125,7 @@ class JobPage(Page):
 
     def _attributes(self, name: str) -> JobAttributes:
         """Raises UnknownJob."""
-        found = self.context.service.job_attributes(fields.name(name, "name"))
+        found = self.context.service.catalog.named(fields.name(name, "name"))
         if found is None:
             raise UnknownJob(name)
         return found

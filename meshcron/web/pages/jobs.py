@@ -233,7 +233,7 @@ class JobsPage(Page):
 
     def _runs(self, attributes: JobAttributes, now_us: int) -> list[RunSummary]:
         """Empty if the job was deleted while the page yielded to the event loop."""
-        exists = self.context.service.job_attributes(attributes.job.name) is not None
+        exists = self.context.service.catalog.named(attributes.job.name) is not None
         return self.job_cache.begun(attributes, now_us) if exists else []
 
     def _schedule(self, job: Job) -> tuple[str, str]:

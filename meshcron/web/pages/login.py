@@ -148,6 +148,6 @@ class LoginLinks(TokenKeeper):
         return self._link(links.page_url("login", link=ticket), LINK_US // SECOND_US)
 
     def _link(self, path: str, valid_seconds: int) -> LoginLink:
-        settings, members = self.context.settings, self.context.service.members()
+        settings, members = self.context.settings, self.context.service.cluster.member_views()
         page_url = settings.public_url or next((one.url for one in members if one.node_id == settings.node_id), "")
         return {"path": path, "valid_seconds": valid_seconds, "page_url": page_url}

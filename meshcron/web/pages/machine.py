@@ -85,7 +85,7 @@ class MachinePage(Page):
                 raise unknown_action()
 
     def _member(self, name: str) -> MemberView:
-        found = next((one for one in self.context.service.members() if one.name == name), None)
+        found = next((one for one in self.context.service.cluster.member_views() if one.name == name), None)
         if found is None:
             raise NotFound("machine", name)
         return found

@@ -50,7 +50,11 @@ class MachinesPage(Page):
 
     async def get(self) -> None:
         service, times = self.context.service, self.times()
-        members, problem, agent = service.members(), service.why_not_ready(), service.agent()
+        members, problem, agent = (
+            service.cluster.member_views(),
+            service.cluster.why_not_ready(),
+            service.cluster.agent_view(),
+        )
         window = Window(times.now_us - DAY_US, times.now_us + MARGIN_US)
         issued = self.context.members.invitations() if self.may("admin") else ()
         self.show_page(
@@ -110,7 +114,7 @@ class MachinesPage(Page):
         return runs
 
     def _is_retried(self, name: str) -> bool:
-        facts = self.context.service.job_attributes(name)
+        facts = self.context.service.catalog.named(name)
         return facts is not None and (facts.job.retries > 0 or facts.job.on_lost == "rerun")
 
 
@@ -140,7 +144,7 @@ def summary(members: Sequence[MemberView], problem: str | None) -> dict[str, str
 
 def machine_states(service: Service, now_us: int) -> dict[str, object]:
     """The variables of machine_state.html, and the function `role`."""
-    members = service.members()
+    members = service.cluster.member_views()
     return {
         "offline": {one.name for one in members if one.status == FAILED},
         "leaving": {one.name for one in members if one.status not in {ALIVE, FAILED}},

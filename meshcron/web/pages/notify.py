@@ -75,7 +75,7 @@ class ShownReceiver(Struct, frozen=True):
 
 def listed(context: Context, added: str = "") -> list[ShownReceiver]:
     """All receivers. The newly `added` one gets a warning if it has no machine events."""
-    deliveries, found = context.service.deliveries(), []
+    deliveries, found = context.service.catalog.deliveries(), []
     for name, receiver in context.service.receivers().items():
         found.append(_shown(name, receiver, deliveries, context.receivers))
         if name == added and "machine_down" not in receiver.on:
@@ -168,5 +168,5 @@ class ReceiverPage(Page):
         service = self.context.service
         receiver = receiver_of(self.context.receivers.get(name))
         has_no_address = not receiver.to
-        shown = _shown(name, receiver, service.deliveries(), self.context.receivers)
+        shown = _shown(name, receiver, service.catalog.deliveries(), self.context.receivers)
         self.show_page("receiver.html", name, shown=shown, results=results, wrong=wrong, has_no_address=has_no_address)

@@ -100,7 +100,7 @@ class OverviewPage(Page):
         )
         self.made_of = summary.state
         service = self.context.service
-        members = service.members()
+        members = service.cluster.member_views()
         whole, tags = service.pauses()
         voters = [member for member in members if member.voter]
         self.show_page(
@@ -111,7 +111,7 @@ class OverviewPage(Page):
             online=sum(member.status == ALIVE for member in members),
             offline=[member for member in members if member.status == FAILED],
             is_at_quorum=sum(one.status == ALIVE for one in voters) == len(voters) // 2 + 1 < len(voters),
-            why_not=service.why_not_ready(),
+            why_not=service.cluster.why_not_ready(),
             paused=[one for one in [whole, *tags] if one and one.covers(self.context.wall_clock_us())],
             where=where,
             **structs.asdict(summary),
@@ -178,14 +178,14 @@ class OverviewPage(Page):
     def _blocked(self, attributes: JobAttributes, status: JobStatus, now_us: int) -> Blocked:
         service = self.context.service
         reason = service.wait_reason(attributes.uid)
-        if not reason and status.state == "late" and service.job_attributes(attributes.job.name):
+        if not reason and status.state == "late" and service.catalog.named(attributes.job.name):
             runs = self.job_cache.runs(attributes, now_us)
             reason = next((run.telling.last_line for run in runs if run.status == "waiting"), "")
         return Blocked(attributes.job, status, reason)
 
     def _running(self, one: Execution, statuses: Statuses, now_us: int) -> Running:
         name = self.context.service.job_name(one.uid)
-        attributes = self.context.service.job_attributes(name)
+        attributes = self.context.service.catalog.named(name)
         usual = usual_us(self.job_cache.runs(attributes, now_us)) if attributes else 0
         return Running(name, one, usual, one.node_id in statuses.offline)
 
@@ -195,7 +195,7 @@ class OverviewPage(Page):
         async for status in paced(FAILURES):
             filters = {"status": Status(status), "since_wall_us": now_us - DAY_US}
             async for one in paced(service.history(filters=filters, limit=FAILURES_READ_MAX)):
-                found = service.job_attributes(service.job_name(one.uid))
+                found = service.catalog.named(service.job_name(one.uid))
                 if not found or not found.error_count or found.job.name in names:
                     continue
                 if (

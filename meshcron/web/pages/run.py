@@ -69,7 +69,7 @@ class RunPage(Page):
         over = await is_over(service, run_id, DISK_SECONDS, self.context.monotonic, self.pause)
         executions, times = service.run(run_id), self.times()
         name = self._job_name(executions)
-        attributes = service.job_attributes(name)
+        attributes = service.catalog.named(name)
         if not executions:
             waits = reworded(service.wait_reasons(name).get(run_id, "")) if attributes else ""
             self.show_page("waiting.html", name or "Run", name=name, run_id=run_id, waits=waits)

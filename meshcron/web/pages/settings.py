@@ -90,7 +90,7 @@ class SettingsPage(Page):
             await self._show(created=created, token_secret=secret)
 
     def _confirm_revoke(self, token_id: str) -> None:
-        token = next((token for token in self.context.service.tokens() if token.id == token_id), None)
+        token = next((token for token in self.context.service.catalog.tokens() if token.id == token_id), None)
         if token is None:
             raise NotFound("token", token_id)
         effect = "Requests with this token are rejected immediately."
@@ -133,7 +133,7 @@ class SettingsPage(Page):
 
     async def _show(self, **overrides: object) -> None:
         service = self.context.service
-        known, members, users = service.tokens(), service.members(), self.context.secrets.users()
+        known, members, users = service.catalog.tokens(), service.cluster.member_views(), self.context.secrets.users()
         names = {member.node_id: member.name for member in members}
         variables: Mapping[str, object] = {
             "receivers": notify.listed(self.context, self.query.text("added") or ""),

@@ -140,6 +140,6 @@ def test_an_error_without_a_field_is_shown(admin: Browser, monkeypatch: pytest.M
     async def refuse(*_: object) -> None:
         raise Conflict("protocol", "this needs a newer version of meshcron on db1", "upgrade db1")
 
-    monkeypatch.setattr(Service, "put_resource", refuse)
+    monkeypatch.setattr(Service, "write", refuse)
     answer = admin.send(PATH, do="tell", receiver="chat", to="https://a.lan/", format="slack")
     assert "This needs a newer version of meshcron on db1. Try: upgrade db1" in words(answer.body.decode())
