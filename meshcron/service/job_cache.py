@@ -120,6 +120,8 @@ class JobCache:
 
     def result(self, attrs: JobAttributes) -> str:
         """The result of a job's last run; "" before the first. A later skip shows unless that run failed."""
+        if not attrs.error_count:
+            return attrs.last_status
         status = self.last_runs.of(attrs).status
         return attrs.last_status if attrs.last_status == "skipped" and status not in FAILURES else status
 

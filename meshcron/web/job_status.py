@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from types import MappingProxyType
 from typing import NamedTuple
 
@@ -42,6 +42,8 @@ RANKS = MappingProxyType({group: rank for rank, group in enumerate(GROUPS)})
 MISSED_MAX = 1000
 """How many missed executions are read for each offline machine."""
 
+SLICE = 100
+
 OFFLINE_REASONS = frozenset({Reason.AGENT_DOWN, Reason.AGENT_DOWN_SUPERSEDED})
 
 
@@ -61,11 +63,18 @@ class JobStatus(NamedTuple):
         return self.group == group or (self.is_running and group == "running")
 
 
+OK = JobStatus("ok", "success")
+
+
+def in_slices(jobs: Sequence[JobAttributes]) -> AsyncIterator[Sequence[JobAttributes]]:
+    """Like `paced`, for work that costs less for each job than pacing that job would."""
+    return paced(jobs[at : at + SLICE] for at in range(0, len(jobs), SLICE))
+
+
 def count_groups(statuses: Collection[JobStatus]) -> Counter[str]:
     """How many jobs `is_in` finds for each group."""
-    counts = Counter(status.group for status in statuses)
-    counts["running"] = sum(status.is_running for status in statuses)
-    return counts
+    distinct = Counter(statuses)
+    return Counter({group: sum(n for status, n in distinct.items() if status.is_in(group)) for group in GROUPS})
 
 
 class Statuses:
@@ -75,7 +84,6 @@ class Statuses:
         service = job_cache.service
         self._service, self._job_cache, self._now_us = service, job_cache, now_us
         self._can_run = service.runnable()
-        self._failing = {one.uid for one in job_cache.needing()}
         self.offline: Mapping[str, MemberView] = service.offline()
         """The offline machines, by node id."""
         self.stalled_runs: set[str] = set()
@@ -101,14 +109,24 @@ class Statuses:
         async for member in paced(self.offline.values()):
             for uid in self._missed_by(member):
                 self._awaited[uid].add(member.name)
-        return {one.uid: self._status(one) async for one in paced(jobs)}
+        busy = {*self._running, *self._late, *self._stalled, *self._awaited}
+        statuses: dict[int, JobStatus] = {}
+        async for some in in_slices(jobs):
+            for one in some:
+                job = one.job
+                is_plain = not (
+                    one.uid in busy or job.lock or job.disabled or job.paused_until
+                )  # most jobs; a fast path
+                is_ok = is_plain and self._job_cache.result(one) == "success" and (not job.tags or self._can_run(job))
+                statuses[one.uid] = OK if is_ok else self._status(one)
+        return statuses
 
     def _status(self, attributes: JobAttributes) -> JobStatus:
         """The most urgent status that applies to a job."""
         job, is_running = attributes.job, attributes.uid in self._running
         result, blocked = self._job_cache.result(attributes) or "new", self._blocked(attributes)
         note = blocked.note if blocked else ""
-        if attributes.uid in self._failing:
+        if result in FAILURES and self._job_cache.needs_attention(attributes):
             return JobStatus("failed", result, "running again" if is_running else note, is_running)
         if is_running:
             return JobStatus("running", "running", note, is_running)

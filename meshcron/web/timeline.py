@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
-from heapq import nsmallest
+from math import inf
 from statistics import median_low
 from types import MappingProxyType
 from typing import NamedTuple
@@ -15,7 +15,7 @@ from meshcron.service.job_cache import JobCache
 from meshcron.service.reads.day import day_of, last_end_us
 from meshcron.service.sources import JobAttributes
 from meshcron.service.timeline import Window
-from meshcron.web.job_status import RANKS, JobStatus
+from meshcron.web.job_status import RANKS, JobStatus, in_slices
 from meshcron.web.page import part
 from meshcron.web.widgets import day
 from meshcron.web.widgets.markup import Markup
@@ -44,6 +44,11 @@ PAST_TO_FUTURE = 4
 
 ROWS = 15
 EXPANDED_ROWS = 60
+
+OK_RANK = RANKS["ok"]
+
+NO_RUNS = 64
+"""Ranks a job that has not run yet behind all that have."""
 
 STEPS = 1440
 """A row is drawn again when time has moved by this fraction of the range, which is less than a pixel."""
@@ -75,28 +80,17 @@ class Timeline:
     ) -> Markup:
         """`asked`: a key of RANGES, or "" for the range that fits the data. `recovered` has names of jobs."""
         now_us = self._times.now_us
-        distances = {one.uid: self._distance_us(one) async for one in paced(jobs)}
-        shown = asked or self._fitting_range(distances.values())
+        distances: list[float] = []
+        async for some in in_slices(jobs):
+            distances += self._distances_us(some)
+        shown = asked or self._fitting_range(distances)
         past_us = RANGES[shown].past_us
         window = Window(now_us - past_us, now_us + past_us // PAST_TO_FUTURE)
-
-        def section(one: JobAttributes) -> int:
-            """Jobs that need a look come first, and jobs with nothing in the range come last."""
-            rank = RANKS[self._statuses[one.uid].group]
-            return rank if rank < RANKS["ok"] else len(RANKS) + (distances[one.uid] > past_us)
-
-        def priority(one: JobAttributes) -> tuple[int, bool, bool, int, str]:
-            """A nightly backup tells more than a job that runs every minute, so jobs with fewer runs are preferred."""
-            runs, has_run = one.success_count + one.error_count, last_end_us(one) > window.from_us
-            return section(one), one.job.name not in recovered, not has_run, runs.bit_length(), one.job.name
-
-        ranked = [(priority(one), one) async for one in paced(jobs)]
-        chosen = nsmallest(EXPANDED_ROWS if expanded else ROWS, ranked, key=lambda pair: pair[0])
-        ordered = sorted((one for _, one in chosen), key=lambda one: (section(one), one.job.name))
+        chosen = await self._choose(jobs, distances, past_us, recovered, EXPANDED_ROWS if expanded else ROWS)
         return part(
             "timeline.html",
             self._times,
-            rows=[await self._row(one, window) async for one in paced(ordered) if self._exists(one)],
+            rows=[await self._row(one, window) async for one in paced(chosen) if self._exists(one)],
             job_count=len(jobs),
             ranges=RANGES,
             asked=asked,
@@ -112,13 +106,39 @@ class Timeline:
         """A job may be deleted while the timeline yields to the event loop."""
         return self._service.catalog.named(attributes.job.name) is not None
 
-    def _distance_us(self, attributes: JobAttributes) -> float:
-        """The shortest range that shows a past, current or upcoming run of a job."""
-        now_us, next_us, ended_us = self._times.now_us, attributes.next_wall_us, last_end_us(attributes)
-        if self._statuses[attributes.uid].is_running:
-            return 0
-        ahead_us = (next_us - now_us) * PAST_TO_FUTURE if next_us else float("inf")
-        return min(now_us - ended_us, ahead_us)
+    def _distances_us(self, jobs: Sequence[JobAttributes]) -> list[float]:
+        """For each job, the shortest range that shows a past, current or upcoming run of it."""
+        now_us, distances = self._times.now_us, list[float]()
+        for one in jobs:
+            behind_us = 0 if one.open_ids else now_us - last_end_us(one)
+            ahead_us = ((one.next_wall_us or inf) - now_us) * PAST_TO_FUTURE
+            distances.append(behind_us if behind_us < ahead_us else ahead_us)  # noqa: FURB136 - three times as fast
+        return distances
+
+    async def _choose(
+        self,
+        jobs: Sequence[JobAttributes],
+        distances: Sequence[float],
+        past_us: int,
+        recovered: Collection[str],
+        count: int,
+    ) -> list[JobAttributes]:
+        """The jobs to show, in three sections: those that need a look, others in the range, and the rest.
+
+        If there are too many, recovered jobs are preferred, then jobs with fewer runs: a nightly backup is more
+        informative than a job that runs every minute.
+        """
+        ranked: list[tuple[int, bool, int, int]] = []
+        at = 0
+        async for some in in_slices(jobs):
+            for one in some:
+                rank = RANKS[self._statuses[one.uid].group]
+                section = rank if rank < OK_RANK else OK_RANK + (distances[at] > past_us)
+                runs = one.success_count + one.error_count
+                ranked.append((section, one.job.name not in recovered, runs.bit_length() or NO_RUNS, at))
+                at += 1
+            ranked = sorted(ranked)[:count]
+        return [jobs[at] for _, at in sorted((section, at) for section, _, _, at in ranked)]
 
     def _fitting_range(self, distances: Collection[float]) -> str:
         """The shortest range that shows at least half of the week's jobs. Below 24 hours it must hold all history."""
