@@ -195,7 +195,7 @@ class Mesh:
             core.handle(Found(address.host, address.port, joined=True))
         self._tasks.start("snapshots", self._snapshots.watch())
         if self._place.mdns:
-            from meshcron.net.discovery import Discovery  # noqa: PLC0415 - zeroconf takes 5 MiB where nobody needs it
+            from meshcron.net.discovery import Discovery  # noqa: PLC0415 - zeroconf takes 5 MiB
 
             self._discovery = Discovery(
                 fingerprint=self._fingerprint,

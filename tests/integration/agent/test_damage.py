@@ -47,7 +47,7 @@ def salvaged(agent: RealAgent) -> str:
     done = meshcron("recover", "--salvage", "--data-dir", agent.folder)
     assert (done.returncode, done.stderr) == (0, ""), done
     after = contents(agent.folder)
-    named = re.search(r"the damaged files stay beside it: (.*)", done.stdout)
+    named = re.search(r"the damaged files were kept as: (.*)", done.stdout)
     assert named
     aside = {name.rpartition(".damaged-")[0]: after[name] for name in named[1].split(", ")}
     assert aside == {name: before[name] for name in aside}

@@ -94,7 +94,9 @@ def test_keys_that_are_none(stopped: RealAgent, tmp_path: Path) -> None:
         assert why in line
         assert "meshcron key new" in line
         assert KEY[4:30] not in line
-    assert refused_unchanged(stopped, MESHCRON_KEY="mk1-abc").startswith("MESHCRON_KEY: the cluster key has 3 letters")
+    assert refused_unchanged(stopped, MESHCRON_KEY="mk1-abc").startswith(
+        "MESHCRON_KEY: the cluster key has 3 characters"
+    )
 
 
 def test_key_files_that_cannot_be_read(stopped: RealAgent, tmp_path: Path) -> None:
