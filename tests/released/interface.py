@@ -230,7 +230,7 @@ def lost(old, meshcron):
         for option in set(options or ["--help"]) - set(listed):  # an unlisted option may be an alias: try it
             words = [*command.split(), option, "1", "--help"]
             ended = subprocess.run([meshcron, *words], capture_output=True, text=True, env=ENV, check=False)
-            unknown = re.search(r"(?i)no (?:such )?(?:option|command):? [\"']?([\w-]+)", ended.stderr)
+            unknown = re.search(r"(?i)(?:no|no such|unknown) (?:option|command):? [\"']?([\w-]+)", ended.stderr)
             if unknown and unknown[1] in words[:-2]:  # the "1" may be taken for a command of a group
                 yield f"command: meshcron {command} {option}"
     # An agent that refuses one of the keys ends here, and says which.
