@@ -450,7 +450,7 @@ class AgentProcess:
         return Cleanup(
             processes,
             self._store.tables.execution_by_id,
-            holds_log=lambda: agent.holds_log,
+            is_replica=lambda: agent.is_replica,
             recovered_wall_us=lambda: agent.state.recovered[0],
             orphan_age_us=self._config.output_orphan_age_us,
             total_bytes_max=self._config.output_total_max_bytes,

@@ -35,7 +35,7 @@ MAY_HAVE_STARTED = OPEN | {"success", "failed", "timeout", "killed", "lost"}
 NOBODY_THERE = ("agent down", "missed: ")
 """Prefixes of skip reasons: a target was down at the tick; all agents were down past the tick's start deadline."""
 
-FOR_GOOD_US = sys.maxsize
+INDEFINITE_US = sys.maxsize
 
 COMMAND = 'echo "$MESHCRON_JOB $MESHCRON_SCHEDULED_AT $MESHCRON_AGENT $MESHCRON_ATTEMPT $(date +%s%N)" >>{file}'
 """The command of a checked job. Its line is short enough to be appended atomically."""
@@ -83,7 +83,7 @@ class Down(NamedTuple):
 
     agent: str
     from_us: int = 0
-    to_us: int = FOR_GOOD_US
+    to_us: int = INDEFINITE_US
 
     def explains(self, record: Record) -> bool:
         """Whether the record belongs to this agent and its downtime."""
@@ -91,7 +91,7 @@ class Down(NamedTuple):
 
     def leaves_open(self, record: Record) -> bool:
         """Whether the record may stay open because its agent never returned. A returning agent reports every order."""
-        return self.to_us == FOR_GOOD_US and record.status in OPEN and self.explains(record)
+        return self.to_us == INDEFINITE_US and record.status in OPEN and self.explains(record)
 
 
 class Job(NamedTuple):

@@ -98,20 +98,20 @@ class RequestGuard(HTTPMessageDelegate):
         self._resource = request.path.removeprefix("/v1/").partition("/")[0]
         found = self._api.router.find(request.path)
         handler = found.handler if found else NoSuchPathHandler
-        clearance = self._admit(request, handler)
+        auth_result = self._admit(request, handler)
         # Only the content of a body counts. With a form type, Tornado would reject other content.
         if "Content-Type" in headers:
             del headers["Content-Type"]
-        early = self._early_error(request, headers, clearance) or _encoding_error(found, clearance)
+        early = self._early_error(request, headers, auth_result) or _encoding_error(found, auth_result)
         if early is not None:
             # Close if the client waits for "100 Continue" (no body follows), or if the body is far too large.
             self._reject(early, close="Expect" in headers or _declared_bytes(headers) > DRAIN_BYTES_MAX)
             return
-        self._keep_body = clearance.error is None
+        self._keep_body = auth_result.error is None
         self._handler = self._api.get_handler_delegate(
             request,
             handler,
-            {"context": self._api.context, "clearance": clearance},
+            {"context": self._api.context, "auth_result": auth_result},
             path_args=found.arguments if found else [],
         )
 
@@ -141,7 +141,7 @@ class RequestGuard(HTTPMessageDelegate):
         context = self._api.context
         need = handler.need(request.method)
         via = context.authenticator.via(request.headers.get(VIA_HEADER))
-        can_verify = context.forwarder is None or context.forwarder.knows_tokens()
+        can_verify = context.forwarder is None or context.forwarder.can_authenticate()
         try:
             if context.authenticator.proxies.sent(request.remote_ip or ""):
                 request.protocol = scheme(request.headers) or request.protocol
@@ -160,15 +160,17 @@ class RequestGuard(HTTPMessageDelegate):
             return AuthResult(error=error, via=via)
         return AuthResult(caller=caller, via=via, is_verified=can_verify)
 
-    def _early_error(self, request: HTTPServerRequest, headers: HTTPHeaders, clearance: AuthResult) -> Exception | None:
+    def _early_error(
+        self, request: HTTPServerRequest, headers: HTTPHeaders, auth_result: AuthResult
+    ) -> Exception | None:
         """The error to send before the body arrives, or None."""
         if len(request.uri or "") > HEADER_BYTES_MAX:
             return HTTPError(HTTPStatus.REQUEST_URI_TOO_LONG)
         if sum(len(name) + len(value) for name, value in headers.get_all()) > HEADER_BYTES_MAX:
             return HTTPError(HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE)
         if _declared_bytes(headers) > self._api.context.settings.body_bytes_max:
-            return clearance.error or self._too_large()
-        return clearance.error if "Expect" in headers else None
+            return auth_result.error or self._too_large()
+        return auth_result.error if "Expect" in headers else None
 
     def _too_large(self) -> TooLarge:
         most = self._api.context.settings.body_bytes_max
@@ -201,13 +203,13 @@ def _without_host(start_line: RequestStartLine, headers: HTTPHeaders) -> Request
     return start_line._replace(path=path if path.startswith("/") else f"/{path}")
 
 
-def _encoding_error(found: RouteMatch | None, clearance: AuthResult) -> MeshcronError | None:
+def _encoding_error(found: RouteMatch | None, auth_result: AuthResult) -> MeshcronError | None:
     """The error for a path that is not UTF-8, or None. An authentication error takes precedence."""
     for name, argument in zip(found.names, found.arguments, strict=True) if found else ():
         try:
             argument.decode()
         except UnicodeDecodeError:
-            return clearance.error or InvalidRequest(name, "is not UTF-8 in the URL", "percent-encode UTF-8")
+            return auth_result.error or InvalidRequest(name, "is not UTF-8 in the URL", "percent-encode UTF-8")
     return None
 
 

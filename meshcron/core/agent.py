@@ -139,12 +139,12 @@ class Agent:
         return self.runner.fencing.fence.generation
 
     @property
-    def holds_log(self) -> bool:
+    def is_replica(self) -> bool:
         """Whether this agent is a replica that may serve reads.
 
         A new member may serve reads once it has applied the entry that adds the member and its token.
         """
-        return self.known.holds_log and self.state.member_of(self._settings.node_id) is not None
+        return self.known.is_replica and self.state.member_of(self._settings.node_id) is not None
 
     @property
     def stands_alone(self) -> bool:
@@ -193,7 +193,7 @@ class Agent:
         leader = self.leader
         if self.leading or not leader or leader == self._settings.node_id:
             return self.leading
-        return self.known.holds_log or self.known.is_heard(leader, now)
+        return self.known.is_replica or self.known.is_heard(leader, now)
 
     def answer(self, hello: Hello, now: Instant) -> messages.GateMessage:
         """Return the response to a join request. State changes follow later, through the HelloHeard event."""
@@ -229,7 +229,7 @@ class Agent:
             return []
         if self.ledger.check_lease(turn):
             self.leadership.end(turn)
-        self.ring.forgive_own_pause(now.boot_us)
+        self.ring.discount_own_pause(now.boot_us)
         try:
             self._route(event, turn)
             self._finish(turn)
@@ -368,7 +368,7 @@ class Agent:
                 self.runner.result_ack(message, turn)
 
     def _ledger_message(self, sender: str, message: LedgerMessage, turn: Turn) -> None:
-        if not self.known.may_hold_log():
+        if not self.known.may_be_replica():
             return
         heard = self.ledger.message(sender, message, turn)
         if self.ledger.has_forgotten and not self._over:

@@ -170,7 +170,7 @@ class Heartbeats:
         if beat.profile.node_id != sender or not self._ring.heartbeat(beat, turn.now.boot_us):
             return
         self._known.learn(beat.profile)
-        if self._known.holds_log:
+        if self._known.is_replica:
             self._descriptions.heard(beat.profile, turn)
             if beat.outage is not None and self._known.can_vote(sender):
                 self._outages.add(beat.outage, turn)
@@ -182,7 +182,7 @@ class Heartbeats:
             self._settings.protocol_schema.refuse_newer(beat.protocol)
             self._leadership.claims_leadership(sender, beat.protocol)
             if ours is None:
-                self._ring.take_verdict(beat.failed)
+                self._ring.adopt_failed(beat.failed)
                 self._digest.asked_index = beat.digest_index
                 self._clock.see_term(turn.now, (beat.fence.generation, beat.fence.term))
                 self._clock.hear(turn.now, beat.cluster_us)
@@ -220,7 +220,7 @@ class Heartbeats:
         The leader does so immediately if the agent is not a replica. Any replica does so if the agent stays behind: it
         may have been partitioned while the voters changed, and would then reject the new leader as unknown.
         """
-        if beat.roster_index >= self._state.roster_index or not self._known.holds_log:
+        if beat.roster_index >= self._state.roster_index or not self._known.is_replica:
             self._update_boot_us.pop(sender, None)
             return
         now_us = turn.now.boot_us

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from meshcron.domain.model import SECOND_US, Job, has_tags
 
-FOR_GOOD_US = 253_402_300_799 * SECOND_US
+INDEFINITE_US = 253_402_300_799 * SECOND_US
 """The end of the year 9999. A job's pause without an end lasts until then."""
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -46,7 +46,7 @@ def of_job(job: Job) -> Paused | None:
     """Return the job's own pause, which may have expired, or None if it has none."""
     if not job.paused_until:
         return None
-    return Paused(until_wall_us=job.paused_until if job.paused_until < FOR_GOOD_US else 0, by=job.paused_by)
+    return Paused(until_wall_us=job.paused_until if job.paused_until < INDEFINITE_US else 0, by=job.paused_by)
 
 
 def pause_words(until_wall_us: int, by: str, whose: str = "") -> str:
@@ -57,5 +57,5 @@ def pause_words(until_wall_us: int, by: str, whose: str = "") -> str:
 
 def time_words(wall_us: int) -> str:
     """Format a time as `2030-01-31 14:00 UTC`, with seconds if they are not zero."""
-    moment = _EPOCH + timedelta(seconds=min(wall_us, FOR_GOOD_US) // SECOND_US)
+    moment = _EPOCH + timedelta(seconds=min(wall_us, INDEFINITE_US) // SECOND_US)
     return moment.strftime("%Y-%m-%d %H:%M:%S UTC" if moment.second else "%Y-%m-%d %H:%M UTC")

@@ -114,7 +114,7 @@ _ENDING = re.compile(r"(killed by signal|exit code) ([0-9]{1,3})")
 
 
 def explained(text: str) -> str:
-    """Translate a stored reason into the text shown on pages, in the terminal and in notifications.
+    """Translate a stored reason into the text of piped output. `reworded` builds on it.
 
     A timeout or a kill by meshcron stores no reason, so a signal named in a reason came from outside meshcron.
     """
@@ -127,7 +127,7 @@ def explained(text: str) -> str:
 
 
 def reworded(text: str) -> str:
-    """Like `explained`, but in today's terms. Not for piped output or notifications, which scripts may parse."""
+    """Like `explained`, but in today's terms. Not for piped output, which scripts may parse."""
     first, *rest = explained(text).split("; ")
     return "; ".join([_reworded(first), *(_reworded(part) if part.startswith(WAS_LOST) else part for part in rest)])
 

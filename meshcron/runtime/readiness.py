@@ -91,7 +91,7 @@ class Readiness:
         """Delete the admin token file that a new agent created, if the cluster that it joined does not know that
         token."""
         file = self._data_dir / ADMIN_FILE
-        if file.exists() and self._agent.holds_log:
+        if file.exists() and self._agent.is_replica:
             digest = hashlib.sha256(file.read_text(encoding="ascii").strip().encode()).hexdigest()
             if self._agent.state.token_by_hash(digest) is None:
                 file.unlink()

@@ -31,7 +31,7 @@ from meshcron.domain.commands import PutJob, RunCounts
 from meshcron.domain.diagnosis import TRY_DOCTOR, AgentWarning, Subject, tcp_ports
 from meshcron.domain.model import SECOND_US, Condition, Execution, Instant, Job, Status, effective_tags
 from meshcron.domain.notices import Delivery
-from meshcron.domain.pauses import FOR_GOOD_US
+from meshcron.domain.pauses import INDEFINITE_US
 from meshcron.errors import InvalidRequest
 from meshcron.formats.ledger_messages import generation_number
 from meshcron.formats.messages import Endpoint, MemberInfo, Profile
@@ -171,7 +171,7 @@ class AgentStatus:
         agent, info = self._agent, self._info
         names = {one.node_id: one.name for one in agent.roster()}
         beat = agent.ring.beat_of(agent.leader)
-        state = agent.state if agent.holds_log else None  # on a non-replica, any remaining state is stale
+        state = agent.state if agent.is_replica else None  # on a non-replica, any remaining state is stale
         return AgentView(
             name=names.get(info.node_id, info.name),
             version=version(),
@@ -204,7 +204,7 @@ class AgentStatus:
         if self._disk is not None:
             yield "disk", [self._disk.warning()]
         yield "key", [self._other_clusters()]
-        if self._agent.holds_log:
+        if self._agent.is_replica:
             yield "receivers", unreached(self._agent.state.deliveries())
             yield "jobs", self._calendars_running_out()
         yield "configuration", [self._name_conflict()]
@@ -246,7 +246,7 @@ class AgentStatus:
         beat = agent.ring.beat_of(member.node_id)
         profile = agent.known.profile() if own else beat.profile if beat else None
         endpoint = member.endpoint
-        unheard = beat is None and agent.holds_log  # non-replicas receive few heartbeats and trust the leader
+        unheard = beat is None and agent.is_replica  # non-replicas receive few heartbeats and trust the leader
         failed = member.node_id in agent.ring.failed or unheard
         if missing is not None:  # the last leader's view may be stale
             failed = member.node_id in missing or (failed and not agent.is_heard(member.node_id, now))
@@ -336,7 +336,7 @@ class AgentStatus:
             return ""
         names = ", ".join(sorted(one.name for one in missing))
         silent_us = min(agent.ring.silent_us(one.node_id, now.boot_us) for one in missing)
-        remedy = "meshcron recover" if agent.holds_log else "meshcron recover on a replica"
+        remedy = "meshcron recover" if agent.is_replica else "meshcron recover on a replica"
         return (
             f"no majority of the voters: no contact with {names} for {silent_us // SECOND_US} s; if they are "
             f"permanently gone: {remedy}"
@@ -406,7 +406,7 @@ class AgentStatus:
             if not tick or len(found) == count:
                 break
             if why := quiet.of_job(state, tick):
-                tick = next_tick(schedule, state.job, why.until_wall_us - 1) if why.until_wall_us < FOR_GOOD_US else 0
+                tick = next_tick(schedule, state.job, why.until_wall_us - 1) if why.until_wall_us < INDEFINITE_US else 0
             else:
                 found.append(tick)
                 tick = next_tick(schedule, state.job, tick)

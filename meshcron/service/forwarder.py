@@ -38,7 +38,7 @@ class ForwardedResponse(Struct, frozen=True):
 class Forwarder(Protocol):
     """Forwards writes to the leader, and reads of output to the agent that ran the command."""
 
-    def knows_tokens(self) -> bool:
+    def can_authenticate(self) -> bool:
         """Whether this agent is a replica. Other agents cannot check tokens or serve requests themselves."""
 
     def is_own_token(self, secret: str) -> bool:

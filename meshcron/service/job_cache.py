@@ -97,7 +97,7 @@ class JobCache:
         """Every job, by name."""
         return self._scan()[0]
 
-    def needing(self) -> Sequence[JobAttributes]:
+    def needing_attention(self) -> Sequence[JobAttributes]:
         """The jobs that need attention, the latest failure first."""
         return self._scan()[1]
 
@@ -106,8 +106,10 @@ class JobCache:
         index = self.service.index(), self.service.tables.applied_index()
         if (known := self._jobs.get(None, index)) is None:
             found = self.service.all_job_attributes()
-            needing = [attrs for attrs in found if self.needs_attention(attrs)]
-            known = self._jobs.put(None, index, (found, sorted(needing, key=lambda attrs: -attrs.last_error_wall_us)))
+            needing_attention = [attrs for attrs in found if self.needs_attention(attrs)]
+            known = self._jobs.put(
+                None, index, (found, sorted(needing_attention, key=lambda attrs: -attrs.last_error_wall_us))
+            )
         return known
 
     def state(self, attrs: JobAttributes) -> str:
@@ -130,7 +132,7 @@ class JobCache:
         return not attrs.job.disabled and self.result(attrs) in FAILURES and seen_of(attrs) is None
 
     async def load_results(self) -> None:
-        """Loads the results that `needing` uses, without blocking the event loop."""
+        """Loads the results that `needing_attention` uses, without blocking the event loop."""
         async for attrs in paced(
             [one for one in self.service.all_job_attributes() if not self.last_runs.is_known(one)]
         ):
@@ -235,16 +237,16 @@ class JobCache:
     def _explain(self, job: Job, count: int) -> Explained:
         return self.service.cluster.explain(job.schedule, job.timezone, job.name, count, crontab_days=job.crontab_days)
 
-    def mended(self, run: RunSummary, name: str) -> RunSummary:
+    def resolved(self, run: RunSummary, name: str) -> RunSummary:
         """Marks a failed run as resolved if a later run succeeded or a user acknowledged the failure."""
         attrs = self.service.catalog.named(name)
         if attrs is None or run.status not in FAILURES:
             return run
         good = self.last_runs.succeeded_us(attrs) > run.finished_us > 0
-        return replace(run, mended=True) if good else _as_seen(run, attrs)
+        return replace(run, resolved=True) if good else _as_seen(run, attrs)
 
 
 def _as_seen(run: RunSummary, attrs: JobAttributes) -> RunSummary:
     """Marks a failed run as resolved if a user acknowledged it."""
     seen = seen_of(attrs) if run.status in FAILURES else None
-    return replace(run, mended=True) if seen and seen.run_id == run.run_id else run
+    return replace(run, resolved=True) if seen and seen.run_id == run.run_id else run

@@ -70,5 +70,5 @@ def _with_resolved(runs: Iterable[RunSummary]) -> Iterator[RunSummary]:
     """Marks each failed run as resolved if a later run succeeded. `runs`: newest first."""
     succeeded_since = False
     for run in runs:
-        yield replace(run, mended=True) if succeeded_since and run.status in FAILURES else run
+        yield replace(run, resolved=True) if succeeded_since and run.status in FAILURES else run
         succeeded_since = succeeded_since or run.status == "success"

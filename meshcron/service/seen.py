@@ -14,7 +14,7 @@ from meshcron.domain.model import Job
 from meshcron.service.job_metadata import SEEN
 
 
-class Seen(msgspec.Struct, frozen=True):
+class Acknowledgment(msgspec.Struct, frozen=True):
     """Who acknowledged which failure."""
 
     run_id: str
@@ -37,19 +37,19 @@ class FailedJob(Protocol):
     def last_error_wall_us(self) -> int: ...
 
 
-def seen_of(attrs: FailedJob) -> Seen | None:
+def seen_of(attrs: FailedJob) -> Acknowledgment | None:
     """The mark for the last failure of a job; None if there is no mark, or the job has succeeded since."""
     text = (attrs.job.metadata or {}).get(SEEN)
     if text is None:
         return None
     try:
-        found = msgspec.json.decode(text, type=Seen)
+        found = msgspec.json.decode(text, type=Acknowledgment)
     except msgspec.MsgspecError:  # a user wrote this key through an older agent
         return None
     has_succeeded = attrs.last_success_wall_us > max(found.failed_us, found.succeeded_us)
     return found if found.failed_us == attrs.last_error_wall_us and not has_succeeded else None
 
 
-def with_seen(job: Job, seen: Seen) -> Job:
+def with_seen(job: Job, seen: Acknowledgment) -> Job:
     """The job with this mark."""
     return replace(job, metadata=(job.metadata or {}) | {SEEN: msgspec.json.encode(seen).decode()})

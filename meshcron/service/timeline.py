@@ -87,7 +87,7 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     status: str
     parts: tuple[Part, ...]
     """Oldest first."""
-    mended: bool = False
+    resolved: bool = False
     """True if the run failed, but a later run succeeded or a user acknowledged the failure."""
     ticks: int = 1
     """More than one: a range of ticks that was skipped for one reason."""
@@ -101,7 +101,7 @@ class RunSummary(Struct, frozen=True, kw_only=True):
         return max(0, (self.finished_us or now_us) - self.started_us) if self.started_us else 0
 
     @property
-    def telling(self) -> Part:
+    def decisive_part(self) -> Part:
         """The execution that explains the run's status: the last one with the same status."""
         return next((part for part in reversed(self.parts) if part.status == self.status), self.parts[-1])
 
@@ -149,7 +149,7 @@ def runs_of(executions: Iterable[Execution], now_us: int) -> list[RunSummary]:
     runs, succeeded_since = [], False
     for _, group in groupby(_together(executions), key=lambda one: one.run_id):
         run = run_of(group, now_us)
-        runs.append(replace(run, mended=True) if succeeded_since and run.status in FAILURES else run)
+        runs.append(replace(run, resolved=True) if succeeded_since and run.status in FAILURES else run)
         succeeded_since = succeeded_since or run.status == "success"
     return runs
 

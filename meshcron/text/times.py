@@ -10,7 +10,7 @@ from typing import NamedTuple
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from meshcron.domain.model import SECOND_US
-from meshcron.domain.pauses import FOR_GOOD_US
+from meshcron.domain.pauses import INDEFINITE_US
 
 NEVER = "0001-01-01T00:00:00Z"
 """The timestamp with which the API says "never": Go's zero time."""
@@ -18,7 +18,7 @@ NEVER = "0001-01-01T00:00:00Z"
 LAST = "9999-12-31T23:59:59Z"
 """The latest possible timestamp, because an RFC 3339 year has four digits. Later instants are clamped to it."""
 
-WALL_US_MAX = FOR_GOOD_US
+WALL_US_MAX = INDEFINITE_US
 """LAST in microseconds."""
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)

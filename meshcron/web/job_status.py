@@ -112,13 +112,12 @@ class Statuses:
         busy = {*self._running, *self._late, *self._stalled, *self._awaited}
         statuses: dict[int, JobStatus] = {}
         async for some in in_slices(jobs):
-            for one in some:
-                job = one.job
-                is_plain = not (
-                    one.uid in busy or job.lock or job.disabled or job.paused_until
-                )  # most jobs; a fast path
-                is_ok = is_plain and self._job_cache.result(one) == "success" and (not job.tags or self._can_run(job))
-                statuses[one.uid] = OK if is_ok else self._status(one)
+            for attrs in some:
+                job = attrs.job
+                # A fast path for most jobs.
+                is_plain = not (attrs.uid in busy or job.lock or job.disabled or job.paused_until)
+                is_ok = is_plain and self._job_cache.result(attrs) == "success" and (not job.tags or self._can_run(job))
+                statuses[attrs.uid] = OK if is_ok else self._status(attrs)
         return statuses
 
     def _status(self, attributes: JobAttributes) -> JobStatus:

@@ -134,7 +134,7 @@ class Page(Handler):
             self.clear_header("Content-Type")
             self.finish()
             return None
-        if forwarding is None and self.clearance.caller is not None and not self.job_cache.has_results:
+        if forwarding is None and self.auth_result.caller is not None and not self.job_cache.has_results:
             return self.job_cache.load_results()
         return forwarding
 
@@ -142,7 +142,7 @@ class Page(Handler):
 
     def may(self, role: Role) -> bool:
         """Whether the caller has at least this role. Pages hide the actions that the caller may not use."""
-        caller = self.clearance.caller
+        caller = self.auth_result.caller
         return caller is not None and caller.may(role)
 
     def check_role(self, role: Role) -> None:
@@ -196,13 +196,13 @@ class Page(Handler):
         return f"{service.tables.applied_index()} {service.cluster.agent_view().leader}"
 
     def _form_key(self) -> str:
-        tickets, caller = self.context.authenticator.tickets, self.clearance.caller
+        tickets, caller = self.context.authenticator.tickets, self.auth_result.caller
         return tickets.form_key(self.get_cookie(tickets.cookie) or (caller.user if caller else ""))
 
     def _frame(self, title: str) -> dict[str, object]:
         """The template variables of the common frame."""
-        signed_in = self.clearance.caller is not None
-        needing = self.job_cache.needing() if signed_in else []
+        signed_in = self.auth_result.caller is not None
+        needing_attention = self.job_cache.needing_attention() if signed_in else []
         agent, members = (
             self.context.service.cluster.agent_view(),
             self.context.service.cluster.member_views() if signed_in else (),
@@ -211,14 +211,14 @@ class Page(Handler):
             "title": title,
             "here": self.HERE,
             "menu": [entry for entry in MENU if self.may(entry.need)],
-            "need_count": len(needing),
+            "need_count": len(needing_attention),
             "agent": agent if signed_in else None,
             "has_cookie": signed_in and bool(self.get_cookie(self.context.authenticator.tickets.cookie)),
             "others": self._others(members),
             "request": self.request,
             "page_state": (self.made_of or self._state()) if signed_in else "",
-            "has_events": signed_in and not self.clearance.via,  # a worker has no event stream
-            "alerts": _alerts(agent, members, len(needing)),
+            "has_events": signed_in and not self.auth_result.via,  # a worker has no event stream
+            "alerts": _alerts(agent, members, len(needing_attention)),
             # Without a leader nobody can write, so the buttons that write are hidden.
             "may": {role: self.may(role) and (bool(agent.leader) or role in READING) for role in RANKS},
             "form_key": tag("input", type="hidden", name=FORM_KEY, value=self._form_key()),
@@ -227,7 +227,7 @@ class Page(Handler):
 
     def _others(self, members: Sequence[MemberView]) -> list[MemberView]:
         """Other agents that a browser can reach. The open page offers them if its own agent stops responding."""
-        asked = self.clearance.via or self.context.settings.node_id
+        asked = self.auth_result.via or self.context.settings.node_id
         return [one for one in members if one.url and one.status == ALIVE and one.node_id != asked][:OTHERS_MAX]
 
     # Errors

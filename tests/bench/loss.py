@@ -36,7 +36,7 @@ GOAL = str(FALSE_DEATHS)
 
 
 @dataclass
-class Seen:
+class Acknowledgment:
     """The results of the polls."""
 
     looks: int = 0
@@ -70,9 +70,9 @@ def failed_of(agent: Agent) -> tuple[str, set[str]]:
     return leader, {one["Name"] for one in members if one["statusText"] == "failed"}
 
 
-def watch(agents: list[Agent], seconds: float) -> Seen:
+def watch(agents: list[Agent], seconds: float) -> Acknowledgment:
     """Poll every agent for `seconds`."""
-    seen, leader = Seen(), ""
+    seen, leader = Acknowledgment(), ""
     called: dict[str, set[str]] = {agent.name: set() for agent in agents}
     until = time.perf_counter() + seconds
     while time.perf_counter() < until:
@@ -94,7 +94,7 @@ def watch(agents: list[Agent], seconds: float) -> Seen:
     return seen
 
 
-def lossy(lan: lans.Lan) -> tuple[Seen, list[float]]:
+def lossy(lan: lans.Lan) -> tuple[Acknowledgment, list[float]]:
     """Poll the agents under the busy loop and packet loss. Also returns the bare round trip times meanwhile."""
     over = threading.Event()
     trips: list[float] = []

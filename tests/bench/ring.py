@@ -98,7 +98,7 @@ class Ring:
         if peer.gone:
             return
         self._later(LAN.beat_us, lambda: self._beats(peer))
-        peer.ring.forgive_own_pause(self.now_us)
+        peer.ring.discount_own_pause(self.now_us)
         if peer.info.node_id == self.leader:
             peer.ring.judge(self.nodes, SECOND_US, self.now_us)
         self._say(peer)
@@ -137,10 +137,10 @@ class Ring:
         if peer.gone:
             return
         peer.heard += 1
-        peer.ring.forgive_own_pause(self.now_us)
+        peer.ring.discount_own_pause(self.now_us)
         peer.ring.heartbeat(beat, self.now_us)
         if beat.profile.node_id == self.leader and peer.info.node_id != self.leader:
-            peer.ring.take_verdict(beat.failed)
+            peer.ring.adopt_failed(beat.failed)
 
     def _told(self, peer: Peer, gone: str) -> None:
         peer.ring.gone(gone)

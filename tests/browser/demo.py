@@ -44,7 +44,7 @@ from meshcron.domain.model import (
 from meshcron.domain.notices import Delivery, Receiver
 from meshcron.formats.rows import PendingRow
 from meshcron.service.cluster_views import AgentView, MemberView
-from meshcron.service.seen import Seen, with_seen
+from meshcron.service.seen import Acknowledgment, with_seen
 from meshcron.service.sources import Explained
 from meshcron.web.routes import ROUTES
 from tests.browser.demo_jobs import (
@@ -203,7 +203,9 @@ class DemoCluster(FakeCluster):
         schedule = job_schedule(job, CREATED_US)
         first_us = rows[0].scheduled_wall_us if len(rows) >= job.history.runs else CREATED_US
         if job.name == ACKNOWLEDGED:
-            job = with_seen(job, Seen(bad[-1].run_id, "admin", NOW_US - HOUR_US // 4, bad[-1].finished_wall_us))
+            job = with_seen(
+                job, Acknowledgment(bad[-1].run_id, "admin", NOW_US - HOUR_US // 4, bad[-1].finished_wall_us)
+            )
         self.views[job.name] = replace(
             view,
             job=job,

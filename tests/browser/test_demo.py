@@ -8,7 +8,7 @@ import pytest
 from playwright.sync_api import Browser, Page, expect
 
 from meshcron.domain.commands import PutJob
-from meshcron.domain.pauses import FOR_GOOD_US
+from meshcron.domain.pauses import INDEFINITE_US
 from tests.browser.demo import DemoCluster, served, signed_in
 from tests.browser.screenshots import pages, problems
 
@@ -72,7 +72,7 @@ def test_sort_group_and_select(chromium: Browser, url: str, cluster: DemoCluster
         page.get_by_role("button", name="Pause").click()
         expect(page.locator(".filters a", has_text="Paused")).to_have_text("Paused 2")
     paused = [(command.job.name, command.job.paused_until) for command, _ in cluster.commands]
-    assert paused == [("zfs-replicate", FOR_GOOD_US), ("zfs-snapshot", FOR_GOOD_US)]
+    assert paused == [("zfs-replicate", INDEFINITE_US), ("zfs-snapshot", INDEFINITE_US)]
 
 
 def test_enter_in_the_pause_menu_does_not_run_the_job(chromium: Browser, url: str, cluster: DemoCluster) -> None:
@@ -82,7 +82,7 @@ def test_enter_in_the_pause_menu_does_not_run_the_job(chromium: Browser, url: st
         with page.expect_navigation():
             page.get_by_label("Until").press("Enter")
     assert [type(command) for command, _ in cluster.commands] == [PutJob]
-    assert cluster.views["fstrim"].job.paused_until == FOR_GOOD_US
+    assert cluster.views["fstrim"].job.paused_until == INDEFINITE_US
 
 
 @pytest.mark.parametrize(("width", "scheme"), [(1280, "light"), (390, "dark")])

@@ -32,7 +32,7 @@ from meshcron.core.leader.dispatch import ALL, tag_topic
 from meshcron.core.ledger.interface import Committed
 from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.ledger.replication import IN_FLIGHT_MAX
-from meshcron.core.members.places import hosts_of, in_present_words, seen_at
+from meshcron.core.members.places import hosts_of, normalized_heartbeat, seen_at
 from meshcron.core.settings import Settings
 from meshcron.core.timing import Timing
 from meshcron.domain import commands, notices
@@ -848,7 +848,7 @@ class Cluster:
             if target.node_id != receiver or sender not in target.known:
                 return  # a machine with a new disk has new keys
             if generation == target.connected.generation:
-                heard = in_present_words(message) if isinstance(message, messages.Heartbeat) else message
+                heard = normalized_heartbeat(message) if isinstance(message, messages.Heartbeat) else message
                 target.give(events.MessageReceived(sender, heard))
             elif generation > target.connected.generation:
                 target.give(events.HigherGeneration(sender, generation))
@@ -1153,7 +1153,7 @@ class Cluster:
 
     def check_samples(self) -> None:
         """The periodic check: each log agrees with all entries seen so far, and each state follows from its log."""
-        holders = [(host, host.agent) for host in self.hosts if host.is_up and host.agent.holds_log]
+        holders = [(host, host.agent) for host in self.hosts if host.is_up and host.agent.is_replica]
         for host, agent in sorted(holders, key=lambda one: one[1].state.applied[0]):
             life, rows = (agent.cluster, agent.generation), host.disk.log
             for index in range(max(1, host.disk.last_index - SAMPLED_ENTRIES), host.disk.last_index + 1):

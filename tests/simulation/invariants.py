@@ -118,7 +118,7 @@ def check_same_everywhere(world: Cluster, leader: Host) -> None:
     """5: all that hold the log hold the same state, and their disks hold that state."""
     reference = leader.agent.state
     for host in world.hosts:
-        if not host.is_up or not host.agent.holds_log or host.agent.cluster != leader.agent.cluster:
+        if not host.is_up or not host.agent.is_replica or host.agent.cluster != leader.agent.cluster:
             continue
         if reference.member_of(host.node_id) is None or host.node_id not in leader.agent.known.log_holders():
             continue  # a former log holder

@@ -130,7 +130,7 @@ MUTATIONS = (
     Mutation(
         "who wants no vote is counted on until it has none",
         KnownMembers,
-        "may_hold_log",
+        "may_be_replica",
         "self._settings.can_vote or (ours is not None and ours.can_vote)",
         "self._settings.can_vote",
         scripts.test_a_majority_that_wants_no_vote_stays_until_it_is_not_needed,
@@ -1035,7 +1035,7 @@ MUTATIONS = (
     Mutation(
         "silence is forgiven after an own pause",
         Ring,
-        "forgive_own_pause",
+        "discount_own_pause",
         "if pause_us > 0:",
         "if False:",
         scripts.test_an_agent_that_stood_still_accuses_nobody,

@@ -152,7 +152,7 @@ def at_end(world: Cluster, *, restart: bool = True) -> None:
         where = world.by_node(execution.node_id)
         assert not old or (where is not None and execution.id in where.processes), f"11: {execution} is open for ever"
     for host in world.hosts:
-        if host.is_up and host.agent.holds_log and host.agent.cluster == leader.agent.cluster:
+        if host.is_up and host.agent.is_replica and host.agent.cluster == leader.agent.cluster:
             theirs = host.agent.state
             assert theirs.applied[0] >= state.applied[0] - 5, f"{host.name} lags\n{world.describe()}"
             if theirs.applied == state.applied:
@@ -1547,7 +1547,7 @@ def test_a_voter_that_has_its_identity_alone_is_let_in_by_nobody() -> None:
     forgetful.start()
     world.run_for(20)
     assert world.leader() is None, "one of three voters is left, and it lacks what was promised"
-    assert "remembers nothing" in forgetful.agent.refused
+    assert "has lost its data" in forgetful.agent.refused
     forgetful.crash()
     forgetful.wipe()
     forgetful.start()
@@ -2667,7 +2667,7 @@ def test_a_voter_that_wants_no_vote_gives_up_its_seat_first() -> None:
     assert [len(one) for one in single_steps(world)[grew:]] == [2, 3]
     assert len(member_puts(world, quitter)) == told + 1, "the right to vote before the seat"
     world.run_for(10)
-    assert not quitter.agent.holds_log
+    assert not quitter.agent.is_replica
     assert quitter.agent.leader == led(world).node_id
     works(world, uid)
     quitter.crash()
@@ -2692,7 +2692,7 @@ def test_a_worker_that_says_it_may_vote_stays_a_worker() -> None:
     world.run_for(15)
     assert facts_of(world, worker) == (300, False, False), "a worker may vote because it says so"
     assert worker.node_id not in led(world).agent.ledger.voters
-    assert not worker.agent.holds_log
+    assert not worker.agent.is_replica
     assert worker.agent.leader == led(world).node_id
     works(world, uid)
     at_end(world)
@@ -3432,14 +3432,14 @@ def test_in_a_large_cluster_every_agent_shows_the_members_as_they_are() -> None:
     and called all others failed. A member without the log lets the leader answer, and counts in its metrics whom the
     leader calls failed: it hears as few as before."""
     world = grown(3, 13)
-    worker = next(host for host in world.hosts if not host.agent.holds_log)
+    worker = next(host for host in world.hosts if not host.agent.is_replica)
     worker.crash()
     world.run_for(5)
     living = [host for host in world.hosts if host is not worker]
-    assert sum(host.agent.holds_log for host in living) == 5 + 3
+    assert sum(host.agent.is_replica for host in living) == 5 + 3
     for host in living:
         shown = {one.name: one for one in standing(host).member_views()}
         assert {name for name, one in shown.items() if one.status != ALIVE} == {worker.name}
         tagged = sum(bool(shown[one.name].tags) for one in living)
-        assert tagged == len(living) if host.agent.holds_log else tagged < len(living)
+        assert tagged == len(living) if host.agent.is_replica else tagged < len(living)
     at_end(world)

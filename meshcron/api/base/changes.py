@@ -43,7 +43,7 @@ class Subscriber(Protocol):
     def token_id(self) -> str:
         """The id of the client's token; "" if authentication is off."""
 
-    def tell(self, data: bytes) -> None:
+    def publish(self, data: bytes) -> None:
         """Sends data, or disconnects the client if it does not read."""
 
     def end(self) -> None:
@@ -137,15 +137,15 @@ class Changes:
             self._end_revoked()
             message = message or COMMENT
         if message:
-            self.tell(message)
+            self.publish(message)
 
-    def tell(self, message: bytes) -> None:
+    def publish(self, message: bytes) -> None:
         """Sends this to every client."""
         self._tell(list(self._clients), message)
 
     def _tell(self, clients: Sequence[Subscriber], message: bytes) -> None:
         for client in clients[:CLIENTS_PER_BATCH]:
-            client.tell(message)
+            client.publish(message)
         if len(clients) > CLIENTS_PER_BATCH:
             asyncio.get_running_loop().call_soon(self._tell, clients[CLIENTS_PER_BATCH:], message)
 

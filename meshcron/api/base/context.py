@@ -70,7 +70,7 @@ class Context(Struct, frozen=True, kw_only=True):
     tokens: Tokens
     members: Members
     diagnose: Diagnose
-    trials: dict[tuple[str, str], Sequence[ReceiverTestResult]] = field(default_factory=dict)
+    receiver_tests: dict[tuple[str, str], Sequence[ReceiverTestResult]] = field(default_factory=dict)
     """(receiver, id of the test) -> the results that the receiver's page shows, oldest first."""
     forwarder: Forwarder | None = None
     """Forwards requests to other agents; None in tests without a cluster."""

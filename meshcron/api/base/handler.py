@@ -87,7 +87,7 @@ class Handler(RequestHandler):
     """True for a web page. It accepts HTML forms, and checks their hidden field itself."""
 
     context: Context
-    clearance: AuthResult
+    auth_result: AuthResult
 
     def __init_subclass__(cls) -> None:
         """Collects the operations. An undeclared method that overrides a declared one does not inherit its role."""
@@ -102,10 +102,10 @@ class Handler(RequestHandler):
 
     # Tornado's hooks
 
-    def initialize(self, context: Context, clearance: AuthResult) -> None:
+    def initialize(self, context: Context, auth_result: AuthResult) -> None:
         """Stores the shared context and the result of `RequestGuard`."""
         self.context = context
-        self.clearance = clearance
+        self.auth_result = auth_result
         self._disconnected: asyncio.Event | None = None
 
     def set_default_headers(self) -> None:
@@ -118,27 +118,27 @@ class Handler(RequestHandler):
         need = self.need(self.request.method)
         if need is None:
             raise HTTPError(HTTPStatus.METHOD_NOT_ALLOWED)
-        if self.clearance.error is not None:
-            raise self.clearance.error
-        is_verified = need == "open" or self.clearance.is_verified
+        if self.auth_result.error is not None:
+            raise self.auth_result.error
+        is_verified = need == "open" or self.auth_result.is_verified
         if is_verified:
-            if need != "open" and not (self.clearance.caller and self.clearance.caller.may(need)):
+            if need != "open" and not (self.auth_result.caller and self.auth_result.caller.may(need)):
                 raise Forbidden(f"this needs a token with the role {need}")
             if self.request.method in {"GET", "HEAD"}:
                 return None
         forwarder = self.context.forwarder
-        if is_verified and (forwarder is None or self.LOCAL or self.clearance.via):
+        if is_verified and (forwarder is None or self.LOCAL or self.auth_result.via):
             return None
-        if forwarder is None or self.clearance.via:
+        if forwarder is None or self.auth_result.via:
             raise NoLeader(NOT_VERIFIED)
         if self.LOCAL:
             return self.verify_token(forwarder)
         to = forwarder.where()
         if not to and not is_verified:
             raise NoLeader(NOT_VERIFIED)  # this agent became leader after the headers arrived
-        return self.pass_on(forwarder, to, *self.asked_as()) if to else None
+        return self.forward_to(forwarder, to, *self.forwarded_request()) if to else None
 
-    def asked_as(self) -> tuple[str, str]:
+    def forwarded_request(self) -> tuple[str, str]:
         """The method and path to use when this request is forwarded."""
         return self.request.method or "", self.request.uri or "/"
 
@@ -154,17 +154,17 @@ class Handler(RequestHandler):
         if response.status != HTTPStatus.OK:
             self._relay(response)
 
-    async def pass_on(self, forwarder: Forwarder, to: str, method: str, uri: str) -> None:
+    async def forward_to(self, forwarder: Forwarder, to: str, method: str, uri: str) -> None:
         """Forwards the request to another agent, which checks the token again. If this agent has become leader in the
         meantime, nothing is sent and the handler continues."""
         response = await forwarder.ask(to, method, uri, self._forwarded_headers(), self.request.body)
         if response is not None:
             self._relay(response)
-        elif not self.clearance.is_verified:
+        elif not self.auth_result.is_verified:
             raise NoLeader(NOT_VERIFIED) if method in {"GET", "HEAD"} else OutcomeUnknown(NOT_VERIFIED)
 
     def _forwarded_headers(self) -> dict[str, str]:
-        given, caller = self.request.headers, self.clearance.caller
+        given, caller = self.request.headers, self.auth_result.caller
         passed = {name: given[name] for name in FORWARDED_HEADERS if name in given}
         passed[ADDRESS_HEADER] = self.request.remote_ip or ""
         return passed | ({USER_HEADER: f"{caller.role} {caller.user}"} if caller and caller.user else {})
@@ -242,7 +242,7 @@ class Handler(RequestHandler):
     @property
     def actor(self) -> str:
         """The caller's name and address for the audit log. For a forwarded request, a header gives the address."""
-        caller, via = self.clearance.caller, self.clearance.via
+        caller, via = self.auth_result.caller, self.auth_result.via
         if caller is None:
             return ""
         name = with_unix_user(caller.name, unquote(self.request.headers.get(UNIX_USER, "")))
@@ -255,7 +255,7 @@ class Handler(RequestHandler):
     @property
     def caller(self) -> Caller:
         """The caller to pass to an action (service/actions). Not available on a route that needs no token."""
-        caller = self.clearance.caller
+        caller = self.auth_result.caller
         assert caller is not None
         return replace(caller, actor=self.actor)
 
@@ -274,7 +274,7 @@ class Handler(RequestHandler):
                 "Idempotency-Key", f"is longer than {KEY_CHARS_MAX} characters", "use a shorter key, such as a UUID"
             )
         # With authentication off, all callers count as one. A token then only identifies the forwarding agent.
-        identity = self.clearance.caller if self.context.settings.auth_on else None
+        identity = self.auth_result.caller if self.context.settings.auth_on else None
         caller = identity.token_id if identity else ""
         parts = "\n".join((caller, self.request.method or "", self.request.path.rstrip("/"), given))
         return hashlib.sha256(parts.encode("utf-8", "replace")).hexdigest()[:32]
@@ -347,11 +347,11 @@ class NoSuchPathHandler(Handler):
 
     def prepare(self) -> None:  # never forwards
         """Returns 404 for every method. An error from `RequestGuard` comes first."""
-        if self.clearance.error is not None:
-            raise self.clearance.error
+        if self.auth_result.error is not None:
+            raise self.auth_result.error
         raise HTTPError(HTTPStatus.NOT_FOUND)
 
     def write_error(self, status_code: int, **_: object) -> None:  # noqa: ARG002 - Tornado's signature
         """Sends the same response when Tornado rejects an unknown method before it calls `prepare`."""
-        error = self.clearance.error or HTTPError(HTTPStatus.NOT_FOUND)
+        error = self.auth_result.error or HTTPError(HTTPStatus.NOT_FOUND)
         super().write_error(HTTPStatus.NOT_FOUND, exc_info=(type(error), error, None))

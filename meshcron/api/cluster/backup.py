@@ -45,7 +45,9 @@ class BackupHandler(Handler):
     async def get(self) -> None:
         """Streams the file. The response is aborted if the backup fails, so it never looks complete."""
         context = self.context
-        is_replica = self.clearance.is_verified and (context.forwarder is None or context.forwarder.knows_tokens())
+        is_replica = self.auth_result.is_verified and (
+            context.forwarder is None or context.forwarder.can_authenticate()
+        )
         if not is_replica or context.backup is None:
             raise self._use_a_voter()
         if reason := context.service.cluster.why_not_ready():

@@ -25,8 +25,8 @@ UNSENT_BYTES_MAX = 64 * 1024
 class EventsHandler(Handler):
     """One subscriber."""
 
-    def initialize(self, context: Context, clearance: AuthResult) -> None:
-        super().initialize(context, clearance)
+    def initialize(self, context: Context, auth_result: AuthResult) -> None:
+        super().initialize(context, auth_result)
         self._ended = asyncio.Event()
 
     @operation(
@@ -34,7 +34,7 @@ class EventsHandler(Handler):
     )
     async def get(self) -> None:
         """Streams until the client disconnects or the agent stops. Raises NoEvents."""
-        if self.clearance.via:  # forwarding waits for the whole response, so it cannot stream
+        if self.auth_result.via:  # forwarding waits for the whole response, so it cannot stream
             here = self.context.settings.agent
             raise NoEvents(
                 "the agent that you contacted is not a replica, so it cannot stream events", f"connect to {here}"
@@ -44,7 +44,7 @@ class EventsHandler(Handler):
             return
         self.context.changes.add(self)
         try:
-            self.tell(BEGIN)
+            self.publish(BEGIN)
             await self._ended.wait()
         finally:
             self.context.changes.remove(self)
@@ -52,9 +52,9 @@ class EventsHandler(Handler):
     @property
     def token_id(self) -> str:
         """The ID of the client's token, or "" if authentication is off."""
-        return self.clearance.caller.token_id if self.clearance.caller else ""
+        return self.auth_result.caller.token_id if self.auth_result.caller else ""
 
-    def tell(self, data: bytes) -> None:
+    def publish(self, data: bytes) -> None:
         """Sends data, or closes the connection of a client that does not read."""
         connection = self.request.connection
         assert isinstance(connection, HTTP1Connection)  # forwarded requests were rejected in get()

@@ -79,7 +79,7 @@ class MemberTagsHandler(Handler):
 
 
 class LeaveHandler(Handler):
-    def asked_as(self) -> tuple[str, str]:
+    def forwarded_request(self) -> tuple[str, str]:
         """Forwards the request as `DELETE /v1/members/{own node ID}`, because `leave` would remove the other agent.
 
         The name is not safe here: after a long absence a new member may have it, and this agent may be `name~4`.

@@ -75,9 +75,9 @@ class MetricsHandler(Handler):
         produces={TEXT: str},
     )
     async def get(self) -> None:
-        metrics, caller = Exposition(), self.clearance.caller
+        metrics, caller = Exposition(), self.auth_result.caller
         _add_agent(metrics, self.context)
-        if self.clearance.is_verified and caller and caller.may("viewer") and self.query.flag("jobs") is not False:
+        if self.auth_result.is_verified and caller and caller.may("viewer") and self.query.flag("jobs") is not False:
             await _add_jobs(metrics, self.context)
         self.set_header("Content-Type", MEDIA_TYPE)
         self.finish(bytes(metrics))

@@ -10,7 +10,7 @@ from meshcron.api.base.handler import Handler
 from meshcron.api.base.job_writes import precondition
 from meshcron.api.base.operation import Section, operation
 from meshcron.api.base.parameters import IDEMPOTENCY_KEY
-from meshcron.domain.pauses import FOR_GOOD_US, Paused, of_job
+from meshcron.domain.pauses import INDEFINITE_US, Paused, of_job
 from meshcron.errors import InvalidRequest
 from meshcron.service.actions.pauses import pause_job, pause_schedules, resume_schedules
 from meshcron.service.schema import fields
@@ -73,7 +73,7 @@ class PauseHandler(Handler):
         # Dkron's pause, which has neither a body nor an end, rejects new jobs.
         allow = bool(until_us) if given is None else fields.flag(given, "allow_new_jobs")
         if jobs:
-            await _pause_jobs(self, jobs, until_us or FOR_GOOD_US)
+            await _pause_jobs(self, jobs, until_us or INDEFINITE_US)
         else:
             await pause_schedules(service, self.caller, until_us, tag=tag, allow_new_jobs=allow, key=self.key)
         return _active(self.context)
@@ -123,7 +123,7 @@ def _until_us(body: JsonObject, now_us: int) -> int:
     until_us = fields.instant(body.get("until") or "", "until")
     if 0 < until_us <= now_us:
         raise InvalidRequest("until", "has passed", "a time in the future")
-    return until_us if until_us < FOR_GOOD_US else 0
+    return until_us if until_us < INDEFINITE_US else 0
 
 
 def _active(context: Context) -> PausesJson:

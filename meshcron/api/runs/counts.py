@@ -56,7 +56,7 @@ def outcomes(counts: Sequence[Count]) -> Outcomes:
     return {
         "success": sum(one.success for one in counts),
         "failed": sum(one.failed for one in counts),
-        "mended": sum(one.mended for one in counts),
+        "mended": sum(one.resolved for one in counts),
         "skipped": sum(one.skipped for one in counts),
     }
 
@@ -73,6 +73,6 @@ def _parse_query(query: Query, now_us: int) -> tuple[Window, int]:
         raise InvalidRequest("since", f"is more than {DAYS_MAX} days before until", f"{first} or later")
     least_us = -(-(until_us - since_us) // (ROWS_MAX - 1) // SECOND_US) * SECOND_US
     if step_us < least_us:
-        why = f"is too short: the answer would have more than {ROWS_MAX} rows"
+        why = f"is too short: the response would have more than {ROWS_MAX} rows"
         raise InvalidRequest("step", why, f"{go_format(least_us)} or longer, or a later since")
     return Window(since_us, until_us), step_us

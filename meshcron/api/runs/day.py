@@ -102,4 +102,4 @@ def _mark(mark: Mark) -> MarkJson:
     if run is None:
         return {"from": start, "to": end, "runs": mark.runs, "status": "success"}
     due = instant_text(run.due_us)
-    return {"from": start, "to": end, "run_id": run.run_id, "due": due, "status": run.status, "mended": run.mended}
+    return {"from": start, "to": end, "run_id": run.run_id, "due": due, "status": run.status, "mended": run.resolved}

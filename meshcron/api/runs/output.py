@@ -67,7 +67,7 @@ class OutputHandler(Handler):
         self.stream_as(EVENTS_HEADER if as_events else TEXT_HEADER)
         if self.request.method == "HEAD":
             return
-        is_forwarded = bool(self.clearance.via)  # forwarding waits for the whole response, so it cannot stream
+        is_forwarded = bool(self.auth_result.via)  # forwarding waits for the whole response, so it cannot stream
         if as_events:
             await self._send_events(name, found, first, follow=follow and not is_forwarded)
         elif self.query.flag("piece") or (follow and is_forwarded):

@@ -146,4 +146,4 @@ def wait_seconds(handler: Handler) -> float:
     if not re.fullmatch(r"[0-9]{1,9}(\.[0-9]{1,9})?", given):
         raise InvalidRequest("wait", "is not a number of seconds", f"0 to {WAIT_SECONDS_MAX:g}")
     wanted = fields.number(0, WAIT_SECONDS_MAX)(float(given), "wait")
-    return min(wanted, VIA_WAIT_SECONDS) if handler.clearance.via else wanted
+    return min(wanted, VIA_WAIT_SECONDS) if handler.auth_result.via else wanted

@@ -71,7 +71,7 @@ class StatsHandler(Handler):
             "jobs": {
                 "total": len(jobs),
                 "disabled": sum(attrs.job.disabled for attrs in jobs),
-                "failed": len(context.job_cache.needing()),
+                "failed": len(context.job_cache.needing_attention()),
             },
             "running": sum(one.status is Status.RUNNING for one in service.open_executions()),
             "today": await self._today(now_us),
@@ -98,7 +98,7 @@ class StatsHandler(Handler):
         window = Window(since_us, now_us + 1)
         found = await Counting(self.context.service, self.context.job_cache.last_runs, window, DAY_US).count()
         return [
-            {"date": instant_text(day.from_us), "success_count": day.success, "failed_count": day.failed + day.mended}
+            {"date": instant_text(day.from_us), "success_count": day.success, "failed_count": day.failed + day.resolved}
             for day in found
         ]
 

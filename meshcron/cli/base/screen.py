@@ -15,6 +15,7 @@ import click
 
 from meshcron.cli.base import tables, times
 from meshcron.cli.base.tables import EMPTY, GAP, INDENT, Cell, Layout, pad, width, wrap
+from meshcron.domain.reasons import explained, reworded
 
 COLORS = {
     "success": "green",
@@ -251,3 +252,8 @@ def _colored(title: str, value: str, text: str) -> str:
     color = COLORS.get(value.partition(" ")[0].rstrip(":,")) if title in STATES else None
     content = text.rstrip()
     return click.style(content, fg=color) + text[len(content) :] if color and content else text
+
+
+def reason_text(stored: str) -> str:
+    """Return a stored reason in standard terms on a terminal. Piped output keeps the text that scripts may match."""
+    return reworded(stored) if terminal_width() else explained(stored)

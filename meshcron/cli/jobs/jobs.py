@@ -13,7 +13,7 @@ import click
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NOT_FOUND, ApiFailure, Failure, nearest
 from meshcron.cli.base.options import NAME, WIDE, filled, job_names, pair, with_client, with_screen
-from meshcron.cli.base.screen import Screen, pairs
+from meshcron.cli.base.screen import Screen, pairs, reason_text
 from meshcron.cli.base.tables import EMPTY, Layout
 from meshcron.cli.base.times import read
 from meshcron.cli.jobs.pauses import paused_job
@@ -168,9 +168,9 @@ def _state(job: Job) -> str:
     if job["status"] == "running":
         return "running"
     if waits := job.get("wait_reason"):  # older agents omit it
-        return f"{WAITING}: {waits}"
+        return f"{WAITING}: {reason_text(waits)}"
     if skipped := job.get("skip_reason"):  # older agents omit it
-        return f"{SKIPPED}: {skipped}"
+        return f"{SKIPPED}: {reason_text(skipped)}"
     last = job.get("last_run") or {"status": job["status"], "agents": [], "others": 0}
     if not last["others"] or last["status"] == "success":
         return str(last["status"])

@@ -13,14 +13,13 @@ import click
 from meshcron.cli.base.client import RETRY_SECONDS, Client, url_path
 from meshcron.cli.base.failures import NOT_FOUND, USAGE, ApiFailure, Failure
 from meshcron.cli.base.options import ID, NAME, RAW, WIDE, filled, job_names, machine_names, with_client, with_screen
-from meshcron.cli.base.screen import Screen, terminal_width
+from meshcron.cli.base.screen import Screen, reason_text, terminal_width
 from meshcron.cli.base.tables import EMPTY, Cell, Layout
 from meshcron.cli.base.times import instant, read, short
 from meshcron.cli.jobs.jobs import SKIPPED, Job, find_job, get_job, with_nearest
 from meshcron.cli.runs.terminal import Cleaner
 from meshcron.domain import results
 from meshcron.domain.excerpts import excerpt_of
-from meshcron.domain.reasons import explained
 from meshcron.text import durations
 
 Execution = dict[str, Any]
@@ -112,7 +111,7 @@ def history(
 def _before_first_run(job: Job, name: str) -> str:
     """Why the first run of a job has not started, or the command that starts it."""
     waits = job.get("wait_reason")  # older agents omit it
-    return f"A run is waiting: {waits}" if waits else f"Try: meshcron run {name}"
+    return f"A run is waiting: {reason_text(waits)}" if waits else f"Try: meshcron run {name}"
 
 
 def _newest(client: Client, query: dict[str, str | int], statuses: tuple[str, ...]) -> list[Execution]:
@@ -159,7 +158,7 @@ def _reason(execution: Execution) -> str:
     count = int(execution.get("count", 1))
     ticks = {0: " (many ticks)", 1: ""}.get(count, f" ({count} ticks)")
     error = excerpt_of(execution.get("output", "")).error if execution["status"] in results.FAILURES else ""
-    reason = explained(execution["reason"])
+    reason = reason_text(execution["reason"])
     if terminal_width() and reason == f"exit code {execution.get('exit_code')}":  # the column EXIT shows it
         reason = ""
     return ": ".join(filter(None, (reason, error))) + ticks

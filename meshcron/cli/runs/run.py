@@ -9,12 +9,11 @@ import click
 from meshcron.cli.base.client import TRANSIENT_CODES, ApiResponse, Client, url_path
 from meshcron.cli.base.failures import INTERRUPTED, JOB_FAILED, NOT_FOUND, SIGNAL_BASE, TIMED_OUT, ApiFailure, Failure
 from meshcron.cli.base.options import NAME, ON, RAW, needs_newer_leader, pair, with_client, with_screen
-from meshcron.cli.base.screen import Screen
+from meshcron.cli.base.screen import Screen, reason_text
 from meshcron.cli.base.times import read
 from meshcron.cli.jobs.jobs import SKIPPED, Job, with_nearest
 from meshcron.cli.runs.executions import OPEN, Execution, last_attempts
 from meshcron.cli.runs.terminal import Cleaner
-from meshcron.domain.reasons import explained
 from meshcron.formats.api_constants import OVER
 
 POLL_SECONDS = 0.1
@@ -59,12 +58,12 @@ def run(
         if skipped and not screen.as_json:
             raise Failure(f'"{name}" was skipped: {skipped}. Try: meshcron show {name}', JOB_FAILED)
         if waits := response.value.get("wait_reason"):
-            screen.line(f'"{name}" is waiting: {waits}')
+            screen.line(f'"{name}" is waiting: {reason_text(waits)}')
         else:
             screen.line(f'Started job "{name}". Follow its output with: meshcron output {name} -f')
         ctx.exit(JOB_FAILED if skipped else 0)
     if waits := response.value.get("wait_reason"):
-        screen.note(f'"{name}" is waiting: {waits}')
+        screen.note(f'"{name}" is waiting: {reason_text(waits)}')
     try:
         executions = follow(client, screen, response.value, run_id, raw=raw)
     except KeyboardInterrupt:
@@ -91,7 +90,7 @@ def _skipped(client: Client, run_id: str) -> str:
         return ""
     if any(each["status"] != SKIPPED for each in executions):
         return ""
-    return ", ".join(sorted({str(each["reason"]) for each in executions}))
+    return ", ".join(sorted({reason_text(each["reason"]) for each in executions}))
 
 
 def follow(client: Client, screen: Screen, job: Job, run_id: str, *, raw: bool, named: bool = False) -> list[Execution]:
@@ -196,7 +195,7 @@ class _Printer:
         status = execution["status"]
         if status != "success":
             where = execution["node_name"] or "no machine"
-            reason = f" ({explained(execution['reason'])})" if execution["reason"] else ""
+            reason = f" ({reason_text(execution['reason'])})" if execution["reason"] else ""
             self._screen.note(f"{where}: {status}{reason}, attempt {execution['attempt']}")
 
 

@@ -51,7 +51,7 @@ class ClusterLog:
         self._offline &= names.keys()
         waiting = {node_id: due_us for node_id, due_us in self._due_boot_us.items() if due_us > turn.now.boot_us}
         self._due_boot_us = waiting | dict.fromkeys(joined, turn.now.boot_us + UNHEARD_US)
-        if self._known.holds_log:  # only replicas receive the heartbeats of every member
+        if self._known.is_replica:  # only replicas receive the heartbeats of every member
             self._watch_failures(leader, turn)
 
     def _watch_failures(self, leader: str, turn: Turn) -> None:

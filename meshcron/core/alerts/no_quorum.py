@@ -77,7 +77,7 @@ class NoQuorum:
         member = self._known.member(self._settings.node_id)
         if member is None or member.leaving or is_sometimes_offline(self._settings.facts):
             return False
-        return self._settings.can_vote and self._known.holds_log
+        return self._settings.can_vote and self._known.is_replica
 
     def _send(self, turn: Turn) -> None:
         reported = self._outages.open

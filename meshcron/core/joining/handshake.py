@@ -158,7 +158,7 @@ class Handshake:
             return self._admission.answer_as_newcomer(profile, hello.profile.node_id, now.boot_us)
         theirs = self._claimed(hello)
         if theirs == ours and hello.generation > self._fencing.fence.generation:
-            return Wait(profile, ours, "it lives in a higher generation", unused=False)
+            return Wait(profile, ours, "it belongs to a later generation", unused=False)
         member = self._known.member(hello.profile.node_id)
         if why := self._rejection_reason(hello, member):
             return Refused(why)
@@ -167,7 +167,7 @@ class Handshake:
             return refusal(hello.profile.name)
         if judged:
             nonce = self._clones.nonce(now.boot_us) if judged == "unproven" else ""
-            return Wait(profile, ours, "another start of this agent was heard", nonce=nonce)
+            return Wait(profile, ours, "another instance of this agent is running", nonce=nonce)
         if member is not None and theirs in ("", ours):
             return self._welcome(profile)
         if theirs == ours:
@@ -179,7 +179,7 @@ class Handshake:
         if holder is not None and self._known.is_heard(holder.node_id, now):
             return Refused(f"a member named {holder.name!r} is alive; choose another name with --name")
         if not self._settings.can_vote:
-            return Wait(profile, ours, "others admit it", self._state.unused, self._admitting_gates())
+            return Wait(profile, ours, "another member must admit it", self._state.unused, self._admitting_gates())
         return Wait(profile, ours, "it is being admitted", self._state.unused)
 
     def _claimed(self, hello: Hello) -> str:
@@ -195,14 +195,14 @@ class Handshake:
         profile = hello.profile
         texts = (profile.node_id, profile.name, profile.public_key, hello.token.sha256 if hello.token else "")
         if max(map(len, texts)) > MEMBER_TEXT_MAX:
-            why = f"what it says of itself is longer than {MEMBER_TEXT_MAX} letters"
+            why = f"its name or identity is longer than {MEMBER_TEXT_MAX} characters"
             return f"{why}; choose a shorter name with --name"
         if member is not None and member.public_key != profile.public_key:
             return "this node id is known with another key; start with an empty data directory"
         if any(one.public_key == profile.public_key != "" for one in self._known.roster() if one is not member):
             return "another member has this agent's key; start with an empty data directory"
         if member is not None and member.voter and not hello.cluster:
-            return "it has voted here and remembers nothing of it; start with an empty data directory"
+            return "it is a voter of this cluster, but has lost its data; start with an empty data directory"
         protocol = self._leadership.protocol
         if hello.cluster in ("", self._known.cluster) and profile.protocol < protocol:
             why = f"the cluster speaks protocol {protocol}, this agent only {profile.protocol}"

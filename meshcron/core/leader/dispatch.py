@@ -17,7 +17,7 @@ from meshcron.core.catalog import offline_runs
 from meshcron.core.catalog.outcomes import LATE_MAX
 from meshcron.core.catalog.secrets import sealed_for
 from meshcron.core.catalog.stops import STOPPED
-from meshcron.core.chunks import MESSAGE_ITEMS_BYTES, json_bytes, pieces
+from meshcron.core.chunks import MESSAGE_ITEMS_BYTES, chunked, json_bytes
 from meshcron.core.effects import Publish, Send
 from meshcron.core.leader.scheduling.selector import tag_value
 from meshcron.core.runner.runner import GRACE_US
@@ -221,7 +221,7 @@ class Dispatch:
     def _publish_orders(self, topic: str, executions: list[Execution], turn: Turn) -> None:
         cluster_us = self._clock.cluster_us(turn.now)
         orders = [self._order(execution) for execution in executions]
-        for some in pieces(orders, order_bytes, MESSAGE_ITEMS_BYTES, ORDERS_PER_MESSAGE):
+        for some in chunked(orders, order_bytes, MESSAGE_ITEMS_BYTES, ORDERS_PER_MESSAGE):
             message = Run(self._fence, cluster_us, tuple(some))
             turn.at_once(Publish(topic, message))
             if any(order.node_id == self._node_id for order in some):
@@ -234,7 +234,7 @@ class Dispatch:
         cluster_us = self._clock.cluster_us(turn.now)
         bytes_of = self._bytes_with_spec if with_specs else order_bytes
         for node_id, theirs in by_node.items():
-            for some in pieces(theirs, bytes_of, MESSAGE_ITEMS_BYTES, ORDERS_PER_MESSAGE):
+            for some in chunked(theirs, bytes_of, MESSAGE_ITEMS_BYTES, ORDERS_PER_MESSAGE):
                 specs = {one.digest: self._specs[one.uid, one.revision][1] for one in some} if with_specs else {}
                 turn.at_once(Send(node_id, self._run(cluster_us, tuple(some), tuple(specs.values()))))
 

@@ -50,7 +50,7 @@ class Leadership:
         """The node id of the current leader; "" if this agent knows of none."""
         if self.ours is not None:
             return self._settings.node_id if self.ours.ready else ""
-        if self._ledger.voters and self._known.holds_log:
+        if self._ledger.voters and self._known.is_replica:
             return self._ledger.leader
         return self._leader_hint
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable
 from msgspec.structs import replace
 
 from meshcron.core.catalog.state.state import State
-from meshcron.core.chunks import ENTRY_ITEMS_BYTES, json_bytes, pieces
+from meshcron.core.chunks import ENTRY_ITEMS_BYTES, chunked, json_bytes
 from meshcron.core.ledger.interface import Log
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
@@ -101,7 +101,7 @@ class Reports:
         size = 0
         while self._results and size < ENTRY_ITEMS_BYTES:
             sender, theirs = next(iter(self._results.items()))
-            some = next(pieces(theirs.values(), json_bytes, ENTRY_ITEMS_BYTES))
+            some = next(chunked(theirs.values(), json_bytes, ENTRY_ITEMS_BYTES))
             size += sum(map(json_bytes, some))
             for item in some:
                 del theirs[item.execution_id]

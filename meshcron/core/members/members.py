@@ -136,11 +136,11 @@ class KnownMembers:
         return self._holders[1]
 
     @property
-    def holds_log(self) -> bool:
+    def is_replica(self) -> bool:
         """Whether this agent is a replica of the log."""
         return self._settings.node_id in self.log_holders()
 
-    def may_hold_log(self) -> bool:
+    def may_be_replica(self) -> bool:
         """Whether this agent takes part in Raft: it is configured to vote, or the cluster still records it as
         eligible."""
         ours = self.member(self._settings.node_id)
@@ -182,7 +182,7 @@ class KnownMembers:
         """
         own, members = self._settings.node_id, self.roster()
         everyone = frozenset(one.node_id for one in members) - {own}
-        listens = everyone if self.holds_log else to_hear(own, members, "")
+        listens = everyone if self.is_replica else to_hear(own, members, "")
         return frozenset(one for one in listens if self._ring.is_missing(one, now.boot_us))
 
     def _is_lost(self, node_id: str, now: Instant) -> bool:
@@ -236,7 +236,7 @@ class KnownMembers:
         for member in news.members:
             if member.node_id != self._settings.node_id:
                 self.places.take(member)
-        if self._ledger.votes and self._newer_news() and not self.may_hold_log():
+        if self._ledger.votes and self._newer_news() and not self.may_be_replica():
             self._ledger.stop_campaigning(frozenset(one.node_id for one in news.members if one.voter))
 
     def forget_news(self) -> None:
@@ -269,13 +269,13 @@ class KnownMembers:
         if not cluster or (not self._settings.public_key and len(self.roster()) < 2):
             return
         members = self.roster()
-        basis = cluster, generation, members, leader, self.holds_log
+        basis = cluster, generation, members, leader, self.is_replica
         if basis == self._connect_basis:
             return
         self._connect_basis = basis
         own = self._settings.node_id
         everyone = frozenset(one.node_id for one in members)
-        dial = everyone - {own} if self.holds_log else to_hear(own, members, leader)
+        dial = everyone - {own} if self.is_replica else to_hear(own, members, leader)
         wanted = Connect(cluster, generation, members, dial)
         if wanted != self._connected:
             self._connected = wanted

@@ -118,7 +118,7 @@ def seen_at(hello: Hello, host: str) -> Hello:
     return replace(hello, profile=replace(hello.profile, addresses=addresses))
 
 
-def in_present_words(beat: Heartbeat) -> Heartbeat:
+def normalized_heartbeat(beat: Heartbeat) -> Heartbeat:
     """Convert a heartbeat of the first release to the current format: it lacks `unheard`, so `suspects` is used
     instead."""
     return replace(beat, unheard=beat.suspects) if beat.suspects and not beat.unheard else beat

@@ -108,7 +108,7 @@ class Ring:
         """Mark a member as down immediately, because its process is known to have exited."""
         self._gone.add(node_id)
 
-    def forgive_own_pause(self, now_boot_us: int) -> None:
+    def discount_own_pause(self, now_boot_us: int) -> None:
         """Extend the members' deadlines if this agent itself was stalled, as in Lifeguard. Call this first in every
         turn."""
         pause_us = now_boot_us - self._woke_boot_us - 2 * self._timing.beat_us
@@ -187,7 +187,7 @@ class Ring:
         """The node ids of the members that the leader has declared failed."""
         return self._failed
 
-    def take_verdict(self, failed: Iterable[str]) -> None:
+    def adopt_failed(self, failed: Iterable[str]) -> None:
         self._failed = frozenset(failed)
 
     def forget_others(self, node_ids: frozenset[str]) -> None:

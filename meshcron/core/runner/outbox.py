@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import OrderedDict
 from itertools import islice
 
-from meshcron.core.chunks import MESSAGE_ITEMS_BYTES, json_bytes, pieces
+from meshcron.core.chunks import MESSAGE_ITEMS_BYTES, chunked, json_bytes
 from meshcron.domain.model import SECOND_US
 from meshcron.formats.messages import ResultItem
 
@@ -60,7 +60,7 @@ class Outbox:
         if not self._waiting or (self._last and now_boot_us < self._last_boot_us + ANSWER_US):
             return ()
         oldest = islice(self._waiting.values(), OUTCOMES_PER_MESSAGE)
-        some = next(pieces(oldest, json_bytes, MESSAGE_ITEMS_BYTES))
+        some = next(chunked(oldest, json_bytes, MESSAGE_ITEMS_BYTES))
         for item in some:
             del self._waiting[item.execution_id]
             self._sent[item.execution_id] = now_boot_us, item

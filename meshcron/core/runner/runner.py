@@ -354,6 +354,7 @@ class Runner:
             return
         self._forgot_boot_us = turn.now.boot_us
         old: list[str] = []
+        start_by_us = 0
         while self._forgettable and self._forgettable[0][0] <= cluster_us:
             start_by_us, execution_id = heapq.heappop(self._forgettable)
             old.append(execution_id)

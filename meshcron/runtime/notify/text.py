@@ -15,7 +15,7 @@ from msgspec import Struct
 from meshcron.domain.excerpts import excerpt_of
 from meshcron.domain.model import SECOND_US, Status
 from meshcron.domain.notices import MACHINE_EVENTS, EventType, Message, Notice, no_success
-from meshcron.domain.reasons import explained
+from meshcron.domain.reasons import reworded
 from meshcron.text.durations import short
 
 HEADLINES: Mapping[EventType, str] = MappingProxyType(
@@ -182,7 +182,7 @@ class Formatter:
             yield f"Read more: {self.url(notice) or 'meshcron status'}"
             return
         if notice.reason:
-            yield f"Reason: {one_line(explained(notice.reason))}"
+            yield f"Reason: {one_line(reworded(notice.reason))}"
         elif notice.exit_code:
             yield f"Reason: exit code {notice.exit_code}"
         if notice.occasion == "failure" and (error := excerpt_of(notice.output_tail).error):
@@ -267,7 +267,7 @@ def counted(count: int, noun: str) -> str:
 def _counted_job(notice: Notice) -> str:
     """Format a job's line in a summary, such as `backup, 3 times: exit code 1`."""
     times = f", {notice.count} times" if notice.count > 1 else ""
-    return one_line(f"{notice.job}{times}{f': {explained(notice.reason)}' if notice.reason else ''}")
+    return one_line(f"{notice.job}{times}{f': {reworded(notice.reason)}' if notice.reason else ''}")
 
 
 def headline(notice: Notice) -> str:

@@ -94,9 +94,9 @@ class MeshForwarder:
         self._own_token = own_token
         self._auth_on = auth_on
 
-    def knows_tokens(self) -> bool:
+    def can_authenticate(self) -> bool:
         """Whether this agent is a replica, and so can verify tokens itself."""
-        return self._agent.holds_log
+        return self._agent.is_replica
 
     def is_own_token(self, secret: str) -> bool:
         """Whether this is the local token of this agent."""
@@ -164,7 +164,7 @@ class MeshForwarder:
             raise Conflict(lost[0], why, f"upgrade {name} and start it again; nothing was changed")
 
     async def _confirmed(self, method: str, response: RpcResponse) -> ForwardedResponse:
-        shown = not self._agent.holds_log or await self._wait_until_visible(response.applied_index)
+        shown = not self._agent.is_replica or await self._wait_until_visible(response.applied_index)
         if not shown and method not in READS:
             raise OutcomeUnknown(f"the change is stored, but it did not reach this agent within {SHOWN_SECONDS:g} s")
         return ForwardedResponse(response.status, response.headers, response.body)

@@ -27,7 +27,7 @@ from meshcron.core.events import (
 )
 from meshcron.core.heartbeats import HEARTBEATS
 from meshcron.core.leader.dispatch import ALL, tag_topic
-from meshcron.core.members.places import Contact, hosts_of, in_present_words, seen_at
+from meshcron.core.members.places import Contact, hosts_of, normalized_heartbeat, seen_at
 from meshcron.domain.diagnosis import PortResult
 from meshcron.domain.model import Condition, effective_tags
 from meshcron.formats.ledger_messages import SnapshotChunk, SnapshotWanted
@@ -456,5 +456,5 @@ class Mesh:
             case _:
                 if isinstance(message, Heartbeat):
                     self.calls.met(sender, message.profile.incarnation)
-                    message = in_present_words(message)
+                    message = normalized_heartbeat(message)
                 self._core.handle(MessageReceived(sender, message))

@@ -70,7 +70,7 @@ class Cleanup:
         outputs: Outputs,
         record: Callable[[str], Execution | None],
         *,
-        holds_log: Callable[[], bool],
+        is_replica: Callable[[], bool],
         recovered_wall_us: Callable[[], int],
         orphan_age_us: int,
         total_bytes_max: int,
@@ -78,7 +78,7 @@ class Cleanup:
     ) -> None:
         self._outputs = outputs
         self._record = record
-        self._holds_log = holds_log
+        self._holds_log = is_replica
         self._recovered_wall_us = recovered_wall_us
         self._orphan_age_us = orphan_age_us
         self._total_bytes_max = total_bytes_max

@@ -144,7 +144,7 @@ class Restore:
         if self._as_new_cluster:
             raise StartRefused(f"nothing was changed: {why}, but a drill needs a new key; use a machine without a key")
         if found.key != self._key:
-            remedy = f"unset {VARIABLE}" if found.source == VARIABLE else "move that file away"
+            remedy = f"unset {VARIABLE}" if found.source == VARIABLE else "move that file elsewhere"
             remedy = "remove key_file from the configuration" if self._config.key_file else remedy
             raise StartRefused(f"nothing was changed: {why}, but the backup needs {self._key.fingerprint}; {remedy}")
 

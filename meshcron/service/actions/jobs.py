@@ -13,7 +13,7 @@ from meshcron.domain.results import FAILURES
 from meshcron.errors import Conflict, PreconditionFailed, UnknownJob
 from meshcron.service.caller import ANONYMOUS, LOCAL, Caller, split_local
 from meshcron.service.job_cache import JobCache
-from meshcron.service.seen import Seen, with_seen
+from meshcron.service.seen import Acknowledgment, with_seen
 from meshcron.service.service import Service
 
 NO_JOB = 0
@@ -118,14 +118,14 @@ async def acknowledge(
         raise Conflict("name", f"the last run of {name!r} did not fail", "there is no failure to acknowledge")
     if run_id not in {"", failed.run_id}:
         raise Conflict("run_id", "another run has failed since", f"check the run {failed.run_id} first")
-    seen = Seen(failed.run_id, caller.actor, now_us, attrs.last_error_wall_us, attrs.last_success_wall_us)
+    seen = Acknowledgment(failed.run_id, caller.actor, now_us, attrs.last_error_wall_us, attrs.last_success_wall_us)
     return await edit_job(service, caller, name, lambda job: with_seen(job, seen), precondition=precondition, key=key)
 
 
 def display_name(service: Service, caller: Caller) -> str:
     """The name of the caller's token. Without a token, or with an agent's own token, names the caller's machine."""
     if caller.name == ANONYMOUS:
-        return f"somebody at {caller.address}"
+        return f"anonymous at {caller.address}"
     if not caller.name.startswith(LOCAL):
         return caller.name
     node_id, user = split_local(caller.name)

@@ -83,7 +83,7 @@ class Receivers(Resources):
 
     def require_replica(self) -> None:
         """Raises Conflict unless this agent is a replica. Other agents do not know the receivers."""
-        if self._forwarder is not None and not self._forwarder.knows_tokens():
+        if self._forwarder is not None and not self._forwarder.can_authenticate():
             leader = self._service.cluster.agent_view().leader or "another agent"
             raise Conflict(
                 "agent", f"{self._agent} is not a replica, so it cannot send notifications", f"connect to {leader}"

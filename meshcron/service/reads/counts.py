@@ -31,7 +31,7 @@ class Count(Struct, frozen=True, kw_only=True):
     success: int
     failed: int
     """Failed runs of jobs that have not succeeded since."""
-    mended: int
+    resolved: int
     """Failed runs of jobs that have succeeded since."""
     skipped: int
 
@@ -57,9 +57,11 @@ class Counting:
             totals[from_us].update(counted)
         found = []
         for from_us, sums in totals.items():
-            failed, mended, skipped = sums["failed"], sums["mended"], sums["skipped"]
-            good = sums["due"] - failed - mended - skipped - sums["killed"] - unfinished[from_us]
-            found.append(Count(from_us=from_us, success=max(0, good), failed=failed, mended=mended, skipped=skipped))
+            failed, resolved, skipped = sums["failed"], sums["resolved"], sums["skipped"]
+            good = sums["due"] - failed - resolved - skipped - sums["killed"] - unfinished[from_us]
+            found.append(
+                Count(from_us=from_us, success=max(0, good), failed=failed, resolved=resolved, skipped=skipped)
+            )
         return found
 
     def _read(self, from_us: int) -> Iterator[Mapping[str, int]]:
@@ -86,4 +88,4 @@ class Counting:
         if uid not in self._succeeded_since:
             attrs = self._service.catalog.named(self._service.job_name(uid))
             self._succeeded_since[uid] = self._last_runs.succeeded_us(attrs) if attrs else 0
-        return "mended" if self._succeeded_since[uid] > finished_us > 0 else "failed"
+        return "resolved" if self._succeeded_since[uid] > finished_us > 0 else "failed"

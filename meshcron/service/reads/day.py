@@ -29,9 +29,9 @@ def jobs_of_day(job_cache: JobCache, window: Window) -> tuple[list[JobAttributes
     The others are sorted by their last end, newest first. Jobs that ended in the same quarter hour are sorted by name,
     so that the rows of an open page stay in place.
     """
-    needing = job_cache.needing()
-    names = {attrs.job.name for attrs in needing}
-    first, others = [*needing], list[JobAttributes]()
+    needing_attention = job_cache.needing_attention()
+    names = {attrs.job.name for attrs in needing_attention}
+    first, others = [*needing_attention], list[JobAttributes]()
     for attrs in job_cache.jobs():
         if (attrs.open_ids or _is_of_day(attrs, window)) and attrs.job.name not in names:
             (first if attrs.open_ids else others).append(attrs)

@@ -260,7 +260,7 @@ class DataDirectory:
         return ""
 
 
-_CORRUPT_HINT = "Nothing was changed. Restore it from a backup, or move the directory away and start with a new one."
+_CORRUPT_HINT = "Nothing was changed. Restore it from a backup, or rename the directory and start with a new one."
 
 
 def machine_id() -> str:

@@ -111,8 +111,8 @@ class RunSearch:
                 continue
             is_partial = bool(results - {"skipped"})
             whole = self._job_cache.whole_run(group, self._filter.machine) if is_partial else group
-            run = self._job_cache.mended(run_of(whole, self._now_us), name)
-            if (not results or run.status in results) and words in f"{name} {run.telling.last_line}".casefold():
+            run = self._job_cache.resolved(run_of(whole, self._now_us), name)
+            if (not results or run.status in results) and words in f"{name} {run.decisive_part.last_line}".casefold():
                 listed.runs.append((name, run))
         listed.last_us = 0
         return listed
@@ -217,19 +217,19 @@ def _midnight(text: str, parameter: str, times: Times, days_later: int = 0) -> i
 
 def chart(counts: Sequence[Count], window: Window, asked: Mapping[str, object], times: Times) -> Markup:
     """Draws a bar for each half hour, with failures on top. A bar links to its runs, and keeps the filters `asked`."""
-    top = max((one.success + one.skipped + one.mended + one.failed for one in counts), default=0) or 1
+    top = max((one.success + one.skipped + one.resolved + one.failed for one in counts), default=0) or 1
     width = window.wide(HALF_HOUR_US) - 0.3
     marks = []
     for one in counts:
         half = one.from_us // HALF_HOUR_US
         x, y = max(0, window.at(one.from_us)) + 0.15, float(CHART_HEIGHT)
         shapes = [rect("picked" if half == asked["at"] else "hit", x, 0, width, CHART_HEIGHT)]
-        for kind, number in {"ok": one.success, "off": one.skipped, "warn": one.mended, "act": one.failed}.items():
+        for kind, number in {"ok": one.success, "off": one.skipped, "warn": one.resolved, "act": one.failed}.items():
             if number:
                 height = max(4.0, (CHART_HEIGHT - 12) * number / top)
                 y -= height
                 shapes.append(rect(kind, x, y, width, height))
-        title = f"{times.clock(one.from_us)}: {one.success} succeeded, {one.failed + one.mended} failed"
+        title = f"{times.clock(one.from_us)}: {one.success} succeeded, {one.failed + one.resolved} failed"
         marks.append(tag("a", tag("title", title), shapes, href=links.page_url("history", **{**asked, "at": half})))
     quarters = range(window.from_us, window.to_us - 3 * HOUR_US, HALF_HOUR_US // 2)
     hours = [at_us for at_us in quarters if (local := times.local(at_us)).hour % 4 == local.minute == 0]

@@ -119,7 +119,7 @@ class JobPage(Page):
         for one in jobs:
             state, ended_us = statuses[one.uid].state, max(one.last_success_wall_us, one.last_error_wall_us)
             when = tag("small", times.when(ended_us)) if ended_us and (state == "success" or state in FAILURES) else ""
-            result = join(states.status(state, mended=seen_of(one) is not None), " ", when)
+            result = join(states.status(state, resolved=seen_of(one) is not None), " ", when)
             nodes[one.job.name] = chain.Node(result, links.job_url(one.job.name))
         return chain.graph(found, nodes)
 

@@ -30,7 +30,7 @@ OLD_LINK = (
 
 def _cookie_path(handler: Handler) -> str:
     """The prefix, so that other services on the host do not get the session. A forwarding agent puts in its own."""
-    return "/" if handler.clearance.via else handler.context.settings.prefix or "/"
+    return "/" if handler.auth_result.via else handler.context.settings.prefix or "/"
 
 
 class TokenKeeper(Handler):
@@ -42,11 +42,11 @@ class TokenKeeper(Handler):
     def prepare(self) -> Awaitable[None] | None:
         """Forwards the request if this agent knows no tokens. Otherwise runs the usual checks."""
         forwarder = self.context.forwarder
-        if forwarder is None or self.clearance.via or forwarder.knows_tokens():
+        if forwarder is None or self.auth_result.via or forwarder.can_authenticate():
             return super().prepare()
-        if self.clearance.error is not None:
-            raise self.clearance.error
-        return self.pass_on(forwarder, forwarder.where(), *self.asked_as())
+        if self.auth_result.error is not None:
+            raise self.auth_result.error
+        return self.forward_to(forwarder, forwarder.where(), *self.forwarded_request())
 
 
 class Login(TokenKeeper, Page):
@@ -74,7 +74,7 @@ class Login(TokenKeeper, Page):
             self.go(links.HOME)
             return
         try:
-            self.context.authenticator.admit(f"Bearer {token}", self.request.remote_ip or "", self.clearance.via)
+            self.context.authenticator.admit(f"Bearer {token}", self.request.remote_ip or "", self.auth_result.via)
         except Unauthenticated:
             self._refuse(NOT_VALID)
         else:

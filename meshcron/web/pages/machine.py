@@ -94,7 +94,7 @@ class MachinePage(Page):
         job, job_cache = attributes.job, self.job_cache
         filters = {"uid": attributes.uid, "agent": machine, "until_wall_us": now_us}
         newest = self.context.service.history(filters=filters, limit=1)
-        last = job_cache.mended(run_of(job_cache.whole_run(newest, machine), now_us), job.name) if newest else None
+        last = job_cache.resolved(run_of(job_cache.whole_run(newest, machine), now_us), job.name) if newest else None
         return MachineJob(job, schedule_words(job_cache.ahead(job, 0).words, job), where.wanted(job), last)
 
 

@@ -110,7 +110,7 @@ class MachinesPage(Page):
                 executions = self.job_cache.whole_run(executions, machine)
             run = run_of(executions, now_us)
             if is_long or run.status in MARKED:
-                runs.append(self.job_cache.mended(run, name))
+                runs.append(self.job_cache.resolved(run, name))
         return runs
 
     def _is_retried(self, name: str) -> bool:

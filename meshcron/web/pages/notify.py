@@ -148,18 +148,18 @@ class ReceiverPage(Page):
     def get(self, name: str) -> None:
         """Shows the receiver, and the results of the test that the URL names."""
         self.context.receivers.require_replica()
-        self._show(name, self.context.trials.get((name, self.query.text("test") or ""), ()))
+        self._show(name, self.context.receiver_tests.get((name, self.query.text("test") or ""), ()))
 
     async def post(self, name: str) -> None:
         """Sends a test message and redirects to the results, so that a reload sends nothing."""
         form = self.form()
         try:
-            trials = await self.context.receivers.test(name, recipients(form.get("to", "")))
+            receiver_tests = await self.context.receivers.test(name, recipients(form.get("to", "")))
         except InvalidRequest as error:
             self._show(name, wrong=error)
         else:
-            kept, test_id = self.context.trials, new_id()
-            kept[name, test_id] = trials
+            kept, test_id = self.context.receiver_tests, new_id()
+            kept[name, test_id] = receiver_tests
             if len(kept) > TESTS_KEPT:
                 del kept[next(iter(kept))]
             self.go(links.page_url("receivers", name, test=test_id))

@@ -8,7 +8,7 @@ from typing import ClassVar
 from msgspec import Struct, structs
 
 from meshcron.domain.model import DAY_US, Execution, Job, Status
-from meshcron.domain.pauses import FOR_GOOD_US
+from meshcron.domain.pauses import INDEFINITE_US
 from meshcron.domain.results import FAILURES
 from meshcron.errors import InvalidRequest
 from meshcron.pacing import paced
@@ -124,7 +124,7 @@ class OverviewPage(Page):
             case "pause":
                 end_us = end_of_pause(form.get("until", ""), self.times())
                 await pause_schedules(
-                    service, self.caller, 0 if end_us == FOR_GOOD_US else end_us, tag=form.get("tag", "")
+                    service, self.caller, 0 if end_us == INDEFINITE_US else end_us, tag=form.get("tag", "")
                 )
             case "resume":
                 await resume_schedules(service, self.caller, tag=form.get("tag", ""))
@@ -136,7 +136,7 @@ class OverviewPage(Page):
         service, job_cache, times = self.context.service, self.job_cache, self.times()
         state, now_us, jobs = self.made_of, times.now_us, job_cache.jobs()
         statuses = Statuses(job_cache, now_us)
-        failing = [self._failing(one, now_us) for one in job_cache.needing()[:FAILING_MAX]]
+        failing = [self._failing(one, now_us) for one in job_cache.needing_attention()[:FAILING_MAX]]
         running = [one for one in service.open_executions() if one.status is Status.RUNNING]
         running.sort(key=lambda one: (one.node_id not in statuses.offline, one.started_wall_us))
         shown = [self._running(one, statuses, now_us) for one in running[:LISTED_MAX]]
@@ -172,7 +172,7 @@ class OverviewPage(Page):
         run = next((run for run in self.job_cache.runs(attributes, now_us) if run.status in FAILURES), None)
         if run is None:
             return Failing(attributes, None, None)
-        found = last_success(self.context.service, attributes, run.telling.agent, run.run_id, run.due_us)
+        found = last_success(self.context.service, attributes, run.decisive_part.agent, run.run_id, run.due_us)
         return Failing(attributes, run, found)
 
     def _blocked(self, attributes: JobAttributes, status: JobStatus, now_us: int) -> Blocked:
@@ -180,7 +180,7 @@ class OverviewPage(Page):
         reason = service.wait_reason(attributes.uid)
         if not reason and status.state == "late" and service.catalog.named(attributes.job.name):
             runs = self.job_cache.runs(attributes, now_us)
-            reason = next((run.telling.last_line for run in runs if run.status == "waiting"), "")
+            reason = next((run.decisive_part.last_line for run in runs if run.status == "waiting"), "")
         return Blocked(attributes.job, status, reason)
 
     def _running(self, one: Execution, statuses: Statuses, now_us: int) -> Running:

@@ -76,8 +76,8 @@ class RunPage(Page):
             return
         view = service.job(name) if attributes and attributes.uid == executions[0].uid else None
         others = job_cache.runs(attributes, times.now_us) if attributes else []
-        run = next((one for one in others if one.run_id == run_id and one.mended), run_of(executions, times.now_us))
-        part = next((one for one in run.parts if one.id == self.query.text("of")), run.telling)
+        run = next((one for one in others if one.run_id == run_id and one.resolved), run_of(executions, times.now_us))
+        part = next((one for one in run.parts if one.id == self.query.text("of")), run.decisive_part)
         execution = next(one for one in executions if one.public_id == part.id)
         offline, usual = service.offline(), usual_us(others)
         state = states.of_run(run.status, run.parts, offline)
@@ -171,8 +171,8 @@ class RunPage(Page):
         found = chain_of(service, view)
         nodes = {name: chain.Node(tag("small", "no run"), links.job_url(name)) for name in found.jobs}
         for name, related in (await related_runs(service, found, executions)).items():
-            run = self.job_cache.mended(run_of(related, times.now_us), name)
-            state = states.status(states.of_run(run.status, run.parts, service.offline()), mended=run.mended)
+            run = self.job_cache.resolved(run_of(related, times.now_us), name)
+            state = states.status(states.of_run(run.status, run.parts, service.offline()), resolved=run.resolved)
             duration = tag("small", took(run.took_us(times.now_us))) if run.started_us else ""
             nodes[name] = chain.Node(join(state, " ", duration), links.run_url(run.run_id))
         return chain.graph(found, nodes)
@@ -210,7 +210,7 @@ def _variables(executions: Sequence[Execution]) -> dict[str, str] | None:
 
 def _outcome(run: RunSummary, state: str, typical_us: int, times: Times) -> Markup:
     """The sentence below the title."""
-    part, duration = run.telling, span(run.took_us(times.now_us))
+    part, duration = run.decisive_part, span(run.took_us(times.now_us))
     match state:
         case "offline":
             return join(f"Started {duration} ago, but {part.agent} is offline. The command may still be running.")

@@ -51,7 +51,7 @@ def bars(runs: Sequence[RunSummary], now_us: int, stalled: Container[str] = ()) 
     top = max([run.took_us(now_us) for run in shown], default=0) or 1
     found = []
     for at, run in enumerate(shown):
-        kind = tone("offline" if run.run_id in stalled else run.status, mended=run.mended)
+        kind = tone("offline" if run.run_id in stalled else run.status, resolved=run.resolved)
         height = 2 if kind == "off" else 4 + 13 * run.took_us(now_us) / top
         found.append((kind, (ROW_BARS - 1 - at) * 100 / ROW_BARS, BARS_HEIGHT - height, 3.75, height))
     bad = sum(run.status in FAILURES for run in shown)
@@ -113,5 +113,5 @@ def _bar(run: RunSummary, at: int, count: int, y: Callable[[float], float], time
     text = f"{times.stamp(run.due_us)}: {WORDS.get(run.status, run.status)}, {span(took_us)}"
     width = 78 / max(count, BARS)
     top = y(took_us) - 2
-    shape = rect(tone(run.status, mended=run.mended), 100 * at / max(count, BARS), top, width, CHART_HEIGHT - top)
+    shape = rect(tone(run.status, resolved=run.resolved), 100 * at / max(count, BARS), top, width, CHART_HEIGHT - top)
     return tag("a", join(tag("title", text), shape), href=run_url(run.run_id), tabindex=-1)

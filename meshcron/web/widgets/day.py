@@ -135,7 +135,7 @@ def _mark(mark: Mark, window: Window, times: Times, stalled: Container[str]) -> 
         return waited
     state = "offline" if run.run_id in stalled else run.status
     title = f"{times.clock(run.due_us)} {WORDS.get(state, state)}, {took(run.took_us(times.now_us))}"
-    kind = "stalled" if state == "offline" else tone(state, mended=run.mended)
+    kind = "stalled" if state == "offline" else tone(state, resolved=run.resolved)
     from_percent = max(0.0, window.at(mark.from_us))
     shape = rect(kind, from_percent, y - 5, window.at(mark.to_us) - from_percent, 10)
     return join(waited, tag("a", join(tag("title", title), shape), href=run_url(run.run_id), tabindex=-1))

@@ -62,24 +62,24 @@ _SHAPES = MappingProxyType(
 """Each colour has its own shape, so that colour is never the only signal."""
 
 
-def tone(state: str, *, mended: bool = False) -> str:
-    """The CSS class that gives a state its colour. `mended`: the failure no longer needs attention."""
+def tone(state: str, *, resolved: bool = False) -> str:
+    """The CSS class that gives a state its colour. `resolved`: the failure no longer needs attention."""
     if state in FAILURES:
-        return "warn" if mended else "act"
+        return "warn" if resolved else "act"
     return _TONES.get(state, "ok")
 
 
-def mark(state: str, *, mended: bool = False) -> Markup:
+def mark(state: str, *, resolved: bool = False) -> Markup:
     """The icon of a state."""
-    kind = tone(state, mended=mended)
+    kind = tone(state, resolved=resolved)
     size = {"viewBox": "0 0 12 12", "width": 12, "height": 12}
     return tag("svg", _SHAPES[kind], class_=f"mark {kind}", aria_hidden="true", **size)
 
 
-def status(state: str, *, mended: bool = False, word: str = "") -> Markup:
+def status(state: str, *, resolved: bool = False, word: str = "") -> Markup:
     """The icon and the word for a state. `word` replaces the usual one."""
     word = word or WORDS.get(state, state)
-    return tag("span", join(mark(state, mended=mended), word), class_=f"status {tone(state, mended=mended)}")
+    return tag("span", join(mark(state, resolved=resolved), word), class_=f"status {tone(state, resolved=resolved)}")
 
 
 def of_run(result: str, parts: Iterable[Part], offline: Container[str]) -> str:

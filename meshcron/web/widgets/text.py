@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import UTC, datetime, tzinfo
 
 from meshcron.domain.model import DAY_US, SECOND_US, Job
-from meshcron.domain.pauses import FOR_GOOD_US, Paused
+from meshcron.domain.pauses import INDEFINITE_US, Paused
 from meshcron.errors import InvalidRequest
 from meshcron.service.schema.bodies import printable
 from meshcron.text.durations import ALMOST_AN_HOUR_US, rounded, short
@@ -140,7 +140,7 @@ def schedule_and_zone(words: str, job: Job) -> tuple[str, str]:
 def end_of_pause(text: str, times: Times) -> int:
     """Parses the end of a pause. An empty text means until a user resumes. Raises InvalidRequest."""
     try:
-        end_us = times.instant(text) if text else FOR_GOOD_US
+        end_us = times.instant(text) if text else INDEFINITE_US
     except (ValueError, OverflowError):
         raise InvalidRequest("until", f"{printable(text)!r} is not a time", "2030-01-31T14:00") from None
     if end_us <= times.now_us:

@@ -75,7 +75,7 @@ class MeshAgent(RealAgent):
         self.process.send_signal(number)
 
     @property
-    def holds_log(self) -> bool:
+    def is_replica(self) -> bool:
         """Whether the agent may hold the log and vote. A worker may not."""
         return "never" not in self.flags
 
@@ -302,7 +302,7 @@ class Watch:
             }
 
         def same() -> bool:
-            first, *others = [told(agent) for agent in self._cluster.agents if agent.holds_log]
+            first, *others = [told(agent) for agent in self._cluster.agents if agent.is_replica]
             return all(other == first for other in others)
 
         wait_for(same, "the same story everywhere")

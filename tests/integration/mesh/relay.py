@@ -46,9 +46,9 @@ def free_ports(hosts: Sequence[str], count: int) -> list[int]:
     """Ports that are free on all of these addresses."""
     ports: list[int] = []
     for port in random.sample(PORTS, PORT_TRIES):
-        with suppress(OSError), ExitStack() as trials:
+        with suppress(OSError), ExitStack() as receiver_tests:
             for host in hosts:
-                trials.enter_context(socket.socket()).bind((host, port))
+                receiver_tests.enter_context(socket.socket()).bind((host, port))
             ports.append(port)
         if len(ports) == count:
             return ports

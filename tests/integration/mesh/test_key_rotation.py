@@ -77,7 +77,7 @@ def test_jobs_with_secrets_run_through_two_rotations(four: RealCluster, hook: Ho
     four.leader.call("PUT", "/v1/notify/chat", {"to": hook.url})
     watch = Watch(four, "rotation")
     watch.begin()
-    first = rotate(next(one for one in four.followers if one.holds_log))
+    first = rotate(next(one for one in four.followers if one.is_replica))
     four.leader.call("PUT", "/v1/secrets/PASSWORD", {"value": VALUE})
     watch.wait_for_more(2)
     link = four["one"].call("POST", "/v1/login-links")["path"]
@@ -130,7 +130,7 @@ def test_machines_that_missed_two_rotations_return_on_other_ports(four: RealClus
     """A voter and the worker, which takes its key from MESHCRON_KEY. Nobody knows their new ports, and no gate accepts
     their key. No run fails for lack of the key, and the worker's next start needs no help."""
     leader, worker = four.leader, four["four"]
-    voter = next(one for one in four.followers if one.holds_log)
+    voter = next(one for one in four.followers if one.is_replica)
     leader.add("needs-protocol-4", umask="022")  # an offline voter would keep the protocol from rising
     for agent in (voter, worker):
         wait_for(lambda agent=agent: f'"{leader.record["node_id"]}"' in noted(agent), "the note of the voters")

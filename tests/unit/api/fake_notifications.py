@@ -14,7 +14,7 @@ class FakeNotifications:
         self.delivered: list[Delivery] = []
         """How the last tries went."""
         self.tried: list[tuple[Message, Receiver]] = []
-        self.trials: list[ReceiverTestResult] = []
+        self.receiver_tests: list[ReceiverTestResult] = []
         """The result of every test message."""
 
     def deliveries(self) -> list[Delivery]:
@@ -22,4 +22,4 @@ class FakeNotifications:
 
     async def try_receiver(self, message: Message, receiver: Receiver) -> Sequence[ReceiverTestResult]:
         self.tried.append((message, receiver))
-        return self.trials
+        return self.receiver_tests

@@ -37,7 +37,7 @@ def test_a_forwarded_response_gets_the_prefix_of_this_agent(start: Serve) -> Non
         headers = {"Content-Type": "text/html", "Location": uri, "Set-Cookie": "a=b; Path=/; SameSite=Lax"}
         return ForwardedResponse(303, headers, b'<a href="/ui/">')
 
-    leader = SimpleNamespace(knows_tokens=lambda: False, where=lambda: "leader", ask=ask)
+    leader = SimpleNamespace(can_authenticate=lambda: False, where=lambda: "leader", ask=ask)
     client = Client(start(replace(SETTINGS, public_url="https://example.org/cron"), leader))
     response = client.bytes(b"GET /cron/v1/jobs HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
     assert b"Location: /cron/v1/jobs\r\n" in response

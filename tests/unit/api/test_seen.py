@@ -24,7 +24,7 @@ def failed(cluster: FakeCluster) -> str:
     return fail(cluster)
 
 
-def needing(admin: Client) -> int:
+def needing_attention(admin: Client) -> int:
     """How many jobs need somebody."""
     count: int = admin("GET", "/v1/stats").json["jobs"]["failed"]
     return count
@@ -32,16 +32,16 @@ def needing(admin: Client) -> int:
 
 def test_until_it_fails_again(admin: Client, cluster: FakeCluster, port: int, failed: str) -> None:
     """An operator says so, and everybody sees who it was."""
-    assert needing(admin) == 1
+    assert needing_attention(admin) == 1
     answer = Client(port, SECRETS["operator"])("POST", "/v1/jobs/backup/seen", {"run_id": failed})
     assert answer.status == 200
     seen = admin("GET", "/v1/jobs/backup").json["seen"]
     assert seen == answer.json["seen"]
     assert seen == {"run_id": failed, "by": "operator@127.0.0.1", "at": "2030-01-01T00:00:00Z"}
-    assert needing(admin) == 0
+    assert needing_attention(admin) == 0
     fail(cluster)
     assert "seen" not in admin("GET", "/v1/jobs/backup").json
-    assert needing(admin) == 1
+    assert needing_attention(admin) == 1
 
 
 def test_another_failure_came_in_between(admin: Client, cluster: FakeCluster, failed: str) -> None:
@@ -86,4 +86,4 @@ def test_a_mark_that_nobody_can_read(admin: Client, cluster: FakeCluster) -> Non
     """An older agent lets people write anything there."""
     cluster.add_job("backup", metadata={SEEN: "{}"})
     assert "seen" not in admin("GET", "/v1/jobs/backup").json
-    assert needing(admin) == 1
+    assert needing_attention(admin) == 1

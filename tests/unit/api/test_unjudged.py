@@ -32,7 +32,7 @@ class Leader:
         """It ends meanwhile, and this agent leads instead."""
         self.asked: list[tuple[str, str, str]] = []
 
-    def knows_tokens(self) -> bool:
+    def can_authenticate(self) -> bool:
         return self.holds_log_here
 
     def is_own_token(self, secret: str) -> bool:
@@ -100,11 +100,11 @@ def test_what_one_agent_tells_of_itself(path: str, port: int, leader: Leader) ->
     assert Client(port)("GET", path).status == 401
 
 
-@pytest.mark.parametrize("holds_log", [True, False])
-def test_leave_is_passed_on_by_node_id(holds_log: bool, port: int, leader: Leader) -> None:
+@pytest.mark.parametrize("is_replica", [True, False])
+def test_leave_is_passed_on_by_node_id(is_replica: bool, port: int, leader: Leader) -> None:
     """By its name another one might be removed: a newcomer that took it. Without the log the leader judges who asks."""
-    leader.holds_log_here = holds_log
-    Client(port, SECRETS["admin"] if holds_log else "only the leader knows it")("POST", "/v1/leave")
+    leader.holds_log_here = is_replica
+    Client(port, SECRETS["admin"] if is_replica else "only the leader knows it")("POST", "/v1/leave")
     assert leader.asked[-1] == ("node-2", "DELETE", f"/v1/members/{NODE_ID}")
 
 

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from meshcron.core.chunks import MESSAGE_ITEMS_BYTES, json_bytes, pieces
+from meshcron.core.chunks import MESSAGE_ITEMS_BYTES, chunked, json_bytes
 from meshcron.formats.messages import Result, ResultItem
 from meshcron.net.codec import MESSAGE_BYTES_MAX, Header, encode
 
@@ -26,13 +26,13 @@ from meshcron.net.codec import MESSAGE_BYTES_MAX, Header, encode
 )
 def test_pieces_are_as_large_as_may_be(sizes: list[int], cut: list[list[int]]) -> None:
     """Ten bytes and three items at most; what is too large goes alone."""
-    assert list(pieces(sizes, int, 10, 3)) == cut
+    assert list(chunked(sizes, int, 10, 3)) == cut
 
 
 @given(st.lists(st.integers(0, 20)))
 def test_pieces_are_the_whole(sizes: list[int]) -> None:
     """In order, nothing twice, nothing left out."""
-    some = list(pieces(sizes, int, 10, 3))
+    some = list(chunked(sizes, int, 10, 3))
     assert [size for piece in some for size in piece] == sizes
     assert all(piece and (sum(piece) <= 10 or len(piece) == 1) and len(piece) <= 3 for piece in some)
 
@@ -47,7 +47,7 @@ def test_the_codec_takes_what_json_bytes_says() -> None:
 def test_what_stands_around_the_items_fits() -> None:
     """As many items as a message ever has, up to the limit."""
     items = [item_of("x" * (MESSAGE_ITEMS_BYTES // 200 - json_bytes(item_of("")))) for _ in range(200)]
-    ((whole),) = pieces(items, json_bytes, MESSAGE_ITEMS_BYTES)
+    ((whole),) = chunked(items, json_bytes, MESSAGE_ITEMS_BYTES)
     assert sum(map(len, encode(Header("c" * 64, 2**63 - 1), Result(tuple(whole))))) < MESSAGE_BYTES_MAX
 
 

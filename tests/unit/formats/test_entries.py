@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from meshcron.api.access.settings import HEADER_BYTES_MAX
 from meshcron.core.catalog.state.notice_queues import ERROR_CHARS_MAX
-from meshcron.core.chunks import ENTRY_ITEMS_BYTES, json_bytes, pieces
+from meshcron.core.chunks import ENTRY_ITEMS_BYTES, chunked, json_bytes
 from meshcron.core.leader import notifier, reports
 from meshcron.core.leader.machine_watch import MACHINES_MAX
 from meshcron.core.leader.member_changes import MEMBER_TEXT_MAX
@@ -116,7 +116,7 @@ SHORT_RESULT = ResultItem(execution_id="", kind="lost")
 
 
 def intents(items: list[Intent]) -> list[Entry]:
-    cut = pieces(items, json_bytes, ENTRY_ITEMS_BYTES)
+    cut = chunked(items, json_bytes, ENTRY_ITEMS_BYTES)
     return [entries.Intents(INSTANT, INSTANT, INSTANT, tuple(some), CALL, ONCE) for some in cut]
 
 

@@ -75,7 +75,7 @@ def test_an_admin_token_that_opens_no_door_is_not_left_lying(tmp_path: Path, kno
 
 def stuck(*, alone: bool) -> SimpleNamespace:
     """An agent that leads nobody and knows no leader."""
-    return SimpleNamespace(stands_alone=alone, leading=False, holds_log=False, state=Lab().start().agent.state)
+    return SimpleNamespace(stands_alone=alone, leading=False, is_replica=False, state=Lab().start().agent.state)
 
 
 @pytest.mark.parametrize(

@@ -54,14 +54,14 @@ def test_run_on_two_agents() -> None:
     good = execution(1, run_id="r", node_id="n2", agent="a2")
     bad = execution(1, "failed", run_id="r", id="y")
     (run,) = runs_of([good, bad], NOW_US)
-    assert (run.status, run.telling.agent, run.agents) == ("failed", "a1", ["a1", "a2"])
+    assert (run.status, run.decisive_part.agent, run.agents) == ("failed", "a1", ["a1", "a2"])
     assert status(execution(2, run_id="r", attempt=2), good, bad) == "success"
 
 
 def test_failure_is_mended_by_a_later_success() -> None:
     """Yesterday's failure is ochre once a later run went well; the newest one stays red."""
     runs = runs_of([execution(4, "failed"), execution(3), execution(2, "lost"), execution(1)], NOW_US)
-    assert [(run.status, run.mended) for run in runs] == [
+    assert [(run.status, run.resolved) for run in runs] == [
         ("failed", False),
         ("success", False),
         ("lost", True),
@@ -89,7 +89,7 @@ def test_close_runs_are_one_band() -> None:
     minutes[49] = execution(150, "failed", ago_us=50 * MINUTE_US, took_us=SECOND_US)
     del minutes[10:25]
     found = marks(runs_of(minutes, NOW_US), NOW_US)
-    assert [(mark.runs, mark.run and mark.run.mended) for mark in found] == [
+    assert [(mark.runs, mark.run and mark.run.resolved) for mark in found] == [
         (49, None),
         (1, True),
         (24, None),
@@ -137,4 +137,4 @@ def test_agent_that_was_down() -> None:
     """One agent of two was off: the run went well, and tells of the agent that ran it."""
     down = execution(1, "skipped", run_id="r", node_id="n2", agent="a2", reason="agent down", started_wall_us=0)
     (run,) = runs_of([execution(1, run_id="r", output_tail="done\n"), down], NOW_US)
-    assert (run.status, run.telling.last_line, run.agents) == ("success", "done", ["a1"])
+    assert (run.status, run.decisive_part.last_line, run.agents) == ("success", "done", ["a1"])

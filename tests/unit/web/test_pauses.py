@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from meshcron.domain.model import HOUR_US, SECOND_US
-from meshcron.domain.pauses import FOR_GOOD_US, Paused
+from meshcron.domain.pauses import INDEFINITE_US, Paused
 from meshcron.web.widgets.text import Times
 from tests.unit.api.api_fake import NOW_US, FakeCluster
 from tests.unit.web.conftest import Browser
@@ -26,7 +26,7 @@ def test_a_job(admin: Browser, cluster: FakeCluster) -> None:
     admin.send("/ui/jobs/backup", do="resume")
     assert not cluster.views["backup"].job.paused_until
     admin.send("/ui/jobs/backup", do="pause", until="")
-    assert cluster.views["backup"].job.paused_until == FOR_GOOD_US
+    assert cluster.views["backup"].job.paused_until == INDEFINITE_US
 
 
 @pytest.mark.parametrize("until", ["soon", "2000-01-01T00:00", "9999-99-99T00:00"])

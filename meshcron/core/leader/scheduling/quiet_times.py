@@ -21,7 +21,7 @@ from meshcron.core.schedule.calendars import holiday_end
 from meshcron.core.schedule.schedule import zone_of
 from meshcron.domain import pauses
 from meshcron.domain.model import Execution, Job, Status
-from meshcron.domain.pauses import FOR_GOOD_US, Paused
+from meshcron.domain.pauses import INDEFINITE_US, Paused
 from meshcron.formats import entries
 
 
@@ -30,7 +30,7 @@ class Quiet(Struct, frozen=True):
 
     reason: str
     until_wall_us: int
-    """The end of the period; FOR_GOOD_US = indefinite."""
+    """The end of the period; INDEFINITE_US = indefinite."""
     pause: bool = True
     """True for a pause, during which pending runs wait. False for a blackout window or a calendar day of the job."""
 
@@ -73,7 +73,7 @@ class QuietTimes:
             if since_us <= wall_us <= until_us:
                 return Quiet("paused", until_us + 1)
             if not until_us and since_us <= wall_us:
-                return _of_pause(part, wall_us) if part else Quiet("paused", FOR_GOOD_US)
+                return _of_pause(part, wall_us) if part else Quiet("paused", INDEFINITE_US)
         return None
 
     def of_machine(self, machine: Candidate, wall_us: int) -> Quiet | None:
@@ -174,4 +174,4 @@ class QuietTimes:
 
 
 def _of_pause(part: Paused | None, wall_us: int) -> Quiet | None:
-    return Quiet(part.words, part.until_wall_us or FOR_GOOD_US) if part and part.covers(wall_us) else None
+    return Quiet(part.words, part.until_wall_us or INDEFINITE_US) if part and part.covers(wall_us) else None

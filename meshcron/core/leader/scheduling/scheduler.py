@@ -10,7 +10,7 @@ import heapq
 
 from meshcron.core.catalog.pauses import PROTOCOL
 from meshcron.core.catalog.state.state import JobState, State
-from meshcron.core.chunks import ENTRY_ITEMS_BYTES, json_bytes, pieces
+from meshcron.core.chunks import ENTRY_ITEMS_BYTES, chunked, json_bytes
 from meshcron.core.clocks import ClusterClock
 from meshcron.core.leader.scheduling.intents import IntentBuilder
 from meshcron.core.leader.scheduling.offline_runs import OfflineRuns
@@ -184,7 +184,7 @@ class Scheduler:
         self._decide_ticks(now, intents, proposals)
         if not intents:
             return proposals
-        cut = pieces(intents, json_bytes, ENTRY_ITEMS_BYTES)
+        cut = chunked(intents, json_bytes, ENTRY_ITEMS_BYTES)
         return proposals + [({intent.uid for intent in some}, self._intents.entry(now, some)) for some in cut]
 
     def proposed(self, uids: set[int], index: int) -> None:

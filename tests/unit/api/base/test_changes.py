@@ -26,7 +26,7 @@ class Listener:
         self.heard: list[bytes] = []
         self.ended = False
 
-    def tell(self, data: bytes) -> None:
+    def publish(self, data: bytes) -> None:
         self.heard.append(data)
 
     def end(self) -> None:

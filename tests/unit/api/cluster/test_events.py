@@ -118,7 +118,7 @@ def _lines(headers: dict[str, str]) -> str:
 
 
 async def _tell(changes: Changes, data: bytes) -> None:
-    changes.tell(data)
+    changes.publish(data)
     await asyncio.sleep(0)
 
 

@@ -127,7 +127,7 @@ def test_what_could_not_be_sent_is_refused(
 
 def test_a_test_says_how_each_agent_fared(admin: Client, cluster: FakeCluster) -> None:
     """Each may have another firewall before it."""
-    cluster.trials = [
+    cluster.receiver_tests = [
         ReceiverTestResult(agent="one", said="", took_ms=84),
         ReceiverTestResult(agent="two", said="it is down", took_ms=3),
     ]

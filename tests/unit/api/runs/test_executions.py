@@ -149,7 +149,7 @@ class AnotherAgent:
         self.shows = shows
         self.mute = mute
 
-    def knows_tokens(self) -> bool:
+    def can_authenticate(self) -> bool:
         return True
 
     def where(self) -> str:

@@ -69,7 +69,7 @@ def test_a_summary_names_what_did_not_go_well() -> None:
         "  backup, 3 times: no space\n"
         "\n"
         "Skipped:\n"
-        "  sync: agent down\n"
+        "  sync: machine offline\n"
         "\n"
         "Read more: meshcron history --problems\n"
     )

@@ -110,7 +110,7 @@ class FakeCalls:
 class Follower:
     """Knows who leads, one after the other; "me" is itself, "" nobody."""
 
-    holds_log = False
+    is_replica = False
     refused = ""
     state: object = None
     worker = False
@@ -135,7 +135,7 @@ class Follower:
 class Holder(Follower):
     """Holds the log."""
 
-    holds_log = True
+    is_replica = True
 
 
 class Worker(Follower):

@@ -86,7 +86,7 @@ class Cluster:
     def resources(self, kind):
         return [one for one in self.stored.values() if one.kind == kind]
 
-    async def put_resource(self, command):
+    async def write(self, _kind, command):
         if not self.writes_left:
             raise NoLeader("the leader crashed")
         self.writes_left -= 1

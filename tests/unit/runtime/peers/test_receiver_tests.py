@@ -38,7 +38,7 @@ class Others:
             ring=SimpleNamespace(failed={"down-node-id"}),
             can_vote=lambda node_id: node_id != "worker-node-id",
         )
-        self.trials = ReceiverTests(cast(Agent, self.agent), "one-node-id", cast(RemoteCalls, self), self.send)
+        self.receiver_tests = ReceiverTests(cast(Agent, self.agent), "one-node-id", cast(RemoteCalls, self), self.send)
 
     async def send(self, message: Message, receiver: Receiver) -> str:
         assert receiver == RECEIVER
@@ -49,13 +49,13 @@ class Others:
         if to == "three-node-id":
             raise OutcomeUnknown("silent")
         call = Call(call_id="c", method=method, path=path, headers=headers, incarnation=1, payload=(body,))
-        return await self.trials.answer("one-node-id", call)
+        return await self.receiver_tests.answer("one-node-id", call)
 
 
 def test_each_voter_sends_a_message_of_its_own() -> None:
     """A receiver drops what has an id that it knows."""
     others = Others()
-    found = virtual_time.run(others.trials(MESSAGE, RECEIVER))
+    found = virtual_time.run(others.receiver_tests(MESSAGE, RECEIVER))
     assert [(one.agent, one.said) for one in found] == [
         ("down", "this machine is offline"),
         ("one", ""),
@@ -73,8 +73,8 @@ def test_a_silent_receiver_is_not_waited_for(monkeypatch: pytest.MonkeyPatch) ->
             await asyncio.Event().wait()
             return ""
 
-        others.trials._send = never
-        return await others.trials(MESSAGE, RECEIVER)
+        others.receiver_tests._send = never
+        return await others.receiver_tests(MESSAGE, RECEIVER)
 
     monkeypatch.setattr(receiver_tests, "SECONDS_MAX", 0.01)
     found = {one.agent: one.said for one in virtual_time.run(story(Others()))}
@@ -87,7 +87,7 @@ def test_a_worker_commands_no_messages() -> None:
     call = Call(
         call_id="c", method=TEST_RECEIVER, path="", payload=(msgspec.json.encode((MESSAGE, RECEIVER)),), **blank()
     )
-    answer = virtual_time.run(others.trials.answer("worker-node-id", call))
+    answer = virtual_time.run(others.receiver_tests.answer("worker-node-id", call))
     assert (answer.status, others.sent) == (503, [])
 
 

@@ -64,7 +64,7 @@ class Disk:
 
 def keeper(disk: Disk, **more: Any) -> Cleanup:
     usual: dict[str, Any] = {
-        "holds_log": lambda: True,
+        "is_replica": lambda: True,
         "recovered_wall_us": lambda: 0,
         "orphan_age_us": DAY_US,
         "total_bytes_max": 10_000,
@@ -104,8 +104,8 @@ def test_who_does_not_hold_the_log_keeps_what_it_ran_for_a_while() -> None:
     disk = Disk()
     disk.add("yesterday", status="", minutes_ago=600)
     disk.add("now", status="")
-    assert sweep(disk, holds_log=lambda: False, orphan_age_us=601 * MINUTE_US) == ["now", "yesterday"]
-    assert sweep(disk, holds_log=lambda: False, orphan_age_us=600 * MINUTE_US) == ["now"]
+    assert sweep(disk, is_replica=lambda: False, orphan_age_us=601 * MINUTE_US) == ["now", "yesterday"]
+    assert sweep(disk, is_replica=lambda: False, orphan_age_us=600 * MINUTE_US) == ["now"]
     assert sweep(disk) == []
 
 
@@ -163,7 +163,7 @@ def test_a_batch_is_small(monkeypatch: pytest.MonkeyPatch) -> None:
         return disk.records.get(execution_id)
 
     keep = Cleanup(
-        disk, record, holds_log=lambda: True, recovered_wall_us=lambda: 0, orphan_age_us=0, total_bytes_max=1000,
+        disk, record, is_replica=lambda: True, recovered_wall_us=lambda: 0, orphan_age_us=0, total_bytes_max=1000,
         wall_clock_us=lambda: NOW_US,
     )  # fmt: skip
     for _ in keep.sweep():

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.domain.model import HOUR_US, MINUTE_US, SECOND_US
-from meshcron.domain.pauses import FOR_GOOD_US
+from meshcron.domain.pauses import INDEFINITE_US
 from meshcron.service.job_metadata import SOURCE
 from meshcron.web.pages import jobs
 from tests.unit.api.api_fake import NOW_US
@@ -89,7 +89,7 @@ def test_pause_and_resume_the_selected_jobs(admin, cluster):
     assert [send(do="pause", until="2000-01-01T00:00").status, send(do="explode").status] == [400, 400]
     assert not cluster.commands
     assert send(do="pause", until="").status == 303
-    assert [view.job.paused_until for view in cluster.views.values()] == [FOR_GOOD_US, 0, FOR_GOOD_US]
+    assert [view.job.paused_until for view in cluster.views.values()] == [INDEFINITE_US, 0, INDEFINITE_US]
     assert listed(admin, "/ui/jobs?status=paused") == ["a"]
     send(do="resume")
     assert not any(view.job.paused_until for view in cluster.views.values())

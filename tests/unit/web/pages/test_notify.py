@@ -62,7 +62,7 @@ def test_send_a_test(admin: Browser, cluster: FakeCluster) -> None:
     admin.send(PATH, do="tell", receiver="owner", to="", kind="mail", server="", password="")
     assert "To the owner of each job Events failures" in words(page(admin, path))
     assert "has no address: it sends mail" in words(admin.send(path, form_on=PATH, to="").body.decode())
-    cluster.trials = [
+    cluster.receiver_tests = [
         ReceiverTestResult(agent="one", said="", took_ms=84),
         ReceiverTestResult(agent="two", said="<it> is down"),
     ]
@@ -81,7 +81,7 @@ def test_a_reload_sends_no_second_test(admin: Browser, cluster: FakeCluster, mon
     """The results have their own URL. The agent keeps only the newest results."""
     path = "/ui/receivers/ops"
     admin.send(PATH, do="tell", receiver="ops", to="ops@example.org")
-    cluster.trials = [ReceiverTestResult(agent="one", said="", took_ms=84)]
+    cluster.receiver_tests = [ReceiverTestResult(agent="one", said="", took_ms=84)]
     answer = admin.send(path)
     assert answer.status == 303
     first = answer.headers["Location"]

@@ -7,7 +7,7 @@ import pytest
 from meshcron.core.schedule.calendars import calendar_body
 from meshcron.domain import commands
 from meshcron.domain.model import MINUTE_US, Job, Resource, Status
-from meshcron.domain.pauses import FOR_GOOD_US
+from meshcron.domain.pauses import INDEFINITE_US
 from meshcron.errors import Conflict, InvalidRequest
 from tests.unit.core.disk import second
 from tests.unit.core.lab import Lab
@@ -115,7 +115,9 @@ def test_retries_wait_for_the_end_of_a_pause() -> None:
     lab = Lab().start()
     lab.put(schedule="@manually", retries=1)
     lab.run()
-    lab.ask(commands.PutJob(Job(name="job", schedule="@manually", command="true", retries=1, paused_until=FOR_GOOD_US)))
+    lab.ask(
+        commands.PutJob(Job(name="job", schedule="@manually", command="true", retries=1, paused_until=INDEFINITE_US))
+    )
     lab.end_all(1)
     lab.advance(100)
     assert len(lab.launches) == 1
