@@ -76,10 +76,11 @@ def refuse_new_key(data_dir: Path, *, joins: bool) -> None:
 
 
 def _has_had_a_key(data_dir: Path) -> bool:
-    """Whether an earlier start in this data directory had a cluster key.
+    """Whether an agent has run in this data directory with a cluster key before.
 
-    A start creates the local token once it has a key. node.json alone proves nothing: the first start may have crashed
-    before that step. Adoption, salvage and quarantine remove the token, but leave the old node.json.
+    The evidence is the local token, which is created once the agent has a key. Replacing the node ID removes that token
+    but leaves a `node.json.old-*` file, which counts too. `node.json` alone proves nothing, because the first start may
+    have crashed before it had a key.
     """
     return (data_dir / LOCAL_FILE).exists() or any(data_dir.glob(f"{NODE_FILE}.old-*"))
 
@@ -108,9 +109,9 @@ def keep_key(found: FoundKey, data_dir: Path) -> None:
 
 
 def _all_can_read(found: FoundKey, data_dir: Path) -> bool:
-    """Whether the key file is world-readable.
+    """Whether every user of this machine can read the key file.
 
-    A file in the data directory is not, because that directory is private.
+    Always False for a file in the data directory, because that directory is private.
     """
     file = Path(found.source)
     return found.source != VARIABLE and file.parent != data_dir and bool(file.stat().st_mode & stat.S_IROTH)
@@ -135,9 +136,9 @@ def new_identity() -> Identity:
 
 
 def invitation(key: ClusterKey, data_dir: Path, *, to_terminal: bool) -> str:
-    """Return the hint that shows how to add a second machine.
+    """Return the start-up message that shows how to add a second machine.
 
-    It contains the key only on a terminal, because a log would store it.
+    The message includes the cluster key only if `to_terminal` is set, so that the key never ends up in a log.
     """
     if to_terminal:
         return f"on another machine: MESHCRON_KEY={key.text} meshcron up"

@@ -1,6 +1,8 @@
-"""Drives the core: passes events to it, performs its effects in order, and runs its timer.
+"""Connects the core (the agent's logic, which does no I/O) to the disk, the network and job processes.
 
-Rows to persist go to the writer thread. An effect marked `after=n` waits here until write n is durable.
+The driver passes events to the core, performs the actions ("effects") that the core returns, in order, and runs its
+timer. Database writes are numbered and go to the writer thread. An effect with `after=n` waits until write n is
+durable.
 
 A bug, such as a failed assertion in the core, stops the agent, because memory and disk may be inconsistent by then. The
 next start continues from the disk, as after a crash.
@@ -118,7 +120,7 @@ class ProcessControl(Protocol):
 
 
 class Driver:
-    """Runs the core on the event loop: passes events to it and performs its effects."""
+    """Passes events to the core (the agent's I/O-free logic) and performs the actions that it returns."""
 
     def __init__(
         self,
@@ -168,7 +170,7 @@ class Driver:
         self._drain()
 
     def close(self) -> None:
-        """Stop handling events. Pending proposals complete with OutcomeUnknown."""
+        """Stop handling events. Calls to `propose` that are still waiting return OutcomeUnknown."""
         self._closed = True
         if self._timer:
             self._timer.cancel()
@@ -197,11 +199,14 @@ class Driver:
         self._finishing = False
 
     def set_durable_callback(self, on_durable: DurableCallback) -> None:
-        """Set the callback that gets each write to the catalog once it is durable."""
+        """Set the callback that receives the rows of each change to the replicated state, once they are on disk."""
         self._on_durable = on_durable
 
     def deliver_with(self, deliverer: Deliverer) -> None:
-        """Set the function that sends notifications. Until then each attempt fails, and the core retries it."""
+        """Set the function that sends notifications.
+
+        Until this is called, every delivery fails and is retried later.
+        """
         self._deliverer = deliverer
 
     # Incoming events
@@ -235,7 +240,7 @@ class Driver:
         return response
 
     def can_vote(self, node_id: str) -> bool:
-        """Whether a member may be a replica, so that its messages about the log are trusted."""
+        """Whether a member is eligible to be a replica. Only such members' messages about the log are trusted."""
         return self._agent.can_vote(node_id)
 
     def persisted(self, n: int) -> None:
@@ -253,7 +258,7 @@ class Driver:
                 self._on_durable(rows)
 
     async def propose(self, command: Command, key: str = "") -> object:
-        """Propose a change, and return its outcome, which may be a MeshcronError instance.
+        """Submit a command to the replicated log, and return its outcome. An error is returned, not raised.
 
         Repeating an idempotency `key` within ten minutes returns the first outcome, even if the leader has changed.
         """
@@ -329,7 +334,10 @@ class Driver:
                 self._do(effect)
 
     def _release(self) -> None:
-        """Perform, in order, the deferred effects whose write is now durable. Their `after` numbers never decrease."""
+        """Perform the actions that were waiting for a database write that is now durable.
+
+        They are queued in the order of their writes, so only the head of the queue needs checking.
+        """
         while self._held and getattr(self._held[0], "after", 0) <= self._durable:
             self._do(self._held.popleft())
 

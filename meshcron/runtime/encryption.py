@@ -1,4 +1,4 @@
-"""Encrypts the credentials of receivers that were stored before the cluster upgraded to protocol 4."""
+"""Encrypts the credentials of notification receivers that were stored in plain text, before protocol version 4."""
 
 from __future__ import annotations
 

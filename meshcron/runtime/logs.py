@@ -39,7 +39,7 @@ class LogFile:
         self._cut = False
 
     def write(self, text: str) -> int:
-        """Write a line, after a notice if earlier lines were lost.
+        """Write a line, or drop it if the write would block. If earlier lines were dropped, report that first.
 
         Nothing is buffered, so a failure leaves no data behind that could fail again.
         """
@@ -69,9 +69,10 @@ class LogFile:
 
 
 def non_blocking(fd: int) -> int:
-    """Reopen a terminal as non-blocking; return any other `fd` unchanged.
+    """Return a new non-blocking descriptor if `fd` is a terminal, otherwise `fd` itself.
 
-    A terminal polls as writable when it has space for one character, and would then block on the rest of the line.
+    Polling is not enough for a terminal: it counts as writable when it has space for one character, and the rest of the
+    line would block.
     """
     try:
         return os.open(os.ttyname(fd), os.O_WRONLY | os.O_NOCTTY | os.O_NONBLOCK | os.O_CLOEXEC)

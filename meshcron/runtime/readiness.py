@@ -1,4 +1,4 @@
-"""Waits until a starting agent is ready: writes are accepted, and the cluster knows its local token."""
+"""Waits until a starting agent is ready: it accepts writes, and the cluster knows the API token of the local CLI."""
 
 from __future__ import annotations
 
@@ -56,8 +56,8 @@ class Readiness:
     async def wait(self, shutdown: Shutdown, announce: Callable[[], None]) -> None:
         """Wait until the agent is ready or shuts down. Raises StartRefused.
 
-        The only agent of a cluster waits just for its disk. An agent with peers waits for them without a timeout.
-        Meanwhile it calls `announce`, so that users can query what it is waiting for.
+        In a single-agent cluster, the wait is only for the disk and has a timeout. With peers there is no timeout. In
+        that case `announce` is called after ANNOUNCE_SECONDS, so that users can ask the agent what it is waiting for.
         """
         agent, began = self._agent, time.monotonic()
         asked = announced = logged = logged_blocked = False
@@ -88,8 +88,10 @@ class Readiness:
             raise StartRefused(shutdown.failure)
 
     def _drop_unused_token(self) -> None:
-        """Delete the admin token file that a new agent created, if the cluster that it joined does not know that
-        token."""
+        """Delete the admin token file if the cluster does not know that token.
+
+        This happens when a new agent creates the token and then joins an existing cluster.
+        """
         file = self._data_dir / ADMIN_FILE
         if file.exists() and self._agent.is_replica:
             digest = hashlib.sha256(file.read_text(encoding="ascii").strip().encode()).hexdigest()

@@ -32,7 +32,8 @@ class Reload:
         self._waiting = False
 
     def start(self, on_tags: TagsCallback) -> None:
-        """Set the callback once the agent runs, and handle a SIGHUP that came earlier."""
+        """Enable reloading, and handle any SIGHUP that arrived earlier. `on_tags` receives the tags after each
+        reload."""
         self._on_tags = on_tags
         if self._waiting:
             self.hang_up()
@@ -47,7 +48,8 @@ class Reload:
         }
 
     def hang_up(self) -> None:
-        """Reload the configuration. If it is invalid, log the error and keep the old one."""
+        """Handle SIGHUP by reloading the configuration. If the new one is invalid, log the error and keep the old
+        one."""
         if self._on_tags is None:
             self._waiting = True
             return

@@ -42,8 +42,8 @@ class Shutdown:
             self._code.set_result(1)
 
     def start_over(self, why: str) -> None:
-        """Stop the agent, so that its database is quarantined (recovery/quarantine.py) and it restarts with a new
-        identity."""
+        """Request a restart in which the agent sets its database aside (recovery/quarantine.py) and gets a new node
+        ID."""
         if not self._code.done():
             self.restart_reason = why
             self._code.set_result(START_OVER)

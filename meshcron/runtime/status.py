@@ -44,7 +44,7 @@ from meshcron.version import version
 _PAGE = re.compile(r"(?P<scheme>https?)://(?P<host>[\w.-]*|\[[0-9a-f:.]+\]):(?P<port>[0-9]{1,5})", re.ASCII)
 
 LOOKS_MAX = 1000
-"""Maximum number of ticks and excluded periods examined to find a job's upcoming runs.
+"""Maximum number of scheduled times and excluded periods examined to find a job's upcoming runs.
 
 That takes tens of milliseconds.
 """
@@ -73,7 +73,7 @@ class AgentInfo(Struct, frozen=True, kw_only=True):
 def _url(profile: Profile) -> str:
     """Return the URL of an agent's web UI, or "" if other machines cannot reach it.
 
-    The profile is untrusted, so the URL is validated.
+    `profile` is the agent's own description of itself and is not trusted, so the URL is validated.
     """
     found = _PAGE.fullmatch(profile.page)
     if found is None:
@@ -129,7 +129,7 @@ def unreached(deliveries: Iterable[Delivery]) -> Iterator[str]:
 
 
 class Disk(Protocol):
-    """The disk of the data directory (runtime/processes/host/disk.py)."""
+    """The checks for free space on the data directory's disk, as implemented by `DataDisk`."""
 
     def is_full(self) -> bool: ...
     def warning(self) -> str: ...
@@ -151,7 +151,8 @@ class AgentStatus:
         """`refused` returns the counts of rejected connections and messages by (port, reason).
 
         `disk` is the disk of the data directory. `other_clusters` returns a warning about another cluster on this
-        network, or "". `unreached_seconds` returns how long a member's mesh port has been disconnected.
+        network, or "" if there is none. `unreached_seconds` returns how long this agent has had no connection to a
+        given member.
         """
         self._agent = agent
         self._info = info
@@ -199,7 +200,8 @@ class AgentStatus:
         return tuple(AgentWarning(subject, text) for subject, texts in self._warnings() for text in texts if text)
 
     def _warnings(self) -> Iterator[tuple[Subject, Iterable[str]]]:
-        """Yield each subject with its warning texts, some of which may be empty."""
+        """Yield the warning texts, grouped by subject, such as "disk". A check that found nothing yields an empty
+        text."""
         yield "configuration", self._info.warnings
         if self._disk is not None:
             yield "disk", [self._disk.warning()]
@@ -219,7 +221,8 @@ class AgentStatus:
         )
 
     def _calendars_running_out(self) -> Iterator[str]:
-        """For each calendar that an enabled job uses, yield a warning if its dates are running out, otherwise ""."""
+        """Yield one text for each calendar that an enabled job uses: a warning if its dates will end soon, otherwise
+        ""."""
         state, wall_us = self._agent.state, self._now().wall_us
         if not any(kind == "calendar" for kind, _ in state.resources):
             return
@@ -301,9 +304,10 @@ class AgentStatus:
         return self._without_majority(now) or "no leader at the moment"
 
     def _blocked_connection(self, now: Instant) -> str:
-        """Describe a missing connection between this agent and a live leader.
+        """Return a message that names the blocked ports if this agent and a running leader cannot connect to each
+        other.
 
-        Returns "" if there is none, or no such leader.
+        Returns "" if the connection works or no leader is running.
         """
         agent, ring, own = self._agent, self._agent.ring, self._info.node_id
         leader = self._live_leader(now)
@@ -347,7 +351,7 @@ class AgentStatus:
         return self._agent.run_counts.get(uid) or RunCounts()
 
     def cluster_wall_us(self) -> int:
-        """Return the cluster's wall-clock time, by which runs are due.
+        """Return the time that the cluster uses to decide when runs are due, in microseconds since the Unix epoch.
 
         Until a leader is known, this is the local time.
         """
@@ -386,7 +390,8 @@ class AgentStatus:
             grammar.check_fires(schedule, now.wall_us - (job.start_deadline_us if schedule.kind == "at" else 0))
 
     def coming(self, name: str, count: int) -> tuple[int, ...]:
-        """Return the times of a job's upcoming runs, excluding its blackouts, calendars and pauses."""
+        """Return a job's next `count` scheduled times, omitting those in blackouts, excluded calendar days and
+        pauses."""
         state = self._agent.state.named(name)
         return self._outside_quiet_times(state, count) if state else ()
 
@@ -417,7 +422,7 @@ class AgentStatus:
         return await self._calendars.read(text, self._now().wall_us)
 
     def explain(self, schedule: str, timezone: str, name: str, count: int, *, crontab_days: bool = False) -> Explained:
-        """Describe a schedule in words, and list its next ticks. Raises InvalidSchedule."""
+        """Describe a schedule in words, and list its next `count` scheduled times. Raises InvalidSchedule."""
         now = self._now()
         parsed = grammar.parse(schedule, timezone=timezone, name=name, anchor_us=now.wall_us, crontab_days=crontab_days)
         found = grammar.explain(parsed, now.wall_us, count)

@@ -139,7 +139,10 @@ def _ends_before_start(event: Event) -> bool:
 
 
 def _lacks_month(rule: Any) -> bool:
-    """Whether a yearly rule names a day of a month but no month. The library would not use the month of DTSTART."""
+    """Whether a yearly recurrence rule names a day of a month but not the month.
+
+    For such a rule, the library does not take the month from DTSTART.
+    """
     if rule.get("FREQ") != ["YEARLY"] or any(part in rule for part in ("BYMONTH", "BYYEARDAY", "BYWEEKNO")):
         return False
     weekdays = rule.get("BYDAY", [])
@@ -147,7 +150,10 @@ def _lacks_month(rule: Any) -> bool:
 
 
 def _zone(calendar: Any) -> str:
-    """Return the calendar's time zone for interpreting UTC times, or "" if the file names none or only UTC."""
+    """Return the name of the calendar's time zone, which decides on which date a UTC time falls.
+
+    Returns "" if the file names no valid zone, or only UTC.
+    """
     name = str(next(iter(_all(calendar, "X-WR-TIMEZONE")), "")).strip()
     try:
         return "" if name.upper() in UTC_NAMES else ZoneInfo(name).key
@@ -156,10 +162,11 @@ def _zone(calendar: Any) -> str:
 
 
 def _series(events: list[Event]) -> Iterator[list[Event]]:
-    """Yield each event that is not cancelled, together with the overrides of its single occurrences (RECURRENCE-ID).
+    """Group events into series: each list has an event and its changed occurrences (RECURRENCE-ID).
 
-    The library keeps one event for each UID, but some files give several holidays the same UID. So an event replaces
-    another only if it also has the same name, and a higher SEQUENCE.
+    Cancelled events are skipped. The library would keep only one event for each UID, but some files give several
+    holidays the same UID. So here an event replaces another only if it has the same UID, the same name and a higher
+    SEQUENCE.
     """
     by_uid: dict[object, list[Event]] = {}
     for event in events:

@@ -63,7 +63,10 @@ class Reporter:
         )
 
     async def answer(self, sender: str, _call: Call) -> RpcResponse:
-        """Handle a PROBE call by probing the caller's ports. The call cannot name another target."""
+        """Handle another member's PROBE request: try to connect to that member's ports, and return the results.
+
+        The request cannot name any other target.
+        """
         member = self._agent.known.member(sender)
         async with self._answering:
             results = await self._mesh.probe(member) if member else ()

@@ -26,7 +26,10 @@ GATES_MAX = 100
 
 
 class Neighbor(Struct, frozen=True):
-    """The gate of another agent, found through `join` or through an mDNS announcement with our cluster key."""
+    """Another agent's address and join port, and the result of probing that port.
+
+    The agent is either listed in `join`, or announces our cluster key by mDNS.
+    """
 
     id: str
     """The agent's node ID, or "" if the address comes from `join`."""
@@ -47,7 +50,7 @@ class Survey(Struct, frozen=True, kw_only=True):
 
 
 def survey(key: ClusterKey, own_id: str, join: Sequence[tuple[str, int]], interfaces: Sequence[str] | None) -> Survey:
-    """Discover agents by mDNS, and probe each gate.
+    """Find other agents by mDNS and at the `join` addresses, and test whether their join ports are reachable.
 
     `interfaces` are the mDNS interfaces, or None if mDNS is disabled.
     """
@@ -73,9 +76,10 @@ async def _survey(
 
 
 async def _browse(key: ClusterKey, addresses: list[str]) -> tuple[dict[tuple[str, int], list[str]], list[str]]:
-    """Return the hosts of each (node ID, gate port) with our key, and the hosts with other keys.
+    """Discover running agents by mDNS, and return them in two groups.
 
-    Only running agents respond.
+    The first maps (node ID, join port) to the hosts of each agent that has our cluster key. The second lists the hosts
+    of agents with other keys.
     """
     from meshcron.net.discovery import Discovery  # noqa: PLC0415 - zeroconf takes 5 MiB
 

@@ -24,10 +24,10 @@ log = structlog.get_logger("meshcron")
 
 
 class Issuer:
-    """Responds to requests to redeem an invitation.
+    """Responds to new machines that want to exchange an invitation for the cluster key.
 
-    Each response is immediate and based on the committed state, so the new machine polls until its use of the
-    invitation is committed.
+    A response never waits for a commit. It is `Pending` until the use of the invitation is committed, so the new
+    machine must poll.
     """
 
     def __init__(
@@ -48,14 +48,18 @@ class Issuer:
         """The IDs of the invitations whose use is being committed. Each has at most one commit in progress."""
 
     def knows(self, credential: str) -> bool:
-        """Whether a public key (Z85) belongs to an invitation.
+        """Whether `credential`, a Z85-encoded public key, belongs to an invitation.
 
         Used and expired invitations count, so that the client gets a clear error.
         """
         return self._find(credential) is not None
 
     def answer(self, credential: str, request: Redeem, address: str) -> RedeemResponse:
-        """Return the response to a redeem request that came from `address` with this credential."""
+        """Respond to a request to redeem an invitation: `Granted` with the encrypted cluster key, `Pending` or
+        `Refused`.
+
+        `credential` is the invitation's public key, and `address` is where the request came from.
+        """
         agent, invitation = self._agent, self._find(credential)
         if invitation is None:
             return Refused("the invitation was revoked")
@@ -79,9 +83,9 @@ class Issuer:
         return found if found and (found.credential, found.fingerprint) == (wanted, self._key().fingerprint) else None
 
     def _invalid(self, request: Redeem) -> str:
-        """Return why a request is invalid regardless of the invitation, or "".
+        """Return an error message if the request's machine name, key or protocol version is unacceptable, otherwise "".
 
-        An invalid request does not use up the invitation.
+        Such a request does not use up the invitation.
         """
         try:
             self._sealed_key(request)

@@ -83,7 +83,10 @@ def _is_key_of(key: ClusterKey, code: InvitationCode) -> bool:
 
 
 def _use_of(loaded: Loaded) -> str:
-    """Describe why the stored cluster counts as in use. Returns "" if it is unused or there is none."""
+    """Return why the cluster in this database counts as in use, such as "it has jobs".
+
+    Returns "" if the cluster is unused, or the database has no cluster.
+    """
     if len(loaded.members) > 1 or ("cluster" not in loaded.meta and loaded.mark.cluster):
         return "it has other machines"
     if loaded.jobs:
@@ -92,15 +95,19 @@ def _use_of(loaded: Loaded) -> str:
 
 
 def _key_file(config: Config, found: FoundKey | None) -> Path:
-    """Return the path from which the agent will read its key.
+    """Return the path from which the agent will read its cluster key.
 
-    A symbolic link is resolved, so that writing preserves it.
+    Symbolic links are resolved, so that writing the key replaces the link's target and not the link.
     """
     return (Path(found.source) if found else config.key_file or config.data_dir / FILE_NAME).resolve()
 
 
 def _refuse_fixed(file: Path, found: FoundKey | None) -> None:
-    """Raise StartRefused if the new key could not be stored. The invitation is still unused at this point."""
+    """Raise StartRefused if a new cluster key cannot be installed: MESHCRON_KEY is set, or the directory is not
+    writable.
+
+    Call this before redeeming the invitation, so that a failure does not use it up.
+    """
     if found and found.source == VARIABLE:
         raise StartRefused(f"{VARIABLE} contains the key of another cluster; unset it, and run this command again")
     if not os.access(file.parent, os.W_OK):

@@ -18,23 +18,25 @@ TIMEOUT_SECONDS = 20.0
 """The overall timeout. It is longer than a leader election, and than two handshakes on a slow link."""
 
 REJECTED_SECONDS = 3.0
-"""The shorter timeout that applies while gates only reject the credential.
+"""The shorter timeout that applies while all responding agents reject the credential.
 
 It allows for an agent that lags behind the leader.
 """
 
 RETRY_SECONDS = 0.2
-"""The delay between two requests to one gate. A commit takes milliseconds."""
+"""The delay between two requests to one address. A commit takes milliseconds."""
 
 LOOK_SECONDS = 0.02
 
 GATES_MAX = 3 * ADDRESSES_MAX
-"""Maximum number of gates to contact: the addresses in the invitation code, plus those of two leaders."""
+"""Maximum number of addresses to contact: those in the invitation code, plus those of two leaders."""
 
 
 class Redemption:
-    """Redeems an invitation by polling several gates in parallel, including the leader's gates that their responses
-    name."""
+    """Redeems an invitation by polling the join ports of several agents in parallel.
+
+    If a response names the leader's addresses, those are polled too.
+    """
 
     def __init__(self, client: InvitedClient, request: Redeem) -> None:
         self.gates: list[Place] = []
@@ -44,14 +46,17 @@ class Redemption:
         self._tasks = Tasks()
         self._answer: Granted | Refused | None = None
         self._leader: set[Place] | None = None
-        """The leader's gates according to the latest response. None until a gate has accepted the credential."""
+        """The leader's addresses according to the latest response. None until an agent has accepted the credential."""
 
     @staticmethod
     def of(code: InvitationCode, request: Redeem) -> Redemption:
         return Redemption(InvitedClient.of(code), request)
 
     async def run(self, gates: Iterable[Place]) -> Granted:
-        """Poll the gates until the cluster grants the request. Raises StartRefused with the cause and the remedy."""
+        """Poll the agents at `gates` (hosts and join ports) until the cluster grants the request.
+
+        Raises StartRefused with the cause and the remedy.
+        """
         began = time.monotonic()
         with closing(self._client):
             try:

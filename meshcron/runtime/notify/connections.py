@@ -47,7 +47,8 @@ class CheckedResolver(Resolver):
     """A resolver that drops loopback, link-local, unspecified and multicast addresses."""
 
     def initialize(self, listed: Collection[str]) -> None:
-        """`listed` are networks that are allowed nevertheless."""
+        """Set up the resolver. Addresses in the `listed` networks are allowed even if they would otherwise be
+        dropped."""
         self._listed = [ip_network(each) for each in listed]
 
     async def resolve(
@@ -140,7 +141,10 @@ async def _open_tunnel(stream: IOStream, target: str, proxy: SplitResult) -> Non
 
 
 def proxy_refusal(proxy: SplitResult, status: int, target: str) -> Undelivered:
-    """Build the error for a request that the proxy rejected. The message itself is not at fault, so it is retried."""
+    """Build the error for a request that the proxy rejected.
+
+    The error counts as temporary, because the notification itself is not at fault.
+    """
     remedy = "check the proxy's login and rules, or set no_proxy"
     return Undelivered(f"the proxy {place(proxy)} returned {status} for {target}; {remedy}")
 

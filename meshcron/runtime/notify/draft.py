@@ -1,4 +1,4 @@
-"""A notification before it is formatted. Each channel formats it for the size that its receiver accepts."""
+"""Holds a notification before it is formatted, so that it can be formatted for each service's size limit."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ class Draft(Struct, frozen=True):
         return RenderedMessage(title, f"{title}\n")
 
     def url(self, notice: Notice) -> str:
-        """Return the link to a notice's run, job or machine, or "" if there is none."""
+        """Return the web UI link for one event of the message: its run, job or machine. Returns "" if there is none."""
         return Formatter(lambda: self.page).url(notice)
 
     def severity(self) -> Literal["failure", "warning", "success", "info"]:

@@ -127,10 +127,10 @@ def _is_same_server(first: SplitResult, url: SplitResult) -> bool:
 
 
 def _redirected(url: SplitResult, response: _Response) -> SplitResult:
-    """Return the redirect target to which the body is sent next. Raises Undelivered if the redirect must not be
-    followed.
+    """Return the URL to which a redirect sends the request next. Raises Undelivered if it must not be followed.
 
-    Only 307 and 308 ask for the body again. After 301 and 302 it is sent again if only the server has changed.
+    307 and 308 are followed, because they ask for the same body again. 301 and 302 are followed only if the path stays
+    the same. A redirect from https to http is never followed.
     """
     try:
         text = urljoin(url.geturl(), response.headers["Location"])

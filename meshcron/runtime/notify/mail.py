@@ -60,8 +60,9 @@ class _Progress(Struct):
 class Mailer:
     """Sends this agent's notification mail.
 
-    If a server defers only some recipients, the mailer remembers the others, so that a retry does not reach them twice.
-    That state is only in memory: after a leader change, they get the mail again with the same `Message-ID`.
+    A server may accept some recipients and temporarily reject others. The mailer remembers who was accepted, so that a
+    retry does not send them a duplicate. That state is only in memory: after a leader change, they get the mail again
+    with the same `Message-ID`.
     """
 
     def __init__(self, agent: str, wall_clock_us: Callable[[], int]) -> None:
@@ -86,7 +87,11 @@ class Mailer:
             raise Undelivered(f"sending the mail to {server} timed out after {SECONDS_MAX:g} s") from None
 
     async def _catch_up(self, receiver: Receiver, message: Message) -> None:
-        """Retry the partially delivered earlier mails to the same address, until one is deferred again."""
+        """Retry earlier mails with the same receiver and addresses as `message` that reached only some of their
+        recipients.
+
+        Stops at the first temporary failure.
+        """
         if message.notices[0].occasion == "test":
             return  # a test may run at the same time as a retry
         for progress in list(self._unfinished.values()):

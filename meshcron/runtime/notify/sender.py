@@ -71,9 +71,9 @@ class Sender:
         return failure.result
 
     async def send(self, message: Message, receiver: Receiver) -> str:
-        """Send a message once, without a fallback, as for a test.
+        """Send a message with a single attempt, as a test notification does.
 
-        Returns the error, or "" if the receiver accepted it.
+        Returns the error, or "" if the receiver accepted the message.
         """
         return str(await self._attempt(Draft(message, self._page(), receiver.timezone), receiver) or "")
 

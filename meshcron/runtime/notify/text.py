@@ -106,9 +106,9 @@ class Formatter:
         return RenderedMessage(whole.title, shortened(text, bytes_max))
 
     def _brief(self, message: Message, zone: tzinfo, bytes_max: int) -> str:
-        """Format the body with less job output, to fit `bytes_max`.
+        """Format a shorter body that aims to fit `bytes_max`, by including less job output.
 
-        If that is not enough, list only the headlines of several jobs.
+        If a message about several events is too long even without output, only their headlines are listed.
         """
         notices = message.notices
         output_max = bytes_max // len(notices)
@@ -133,7 +133,10 @@ class Formatter:
         return RenderedMessage(title(notices), self._details(message, zone))
 
     def _details(self, message: Message, zone: tzinfo, output_max: int | None = None) -> str:
-        """Format one block per notice, with the last `output_max` bytes of its output, or all of it for None."""
+        """Format the body with one paragraph for each event.
+
+        Each job's output is cut to its last `output_max` bytes, unless `output_max` is None.
+        """
         notices = message.notices
         blocks = ["\n".join(self._block(notice, zone, output_max, is_alone=len(notices) == 1)) for notice in notices]
         if message.omitted:
@@ -224,7 +227,7 @@ def title(notices: tuple[Notice, ...]) -> str:
 
 
 def _machine_lines(notice: Notice, zone: tzinfo) -> Iterator[str]:
-    """Yield the detail lines of a machine event."""
+    """Yield the lines that follow the headline when a machine goes offline or returns, or the cluster has no leader."""
     when, offline = stamp(notice.at_wall_us, zone), one_line(", ".join(notice.offline))
     if notice.occasion == "machine_down":
         yield f"No contact since: {when}"

@@ -70,7 +70,10 @@ def signature(key: str, message_id: str, seconds: str, body: bytes) -> str:
 
 
 async def send_ping(http: HttpClient, receiver: Receiver, draft: Draft) -> None:
-    """POST the text to a check's ping URL, or to its `/fail` or `/log` endpoint. Raises Undelivered."""
+    """Report a message to a Healthchecks-style monitor by posting its text. Raises Undelivered.
+
+    A success goes to the ping URL itself, and other events to its `/fail` or `/log` endpoint.
+    """
     url, body = urlsplit(receiver.to), draft.render().text.encode("utf-8", "replace")
     if endpoint := _endpoint(draft.message.notices[-1]):
         url = url._replace(path=f"{url.path.rstrip('/')}/{endpoint}")
@@ -82,8 +85,10 @@ async def send_ping(http: HttpClient, receiver: Receiver, draft: Draft) -> None:
 
 
 def _endpoint(notice: Notice) -> str:
-    """Choose the Healthchecks endpoint for a notice: "" for success, `fail`, or `log`, which leaves the check's status
-    unchanged."""
+    """Return the suffix of the Healthchecks ping URL for an event.
+
+    It is empty for a success, `fail` for a failure, and `log` for an event that must not change the check's status.
+    """
     if notice.occasion == "test":
         return "log"
     if notice.occasion == "machine_up":
@@ -149,7 +154,10 @@ def _notice(notice: Notice, url: str) -> dict[str, object]:
 
 
 def _values(draft: Draft, bytes_max: int | None) -> dict[str, str]:
-    """The values for a template's placeholders. The distinct values of several notices are joined."""
+    """Return the value of each placeholder in a webhook template.
+
+    If the message covers several events, their distinct values are joined into one string.
+    """
     message, rendered = draft.message, draft.render(bytes_max)
     notices = message.notices
 

@@ -55,14 +55,15 @@ class Outputs(Protocol):
 
 
 class Cleanup:
-    """Periodically deletes job output, from `start` to `close`.
+    """Periodically deletes job output that is no longer needed.
+
+    - An output is deleted if `record` returns None for its execution.
+    - Such an output is kept until it is `orphan_age_us` old in two cases. Either this agent is not a replica, and so
+      has no records. Or the output is older than the last recovery (`recovered_wall_us`), which may have lost its
+      record.
+    - Above `total_bytes_max`, the oldest outputs (to the minute) are deleted. Their records are kept.
 
     Executions that are running, still writing or not yet committed are skipped.
-
-    - An output is deleted if `record` finds no record of its execution.
-    - In two cases such an output is kept until it is `orphan_age_us` old: if it was written before `recovered_wall_us`,
-      so that a damaged database may have lost its record; or if this agent is not a replica, and so has no records.
-    - Above `total_bytes_max`, the oldest outputs (to the minute) are deleted. Their records are kept.
     """
 
     def __init__(
@@ -145,9 +146,9 @@ class Cleanup:
             yield from self._make_room(written)
 
     def _check(self, files: ExecutionFiles, written: Counter[int]) -> str:
-        """Return the execution ID if an output has no record and must be deleted.
+        """Return the execution ID if this output must be deleted because its execution has no record, otherwise "".
 
-        Otherwise return "", and add the output's size to `written`, by the minute of its last write.
+        The size of an output that is kept is added to `written`, which counts bytes by the minute of the last write.
         """
         over = self._outputs.is_over(files.execution_id)
         record = self._record(files.execution_id)
@@ -164,7 +165,7 @@ class Cleanup:
         return self._wall_clock_us() - remains.wall_us >= self._orphan_age_us
 
     def _make_room(self, written: Counter[int]) -> Iterator[None]:
-        """Delete the oldest outputs until the total is at most AFTER_CAP of the limit."""
+        """Delete the oldest outputs until their total size is at most the fraction AFTER_CAP of the limit."""
         target_bytes = int(self._total_bytes_max * AFTER_CAP)
         last, left_bytes = 0, self._total_bytes
         for minute in sorted(written):

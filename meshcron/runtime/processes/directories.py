@@ -104,10 +104,11 @@ class ExecutionDirectories:
         return self.prefix + execution_id
 
     def take(self, execution_id: str, uid: int) -> str:
-        """Allocate a directory for an execution. Its output file is either missing, or empty and owned by `uid`.
+        """Create or reuse a directory for an execution, and return its path.
 
-        Raises FileExistsError if the directory exists, because a process may already have run under this ID. Raises
-        OSError if no directory can be created.
+        If the directory contains an output file, that file is empty and owned by `uid`. Raises FileExistsError if the
+        execution already has a directory, because a process may already have run under this ID. Raises OSError if no
+        directory can be created.
         """
         path = self.path(execution_id)
         if self._directories[uid] and self._reuse(self._directories[uid].popleft(), execution_id):
@@ -138,10 +139,10 @@ class ExecutionDirectories:
             source.rename(target)
 
     def _reuse(self, spare: _Spare, execution_id: str) -> bool:
-        """Rename a spare directory for an execution.
+        """Give an unused directory to an execution by renaming it, and return whether that worked.
 
-        Returns False, and discards the spare, if the spare is gone or the execution already has a directory (which
-        mkdir then reports).
+        The rename fails if `spare` is gone or the execution already has a directory. `spare` is then discarded, and the
+        caller's mkdir reports the existing directory.
         """
         try:
             os.rename(self.prefix + spare.execution_id, self.prefix + execution_id)  # noqa: PTH104 - the hot path too
@@ -152,10 +153,11 @@ class ExecutionDirectories:
         return True
 
     def retire(self, execution_id: str, *, empty: bool, owner: int | None) -> None:
-        """Release the directory of a committed execution for reuse, and keep its output unless it is `empty`.
+        """Make a finished execution's directory available for reuse, and move its output to `kept/` unless it is
+        `empty`.
 
-        If the output cannot be moved, it stays in the directory until it is deleted. `owner` is the UID whose next
-        execution may reuse the empty output file, or None if a process may still write to it.
+        An output that cannot be moved stays in the directory until it is deleted. `owner` is the UID whose next
+        execution may reuse the empty output file. Pass None if a process may still write to that file.
         """
         path = self.path(execution_id)
         uses = self._uses.pop(execution_id, 0) + 1
@@ -191,9 +193,10 @@ class ExecutionDirectories:
         return None
 
     def remains(self) -> Iterator[ExecutionFiles]:
-        """Yield a summary of each execution's files, skipping spares. Raises OSError.
+        """Yield a summary of the files of each execution on disk. Raises OSError.
 
-        The caller may iterate slowly. Files that are added or removed meanwhile may or may not appear.
+        Directories that are waiting for reuse are skipped. The caller may iterate slowly. Files that are added or
+        removed meanwhile may or may not appear.
         """
         with os.scandir(self._kept) as entries:
             for entry in entries:

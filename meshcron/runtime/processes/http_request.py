@@ -1,9 +1,9 @@
-"""Sends the request of a job with the executor `http`, and prints the response.
+"""A program that sends the request of a job with the executor `http`, and prints the response.
 
-This is a separate program, so timeout, kill, output and at-most-once work as for any command. It reads the job's
-`executor_config` as JSON from standard input, because headers contain tokens and every user can read a process's
-arguments. It imports nothing from meshcron, so that it starts fast. service/schema/http_jobs.py has validated the
-values.
+It runs as a separate process, so that timeouts, kills, output and the at-most-once guarantee work as for any command.
+It reads the job's `executor_config` as JSON from standard input, because headers contain tokens and every user can read
+a process's arguments. It imports nothing from meshcron, so that it starts fast. service/schema/http_jobs.py has
+validated the values.
 """
 
 import base64
@@ -55,7 +55,10 @@ def verbatim(value: str, _before: str, _after: str) -> str:
 
 
 def filled(template: str, escape: Escape = verbatim, env: Mapping[str, str] = os.environ) -> str:
-    """Replace each `${NAME}` that the environment defines. This is how a secret gets into a request."""
+    """Replace each `${NAME}` in `template` with its escaped value from `env`. Unknown names are left as they are.
+
+    This is how a secret gets into a request.
+    """
     text, position = "", 0
     for found in VARIABLE.finditer(template):
         text, position = text + template[position : found.start()], found.end()
@@ -72,14 +75,20 @@ def percent_encoded(value: str, breaking: str, safe: str = "") -> str:
 
 
 def in_query(value: str, before: str, _after: str) -> str:
-    """Escape a value in a query string or form. In the position of a name, the value may contain whole parameters."""
+    """Escape a variable's value for a query string or form. `before` is the text that precedes the value.
+
+    Where a parameter name is expected, only `#` is escaped, so that a variable can supply whole parameters.
+    """
     if "=" not in before.rpartition("&")[2]:
         return value.replace("#", "%23")
     return percent_encoded(value, "&#" if ENCODED.search(value) else "&#+")
 
 
 def in_url(value: str, before: str, after: str) -> str:
-    """Escape a value in a URL. In the position of the scheme or host, the value may contain any part of the URL."""
+    """Escape a variable's value for its position in a URL, between the texts `before` and `after`.
+
+    Where the scheme or host is expected, nothing is escaped, so that a variable can supply any part of the URL.
+    """
     value = re.sub(r"[\t\r\n]", "", value)  # as urlsplit does
     if "?" in before:
         return in_query(value, before.partition("?")[2], after)
@@ -92,9 +101,9 @@ def in_url(value: str, before: str, after: str) -> str:
 
 
 def in_json(value: str, before: str, _after: str) -> str:
-    """Escape a value inside a JSON string, unless it is already valid there.
+    """Escape a variable's value for a JSON body. `before` is the text that precedes the value.
 
-    Outside a string, the value is inserted as raw JSON.
+    The value is left unchanged if it is outside a JSON string, or is already valid string content.
     """
     if OUTSIDE_STRING.fullmatch(before) or re.fullmatch(
         r'(?:[^"\\\x00-\x1f]|\\["\\/bfnrt]|\\u[0-9A-Fa-f]{4})*+', value
@@ -123,8 +132,10 @@ def ascii_only(text: str) -> str:
 
 
 def encoded_forms(url: str, env: Mapping[str, str], secret_names: Iterable[str]) -> set[str]:
-    """Return the encoded forms in which a request to this URL template may contain the secrets, so that the agent can
-    mask them."""
+    """Return the encoded forms of secrets (URL, JSON, Basic authentication) that a request may contain.
+
+    `url` is the job's URL template. The agent masks these forms in the job's output.
+    """
     forms = set()
     for name in secret_names:
         value = env[name]

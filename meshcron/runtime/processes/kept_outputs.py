@@ -1,4 +1,4 @@
-"""Manages the output of an execution from the end of its process until its record is pruned."""
+"""Manages the output file of an execution from the exit of its process until the execution's record is deleted."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ DROPS_PER_ITERATION = 50
 
 
 class _Left(Struct, frozen=True):
-    """The output state of an execution that has finished, until its result is committed (`forget`)."""
+    """The size and owner of a finished execution's output file, remembered until its result is committed."""
 
     empty: bool
     owner: int | None
@@ -53,7 +53,7 @@ class KeptOutputs:
         return self._written.get(execution_id)
 
     def settle(self, process: Process) -> None:
-        """Take over an execution's output after its trampoline has exited.
+        """Take over the output file of an execution whose wrapper shell has exited.
 
         Watch the file if a process still writes to it, otherwise close it.
         """

@@ -1,4 +1,4 @@
-"""Turns a Launch into a spawn plan: arguments, environment, working directory and user.
+"""Turns a request to start a job (`Launch`) into a `Plan`: arguments, environment, working directory and user.
 
 Every error that can be detected in advance is raised here with its remedy, so "not started" means that nothing ran.
 This module starts no job and changes nothing. It reads the user database, and looks for files on local disks only.
@@ -118,11 +118,10 @@ def _is_of_util_linux(program: str) -> bool:
 
 
 class Plan(Struct, frozen=True):
-    """Everything needed to spawn a job. `script` is passed as descriptor 3 and `payload` as standard input, unless
-    empty.
+    """Everything needed to start a job's process.
 
-    `uid` is the job's user. `gid` is set only if that is not the agent's user; the output file then gets both as its
-    owner.
+    `script` is passed as descriptor 3 and `payload` as standard input, unless they are empty. `uid` is the job's user.
+    `gid` is None if the job runs as the agent's user. Otherwise the output file's owner is changed to `uid` and `gid`.
     """
 
     argv: list[str]
@@ -241,9 +240,10 @@ class Planner:
         return arguments
 
     def _process_limit(self, processes: int, user: User) -> list[str]:
-        """Return the prlimit command for a process limit.
+        """Return the prlimit command that limits a job to `processes` processes.
 
-        The kernel counts all threads of `user`, so the existing ones and the trampoline are added.
+        The kernel applies the limit to all threads of `user`. So the limit is raised by the number of that user's
+        existing threads, plus one for the job's wrapper shell.
         """
         if user.uid == 0:
             # The kernel exempts root from RLIMIT_NPROC (fork.c, copy_process). Refuse the limit rather than ignore it.
@@ -264,7 +264,10 @@ class Planner:
         return (str(path),)
 
     def _may_be_there(self, path: Path) -> bool:
-        """Whether `path` may be a directory. A path on a network file system is not checked here, but by the job."""
+        """Whether `path` is a directory, or cannot be checked because it is on a network file system.
+
+        A missing network directory is detected when the job starts.
+        """
         try:
             return self._network.hold(path) or path.is_dir()
         except ValueError:  # the path contains a NUL
@@ -289,16 +292,19 @@ class Planner:
         return [self._program(arguments[0], env.get("PATH", ""), directory), *arguments[1:]]
 
     def _script_path(self, launch: Launch) -> str:
-        """Return the path of a job's script file, which is created and deleted with its secret files. No secret's name
-        has a dot.
+        """Return the path of the temporary file for a job whose command is a `#!` script.
 
-        The interpreter gets the path as an argument, so this works on a file system that is mounted noexec.
+        The file is created and deleted together with the job's secret files. Its name cannot collide with a secret's,
+        because those never contain a dot. The interpreter gets the path as an argument, so a noexec mount is no
+        obstacle.
         """
         return f"{directory_of(self._files_root, launch.execution_id)}/job.script"
 
     def _program(self, name: str, path: str, directory: str) -> str:
-        """Resolve a program that runs without a shell to its full path, so that the trampoline cannot mistake it for a
-        builtin."""
+        """Return the full path of the program `name`, for a job that runs without a shell. Raises InvalidRequest.
+
+        With a full path, the job's wrapper shell cannot mistake the program for a builtin.
+        """
         named = Path(directory, name)
         if "/" in name and self._network.hold(named):
             return str(named)
@@ -378,7 +384,7 @@ _REMEDIES = {
 
 
 def why_not(error: Exception) -> str:
-    """Build the stored reason, including the remedy, for an execution that `error` prevented from starting."""
+    """Convert an error that prevented a job from starting into the message for its execution record, with a remedy."""
     if not isinstance(error, OSError):
         return str(error)
     why = "cannot be started: " + (error.strerror or type(error).__name__)

@@ -67,10 +67,11 @@ def punch_hole(fd: int, start: int, length: int) -> None:
 
 
 class Gap(Struct, frozen=True):
-    """The dropped middle of an output, as the stream offsets [start, end).
+    """The part of an output that was dropped to stay within the size limit.
 
-    `resume` is the file offset of `end`. It equals `end` after a hole was punched, and is just after `start` after the
-    file was truncated.
+    `start` and `end` (exclusive) are offsets in everything that the job wrote. `resume` is the position in the file
+    where the output continues. It equals `end` if a hole was punched, and is just after `start` if the file was
+    truncated.
     """
 
     start: int
@@ -79,7 +80,8 @@ class Gap(Struct, frozen=True):
 
     @property
     def removed(self) -> int:
-        """How much shorter the file is than the stream. This is 0 for a hole, which keeps the file's length."""
+        """The number of bytes by which dropping this part shortened the file. A hole keeps the length, so it gives
+        0."""
         return self.end - self.resume
 
 
@@ -131,7 +133,7 @@ class OutputFile:
 
     @staticmethod
     def open(path: str, bytes_max: int, punch: Punch = punch_hole, *, create: bool = True) -> OutputFile:
-        """Open the file, creating it (0600) if needed. A gap from before the agent's restart is detected."""
+        """Open an output file, creating it (0600) if needed, and detect whether its middle has already been dropped."""
         flags = os.O_RDONLY | os.O_CLOEXEC | (os.O_CREAT if create else 0)
         file = OutputFile(os.open(path, flags, 0o600), bytes_max, punch)
         file.measure()
@@ -164,7 +166,8 @@ class OutputFile:
     def measure(self) -> None:
         """Refresh the cached file size.
 
-        If the file shrank (the job opened /dev/stderr with `>`), locate the gap again.
+        If the file has shrunk, search again for the dropped part. A job shrinks the file by opening /dev/stderr with
+        `>`.
         """
         size = os.fstat(self._fd).st_size
         if size < self._size or not self._size:
@@ -275,10 +278,10 @@ def tail_text(data: bytes, cut: bool) -> str:
 
 
 def read_output(path: Path, offset: int, most: int, bytes_max: int) -> tuple[bytes, int, bool]:
-    """Read an output from the stream offset `offset`. Returns (data, next offset, whether that is the current end).
+    """Read up to `most` bytes of an output file. Returns (data, next offset, whether that is the current end).
 
-    The dropped middle appears once, as a line that says how much is missing. `bytes_max` is the size limit under which
-    the file was written. A missing file reads as empty.
+    `offset` counts all bytes that the job wrote. If the middle of the output was dropped, one line in its place says
+    how much is missing. `bytes_max` is the size limit under which the file was written. A missing file reads as empty.
     """
     try:
         fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)

@@ -1,7 +1,8 @@
-"""Runs each job in its own session under a wrapper shell (the trampoline), and finds it again after an agent restart.
+"""Runs job processes, and finds them again after an agent restart.
 
-core/runner/runner.py decides what to start, when to signal and how to classify a result. This module works on the event
-loop's thread and reports through events.
+Each job runs in its own Unix session under a wrapper shell, called the trampoline (trampoline.py). This module works on
+the event loop's thread and reports through events. The decisions about what to start, when to signal and how to
+classify a result are made in core/runner/runner.py.
 """
 
 from __future__ import annotations
@@ -73,11 +74,13 @@ Other errors are permanent.
 
 
 class Processes:
-    """Starts, adopts, signals and monitors job processes, and stores their output below `folder`.
+    """Starts, signals and monitors job processes, and stores their output below `directory`.
 
-    `emit` is called with the events, from within `adopt` and `signal` or later from the event loop. At most one process
-    is ever started for one execution ID. This class reaps the orphans of jobs. So other code that starts processes must
-    keep them in the agent's session and wait for them (reaper.py).
+    `emit` receives the resulting events, either during `adopt` and `signal` or later from the event loop. At most one
+    process is ever started for one execution ID.
+
+    This class reaps every child of the agent that is outside the agent's Unix session. So other code that starts
+    processes must keep them in that session and wait for them itself (reaper.py).
     """
 
     def __init__(
@@ -120,10 +123,9 @@ class Processes:
         """The timers of adoptions that must be retried."""
 
     def start(self) -> None:
-        """Create the directories, become a subreaper and find the helper programs. Must be called on the running event
-        loop.
+        """Create the directories, find the helper programs, and make the agent inherit the orphaned processes of jobs.
 
-        Raises OSError if the directories cannot be created.
+        Must be called on the running event loop. Raises OSError if the directories cannot be created.
         """
         self._loop = asyncio.get_running_loop()
         guard_descriptors()
@@ -137,7 +139,8 @@ class Processes:
         self._watch_within(WATCH_IDLE_SECONDS)
 
     def close(self) -> None:
-        """Release all resources and stop emitting events. Jobs keep running; the agent's next start adopts them."""
+        """Release all resources and stop emitting events. Jobs keep running, and the agent's next start reattaches to
+        them."""
         for adoption in self._adoptions.values():
             adoption.cancel()
         self._starts.close()
@@ -178,7 +181,8 @@ class Processes:
     def adopt(
         self, execution_id: str, pid: int, process_start: int, memory_bytes: int = 0, rebooted: bool = False
     ) -> None:
-        """Reattach to a process from before the agent's restart, or report its result (`effects.AdoptProcess`)."""
+        """Reattach to a job that was started before the agent's restart. If the job has ended, emit its result
+        instead."""
         self._adoptions.pop(execution_id, None)
         try:
             self._adopt(execution_id, pid, process_start, memory_bytes, rebooted)
@@ -224,7 +228,10 @@ class Processes:
             self._loop.call_later(STOP_GRACE_SECONDS, self.signal, execution_id, True)
 
     def _find(self, execution_id: str, directory: str, pid: int, process_start: int) -> Process | None:
-        """Find the running trampoline of an execution, and open a pidfd, which guards against PID reuse."""
+        """Return the running wrapper shell of an execution, or None if it is gone.
+
+        The result holds a pidfd, which guards against PID reuse.
+        """
         pid = pid or self._processes().trampolines(self._directories.prefix).get(directory, 0)
         try:
             pidfd = syscalls.pidfd_open(pid) if pid else -1
@@ -289,7 +296,10 @@ class Processes:
     # Exits
 
     def _readable(self, process: Process) -> None:
-        """Handle a readable pidfd, which means that a trampoline has exited. The event repeats until it is handled."""
+        """Handle the exit of a wrapper shell, unless this event loop iteration has used up its time for exits.
+
+        A skipped exit is not lost: the pidfd stays readable, so the event loop calls this again.
+        """
         now = self._loop.time()
         if not self._ends_until:
             self._ends_until = now + ENDS_SECONDS
@@ -301,7 +311,7 @@ class Processes:
         self._ends_until = 0.0
 
     def _exited(self, process: Process) -> None:
-        """Handle the exit of a trampoline, and reap it if it is our child."""
+        """Handle the exit of a job's wrapper shell, and reap that shell if it is the agent's child."""
         if process.child:
             try:
                 pid, process.waited = os.waitpid(process.pid, os.WNOHANG)
@@ -317,9 +327,10 @@ class Processes:
             self._finish(process)
 
     def _survives(self, process: Process) -> bool:
-        """Whether processes of a stopped execution have outlived its trampoline, because they ignore TERM.
+        """Whether an execution was told to stop, but some of its processes ignored TERM and outlived its wrapper shell.
 
-        Always False for an execution that was not stopped: it ends with its trampoline, and may leave a daemon behind.
+        Always False for an execution that was not told to stop. Such an execution ends with its wrapper shell, and may
+        leave a daemon behind.
         """
         if not process.stopped:
             return False
@@ -339,7 +350,7 @@ class Processes:
         self._conclude(process)
 
     def _let_go(self, process: Process) -> None:
-        """Stop watching a trampoline, and close its pidfd."""
+        """Stop watching a job's wrapper shell, and close its pidfd."""
         self._children.pop(process.pid, None)
         if process.pidfd >= 0:
             self._loop.remove_reader(process.pidfd)
@@ -347,7 +358,7 @@ class Processes:
             process.pidfd = -1
 
     def _conclude(self, process: Process, started_wall_us: int = 0) -> None:
-        """Emit the result of a trampoline that has exited, or ProcessLost if the result is unknown."""
+        """Emit the result of an execution whose wrapper shell has exited, or ProcessLost if the result is unknown."""
         directory = self._directories.path(process.execution_id)
         why = process.why or "its process is gone and left no exit status"
         try:
@@ -426,9 +437,11 @@ class Processes:
         return self._outputs.path(execution_id)
 
     def read_output(self, execution_id: str, offset: int, most: int) -> tuple[bytes, int, bool]:
-        """Read an output from the stream offset `offset`. Returns (data, next offset, whether the output is complete).
+        """Read up to `most` bytes of an execution's output. Returns (data, next offset, whether the output is
+        complete).
 
-        The dropped middle appears once, as a line that says how much is missing. An unknown execution reads as empty.
+        `offset` counts all bytes that the job wrote. If the size limit removed the middle of the output, one line in
+        its place says how much is missing. An unknown execution reads as empty.
         """
         data, reached, last = self._outputs.read(execution_id, offset, most)
         return data, reached, last and not self._is_open(execution_id)

@@ -79,10 +79,11 @@ class Process(Struct):
     """True after enforcing the output size limit has failed, so that the warning is logged only once."""
 
     def signal(self, number: int, table: Table | None) -> None:
-        """Signal the process group. CONT follows TERM, because a suspended process would not react otherwise.
+        """Send a signal to the execution's process group.
 
-        With KILL, or once the trampoline has exited, also signal the processes in `table` that left the group. Without
-        a table, assume that the trampoline has not started the command yet.
+        TERM is followed by CONT, because a suspended process would not react otherwise. Processes in `table` that left
+        the group are signalled too if the signal is KILL or the wrapper shell has exited. If `table` is None, the job's
+        command is assumed not to have started yet.
         """
         self.stopped = True
         if table:
@@ -100,16 +101,19 @@ class Process(Struct):
                 signal_process(stat, number)
 
     def has_survivors(self, table: Table) -> bool:
-        """Whether processes of the session have outlived the trampoline. They are remembered for a KILL."""
+        """Whether any of the job's processes still run after its wrapper shell has exited.
+
+        Those processes are remembered, so that a later KILL reaches them.
+        """
         survivors = table.left_behind(self.pid, self.start)
         self.known |= survivors
         return bool(survivors)
 
     def repeat_term(self, loop: AbstractEventLoop, table: Callable[[], Table]) -> None:
-        """Resend a TERM that may have reached the trampoline before its command started.
+        """Send TERM again once the job's command is running, if the first TERM may have come too early.
 
-        The trampoline catches TERM to outlive its command, and a child that was just forked may inherit the handler. So
-        the command gets another TERM once it runs with the default action for TERM.
+        The wrapper shell catches TERM in order to outlive the command. A child that was just forked may still have that
+        handler and miss the signal. So the second TERM waits until the command has the default action for TERM.
         """
 
         def again(left: int) -> None:
@@ -151,9 +155,10 @@ class Process(Struct):
         return ProcessCriteria(0 if self.over else self.pid, self.start, self.output.identity(), self.mark)
 
     def still_written(self) -> bool | None:
-        """Whether a process can still write to the output.
+        """Whether a process can still write to the output file.
 
-        None if the file system cannot tell and the process group is gone.
+        If the file system cannot tell, returns True while the job's process group exists, and None (unknown)
+        afterwards.
         """
         writers = self.output.has_writers()
         if writers is None and self.pid:
@@ -178,10 +183,10 @@ class Process(Struct):
 
 
 def ending_of(process: Process, directory: str, now_wall_us: int, shell_reports: bool) -> Ending | None:
-    """Determine the result of an execution whose trampoline has exited. Returns None if the result is unknown.
+    """Determine the result of an execution whose wrapper shell has exited. Returns None if the result is unknown.
 
-    `directory` is the execution's directory, and `shell_reports` the result of `trampoline.shell_reports_deaths`.
-    Raises OSError if the files cannot be read.
+    `directory` is the execution's directory. `shell_reports` is whether /bin/sh prints a message when a signal kills
+    its child. Raises OSError if the files cannot be read.
     """
     # The usual case needs no status file: the trampoline was our child and exited with 0.
     status = StatusFile(0, "") if process.waited == 0 else read_status(Path(directory, "status"), process.execution_id)

@@ -49,8 +49,10 @@ NONE = Opened()
 
 
 def files_root() -> str:
-    """Choose the directory for secret files: RUN if it is in memory and this agent owns it or can create it, otherwise
-    SHARED_MEMORY."""
+    """Return the in-memory directory under which secret files are stored.
+
+    This is /run/meshcron-jobs if that is in memory and this agent owns it or can create it, otherwise /dev/shm.
+    """
     run = Path(RUN)
     try:
         types = mount_types()
@@ -67,9 +69,9 @@ def files_root() -> str:
 
 
 def open_secrets(launch: Launch, vault: Vault, directory: str) -> Opened:
-    """Decrypt the secrets of an execution. Those passed as files get paths in `directory`.
+    """Decrypt the secrets of an execution. Secrets that are passed as files get a path in `directory`.
 
-    Raises InvalidRequest, whose message names the remedy and never a value.
+    Raises InvalidRequest. The error message gives the remedy and never contains a secret.
     """
     if not launch.secrets:
         return NONE
@@ -94,7 +96,10 @@ def open_secrets(launch: Launch, vault: Vault, directory: str) -> Opened:
 
 
 def with_encoded_forms(secrets: Opened, request: str, env: Mapping[str, str]) -> Opened:
-    """Also mask the encoded forms in which an http job sends its secrets, because a response may echo the request."""
+    """Return `secrets` with the encoded forms of their values added to the values to mask.
+
+    An http job sends its secrets encoded, and the response may echo the request.
+    """
     from meshcron.runtime.processes.http_request import encoded_forms  # noqa: PLC0415 - loads urllib.request
 
     forms = encoded_forms(json.loads(request).get("url", ""), env, secrets.env)
@@ -131,8 +136,10 @@ def write_files(files: Mapping[str, bytes], uid: int, gid: int | None) -> None:
 
 
 def remove_files(execution_id: str) -> None:
-    """Delete the secret files of a finished execution from both roots, since an earlier start of the agent may have
-    used either."""
+    """Delete the secret files of a finished execution.
+
+    Both possible locations are checked, because the agent may have used the other one before a restart.
+    """
     for root in (RUN, SHARED_MEMORY):
         if os.path.lexists(directory := directory_of(root, execution_id)):
             shutil.rmtree(directory, ignore_errors=True)

@@ -67,10 +67,10 @@ def guard_descriptors() -> None:
 
 
 def spawn(plan: Plan, directory: str) -> int:
-    """Start the trampoline of `plan` in its own session, using the files in `directory`, and return its PID.
+    """Start a job's wrapper shell in a new Unix session, and return its PID.
 
-    Blocks until the exec, while other threads keep running. Raises OSError if the spawn failed, in which case nothing
-    ran.
+    `directory` holds the job's output and status files. Blocks until the exec, while other threads keep running. Raises
+    OSError if the start failed, in which case nothing ran.
     """
     payload = _memory_file("payload", plan.payload) if plan.payload else -1
     script = masked = -1
@@ -142,7 +142,7 @@ def _vector(texts: Iterable[str]) -> ctypes.Array[ctypes.c_char_p]:
 
 
 def _check(code: int) -> None:
-    """Raise OSError for the result of a posix_spawn function, which returns its error number instead of setting
+    """Raise OSError if `code` is not 0. The posix_spawn functions return their error number instead of setting
     errno."""
     if code:
         raise OSError(code, os.strerror(code))

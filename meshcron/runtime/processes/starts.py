@@ -73,8 +73,10 @@ class _Wanted(Struct, frozen=True):
 
 
 class Spawner:
-    """Spawns trampolines in worker threads, and calls `done(execution_id, outcome)` on the event loop's thread for
-    each."""
+    """Starts job processes in worker threads.
+
+    After each attempt, `done(execution_id, outcome)` is called on the event loop's thread.
+    """
 
     def __init__(self, done: Callable[[str, Outcome], None], wall_clock_us: Callable[[], int]) -> None:
         self._done = done
@@ -90,7 +92,7 @@ class Spawner:
         self._loop = loop
 
     def spawn(self, execution_id: str, plan: Plan, directory: str) -> None:
-        """Queue the spawn of a plan. Spawns begin in the order of the calls."""
+        """Queue the start of the process that `plan` describes. Starts begin in the order of the calls."""
         with suppress(RuntimeError):  # the limit on threads is reached: the next call tries again
             while len(self._threads) < THREADS:
                 thread = Thread(target=self._run, name=f"spawner-{len(self._threads)}", daemon=True)
@@ -147,10 +149,11 @@ class Spawner:
 
 
 def _start_ticks(pid: int, before_ns: int, after_ns: int) -> int:
-    """Return the start time, in clock ticks, of a process that was forked between two readings of CLOCK_BOOTTIME.
+    """Return a new process's start time as /proc shows it, in kernel clock ticks since boot.
 
-    The kernel uses the same clock. If both readings are in one tick, /proc is not read, because that takes as long as
-    the fork. If /proc cannot be read (no free descriptor), the first reading is used.
+    `before_ns` and `after_ns` are CLOCK_BOOTTIME before and after the fork. If both fall into the same clock tick, that
+    is the result, which saves a read of /proc that takes as long as the fork. If /proc cannot be read (no free
+    descriptor), `before_ns` is used.
     """
     start = before_ns // _TICK_NS
     if start == after_ns // _TICK_NS:
@@ -188,10 +191,10 @@ It takes the process, its wall-clock start time and any pending stop (see `_Pend
 
 
 class Starts:
-    """Queues launches and starts their processes in order, at most once per execution ID.
+    """A queue of jobs to start. Starts their processes in order, at most once per execution ID.
 
-    `started` is called for each process, and `emit` with an event for each launch that failed. Both are called on the
-    event loop.
+    `started` is called for each new process. `emit` is called with an event for each job that could not be started.
+    Both are called on the event loop.
     """
 
     def __init__(
@@ -225,7 +228,8 @@ class Starts:
         self._spawner.start(loop)
 
     def close(self) -> None:
-        """Start all queued launches and wait for the spawns. The processes keep running, and are not reported."""
+        """Start all queued jobs, and wait until their processes exist. They keep running, and `started` is not
+        called."""
         self._closed = True
         while self._queue:
             self._start(self._queue.popitem(last=False)[1])
@@ -244,9 +248,10 @@ class Starts:
             asked.stop = force or bool(asked.stop)
 
     def may_have_made(self, pid: int) -> bool:
-        """Whether an unknown child that has exited may come from a spawn whose result has not been delivered yet.
+        """Whether an unknown child process may be a job that a worker thread has started but not reported yet.
 
-        This stays true until all spawns that were in progress at the first call for this PID have been delivered.
+        The result stays True until the threads have reported every start that was in progress when `pid` was first
+        checked.
         """
         if self._stranger[0] != pid:
             self._stranger = pid, self._count

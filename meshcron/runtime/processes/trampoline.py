@@ -1,12 +1,13 @@
 """The trampoline: a small wrapper shell script that runs a job's command and writes its exit status to a file.
 
-A restarted agent is not the parent of its jobs, so it cannot wait() for them. It finds a trampoline by its arguments,
-which name the execution's directory. The trampoline's standard error is the status file, and its standard output is the
-job's output.
+The file is needed because a restarted agent is not the parent of its jobs, and cannot wait() for them. The agent
+recognizes a trampoline by its arguments, which name the execution's directory. The trampoline's standard error is the
+status file, and its standard output is the job's output.
 
-The status file is append-only, because executions reuse the directory and the file (directories.py). A line `CODE
-EXECUTION_ID` ends the section of one execution. The shell's own messages come before that line. So does `TERM
-EXECUTION_ID` if the trampoline received that signal.
+Executions reuse the directory and its status file (directories.py), so each appends its own section to the file:
+
+- any messages of the shell, and `TERM <execution ID>` if the trampoline received that signal
+- a last line `<exit code> <execution ID>`
 """
 
 from __future__ import annotations
@@ -64,7 +65,10 @@ class Exit(Struct, frozen=True):
 
 
 class StatusFile(Struct, frozen=True):
-    """One execution's section of a status file. `code` is None if the trampoline is still running or was killed."""
+    """What one execution's wrapper shell wrote to the status file.
+
+    `code` is the exit code, or None if that shell is still running or was killed.
+    """
 
     code: int | None
     messages: str
@@ -77,10 +81,11 @@ class StatusFile(Struct, frozen=True):
 
 
 def removing(directory: str) -> str:
-    """Return the shell command that makes a trampoline delete `directory` on exit, even if no agent is running then.
+    """Return the shell command that makes a job's wrapper shell delete `directory` on exit, even if no agent is
+    running.
 
-    TERM cancels this (_TRAPS), because a stopped job's programs may outlive the trampoline and need the files to shut
-    down. The agent deletes what is left, including the empty directory if the job's user is not permitted to.
+    TERM cancels the deletion (_TRAPS), because a stopped job's programs may outlive the shell and need the files to
+    shut down. The agent deletes what is left. That includes the empty directory if the job's user may not delete it.
     """
     command = f"{{ command -p rm -rf -- {shlex.quote(directory)}; }} 2>/dev/null"
     return f"trap {shlex.quote(command)} EXIT; "
@@ -138,11 +143,11 @@ _TERM_LINE = re.compile(r"^TERM ([A-Za-z0-9_-]+)\n", re.MULTILINE)
 
 
 def exit_of(waited: int | None, status: StatusFile, shell_reports: bool) -> Exit | None:
-    """Determine whether a command exited or was killed by a signal. Returns None if that is unknown.
+    """Determine a command's exit code, or the signal that killed it. Returns None if neither is known.
 
-    `waited` is the trampoline's wait status if this agent was its parent. A shell's `$?` is 128 + n both for `exit` and
-    for death by signal n. Some shells, such as dash, print a message for such a death (`shell_reports_deaths`), which
-    distinguishes the two. With other shells, 128 + n always counts as signal n.
+    `waited` is the wrapper shell's wait status, or None if this agent was not its parent. A shell reports 128 + n both
+    when the command exits with that code and when signal n kills it. If `shell_reports` is True, the shell prints a
+    message in the second case, which distinguishes the two. Otherwise 128 + n always counts as signal n.
     """
     if waited is not None and os.WIFSIGNALED(waited):
         return Exit(None, os.WTERMSIG(waited))

@@ -25,10 +25,10 @@ from meshcron.version import version
 async def stream(
     agent: Agent, database: Path, key: ClusterKey, name: str, wall_clock_us: Callable[[], int]
 ) -> AsyncGenerator[bytes]:
-    """Yield the bytes of a backup file. The caller must close the generator. NoLeader is raised only before the first
-    bytes.
+    """Yield a backup of the agent's database in chunks. The caller must close the generator.
 
-    A thread reads, compresses and encrypts one chunk at a time, so the event loop is not blocked.
+    Raises NoLeader, only before the first chunk, if `key` has been replaced by a newer cluster key. A thread reads,
+    compresses and encrypts one chunk at a time, so the event loop is not blocked.
     """
     gates = {
         (host, one.endpoint.gate_port)

@@ -1,7 +1,7 @@
 """The commands that change the data directory of a stopped agent: `recover`, `recover --salvage` and `uninstall`.
 
-`recover` continues as the only voter, and `--salvage` rescues a damaged database. Both leave a marker file, which makes
-the next start begin a new generation and record what may be lost.
+`recover` makes this agent the only voter, and `--salvage` rescues a damaged database. Both leave a marker file. The
+next start then records what may be lost and raises the cluster's generation (its recovery counter).
 """
 
 from __future__ import annotations
@@ -93,10 +93,10 @@ def _recover_copy(
 async def require_reachable_replica(
     data_dir: Path, cluster: str, key: ClusterKey | None, join: Sequence[Address], interfaces: tuple[str, ...] | None
 ) -> None:
-    """Raise StartRefused unless a replica of the cluster responds at the addresses that a new agent would try.
+    """Raise StartRefused unless a replica of `cluster` responds at `join` or is found by mDNS.
 
-    Call this before an adopted or salvaged database is quarantined. An agent that finds no peer would form an empty
-    cluster.
+    Call this before quarantining a copied or salvaged database. Afterwards the agent starts without data, and would
+    form an empty cluster if it found no peer.
     """
     for attempt in range(voter_note.ROUNDS if key is not None and (join or interfaces is not None) else 0):
         if attempt and interfaces is None:
@@ -170,7 +170,7 @@ def salvage(data_dir: Path) -> str:
 
 
 def _begun(data_dir: Path) -> Recovery | None:
-    """Read the marker of an earlier recovery, salvage or adoption, so that a failed salvage can restore it."""
+    """Read the existing recovery marker, if any, so that a failed salvage can put it back."""
     try:
         return recovery(data_dir)
     except StartRefused:
@@ -186,7 +186,8 @@ def _refuse_unused(data_dir: Path) -> None:
 
 
 def _applied_entry(meta: dict[str, str]) -> LogBase:
-    """The last log entry that was applied to the catalog's rows. Raises KeyError, ValueError."""
+    """Return the index, term and checksum of the last log entry applied to the database. Raises KeyError,
+    ValueError."""
     index, term, crc = meta["applied"].split()
     return LogBase(int(index), int(term), int(crc))
 

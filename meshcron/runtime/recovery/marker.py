@@ -1,6 +1,8 @@
 """Marker files that tell the next start that data may be lost, or that the data directory is a copy.
 
-A marked directory may belong to a cluster that continues elsewhere. Its database is then quarantined (quarantine.py).
+An "adopted" directory is a copied or moved one that is used under a new node ID (--adopt-data-dir). A "salvaged" one
+holds what was intact of a damaged database. The cluster of such a directory may still run on other machines. In that
+case the database is quarantined (quarantine.py).
 """
 
 from __future__ import annotations
@@ -26,7 +28,7 @@ RECOVERED_FILE = "recovered"
 
 
 class Recovery(Struct, frozen=True):
-    """The content of RECOVERED_FILE."""
+    """The record of an unfinished recovery, as stored in RECOVERED_FILE."""
 
     why: Literal["alone", "salvaged", "adopted"]
     """The operation that wrote the marker.
@@ -56,10 +58,10 @@ def begin_recovery(data_dir: Path, begun: Recovery) -> None:
 
 
 def create_identity(data_dir: Path) -> Identity:
-    """Create an identity, for a first start or an adopted directory. Raises OSError, StartRefused.
+    """Create the agent's node ID and key pair. Raises OSError, StartRefused.
 
-    An adopted directory also gets a recovery marker. Its data may be out of date, as after a salvage, and its old
-    identity may still be in use elsewhere.
+    If the directory already has an identity, it is being adopted (--adopt-data-dir), and a recovery marker is written
+    too. Its data may be out of date, and its old identity may still be in use elsewhere.
     """
     if (file := data_dir / NODE_FILE).exists():
         former = str(json.loads(file.read_text()).get("identity", {}).get("node_id", ""))
@@ -70,9 +72,10 @@ def create_identity(data_dir: Path) -> Identity:
 
 
 def opened_generation(data_dir: Path, loaded: Loaded, node_id: str) -> int:
-    """Return the new generation that this start begins because data may be lost, or 0 if no recovery is pending.
+    """Return the cluster's new generation (its recovery counter) if a recovery is pending, otherwise 0.
 
-    The generation is saved first, so that interrupted starts all use the same one. Raises OSError, StartRefused.
+    The number is saved in the marker file, so that an interrupted start and the next one use the same number. Raises
+    OSError, StartRefused.
     """
     begun = recovery(data_dir)
     if "cluster" not in loaded.meta or begun is None:
@@ -84,9 +87,9 @@ def opened_generation(data_dir: Path, loaded: Loaded, node_id: str) -> int:
 
 
 def votes_elsewhere(data_dir: Path, loaded: Loaded) -> bool:
-    """Whether an adopted or salvaged directory belongs to a cluster with other voters.
+    """Whether this data directory was copied or salvaged, and its cluster has other voters.
 
-    Continuing with it would create a second cluster with the same jobs. Raises OSError, StartRefused.
+    Running with such a directory would create a second cluster with the same jobs. Raises OSError, StartRefused.
     """
     begun = recovery(data_dir)
     if begun is None or begun.why == "alone":
@@ -96,10 +99,10 @@ def votes_elsewhere(data_dir: Path, loaded: Loaded) -> bool:
 
 
 def without_old_mark(data_dir: Path, loaded: Loaded) -> Loaded:
-    """Reset the runner's stored position (`mark`) in an adopted or salvaged directory that is not a replica.
+    """Return `loaded` with its `mark` reset if the directory was copied or salvaged and is not a replica.
 
-    That position belongs to the old node ID. The new node ID has received no orders, and no cluster has removed it.
-    Raises OSError, StartRefused.
+    `mark` records the agent's cluster, and the latest cluster time and leader that it has accepted. That belongs to the
+    old node ID: the new one has received no run requests, and no cluster has removed it. Raises OSError, StartRefused.
     """
     begun = recovery(data_dir)
     if "cluster" in loaded.meta or begun is None or begun.why == "alone":
@@ -108,8 +111,10 @@ def without_old_mark(data_dir: Path, loaded: Loaded) -> Loaded:
 
 
 def mark_copy(data_dir: Path, agent: Agent) -> None:
-    """Create the copy marker if other agents have found this directory to be a copy, so that --adopt-data-dir works at
-    any path."""
+    """Create COPY_FILE if other agents have reported that this data directory is a copy.
+
+    With that file, --adopt-data-dir accepts the directory at any path.
+    """
     if agent.is_copy:
         (data_dir / COPY_FILE).touch(mode=0o600)
 

@@ -20,7 +20,7 @@ from meshcron.text.values import Address
 OUTSIDER = "f" * 32
 """The cluster ID used in queries.
 
-A gate identifies itself to a different cluster, and no cluster merges into this one, because the lower ID wins.
+An agent identifies itself to a different cluster. No cluster merges into this one, because the lower ID wins.
 """
 
 CONNECT_SECONDS = 2.0
@@ -37,14 +37,16 @@ class OldCluster(Struct, frozen=True):
     Workers are omitted, because they start no runs on their own.
     """
     strangers: tuple[str, ...]
-    """The addresses of former gates that accept a TCP connection, but do not respond to the cluster key."""
+    """The former join addresses that accept a TCP connection, but do not respond to the cluster key."""
     generation: int
     """The highest generation that a running agent knows."""
 
     @property
     def why_alive(self) -> str:
-        """The reason why a second instance of the cluster could run its jobs twice, with the remedy, or "" if there is
-        none."""
+        """An error message, with the remedy, if the old cluster may still be running, otherwise "".
+
+        Starting a second instance of that cluster could run its jobs twice.
+        """
         if self.replicas:
             return (
                 f"the cluster still runs on {', '.join(self.replicas)}, so its jobs would run twice; if it has lost "
@@ -61,8 +63,11 @@ class OldCluster(Struct, frozen=True):
 async def look_for(
     cluster: str, key: ClusterKey, gates: Collection[Place], join: Iterable[Address], interfaces: tuple[str, ...] | None
 ) -> OldCluster:
-    """Search for a cluster's agents at its former `gates`, at `join`, and by mDNS on `interfaces` (None disables
-    mDNS)."""
+    """Search the network for running agents of `cluster`.
+
+    The search tries `gates` (the hosts and join ports that its agents had), the addresses in `join`, and mDNS on
+    `interfaces` (None disables mDNS).
+    """
     first = _inquiry(OUTSIDER, key)
     await first.ask([*gates, *((one.host, one.port) for one in join)], interfaces)
     members = {at: one.profile for at, one in first.answers.items() if isinstance(one, Wait) and one.cluster == cluster}

@@ -40,7 +40,8 @@ log = structlog.get_logger("meshcron")
 
 
 class Quarantine(Struct, frozen=True):
-    """The content of PLAN_FILE."""
+    """The plan for a quarantine, as stored in PLAN_FILE: its reason, the target directory and the node ID to give
+    up."""
 
     why: str
     folder: str
@@ -60,10 +61,10 @@ def begin(data_dir: Path, node_id: str, why: str) -> Path:
 
 
 def make_room(data_dir: Path, why: str) -> Path | None:
-    """Quarantine the database and the cluster key immediately, for a restore. Returns their new directory, or None if
-    there were no files.
+    """Move the database and the cluster key into a quarantine directory, so that a backup can be restored.
 
-    The caller must hold the lock and have retired the node ID. Raises OSError.
+    Returns that directory, or None if there were no files. The caller must hold the data directory's lock and must
+    already have replaced the node ID. Raises OSError.
     """
     (data_dir / PLAN_FILE).unlink(missing_ok=True)
     marker.drop(data_dir)
@@ -140,14 +141,14 @@ async def confirm_rejoin(
     join: Sequence[Address],
     interfaces: tuple[str, ...] | None,
 ) -> str:
-    """Check that the cluster has a leader without this agent, and return why its damaged database can be quarantined.
+    """Check that the agent may give up its damaged database and rejoin its cluster. Return the reason to record.
 
-    Without such a leader the damaged files may be the best remaining copy, so an operator must decide what to do
-    (`meshcron recover --salvage`).
+    This is safe only if another member leads the cluster. Otherwise the damaged files may be the best remaining copy,
+    so an operator must decide (`meshcron recover --salvage`), and DamagedStore is raised. If this agent is the only
+    voter, the error is raised at once.
 
-    Raises DamagedStore if the database must be kept; for the only voter of a cluster, it does so at once. `damage` is
-    the error from the start. Other agents are queried at the saved voter addresses, at `join`, and by mDNS on
-    `interfaces` (None disables mDNS).
+    `damage` is the error from opening the database. Other agents are queried at the saved voter addresses, at `join`,
+    and by mDNS on `interfaces` (None disables mDNS).
     """
     known = voter_note.noted(store.directory.path)
     if known is None:

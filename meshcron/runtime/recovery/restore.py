@@ -1,7 +1,7 @@
 """`meshcron restore`: turns a backup into the data directory of a stopped agent.
 
-Nothing changes until the whole file is verified and the new database is complete. The next start then begins a new
-generation, as after `meshcron recover`.
+Nothing changes until the whole file is verified and the new database is complete. The agent's next start then completes
+the recovery, as it does after `meshcron recover`.
 """
 
 from __future__ import annotations
@@ -135,8 +135,10 @@ class Restore:
         )
 
     def _refuse_other_key(self) -> None:
-        """Raise StartRefused if a key configured elsewhere would override the one that the restore writes into the data
-        directory."""
+        """Raise StartRefused if the agent would start with a different cluster key than the restored one.
+
+        A key from the environment or from a file outside the data directory takes precedence over the restored key.
+        """
         found = find_key(self._config.key_file, Path(os.devnull), os.environ)  # all sources except the data directory
         if found is None or Path(found.source).absolute() == (self._data_dir / FILE_NAME).absolute():
             return
@@ -149,7 +151,10 @@ class Restore:
             raise StartRefused(f"nothing was changed: {why}, but the backup needs {self._key.fingerprint}; {remedy}")
 
     def _look_for_old_cluster(self) -> None:
-        """Find the old cluster's latest generation. Raises StartRefused if that cluster is still running."""
+        """Raise StartRefused if the backup's cluster is still running.
+
+        Also record the highest generation (recovery counter) that the backup or a running agent knows.
+        """
         self._generation = max(self._generation, int(self._contents.meta.get("generation", "0")))
         if not self._as_new_cluster:
             config, manifest = self._config, self._manifest

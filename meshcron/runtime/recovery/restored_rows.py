@@ -101,9 +101,10 @@ def is_kept(row: KeyedRow) -> bool:
 
 
 def log_base(contents: Contents, age_us: int) -> LogBase:
-    """Choose where the restored log begins: after every index that the old cluster can have used since the backup.
+    """Choose the index at which the restored log begins. `age_us` is the age of the backup.
 
-    The IDs of jobs and manual runs contain a log index. A surviving worker would not start a run with a reused ID.
+    The index is higher than any that the old cluster can have used since the backup. The IDs of jobs and manual runs
+    contain a log index, and a surviving worker would refuse to start a run with an ID that it has already seen.
     """
     index, term, crc = map(int, contents.meta["applied"].split())
     return LogBase(index + SKIPPED_ENTRIES_MIN + max(0, age_us) // ENTRY_US, term, crc)
@@ -112,15 +113,18 @@ def log_base(contents: Contents, age_us: int) -> LogBase:
 def as_same_cluster(contents: Contents, taken_wall_us: int) -> list[Row]:
     """Return the row changes for a restore that replaces the original cluster.
 
-    Its first start records the rest (`Recovered`).
+    They delete the invitations and record the time of the backup. The remaining changes are made at the agent's first
+    start, by the `Recovered` log entry.
     """
     ended = (resource_key(one.kind, one.name) for one in contents.resources if one.kind in ENDED_RESOURCES)
     return [Drop("meta", tuple(ended)), _resource_row(last_backup_resource(taken_wall_us))]
 
 
 def as_new_cluster(contents: Contents, cluster: str, old: Vault, new: Vault, wall_us: int) -> list[Row]:
-    """Return the row changes for a test restore (drill): a new cluster ID and key, no members, paused, and no
-    notifications."""
+    """Return the row changes that turn a backup into a separate cluster, for a test restore (drill).
+
+    That cluster has a new ID and key, is paused, and has none of the old members or unsent notifications.
+    """
     unsent = [key for key in contents.meta if key.startswith((notice_queues.QUEUE, notice_queues.WAITING))]
     foreign = [resource_key(one.kind, one.name) for one in contents.resources if one.kind not in USER_RESOURCES]
     data_keys = [one for one in contents.resources if one.kind == "secret" and one.name.startswith(DATA_KEY)]

@@ -1,7 +1,7 @@
-"""Decides whether a surviving agent may continue alone, based on its own database and the responses of the other
-agents.
+"""Decides whether `meshcron recover` may make this agent the only voter of its cluster.
 
-This runs offline. The agent is stopped, so no other process uses its identity.
+The decision is based on the agent's database and on the responses of the other agents. The agent is stopped meanwhile,
+so no other process uses its identity.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from meshcron.systemd import HOW_TO_START
 LOOK_SECONDS = 3.0
 """How long to wait for mDNS responses.
 
-Agents respond within a second; each gate that is found then has two more seconds.
+Agents respond within a second; each one that is found then has two more seconds to respond on its join port.
 """
 
 NO_LOG = "this agent is not a replica of the cluster's log: recover an agent that is (`voter = auto`)"
@@ -53,12 +53,12 @@ class Held(Struct, frozen=True):
 
     @property
     def next_generation(self) -> int:
-        """The generation that a recovery by this agent would begin."""
+        """The value that the cluster's generation (its recovery counter) would get from a recovery by this agent."""
         return next_generation(self.generation, self.node_id)
 
 
 def held(loaded: Loaded, node_id: str) -> Held:
-    """Summarize the stored state, interpreting it in the same way as a starting agent."""
+    """Summarize the cluster state in a loaded database, interpreting it in the same way as a starting agent."""
     state = State.load(loaded)
     ledger = RaftLedger(
         node_id, LAN, loaded, state.applied, priority_of=lambda _: 0, mark_cluster_us=lambda: loaded.mark.cluster_us
@@ -74,7 +74,10 @@ def held(loaded: Loaded, node_id: str) -> Held:
 
 
 def why_not(ours: Held, responses: Iterable[GateMessage]) -> str:
-    """Return the reason, with the remedy, why the agent must not continue alone, or "" if it may."""
+    """Return why this agent must not become the only voter, with the remedy, or "" if it may.
+
+    `ours` is the agent's stored state, and `responses` are the other agents' responses to its join requests.
+    """
     if not ours.has_log:
         return NO_LOG
     if ours.voters == {ours.node_id}:
@@ -109,8 +112,10 @@ def _why_not_beside(ours: Held, other: Welcome) -> str:
 
 
 class Inquiry:
-    """Queries other agents by sending a join request to every gate that is configured, announced by mDNS, or listed in
-    a response."""
+    """Asks other agents for the state of their cluster, by sending each a join request.
+
+    Agents are found at the given addresses, by mDNS, and in the member lists of the responses.
+    """
 
     def __init__(self, ours: Held, public_key: str, incarnation: int, key: ClusterKey, *, unused: bool = False) -> None:
         self._ours = ours
@@ -137,10 +142,14 @@ class Inquiry:
         )
         self._places: list[tuple[str, int]] = []
         self.answers: dict[tuple[str, int], GateMessage] = {}
-        """The response of each gate, by host and port."""
+        """The response of each agent, by host and join port."""
 
     async def ask(self, join: Iterable[tuple[str, int]], interfaces: tuple[str, ...] | None) -> list[GateMessage]:
-        """Collect the responses of all gates. `interfaces` are the mDNS interfaces, or None to disable mDNS."""
+        """Query all agents that can be found, and return their responses.
+
+        `join` lists the hosts and join ports to start with. `interfaces` are the mDNS interfaces, or None to disable
+        mDNS.
+        """
         self._gate.start()
         try:
             for host, port in join:

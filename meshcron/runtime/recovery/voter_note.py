@@ -1,8 +1,8 @@
-"""Saves the addresses of the other voters in a file, and asks them whether the cluster has a leader without this agent.
+"""Keeps the other voters' addresses in a file, so that the agent can find its cluster without its database.
 
-The agent updates the file while it runs, and each start sends join requests to the gates in it. A start that finds the
-database damaged or rolled back queries these gates, because the database cannot name the other voters.
-`quarantine.confirm_rejoin` decides what to do with their responses.
+The agent updates the file while it runs, and each start sends join requests to the addresses in it. If the database is
+damaged or rolled back, the agent asks these voters whether another member leads the cluster (see
+`quarantine.confirm_rejoin`).
 """
 
 from __future__ import annotations
@@ -43,9 +43,9 @@ class Others(Struct, frozen=True):
     cluster: str
     """The cluster ID. Empty while an invited agent has not joined yet."""
     gates: tuple[tuple[str, int], ...]
-    """The host and port of each other voter's gate."""
+    """The host and join port of each other voter."""
     contacts: tuple[Contact, ...] = ()
-    """The keys and endpoints of the other voters, used if their gates reject this agent's cluster key."""
+    """The keys and endpoints of the other voters, used if their join ports reject this agent's cluster key."""
 
 
 def noted(data_dir: Path) -> Others | None:
@@ -57,7 +57,7 @@ def noted(data_dir: Path) -> Others | None:
 
 
 def gates(data_dir: Path) -> tuple[tuple[str, int], ...]:
-    """Return the other voters' gate addresses from when this agent last ran, or nothing if none are saved."""
+    """Return the saved host and join port of each other voter, or an empty tuple if none are saved."""
     try:
         known = noted(data_dir)
     except OSError:
@@ -66,7 +66,10 @@ def gates(data_dir: Path) -> tuple[tuple[str, int], ...]:
 
 
 def note_invited(data_dir: Path, places: Sequence[tuple[str, int]]) -> None:
-    """Save the gate addresses of an invitation, so that the agent finds its cluster without mDNS. Raises OSError."""
+    """Save the hosts and join ports from an invitation, so that the agent finds its cluster without mDNS.
+
+    Raises OSError.
+    """
     _write(data_dir, Others("", tuple(places)))
 
 
@@ -81,7 +84,10 @@ def is_invited(data_dir: Path) -> bool:
 
 
 def _contacts(voters: Sequence[MemberInfo], before: Others | None) -> tuple[Contact, ...]:
-    """Return the contacts of these voters. A voter that has not been seen since the start keeps its saved contact."""
+    """Return the public key and address of each voter.
+
+    A voter that has not been seen since this agent started keeps its entry from `before`.
+    """
     found = {one.node_id: one for one in before.contacts} if before else {}
     for one in voters:
         if one.endpoint is not None:
@@ -90,9 +96,9 @@ def _contacts(voters: Sequence[MemberInfo], before: Others | None) -> tuple[Cont
 
 
 def others_of(cluster: str, node_id: str, members: Sequence[MemberInfo], before: Others | None) -> Others | None:
-    """Compute the new content of OTHERS_FILE from the current members. Returns None if there is no other voter.
+    """Build the list of the other voters' addresses for OTHERS_FILE. Returns None if there is no other voter.
 
-    The old addresses are kept while any voter has not been seen since the start.
+    The addresses in `before` are kept as long as any voter has not been seen since this agent started.
     """
     if not cluster or not members:
         return before
@@ -105,7 +111,10 @@ def others_of(cluster: str, node_id: str, members: Sequence[MemberInfo], before:
 
 
 async def keep_noted(data_dir: Path, agent: Agent, node_id: str, remember: Callable[[Sequence[Contact]], None]) -> None:
-    """Keep OTHERS_FILE up to date while the agent runs, and pass its contacts to `remember`."""
+    """Keep the other voters' addresses in OTHERS_FILE up to date, until cancelled.
+
+    `remember` is called with the voters' public keys and addresses at each check.
+    """
     written = noted(data_dir)
     while True:
         found = others_of(agent.cluster, node_id, agent.roster(), written)
@@ -127,7 +136,8 @@ def _write(data_dir: Path, found: Others | None) -> None:
 async def leader_without(
     known: Others, us: Identity, key: ClusterKey, join: Sequence[tuple[str, int]], interfaces: tuple[str, ...] | None
 ) -> str:
-    """Query the other voters, and return the name of the member that leads the cluster without this agent, or "".
+    """Ask the other voters who leads the cluster. Return the leader's name, or "" if there is none or it depends on
+    this agent's vote.
 
     `interfaces` are the mDNS interfaces, or None to disable mDNS.
     """
@@ -143,8 +153,10 @@ async def leader_without(
 
 
 def leads_without(node_id: str, cluster: str, response: GateMessage) -> str:
-    """Return the name of the leader in a gate's response if the voters have a majority without `node_id`, otherwise
-    ""."""
+    """Return the name of the leader that a join response reports, if the cluster can continue without `node_id`.
+
+    That requires another member to be the leader, and the other voters to form a majority. Otherwise return "".
+    """
     if not isinstance(response, Welcome) or response.cluster != cluster:
         return ""
     voters = {one.node_id: one.name for one in response.members if one.voter}

@@ -1,13 +1,13 @@
 """Raises the agent's open-file limit and CPU priority. Jobs keep the values that the agent was started with.
 
-Open files: the usual soft limit of 1024 protects programs that use select(2), which fails above it, and programs that
-close every descriptor up to the limit. A job may be such a program. The agent needs more: two for each process, and one
-for each connection.
+Open files: the agent needs two for each job process and one for each connection, so the usual soft limit of 1024 is too
+low. Jobs keep the low limit because some programs rely on it: select(2) fails above it, and some programs close every
+descriptor up to the limit.
 
-CPU time: a burst of jobs must not delay the agent's heartbeats. The kernel divides CPU time first between sessions
+CPU time: a burst of jobs must not delay the agent's heartbeats. The kernel divides CPU time first between Unix sessions
 (sched(7), autogroup), then between the threads of a session by their niceness. Each job has its own session, so a
-hundred jobs would leave the agent one percent. The agent raises both priorities if it is permitted to: as root, or with
-LimitNICE.
+hundred jobs would leave the agent one percent. The agent therefore raises the priority of its session and of its
+threads, if it is permitted to: as root, or with LimitNICE.
 """
 
 from __future__ import annotations
@@ -79,6 +79,7 @@ def raise_priority() -> None:
 
 
 def use_job_priority() -> None:
-    """Reset the niceness of the calling thread, and of the processes that it starts, to that of jobs."""
+    """Give the calling thread the niceness that jobs should have. The processes that it starts inherit that
+    niceness."""
     with suppress(OSError):  # the agent was reniced; its jobs inherit that niceness
         os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), _JOB_NICE)

@@ -21,7 +21,7 @@ log = structlog.get_logger("meshcron")
 
 
 class FirstStart(Struct, frozen=True):
-    """The content of BOOT_FILE: the number of the agent's first start since a boot."""
+    """The content of BOOT_FILE: which of the agent's numbered starts was the first since the machine booted."""
 
     boot: str
     node_id: str
@@ -42,9 +42,10 @@ def this_boot() -> str:
 
 
 def first_start(data_dir: Path, node_id: str, start: int, boot: str) -> int:
-    """Return the number of the agent's first start in this boot. `start` is the number of the current start.
+    """Return which of the agent's numbered starts was the first since the machine booted.
 
-    The result is saved durably. If it cannot be saved, each start counts as the first.
+    `start` is the number of the current start, and `boot` identifies the current boot. The result is saved durably. If
+    it cannot be saved, each start counts as the first.
     """
     file = data_dir / BOOT_FILE
     try:

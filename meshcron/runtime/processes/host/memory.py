@@ -1,7 +1,7 @@
-"""Checks once per second how much memory a job's processes use together. processes.py kills a job above its limit.
+"""Finds jobs whose processes together exceed the job's memory limit, by checking once per second.
 
-A limit on the address space (RLIMIT_AS) would not work: Go and Java reserve far more than they use, and the kernel
-counts each process separately.
+processes.py kills such jobs. A limit on the address space (RLIMIT_AS) would not work: Go and Java reserve far more than
+they use, and the kernel counts each process separately.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Reaps the orphans of jobs. The agent inherits them as a subreaper, and they would otherwise stay zombies."""
+"""Reaps the orphaned processes of jobs, which would otherwise stay zombies.
+
+The kernel makes them children of the agent, because the agent is a subreaper (prctl(2)).
+"""
 
 from __future__ import annotations
 
@@ -22,14 +25,13 @@ A scan takes about 10 us per process.
 
 
 class Reaper:
-    """Reaps the agent's child processes that have exited.
+    """Reaps the agent's child processes that have exited. For each one, the first matching rule applies:
 
-    `ended(pid)` returns whether it has handled the child itself. If not, `unsure(pid)` returns whether the child may
-    belong to a start that is not reported yet; it is then left for a later check.
-
-    Any other child outside the agent's session is an orphan; all descendants of jobs are outside it. A child in the
-    agent's session is left to the code that waits for it, for UNCLAIMED_SECONDS. An unclaimed child comes from a script
-    that exec'ed the agent (`x & exec meshcron up`), or descends from such a process.
+    - If `ended(pid)` returns True, that callback has reaped the child.
+    - If `unsure(pid)` returns True, the child may be a job whose start is not reported yet. It is checked again later.
+    - A child outside the agent's Unix session is the orphan of a job, and is reaped at once.
+    - Any other child is reaped after UNCLAIMED_SECONDS, so that the code that started it can wait for it first. Nobody
+      waits for the children of a script that exec'ed the agent (`x & exec meshcron up`), or for their descendants.
     """
 
     def __init__(self, ended: Callable[[int], bool], unsure: Callable[[int], bool], now: Callable[[], float]) -> None:
@@ -64,7 +66,10 @@ class Reaper:
             os.waitpid(found.si_pid, os.WNOHANG)
 
     def _scan_zombies(self) -> None:
-        """Scan /proc and reap all zombie children; those in the agent's session only after UNCLAIMED_SECONDS."""
+        """Find the agent's zombie children in /proc, and reap them.
+
+        A zombie in the agent's own Unix session is reaped only after UNCLAIMED_SECONDS.
+        """
         now, own, before = self._now(), os.getsid(0), self._alone
         self._alone = {}
         for stat in children():

@@ -81,9 +81,9 @@ def children() -> list[ProcessStat]:
 
 
 def signal_process(stat: ProcessStat, number: int) -> None:
-    """Signal exactly this process, even if its PID has been reused.
+    """Send a signal to the process that `stat` describes, and never to a later process with the same PID.
 
-    Does nothing if it is gone or permission is denied.
+    Does nothing if the process is gone or permission is denied.
     """
     try:
         pidfd = syscalls.pidfd_open(stat.pid)
@@ -100,11 +100,13 @@ def signal_process(stat: ProcessStat, number: int) -> None:
 
 
 def is_trampoline(pid: int, directory: str) -> bool:
-    """Whether a process is the wrapper shell (trampoline) of the execution with this directory.
+    """Whether process `pid` is the wrapper shell (trampoline) of the execution that uses `directory`.
 
-    Its arguments name the directory, but any user could fake that. So its standard error must also be the directory's
-    status file, if the kernel lets us check. A process in the middle of its exec shows no arguments. On a busy machine
-    this lasts for milliseconds after the spawn returns (fs/exec.c releases the parent together with the old memory).
+    The process's arguments must name the directory. Any user could fake that, so its standard error must also be the
+    directory's status file, if the kernel lets us check.
+
+    A process shows no arguments during its exec, and then the status file alone decides. On a busy machine this lasts
+    for milliseconds after the spawn returns (fs/exec.c releases the parent together with the old memory).
     """
     arguments = _arguments(pid)
     if any(arguments) and os.fsencode(directory) not in arguments:
@@ -164,9 +166,10 @@ class Table:
         return pid in self._by_pid
 
     def trampolines(self, prefix: str) -> dict[str, int]:
-        """Return the PIDs of all trampolines whose execution directory begins with `prefix`, by directory.
+        """Find the running wrapper shells of jobs, and return a map from execution directory to PID.
 
-        A trampoline's child has the same arguments between fork and exec, but is not a session leader.
+        Only directories that begin with `prefix` count. A shell's child has the same arguments between fork and exec,
+        so only processes that started their own Unix session are considered.
         """
         start = os.fsencode(prefix)
         leaders = (stat.pid for stat in self._by_pid.values() if stat.session == stat.pid)
@@ -179,24 +182,28 @@ class Table:
         return {directory: pid for directory, pid in named if is_trampoline(pid, directory)}
 
     def job(self, pid: int) -> int:
-        """Return the PID of the job's command under the trampoline `pid`, or 0 if it has not been exec'ed yet."""
+        """Return the PID of the job's command, given the PID of its wrapper shell. Returns 0 if the command is not
+        running."""
         for child in self._by_parent[pid]:
             if _arguments(child.pid) != _arguments(pid):  # between fork and exec they are the same
                 return child.pid
         return 0
 
     def mark(self, pid: int) -> bytes:
-        """Return the ENV_MARK entry from the environment of the command under the trampoline `pid`."""
+        """Return the job's `MESHCRON_EXECUTION=...` environment entry, given the PID of its wrapper shell.
+
+        Returns empty bytes if the entry cannot be found.
+        """
         start = os.fsencode(f"{ENV_MARK}=")
         job = self.job(pid)
         return next((entry for entry in self._trace(job).environment if entry.startswith(start)), b"") if job else b""
 
     def family(self, criteria: ProcessCriteria, known: Iterable[ProcessStat] = ()) -> frozenset[ProcessStat]:
-        """Find all processes of an execution. `known` are those found earlier.
+        """Find all running processes of an execution. `known` are those found earlier.
 
-        They are the members of its session, descendants that left the session (setsid), and orphans that still write to
-        its output or have its ENV_MARK entry. The agent, its session and process 1 are never included. An orphan that
-        left the session, closed the output and cleared its environment cannot be found.
+        The result includes the processes in the job's Unix session, their descendants, and orphans that still write to
+        the job's output or have its MESHCRON_EXECUTION value. It never includes process 1 or a process in the agent's
+        session. An orphan that left the session, closed the output and cleared its environment cannot be found.
         """
         found = {stat for stat in known if self._by_pid.get(stat.pid, stat).start == stat.start}
         if criteria.session:
@@ -217,18 +224,22 @@ class Table:
         )
 
     def left_behind(self, session: int, start: int) -> frozenset[ProcessStat]:
-        """Return the remaining processes of a session whose leader, started at `start`, has exited.
+        """Return the processes that remain in a job's Unix session after its wrapper shell has exited.
 
-        The kernel reuses the leader's PID only when the whole session is gone. So if a process has that PID, the
-        session is a different one. Session 0 belongs to the kernel.
+        `session` is the shell's PID, which is also the session ID, and `start` is the shell's start time. The kernel
+        reuses that PID only when the whole session is gone. So if a process has the PID, nothing of the job remains.
+        Session 0 belongs to the kernel and is ignored.
         """
         if session == 0 or session in self._by_pid:
             return frozenset()
         return frozenset(stat for stat in self._by_session[session] if stat.start >= start)
 
     def _orphans(self, criteria: ProcessCriteria) -> list[ProcessStat]:
-        """Return the candidates for orphans of an execution: the children of the agent, of process 1, or of a subreaper
-        between them."""
+        """Return the processes that may be orphans of an execution.
+
+        These are the children of the agent, of process 1 and of the wrapper shell's parent, unless they are older than
+        the execution.
+        """
         heirs = {os.getpid(), 1}
         if trampoline := self._by_pid.get(criteria.session):
             heirs.add(trampoline.parent)
@@ -271,8 +282,10 @@ def _arguments(pid: int) -> list[bytes]:
 
 
 def _directory_candidates(pid: int) -> list[bytes]:
-    """Return the candidates for a trampoline's directory: its arguments or, during its exec, the directory of its
-    status file."""
+    """Return the strings among which a wrapper shell's execution directory can be found.
+
+    These are the process's arguments. During its exec it shows none, so the directory of its standard error is used.
+    """
     arguments = _arguments(pid)
     if any(arguments):
         return arguments
