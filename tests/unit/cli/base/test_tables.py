@@ -78,6 +78,15 @@ def cluster(agent):
     return agent
 
 
+@pytest.mark.parametrize("command", ["ls", "history"])
+def test_only_a_terminal_rewords_stored_reasons(terminal, cli, agent, command):
+    stored = "missed: a later tick makes up for it"
+    agent.jobs = {"sync": make_job("sync", skip_reason=stored)}
+    agent.executions = [make_execution("sync", "1799999940000000001-web1", status="skipped", reason=stored)]
+    assert stored in cli(command).stdout
+    assert "missed: a later run catches up" in terminal(200, command)
+
+
 def test_ls_at_80_columns(terminal, cluster):
     assert terminal(80, "ls").splitlines() == [
         "NAME             SCHEDULE    ZONE           STATE               NEXT    LAST RUN",
