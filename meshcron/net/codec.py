@@ -1,11 +1,12 @@
 """Encodes and decodes messages: JSON in the first frame, and the bytes of `payload` in the following frames.
 
-The first frame is one flat object. `v`, `cluster` and `generation` are the header, `type` is the message's tag, and the
-other keys are its fields. A message's own field `cluster` or `generation` shares the header's key, so the values must
-be equal. Unknown fields are ignored, so that a later protocol may add some.
+The first frame is one flat object. `v`, `cluster` and `generation` are the header, `type` names the message type, and
+the other keys are the message's fields. If a message has its own field `cluster` or `generation`, that field must equal
+the header's value, because both use the same key. Unknown fields are ignored, so that a later protocol may add some.
 
-If a key appears twice, the last value counts; no other parser reads the message. Two kinds of values would break other
-code and are refused, even in unknown fields: integers beyond 63 bits (SQLite's limit) and lone surrogates (not UTF-8).
+If a key appears twice, the last value counts. That is safe because no other parser reads the message. Two kinds of
+values would break other code and are refused, even in unknown fields: integers beyond 63 bits (SQLite's limit) and lone
+surrogates (not UTF-8).
 """
 
 from __future__ import annotations
@@ -63,7 +64,11 @@ class Malformed(Exception):
 
 
 class Header(NamedTuple):
-    """The cluster ID of a message (empty if the sender has no cluster yet), and the sender's generation."""
+    """Identifies the sender's cluster in every message.
+
+    `cluster` is the cluster ID, or "" if the sender has no cluster yet. `generation` increases each time the cluster is
+    recovered.
+    """
 
     cluster: str
     generation: int
@@ -81,7 +86,7 @@ class Envelope(Struct):
 
 
 class Kind(NamedTuple):
-    """The message type and the decoder for one tag."""
+    """How to decode one type of message: its class, whether payload frames follow it, and its JSON decoder."""
 
     message: type[Message]
     has_payload: bool
@@ -89,7 +94,10 @@ class Kind(NamedTuple):
 
 
 def kinds(*messages: type[Message]) -> dict[str, Kind]:
-    """Build the table of message types that a socket accepts, by tag. Any other tag is malformed on that socket."""
+    """Build the table of message types that a socket accepts, keyed by the value of the JSON field `type`.
+
+    `decode` rejects any type that is not in the table.
+    """
     return {
         str(message.__struct_config__.tag): Kind(
             message, PAYLOAD in message.__struct_fields__, msgspec.json.Decoder(message)

@@ -1,7 +1,7 @@
 """Detects that a peer's process has died: its host closed our connection and refuses new ones.
 
-A network partition or an overloaded machine does not refuse connections. So a voter with this evidence need not wait
-for a timeout.
+A network partition or an overloaded machine causes timeouts, not refused connections. So after repeated refusals, an
+agent can treat the peer as dead without waiting for a timeout.
 """
 
 from __future__ import annotations
@@ -86,9 +86,9 @@ class Probe:
 
 
 class Evidence:
-    """Detects a peer's crash by probing the address of the connection that was just lost.
+    """Detects a peer's crash by trying to connect to the address of the connection that was just lost.
 
-    `gone` is called once per lost connection if the peer's process has died. The peer's other addresses prove nothing,
+    Calls `gone` once per lost connection if the peer's process has died. The peer's other addresses are not tried,
     because they may belong to another machine.
     """
 

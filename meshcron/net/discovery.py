@@ -1,4 +1,4 @@
-"""Announces this agent's gate by mDNS and discovers the gates of other agents.
+"""Announces this agent's join port ("gate") by mDNS, and discovers those of other agents.
 
 An announcement is only an address to try. Any host on the network can announce anything, and a killed agent stays
 announced for over an hour. So mDNS says nothing about membership or liveness.
@@ -34,13 +34,14 @@ log = structlog.get_logger("meshcron.net")
 
 
 class Discovery:
-    """Announces this agent by mDNS, and calls `found(node_id, host, gate_port)` for agents with the same key
-    `fingerprint`.
+    """Announces this agent by mDNS, and reports the other agents that have the same cluster key.
 
-    `addresses` are this machine's addresses on the interfaces to use (`interface_addresses`). `incarnation`
-    distinguishes this start from earlier ones, which may still be announced. `found` is called once for each announced
-    address, and again on each `report_again`. It is also called for an agent with another fingerprint if
-    `is_known(node_id)`, because the cluster key may have been rotated.
+    `found(node_id, host, gate_port)` is called once for each address of an agent that announces the same key
+    `fingerprint`, and again on each `report_again`. `gate_port` is the port for join requests. An agent with another
+    fingerprint is reported too if `is_known(node_id)`, because the cluster key may have been rotated.
+
+    `addresses` are this machine's addresses on the interfaces to use (see `interface_addresses`). `incarnation`
+    distinguishes this start of the agent from earlier ones, whose announcements may still exist.
     """
 
     def __init__(
@@ -73,7 +74,7 @@ class Discovery:
         """Start browsing and announcing. This takes half a second, but other agents see the announcement at once.
 
         If mDNS is unavailable (no interface, no multicast), one warning is logged and nothing is discovered until
-        `move` restarts it. A gate port of 0 is not announced.
+        `move` restarts mDNS. An agent without a join port (`gate_port` is 0) browses, but is not announced.
         """
         async with self._starting:
             await self.close()
@@ -96,9 +97,10 @@ class Discovery:
             self._failed = False
 
     async def move(self, addresses: Sequence[str], *, force: bool = False) -> None:
-        """Restart mDNS on these addresses of this machine.
+        """Restart mDNS so that it uses `addresses`, the current addresses of this machine.
 
-        If they are unchanged, restart only if `force` is set or the last start failed (e.g. without a free descriptor).
+        If the addresses are unchanged, restart only if `force` is set or the last start failed (for example, because no
+        file descriptor was free).
         """
         if force or self._failed or list(addresses) != self._addresses:
             self._addresses = list(addresses)

@@ -1,8 +1,11 @@
-"""The gate: the port that receives join requests from new agents. Also sends join requests to other agents' gates.
+"""The join port ("gate"): receives join requests from new agents, and sends join requests to other agents.
 
-The gate has its own ZeroMQ context, so a flood does not affect the I/O thread or the ZAP handler of the mesh. The key
-pairs of the gate and of its clients are both derived from the cluster key. Members may use their own key pair instead.
-The key pair of an invitation can only redeem that invitation.
+The join port has its own ZeroMQ context, so a flood of connections does not delay the traffic or the authentication
+between members.
+
+The server's key pair is derived from the cluster key. A client authenticates with one of three key pairs: a second pair
+derived from the cluster key, its own pair if it is a member, or the pair of an invitation. With an invitation's pair, a
+client can only redeem that invitation.
 """
 
 from __future__ import annotations
@@ -49,7 +52,7 @@ WATCHED = HANDSHAKE_FAILED | zmq.EVENT_ACCEPTED | zmq.EVENT_DISCONNECTED
 
 
 class GateCounters(Struct):
-    """Error counters of the gate since the agent started."""
+    """Counts the errors at the join port since the agent started."""
 
     refused: int = 0
     """Handshakes that failed because of a wrong key, a missing key or a broken connection."""
@@ -70,11 +73,13 @@ class Invitations(Protocol):
 
 
 class Gate:
-    """Receives join requests (`Hello`) from other agents, and sends join requests to their gates.
+    """Listens for join requests (`Hello`) on this agent's join port, and sends join requests to other agents.
 
-    `on_join_request` returns the response to a request, or None for no response. Without a cluster `key`, `start` opens
-    no port. `gate_key` is then the public key (Z85) of the cluster's gates, and this agent authenticates there with its
-    own `pair`. All methods must be called on the event loop.
+    `on_join_request` returns the response to a request, or None for no response. All methods must be called on the
+    event loop.
+
+    If the cluster `key` is None, this object only sends requests, and `start` opens no port. It then authenticates with
+    the agent's own key `pair`, and expects the other join ports to have the public key `gate_key` (in Z85).
     """
 
     def __init__(
@@ -89,7 +94,7 @@ class Gate:
         timeouts: SocketTimeouts = LAN,
         seen: Callable[[Hello, str], Hello] = lambda hello, _address: hello,
     ) -> None:
-        """`seen(hello, address)` returns the Hello with its source address added."""
+        """`seen(hello, address)` is called for each incoming join request, to add the sender's IP address to it."""
         self.counters = GateCounters()
         self.invitations: Invitations | None = None
         self._server = key.curve_pair(GATE) if key else None
@@ -140,7 +145,7 @@ class Gate:
 
     @property
     def client_keys(self) -> tuple[CurvePair, bytes]:
-        """The key pair with which this agent authenticates at other gates, and the public key of those gates."""
+        """This agent's key pair for connecting to other agents' join ports, and the public key that those ports use."""
         return self._client, self._gate_key
 
     def change_key(self, key: ClusterKey) -> None:
@@ -152,27 +157,28 @@ class Gate:
         self._listener.rebind()  # libzmq reads the keys when it binds
 
     def set_members(self, public_keys: Iterable[str]) -> None:
-        """Set the members' public keys (Z85).
+        """Set the public keys (Z85) of the members, which may connect to the join port with their own key pairs.
 
-        They are accepted in addition to the client key derived from the cluster key, for members that no longer have
-        the cluster key.
+        This admits members that no longer have the cluster key. The key pair derived from the cluster key is still
+        accepted too.
         """
         self._members = frozenset(public_keys)
 
     def refused_at(self, host: str, port: int) -> bool:
-        """Whether the gate at this address has rejected our key often enough to conclude that it has another key."""
+        """Whether the agent at this address has rejected so many join requests in a row that it must have another
+        key."""
         return self._refusals.get((host, port), 0) >= REJECTIONS_THRESHOLD
 
     def was_refused(self, host: str, port: int) -> bool:
-        """Whether the gate at this address rejected our most recent join request."""
+        """Whether the agent at this address rejected the handshake of our most recent join request."""
         return (host, port) in self._refusals
 
     async def request_join_at_member(
         self, host: str, mesh_port: int, public_key: str, hello: Hello
     ) -> GateMessage | None:
-        """Send a join request to a member's mesh port.
+        """Send a join request to the port that a member uses for cluster messages, instead of to its join port.
 
-        Both sides use their own key pairs, so the cluster key is not needed.
+        Both sides use their own key pairs, so the cluster key is not needed. Returns the response, or None on failure.
         """
         connection = JoinConnection(self._context, self._pair, public_key.encode(), self._timeouts)
         try:
@@ -182,10 +188,10 @@ class Gate:
             return None
 
     async def request_join(self, host: str, port: int, hello: Hello) -> GateMessage | None:
-        """Send a join request to another agent's gate, and return the response.
+        """Send a join request to another agent's join port, and return the response.
 
-        Returns None if the host or gate does not exist, the request times out, or the gate rejects our key
-        (`counters.another_key`).
+        Returns None if the host or port is unreachable, the request times out, or the agent rejects our key. A
+        rejection is counted in `counters.another_key`.
         """
         if not self._gate_key:
             return None
@@ -211,7 +217,7 @@ class Gate:
                 self._refusals.pop((host, port), None)
 
     async def close(self) -> None:
-        """Close the gate. Pending outgoing join requests end without a response."""
+        """Close the join port. Pending outgoing join requests end without a response."""
         self._close()
 
     def _close(self) -> None:

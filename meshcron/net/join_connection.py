@@ -1,4 +1,4 @@
-"""Sends one request to another agent's gate and reads the response."""
+"""Sends one request to another agent's join port ("gate") and reads the response."""
 
 from __future__ import annotations
 
@@ -26,9 +26,9 @@ def peer_address(frame: zmq.Frame) -> str:
 
 
 class JoinConnection:
-    """A connection for one join request.
+    """A connection to another agent's join port, for one request.
 
-    It authenticates with the key pair `client` at a gate whose public key is `gate_key`.
+    `client` is the key pair with which this side authenticates. `gate_key` is the public key that the server must have.
     """
 
     def __init__(
@@ -46,7 +46,7 @@ class JoinConnection:
         self._answer: asyncio.Future[Message | None]
 
     async def ask(self, address: str, port: int, hello: Hello) -> GateMessage | None:
-        """Send a Hello and return the gate's response. See `exchange` for timeouts and errors."""
+        """Send a join request, and return the response or None. See `exchange` for timeouts and errors."""
         response = await self.exchange(address, port, Header(hello.cluster, hello.generation), hello, JOIN_RESPONSES)
         assert response is None or isinstance(response, GateMessage)
         return response
@@ -54,9 +54,10 @@ class JoinConnection:
     async def exchange(
         self, address: str, port: int, header: Header, request: Message, responses: Mapping[str, Kind]
     ) -> Message | None:
-        """Send a request and return the gate's response, or None if the gate rejected the handshake.
+        """Send a request, and return the response, which must have one of the types in `responses`.
 
-        The caller must set a timeout, because an offline host never responds. Raises ZMQError for an invalid address.
+        Returns None if the server rejects the handshake or the response is malformed. The caller must set a timeout,
+        because an offline host never responds. Raises ZMQError for an invalid address.
         """
         self._answer = asyncio.get_running_loop().create_future()
         with ExitStack() as opened:

@@ -94,9 +94,9 @@ class ClusterKey:
         return hkdf(self._secret, SALT, label.encode(), length)
 
     def curve_pair(self, label: str) -> CurvePair:
-        """Derive the CURVE key pair for one purpose (`GATE`, `GATE_CLIENT`).
+        """Derive the CURVE key pair for one purpose: the join port's server (`GATE`) or its clients (`GATE_CLIENT`).
 
-        All agents with this key derive the same pair.
+        All agents with this cluster key derive the same pair.
         """
         return curve_pair_of(self.derive(label))
 
@@ -143,12 +143,13 @@ class FoundKey(NamedTuple):
 
 
 def find_key(key_file: Path | None, data_dir: Path, environment: Mapping[str, str]) -> FoundKey | None:
-    """Look for the cluster key in MESHCRON_KEY, `key_file`, SYSTEM_FILE and the data directory. Returns None if there
-    is none.
+    """Find and read the cluster key. Returns None if there is none.
 
-    The first source that exists is used, so an invalid key is never skipped. If a rotation has retired that key, the
-    key in ROTATED_FILE is returned instead. Raises StartRefused if the key is invalid, a named file is missing, or a
-    file is unreadable.
+    The sources are, in order: MESHCRON_KEY, `key_file`, SYSTEM_FILE and the data directory. The first one that exists
+    is used, even if its key is invalid. If a key rotation has replaced that key, the new key in ROTATED_FILE is
+    returned instead.
+
+    Raises StartRefused if the key is invalid, `key_file` is missing, or a file is unreadable.
     """
     found, rotated = _configured_key(key_file, data_dir, environment), data_dir / ROTATED_FILE
     # os.path.exists, because a user who may read the key may still be locked out of the data directory

@@ -1,4 +1,4 @@
-"""The two connections to one peer: a DEALER sends to its mesh port, and a SUB receives what it publishes."""
+"""The two outgoing connections to one peer: one sends it messages (DEALER), and one receives its broadcasts (SUB)."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ after 3 s (the ZMTP heartbeat). At 512 KiB per message it holds at most 128 MiB.
 """
 
 PUBLISHED_MESSAGES_MAX = 1000
-"""Maximum number of unread broadcasts from one peer: 250 s of heartbeats, or the orders of about 100,000 ticks."""
+"""Maximum number of unread broadcasts from one peer: 250 s of heartbeats, or requests for about 100,000 runs."""
 
 _SEND_MORE = zmq.NOBLOCK | zmq.SNDMORE
 """Precomputed, because `|` on enum flags is slow."""
@@ -46,15 +46,16 @@ class Peer(Struct, frozen=True):
 
     @property
     def dialled(self) -> bool:
-        """Whether the peer has reported a valid address and valid ports."""
+        """Whether this agent can try to connect to the peer, because it knows a valid IP address and valid ports."""
         return are_ports(self.mesh_port, self.pub_port) and any(map(is_address, self.hosts))
 
 
 class Link:
     """The outgoing connections to one peer. They reconnect automatically.
 
-    `published` is called with each message from the peer's PUB socket, without the topic. The server key is pinned, so
-    these messages are authentic. `gone` is called when the peer's process is known to have died.
+    `published` is called with each message that the peer broadcasts, without the topic. These messages are authentic,
+    because the connection accepts only the peer's public key. `gone` is called when the peer's process is known to have
+    died.
     """
 
     def __init__(

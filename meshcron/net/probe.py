@@ -32,9 +32,9 @@ WATCHED = HANDSHAKE_FAILED | zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_CONNECT_R
 async def probe(
     hosts: Iterable[str], port: int, pair: CurvePair, server_key: bytes, *, publishes: bool = False
 ) -> PortState:
-    """Probe a port at all addresses of one machine, and return the best result.
+    """Try to connect to `port` at each address of one machine, and return the most successful result.
 
-    Set `publishes` for the port of a PUB socket.
+    Set `publishes` if the server on that port is a PUB socket.
     """
     kind = zmq.SUB if publishes else zmq.DEALER
     with zmq.Context[zmq.Socket[bytes]]() as context:

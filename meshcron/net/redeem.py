@@ -1,4 +1,4 @@
-"""Sends requests to gates with the credential of an invitation."""
+"""The client side of redeeming an invitation: sends the requests to the join ports of a cluster's agents."""
 
 from __future__ import annotations
 
@@ -20,7 +20,11 @@ Place = tuple[str, int]
 
 
 class InvitedClient:
-    """A client that redeems an invitation. It talks only to gates that have the gate key in the invitation code."""
+    """A client that redeems an invitation at the join port of an agent.
+
+    It authenticates with the key pair `credential`, and accepts only servers with the public key `gate_key`. Both come
+    from the invitation code.
+    """
 
     def __init__(self, credential: CurvePair, gate_key: bytes) -> None:
         self._credential = credential
@@ -34,12 +38,14 @@ class InvitedClient:
 
     @property
     def rejecting(self) -> set[Place]:
-        """The addresses of the gates that do not know the credential, or that have another key."""
+        """The addresses of agents that keep rejecting us: they do not know the invitation, or have another key."""
         return {place for place, count in self._rejections.items() if count >= REJECTIONS_THRESHOLD}
 
     async def ask(self, place: Place, request: Redeem) -> Message | None:
-        """Send a request to a gate and return its response, or None if the gate is unreachable or rejects the
-        connection."""
+        """Send a request to the join port at `place`, and return the response.
+
+        Returns None if the port is unreachable or rejects the connection.
+        """
         connection = JoinConnection(self._context, self._credential, self._gate_key, SLOW)
         response = None
         try:

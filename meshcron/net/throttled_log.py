@@ -1,5 +1,7 @@
-"""Rate-limits warnings caused by peers to one per minute for each message and sender, so that no peer can fill the
-disk."""
+"""Rate-limits the warnings that peers cause, so that no peer can fill the disk.
+
+Each warning is logged at most once a minute for each sender.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +12,7 @@ import structlog
 SILENCE_SECONDS = 60.0
 
 REMEMBERED_MAX = 1000
-"""Maximum number of senders tracked. Further senders share one log line, because any host can send to a gate."""
+"""Maximum number of senders tracked. Further senders share one log line, because any host can send to a join port."""
 
 OFTEN = 20
 """The threshold of `say_if_often`, per minute.

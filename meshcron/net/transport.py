@@ -1,8 +1,10 @@
-"""Carries messages between agents over ZeroMQ. Delivery is best effort: the protocol repeats lost messages.
+"""Carries messages between agents over ZeroMQ. Delivery is best effort: senders repeat lost messages.
 
-The ROUTER receives messages addressed to this agent, and the PUB broadcasts. A `Link` connects to each peer. Only the
-keys in the list of peers pass the handshake. Every message is checked against the list again, because a handshake
-cannot be revoked.
+A ROUTER socket on the "mesh port" receives the messages addressed to this agent. A PUB socket broadcasts. A `Link`
+connects to each peer.
+
+Only the keys of listed peers pass the handshake. The sender of every message is checked against the list again, because
+a removed peer may still be connected.
 """
 
 from __future__ import annotations
@@ -70,10 +72,14 @@ class Counters(Struct):
 class Transport:
     """Sends messages to peers and receives theirs. All methods run on the event loop, and none blocks.
 
-    `heard(node_id, generation, message)` is called for each message from a peer in this cluster. The peer's key
-    authenticates the node ID; the rest is unverified. `gone(node_id)` is called when a peer's process is known to have
-    died. `clock` returns seconds, for rate-limiting log lines. `on_join_request(hello, address)` responds to a peer
-    that sends its join request to the mesh port, because the gate rejects its cluster key.
+    It has three callbacks:
+    - `heard(node_id, generation, message)` receives each message from a peer in this cluster. The peer's key proves the
+      node ID; the other values are unverified.
+    - `gone(node_id)` is called when a peer's process is known to have died.
+    - `on_join_request(hello, address)` returns the response to a join request. A peer sends one here if this agent's
+      join port rejects the peer's cluster key.
+
+    `clock` returns seconds, for rate-limiting log lines.
     """
 
     def __init__(
@@ -150,9 +156,9 @@ class Transport:
             raise
 
     def enter(self, cluster: str, generation: int) -> None:
-        """Set the cluster ID and generation for outgoing messages.
+        """Set the cluster that this agent belongs to. From now on, messages from other clusters are dropped.
 
-        Incoming messages from other clusters are dropped.
+        Outgoing messages carry the cluster ID and the `generation`, which increases when a cluster is recovered.
         """
         self._header = Header(cluster, generation)
 
@@ -297,9 +303,9 @@ class Transport:
         self._take_from(peer, frames, PUBLISHED)
 
     def _take_from(self, peer: Peer, frames: Sequence[bytes], known: dict[str, Kind]) -> Hello | None:
-        """Decode a peer's message and pass it to `heard`.
+        """Decode a peer's message and pass it to the `heard` callback, if it comes from this cluster.
 
-        A Hello is returned instead, because its sender may have no cluster ID.
+        A join request (Hello) is returned instead, without that check, because its sender may have no cluster ID yet.
         """
         if link := self._links.get(peer.node_id):
             link.evidence.silent = False

@@ -1,7 +1,7 @@
-"""Reduces a sequence of row changes to batches, which keep only the last row for each key and the net change of the
-log.
+"""Merges a sequence of row changes into batches, so that they can be written with few SQL statements.
 
-A batch needs only a few SQL statements, and has the same effect as writing its rows one by one.
+A batch keeps only the last row for each key, and the net change of the Raft log. Writing it has the same effect as
+writing its rows one by one.
 """
 
 from __future__ import annotations
@@ -13,8 +13,11 @@ from meshcron.store.shapes import SHAPES, Key
 
 
 class LogChange:
-    """The net change of the Raft log: remove the entries from `truncate_from` on, add `rows`, then remove those up to
-    `cut`."""
+    """The combined effect of several changes to the Raft log.
+
+    It is applied in three steps: remove the entries from index `truncate_from` on, append `rows`, and remove the oldest
+    entries up to index `cut`.
+    """
 
     __slots__ = ("cut", "erase", "rows", "truncate_from")
 
@@ -47,7 +50,10 @@ class Batch:
         self.log = LogChange()
 
     def add(self, row: Row) -> bool:
-        """Add a row to the batch. Returns False if ordering requires it to go into the next batch."""
+        """Add a row to the batch, and return True.
+
+        Returns False without adding the row if it must be written after this batch to have the right effect.
+        """
         match row:
             case LogRow():
                 return self._append(row)

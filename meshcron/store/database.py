@@ -1,8 +1,10 @@
 """The two SQLite connections of an agent: one for writes and checkpoints, and one for reads.
 
-Only one connection writes and checkpoints, and no other program may open the database of a running agent: SQLite 3.7.0
-to 3.51.2 can then lose the WAL. Automatic checkpoints are disabled, even on close, because the page checksums must be
-written first.
+A checkpoint copies the write-ahead log (WAL) into the database file. Automatic checkpoints are disabled, even on close,
+because the page checksums (files/page_sums.py) must be written first.
+
+Only one connection may write and checkpoint, and no other program may open the database of a running agent. Otherwise
+SQLite 3.7.0 to 3.51.2 can lose the WAL.
 """
 
 from __future__ import annotations
@@ -95,10 +97,10 @@ class Database:
         return not busy and frames == copied
 
     def truncate_wal(self) -> bool:
-        """Drop the old frames of the WAL. Call this after a complete checkpoint. Returns False if a reader blocked it.
+        """Shrink the WAL file, so that it no longer contains old data. Returns False if a reader prevented that.
 
-        A write restarts the WAL, as after any checkpoint, and the size limit then truncates the rest of the file.
-        Raises sqlite3.Error, ValueError.
+        Call this after a complete checkpoint. It makes a dummy write, which SQLite puts at the beginning of the WAL. A
+        temporary size limit makes SQLite cut off the rest of the file. Raises sqlite3.Error, ValueError.
         """
         self.writer.execute("PRAGMA journal_size_limit = 0")
         try:

@@ -21,7 +21,7 @@ def damaged(path: Path, what: object) -> DamagedStore:
 
 
 def what_of(error: DamagedStore) -> str:
-    """Return the message of a DamagedStore error without the salvage hint."""
+    """Return the message of a DamagedStore error without its final advice to run `meshcron recover --salvage`."""
     return str(error).removesuffix(f". {SALVAGE_HINT}")
 
 

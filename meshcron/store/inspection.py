@@ -1,8 +1,10 @@
-"""Read-only integrity checks of the database files at startup.
+"""Read-only integrity checks of the database files at startup, before SQLite opens them.
 
-Before SQLite opens the files, every page must match its checksum or be in the durable part of the WAL. That part must
-be at least as long as `hard_state` records. One loss cannot be detected: the last transaction of an agent that was
-killed within a second after it, which looks like a write that the crash interrupted.
+Every page must match its checksum, or have a committed copy in the write-ahead log (WAL). The WAL must have at least as
+many committed frames as the file `hard_state` records.
+
+One loss cannot be detected. If an agent is killed within a second after a commit, damage to that transaction looks like
+a write that the crash interrupted.
 """
 
 from __future__ import annotations
@@ -46,9 +48,10 @@ def inspect(data_dir: Path, recorded: HardState) -> WalScan:
 
 
 def behind(found: WalScan, recorded: HardState) -> str:
-    """Describe how the WAL is behind the position recorded in `hard_state`. Returns "" if it is not.
+    """Return an error message if the WAL lacks commits that `hard_state` has recorded, otherwise "".
 
-    SQLite restarts the WAL only after a complete checkpoint, and increments the first salt each time.
+    A WAL that SQLite has restarted since then lacks nothing, because a restart follows a complete checkpoint. Each
+    restart increments the first salt in the WAL header, so the salts tell a newer WAL from an older one.
     """
     if not recorded.wal_frames:
         return ""
@@ -63,10 +66,10 @@ def behind(found: WalScan, recorded: HardState) -> str:
 
 
 def rolled_back(recorded: HardState, ballot: BallotRow, last_index: int) -> str:
-    """Describe how the database is behind the term, vote or log index in `hard_state`. Returns "" if it is not.
+    """Return an error message if the database lacks a term, vote or log entry that `hard_state` records, otherwise "".
 
-    `hard_state` is written after the database, so after a crash the database may be ahead by any number of changes. It
-    is never behind: terms only increase, and an agent votes once per term.
+    `hard_state` is written after the database, so after a crash the database may be ahead by any number of changes. An
+    intact database is never behind: terms only increase, and an agent votes once per term.
     """
     if ballot.term < recorded.term:
         did = "voted in" if recorded.voted_for else "entered"

@@ -20,10 +20,10 @@ _COLUMNS = 4
 
 
 class LogBase(Struct, frozen=True, array_like=True):
-    """The index, term and checksum of the entry that precedes others: the log's last entry, or the last compacted
-    entry.
+    """The index, term and checksum of one log entry, from which the following entries continue the checksum chain.
 
-    If `crc` is None (unknown), the checksum of the next entry is not verified.
+    It describes either the last entry of the log, or the last entry that compaction removed. If `crc` is None
+    (unknown), the checksum of the next entry is not verified.
     """
 
     index: int = 0
@@ -109,9 +109,9 @@ def _before(connection: sqlite3.Connection, first: int) -> LogBase:
 
 
 def _cut(connection: sqlite3.Connection, end: LogBase, cut: int) -> LogBase:
-    """Remove the entries up to index `cut`.
+    """Remove the entries up to index `cut`, and return the log's new last entry.
 
-    If that is beyond the end of the log, the new base has no term or checksum.
+    If `cut` is beyond the end of the log, the log continues after `cut`, whose term and checksum are unknown.
     """
     if cut > end.index:
         end = LogBase(cut, 0, None)

@@ -40,7 +40,7 @@ def _calls(connection: sqlite3.Connection) -> None:
 
 
 def _mark_cluster(connection: sqlite3.Connection) -> None:
-    """Version 4 to 5: add the cluster ID to the `mark` table."""
+    """Version 4 to 5: add the cluster ID to `mark`, the table with the job runner's highest known time and term."""
     old = connection.execute("SELECT id, cluster_us, generation, term FROM mark").fetchall()
     connection.execute("DROP TABLE mark")
     connection.execute(
@@ -51,7 +51,7 @@ def _mark_cluster(connection: sqlite3.Connection) -> None:
 
 
 def _member_starts(connection: sqlite3.Connection) -> None:
-    """Version 5 to 6: add each member's latest known start number."""
+    """Version 5 to 6: add a column for how many times each member is known to have started."""
     old = connection.execute("SELECT *, 0 FROM members").fetchall()
     connection.execute("DROP TABLE members")
     connection.execute(

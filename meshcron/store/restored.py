@@ -25,9 +25,10 @@ ERRORS = (OSError, sqlite3.Error)
 
 
 def build(directory: Path, groups: Iterable[Iterable[Row]], applied: LogBase) -> None:
-    """Durably write the catalog's rows into a new database whose log begins after the entry `applied`.
+    """Create a new database in `directory` from the rows of a backup, and sync it to disk.
 
-    There is no journal, so the files are unusable after an error. Raises ERRORS.
+    `applied` is the last log entry that the backup includes; the new, empty log begins after it. No journal is used, so
+    the files are unusable after an error. Raises one of ERRORS.
     """
     path = directory / DATABASE
     create_empty(path, PageSums(directory / SUMS))

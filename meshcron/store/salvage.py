@@ -85,11 +85,11 @@ class Reading:
 
 
 def chain_through(applied: LogBase, base: LogBase, log: Sequence[LogRow]) -> tuple[LogBase, list[LogRow]]:
-    """Find the contiguous part of the log that includes the applied entry. Returns the entry before that part, and the
-    part.
+    """Choose the part of a damaged log to keep. Returns the entry before that part, and the entries of the part.
 
-    The catalog contains the effects of all entries up to `applied`. So earlier entries may be missing, but no later
-    ones. If no part includes `applied`, the new log is empty and begins after it.
+    The part is the unbroken checksum chain that includes `applied`, the last entry whose effect is in the other tables.
+    So earlier entries may be missing, but the part may have no gap after `applied`. If no chain includes `applied`, the
+    new log is empty and begins after that entry.
     """
     rest = list(log)
     while True:
@@ -159,11 +159,11 @@ class _Kept(Struct, frozen=True):
 
 
 def salvage(data_dir: Path, label: str, applied: Callable[[dict[str, str]], LogBase]) -> SalvageReport:
-    """Quarantine the database of a stopped agent, and replace it with its intact content. The caller must hold the
-    lock.
+    """Replace the damaged database of a stopped agent with a new one that has all the intact content.
 
-    `label` becomes part of the damaged files' new names. `applied` extracts the last applied entry from the `meta`
-    table, and raises KeyError or ValueError if it is missing.
+    The caller must hold the lock on the data directory. The damaged files are kept under new names that include
+    `label`. `applied` extracts the last applied log entry from the `meta` table, and raises KeyError or ValueError if
+    the table lacks it.
 
     Raises StartRefused, without changing anything, if too little is left or a newer version wrote the database. After a
     crash during the salvage, all old files still exist, and the next start rejects the directory as damaged.

@@ -34,7 +34,10 @@ ONLY = 1
 
 
 class Shape(Struct, frozen=True):
-    """The definition of one table and its row conversions. The first `keys` of the `columns` form the primary key."""
+    """Describes one SQL table, and converts between its row objects and column values.
+
+    `keys` is the number of leading `columns` that form the primary key.
+    """
 
     table: str
     columns: tuple[str, ...]
@@ -156,5 +159,5 @@ CATALOG: tuple[str, ...] = ("meta", "jobs", "job_states", "executions", "owed", 
 
 
 def catalog_columns() -> dict[str, tuple[str, ...]]:
-    """The columns of each table of the catalog."""
+    """Return the column names of each table of the catalog (the replicated state), by table name."""
     return {table: BY_TABLE[table].columns for table in CATALOG}

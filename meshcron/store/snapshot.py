@@ -1,4 +1,4 @@
-"""Snapshots of the catalog: its rows in chunks, for another agent or for a backup."""
+"""Reads a snapshot of the catalog (the replicated tables) in chunks, to send to another agent or to back up."""
 
 from __future__ import annotations
 
@@ -65,9 +65,9 @@ class Snapshot:
         yield _chunk(number, "", b"[]", last=True)
 
     def as_stored(self) -> Iterator[tuple[str, bytes]]:
-        """Yield (table, rows) for each chunk in rowid order.
+        """Yield (table name, rows as JSON) for each chunk, in the order in which SQLite stores the rows (by rowid).
 
-        This saves a seek per row, but the order differs between agents. Raises sqlite3.Error.
+        This saves a seek per row compared with `chunks`, but the order differs between agents. Raises sqlite3.Error.
         """
         for table in CATALOG:
             for rows in self._parts(BY_TABLE[table], "rowid"):

@@ -1,9 +1,10 @@
-"""The store's SQL: loads schema.sql and queries.sql, and builds the statements that write a batch.
+"""The store's SQL: loads schema.sql and queries.sql, and builds the statements that write a batch of rows.
 
-One statement writes many rows, so that a batch needs only a few SQLite steps. Each step releases the GIL, and a busy
-event loop returns it up to 0.5 ms later: beside a busy loop, 500 rows took 72 ms one by one and 8 ms in one statement.
-The rows are bound as parameters of one multi-row VALUES. A bound JSON array read by json_each is as fast, but truncates
-a string at a NUL, which job output may contain.
+One statement writes many rows, because each call into SQLite releases the GIL, and getting it back from a busy event
+loop takes up to 0.5 ms. Beside a busy loop, 500 rows took 72 ms one by one, and 8 ms in one statement.
+
+The rows are bound as parameters of one multi-row VALUES. Binding a JSON array and reading it with json_each is as fast,
+but truncates strings at a NUL character, and job output may contain one.
 """
 
 from __future__ import annotations

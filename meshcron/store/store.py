@@ -32,7 +32,10 @@ ROOM_FACTOR = 4
 
 
 class Reserve:
-    """A preallocated file that is deleted when the disk is full. `held` is True while the file exists."""
+    """A preallocated file that is deleted when the disk is full, so that database writes can continue.
+
+    `held` is True while the file exists.
+    """
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -88,7 +91,7 @@ class Store:
 
     @property
     def start(self) -> int:
-        """The number of this start, one more than the previous one. `open` saves it durably."""
+        """How many times this agent has started, including this time. `open` increments and saves the count."""
         return self.hard_state.state.start
 
     def open(self, make: Callable[[], Identity], *, adopt: bool = False) -> Loaded:
@@ -133,11 +136,11 @@ class Store:
         self.directory.close()
 
     def _create_missing(self) -> None:
-        """Create the files at the first start, or after an interrupted first start.
+        """Create `hard_state` and the database at the first start, or after an interrupted first start.
 
-        The order is: hard_state, the database, the first start number, the `started` flag in node.json. After that a
-        missing file counts as damage, even if only node.json is left: a voter that starts from scratch could vote twice
-        in a term.
+        A first start creates `hard_state`, creates the database, counts the start in `hard_state`, and sets `started`
+        in node.json, in this order. After that, a missing file counts as damage and is not created again, even if only
+        node.json is left. Otherwise a voter could forget its vote and vote twice in one term.
         """
         path = self.directory.path
         begun = self.directory.has_started() or (path / HARD_STATE).exists() or (path / DATABASE).exists()
@@ -161,9 +164,10 @@ class Store:
         return loaded
 
     def _begin(self, ballot: BallotRow) -> None:
-        """Write the next start number and the database's current position to hard_state.
+        """Count this start in `hard_state`, and record the database's current term, vote and position there.
 
-        This includes a vote that only the database has after a crash, because the agent will send that vote again.
+        After a crash, the latest vote may be only in the database. It must be recorded too, because the agent will send
+        that vote again.
         """
         reach = self.database.reach()
         recorded = replace(

@@ -76,7 +76,7 @@ class Tables:
         return found[0] if found else BallotRow(0, "")
 
     def meta(self) -> dict[str, str]:
-        """Return the `meta` table: the catalog's key-value pairs."""
+        """Return the `meta` table: replicated key-value pairs, such as the position of the last applied log entry."""
         return {row.key: row.value for row in self._all("meta")}
 
     def applied_index(self) -> int:
@@ -96,7 +96,7 @@ class Tables:
         return self._executions(name, uid=uid, offset=offset, limit=limit, **_selected(only))
 
     def skipped(self, uid: int) -> tuple[str, int] | None:
-        """Return the reason and tick time if a job's latest run started on no agent, otherwise None."""
+        """Return (reason, scheduled time) if a job's latest run was skipped on all its machines, otherwise None."""
         found: tuple[str, int] | None = self._connection.execute(_SQL["skipped_executions"], {"uid": uid}).fetchone()
         return found
 
@@ -145,11 +145,10 @@ class Tables:
         return self._executions("run_executions", run_id=run_id)
 
     def history(self, *, filters: Mapping[str, object], offset: int, limit: int) -> list[Execution]:
-        """Return a page of executions of all jobs, newest tick first. With a `uid` filter, they are in reverse log
-        order.
+        """Return a page of the executions that match `filters`, the latest scheduled time first.
 
-        `filters` may contain uid, agent, status, since_wall_us and until_wall_us (both inclusive). Raises
-        msgspec.ValidationError for any other key.
+        `filters` may contain uid (of a job), agent, status, since_wall_us and until_wall_us (both inclusive). With
+        `uid`, the order is by log index instead, newest first. Raises msgspec.ValidationError for any other key.
         """
         source, order, values = _history(filters)
         sql = f"SELECT {_COLUMNS} {source} ORDER BY {order} LIMIT :limit OFFSET :offset"

@@ -1,7 +1,7 @@
-"""The writer thread. It commits all queued rows in one transaction, then notifies the core that they are durable.
+"""The thread that writes to the database. It commits queued rows together, then reports that they are durable.
 
-Set `sys.setswitchinterval(0.0005)` if it runs beside a busy event loop: at the default, a commit of 0.2 ms takes 20-40
-ms.
+Call `sys.setswitchinterval(0.0005)` if the thread runs beside a busy event loop. With the default interval, waiting for
+the GIL stretches a commit from 0.2 ms to 20-40 ms.
 """
 
 from __future__ import annotations
@@ -50,14 +50,14 @@ class Hop(Protocol):
 
 
 class _Rows(Struct, frozen=True):
-    """A queued write: the rows of one `Persist` effect, and its sequence number."""
+    """A queued write: rows to store atomically, and the sequence number `n` to report once they are durable."""
 
     n: int
     rows: tuple[Row, ...]
 
 
 class _Install(Struct, frozen=True):
-    """A queued snapshot, which replaces the catalog and the log."""
+    """A queued snapshot from another agent, which replaces the replicated tables and the log."""
 
     n: int
     base: LogBase
@@ -67,10 +67,13 @@ class _Install(Struct, frozen=True):
 class Writer:
     """The thread that performs all database writes, between `start` and `close`.
 
-    `on_persisted(n)` reports that all writes up to number n are durable. `on_failure(error)` is called once if a write
-    or fsync fails; nothing is written or retried after that, and the process must exit. `on_low_disk()` reports that
-    the disk was full, and the reserve was released to complete the write. All three are called through `hop`. `clock`
-    is a monotonic clock in seconds.
+    It calls three callbacks on the event loop's thread, through `hop`:
+    - `on_persisted(n)`: all writes up to number n are durable.
+    - `on_failure(error)`: a write or fsync has failed. This is called once. Nothing is written or retried afterwards,
+      and the process must exit.
+    - `on_low_disk()`: the disk was full, so the preallocated reserve file was deleted to complete the write.
+
+    `clock` is a monotonic clock in seconds.
     """
 
     def __init__(
@@ -112,10 +115,10 @@ class Writer:
         self._queue.put(_Rows(n, rows))
 
     def install(self, n: int, base: LogBase, chunks: Sequence[Chunk]) -> None:
-        """Queue a snapshot that atomically replaces the catalog and the log. The log continues after `base`. Never
-        blocks.
+        """Queue a snapshot that atomically replaces the replicated tables and the log. Never blocks.
 
-        The caller must have verified the chunks with `is_whole` and `open_chunk`.
+        The new log begins after the entry `base`. `n` is a sequence number, as in `submit`. The caller must have
+        verified the chunks with `is_whole` and `open_chunk`.
         """
         self._queue.put(_Install(n, base, chunks))
 
@@ -134,9 +137,9 @@ class Writer:
             self._hop(self._on_failure, error)
 
     def _work(self) -> bool:
-        """Process the next queued item.
+        """Wait for the next queued item and write it. Returns False at shutdown.
 
-        Returns False at shutdown. A snapshot's memory is freed before the next wait.
+        Returning after each item frees a snapshot's memory before the thread waits again.
         """
         work = self._next()
         match work:
@@ -213,8 +216,10 @@ class Writer:
         return work.base
 
     def _transact(self, write: Callable[[], LogBase]) -> None:
-        """Run one transaction. Retry only if the disk was full: SQLite has rolled back, and releasing the reserve frees
-        space."""
+        """Run `write` in one transaction. If the disk is full, delete the reserve file to free space, and retry once.
+
+        That retry is safe because SQLite has rolled back. No other error is retried.
+        """
         try:
             self._attempt(write)
         except sqlite3.OperationalError as error:
@@ -239,9 +244,9 @@ class Writer:
         self._store.log_end = end
 
     def _after(self, n: int, ballot: BallotRow | None) -> None:
-        """Report that the rows are durable.
+        """Report that the writes up to number `n` are durable, and update `hard_state` if that is due.
 
-        A vote is written to hard_state before the report, everything else after it.
+        A new term or vote (`ballot`) is saved in `hard_state` before the report. Other updates can wait until after it.
         """
         if ballot is not None:
             self._save_hard_state(ballot)
@@ -277,7 +282,7 @@ class Writer:
     def _checkpoint(self) -> bool:
         """Run a checkpoint, and return whether it completed.
 
-        A full disk or too many open files only delay it, because everything is durable in the WAL.
+        A full disk or too many open files only postpone the checkpoint. Nothing is lost, because the WAL is durable.
         """
         try:
             return self._database.checkpoint()
@@ -289,7 +294,10 @@ class Writer:
             return False
 
     def _erase(self) -> None:
-        """Truncate the WAL if that is due. If a reader or a full disk blocks it, retry a second later."""
+        """Truncate the WAL if a write has requested that, so that deleted data does not remain in the file.
+
+        If a reader or a full disk prevents the truncation, it is retried a second later.
+        """
         if self._erase_at is None or self._clock() < self._erase_at:
             return
         self._erase_at = self._clock() + FLOOR_SECONDS

@@ -1,4 +1,4 @@
-"""The options that all our network sockets share: CURVE, a ZAP domain, timeouts and limits."""
+"""The options that all our network sockets share: encryption (CURVE), authentication (ZAP), timeouts and limits."""
 
 from __future__ import annotations
 

@@ -61,12 +61,12 @@ Place = tuple[str, int]
 class Dial:
     """Keeps a client socket connected to one of a peer's addresses.
 
-    Calls `changed(place)` when a connection is established, and `changed(None)` when it is lost. An address works if
-    the server there has the expected key. Addresses are tried until one works; the others are not contacted while it
-    does.
+    The addresses are tried until a server with the expected key responds. While that connection lasts, the other
+    addresses are not contacted. Calls `changed((host, port))` when a connection is established, and `changed(None)`
+    when it is lost.
 
     libzmq restores lost connections by itself. But it never retries a rejected handshake, and it retries an unfinished
-    one without a delay. In both cases this class disconnects and connects again.
+    handshake without a delay. In both cases this class disconnects, waits, and connects again.
     """
 
     def __init__(

@@ -22,9 +22,10 @@ WARN_AFTER_SECONDS = 1.0
 
 
 class Listener:
-    """Listens on `port` of `address`. 0 = any free port; after `start`, `port` is the real one.
+    """Binds a server socket to `port` of `address`.
 
-    `flag` is the port's command-line flag, for error messages.
+    If `port` is 0, any free port is used, and `start` sets `port` to its number. `flag` is the port's command-line
+    flag, for error messages.
     """
 
     def __init__(self, address: str, port: int, flag: str, complaints: ThrottledLog) -> None:

@@ -19,10 +19,11 @@ PARTS_MAX = 4100
 
 
 def attend(socket: zmq.Socket[bytes]) -> Callable[[], object]:
-    """Make libzmq process the internal commands of a socket that is never read.
+    """Keep libzmq's housekeeping running for a socket that is never read. Returns a function that stops this.
 
-    Otherwise the commands wait until the socket is next used: a connection ended by `unbind` stays open, and each lost
-    connection keeps 14 kB. Call this on the event loop. Call the returned function before closing the socket.
+    Otherwise libzmq does that work only when the socket is next used. Until then, a connection ended by `unbind` stays
+    open, and each lost connection keeps 14 kB of memory. Call this on the event loop, and call the returned function
+    before closing the socket.
     """
     loop, news = asyncio.get_running_loop(), int(socket.getsockopt(zmq.FD))
     loop.add_reader(news, socket.getsockopt, zmq.EVENTS)
@@ -59,7 +60,7 @@ class Reader:
     def look(self) -> None:
         """Schedule a read in the next event loop iteration.
 
-        Call this after a send on the same socket, which may consume the read signal.
+        Call this after sending on the same socket, because a send may swallow the signal that a message has arrived.
         """
         if self._open and self._booked is None:
             self._booked = asyncio.get_running_loop().call_soon(self._booked_turn)
@@ -109,9 +110,9 @@ class Reader:
         return False
 
     def _receive(self) -> list[zmq.Frame]:
-        """Receive the next message.
+        """Receive the frames of the next message, but at most PARTS_MAX of them.
 
-        For a message with too many frames, return the first PARTS_MAX, then empty lists for the rest.
+        If a message has more frames, the following calls discard the rest and return empty lists.
         """
         receive = self._socket.recv
         part = receive(zmq.NOBLOCK, copy=False)

@@ -83,9 +83,9 @@ class MeshForwarder:
         auth_on: bool,
         index_on_disk: Callable[[], int],
     ) -> None:
-        """`own_token` is this agent's local token. It is sent on behalf of callers if authentication is off.
+        """`own_token` is this agent's local API token. If authentication is off, it is sent with forwarded requests.
 
-        `index_on_disk` returns the index of the last log entry that is visible to local readers.
+        `index_on_disk` returns the index of the last log entry whose effect is visible in this agent's database.
         """
         self._agent = agent
         self._index_on_disk = index_on_disk
@@ -95,7 +95,7 @@ class MeshForwarder:
         self._auth_on = auth_on
 
     def can_authenticate(self) -> bool:
-        """Whether this agent is a replica, and so can verify tokens itself."""
+        """Whether this agent has a copy of the replicated state, and so can verify API tokens itself."""
         return self._agent.is_replica
 
     def is_own_token(self, secret: str) -> bool:
@@ -116,10 +116,11 @@ class MeshForwarder:
     async def ask(
         self, to: str, method: str, uri: str, headers: dict[str, str], body: bytes
     ) -> ForwardedResponse | None:
-        """Forward a request to the leader. If the leader changes, retry at the new leader if that is safe.
+        """Forward a request to the leader and return its response, retrying at a new leader if that is safe.
 
-        When this returns, this agent has applied the write. None means that this agent has become the leader and should
-        handle the request itself. Raises NoLeader, OutcomeUnknown, TooLarge.
+        If this agent keeps a copy of the replicated state, a write is visible there when this method returns. Returns
+        None if this agent has become the leader and should handle the request itself. Raises NoLeader, OutcomeUnknown,
+        TooLarge.
         """
         # A worker's own token has almost no permissions (role `local`), so a worker prefers the caller's token.
         if not self._auth_on and (self._agent.can_vote(self._node_id) or "Authorization" not in headers):
@@ -170,8 +171,11 @@ class MeshForwarder:
         return ForwardedResponse(response.status, response.headers, response.body)
 
     def _new_leader(self, method: str) -> str:
-        """Like `where`, but raise OutcomeUnknown instead of NoLeader for a write, which the previous leader may have
-        committed."""
+        """Return the node ID of the new leader for a retry, or "" if this agent is the leader.
+
+        If there is no leader, a read raises NoLeader. A write raises OutcomeUnknown, because the previous leader may
+        have committed it.
+        """
         try:
             return self.where()
         except NoLeader as error:
@@ -192,17 +196,17 @@ class MeshForwarder:
         return True
 
     def ran_here(self, execution: Execution) -> bool:
-        """Whether this agent serves the output of an execution.
+        """Whether to read the output of an execution on this machine, instead of asking another agent.
 
-        It does if it ran the execution, or if no other agent can be asked: the execution never started, or its agent is
-        not a member. An adopted data directory contains the output of its former node ID.
+        True if this agent ran the execution. Also True if there is no other agent to ask: the execution never started,
+        or its agent is not a member. That agent may be this one under a former node ID, so the output may be here.
         """
         return execution.node_id in {"", self._node_id} or self._agent.state.member_of(execution.node_id) is None
 
     async def output(self, execution: Execution, offset: int, most: int) -> OutputChunk:
         """Fetch a chunk of output from the agent that ran the execution.
 
-        Falls back to the recorded tail if that agent is unreachable.
+        If that agent is unreachable, fall back to the end of the output that is stored with the execution's result.
         """
         headers = {"offset": str(offset), "most": str(most)}
         try:
@@ -229,7 +233,7 @@ class RequestServer:
     """Serves the requests that other agents forward to this one."""
 
     def __init__(self, agent: Agent, read_output: ReadOutput, own_api: OwnApi, secret: str) -> None:
-        """`secret` proves to the API that a request was forwarded (VIA_HEADER)."""
+        """`secret` is sent in VIA_HEADER, to prove to this agent's API that another agent forwarded the request."""
         self._agent = agent
         self._read_output = read_output
         self._own_api = own_api
@@ -259,8 +263,10 @@ class RequestServer:
         return unavailable(OutcomeUnknown(f"the leader's API {why}; the write may have been applied"))
 
     def _output(self, sender: str, call: Call) -> RpcResponse:
-        """Serve job output, but only to an agent that may be a replica, because no other agent can verify the reader's
-        token."""
+        """Respond to a request for a chunk of job output.
+
+        Only members that are eligible to vote may ask, because other members cannot verify the API token of the user.
+        """
         if not self._agent.can_vote(sender):
             return unavailable(NoLeader("only a replica may request output"))
         offset, most = _whole(call.headers, "offset"), min(_whole(call.headers, "most"), OUTPUT_BYTES_MAX)

@@ -23,7 +23,7 @@ class KeyFiles:
     """Manages this agent's cluster key files. All methods block."""
 
     def __init__(self, found: FoundKey, data_dir: Path) -> None:
-        """`data_dir` is the data directory."""
+        """`found` is the cluster key in use, and the file or environment variable that it was read from."""
         self.found = found
         self._data_dir = data_dir
         self._source = found.outdated or found.source
@@ -31,11 +31,17 @@ class KeyFiles:
         """The reason why the last key could not be written to `_source`, or ""."""
 
     def old_keys(self) -> list[ClusterKey]:
-        """Read the retired keys. A run that was dispatched before a rotation still needs one to decrypt its secrets."""
+        """Read the cluster keys that rotations have replaced.
+
+        A run that was dispatched before a rotation still needs the old key to decrypt its secrets.
+        """
         return [key for key in map(_key_in, sorted((self._data_dir / OLD_KEYS).glob("*.key"))) if key]
 
     def replace(self, new: ClusterKey) -> None:
-        """Store a new key. After a crash at any point, the agent starts with either key and still has the old one."""
+        """Archive the current cluster key, and store `new` in its place.
+
+        After a crash at any point, the agent starts with one of the two keys, and the old key is not lost.
+        """
         rotated = self._data_dir / ROTATED_FILE
         try:
             self._save_old()
@@ -57,7 +63,7 @@ class KeyFiles:
                 rotated.unlink()
 
     def report(self) -> KeyReport:
-        """Report the key in use, and whether its source can be rewritten."""
+        """Return the fingerprint and source of the key in use, and any reason why that source cannot be rewritten."""
         problem = self._failure or self._why_read_only()
         return KeyReport(self.found.key.fingerprint, self._source, problem, str((self._data_dir / OLD_KEYS).absolute()))
 
@@ -79,9 +85,9 @@ class KeyFiles:
         return "" if os.access(file.parent, os.W_OK) else "its directory is read-only"
 
     def _rewrite(self, file: Path, new: ClusterKey) -> str:
-        """Write the new key to a key file, but only if the file contains an archived key, so that nothing is lost.
+        """Write the new key to a key file. Returns "" on success, otherwise the reason for the failure.
 
-        Returns the reason for a failure, or "".
+        The file is overwritten only if the key in it has been archived, so that no key is lost.
         """
         held = _key_in(file)
         if held == new:

@@ -61,7 +61,10 @@ class KeyRotation:
         tasks: Tasks,
         use: Callable[[ClusterKey], None],
     ) -> None:
-        """`use` passes a new key to the components that derive keys from it, except for the vault."""
+        """`use` is called with each new key, to update the components that derive their own keys from it.
+
+        The vault, which encrypts job secrets, is the exception: this class updates it directly.
+        """
         self._agent = agent
         self._identity = identity
         self._files = files
@@ -86,9 +89,9 @@ class KeyRotation:
     # On every agent
 
     def read_log(self) -> None:
-        """Switch to the key in the log, if it replaces the current key.
+        """Switch to the new cluster key if the replicated log has a rotation that replaces this agent's key.
 
-        The vault can use the new key when this returns.
+        Secrets can be decrypted with the new key as soon as this returns. The key is saved in the background.
         """
         if self._accept(self._rotation):
             self._tasks.start("new cluster key", self._save())
@@ -102,8 +105,10 @@ class KeyRotation:
         return RpcResponse(HTTPStatus.OK, {}, msgspec.json.encode(await self._report()), 0)
 
     def _accept(self, rotation: Rotation) -> bool:
-        """Adopt a rotation's key only if it retires the current key, so that a late message cannot restore an old
-        key."""
+        """Switch to the new key of a rotation, and return whether this agent did so.
+
+        The rotation must list the current key as retired, so that a late message cannot restore an old key.
+        """
         sealed = rotation.sealed.get(self._identity.node_id)
         if sealed is None or self._newest.fingerprint not in rotation.retired:
             return False
@@ -137,9 +142,10 @@ class KeyRotation:
         return MachineKey(member.name, await self._ask(member.node_id) if member.status != FAILED else None)
 
     async def _ask(self, node_id: str, body: bytes = b"") -> KeyReport | None:
-        """Send a KEY call to a member.
+        """Ask a member which cluster key it uses, and deliver the new key in `body`, if any.
 
-        Returns None if it does not respond, and an empty report if it rejects the call, as older versions do.
+        Returns None if the member does not respond. Returns an empty report if it rejects the call, as older versions
+        do.
         """
         try:
             response = await self._calls.ask(node_id, KEY, "", {}, body)
@@ -151,10 +157,10 @@ class KeyRotation:
         return KeyReport()
 
     async def rotate(self, fingerprint: str, actor: str, request: str = "") -> str:
-        """Replace the key with this fingerprint, and return the new fingerprint. Only the leader can do this.
+        """Replace the cluster key with a new one, and return the new fingerprint. Only the leader can do this.
 
-        A retry with the same idempotency key (`request`) returns the same result. Raises Conflict, NoLeader,
-        OutcomeUnknown.
+        `fingerprint` must be that of the current key. A retry with the same idempotency key (`request`) returns the
+        same result. Raises Conflict, NoLeader, OutcomeUnknown.
         """
         async with self._rotating:
             self.read_log()
@@ -201,7 +207,11 @@ class KeyRotation:
     # On the leader
 
     async def watch(self) -> None:
-        """Complete the last rotation whenever this agent is the leader. Runs until cancelled."""
+        """Keep checking for a new cluster key, until cancelled.
+
+        While this agent is the leader, also complete the last rotation: send the key to the members, and revoke the old
+        keys' access to the secrets.
+        """
         while True:
             self.read_log()
             rotation = self._rotation
@@ -216,7 +226,7 @@ class KeyRotation:
             self._rotated.clear()
 
     def _hand_out(self, rotation: Rotation) -> None:
-        """Send the current key to each online member, once per start of that member."""
+        """Send the current key to each online member that has not been sent it since that member last started."""
         for member in self._agent.state.members.values():
             beat = self._agent.ring.beat_of(member.node_id)
             if beat is None or member.leaving or member.node_id in self._agent.ring.failed:

@@ -1,6 +1,7 @@
-"""Connects the core to the network: effects become messages, and messages become events.
+"""Connects the core (the agent's logic, which does no I/O) to the network.
 
-Snapshot transfers and remote calls are handled here, outside the core.
+The core's requests ("effects") become outgoing messages, and incoming messages become events for the core. Snapshot
+transfers and remote calls are handled here, outside the core.
 """
 
 from __future__ import annotations
@@ -94,7 +95,7 @@ class MeshSettings(Struct, frozen=True, kw_only=True):
 
 
 class Core(Protocol):
-    """The driver's methods that the mesh calls."""
+    """The methods through which `Mesh` passes events and questions to the agent's logic."""
 
     def handle(self, event: Event) -> None: ...
     def on_join_request(self, hello: Hello) -> GateMessage: ...
@@ -106,7 +107,10 @@ Install = Callable[[int, LogBase, Sequence[Chunk]], None]
 
 
 class Mesh:
-    """The adapter between the core and the network sockets. It runs on the event loop's thread."""
+    """Sends the messages that the agent's logic (the core) requests, and passes incoming messages to it.
+
+    It runs on the event loop's thread.
+    """
 
     def __init__(
         self,
@@ -134,7 +138,7 @@ class Mesh:
         self._queued_joins: dict[tuple[str, int], SendJoinRequest] = {}
         """Queued join requests. The newest is sent first, because the core repeats the requests that it still needs."""
         self._own_gates: set[tuple[str, int]] = set()
-        """The addresses that turned out to be this agent's own gate. `join` may be the same list on every machine."""
+        """The addresses that turned out to be this agent's own join port. All machines may share one `join` list."""
         self._addresses = OwnAddresses(
             bind=place.bind, advertise=place.advertise, mdns_interfaces=place.mdns_interfaces
         )
@@ -173,7 +177,10 @@ class Mesh:
     # Startup and shutdown
 
     def open(self) -> Endpoint:
-        """Bind the three ports, without accepting any peer yet. Raises StartRefused, which names the port."""
+        """Bind the join, mesh and publish ports, and return this agent's address and ports. No peer is accepted yet.
+
+        Raises StartRefused, which names the port.
+        """
         self._transport.start()
         self._gate.start()
         return self._endpoint()
@@ -232,22 +239,25 @@ class Mesh:
         await self._transport.close()
 
     def accept_invitations(self, invitations: Invitations) -> None:
-        """Make the gate also handle requests to redeem invitations."""
+        """Make the join port also handle requests to redeem invitations."""
         self._gate.invitations = invitations
 
     def change_key(self, key: ClusterKey) -> None:
-        """Use another cluster key at the gate and in mDNS. Connections between members do not depend on it."""
+        """Use another cluster key for the join port and for mDNS. Connections between members are not affected."""
         self._fingerprint = key.fingerprint
         self._gate.change_key(key)
         if self._discovery is not None:
             self._tasks.start("discovery", self._discovery.change_fingerprint(key.fingerprint))
 
     def remember(self, contacts: Sequence[Contact]) -> None:
-        """Set the voters to contact if a gate rejects this agent's cluster key."""
+        """Set the voters to contact directly if a join request is rejected because of this agent's cluster key."""
         self._contacts = contacts
 
     def listen_to(self, tags: dict[str, str]) -> None:
-        """Subscribe to the topics of these configured tags, and of the tags that admins have assigned to this agent."""
+        """Subscribe to heartbeats, and to the broadcasts for all machines or for one of this agent's tags.
+
+        `tags` are the tags from the configuration. The tags that admins have assigned to this agent are added.
+        """
         self._tags = tags
         members = self._connected.members if self._connected else ()
         tags = effective_tags(tags, next((one.assigned_tags for one in members if one.node_id == self._node_id), ()))
@@ -277,7 +287,7 @@ class Mesh:
         return self._discovery.strangers if self._discovery is not None else []
 
     def key_is_refused(self) -> bool:
-        """Whether all other agents in `join` reject this agent's cluster key."""
+        """Whether every other agent listed in `--join` keeps rejecting this agent's cluster key."""
         others = {(one.host, one.port) for one in self._place.join} - self._own_gates
         return bool(others) and all(self._gate.refused_at(*place) for place in others)
 
@@ -286,7 +296,7 @@ class Mesh:
         return self._peer(member, dialled=True).hosts
 
     async def probe(self, member: MemberInfo) -> tuple[PortResult, ...]:
-        """Test a new connection to each port of a member. Returns nothing if the member's address is unknown."""
+        """Test a new connection to each port of a member. Returns an empty tuple if the member's address is unknown."""
         ports, hosts, key = member.endpoint, self.hosts(member), member.public_key.encode()
         if ports is None or not hosts:
             return ()
@@ -321,7 +331,7 @@ class Mesh:
     # Outgoing effects
 
     def connect(self, effect: Connect) -> None:
-        """Update the list of members, and connect to those that the effect names."""
+        """Accept connections from `effect.members` only, and connect to the members in `effect.dial`."""
         self._generation = effect.generation
         self._transport.enter(effect.cluster, effect.generation)
         self._connected = effect
@@ -366,9 +376,9 @@ class Mesh:
             log.exception("a message cannot be sent", kind=type(message).__name__)
 
     def publish(self, topic: str, message: Message) -> None:
-        """Send a message to all subscribers.
+        """Send a message to all subscribers of `topic`.
 
-        A heartbeat is first extended with the machine's load and its missing connections.
+        A heartbeat first gets two additions: this machine's load, and the members that this agent is not connected to.
         """
         if isinstance(message, Heartbeat):
             message = self._completed(message)
@@ -378,15 +388,15 @@ class Mesh:
             log.exception("a message cannot be published", kind=type(message).__name__)
 
     def send_snapshot(self, effect: SendSnapshot) -> None:
-        """Send a snapshot of this agent's catalog to another member."""
+        """Send a snapshot of this agent's replicated state to another member."""
         self._snapshots.send(effect.to, effect.term)
 
     def install_snapshot(self, effect: InstallSnapshot) -> None:
-        """Replace the catalog and the log with the snapshot that has just arrived."""
+        """Replace this agent's replicated state and log with the snapshot that has just arrived."""
         self._install(effect.n, LogBase(effect.index, effect.term, effect.crc), self._snapshots.take())
 
     def request_join(self, effect: SendJoinRequest) -> None:
-        """Queue a join request to a gate, unless one to that gate is already in progress."""
+        """Queue a join request to another agent, unless one to the same address is already in progress."""
         where = effect.host, effect.port
         if where not in self._joining:
             self._queued_joins.pop(where, None)
@@ -413,10 +423,10 @@ class Mesh:
             self._core.handle(JoinResponded(effect.host, effect.port, response))
 
     async def _request_join_at_voter(self, effect: SendJoinRequest) -> GateMessage | None:
-        """Send a join request to the mesh port of a machine whose gate has another key, in case either side missed a
-        rotation.
+        """Retry a rejected join request at the same host's mesh port, which does not need the cluster key.
 
-        The address may now belong to another machine, so every voter with this gate port is tried.
+        The rejection may only mean that one side missed a key rotation. The host's address may now belong to another
+        machine, so the key of every known voter with the same join port number is tried.
         """
         voters = [one for one in self._contacts if one.endpoint.gate_port == effect.port]
         for one in sorted(voters, key=lambda one: one.endpoint.host != effect.host):
@@ -452,7 +462,7 @@ class Mesh:
             case SnapshotWanted():
                 self._snapshots.wanted(sender, message)
             case Run() if self._fingerprint in message.retired_keys:
-                pass  # its secrets need the new key; the leader sends that, and resends the order
+                pass  # its secrets need the new key; the leader sends that key, and resends the run request
             case _:
                 if isinstance(message, Heartbeat):
                     self.calls.met(sender, message.profile.incarnation)

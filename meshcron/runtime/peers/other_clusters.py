@@ -1,4 +1,7 @@
-"""Warns when a single-agent cluster sees another cluster on its network. Most likely its key is missing or wrong."""
+"""Warns when an agent is alone in its cluster and sees another cluster on its network.
+
+Most likely the agent was meant to join that cluster, but its cluster key is missing or wrong.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,7 @@ log = structlog.get_logger("meshcron")
 
 
 class Strangers(Protocol):
-    """The mesh's information about agents that belong to other clusters."""
+    """The methods of `Mesh` that tell whether agents with another cluster key are nearby."""
 
     def strangers(self) -> Sequence[str]: ...
     def key_is_refused(self) -> bool: ...
@@ -52,14 +55,15 @@ class OtherClusters:
     def _is_newcomer(self) -> bool:
         """Whether this agent has never been in a cluster.
 
-        For a member, a rejection may be temporary, because members switch to a new cluster key one after the other.
+        Only such an agent stops when its key is rejected. For a member the rejection may be temporary, because members
+        switch to a new cluster key one after the other.
         """
         return not (self._agent.cluster or self._agent.remembers)
 
     async def watch(self, halt: Callable[[str], None]) -> None:
-        """Log the warning once.
+        """Check periodically for another cluster, and log one warning when there is one.
 
-        Stop an agent that has never been in a cluster if the agents in `join` reject its key.
+        Calls `halt` instead if this agent has never been in a cluster and all agents listed in `--join` reject its key.
         """
         while True:
             if self._is_newcomer() and self._network.key_is_refused():

@@ -67,9 +67,9 @@ class OwnAddresses:
                 await announcer.move(self.announced, force=self._found != before)
 
     def _look(self) -> None:
-        """Refresh the addresses. The first one may appear only after the agent has started.
+        """Read this machine's addresses again. A machine may get its first address only after the agent has started.
 
-        If there are none, keep the previous ones: the network is down, so no peer could be notified anyway.
+        If there are none now, keep the previous ones: the network is down, so no peer could be notified anyway.
         """
         try:
             found = own_addresses(self._wanted)

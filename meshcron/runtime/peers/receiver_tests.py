@@ -1,4 +1,4 @@
-"""Sends a test notification from every possible leader, because each may be behind a different firewall."""
+"""Sends a test notification from every agent that may become the leader, because their firewalls may differ."""
 
 from __future__ import annotations
 
@@ -40,9 +40,9 @@ class ReceiverTests:
         return list(await asyncio.gather(*(self._test_at(voter, message, receiver) for voter in voters)))
 
     async def answer(self, sender: str, call: Call) -> RpcResponse:
-        """Send a test notification on behalf of another agent.
+        """Send a test notification at the request of another agent, and respond with the result.
 
-        Only replicas know the receivers, so only they may request this.
+        Only members that are eligible to vote may ask, because only they know the configured notification receivers.
         """
         if not self._agent.can_vote(sender):
             return unavailable(NoLeader("only a replica may request a notification"))

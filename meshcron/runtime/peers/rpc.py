@@ -1,6 +1,7 @@
-"""Remote procedure calls between agents: writes go to the leader, and reads of output to the agent that ran the job.
+"""Remote procedure calls (RPCs) between agents.
 
-The client's token is sent with the call. The receiving agent verifies it again and does not trust the caller.
+API writes are sent to the leader. Requests for a job's output are sent to the agent that ran the job. The client's
+token is sent with the call. The receiving agent verifies the token again and does not trust the caller.
 """
 
 from __future__ import annotations
@@ -131,7 +132,7 @@ class RemoteCalls:
         incarnation: int,
         name_of: Callable[[str], str] = str,
     ) -> None:
-        """`incarnation` is this agent's start number. `name_of` returns the name of a member, for error messages."""
+        """`incarnation` counts this agent's starts. `name_of` returns the name of a member, for error messages."""
         self._send = send
         self._serve = serve
         self._name_of = name_of
@@ -146,11 +147,14 @@ class RemoteCalls:
     # Outgoing calls
 
     def met(self, node_id: str, incarnation: int) -> None:
-        """Record another agent's latest incarnation (start number), as seen in its heartbeat."""
+        """Record how many times another agent has started (`incarnation`), as reported in its heartbeat."""
         self._incarnations[node_id] = max(incarnation, self._incarnations.get(node_id, 0))
 
     def led_by(self, node_id: str) -> None:
-        """Set the current leader, or "" for none. Calls to the previous leader are abandoned after GRACE_SECONDS."""
+        """Set the node ID of the current leader, or "" if there is no leader.
+
+        Once a new leader is known, calls to the previous one are abandoned after GRACE_SECONDS.
+        """
         self._leader = node_id
         if node_id and self._waiting:
             asyncio.get_running_loop().call_later(GRACE_SECONDS, self._move)
@@ -163,10 +167,13 @@ class RemoteCalls:
     async def ask(
         self, to: str, method: str, path: str, headers: dict[str, str], body: bytes = b""
     ) -> RpcResponse | None:
-        """Call another agent: the leader, or, for the methods in DIRECT_SECONDS, one specific agent.
+        """Send an RPC to the agent `to`, and return its response.
 
-        Returns None if the leader has changed and the call can safely be retried at the new leader. If the agent exits
-        or the call times out, a read raises NoLeader and any other call OutcomeUnknown. Also raises TooLarge.
+        `to` must be the leader, unless the method is in DIRECT_SECONDS. Returns None if the leader has changed and the
+        call can safely be retried at the new leader.
+
+        If the other agent exits or the call times out, a read raises NoLeader, and any other call raises
+        OutcomeUnknown. Raises TooLarge if the body is too large.
         """
         if len(body) > BODY_BYTES_MAX:
             raise TooLarge("body", f"is larger than {BODY_BYTES_MAX} bytes", "send it to the leader itself")
@@ -254,7 +261,7 @@ class RemoteCalls:
     def asked(self, sender: str, call: Call) -> None:
         """Handle an incoming call.
 
-        A call addressed to an earlier start of this agent is not run, because it may have run already.
+        A call that was meant for this agent before its last restart is not run, because it may have run already.
         """
         key, taken, reads = (sender, call.call_id), self._tracker, call.method in READS
         if call.incarnation not in {0, self._incarnation}:
@@ -371,7 +378,7 @@ class CallTracker:
         return self._replies[key]
 
     def may_be_done(self, key: Key) -> bool:
-        """Whether an unknown write may be a late duplicate of an evicted call, and so must not run."""
+        """Whether this write must not run, because it may have run already and its reply is no longer cached."""
         sender, call_id = key
         return call_id <= self._forgotten.get(sender, "")
 
@@ -403,7 +410,10 @@ class CallTracker:
             self.forget(oldest.key)
 
     def forget(self, key: Key) -> None:
-        """Reject all later duplicates of this write, and of older writes that are not cached."""
+        """Record that this write has no cached reply, so that a duplicate of it is rejected instead of run.
+
+        The same then applies to all older writes from the same sender that are not cached.
+        """
         sender, call_id = key
         self._forgotten[sender] = max(call_id, self._forgotten.get(sender, ""))
 

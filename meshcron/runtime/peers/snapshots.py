@@ -1,4 +1,7 @@
-"""Transfers a snapshot of the catalog to an agent that is too far behind the log. The receiver requests each chunk."""
+"""Transfers a snapshot of the replicated state to an agent that is too far behind to catch up from the log.
+
+The receiver requests one chunk at a time.
+"""
 
 from __future__ import annotations
 
@@ -111,10 +114,10 @@ class Snapshots:
         self._send_chunk(to)
 
     def wanted(self, sender: str, message: SnapshotWanted) -> None:
-        """Handle a request for the next chunk. A request after the last chunk completes the transfer.
+        """Send the next chunk that the receiver requests, or complete the transfer if it has the last one.
 
-        A repeated request for the current chunk is ignored, because that chunk is in transit. Each extra response would
-        start one more stream of duplicates.
+        A repeated request for the current chunk is ignored, because that chunk is in transit. If it were sent again,
+        the receiver would respond to both copies, and every later chunk would be sent twice.
         """
         one = self._sending.get(sender)
         if one is None or message.index != one.index:
@@ -183,11 +186,12 @@ class Snapshots:
     # Receiving
 
     def chunk(self, sender: str, message: SnapshotChunk) -> None:
-        """Receive a chunk. The core is notified when the snapshot is complete, and checks the sender then.
+        """Store a received chunk, and request the next one.
 
-        A duplicate is acknowledged and changes nothing. If the sender restarts a snapshot, it begins at the first
-        chunk, and only the contents show the difference. So a chunk that differs replaces the stored chunk and all
-        after it.
+        When the snapshot is complete, the core gets a SnapshotArrived event and checks the sender.
+
+        A duplicate chunk is acknowledged and changes nothing. But a chunk that has a known number and other content
+        means that the sender has started over. It replaces the stored chunk, and all later chunks are discarded.
         """
         if len(message.payload) != 1:
             return
@@ -221,15 +225,17 @@ class Snapshots:
         self._handle(SnapshotArrived(arriving.sender, arriving.term, index, term, crc, catalog))
 
     def take(self) -> tuple[Chunk, ...]:
-        """Return the chunks of the received snapshot for the writer, and drop this reference, because they are as large
-        as the catalog."""
+        """Return the chunks of the completely received snapshot, and forget them here to free their memory."""
         whole, self._whole = self._whole, None
         assert whole is not None, "no snapshot has arrived"
         return tuple(whole.chunks)
 
 
 def catalog_of(found: list[KeyedRow]) -> Loaded:
-    """Convert a snapshot's rows to a Loaded. A snapshot has no log, no ballot and no rows of the runner."""
+    """Sort the rows of a snapshot into a `Loaded`, the structure in which an agent loads its state at startup.
+
+    The parts that a snapshot lacks are left empty: the log, the Raft term and vote, and the job runner's local records.
+    """
     return Loaded(
         ballot=BallotRow(0, ""),
         log=[],

@@ -1,7 +1,8 @@
 """The data directory. It belongs to one agent, is locked by one process, and must not be copied or moved.
 
-`node.json` contains the agent's identity. An identity is never overwritten: adopting a directory keeps the old file.
-`node.json` also records whether the agent has ever completed a start. From then on, a missing file counts as damage.
+`node.json` contains the agent's identity. An identity is never overwritten: if a copied directory gets a new one
+("adoption"), the old file is kept. `node.json` also records whether the agent has ever completed a start. After that
+start, a missing file counts as damage.
 """
 
 from __future__ import annotations
@@ -78,7 +79,7 @@ class _NodeFile(Struct, frozen=True, kw_only=True):
 
 
 class _Format(Struct):
-    """The part of node.json that every version can read."""
+    """The `format` field of node.json. It is decoded first, to recognize a file that a newer version wrote."""
 
     format: int
 
@@ -133,14 +134,17 @@ class DataDirectory:
         return renamed
 
     def is_copy(self) -> bool:
-        """Whether the directory was copied or moved here, or has a copy in use. Raises StartRefused."""
+        """Whether the directory was copied or moved here, or another agent is known to run on a copy of it.
+
+        Raises StartRefused.
+        """
         kept = self._read()
         return kept is not None and bool(self._moved(kept.place) or (self.path / COPY_FILE).exists())
 
     def original_identity(self) -> Identity:
-        """Return the identity in node.json, even in a copied directory.
+        """Return the identity in node.json without checking whether the directory was copied or moved.
 
-        No agent may run with it. Raises StartRefused.
+        Use the result only to read the directory, never to run an agent. Raises StartRefused.
         """
         kept = self._read()
         if kept is None:
@@ -163,9 +167,9 @@ class DataDirectory:
         return kept.identity.node_id if kept else ""
 
     def has_started(self) -> bool:
-        """Whether this agent has ever completed a start, so that other agents may rely on its votes.
+        """Whether this agent has ever completed a start. If so, other agents may rely on the votes that it has stored.
 
-        False if only an older version has started it. Raises StartRefused.
+        Returns False if only older versions, which did not record this, have used the directory. Raises StartRefused.
         """
         kept = self._read()
         return kept is not None and kept.started is True
@@ -180,9 +184,9 @@ class DataDirectory:
             self._replace(msgspec.structs.replace(kept, started=True))
 
     def rename(self, identity: Identity) -> Identity:
-        """Replace the identity after an adoption or a salvage.
+        """Give the agent a new identity, because its directory was copied here or its database was salvaged.
 
-        The old file is kept as node.json.old-N. Raises StartRefused.
+        The old node.json is kept as node.json.old-N. Raises StartRefused.
         """
         kept = next(name for n in count(1) if not (name := self.path / f"{NODE_FILE}.old-{n}").exists())
         try:

@@ -1,8 +1,11 @@
-"""The file `hard_state`: the start number, the Raft term and vote, and how much the database is known to contain.
+"""The file `hard_state`, a small record outside the database that reveals whether the database has lost data.
 
-The file has two slots, each with a CRC and in its own block, so an interrupted write corrupts only one. It is written
-after the database. So a database that is behind this file was rolled back or damaged, while a database that is ahead of
-it is normal after a crash.
+It contains the number of times the agent has started, the Raft term and vote, and how far the database has been
+written. The file is written after the database. So a database that is behind this file was rolled back or damaged,
+while a database that is ahead is normal after a crash.
+
+The file has two slots that are written in turn. Each has a CRC and its own disk block, so an interrupted write corrupts
+only one.
 """
 
 from __future__ import annotations
@@ -97,7 +100,10 @@ class HardStateFile:
         self.state = state
 
     def write_both(self, state: HardState) -> None:
-        """Write `state` into both slots. The start number needs this, because no other file has it."""
+        """Write `state` into both slots, so that it survives damage to either one.
+
+        This is needed when the count of starts changes, because no other file stores that count.
+        """
         for _ in range(SLOTS):
             self.write(state)
 
@@ -120,7 +126,7 @@ class HardStateFile:
 
 
 class _Format(Struct):
-    """The part of a payload that every version can read."""
+    """The `format` field of a slot's payload. It is decoded first, to recognize a file that a newer version wrote."""
 
     format: int
 

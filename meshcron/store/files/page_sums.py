@@ -51,9 +51,9 @@ class PageSums:
         self._sums = array("I", struct.unpack(f"<{count}I", body))
 
     def record(self, pages: Iterable[tuple[int, bytes]], reach: WalPosition) -> None:
-        """Update the checksums from (page number, content) pairs, which cover the WAL up to `reach`.
+        """Update the checksums in memory from (page number, content) pairs. Page numbers start at 1.
 
-        Page numbers start at 1.
+        `reach` is the position in the WAL up to which the pages were read.
         """
         self.reach = reach
         for number, image in pages:
@@ -70,10 +70,10 @@ class PageSums:
         replace_whole(self._path, head + _CRC.pack(zlib.crc32(body, zlib.crc32(head))) + body)
 
     def wrong_pages(self, database: Path, hidden: Container[int]) -> list[int]:
-        """Return the numbers of the pages that do not match their checksum, except those in `hidden`, which the WAL
-        supersedes.
+        """Return the numbers of the database pages that do not match their checksum.
 
-        This takes 2 us per page, or 0.15 s for a cached database of 270 MB. Raises OSError.
+        Pages in `hidden` are left out, because the WAL has a newer version of them. The check takes 2 us per page, or
+        0.15 s for a cached database of 270 MB. Raises OSError.
         """
         return [number for number in self._differing(database) if number not in hidden]
 

@@ -1,8 +1,10 @@
-"""Parses SQLite's write-ahead log (WAL): its durable content at startup, and its commit position while the agent runs.
+"""Parses SQLite's write-ahead log (WAL), to check it at startup and to find the last commit while the agent runs.
 
-SQLite stops at the first bad frame: one flipped bit silently drops every later commit. So `scan` reads the file before
-SQLite does. Each commit is on disk before the next one begins. So a bad frame followed by a later transaction is
-damage, while a bad frame in the last transaction is a write that a crash interrupted.
+The WAL is a sequence of frames, each with one database page. SQLite stops reading at the first bad frame, so one
+flipped bit silently drops every later commit. That is why `scan` reads the file before SQLite does.
+
+Each commit is on disk before the next one begins. So a bad frame in the last transaction is only a write that a crash
+interrupted. A bad frame in an earlier transaction is damage.
 
 Formats: https://www.sqlite.org/fileformat2.html#walformat, https://www.sqlite.org/walformat.html.
 """
@@ -160,9 +162,10 @@ def _scan_frames(file: BinaryIO, header: WalHeader) -> WalScan:
 
 
 def _later_transaction(rest: Iterable[bytes], header: WalHeader, bad: int) -> str:
-    """Describe the damage if a later transaction of the same WAL generation follows the bad frame. Otherwise return "".
+    """Return a description of the damage if another transaction follows the one with the bad frame, otherwise "".
 
-    A transaction that was rolled back also leaves frames of this generation, but no commit.
+    Frames left from before the WAL was last restarted have other salts, and are ignored. Frames left by a rolled-back
+    transaction do not count either, because they contain no commit.
     """
     ends = False
     for number, frame in enumerate(rest, start=bad + 1):
@@ -189,9 +192,10 @@ def _checksum(words: tuple[int, ...], before: tuple[int, int]) -> tuple[int, int
 
 
 class WalPosition(Struct, frozen=True):
-    """The position of the last commit in the WAL: its generation (salts) and frame count.
+    """The position of the last commit in the WAL.
 
-    Both are empty for an empty WAL.
+    `salts` is a value in the WAL header that SQLite changes whenever it restarts the file. `frames` counts the frames
+    committed since then. An empty WAL has no salts and 0 frames.
     """
 
     salts: bytes = b""
@@ -199,11 +203,13 @@ class WalPosition(Struct, frozen=True):
 
 
 class WalIndex:
-    """Reads SQLite's WAL index (the `-shm` file), which the writer checks after each commit.
+    """Reads the position of the last commit from SQLite's WAL index (the `-shm` file).
 
-    The file is memory-mapped, because a system call releases the GIL, and a busy event loop returns it up to 0.5 ms
-    later. Call `close` only after every database connection is closed: closing any descriptor of the file drops
-    SQLite's locks on it.
+    The writer thread does this after each commit, so the file is memory-mapped. A system call would release the GIL,
+    and getting it back from a busy event loop takes up to 0.5 ms.
+
+    Call `close` only after every database connection is closed: closing any descriptor of the file drops SQLite's locks
+    on it.
     """
 
     def __init__(self, path: Path) -> None:
