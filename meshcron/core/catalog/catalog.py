@@ -1,7 +1,7 @@
 """The replicated state machine: applies each committed entry to the cluster state, and returns the rows to persist.
 
-It uses no clock, random numbers or schedules: the entry contains every input. The entry's preconditions are checked
-again. If they no longer hold, nothing changes and the leader decides again.
+Applying is deterministic. It uses no clock, random numbers or schedules, because the entry contains every input. Each
+entry's preconditions are checked again. If they no longer hold, nothing changes and the leader decides again.
 """
 
 from __future__ import annotations
@@ -189,7 +189,7 @@ LABELS = {
 
 
 def reason_label(reason: str) -> str:
-    """Return the metric label for the reason of a skipped tick."""
+    """Return the metric label for the reason why a run was skipped."""
     code = reason_of(reason)
     return LABELS.get(code, code.name.lower())
 

@@ -39,9 +39,9 @@ class Children:
                 self._trigger_child(child, state.job, final, cluster_us, failed=failed)
 
     def _mark_run_failed(self, run_id: str) -> None:
-        """Mark the other open executions of a run with `run_failed`.
+        """Set `run_failed` on the unfinished executions of a run, so that the last one knows that the run has failed.
 
-        Once per entry is enough, because an entry that finishes executions never opens any.
+        This is done only once per log entry. An entry that finishes executions never creates any, so none is missed.
         """
         if run_id in self._fold.marked_failed:
             return
@@ -77,8 +77,8 @@ class Children:
 def _parent_env(parent: Job, final: Execution, *, failed: bool) -> dict[str, str]:
     """Return the environment variables that describe the parent's run to a child job.
 
-    The exit code is empty if the run failed in an execution other than the last one, because that code is no longer
-    known.
+    `final` is the parent's last execution to finish. If `final` succeeded but the run failed on another machine, the
+    exit code is left empty, because the failing code is no longer known.
     """
     elsewhere = failed and final.status is Status.SUCCESS
     code = "" if elsewhere or final.exit_code is None else str(final.exit_code)

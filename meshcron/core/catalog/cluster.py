@@ -43,7 +43,7 @@ class Cluster:
         return None
 
     def dissolve(self, entry: entries.Dissolve) -> object:
-        """Mark the cluster as dissolved, so that its members join another one. Raises DecideAgain if it is already in
+        """Mark an unused cluster as dissolved, so that its members join another one. Raises DecideAgain if it is in
         use."""
         if not self._state.unused:
             raise DecideAgain("the cluster is in use")
@@ -73,8 +73,10 @@ class Cluster:
         return self._outcomes.results(entries.Results(self._state.clock[0], items))
 
     def _alone(self, member: Member) -> None:
-        """Make `member` the only voter, and remove the other possible replicas. Workers stay: they have no log to
-        diverge."""
+        """Make `member` the only voter, and remove all other members that may hold a copy of the log.
+
+        Workers stay members. They hold no log, so they cannot disagree with the recovered one.
+        """
         old = self._state.member_of(member.node_id)
         number, started = (old.number, old.started) if old else (self._state.last_number + 1, 0)
         member = replace(member, number=number, started=started)
@@ -90,8 +92,10 @@ class Cluster:
         self._fold.roster_changed()
 
     def _lose_pending(self, row: PendingRow) -> None:
-        """Record a pending run as lost. It may have been launched in the lost part of the log, so its result is
-        unknown."""
+        """Record a pending run as lost during a recovery.
+
+        Log entries that did not survive may have launched the run, so its result is unknown.
+        """
         self._fold.drop_pending(row.key)
         state = self._state.jobs.get(row.uid)
         if state is None:
@@ -149,7 +153,7 @@ class Cluster:
         return self._store(replace(invitation, used_by=(*invitation.used_by, entry.use)).resource)
 
     def _drop_invitations(self, expired_by_wall_us: int | None = None) -> None:
-        """Remove the invitations that have expired by this time, or all of them."""
+        """Remove the invitations that have expired by `expired_by_wall_us`. If that is None, remove all invitations."""
         for (kind, name), one in sorted(self._state.resources.items()):
             if kind != "invitation":
                 continue
@@ -172,7 +176,8 @@ class Cluster:
         return resource
 
     def clock_step(self, entry: entries.ClockStep) -> object:
-        """Apply a jump of the wall clock. A backward jump starts a new clock epoch."""
+        """Record a jump of the wall clock. A backward jump increments `State.epoch`, so that job schedules are
+        reset."""
         backward = entry.to_offset_us < entry.from_offset_us
         self._state.clock = entry.cluster_us, entry.wall_us, entry.to_offset_us, self._state.epoch + backward
         self._fold.write_clock()

@@ -34,7 +34,7 @@ class Applied(Struct):
     stopping: list[Execution] = []
     closed: list[Execution] = []
     touched: set[int] = set()
-    """The uids of the jobs whose next tick, open runs or pending runs may have changed."""
+    """The uids of the jobs whose next scheduled time, unfinished runs or pending runs may have changed."""
     notified: bool = False
     """True if the notification queues have changed."""
 
@@ -94,8 +94,7 @@ class Fold:
         self.ended, self.stored = [], 0
 
     def execution_number(self) -> int:
-        """Allocate the `index` of a new execution. It is at least the entry's log index, so it sorts after all earlier
-        ones."""
+        """Allocate the sequence number (`index`) of a new execution, which sorts after those of earlier log entries."""
         if self.state.protocol < OWN_NUMBERS:
             return self.index
         self.state.last_execution = max(self.state.last_execution + 1, self.index)
@@ -145,10 +144,12 @@ class Fold:
         owed_key: str = "",
         index: int = 0,
     ) -> None:
-        """Store a final record for a range of ticks that did not run, at all or on the agent `node_id`.
+        """Store one history record for the `count` runs between two times that did not take place.
 
-        `owed_key` identifies the pending run that the record resolves. It keeps ids unique when one entry resolves
-        several retries of a run on the same agent. `index` identifies an existing record to extend.
+        With `node_id`, the record concerns only that agent. With `index`, it extends that existing record.
+
+        If the skipped run was pending, `owed_key` is its key. The key becomes part of the record's id, which keeps ids
+        unique when one entry skips several retries of a run on the same agent.
         """
         state.recorded += not index
         index = index or self.execution_number()
@@ -202,10 +203,11 @@ class Fold:
             self.rows += self.state.locks.release(ended, lambda run_id: running.get(run_id) or retrying.get(run_id))
 
     def next_id(self, run_id: str, node_id: str, attempt: int, before: str) -> str:
-        """Return the execution id of the attempt that follows the execution `before`.
+        """Return the execution id for a retry. `before` is the id of the previous attempt.
 
-        Retries from two agents can end up on the same agent. So once an attempt has moved to another agent, its id and
-        all later ids also hash the previous id. Otherwise two attempts on one agent could share an id.
+        An id is normally a hash of the run, the agent and the attempt number. But retries from two agents can move to
+        the same agent, and would then share an id. So once a retry has moved, its id and all later ids also hash the
+        previous id.
         """
         cluster = self.state.cluster
         if before == execution_id(cluster, run_id, node_id, attempt - 1):
@@ -213,7 +215,10 @@ class Fold:
         return execution_id(cluster, f"{run_id}|retry|{before}", node_id, attempt)
 
     def ask_stop(self, execution: Execution, *, kill: bool, reason: str = "") -> None:
-        """Mark an open execution as to be cancelled or killed. `reason` is its skip reason if it has not started."""
+        """Request that an unfinished execution be cancelled, or with `kill`, be killed even if it is running.
+
+        `reason` is recorded as the skip reason if the execution has not started.
+        """
         wanted = "kill" if kill or execution.stop == "kill" else "leave"
         asked = replace(execution, stop=wanted, reason=reason or execution.reason)
         self.state.add_open(asked)
@@ -248,8 +253,10 @@ class Fold:
         state.last_status = final.status.value
 
     def count_failed(self, state: JobState, retry: PendingRow) -> None:
-        """Count a run as failed because its retry will not happen. A late result of a lost attempt may still undo
-        this."""
+        """Count a run as failed because its retry will not happen.
+
+        If the previous attempt was lost and its real result arrives later, that result may still correct the count.
+        """
         state.error_count += 1
         state.last_status = Status.FAILED.value
         late = self.state.owed.get(f"late|{retry.key.removeprefix('retry|')}")

@@ -103,7 +103,8 @@ class Members:
     def _replace_silent(self, old: Member, entry: entries.MemberPut) -> None:
         """Free the name of an offline member for a new agent, by removing the member.
 
-        A voter is only renamed for now. It is removed after a learner has replaced it as a voter (`roster`).
+        If the member is a voter, it is only renamed for now. It is removed after another member has taken over its
+        vote.
         """
         if entry.replaces != old.number:
             raise Conflict("name", f"a machine named {old.name!r} already exists", "choose another name with --name")
@@ -182,7 +183,10 @@ class Members:
         self._outcomes.results(entries.Results(cluster_us, items))
 
     def roster(self, entry: entries.Roster) -> object:
-        """Set the voters. A member whose name was taken by a new agent is marked as leaving once it loses its vote."""
+        """Replace the set of voters.
+
+        If a member loses its vote and a new agent has already taken its name, the member is also marked as leaving.
+        """
         for number, member in self._state.members.items():
             votes = member.node_id in entry.voters
             if votes != member.voter:

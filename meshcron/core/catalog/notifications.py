@@ -30,7 +30,7 @@ WHOLE_RUNS = 4
 """The first protocol version in which pings, successes, recoveries and summaries use the result of the whole run."""
 
 REMINDERS = 4
-"""The first protocol version that reports a missed tick only once it is due, and NO_MACHINE reasons only once a day."""
+"""The first protocol version that reports a missed run only once it is due, and NO_MACHINE reasons only once a day."""
 
 NO_MACHINE = frozenset({Reason.NO_MATCHING_AGENT, Reason.NOT_A_MEMBER})
 """The skip reasons that persist until the job or the cluster is changed."""
@@ -45,14 +45,18 @@ def _failures_needed(job: Job) -> int:
 
 
 def _succeeded(track: Track, event_types: list[EventType], now_us: int) -> tuple[Track, list[EventType]]:
-    """Update a job's notification state after a successful run, and add `recovery` to the events if a failure was
-    reported."""
+    """Return a job's notification state after a successful run, and the events to report.
+
+    The events are `event_types`, preceded by `recovery` if a failure was reported earlier.
+    """
     return track.after_success(now_us), ["recovery", *event_types] if track.is_told else event_types
 
 
 def _ping_of(decisive: Execution, track: Track, job: Job) -> EventType | None:
-    """Return the event that a ping receiver gets for a run; None if the run was killed or has not failed often
-    enough."""
+    """Return the event to send to a `ping` receiver for a run whose result is that of the execution `decisive`.
+
+    Returns None if the run was killed, or if the job has not yet failed `notify.after` times in a row.
+    """
     if decisive.status is Status.SUCCESS:
         return "success"
     if problem_of(decisive, WHOLE_RUNS) == "missed":
@@ -118,7 +122,7 @@ class Notifications:
     # Results of whole runs
 
     def _run_ended(self, result: Result, now_us: int) -> None:
-        """Report the result of a run to ping receivers, and count it for daily summaries."""
+        """Send the result of a run to the receivers of kind `ping`, and count the run for daily summaries."""
         job, final = result.about.job, result.about.final
         subscriptions, outcome = list(subscriptions_of(self._state.receivers, job.job)), outcome_of(final)
         if outcome is Status.SUCCESS and not result.has_just_ended:
@@ -135,7 +139,7 @@ class Notifications:
                 self._add(one, self._notice(result.about, occasion, track, now_us), now_us)
 
     def _by_execution(self, subscriptions: list[Subscription]) -> list[Subscription]:
-        """Filter the subscriptions down to those that are notified of individual executions."""
+        """Return the subscriptions that are notified of each execution, and not only of the result of the whole run."""
         return [one for one in subscriptions if self._state.protocol < WHOLE_RUNS or not is_unbatched(one.receiver)]
 
     # Individual executions

@@ -1,7 +1,7 @@
 """Keeps runs pending for offline machines, until the machine is back or the job's `start_deadline` has passed.
 
-Such a run is stored as a PendingRow, and users see it as an armed execution with a reason. It does not count as an open
-execution, so it blocks no other machine, child job or later tick. Since protocol 3.
+Such a run is stored as a PendingRow. Users see it as an execution that has not started, with a reason. It does not
+count as an unfinished execution, so it blocks no other machine, child job or later run. Since protocol 3.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ WAITING_MAX = 50_000
 bytes."""
 
 TICKS_MAX = 100
-"""The maximum number of ticks of one job that wait for one machine, with `catch_up: all`."""
+"""The maximum number of runs of one job that wait for one machine, with `catch_up: all`."""
 
 CATCH_UP_TRIGGERS: frozenset[Trigger] = frozenset({"schedule", "catch_up", "parent"})
 """The triggers whose runs are caught up when a machine returns. Manual runs are excluded: the user sees that the
@@ -39,10 +39,10 @@ TOO_MANY_TICKS = f"agent down, and {TICKS_MAX} later runs wait for it"
 
 
 def may_move(state: JobState, row: PendingRow) -> bool:
-    """Whether a waiting run may move to any matching machine, because its job runs on only one machine.
+    """Whether a run that waits for an offline machine may start on another matching machine instead.
 
-    This is false if the job was edited since: it may have targeted more machines, and one of them may have run it
-    already.
+    The job must run on only one machine, and must not have been edited while the run waited. Before an edit the job may
+    have targeted more machines, and one of them may have done this run already.
     """
     return lowest_count(state.job.tags) == 1 and json.loads(row.env)[3] == state.revision
 
@@ -85,13 +85,17 @@ class OfflineRunStore:
         self._add_pending(state, execution)
 
     def _counts_from(self, trigger: Trigger, scheduled_wall_us: int, due_cluster_us: int) -> int:
-        """Return the cluster time from which `start_deadline` is measured: the tick, or the due time of a child job's
-        run."""
+        """Return the cluster time from which `start_deadline` is measured.
+
+        This is the run's scheduled time or, for a child job, the time at which the run became due.
+        """
         return due_cluster_us if trigger == "parent" else scheduled_wall_us - self._state.clock[2]
 
     def _add_pending(self, state: JobState, execution: Execution) -> None:
-        """Store an execution as pending for its machine, or skip it if a later run is pending or the limit is
-        reached."""
+        """Store an execution as waiting for its offline machine.
+
+        It is skipped instead if a newer waiting run replaces it, or if WAITING_MAX runs are already waiting.
+        """
         since_us = self.replace_older(
             state, execution.node_id, execution.scheduled_wall_us, down_until_us=execution.due_cluster_us
         )
@@ -116,11 +120,13 @@ class OfflineRunStore:
             self._fold.rows.append(ExecutionRow(waiting_execution(self._state, row)))
 
     def replace_older(self, state: JobState, node_id: str, scheduled_wall_us: int, *, down_until_us: int = 0) -> int:
-        """Skip a job's older pending runs on a machine when a newer run arrives, keeping as many as `catch_up` allows.
+        """Skip the older runs of a job that wait for a machine, keeping as many as the job's `catch_up` allows.
 
-        `down_until_us` is set if the machine is still offline at that time. Returns since when the machine has missed
-        runs; 0 = since now. Once per `start_deadline`, a run is recorded as past its deadline. Otherwise a job that
-        runs more often than that would never trigger a notification.
+        Call this when a newer run is scheduled. If the machine is still offline, pass that run's due time as
+        `down_until_us`. Returns the cluster time since which the machine has been missing runs, or 0 to count from now.
+
+        Each time the machine has been missing runs for a whole `start_deadline`, one run is recorded as too late and
+        not as replaced. Otherwise a frequent job would always be replaced first, and never trigger a notification.
         """
         older = [row for row in self._waiting(state, node_id) if row.scheduled_wall_us < scheduled_wall_us]
         keep, reason = (TICKS_MAX - 1, TOO_MANY_TICKS) if state.job.catch_up == "all" else (0, REPLACED)
@@ -167,10 +173,11 @@ class OfflineRunStore:
         self._fold.rows += self._state.locks.take(state.uid, state.job, execution.run_id)
 
     def record(self, state: JobState, final: Execution, item: ResultItem, cluster_us: int) -> Execution | None:
-        """Store the record of a finished execution and return it, or return None if a catch-up attempt is now pending.
+        """Store the record of a finished execution, and return the execution as stored.
 
-        An execution that never started because its machine was offline gets another attempt, which waits for the
-        machine. If no attempt is allowed, the record says why.
+        If the execution never started because its machine was offline, it gets another attempt that waits for the
+        machine, and None is returned. If it is too late for another attempt, or a newer run replaces it, the stored
+        reason says so.
         """
         why, due_us = "", self._counts_from(final.trigger, final.scheduled_wall_us, final.due_cluster_us)
         never_started = final.status is Status.SKIPPED and item.reason in (AGENT_WAS_AWAY, ORDER_TOO_LATE)

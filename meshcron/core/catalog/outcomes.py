@@ -112,7 +112,8 @@ class LostExecutions:
     def expect(self, lost: Execution, *, counted: bool) -> None:
         """Track a lost execution, so that its record can be corrected if its agent returns with the result.
 
-        `counted` says whether the loss was added to the job's error count. It is stored in the row's `attempt`.
+        `counted` says whether the loss was added to the job's error count. The tracking row stores this flag in its
+        `attempt` field.
         """
         if len(self._state.late) >= LATE_MAX:
             self._fold.drop_pending(self._state.late[0][1])
@@ -123,9 +124,10 @@ class LostExecutions:
         )
 
     def came(self, item: ResultItem, states: dict[int, JobState], cluster_us: int) -> None:
-        """Correct the record of a lost execution with its late result.
+        """Correct the record of a lost execution when its real result arrives late.
 
-        No retry follows, because that was decided when the execution was lost. A late success cancels a pending rerun.
+        A late failure starts no retry, because retrying was already decided when the execution was lost. A late success
+        cancels a pending rerun.
         """
         row = self._state.owed.get(f"late|{item.execution_id}")
         lost = _execution_decoder.decode(row.env) if row is not None else None
@@ -209,7 +211,7 @@ def finished(execution: Execution, item: ResultItem) -> Execution | None:
 
 
 RERUNS_MAX = 10
-"""The maximum number of reruns of one tick with `on_lost: rerun`, so that a job that kills its agent does not loop."""
+"""The maximum number of reruns of one run with `on_lost: rerun`, so that a job that kills its agent does not loop."""
 
 RETRY_DELAY_MAX_US = 30 * 86_400 * SECOND_US
 """The maximum delay before a retry: 30 days."""
@@ -222,8 +224,10 @@ class Retries:
         self._fold = fold
 
     def decide(self, state: JobState, final: Execution, cluster_us: int) -> bool:
-        """Schedule a retry if one is due, and return whether it is: after a failure within `retries`, or with `on_lost:
-        rerun`."""
+        """Schedule a retry of a finished execution if its job calls for one. Returns True if a retry was scheduled.
+
+        A failed execution is retried up to `retries` times. A lost one is retried if the job has `on_lost: rerun`.
+        """
         job = state.job
         failed = final.status in {Status.FAILED, Status.TIMEOUT} and final.attempt <= job.retries
         rerun = final.status is Status.LOST and job.on_lost == "rerun" and final.attempt <= RERUNS_MAX

@@ -14,7 +14,7 @@ from meshcron.formats import entries
 from meshcron.formats.rows import Drop, MetaRow
 
 PAUSES_MAX = 100
-"""The maximum number of past pauses kept until the leader has processed their ticks, which takes a second or two."""
+"""The maximum number of past pauses kept until the leader has skipped their runs, which takes a second or two."""
 
 TAGS_MAX = 1000
 """The maximum number of tags that can be paused at the same time."""
@@ -23,7 +23,7 @@ REMEMBERED_US = HOUR_US
 """How long the pause of a tag is kept after it has ended."""
 
 FAR_WALL_US = 1 << 62
-"""A time later than any tick."""
+"""A time later than any scheduled time."""
 
 PROTOCOL = 3
 """The first protocol version that records the user and the expiry of a pause. Before it, the rows match older
@@ -31,10 +31,10 @@ agents'."""
 
 
 class Pauses:
-    """Applies Pause entries.
+    """Applies the log entries that pause or resume scheduling.
 
-    A cluster pause is a flag that one entry sets and another clears. A tag pause is a time range, which is checked when
-    a tick is scheduled.
+    A pause of the whole cluster is a flag that one entry sets and another clears. A pause of the machines with a tag is
+    stored as a time range, which is checked whenever a run is scheduled.
     """
 
     def __init__(self, fold: Fold) -> None:
@@ -113,7 +113,7 @@ class Pauses:
             self._write_pauses()
 
     def _undecided_pauses(self) -> tuple[tuple[int, int], ...]:
-        """Return the past pauses that still cover ticks which the leader has not processed."""
+        """Return the past pauses that are still needed, because the leader has not yet skipped all runs due in them."""
         if not self._state.pauses:
             return ()
         first = min((job.next_wall_us for job in self._state.jobs.values() if job.next_wall_us), default=FAR_WALL_US)

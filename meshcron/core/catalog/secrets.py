@@ -18,8 +18,10 @@ _stored = msgspec.json.Decoder(StoredSecret)
 
 
 def sealed_for(job: Job, resources: Resources) -> tuple[SealedSecret, ...]:
-    """Return a job's encrypted secrets, to be sent to its agents. A deleted secret is empty, which makes the run
-    fail."""
+    """Return a job's encrypted secrets, to be sent to its agents.
+
+    A secret that has been deleted is returned with an empty value, which makes the run fail.
+    """
     found = []
     for name, form in sorted((job.secrets or {}).items()):
         resource = resources.get(("secret", name))

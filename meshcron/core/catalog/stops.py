@@ -1,4 +1,4 @@
-"""Stops armed and running executions, and cancels pending runs."""
+"""Stops executions, whether they have started or not, and cancels pending runs."""
 
 from __future__ import annotations
 

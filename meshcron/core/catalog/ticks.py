@@ -1,4 +1,4 @@
-"""Applies the leader's scheduling decisions: launch, skip or queue a run, or reset a job's schedule cursor."""
+"""Applies the leader's scheduling decisions: launch, skip or queue a run, or reset a job's position in its schedule."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from meshcron.formats.rows import ExecutionRow, PendingRow
 
 
 class Ticks:
-    """Applies scheduling entries: rechecks their preconditions, then creates executions or skip records."""
+    """Applies scheduling entries: rechecks their preconditions, then creates executions or records of skipped runs."""
 
     def __init__(self, fold: Fold, away: OfflineRunStore) -> None:
         self._fold = fold
@@ -26,7 +26,7 @@ class Ticks:
         self._state = fold.state
 
     def intents(self, entry: entries.Intents) -> object:
-        """Create the executions of each intent whose preconditions still hold."""
+        """Apply the leader's decisions to launch runs: create the executions of each decision that is still valid."""
         self._fold.clock(entry.cluster_us, entry.wall_us, entry.wall_offset_us)
         outcome: object = DecideAgain("the job changed meanwhile")
         for item in entry.items:
@@ -47,7 +47,7 @@ class Ticks:
         return outcome
 
     def _holds(self, state: JobState, item: Intent) -> bool:
-        """Whether the preconditions under which the leader created this intent still hold."""
+        """Whether the leader's decision to launch a run (`item`) is still valid in the current state."""
         if item.owed_key and item.owed_key not in self._state.owed:
             return False
         if item.next_wall_us != UNCHANGED and not self._tick_holds(state, item.revision, item.epoch, item.tick_wall_us):
@@ -118,7 +118,7 @@ class Ticks:
             self._fold.count_failed(state, owed)
 
     def _record_down(self, state: JobState, item: Intent, run_id: str, owed: PendingRow | None) -> None:
-        """Store a skip record for each offline or paused target of a run, or a single record if no member matches."""
+        """Record a run as skipped on each of its offline or paused machines, or just once if no machine matches."""
         members = self._state.members
         named = [("agent down", number) for number in item.down] + [(item.reason, number) for number in item.held]
         down = [(reason, members[number].node_id) for reason, number in named if number in members]
@@ -131,7 +131,7 @@ class Ticks:
             )
 
     def _id(self, item: Intent, run_id: str, node_id: str, owed: PendingRow | None) -> str:
-        """Compute the execution id for one target of an intent."""
+        """Return the id of a run's execution on the machine `node_id`."""
         if owed is None or owed.kind != "retry":
             return execution_id(self._state.cluster, run_id, node_id, item.attempt)
         return self._fold.next_id(run_id, node_id, item.attempt, owed.key.removeprefix("retry|"))
@@ -191,8 +191,10 @@ class Ticks:
         return JobResponse(self._state.view(state), run_id=run_id)
 
     def _wanted_since(self, entry: entries.Queued) -> int:
-        """Return the cluster time since which a queued run has waited for its lock, for FIFO ordering; 0 for other
-        kinds."""
+        """Return the cluster time at which a run began to wait for its lock, or 0 if it is queued for another reason.
+
+        The run that has waited longest gets the lock first.
+        """
         if entry.kind != "lock":
             return 0
         if entry.owed_key:
@@ -200,7 +202,7 @@ class Ticks:
         return entry.tick_wall_us - self._state.clock[2]
 
     def reseat(self, entry: entries.Reseat) -> object:
-        """Reset the schedule cursors of jobs for a new clock epoch, after the wall clock stepped back."""
+        """Reset the jobs' positions in their schedules after the wall clock was set back."""
         for uid, revision, epoch, cursor_wall_us, next_wall_us in entry.items:
             state = self._state.jobs.get(uid)
             if state is None or state.revision != revision or epoch != self._state.epoch or state.epoch >= epoch:

@@ -21,7 +21,7 @@ from meshcron.errors import MeshcronError, NoLeader, OutcomeUnknown, Preconditio
 from meshcron.formats import entries
 
 RETRY_TIMEOUT_US = 4 * SECOND_US
-"""How long a request may be deferred or retried, while earlier ticks are processed or the state keeps changing."""
+"""How long a request may be deferred or retried, while due runs are processed or the state keeps changing."""
 
 
 class WriteRequest(Struct):
@@ -47,8 +47,7 @@ class WriteRequests:
         """The proposed requests, by the index of the entry whose result is the response."""
         self._again: list[WriteRequest] = []
         self.stepping = False
-        """True while a ClockStep entry is uncommitted. A job stored meanwhile would get a cursor based on the old
-        time."""
+        """True while a ClockStep entry is uncommitted. A job stored meanwhile would be scheduled from the old time."""
 
     def end(self, turn: Turn) -> None:
         """Fail all outstanding requests when the term ends. Those already in the log may or may not take effect."""
@@ -89,7 +88,10 @@ class WriteRequests:
         self._in_log[index] = call
 
     def _check_unchanged(self, command: commands.Command) -> None:
-        """Raise PreconditionFailed if the resource to replace has changed, or if an entry in the log may change it."""
+        """Raise PreconditionFailed if `command` replaces a resource that has changed since the caller read it.
+
+        Also raise it while any resource change is proposed but not applied yet.
+        """
         if not isinstance(command, commands.PutResource) or (old := command.replaces) is None:
             return
         pending = (call.command for call in self._in_log.values())
@@ -122,7 +124,8 @@ class WriteRequests:
     def _respond(self, call: WriteRequest, outcome: object, turn: Turn) -> None:
         """Send the response to a request, and start the job's first run if the request has `run_on_create`.
 
-        An idempotent retry starts the run too, because the leader may have failed between the two steps.
+        A request that is repeated with the same idempotency key also asks for the run, because the previous leader may
+        have failed after storing the job and before starting the run.
         """
         turn.after_writes(Respond(call.call_id, outcome))
         put = call.command

@@ -1,6 +1,7 @@
-"""Sends run orders and stop requests to the agents, and retransmits each until it is acknowledged.
+"""Sends the leader's run requests ("orders") and stop requests to the agents, and resends each until acknowledged.
 
-`lost` gives up on the executions of an unreachable agent. `kill_lost` delivers their kills if the agent returns.
+It also gives up on the executions of an agent that stays unreachable (`lost`). If such an execution was to be killed,
+the kill is sent again when the agent returns (`kill_lost`).
 """
 
 from __future__ import annotations
@@ -79,7 +80,7 @@ _lost_execution = msgspec.json.Decoder(Execution)
 
 
 class Pending(Struct):
-    """A run order or stop request that has not been acknowledged yet."""
+    """A run request or stop request that the agent has not acknowledged yet."""
 
     execution_id: str
     node_id: str
@@ -90,17 +91,17 @@ class Pending(Struct):
 
 
 def order_bytes(order: Order) -> int:
-    """Return an upper bound of an order's size in a message.
+    """Return an upper bound on the size of a run request in a message, in bytes.
 
-    Ten thousand orders can be due in one second, so the common case avoids encoding. `start_id` comes from the agent
-    and may have any length.
+    Ten thousand requests can be due in one second, so the size is estimated, and only `env` is encoded. `start_id` is
+    counted separately, because it comes from the agent and may have any length.
     """
     env_bytes = json_bytes(order.env) if order.env else 0
     return ORDER_BYTES_MAX + env_bytes + ESCAPE_BYTES * len(order.start_id)
 
 
 def topic_of(job: Job) -> str:
-    """Return the topic on which a job's orders are broadcast: its first tag in sorted order, or else `all`."""
+    """Return the topic on which a job's run requests are broadcast: its first tag in sorted order, or else `all`."""
     for key, value in sorted((job.tags or {}).items()):
         if not key.startswith(FACT_PREFIX):
             return tag_topic(key, tag_value(value))
@@ -113,19 +114,22 @@ def tag_topic(key: str, value: str) -> str:
 
 
 def _urgency(execution: Execution) -> int:
-    """Return the sort key for sending orders: armed and stopping executions first, by due time, then running ones."""
+    """Return the sort key for sending requests: executions to be started or stopped come before running ones.
+
+    Within each group, the earliest due time comes first.
+    """
     runs = execution.status is Status.RUNNING and not execution.stop
     return execution.due_cluster_us + (LAST_US if runs else 0)
 
 
 class Dispatch:
-    """Sends run orders and stop requests, and retransmits them until they are acknowledged.
+    """Sends run requests and stop requests to the agents, and retransmits them until they are acknowledged.
 
-    The state lasts for one term. The next leader sends everything again.
+    An instance lasts for one leader term. The next leader sends everything again.
     """
 
     def __init__(self, shared: Shared, start_of: Callable[[str], str]) -> None:
-        """`start_of` returns the id of an agent's latest known incarnation, given its node id; "" = unknown."""
+        """`start_of` maps an agent's node id to the id of its latest known start, or to "" if that is unknown."""
         self._start_of = start_of
         self._node_id = shared.settings.node_id
         self._lost_us = shared.settings.timing.lost_us
@@ -143,11 +147,11 @@ class Dispatch:
         running."""
 
     def lead(self, fence: Fence, turn: Turn) -> None:
-        """Resend the orders of all open executions at the start of a term. This is safe because agents deduplicate by
-        id.
+        """At the start of a leader term, resend the requests for all unfinished executions.
 
-        The orders go out in batches, one per turn: armed executions first, by due time, then running ones, which agents
-        merely confirm.
+        This is safe because agents deduplicate by id. The requests go out in batches, most urgent first. Running
+        executions come last, because agents merely confirm them. `fence` identifies this term in every message, so that
+        agents can reject an outdated leader.
         """
         self._fence = fence
         self._pending.clear()
@@ -160,9 +164,9 @@ class Dispatch:
     # Committed changes
 
     def opened(self, executions: list[Execution], turn: Turn) -> None:
-        """Send the orders of executions whose intent was just committed.
+        """Send the run requests for executions that were just committed to the log.
 
-        Orders for several agents are broadcast on the topic of the job's tag, and retransmitted directly to each agent
+        Requests for several agents are broadcast on the topic of the job's tag. They are resent directly to each agent
         that does not acknowledge them.
         """
         wanted = [execution for execution in executions if not execution.stop]
@@ -183,7 +187,7 @@ class Dispatch:
             self._publish_orders(topic, some, turn)
 
     def stopping(self, executions: list[Execution], turn: Turn) -> None:
-        """Ask the agents to cancel or kill executions, one batch per turn, and stop retransmitting their run orders."""
+        """Ask the agents to cancel or kill executions, in batches, and stop resending the requests to run them."""
         for execution in executions:
             self._pending.pop((execution.id, False), None)
         at_once = executions[:SLICE]
@@ -193,7 +197,7 @@ class Dispatch:
         self._unsent.extend(execution.id for execution in executions[SLICE:])
 
     def closed(self, executions: list[Execution]) -> None:
-        """Stop tracking the orders and stop requests of executions that have finished."""
+        """Stop tracking the run and stop requests of executions that have finished."""
         for execution in executions:
             self._pending.pop((execution.id, False), None)
             self._pending.pop((execution.id, True), None)
@@ -243,10 +247,10 @@ class Dispatch:
         return Run(self._fence, cluster_us, orders, specs, tuple(retired))
 
     def _bytes_with_spec(self, order: Order) -> int:
-        """Return an upper bound of the size of an order with its Spec.
+        """Return an upper bound on the size of a run request together with its Spec (the definition of what to run).
 
-        Orders of one job share the Spec, so counting it each time may cause an extra message, but never an oversized
-        one.
+        Requests of one job share one Spec, but it is counted for each. That may cause an extra message, but never an
+        oversized one.
         """
         return order_bytes(order) + json_bytes(self._specs[order.uid, order.revision][1])
 
@@ -272,7 +276,7 @@ class Dispatch:
     def _counts_from(self, execution: Execution) -> int:
         """Return the cluster time from which an execution's `start_deadline` is measured.
 
-        For a catch-up run this is the missed tick, even if the run is due later.
+        For a catch-up run this is the originally scheduled time, even if the run is due later.
         """
         if execution.trigger == "catch_up" and execution.attempt == 1:
             return min(execution.due_cluster_us, execution.scheduled_wall_us - self._clock.offset_us)
@@ -309,7 +313,7 @@ class Dispatch:
     # Responses
 
     def run_ack(self, sender: str, message: RunAck, turn: Turn) -> list[ResultItem]:
-        """Handle an agent's acknowledgements of run orders. Returns a `skipped` result for each order that will not
+        """Handle an agent's acknowledgements of run requests. Returns a `skipped` result for each that will not
         start."""
         decided: list[ResultItem] = []
         need_spec: list[Execution] = []
@@ -329,10 +333,10 @@ class Dispatch:
         return decided
 
     def stop_ack(self, sender: str, message: StopAck) -> list[ResultItem]:
-        """Handle an agent's acknowledgements of stop requests. Returns a `skipped` result for each execution that never
-        started.
+        """Handle an agent's acknowledgements of stop requests.
 
-        The agent reports the other results through its outbox.
+        Returns a `skipped` result for each execution that never started. If an execution did start, the agent reports
+        its result separately.
         """
         decided: list[ResultItem] = []
         for item in message.items:
@@ -353,7 +357,7 @@ class Dispatch:
         return decided
 
     def results_applied(self, entry: entries.Results, turn: Turn) -> None:
-        """Acknowledge committed results to the agent that sent them, so that it removes them from its outbox."""
+        """Tell an agent that its results are committed, so that it can stop resending them."""
         if entry.sender:
             ids = tuple(item.execution_id for item in entry.items)
             turn.after_writes(Send(entry.sender, ResultAck(ids, self._clock.cluster_us(turn.now))))
@@ -363,8 +367,9 @@ class Dispatch:
     def lost(self, silent_us: Callable[[str], int], turn: Turn) -> list[ResultItem]:
         """Return `lost` results for the executions whose agents have been unreachable for too long.
 
-        The leader also waits for the job's timeout, except after a manual kill. A replacing run must not overlap the
-        old one.
+        If the job has a timeout, that must have expired too, unless a user killed the execution. A kill by
+        `concurrency: replace` does not shorten the wait, because the new run must not overlap the old one. `silent_us`
+        returns how long an agent has been unreachable, given its node id.
         """
         cluster_us = self._clock.cluster_us(turn.now)
         away = {execution.node_id for execution in self._state.open.values()}
@@ -385,16 +390,17 @@ class Dispatch:
         return found[:ORDERS_PER_MESSAGE]
 
     def kill_lost(self, is_heard: Callable[[str], bool], turn: Turn) -> None:
-        """Resend the kills of lost executions to agents that are online again.
+        """Resend the kill requests for lost executions to agents that are online again.
 
-        The machine may only have been partitioned, so the process may still be running although its lock was released.
+        The machine may only have been cut off from the network. The process may then still be running, although its
+        lock was released.
         """
         self._send_stops([one for one in self._lost_kills.values() if is_heard(one.node_id)], turn)
 
     # Retransmission
 
     def next_wakeup(self) -> int | None:
-        """Return the monotonic time of the next retransmission; 0 = immediately, None = nothing is outstanding."""
+        """Return the monotonic time of the next retransmission: 0 if one is due now, None if nothing is outstanding."""
         if self._unsent:
             return 0
         while self._resend and not self._is_awaited(self._resend[0]):
@@ -407,9 +413,10 @@ class Dispatch:
         return pending is not None and pending.due_boot_us == due_boot_us
 
     def heard_again(self, node_id: str, turn: Turn, *, restarted: bool) -> None:
-        """Retransmit an agent's unacknowledged messages immediately when it comes back online, and reset their backoff.
+        """Resend the unacknowledged requests of an agent that is back online, without waiting for their backoff.
 
-        An agent that has `restarted` runs the orders that it accepted earlier only if they are sent again.
+        If the agent has `restarted`, also resend the run requests that it accepted but has not started. It would not
+        run them otherwise.
         """
         if restarted:
             for execution in self._state.open.values():
@@ -422,10 +429,10 @@ class Dispatch:
                 self._await(pending)
 
     def ask_about_lost(self, node_id: str, turn: Turn) -> None:
-        """Query an agent that is back online about its lost executions, whose orders may never have arrived.
+        """Ask an agent that is back online whether it ever started the executions that were recorded as lost.
 
-        The query is a Stop without `kill`: it ensures that they will not start later, and leaves running processes
-        alone.
+        Their run requests may never have arrived. The question is sent as a Stop message without `kill`. That keeps the
+        executions from starting later, and leaves running processes alone.
         """
         if self._state.protocol < offline_runs.SINCE:
             return
@@ -434,10 +441,10 @@ class Dispatch:
         self._send_stops([replace(one, stop="leave") for one in lost], turn)
 
     def _may_be_unstarted(self, node_id: str, execution_id: str) -> bool:
-        """Whether a lost execution on this agent may never have started.
+        """Whether the leader's records agree that a lost execution on this agent may never have started.
 
-        A `not_started` response is not enough: an agent also gives it for a loss that it reported itself and has since
-        deleted.
+        The agent's `not_started` response alone is no proof. An agent gives the same response for an execution that it
+        reported as lost itself and has since forgotten.
         """
         row = self._state.owed.get(f"late|{execution_id}")
         if row is None or row.node_id != node_id:
@@ -447,7 +454,7 @@ class Dispatch:
         return is_unreported and not lost.started_wall_us
 
     def woke(self, turn: Turn) -> None:
-        """Send one batch of unsent orders and stops and due retransmissions, with exponential backoff."""
+        """Send the next batch of run and stop requests: first unsent ones, then those due for a retry with backoff."""
         some = self._first_time(turn)
         some += self._once_more(turn, SLICE - len(some))
         self._send_orders([execution for execution in some if not execution.stop], turn, with_specs=False)
@@ -479,8 +486,7 @@ class Dispatch:
         return found
 
     def check(self) -> None:
-        """Assert that every outstanding order belongs to an open execution, and that no open execution is marked
-        successful."""
+        """Assert that every unacknowledged request is for an unfinished execution, and none of those has succeeded."""
         for execution_id, _ in self._pending:
             assert execution_id in self._state.open, f"{execution_id} is waited for and not open"
         assert all(execution.status is not Status.SUCCESS for execution in self._state.open.values())

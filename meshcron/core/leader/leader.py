@@ -1,5 +1,4 @@
-"""The leader's duties: handling write requests, scheduling ticks, sending orders, recording results, monitoring
-members.
+"""The leader's duties: handling write requests, scheduling and starting runs, recording results, monitoring members.
 
 Each term gets a new object. Its in-memory state is discarded when the term ends, and the next leader recovers
 everything it needs from the log.
@@ -45,11 +44,11 @@ WATCH_US = SECOND_US
 """The interval of the leader's periodic checks of clocks, voters and unreachable agents."""
 
 HEARING_US = 10 * SECOND_US
-"""How long after a cold start the leader waits for the members' heartbeats before it schedules ticks without them."""
+"""How long after a cold start the leader waits for the members' heartbeats before it schedules runs without them."""
 
 HEARING_NEW_US = 3 * SECOND_US // 2
-"""How long a newly elected leader waits for the members' heartbeats. Ticks due meanwhile were armed by the old
-leader."""
+"""How long a new leader waits for the members' heartbeats. The old leader has already sent out the runs due
+meanwhile."""
 
 
 class LeaderTerm:
@@ -85,7 +84,7 @@ class LeaderTerm:
         self._led_boot_us = 0
         self._watched_boot_us = 0
         self._cold = False
-        """True early in the term while some members' heartbeats are still awaited. No ticks are scheduled meanwhile."""
+        """True early in the term while some members' heartbeats are still awaited. No runs are scheduled meanwhile."""
         self._about: dict[int, set[int]] = {}
         """The uids of the jobs affected by each proposed entry that is not applied yet, by log index."""
         self._disagree = False
@@ -193,9 +192,10 @@ class LeaderTerm:
         return replace(one, tags=effective_tags(one.tags, assigned.items())) if assigned else one
 
     def _unheard(self, member: Member) -> Candidate:
-        """Build the candidate for a member that has sent no heartbeat since this agent started.
+        """Build the Candidate for a member from which no heartbeat has arrived since this agent started.
 
-        Its tags come from the log or from the local cache. If neither has them, it matches only jobs without tags.
+        The member's tags come from the log or from the local cache. If neither has them, the member matches only jobs
+        without tags.
         """
         known = self._state.described.get(member.number) or self._descriptions.of(member.node_id)
         tags, facts = (known.tags, known.facts) if known else ({}, {})
@@ -244,12 +244,14 @@ class LeaderTerm:
             )
 
     def _has_new_heartbeat(self, node_id: str, now: Instant) -> bool:
-        """Whether a heartbeat from an agent has arrived since the last periodic check. Each counts once, since it may
-        be stale."""
+        """Whether a heartbeat from an agent has arrived since the last periodic check.
+
+        This limits each heartbeat to one check, because the heartbeat's contents may be out of date.
+        """
         return node_id == self._settings.node_id or self._ring.silent_us(node_id, now.boot_us) < WATCH_US
 
     def _walls_us(self, node_ids: Iterable[str], now: Instant) -> dict[str, int]:
-        """Estimate the current wall clock readings of those of the given agents that are online."""
+        """Return the estimated wall clock time of each given agent, by node id. Offline agents are left out."""
         walls: dict[str, int] = {}
         for node_id in node_ids:
             if node_id == self._settings.node_id:
@@ -281,7 +283,7 @@ class LeaderTerm:
         self._reports.conclude(bounded(item) for item in self._dispatch.run_ack(sender, message, turn))
 
     def heard_again(self, node_id: str, turn: Turn, *, restarted: bool) -> None:
-        """Resend orders to a member that is back online or has restarted."""
+        """Resend outstanding run and stop requests to a member that is back online or has restarted."""
         self._dispatch.heard_again(node_id, turn, restarted=restarted)
         self._dispatch.ask_about_lost(node_id, turn)
         if restarted:
@@ -303,8 +305,10 @@ class LeaderTerm:
         self._notifier.delivered(message, result, now)
 
     def decide(self, turn: Turn) -> None:
-        """Propose all entries that are due: deferred requests, results, notifications and ticks. Called at the end of
-        each turn."""
+        """Propose all log entries that are due: deferred requests, results, notifications and scheduled runs.
+
+        Called after each event that the agent handles.
+        """
         if not self.ready or not self._ledger.can_propose(turn.now.boot_us):
             return
         self._calls.retry(turn)
@@ -362,7 +366,7 @@ class LeaderTerm:
         self._notifier.applied(entry, turn, notified=applied.notified)
 
     def check(self) -> None:
-        """Assert the invariants of the outstanding orders."""
+        """Assert the invariants of the unacknowledged run and stop requests."""
         self._dispatch.check()
 
 
@@ -371,11 +375,11 @@ DESCRIBED_BYTES_MAX = 128 * 1024
 
 
 class TagRecorder:
-    """Records the members' tags and host attributes in the log, from protocol 2 on. It never raises the protocol.
+    """Records the members' tags and host attributes in the log, if the cluster already uses protocol 2 or later.
 
-    Heartbeats carry newer values. The log serves a leader that has had no heartbeat from a member: it still knows which
-    jobs the member should run, and records their ticks as `skipped: agent down`. Before protocol 2, a leader has only
-    its local cache (core/members/descriptions.py).
+    The leader normally takes these values from heartbeats, which are newer. The logged copy is for a leader that has
+    had no heartbeat from a member. That leader can still tell which jobs the member should run, and record those runs
+    as `skipped: agent down`. Before protocol 2, a leader has only its local cache (core/members/descriptions.py).
     """
 
     def __init__(self, state: State, ledger: Log) -> None:

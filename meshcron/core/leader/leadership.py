@@ -65,8 +65,8 @@ class Leadership:
         self._protocol_hint = max(self._protocol_hint, protocol)
 
     def end_turn(self, turn: Turn) -> None:
-        """Pass the current leader to the runner, and note whether it is reachable. Call this at the end of each
-        turn."""
+        """Tell the job runner who the leader is, and note the time if the leader is reachable. Call after each
+        event."""
         leader = self._runner.leader = self.leader
         if leader and self._known.is_heard(leader, turn.now):
             self.led_boot_us = turn.now.boot_us
@@ -74,8 +74,10 @@ class Leadership:
     # This agent's own term
 
     def is_recovering(self) -> bool:
-        """Whether a manual recovery still has to be recorded in the log. Afterwards the agent campaigns like any other
-        voter."""
+        """Whether this agent was started for a manual recovery of the cluster that the log does not record yet.
+
+        Once the recovery is recorded, the agent takes part in elections like any other voter.
+        """
         recorded = [self._state.generation]
         recorded += [one.generation for one in self._ledger.waiting_entries() if isinstance(one, entries.Recovered)]
         return bool(self._state.cluster) and max(recorded) < self._settings.generation
@@ -128,7 +130,7 @@ class Leadership:
             self._clock.follow(turn.now)
 
     def propose(self, call: WriteRequest, turn: Turn) -> None:
-        """Pass a client's write request to the leader state, or respond with an error if this agent is not the
+        """Pass a client's write request to the current LeaderTerm, or respond with an error if this agent is not
         leader."""
         if self.ours is not None:
             self.ours.propose_call(call, turn)
@@ -142,7 +144,8 @@ class Leadership:
         return self.ours is not None and self.ours.judge(turn)
 
     def applied(self, committed: Committed, applied: Applied, rows: list[Row], turn: Turn) -> None:
-        """Pass an applied entry to the leader state, or make the leader ready if the entry brings it up to date."""
+        """Pass an applied entry to the current LeaderTerm. If that is not ready yet, start it once the state is
+        current."""
         if self.ours is None:
             return
         if self.ours.ready:
@@ -151,7 +154,9 @@ class Leadership:
             self.ours.begin(turn)
 
     def _is_current(self) -> bool:
-        """Whether the applied state includes this agent as a member, and any recovery. The leader stays idle until
-        then."""
+        """Whether the applied state lists this agent as a member, and includes the latest manual recovery, if any.
+
+        A new leader stays idle until this is true.
+        """
         ours = self._state.member_of(self._settings.node_id)
         return ours is not None and self._state.generation >= self._settings.generation

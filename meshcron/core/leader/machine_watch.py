@@ -1,4 +1,4 @@
-"""Decides when a machine is reported as offline or back online, and ends an outage that `no_quorum` has reported."""
+"""Decides when to report that a machine is offline or back online, or that a `no_quorum` outage has ended."""
 
 from __future__ import annotations
 
@@ -24,8 +24,10 @@ later."""
 
 
 class MachineWatch:
-    """Proposes the entries that report machines as offline or back online. The next leader does not repeat a logged
-    report."""
+    """Proposes the log entries that report machines as offline or back online.
+
+    The reports are in the log, so the next leader does not repeat them.
+    """
 
     def __init__(self, shared: Shared) -> None:
         self._settings = shared.settings
@@ -97,8 +99,11 @@ class MachineWatch:
     def _end_of(
         self, outage: Outage, watched: list[Member], empty: entries.MachineStates, turn: Turn
     ) -> entries.MachineStates:
-        """Build the entry that ends an outage. Each machine listed in its notification is reported as back or recorded
-        as offline."""
+        """Build the entry that ends a `no_quorum` outage.
+
+        Each machine that the outage notification listed as offline is now reported as back, or recorded as still
+        offline.
+        """
         if outage.sender in self._state.down:  # only the sender was partitioned, and its own `machine_up` follows
             return replace(empty, outage=outage)
         own, now_us = self._settings.node_id, turn.now.boot_us

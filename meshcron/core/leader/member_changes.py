@@ -55,7 +55,7 @@ class MemberChanges:
         self._ring = shared.ring
         self._watch_us = watch_us
         self.roster_due_boot_us = 0
-        """When to check the voter set ahead of the next periodic check; 0 = no early check."""
+        """When to check the voter set ahead of the next periodic check, or 0 if no early check is needed."""
         self._admitting: dict[str, int] = {}
         self._to_admit: dict[str, Admit] = {}
         """The agents queued while another admission is in progress, by node id."""
@@ -87,7 +87,8 @@ class MemberChanges:
     def _as_reported(self, member: Member) -> Member:
         """Return a member's record updated with the name, priority and voting eligibility from its last heartbeat.
 
-        A worker cannot make itself eligible this way. That requires the cluster key, which a worker need not have.
+        A heartbeat cannot make a worker (a member that may not vote) eligible to vote. Voting requires the cluster key,
+        which a worker may not have been given.
         """
         reported: Settings | Profile = self._settings
         if member.node_id != self._settings.node_id:
@@ -112,8 +113,8 @@ class MemberChanges:
     def _watch_settings(self, turn: Turn) -> None:
         """Propose an update if a member restarted with another name, priority or `voter` setting; one member at a time.
 
-        A voter that opts out of voting is first removed from the voter set (`_watch_roster`). Until then it counts
-        toward the quorum.
+        If a voter opts out of voting, that change is recorded only after `_watch_roster` has removed it from the voter
+        set. Until then the member counts toward the quorum.
         """
         if self._updating_member or not self._ledger.can_propose(turn.now.boot_us):
             return
@@ -161,10 +162,10 @@ class MemberChanges:
             self._ledger.propose(entries.HandOver(better, self._clock.cluster_us(turn.now)), turn)
 
     def _advance_removals(self, members: dict[int, Member], health: dict[str, VoterHealth], turn: Turn) -> bool:
-        """Advance the removal of leaving members. Returns True if an action was taken.
+        """Take the next step in removing the members that are leaving. Returns True if a step was taken.
 
-        A leader that is leaving or opts out of voting transfers leadership to a remaining member. A non-voter is
-        removed once its executions have finished.
+        If the leader itself is leaving or opts out of voting, it transfers leadership to a remaining member. A leaving
+        non-voter is removed once its executions have finished.
         """
         for number, member in sorted(members.items()):
             if member.node_id == self._settings.node_id:
@@ -179,8 +180,10 @@ class MemberChanges:
         return False
 
     def _is_drained(self, member: Member, turn: Turn) -> bool:
-        """Whether a leaving member has no open or proposed executions, has failed, or has reached its drain
-        deadline."""
+        """Whether a leaving member can be removed now: it has no work left, is offline, or has used up DRAIN_US.
+
+        Work means unfinished executions, including those that are only proposed.
+        """
         node_id, now_us = member.node_id, turn.now.boot_us
         if node_id in self._ring.failed or now_us >= self._draining.setdefault(node_id, now_us + DRAIN_US):
             return True
@@ -249,8 +252,11 @@ class MemberChanges:
             self.admit(self._to_admit.pop(next(iter(self._to_admit))), turn)
 
     def _silent_holder(self, profile: Profile, turn: Turn) -> int | None:
-        """Return the number of the offline member whose name a new agent takes; -1 if the name is free, None if it is
-        in use."""
+        """Return the number of the member that must give up its name to the new agent `profile`.
+
+        Returns -1 if no member has that name. Returns None if the name cannot be taken, because its holder is online or
+        has not been offline for long enough.
+        """
         holder = next((one for one in self._state.members.values() if one.name == profile.name), None)
         if holder is None:
             return -1

@@ -1,7 +1,7 @@
 """Sends queued notifications, and detects unfinished runs that are late or running unusually long.
 
-Each delivery attempt is committed before it begins. If the leader fails while sending, the next leader sends the same
-message with the same id. If it fails earlier, nothing is lost.
+Each delivery attempt is committed to the log before it begins. If the leader fails while sending, the next leader sends
+the same message with the same id. If the leader fails before sending, the notification stays queued.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ class Notifier:
         self._final: list[tuple[str, str, str, str]] = []
         """The results of failed deliveries that must not be retried."""
         self._due_cluster_us: int | None = 0
-        """When the next delivery attempt is due; None = nothing is queued."""
+        """When the next delivery attempt is due, or None if nothing is queued."""
         self._overdue: set[tuple[str, str]] = set()
         """The (event type, run id) of the late or long runs that this leader has already proposed to report."""
         self._to_check: list[str] = []
@@ -86,8 +86,10 @@ class Notifier:
         return None if self._due_cluster_us is None else self._clock.boot_us(self._due_cluster_us)
 
     def decide(self, turn: Turn) -> None:
-        """Propose the collected delivery results and the attempts that are due. The ledger must be accepting
-        proposals."""
+        """Propose log entries for the collected delivery results, and for the delivery attempts that are due.
+
+        Call this only while the log accepts proposals.
+        """
         now_us = self._clock.cluster_us(turn.now)
         if self._outcomes:
             some, self._outcomes = self._outcomes[:OUTCOMES_MAX], self._outcomes[OUTCOMES_MAX:]
@@ -128,7 +130,8 @@ class Notifier:
         return due
 
     def applied(self, entry: entries.Entry, turn: Turn, *, notified: bool) -> None:
-        """React to an applied entry. In particular, send the messages of a committed NoticeTry entry."""
+        """Update the delivery state after an entry is applied. If the entry starts delivery attempts, send the
+        messages."""
         if notified:
             self._due_cluster_us = 0
         match entry:

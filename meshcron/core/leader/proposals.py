@@ -115,7 +115,8 @@ class Proposals:
         return member
 
     def _remove_member(self, name: str) -> entries.MemberPut:
-        """Build the entry that marks a member as leaving. member_changes.py then moves its vote and removes it."""
+        """Build the entry that marks a member as leaving, which is the first step of its removal
+        (member_changes.py)."""
         member = self._member(name)
         if len(self._state.members) == 1:
             raise Conflict("name", f"{member.name!r} is the last machine", "stop it and delete its data directory")
@@ -171,8 +172,11 @@ class Proposals:
         return [*found, put]
 
     def undecided_tick(self, command: commands.Command, now: Instant) -> bool:
-        """Whether a job update must wait for the scheduler: a tick is due, or the job's cursor is of an earlier clock
-        epoch."""
+        """Whether `command` is a job update that must wait until the scheduler has caught up with the job.
+
+        That is the case if a run of the job is due but not processed yet, or if the clock was set back and the job's
+        schedule has not been adjusted yet.
+        """
         if not isinstance(command, commands.PutJob):
             return False
         old = self._state.named(command.job.name)
@@ -265,8 +269,11 @@ class Proposals:
         return self._intents.entry(now, [intent], call, named=bool(node_ids))
 
     def _stop_run(self, command: commands.StopRun, call: str) -> entries.StopEntry:
-        """Build the entry that stops a run. One entry is enough: it lists at most one id of 35 bytes for each of 2,600
-        members."""
+        """Build the entry that stops a run, or one of its executions. Raises UnknownExecution if there is nothing to
+        stop.
+
+        One entry is always large enough: it lists at most one id of 35 bytes for each of up to 2,600 members.
+        """
         if id_ := command.execution_id:
             one = (
                 self._state.open.get(id_) or self._state.owed.get(f"retry|{id_}") or self._state.owed.get(f"away|{id_}")

@@ -57,7 +57,8 @@ class Reports:
         return None
 
     def conclude(self, items: Iterable[ResultItem]) -> None:
-        """Buffer results that the leader has determined itself, and that no agent retransmits."""
+        """Buffer results that the leader has determined itself. They need no acknowledgement, since no agent resends
+        them."""
         self._take("", items)
 
     def _take(self, sender: str, items: Iterable[ResultItem]) -> None:
@@ -85,8 +86,10 @@ class Reports:
         self._take(sender, (correct_skew(bounded(item), ahead_us) for item in theirs))
 
     def flush(self, turn: Turn) -> None:
-        """Propose the buffered reports that are due. Nothing is proposed during a disk write, so batches grow under
-        load."""
+        """Propose the buffered reports that are due, unless the log is being written to disk.
+
+        Reports accumulate during a write, so batches grow under load.
+        """
         if self._results and not self._ledger.syncing:
             self._flush_results(turn)
         due = turn.now.boot_us >= self._started_boot_us + STARTED_DELAY_US
@@ -122,8 +125,8 @@ def owner(state: State, execution_id: str) -> str:
 def may_report(state: State, sender: str, own: str, item: ResultItem) -> bool:
     """Whether `sender` is allowed to report this result. An agent may report only its own executions.
 
-    The leader (`own`) may also report what an earlier node id of its machine ran. Any agent may report an unknown
-    execution: that changes nothing, but must be acknowledged.
+    There are two exceptions. The leader, whose node id is `own`, may also report what its machine ran under an earlier
+    node id. And any agent may report an unknown execution: such a report changes nothing, but must be acknowledged.
     """
     if len(item.execution_id) > ID_CHARS_MAX:
         return False

@@ -1,7 +1,7 @@
 """Raises the cluster's protocol version: when a request needs it, or when all members have supported it for a while.
 
-The automatic upgrade applies only to versions that change the effect of existing entries, since no request would ask
-for those.
+The second, automatic way is only for versions that change the effect of existing log entries. No request needs such a
+version, so it would otherwise never be used.
 """
 
 from __future__ import annotations
@@ -61,10 +61,9 @@ class Upgrades:
         return all(self._ring.is_heard(node_id, now.boot_us) for node_id in others)
 
     def _has_parents(self, wanted: Sequence[Entry]) -> bool:
-        """Whether the entries store a child job while the protocol is too old to pass it the MESHCRON_PARENT*
-        variables.
+        """Whether `wanted` stores a child job, and a protocol upgrade would give it the MESHCRON_PARENT* variables.
 
-        Child jobs work in every protocol, so the cluster upgrades for this only if all members support it.
+        Child jobs also work without these variables, so the cluster upgrades for them only if all members support it.
         """
         if self._settings.protocol_schema.protocol < PARENT_ENV_SINCE or self._state.protocol >= PARENT_ENV_SINCE:
             return False
@@ -85,8 +84,10 @@ class Upgrades:
                 self._ledger.propose(entries.ProtocolVersion(common), turn)
 
     def _common(self, now_boot_us: int, heard_us: int) -> int:
-        """Return the highest automatic protocol version that all members support; 0 if one has been online less than
-        `heard_us`."""
+        """Return the highest protocol version that all members support and that may be enabled automatically.
+
+        Returns 0 if a member is offline, or has been online for less than `heard_us`.
+        """
         common = self._settings.protocol_schema.unasked
         for member in self._state.members.values():
             if member.node_id != self._settings.node_id:
@@ -119,8 +120,10 @@ class Upgrades:
 
 
 def _older_pause(wanted: Sequence[Entry]) -> list[Entry]:
-    """Return a Pause entry without its newest optional field, so that older agents accept it; [] if there is no such
-    field."""
+    """Return a fallback for older agents: the Pause entry in `wanted` without its newest optional field.
+
+    Returns an empty list if `wanted` is not a single Pause entry with such a field.
+    """
     match wanted:
         case [entries.Pause(allow_new_jobs=True) as pause]:
             return [replace(pause, allow_new_jobs=False)]

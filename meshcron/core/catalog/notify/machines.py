@@ -46,7 +46,10 @@ class Impact:
                 self._machines[member.name] = effective_tags(known.tags, assigned.items()), known.facts
 
     def jobs_of(self, name: str) -> list[Job]:
-        """Return the jobs that select the machine `name`, except those that enough other machines can run instead."""
+        """Return the jobs that are affected if the machine `name` is offline.
+
+        These are the jobs whose tags match the machine, unless enough other machines can run them instead.
+        """
         found: list[Job] = []
         if name not in self._machines:
             return found
@@ -69,8 +72,7 @@ class MachineReports:
         self._state = fold.state
 
     def apply(self, entry: entries.MachineStates) -> Iterator[Addressed]:
-        """Record the machines that went offline or came back, and yield the notices. Already recorded changes yield
-        none."""
+        """Record which machines went offline or came back, and yield the notices about changes that are new."""
         state, was_down = self._state, dict(self._state.down)
         informed = self._close_outage(entry)
         names = {member.name for member in state.members.values()}
@@ -104,8 +106,11 @@ class MachineReports:
         return set(entry.outage.receivers)
 
     def _addressed(self, notice: Notice, jobs: list[Job], names: Collection[str]) -> Iterator[Addressed]:
-        """Yield the notice for each receiver in `names` that subscribes to it. A job's owner sees only their own
-        jobs."""
+        """Yield a copy of the notice for each receiver in `names` that subscribes to its event type.
+
+        Each copy lists the affected `jobs`. A receiver without an address of its own notifies the jobs' owners, and
+        each owner sees only their own jobs.
+        """
         for name, receiver in sorted(self._state.receivers.items()):
             if name not in names or notice.occasion not in receiver.on:
                 continue

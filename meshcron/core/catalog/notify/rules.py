@@ -55,8 +55,10 @@ def subscriptions_of(receivers: Mapping[str, Receiver], job: Job) -> Iterator[Su
 
 
 def problem_of(final: Execution, protocol: int) -> Literal["failure", "missed", ""]:
-    """Classify a finished execution as `failure` or `missed`; "" if it succeeded, or was stopped or skipped on
-    purpose."""
+    """Return the kind of problem that a finished execution represents: `failure` or `missed`.
+
+    Returns an empty string if the execution succeeded, or was stopped or skipped on purpose.
+    """
     if final.status in {Status.FAILED, Status.TIMEOUT}:
         return "failure"
     if final.status is Status.LOST:

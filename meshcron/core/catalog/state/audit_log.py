@@ -1,8 +1,10 @@
 """The audit log: a record of each change that a user requested.
 
-The leader attaches a note to the log entry of the change, so both are committed together. Each replica creates the
-record when it applies the entry. Older versions ignore the note, so the records are excluded from the state checksum,
-and no decision depends on them.
+The leader attaches a note (who did what, and when) to the log entry of the change, so both are committed together. Each
+replica turns the note into an audit record when it applies the entry.
+
+Older versions ignore the note, so replicas may have different records. The records are therefore excluded from the
+state checksum, and no decision depends on them.
 """
 
 from __future__ import annotations
@@ -34,7 +36,7 @@ DETAIL_CHARS_MAX = 500
 
 
 def note_of(command: commands.Command, state: State, wall_us: int, leader: str) -> Note | None:
-    """Build the audit note for a command. Returns None for an internal command, which has no actor."""
+    """Return the note that says who requested a command and what it does; None if no user requested the command."""
     if not command.actor:
         return None
     action, name, detail = _what(command, state, wall_us)
@@ -87,9 +89,10 @@ def _what(command: commands.Command, state: State, wall_us: int) -> tuple[str, s
 
 
 def record_of(committed: Committed, state: State) -> Record | None:
-    """Build the audit record of an entry that is about to be applied.
+    """Build the audit record of a log entry that is about to be applied.
 
-    Returns None for an entry without a note, for an idempotent retry, and for a job that is stored unchanged.
+    Returns None if the entry has no audit note, repeats an earlier request with the same idempotency key, or stores a
+    job without changing it.
     """
     entry = committed.entry
     if (

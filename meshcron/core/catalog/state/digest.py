@@ -48,7 +48,7 @@ class Digest:
         """`build` identifies this version of meshcron. `meta` holds the stored `meta` rows."""
         self._build = build
         self.asked_index = 0
-        """The log index that the leader has picked for the comparison; 0 = none yet."""
+        """The log index that the leader has picked for the comparison, or 0 if it has picked none yet."""
         self._asked_boot_us = 0
         self.load(meta, applied_index)
 

@@ -67,8 +67,11 @@ class Locks(Struct):
                 del self.waiting[row.uid]
 
     def allows(self, job: Job, intent: Intent) -> bool:
-        """Whether an intent may launch its run: the job has no lock, the lock is free, or the run already holds a
-        lock."""
+        """Whether the job's lock permits the launch `intent`.
+
+        It does if the job has no lock, the lock is free, the run already holds a lock, or the launch has no target
+        machines.
+        """
         return not intent.targets or is_free(self, job, intent.run_id)
 
     def take(self, uid: int, job: Job, run_id: str) -> list[Row]:
@@ -84,8 +87,7 @@ class Locks(Struct):
         self.runs[holder.run_id] = holder.lock
 
     def release(self, run_ids: Iterable[str], goes_on: Callable[[str], object]) -> list[Row]:
-        """Release the locks held by those of `run_ids` that have finished. `goes_on` says whether a run is still
-        active."""
+        """Release the locks of the given runs, except for runs that are still active according to `goes_on(run_id)`."""
         over = [run_id for run_id in sorted(self.runs.keys() & set(run_ids)) if not goes_on(run_id)]
         free = tuple(self.runs.pop(run_id) for run_id in over)
         for lock in free:
@@ -94,5 +96,5 @@ class Locks(Struct):
 
 
 def is_free(locks: Locks, job: Job, run_id: str = "") -> bool:
-    """Whether a job's lock is available to a run. `run_id` identifies that run; "" = a new run."""
+    """Whether a job's lock is available to the run `run_id`. Omit `run_id` to ask about a new run."""
     return not job.lock or job.lock not in locks.holders or run_id in locks.runs

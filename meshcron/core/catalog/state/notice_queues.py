@@ -1,6 +1,10 @@
-"""The notification queues: the notices waiting for each address, and the message currently being delivered there.
+"""The notification queues, one for each address.
 
-Each notice and each queue header is a separate `meta` row, so a burst of failures writes every notice only once.
+A notice describes one event. A message delivers one or more notices together. A queue holds the waiting notices and the
+state of the message being delivered.
+
+Each notice and each queue's delivery state is a separate row of the `meta` table, so a burst of failures writes every
+notice only once.
 """
 
 from __future__ import annotations
@@ -68,12 +72,12 @@ class QueuedNotice(Struct, frozen=True, array_like=True):
 
 
 class Head(Struct, frozen=True, omit_defaults=True, kw_only=True):
-    """The delivery state of one notification queue. All times are cluster time; 0 = not set."""
+    """The delivery state of one notification queue. All times are cluster time, and 0 means that a time is not set."""
 
     receiver: str
     to: str = ""
     message: str = ""
-    """The id of the message currently being delivered; "" = none."""
+    """The id of the message currently being delivered; empty if there is none."""
     taken: int = 0
     """The number of notices in the current message, which are the oldest in the queue."""
     taken_omitted: int = 0
@@ -92,7 +96,7 @@ class Head(Struct, frozen=True, omit_defaults=True, kw_only=True):
     calm_us: int = 0
     """Until this time, notices about problems are held for batching (BATCH_US)."""
     said: str = ""
-    """The error of the last attempt; "" = it succeeded."""
+    """The error of the last attempt; empty if the attempt succeeded."""
     given_up: int = 0
     """The number of notices abandoned since the last successful delivery."""
 
@@ -120,12 +124,13 @@ class Queue(Struct):
         next_us = min(head.next_us, head.tried_us + RETRY_US)  # a new message does not inherit a long backoff
         if alone:
             return max(next_us, next(iter(self.waiting.values())).notice.not_before_us)
-        # Messages keep the order of their notices, so a tick that is not due yet also delays the notices behind it.
+        # Messages keep the order of their notices, so a notice that is not due yet also delays those behind it.
         ticks_us = accumulate((one.notice.not_before_us for one in self.waiting.values()), max)
         return max(next_us, min(map(max, ticks_us, map(self._notice_due_us, self.waiting.values()))))
 
     def untaken_due_us(self) -> int | None:
-        """Return when the first notice that is not in the current message is due, or None if there is none."""
+        """Return the earliest due time of the notices that are not in the message being delivered, or None if none
+        wait."""
         return min(map(self._notice_due_us, self.untaken()), default=None)
 
     def _notice_due_us(self, one: QueuedNotice) -> int:
@@ -178,7 +183,7 @@ def receivers_of(resources: Iterable[Resource]) -> dict[str, Receiver]:
 
 
 def is_unbatched(receiver: Receiver) -> bool:
-    """Whether a receiver gets each notice as its own message. This is true for pings, which report on a single run."""
+    """Whether a receiver gets each notice as its own message. Receivers of kind `ping` do: a ping is about one run."""
     return receiver.kind == "ping"
 
 
@@ -218,7 +223,10 @@ class NoticeQueues(Struct):
     # Queueing notices
 
     def add(self, one: QueuedNotice, *, alone: bool) -> list[Row]:
-        """Queue a notice. A recurring problem replaces its older notice, so that one job cannot fill the queue."""
+        """Queue a notice. If an older notice about the same problem is waiting, the new one replaces it.
+
+        This keeps one job from filling the queue.
+        """
         rows: list[Row] = []
         queue = self.queues.get((one.receiver, one.to))
         if queue is None:

@@ -32,11 +32,13 @@ class RunResult(Struct, frozen=True, omit_defaults=True, kw_only=True):
     """True if a success must not be reported: the run failed before this record existed, or a later run has a
     result."""
     reported: str = ""
-    """The last result that was reported, as returned by `kind_of`; "" = none."""
+    """The last result that was reported, as returned by `kind_of`; empty if none was reported."""
 
     def add(self, final: Execution, *, is_missed: bool) -> RunResult:
-        """Return a copy that includes a finished execution that will not be retried. A skipped one counts only if
-        `is_missed`."""
+        """Return a copy of this record with the outcome of `final` added. `final` has finished and will not be retried.
+
+        An execution that was skipped counts only if it was missed (`is_missed`), not if it was skipped on purpose.
+        """
         examples, lost = dict(self.examples), tuple(one for one in self.lost if one != final.id)
         status = outcome_of(final)
         if status is Status.LOST:
@@ -48,8 +50,11 @@ class RunResult(Struct, frozen=True, omit_defaults=True, kw_only=True):
         return replace(self, examples=examples, lost=lost)
 
     def decisive(self, just_ended: Iterable[Execution]) -> Execution | None:
-        """Return an execution that has the run's result, preferably from `just_ended`; None if the run was skipped on
-        purpose."""
+        """Return the execution that determines the run's result: one with the worst status, preferably from
+        `just_ended`.
+
+        Returns None if the run was skipped on purpose.
+        """
         if not self.examples:
             return None
         result = worst(self.examples)
@@ -63,8 +68,10 @@ def outcome_of(final: Execution) -> Status:
 
 
 def kind_of(decisive: Execution) -> str:
-    """Return an execution's status, with all kinds of failure mapped to `failed`. A run is reported again if this
-    changes."""
+    """Return an execution's status, with all kinds of failure mapped to `failed`.
+
+    A run that was already reported is reported again only if this value changes.
+    """
     outcome = outcome_of(decisive)
     return Status.FAILED.value if outcome in FAILURES else outcome.value
 
@@ -74,7 +81,8 @@ _encode = msgspec.json.Encoder().encode
 
 
 class RunResults(Struct):
-    """The RunResult records of all undecided runs. Every method that changes them returns the rows to write."""
+    """The RunResult records of the runs whose result can still change. Methods that modify them return rows to
+    write."""
 
     runs: dict[str, RunResult] = {}
     jobs: dict[int, set[str]] = {}
@@ -109,7 +117,10 @@ class RunResults(Struct):
         return [row for run_id in sorted(self.jobs.get(uid, ())) for row in self.drop(run_id)]
 
     def supersede(self, uid: int) -> list[Row]:
-        """Mark a job's reported runs as stale when another run has a result, so that a late success is not reported."""
+        """Mark a job's already reported runs as outdated, because another run of the job now has a result.
+
+        If an outdated run later turns out to have succeeded, no notification is sent.
+        """
         runs = [self.runs[run_id] for run_id in sorted(self.jobs.get(uid, ()))]
         return [
             row for run in runs if run.reported and not run.is_stale for row in self.put(replace(run, is_stale=True))

@@ -64,7 +64,7 @@ class Track(Struct, frozen=True, omit_defaults=True, kw_only=True):
     failures: int = 0
     """The number of consecutive failed runs."""
     missed: int = 0
-    """The number of consecutive missed ticks."""
+    """The number of consecutive missed runs."""
     failed_run: str = ""
     """The id of the last run that failed on any machine."""
     is_told: bool = False
@@ -76,10 +76,13 @@ class Track(Struct, frozen=True, omit_defaults=True, kw_only=True):
     watched: tuple[tuple[str, str], ...] = ()
     """The (event type, run id) of the unfinished runs that were already reported as late or long."""
     unmatched: tuple[int, int] | None = None
-    """The job's revision and the tick of the last notification that no machine can run the job. Since protocol 4."""
+    """The job's revision and the scheduled time of the last run reported as having no machine. Since protocol 4."""
 
     def is_reminder_due(self, revision: int, tick_wall_us: int, next_wall_us: int) -> bool:
-        """Whether to report a tick that no machine can run: the first one of a revision, and then one each day."""
+        """Whether to notify that no machine can take the run scheduled for `tick_wall_us`.
+
+        The first such run of each job revision is reported, and after that one run a day.
+        """
         if self.unmatched is None or self.unmatched[0] != revision:
             return True
         # A daily job must not skip its reminder because of jitter or daylight saving time.
@@ -99,7 +102,10 @@ class Track(Struct, frozen=True, omit_defaults=True, kw_only=True):
         return replace(self, failures=0, missed=0, failed_run="", is_told=False, repeats=repeats)
 
     def held_us(self) -> int:
-        """Return until when a failure notice is held, or 0 if none is. A recovery notice is sent together with it."""
+        """Return the time until which the job's failure notice is delayed by backoff, or 0 if none is delayed.
+
+        A recovery notice waits until the same time, so that both are sent together.
+        """
         failure = self.repeats.get("failure")
         return failure.next_us if failure and failure.is_held else 0
 

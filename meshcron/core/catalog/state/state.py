@@ -60,8 +60,10 @@ Key = TypeVar("Key")
 
 
 class JobState(msgspec.Struct):
-    """A job's definition with its schedule position, counters and open executions. `next_wall_us` is 0 without a next
-    tick."""
+    """A job's definition, together with its position in its schedule, its counters and its unfinished executions.
+
+    Scheduled times up to `cursor_wall_us` have been processed. `next_wall_us` is the next one, or 0 if there is none.
+    """
 
     job: Job
     uid: int
@@ -199,7 +201,7 @@ class State:
         self.unused = True
         """True until the first job, resource or user token is created."""
         self.dissolved = ""
-        """The id of the cluster into which this one was dissolved; "" = not dissolved."""
+        """The id of the cluster into which this one was dissolved; empty if it is not dissolved."""
         self.token_map: dict[str, Token] = {}
         self.resources: dict[tuple[ResourceKind, str], Resource] = {}
         """The resources, such as calendars, secrets and receivers, by kind and name."""
@@ -221,7 +223,7 @@ class State:
 
     @property
     def epoch(self) -> int:
-        """The clock epoch: a counter that increases each time the cluster's wall clock steps backward."""
+        """The clock epoch: the number of times that the cluster's wall clock has been set back."""
         return self.clock[3]
 
     # Loading
@@ -459,7 +461,8 @@ class State:
     # Queries of the service layer
 
     def lock_waits(self, uid: int) -> dict[str, str]:
-        """Map the ids of a job's runs that wait for its lock, oldest first, to a text that names the lock's holder."""
+        """Return why each of a job's runs is waiting for its lock: a message naming the holder, by run id, oldest
+        first."""
         return lock_waits(self, uid)
 
     def lock_holder(self, lock: str) -> str:
@@ -528,7 +531,7 @@ def holder_text(state: State, lock: str) -> str:
 
 
 def lock_waits(state: State, uid: int) -> dict[str, str]:
-    """Map the ids of a job's runs that wait for its lock, oldest first, to a text that names the lock's holder."""
+    """Return why each of a job's runs is waiting for its lock: a message naming the holder, by run id, oldest first."""
     job = state.jobs.get(uid)
     if job is None or job.job.lock not in state.locks.holders:
         return {}

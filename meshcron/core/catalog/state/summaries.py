@@ -62,7 +62,10 @@ class Summaries(Struct):
         return Summaries({one.receiver: one for one in heads}, {(one.receiver, one.uid): one for one in jobs})
 
     def count(self, receiver: str, uid: int, job: str, final: Execution, *, is_new: bool = True) -> list[Row]:
-        """Count a finished run or skipped ticks. `is_new` is false if the run was already counted as a success."""
+        """Add a finished or skipped run to a receiver's summary, and return the rows to write.
+
+        `is_new` is false if the run was counted earlier as a success, so that the total does not count it twice.
+        """
         head = self.heads.get(receiver)
         if head is None:
             return []

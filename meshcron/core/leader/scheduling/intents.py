@@ -1,4 +1,4 @@
-"""Builds intents: the decisions about which machines run an execution, when it is due, and by when it must start."""
+"""Builds intents. An intent is the leader's decision to launch a run: on which machines, when, and by what deadline."""
 
 from __future__ import annotations
 
@@ -16,7 +16,8 @@ from meshcron.formats import entries
 from meshcron.formats.entries import UNCHANGED, Intent
 
 START_WINDOW_US = 120 * SECOND_US
-"""How long an agent may still accept an order after it is due or decided. This determines the intent's `start_by`."""
+"""How long an agent may still accept a run request after it is due or decided. This determines the intent's
+`start_by`."""
 
 
 NO_MATCH = "no agent matches its tags"
@@ -38,19 +39,20 @@ class IntentBuilder:
         """The number of executions assigned to each member by entries that are not applied yet, by member number."""
 
     def decided(self, intents: Iterable[Intent]) -> None:
-        """Count newly proposed intents toward the load of their targets.
+        """Add newly proposed runs (`intents`) to the load of the machines that will run them.
 
-        The state includes them only once they are applied, so this is what spreads simultaneous ticks across machines.
+        The state includes a run only once its log entry is applied. Without this count, jobs that are due at the same
+        time would all choose the same machine.
         """
         self._decided.update(number for intent in intents for number in intent.targets)
 
     def applied(self, intents: Iterable[Intent]) -> None:
-        """Stop counting intents separately once they are applied, because the state now includes them."""
+        """Undo `decided` for runs whose log entry was applied. The state now includes them in their machines' load."""
         self._decided.subtract(number for intent in intents for number in intent.targets)
         self._decided = +self._decided  # drop zero counts, since member numbers are never reused
 
     def _load(self, one: Candidate) -> int:
-        """Return the number of a member's open and proposed executions, including armed ones.
+        """Return a member's load: the number of its proposed and unfinished executions, whether started or not.
 
         The running count in heartbeats is not used: it is a quarter of a second old, and the number of slots is
         unknown.
@@ -79,11 +81,11 @@ class IntentBuilder:
         selected: Selected | None = None,
         reason: str = "",
     ) -> Intent:
-        """Build the intent for one attempt of a run, with its target machines and its start deadline.
+        """Build the decision to launch one attempt of a run, with its target machines and its start deadline.
 
-        `node_id` is the agent of the previous attempt, or the agent that booted. With `named`, it lists the target node
-        ids, and tags are ignored. `selected` gives targets that are already chosen, and `reason` is the skip reason if
-        there are none.
+        `node_id` is the agent of the previous attempt, or the agent that booted. If `named` is true, `node_id` is
+        instead a space-separated list of the targets, and the job's tags are ignored. Pass `selected` if the targets
+        are already chosen. `reason` is the skip reason to record if there are no targets.
         """
         scheduled = trigger in ("schedule", "catch_up")
         paused = {} if trigger == "manual" else self._paused(tick_wall_us if scheduled else self._clock.wall_us(now))
@@ -122,8 +124,10 @@ class IntentBuilder:
         return {number: quiet for number, quiet in found.items() if quiet}
 
     def held_of(self, job: Job, wall_us: int) -> list[Quiet | None]:
-        """Return the pause, or None, of each member that matches a job's tags. Returns [] if no member at all is
-        paused."""
+        """Return one item for each member that matches the job's tags: its pause at `wall_us`, or None if not paused.
+
+        Returns an empty list if no member of the cluster is paused.
+        """
         paused = self._paused(wall_us)
         return [paused.get(one.number) for one in self.candidates if matches(job.tags, one)] if paused else []
 
@@ -163,8 +167,8 @@ class IntentBuilder:
     def _for_retry(self, state: JobState, node_id: str) -> Selected:
         """Select the machine for a retry: normally the one that ran the previous attempt.
 
-        The least busy other matching machine is used with `retry_on: other`, or if that one has left or no longer
-        matches.
+        The least busy of the other matching machines is preferred if the job has `retry_on: other`, or if the previous
+        machine has left the cluster or no longer matches the job's tags.
         """
         same = self._alone(node_id)
         if same and same[0].is_heard and same[0] in self.candidates and not matches(state.job.tags, same[0]):

@@ -1,7 +1,7 @@
 """Grants a free lock to the pending run that was due first.
 
-The catalog enforces the locks (catalog/state/locks.py). This module only orders the waiting runs, and each leader
-rebuilds its state.
+This module only orders the waiting runs; catalog/state/locks.py enforces the locks. The queue is kept in memory, and
+each new leader rebuilds it.
 """
 
 from __future__ import annotations
@@ -31,7 +31,11 @@ class LockQueue:
         self._alarms.clear()
 
     def freed(self, undecided: Container[int]) -> list[str]:
-        """Pop the keys of the runs whose lock has become free. `undecided` holds the jobs with an unapplied entry."""
+        """Remove the runs whose lock has become free from the queue, and return their keys.
+
+        `undecided` holds the uids of the jobs with a log entry that is proposed but not applied yet. Locks reserved for
+        those jobs stay reserved.
+        """
         if not self._promised and not self._waiting:
             return []
         self._promised = {lock: uid for lock, uid in self._promised.items() if uid in undecided}

@@ -21,7 +21,7 @@ from meshcron.formats.entries import Intent
 from meshcron.formats.rows import Drop, JobRow, PendingRow, Row
 
 CHECKS_PER_TURN = 100
-"""The maximum number of waiting runs checked in one turn."""
+"""The maximum number of waiting runs checked while handling one event."""
 
 LOCK_POLL_US = SECOND_US
 """The polling interval for a run whose machine is back, but whose job is paused or whose lock is held."""
@@ -42,7 +42,7 @@ class OfflineRuns:
     """Launches or skips the runs that wait for offline machines, during one leader term."""
 
     def __init__(self, state: State, clock: ClusterClock, intents: IntentBuilder, spread: Spread) -> None:
-        """`spread` returns the staggered start time of a catch-up run (Scheduler.spread)."""
+        """`spread` returns the start time of a catch-up run, delayed so that such runs do not all start at once."""
         self._state = state
         self._clock = clock
         self._intents = intents
@@ -89,7 +89,10 @@ class OfflineRuns:
             heapq.heapify(self._checks)
 
     def applied(self, rows: Iterable[Row]) -> None:
-        """Update the checks from the rows of an applied entry: new waiting runs, resolved runs, and edited jobs."""
+        """Schedule checks for new waiting runs and those of edited jobs, and drop the checks of runs that wait no more.
+
+        `rows` are the database rows of the log entry that was just applied.
+        """
         for row in rows:
             if isinstance(row, PendingRow) and row.key in self._state.owed and row.kind == "away":
                 self._add(row)
@@ -104,13 +107,13 @@ class OfflineRuns:
                         self._add(self._state.owed[key])
 
     def touched(self, uid: int) -> None:
-        """Check a job's held runs again, after an entry about the job was applied."""
+        """Recheck the runs that were waiting for a change to job `uid`. Call after applying an entry about the job."""
         for key in self._held.pop(uid, ()):
             if key in self._state.owed:
                 self._schedule_check(key, self._state.owed[key].due_cluster_us)
 
     def next_cluster_us(self) -> int | None:
-        """Return the cluster time of the next check; 0 = immediately, None = there is none."""
+        """Return the cluster time of the next check: 0 if one is due immediately, None if no check is scheduled."""
         return 0 if self._machines else self._next_check_us()
 
     def _next_check_us(self) -> int | None:
@@ -129,8 +132,10 @@ class OfflineRuns:
         return next_us is not None and next_us <= cluster_us
 
     def decide(self, now: Instant, undecided: Container[int]) -> list[Intent]:
-        """Return the intents that launch or skip waiting runs now. `undecided` holds the jobs with an unapplied
-        entry."""
+        """Check the waiting runs that are due, and return the decisions to launch or skip them.
+
+        `undecided` holds the uids of the jobs with a log entry that is not applied yet. Their runs are checked later.
+        """
         self._check_returned()
         self._check_machines()
         found: list[Intent] = []
@@ -173,7 +178,7 @@ class OfflineRuns:
                 looks += len(keys)
 
     def _decide(self, state: JobState, row: PendingRow, now: Instant) -> Intent | None:
-        """Return the intent that launches or skips a waiting run, or None if it must keep waiting."""
+        """Return the decision to launch or skip a waiting run, or None if the run must keep waiting."""
         until_us = row.due_cluster_us + state.job.start_deadline_us
         if state.job.catch_up == "skip":
             return self._intent(state, row, now, Selected((), ()), CATCH_UP_DISABLED)
@@ -201,8 +206,10 @@ class OfflineRuns:
         return intent
 
     def _machine_for(self, state: JobState, row: PendingRow) -> Candidate | None:
-        """Return an online machine for a waiting run: its own, or any matching one if the job runs on only one
-        machine."""
+        """Return an online machine for a waiting run, or None if there is none.
+
+        The run's own machine is preferred. If the job runs on only one machine, any matching machine will do.
+        """
         if own := self._present.get(row.node_id):
             return own
         if row.key not in self._anywhere:
@@ -210,7 +217,10 @@ class OfflineRuns:
         return next((one for one in self._present.values() if matches(state.job.tags, one)), None)
 
     def _backs_off(self, row: PendingRow, now: Instant, until_us: int) -> bool:
-        """Whether a run that was declined twice or more must still wait. This prevents a tight loop of attempts."""
+        """Whether a run must wait before its next attempt, because its machine has declined it twice or more.
+
+        The delay prevents a tight loop of attempts.
+        """
         cluster_us = self._clock.cluster_us(now)
         delay_us = min(BACKOFF_MAX_US, SECOND_US << min(row.attempt - 3, 6))
         not_before_us = self._not_before.setdefault(row.key, cluster_us + delay_us)

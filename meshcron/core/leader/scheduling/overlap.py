@@ -1,7 +1,7 @@
 """Applies a job's concurrency policy and lock: decides whether a due run starts, waits or is skipped.
 
-This covers ticks, child jobs, `@reboot` runs and manual runs. Retries (pending_runs.py) and runs for offline machines
-(offline_runs.py) simply wait.
+This covers scheduled runs, child jobs, `@reboot` runs and manual runs. Retries (pending_runs.py) and runs for offline
+machines (offline_runs.py) simply wait.
 """
 
 from __future__ import annotations
@@ -38,8 +38,10 @@ def may_run(state: State, job: JobState) -> bool:
 
 
 def may_arm(state: State, job: JobState) -> bool:
-    """Whether a new run may start or be armed in advance: the concurrency policy allows it, and the lock is
-    uncontended."""
+    """Whether a new run may start now, or be sent to its machines ahead of its due time.
+
+    The job's concurrency policy must allow the run, and no other run may hold or wait for the job's lock.
+    """
     return may_run(state, job) and not is_contended(state, job.job)
 
 
@@ -58,9 +60,9 @@ def judge(state: State, job: JobState) -> RunDecision:
 
 
 def queue_entries(state: State, job: JobState, waiting: entries.Queued) -> Iterable[Entry]:
-    """Yield the entries that queue a run. With `replace`, they first kill the job's open executions and pending
-    retries.
+    """Yield the log entries that queue a run.
 
+    With `concurrency: replace`, the first entries kill the job's unfinished executions and cancel its pending retries.
     If the leader fails between two of these entries, the job stays busy, and the next leader stops the rest.
     """
     if waiting.kind == "replace":

@@ -1,6 +1,6 @@
-"""Launches pending runs, which no tick triggers: retries, child jobs, queued runs and `@reboot` runs.
+"""Launches pending runs: retries, child jobs, queued runs and `@reboot` runs. The job's schedule does not start these.
 
-The catalog keeps a PendingRow for each of them until an entry launches or skips it.
+Each is stored as a PendingRow until a log entry launches or skips it.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from meshcron.formats.entries import UNCHANGED, Entry, Intent
 from meshcron.formats.rows import PendingRow, Row
 
 RUNS_PER_TURN = 100
-"""The maximum number of pending runs launched in one turn."""
+"""The maximum number of pending runs launched while handling one event."""
 
 
 class PendingRuns:
@@ -56,11 +56,11 @@ class PendingRuns:
                 heapq.heappush(self._heap, (row.due_cluster_us, row.key))
 
     def touched(self, uid: int) -> None:
-        """Check a job's held runs again, after an entry about the job was applied."""
+        """Recheck the runs that were waiting for a change to job `uid`. Call after applying an entry about the job."""
         self._requeue(self._held.pop(uid, ()))
 
     def _requeue(self, keys: Iterable[str]) -> None:
-        """Requeue these runs, so that the next turn checks them in the order of their due times."""
+        """Put these runs back into the queue, so that `decide` checks them in the order of their due times."""
         for key in keys:
             if row := self._state.owed.get(key):
                 heapq.heappush(self._heap, (self._due_us(row), key))
@@ -68,8 +68,8 @@ class PendingRuns:
     def _due_us(self, row: PendingRow) -> int:
         """Return when a pending run was due, in cluster time.
 
-        A queued tick stores only its wall time, and the clock may have stepped back since, so the result is capped at
-        the present.
+        A queued scheduled run stores only its wall clock time. The clock may have been set back since, so the converted
+        time is capped at the present.
         """
         return row.due_cluster_us or min(row.scheduled_wall_us - self._clock.offset_us, self._looked_us)
 
@@ -82,10 +82,10 @@ class PendingRuns:
         return bool(self._heap) and self._heap[0][0] <= cluster_us
 
     def decide(self, now: Instant, undecided: Container[int]) -> tuple[list[Intent], list[tuple[set[int], Entry]]]:
-        """Process the due pending runs. Returns the intents, and the entries (with their job uids) that queue blocked
-        runs.
+        """Decide whether each due pending run is launched, skipped or queued.
 
-        `undecided` holds the jobs with an unapplied entry.
+        Returns two lists: the decisions to launch or skip, and the log entries that queue blocked runs, each with its
+        job uids. `undecided` holds the uids of the jobs with a log entry that is not applied yet. Their runs must wait.
         """
         intents: list[Intent] = []
         proposals: list[tuple[set[int], Entry]] = []
@@ -127,8 +127,11 @@ class PendingRuns:
         return intents, proposals
 
     def _may_lock(self, state: JobState, row: PendingRow, now: Instant, intents: list[Intent]) -> bool:
-        """Try to reserve the job's lock for a run. On failure the run waits until its `start_deadline`, and is then
-        skipped."""
+        """Try to reserve the job's lock for a run, and return whether the run may start.
+
+        If not, the run waits for the lock. Once its `start_deadline` has passed, a decision to skip it is added to
+        `intents`.
+        """
         late_us = self._due_us(row) + state.job.start_deadline_us
         is_late = self._clock.cluster_us(now) >= late_us
         has_waited = row.kind == "lock" and state.job.lock
@@ -172,8 +175,10 @@ class PendingRuns:
         )
 
     def _decide_waiting(self, state: JobState, row: PendingRow, now: Instant, intents: list[Intent]) -> list[Entry]:
-        """Queue or skip a child or `@reboot` run whose job is busy or whose lock is held, by the same rules as a
-        tick."""
+        """Queue or skip a child or `@reboot` run whose job is busy or whose lock is held, just like a scheduled run.
+
+        Returns the log entries that queue the run. A decision to skip it is added to `intents` instead.
+        """
         verdict = judge(self._state, state)
         if verdict.what == "skip":
             intent = self._intent(state, row, now)

@@ -1,8 +1,7 @@
-"""Decides whether a pause, a blackout window or a calendar suppresses a scheduled run. All such rules are in this
-module.
+"""Decides whether a pause, a blackout window or a calendar suppresses a scheduled run.
 
-The scheduler checks when a tick is due, so changes apply immediately. Suppressed ticks are not caught up. Manual runs
-are never suppressed.
+All such rules are in this module. They are evaluated when a run is due, so changes apply immediately. Suppressed runs
+are not caught up. Manual runs are never suppressed.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ class Quiet(Struct, frozen=True):
 
     reason: str
     until_wall_us: int
-    """The end of the period; INDEFINITE_US = indefinite."""
+    """The end of the period, or INDEFINITE_US if it has no end."""
     pause: bool = True
     """True for a pause, during which pending runs wait. False for a blackout window or a calendar day of the job."""
 
@@ -41,9 +40,10 @@ class QuietTimes:
     def __init__(self, state: State) -> None:
         self._state = state
         self._changed: set[int] = set()
-        """The jobs whose pauses, blackouts or calendars may have changed since their next ticks were armed."""
+        """The jobs whose pauses, blackouts or calendars may have changed since their next runs were sent to the
+        agents."""
         self._records: dict[int, Execution] = {}
-        """The last record of each job, if it is a record of skipped ticks."""
+        """The last history record of each job, if it is a record of skipped runs."""
         self._ended: Paused | None = None
         """The cluster pause whose ending entry is proposed but not applied yet."""
 
@@ -77,7 +77,7 @@ class QuietTimes:
         return None
 
     def of_machine(self, machine: Candidate, wall_us: int) -> Quiet | None:
-        """Return the tag pause that applies to a machine at `wall_us`, or None."""
+        """Return the pause that applies to a machine at `wall_us` because one of its tags is paused, or None."""
         for part in self._state.paused_parts.values():
             if part.selects(machine.tags, machine.facts) and (quiet := _of_pause(part, wall_us)):
                 return quiet
@@ -87,21 +87,23 @@ class QuietTimes:
 
     @property
     def rests(self) -> bool:
-        """Whether tick processing is suspended until the cluster pause ends, which is the case before protocol 3.
+        """Whether the scheduler must stay idle, because the cluster is paused and its protocol is older than 3.
 
-        Older agents cannot extend a skip record. Each paused tick would get its own record, and those would displace
-        the history.
+        Otherwise each run skipped during the pause would get its own history record, because older agents cannot extend
+        an existing one. Those records would push the real runs out of the history.
         """
         return self._state.paused and self._state.protocol < PROTOCOL
 
     @property
     def ends_wall_us(self) -> int:
-        """When the cluster pause expires; 0 if it has no expiry, or if its ending entry is already proposed."""
+        """The wall time at which the cluster pause expires; 0 if it has no expiry, or if its end is already
+        proposed."""
         part = self._state.paused_parts.get("") if self._state.paused else None
         return part.until_wall_us if part and part != self._ended else 0
 
     def end_pause(self, wall_us: int) -> entries.Pause | None:
-        """Return the entry that ends the cluster pause if it has expired. A tick exactly at the expiry time runs."""
+        """Return the entry that ends the cluster pause if it has expired. A run due exactly at the expiry is not
+        skipped."""
         if not 0 < self.ends_wall_us <= wall_us:
             return None
         self._ended = self._state.paused_parts[""]
@@ -110,8 +112,10 @@ class QuietTimes:
     # Skip records
 
     def joins(self, job: JobState, reason: str) -> entries.Joined | None:
-        """Return the job's last skip record if it can be extended: it covers the preceding ticks and has the same
-        reason."""
+        """Return the job's last history record if the next skipped runs can be added to it; otherwise None.
+
+        The record must cover the immediately preceding scheduled times, and have the same skip reason.
+        """
         last = self._records.get(job.uid)
         if last is None or (last.reason, last.until_wall_us) != (reason, job.cursor_wall_us) or not last.count:
             return None
@@ -121,15 +125,19 @@ class QuietTimes:
     # Changes
 
     def lead(self) -> None:
-        """Recheck all armed executions at the start of a term, since the previous leader may have armed suppressed
-        ticks."""
+        """Reset at the start of a term, and have `stops` recheck all executions that have not started yet.
+
+        The previous leader may have sent runs to the agents that are now suppressed.
+        """
         self._changed = {one.uid for one in self._state.open.values() if one.status is Status.ARMED}
         self._records.clear()
         self._ended = None
 
     def applied(self, entry: entries.Entry, applied: Applied) -> None:
-        """Track the skip records, and the jobs whose pauses, blackouts or calendars an applied entry may have
-        changed."""
+        """After an entry is applied, note the jobs whose pauses, blackouts or calendars it may have changed.
+
+        Also remember each job's latest record of skipped runs, for `joins`.
+        """
         for one in applied.closed:
             if one.status is Status.SKIPPED and one.until_wall_us:
                 self._records[one.uid] = one
@@ -149,8 +157,10 @@ class QuietTimes:
                 pass
 
     def stops(self, candidates: Iterable[Candidate], offset_us: int) -> list[entries.StopEntry]:
-        """Return the entries that cancel armed executions which are now suppressed. `offset_us` is wall minus cluster
-        time."""
+        """Return the entries that cancel executions which were sent to agents in advance, but are now suppressed.
+
+        `offset_us` is wall time minus cluster time.
+        """
         if not self._changed:
             return []
         changed, self._changed = self._changed, set()

@@ -17,10 +17,11 @@ JOBS_MAX = 20_000
 
 
 class Reboots:
-    """Detects the boots of all members during one leader term.
+    """Detects when a member's machine has booted, and triggers its `@reboot` jobs. Lives for one leader term.
 
-    Each agent reports its first incarnation since its machine booted, and the log records that number for each member.
-    So each boot triggers the jobs once, and neither an agent restart nor a new leader triggers them.
+    An agent numbers its starts, and reports the number of its first start since the machine booted. The log records
+    that number for each member. So each boot triggers the jobs once, and neither an agent restart nor a new leader
+    triggers them.
     """
 
     def __init__(self, shared: Shared) -> None:
@@ -47,10 +48,10 @@ class Reboots:
                 self._ledger.propose(self._entry(one, start, turn), turn)
 
     def _start_of(self, member: Member) -> int:
-        """Return the number of a member's first incarnation since its machine booted; 0 if it has sent no heartbeat
-        yet.
+        """Return the number that identifies a member's current boot, or 0 if the member has sent no heartbeat yet.
 
-        An older agent does not report that number, and triggers the jobs on every start.
+        This is the agent's start count at its first start after the boot. Older agents report only their current start
+        count, so they trigger the jobs on every start.
         """
         if member.node_id == self._settings.node_id:
             return self._settings.boot_start or self._settings.incarnation

@@ -1,7 +1,10 @@
-"""The scheduler: launches due ticks, arms upcoming ones in advance, and handles late, missed and overlapping ones.
+"""The scheduler: launches scheduled runs, and handles late, missed and overlapping ones.
 
-Each decision becomes a log entry, whose preconditions the catalog checks again. Until the entry is applied, the job is
-in `_undecided` and is not scheduled further.
+A "tick" is one scheduled time of a job. To "arm" a tick is to send its run to the agents before it is due. A job's
+"cursor" is the time up to which its ticks have been processed.
+
+Each decision becomes a log entry, whose preconditions are checked again when it is applied. Until then, the job is in
+`_undecided` and is not scheduled further.
 """
 
 from __future__ import annotations
@@ -45,7 +48,7 @@ RESEAT_STEP_US = 3 * 3600 * SECOND_US
 
 
 def next_tick(schedule: Schedule, job: Job, after_wall_us: int) -> int:
-    """Return a job's first tick after the given time, within its `starts_at` and `expires_at`; 0 if there is none."""
+    """Return a job's first scheduled time after `after_wall_us`, within its `starts_at` and `expires_at`; 0 if none."""
     if job.disabled:
         return 0
     tick = schedule.next_after(max(after_wall_us, job.starts_at_wall_us - 1))
@@ -55,7 +58,8 @@ def next_tick(schedule: Schedule, job: Job, after_wall_us: int) -> int:
 
 
 class Scheduler:
-    """Turns the ticks that are due within the lookahead horizon into log entries, in batches of bounded size."""
+    """Creates the log entries for scheduled runs that are due now or within `horizon_us`, in batches of limited
+    size."""
 
     def __init__(self, state: State, clock: ClusterClock, intents: IntentBuilder, horizon_us: int) -> None:
         self._state = state
@@ -121,7 +125,7 @@ class Scheduler:
             self.away.touched(uid)
 
     def clock_stepped(self) -> None:
-        """Queue all jobs for a reset of their cursors, in batches, after the clock has stepped."""
+        """After the wall clock has jumped, queue the jobs whose position in their schedule must be reset."""
         self._reseat = [uid for uid, state in self._state.jobs.items() if state.epoch != self._state.epoch]
         self._fill_heap()
 
@@ -137,7 +141,7 @@ class Scheduler:
     # Timers
 
     def next_wakeup(self, now: Instant) -> int | None:
-        """Return the monotonic time at which the next tick or pending run must be processed."""
+        """Return the monotonic time at which the next scheduled or pending run must be processed, or None."""
         if self._reseat or (self.more and not self._quiet.rests):
             return now.boot_us
         wakeups: list[int] = []
@@ -193,7 +197,7 @@ class Scheduler:
             self._undecided[uid] = index
 
     def _decide_pending(self, now: Instant, proposals: list[tuple[set[int], Entry]]) -> list[Intent]:
-        """Return the intents for the due pending runs. Entries that queue blocked runs are appended to `proposals`."""
+        """Return the decisions to launch or skip due pending runs. Append entries that queue runs to `proposals`."""
         intents, waiting = self.owed.decide(now, self._undecided)
         proposals += waiting
         cluster_us = self._clock.cluster_us(now)
@@ -223,13 +227,13 @@ class Scheduler:
             self._push(tick, uid)
 
     def _may_arm(self, state: JobState, tick: int) -> bool:
-        """Whether a tick may be armed, that is, committed and sent to its machines before it is due."""
+        """Whether the run scheduled for `tick` may be committed and sent to its machines before it is due."""
         if self._state.paused or not may_arm(self._state, state):
             return False
         return not self._quiet.of_job(state, tick) and not any(self._intents.held_of(state.job, tick))
 
     def _quiet_at(self, state: JobState, tick: int) -> Quiet | None:
-        """Return the pause, blackout or calendar day that suppresses a tick on all matching machines, or None."""
+        """Return the pause, blackout or calendar day that suppresses the run at `tick` on all its machines, or None."""
         if quiet := self._quiet.of_job(state, tick):
             return quiet
         held = self._intents.held_of(state.job, tick)
@@ -238,7 +242,10 @@ class Scheduler:
         return min(filter(None, held), key=lambda quiet: quiet.until_wall_us)
 
     def _decide_tick(self, state: JobState, tick: int, now: Instant, intents: list[Intent]) -> list[Entry]:
-        """Launch, queue or skip one tick, together with any missed ticks after it."""
+        """Launch, queue or skip the run scheduled for `tick`, and handle any missed runs after it.
+
+        A launch is appended to `intents`. The log entries that queue or skip runs are returned.
+        """
         wall_us = self._clock.wall_us(now)
         until_us, index = self._state.recovered
         if tick <= until_us and state.uid < index:
@@ -252,7 +259,8 @@ class Scheduler:
     def _run_or_wait(
         self, state: JobState, tick: int, now: Instant, intents: list[Intent], trigger: Trigger
     ) -> list[Entry]:
-        """Launch a tick, or queue or skip it if the job's concurrency policy or lock blocks it."""
+        """Launch the run scheduled for `tick`, or queue or skip it if the job's concurrency policy or lock blocks
+        it."""
         verdict = judge(self._state, state)
         if verdict.what == "run":
             intents.append(self._tick_intent(state, tick, now, trigger))
@@ -271,8 +279,10 @@ class Scheduler:
         return list(queue_entries(self._state, state, queued))
 
     def _decide_missed(self, state: JobState, tick: int, now: Instant, intents: list[Intent]) -> list[Entry]:
-        """Handle missed ticks. The job's `catch_up` policy selects those that still run, and the rest are skipped as
-        one range."""
+        """Handle a job's missed runs, starting with the one scheduled for `tick`.
+
+        The job's `catch_up` policy selects those that still run. The rest are skipped with a single history record.
+        """
         job, schedule, wall_us = state.job, self.schedule_of(state), self._clock.wall_us(now)
         last = _last_due(job, schedule, tick, wall_us)
         catch_up_ticks = _catch_up_ticks(job, schedule, tick, last, wall_us)
@@ -290,12 +300,14 @@ class Scheduler:
         return [self._skip(state, tick, before, "missed: a later tick makes up for it")]
 
     def skip_paused(self, state: JobState, wall_us: int) -> entries.Skip:
-        """Return one Skip entry for all ticks of a job that have fallen into the cluster pause so far."""
+        """Return one Skip entry for all runs of a job that have become due during the cluster pause so far."""
         return self._skip(state, state.next_wall_us, wall_us, "paused")
 
     def _skip_quiet(self, state: JobState, tick: int, quiet: Quiet, wall_us: int) -> entries.Skip:
-        """Return the Skip entry for due ticks within a pause, blackout or calendar day. It extends the previous record
-        if it can."""
+        """Return the Skip entry for a job's due runs that fall within a pause, blackout or calendar day.
+
+        If possible, the entry extends the job's previous record of skipped runs instead of adding a new one.
+        """
         until_us = min(wall_us, quiet.until_wall_us - 1)
         if self._state.protocol < PROTOCOL:
             return self._skip(state, tick, until_us, quiet.reason)
@@ -350,10 +362,10 @@ class Scheduler:
         )
 
     def spread(self, job: Job, tick: int, next_wall_us: int, now: Instant) -> int:
-        """Return the staggered start time of a catch-up run, in cluster time.
+        """Return the start time of a catch-up run in cluster time, delayed so that such runs do not all start at once.
 
-        Catch-up runs start one after another. Each is delayed by at most half the time until its start deadline or its
-        job's next tick, so that it collides with neither.
+        The delay is at most half the time left until the run's start deadline or the job's next scheduled run,
+        whichever comes first. So the run collides with neither.
         """
         now_us, offset_us = self._clock.cluster_us(now), self._clock.offset_us
         until_us = tick + job.start_deadline_us - offset_us
@@ -366,9 +378,10 @@ class Scheduler:
     # Cursor resets
 
     def _reseat_some(self, now: Instant) -> tuple[set[int], Entry]:
-        """Build the entry that resets the cursors of one batch of jobs after the clock stepped back.
+        """Build the entry that resets the schedule position of one batch of jobs after the clock was set back.
 
-        Interval jobs continue from the new time. Fixed-time jobs keep their cursor if the step was less than 3 hours.
+        Interval jobs continue from the new time. Jobs with fixed times keep their position, and so repeat no run, if
+        the clock was set back by less than 3 hours.
         """
         some, self._reseat = self._reseat[:SLICE], self._reseat[SLICE:]
         wall_us = self._clock.wall_us(now)
@@ -385,20 +398,20 @@ class Scheduler:
 
 
 def _recent_us(job: Job, schedule: Schedule) -> int:
-    """Return how late a tick of this job may be processed before it counts as missed."""
+    """Return how late a scheduled run of this job may be processed before it counts as missed."""
     if schedule.kind == "at":  # a one-time job runs at any time within start_deadline
         return job.start_deadline_us
     return min(RECENT_US, job.start_deadline_us)
 
 
 def _last_due(job: Job, schedule: Schedule, tick: int, wall_us: int) -> int:
-    """Return the job's last tick from `tick` up to now, limited by its `expires_at`."""
+    """Return the job's latest scheduled time between `tick` and now (`wall_us`), but not after its `expires_at`."""
     until_us = min(wall_us, job.expires_at_wall_us or wall_us)
     return max(tick, schedule.latest_before(until_us, tick - 1) or tick)
 
 
 def _last_missed(job: Job, schedule: Schedule, tick: int, last: int, wall_us: int) -> int:
-    """Return the last tick that is old enough to count as missed, and not merely as late."""
+    """Return the latest scheduled time from `tick` to `last` that is old enough to count as missed, not just late."""
     recent = min(RECENT_US, job.start_deadline_us)
     if wall_us - last > recent:
         return last
@@ -406,9 +419,9 @@ def _last_missed(job: Job, schedule: Schedule, tick: int, last: int, wall_us: in
 
 
 def _catch_up_ticks(job: Job, schedule: Schedule, tick: int, last: int, wall_us: int) -> list[int]:
-    """Return the missed ticks from `tick` to `last` that the `catch_up` policy runs, oldest first.
+    """Return the missed scheduled times from `tick` to `last` that the job's `catch_up` policy runs, oldest first.
 
-    With `latest`, none is returned if `last` is recent enough to run normally.
+    With `catch_up: latest`, the list is empty if `last` is recent enough to run normally.
     """
     oldest = wall_us - job.start_deadline_us
     recent = wall_us - last <= min(RECENT_US, job.start_deadline_us)

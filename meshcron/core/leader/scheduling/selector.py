@@ -1,4 +1,4 @@
-"""Selects the members that run a tick, by their tags."""
+"""Selects the members on which a job runs, by their tags."""
 
 from __future__ import annotations
 
