@@ -47,7 +47,7 @@ WATCH_US = SECOND_US // 2
 """The minimum interval between checks for membership changes and for a missing leader."""
 
 APPLY_SLICE = 200
-"""The maximum number of committed entries applied in one turn."""
+"""The maximum number of committed entries applied while handling one event."""
 
 OF_PROCESSES = events.ProcessesChanged | events.ProcessEvent
 
@@ -135,12 +135,15 @@ class Agent:
 
     @property
     def generation(self) -> int:
-        """The cluster generation known to this agent. Each recovery increases it, and it never decreases."""
+        """The cluster's generation, as known to this agent: a number that grows with each `meshcron recover`.
+
+        It never decreases.
+        """
         return self.runner.fencing.fence.generation
 
     @property
     def is_replica(self) -> bool:
-        """Whether this agent is a replica that may serve reads.
+        """Whether this agent has a copy of the replicated log and may serve reads from it.
 
         A new member may serve reads once it has applied the entry that adds the member and its token.
         """
@@ -159,7 +162,10 @@ class Agent:
 
     @property
     def remembers(self) -> str:
-        """The id of the cluster that this agent is trying to rejoin after a restart without a log; otherwise ""."""
+        """The id of the cluster that this agent is trying to rejoin, or "" if there is none.
+
+        This applies after a restart to an agent that has no copy of the log.
+        """
         return self._handshake.remembered()
 
     @property
@@ -177,7 +183,8 @@ class Agent:
         return self.known.roster()
 
     def can_vote(self, node_id: str) -> bool:
-        """Whether a member is eligible to vote. Orders are accepted only from such members, never from workers."""
+        """Whether a member is eligible to become a voter. Requests to start or stop jobs are accepted only from such
+        members."""
         return self.known.can_vote(node_id)
 
     def is_heard(self, node_id: str, now: Instant) -> bool:
@@ -187,8 +194,8 @@ class Agent:
     def is_led(self, now: Instant) -> bool:
         """Whether the cluster has a leader that accepts writes.
 
-        A replica detects the loss of the leader through Raft. Any other agent remembers a dead leader until a new one
-        appears, so it also checks that the leader's heartbeats arrive.
+        An agent with a copy of the log detects the loss of the leader through Raft. Other agents remember a dead leader
+        until a new one appears. For them, the leader's heartbeats must also be arriving.
         """
         leader = self.leader
         if self.leading or not leader or leader == self._settings.node_id:
@@ -196,7 +203,8 @@ class Agent:
         return self.known.is_replica or self.known.is_heard(leader, now)
 
     def answer(self, hello: Hello, now: Instant) -> messages.GateMessage:
-        """Return the response to a join request. State changes follow later, through the HelloHeard event."""
+        """Return the response to a join request, without changing state. The HelloHeard event makes the changes
+        later."""
         return self._handshake.answer(hello, now)
 
     def _priority_of(self, node_id: str) -> int:
@@ -206,8 +214,10 @@ class Agent:
     # Event handling
 
     def start(self, now: Instant) -> list[Effect]:
-        """Resume the executions of earlier incarnations, and start an election if this is the only voter. Call this
-        first."""
+        """Start the agent and return its first effects. Call this before any other method.
+
+        Executions from before the restart are resumed. If this agent is the only voter, it starts an election.
+        """
         turn = Turn(now)
         self.leadership.start(now.boot_us)
         self.ring.start(now.boot_us)
@@ -239,7 +249,7 @@ class Agent:
         return self._close(turn)
 
     def _finish(self, turn: Turn) -> None:
-        """Do the work that ends every turn: update leadership, apply committed entries, replicate, and check for
+        """Do the work that follows every event: update leadership, apply committed entries, replicate, and check
         alerts."""
         clocks = self.ledger.won()
         if clocks is not None:
@@ -378,7 +388,7 @@ class Agent:
             self.clock.hear(turn.now, message.cluster_us)
             self.leadership.end(turn)
 
-    # Work in each turn
+    # Work after each event
 
     def _woke(self, turn: Turn) -> None:
         self.runner.woke(turn)
@@ -432,7 +442,8 @@ class Agent:
         self.leadership.applied(committed, applied, rows, turn)
 
     def _start_over(self, why: str, turn: Turn) -> None:
-        """Leave the cluster and stop processing events. The agent then restarts as a new node."""
+        """Leave the cluster and stop processing events. The agent then restarts with an empty database and a new node
+        id."""
         self.leadership.end(turn)
         self._over = True
         turn.after_writes(StartOver(why))
@@ -465,16 +476,19 @@ class Agent:
 
 
 class Erasure:
-    """Removes the unencrypted credentials of receivers from the local log, once the state contains none.
+    """Erases old unencrypted credentials of notification receivers from this agent's log.
 
-    The log normally keeps its last 10,000 entries, which can span years in a quiet cluster. So each agent independently
-    compacts its log up to the last entry with such credentials.
+    The log normally keeps its last 10,000 entries, which can span years in a quiet cluster. So once no current receiver
+    has unencrypted credentials, each agent compacts its own log up to the last entry that contains any.
     """
 
     def __init__(
         self, state: State, erase: Callable[[int, Turn], None], log: Iterable[LogRow], protocol_schema: ProtocolSchema
     ) -> None:
-        """`erase` compacts the log up to an index. `log` holds the entries loaded from disk."""
+        """Find the last applied entry with unencrypted credentials in `log`, the entries loaded from disk.
+
+        `erase` is the function that compacts the log up to an index.
+        """
         self._state = state
         self._erase = erase
         candidates = (row for row in log if row.index <= state.applied[0] and b"receiver" in row.body)

@@ -1,9 +1,10 @@
-"""Tracks cluster time and the cluster's wall time on each agent.
+"""Tracks the two clocks that all agents share: cluster time, for deadlines, and the cluster's wall time, for schedules.
 
-Cluster time is defined by the leader: a fixed offset plus its monotonic clock (CLOCK_BOOTTIME), so it never goes
-backward during a term. Other agents estimate it from the leader's least delayed timestamp. Wall time is cluster time
-plus an offset. The offset slews toward the median of the voters' wall clocks, and jumps only through a committed
-ClockStep entry.
+Cluster time is the leader's monotonic clock (CLOCK_BOOTTIME) plus a constant, so it never goes backward during a term.
+Other agents estimate it from the leader's least delayed timestamp.
+
+Wall time is cluster time plus an offset. The offset is adjusted gradually, so that wall time approaches the median of
+the voters' wall clocks. It jumps only through a committed ClockStep entry.
 """
 
 from __future__ import annotations
@@ -62,10 +63,11 @@ class ClusterClock:
     # As a follower
 
     def see_term(self, now: Instant, term: tuple[int, int]) -> None:
-        """Note the generation and term of the leader's heartbeat, before its stamp is passed to `hear`.
+        """Start a new estimate of cluster time if the leader has changed. Call this before `hear`, for each leader
+        heartbeat.
 
-        After a cold start with a slow wall clock, a new leader's cluster time is behind the estimate of an agent that
-        kept running. That agent would decline every order as late, so it estimates again for each new leader.
+        `term` is the leader's (generation, Raft term). A leader that has just booted with a slow wall clock may be
+        behind this agent's estimate. With the old estimate, this agent would reject every run request as late.
         """
         if term != self._term:
             self._term, self._new_stamps, self._window_boot_us = term, 0, now.boot_us
@@ -98,9 +100,11 @@ class ClusterClock:
     def lead(self, now: Instant, committed: tuple[int, int, int], marks_us: Collection[int], wall_us: int) -> None:
         """Make this agent the source of cluster time, when it becomes the leader.
 
-        Time continues from the current estimate. After a cold start, it continues from the last `committed` reading
-        (cluster time, wall time, offset), plus the wall time elapsed since. It never starts below a voter's high-water
-        mark (`marks_us`). A new cluster starts with cluster time equal to wall time.
+        Time continues from this agent's current estimate. If there is none, it continues from `committed`, plus the
+        wall time elapsed since. `committed` is the last (cluster time, wall time, offset) in the log. A new cluster
+        starts with cluster time equal to wall time.
+
+        `marks_us` holds cluster times that the voters know to have passed. Time never starts below any of them.
         """
         cluster_us, committed_wall_us, offset_us = committed
         if cluster_us == 0:
@@ -135,9 +139,10 @@ class ClusterClock:
     # Adjusting wall time on the leader
 
     def slew(self, now: Instant, wall_us: int) -> int:
-        """Move the cluster's wall time gradually toward `wall_us`, limited by the time since the last call.
+        """Move the cluster's wall time a small step toward `wall_us`, and return 0.
 
-        Returns 0, or the full difference if it is too large to slew and needs a ClockStep entry.
+        The step is limited by the time since the last call. If the difference exceeds STEP_US, nothing is changed and
+        the difference is returned. The caller must then correct it with a ClockStep entry.
         """
         difference = wall_us - self.wall_us(now)
         if abs(difference) > STEP_US:
@@ -155,9 +160,10 @@ class ClusterClock:
 
 
 def agreed_wall_us(walls_us: Collection[int], voters: int) -> int | None:
-    """Return the median of the voters' wall clocks, or None unless a majority is within AGREE_US of it.
+    """Return the time that the voters' wall clocks agree on (their median), or None if they disagree.
 
-    With None the caller keeps the current offset. A mean is never used: one of two clocks may be an hour off.
+    They agree if a majority of all `voters` is within AGREE_US of the median. A mean is never used: one of two clocks
+    may be an hour off. On None, the caller leaves the cluster's wall time as it is.
     """
     ordered = sorted(walls_us)
     if 2 * len(ordered) <= voters:
@@ -168,9 +174,10 @@ def agreed_wall_us(walls_us: Collection[int], voters: int) -> int | None:
 
 
 class SkewDetector:
-    """Detects members whose clocks have a steady skew of more than AGREE_US from the voters' median.
+    """Detects members whose clocks are steadily more than AGREE_US ahead of or behind the voters' median.
 
-    A clock is reported once. It is reported again if it was correct, unreachable, or differently skewed in between.
+    Each wrong clock is reported once. It can be reported again after it was corrected, its machine was unreachable, or
+    its error changed.
     """
 
     def __init__(self) -> None:

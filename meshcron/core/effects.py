@@ -1,9 +1,9 @@
 """Effects: the immutable instructions that the core returns to the runtime. The results come back as events
 (events.py).
 
-An effect with `after` = n is performed only when Persist number n and all earlier ones are durable. An effect with
-`after` = 0 may be performed immediately, because it reveals only durable state. The driver enforces this order, and the
-simulator injects crashes between effects.
+Disk writes (Persist effects) are numbered. The `after` field of another effect is the number of the write that it must
+wait for: that write and all earlier ones must be durable first. If `after` is 0, the effect reveals only durable state
+and may be performed immediately. The driver enforces this order, and the simulator injects crashes between effects.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ class Persist(Struct, frozen=True):
     n: int
     rows: tuple[Row, ...]
     applied_index: int = 0
-    """The index of the last log entry whose changes are included in these rows; 0 = none."""
+    """The index of the last log entry whose changes are included in these rows, or 0 if there is none."""
 
 
 class Send(Struct, frozen=True):
@@ -81,9 +81,10 @@ class Connect(Struct, frozen=True):
 
 
 class StartOver(Struct, frozen=True):
-    """Quarantine the database and restart as a new node.
+    """Move the database aside and restart the agent with a new node id.
 
-    This follows when the cluster was dissolved or recovered without this agent, or the disk lost acknowledged data.
+    This is needed when the cluster was dissolved, when the cluster was recovered without this agent, or when the disk
+    lost acknowledged data.
     """
 
     why: str
@@ -117,7 +118,7 @@ class AdoptProcess(Struct, frozen=True):
     pid: int
     process_start: int
     memory_bytes: int = 0
-    """The memory limit of the process; 0 = none."""
+    """The memory limit of the process, or 0 for no limit."""
     rebooted: bool = False
     """True if the machine has rebooted since the agent accepted the execution."""
 

@@ -12,7 +12,7 @@ from meshcron.formats.rows import Loaded
 
 
 class Woke(Struct, frozen=True):
-    """The timer event: the time returned by `next_wakeup()` has been reached."""
+    """A timer expired: the time returned by `Agent.next_wakeup` has been reached."""
 
 
 class Proposed(Struct, frozen=True):
@@ -40,7 +40,8 @@ class MessageReceived(Struct, frozen=True):
 
 
 class HigherGeneration(Struct, frozen=True):
-    """A message arrived from a member with a higher cluster generation, which means that the cluster was recovered."""
+    """A member's message showed that the cluster was recovered (`meshcron recover`): its generation is higher than
+    ours."""
 
     sender: str
     generation: int
@@ -65,7 +66,7 @@ class Found(Struct, frozen=True):
 
 
 class HelloHeard(Struct, frozen=True):
-    """A join request arrived on this agent's join port. `Agent.answer` has already produced the response."""
+    """A join request arrived and has already been answered by `Agent.answer`. This event lets the agent act on it."""
 
     hello: Hello
 
@@ -161,7 +162,7 @@ ProcessEvent = ProcessStarted | ProcessNotStarted | ProcessEnded | ProcessLost
 
 
 class ProcessesChanged(Struct, frozen=True):
-    """A batch of process events, in order, so that one turn can handle a burst of jobs."""
+    """A batch of process events, in order, so that a burst of jobs is handled as one event."""
 
     changes: tuple[ProcessEvent, ...]
 

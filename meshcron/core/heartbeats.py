@@ -90,8 +90,8 @@ class Heartbeats:
     def keep_time(self, turn: Turn) -> None:
         """Send a heartbeat if one is due.
 
-        This is called by the timer and when the leader's heartbeat arrives. Heartbeats thus bunch together, and an
-        agent wakes once for all of them.
+        This is called by the timer, and also when the leader's heartbeat arrives. All members therefore send at about
+        the same time, and an agent wakes only once to receive their heartbeats.
         """
         self._looked_boot_us = turn.now.boot_us
         early_us = self._settings.timing.beat_us // 2
@@ -99,10 +99,10 @@ class Heartbeats:
             self.beat(turn)
 
     def _pause_us(self) -> int:
-        """Return this agent's heartbeat interval.
+        """Return the time between this agent's heartbeats.
 
-        The leader always uses the short interval, because the others wait for its heartbeats. So does every member of a
-        small cluster.
+        In a large cluster, members use a longer interval if all of them support it. The leader always uses the short
+        interval, because the others wait for its heartbeats.
         """
         beat_us = self._settings.timing.beat_us
         rare = self._may_pause and len(self._known.roster()) > SMALL and not self._leadership.leading
@@ -196,8 +196,11 @@ class Heartbeats:
             self._update_stale_member(sender, beat, turn)
 
     def _compare(self, turn: Turn) -> None:
-        """Compare this agent's state checksum with the voters'. If a majority agrees on another one, rejoin as a new
-        node."""
+        """Compare the checksum of this agent's data with those of the voters, and raise an alarm if they differ.
+
+        If a majority agrees on a different checksum, this agent discards its data and rejoins with a new node id.
+        Otherwise only the leader raises the alarm.
+        """
         voters, ours = self._ledger.voters, self._known.profile()
         beats = [beat for one in sorted(voters) if (beat := self._ring.beat_of(one)) is not None]
         alike = [
@@ -215,10 +218,11 @@ class Heartbeats:
         self._differing |= verdict.differ
 
     def _update_stale_member(self, sender: str, beat: Heartbeat, turn: Turn) -> None:
-        """Send the member list to an agent whose list is out of date.
+        """Send the member list to `sender` if its heartbeat shows that its own list is out of date.
 
-        The leader does so immediately if the agent is not a replica. Any replica does so if the agent stays behind: it
-        may have been partitioned while the voters changed, and would then reject the new leader as unknown.
+        The leader sends the list immediately to a member that has no copy of the log. In other cases, any replica sends
+        the list once `sender` has been behind for BEHIND_US. Such a member may have been partitioned while the voters
+        changed, and would reject the new leader as unknown.
         """
         if beat.roster_index >= self._state.roster_index or not self._known.is_replica:
             self._update_boot_us.pop(sender, None)
@@ -235,7 +239,8 @@ class Heartbeats:
     def _send_addresses(self, sender: str, beat: Heartbeat, turn: Turn) -> bool:
         """Send addresses to a member that reports other members as unreachable. Returns whether a message was sent.
 
-        The leader sends immediately, other agents after a delay. A worker sends only its own address.
+        The leader sends immediately, and other agents after a delay. An agent that is not eligible to vote sends only
+        its own address.
         """
         own, now_us = self._settings.node_id, turn.now.boot_us
         commands = self._known.can_vote(own)

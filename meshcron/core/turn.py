@@ -1,7 +1,7 @@
-"""Collects the writes and effects of one call of `Agent.handle`, which is called a turn.
+"""Collects the database writes and the effects that result from one event. Handling one event is called a turn.
 
-This is the only place that orders effects after writes: an effect added with `after_writes` is performed only when the
-rows of this turn and of all earlier turns are durable.
+This is the only place that makes effects wait for writes. An effect added with `after_writes` is performed only when
+the rows of this event and of all earlier events are durable.
 """
 
 from __future__ import annotations
@@ -60,11 +60,11 @@ class Turn:
         self._install: InstallSnapshot | None = None
 
     def write(self, *rows: Row) -> None:
-        """Add rows to the database transaction of this turn."""
+        """Add rows to the database transaction for the current event."""
         self.rows.extend(rows)
 
     def after_writes(self, effect: Deferrable) -> None:
-        """Add an effect that is performed once all writes up to the end of this turn are durable."""
+        """Add an effect that is performed only after the writes of this event and of all earlier events are durable."""
         self._effects.append((True, effect))
 
     def at_once(self, effect: Immediate) -> None:
@@ -72,12 +72,15 @@ class Turn:
         self._effects.append((False, effect))
 
     def install(self, index: int, term: int, crc: int) -> None:
-        """Replace the stored state and log with the received snapshot, after this turn's rows are written."""
+        """Replace the stored state and log with the received snapshot, after the rows of the current event are
+        written."""
         self._install = InstallSnapshot(0, index, term, crc)
 
     def close(self, persists: int) -> tuple[int, list[Effect]]:
-        """Finish the turn. Takes the number of the last Persist so far, and returns the new number and the ordered
-        effects."""
+        """Return the number of the last disk write and the collected effects, with the writes first.
+
+        Disk writes are numbered consecutively. `persists` is the number of the last write before this event.
+        """
         effects: list[Effect] = []
         if self.rows:
             persists += 1

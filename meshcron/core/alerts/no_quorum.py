@@ -1,4 +1,4 @@
-"""Sends the `no_quorum` notification when the cluster has had no leader for `down_after`.
+"""Sends the `no_quorum` notification when the cluster has had no leader for longer than the `down_after` setting.
 
 Nothing can be committed without a leader, so the notification bypasses the log.
 """

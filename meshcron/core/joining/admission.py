@@ -106,8 +106,10 @@ class GateAddress(Struct):
         return not self.confirmed and not self.joined
 
     def pause_max_us(self, now_boot_us: int) -> int:
-        """Return the maximum backoff between a member's join requests. It keeps growing for an unconfirmed, silent
-        address."""
+        """Return the longest wait between join requests to this address, once this agent is a cluster member.
+
+        For an unconfirmed address, the limit grows with the time since the address was last announced.
+        """
         return max(PROBE_MAX_US, (now_boot_us - self.heard_boot_us) // 8 if self.is_unconfirmed else 0)
 
     def is_expired(self, now_boot_us: int) -> bool:
@@ -124,7 +126,10 @@ class Admission:
     def __init__(
         self, node_id: str, *, form_at_once: bool, expect: int, can_vote: bool, remembers: Callable[[], str]
     ) -> None:
-        """`remembers` returns the cluster that this agent belonged to before a restart without a log; "" = none."""
+        """Start with no known addresses.
+
+        `remembers` returns the id of the former cluster that this agent is trying to rejoin, or "" if there is none.
+        """
         self._remembers = remembers
         self._node_id = node_id
         self._form_at_once = form_at_once
@@ -204,7 +209,8 @@ class Admission:
     def probe(self, hello: Hello, is_in_touch: Callable[[str, int], bool], turn: Turn) -> None:
         """Send the join requests that are due, skipping agents that are already reachable.
 
-        `is_in_touch` is called with a node id and the time since which the address is untried (0 = it was tried).
+        `is_in_touch(node_id, since)` returns whether an agent is reachable. `since` is the time at which the address
+        was discovered, or 0 if the address has already been tried.
         """
         now_us = turn.now.boot_us
         if now_us < self._probe_boot_us:
@@ -248,8 +254,10 @@ class Admission:
         return [item for item in due if not item[1].is_unconfirmed] + strangers
 
     def answered(self, host: str, port: int, profile: Profile, turn: Turn, *, cluster: str) -> None:
-        """Mark an address as confirmed after it responded to a join request. `cluster` is the responder's; "" =
-        none."""
+        """Mark an address as confirmed after it responded to a join request.
+
+        `cluster` is the id of the responding agent's cluster, or "" if that agent has none.
+        """
         if one := self._addresses.pop((host, port), None):
             self._join_answered |= one.joined
             one.node_id, one.confirmed, one.heard_boot_us = profile.node_id, True, turn.now.boot_us
@@ -261,9 +269,10 @@ class Admission:
     # Searching for a cluster
 
     def heard_newcomer(self, profile: Profile, remembers: str, now_boot_us: int) -> None:
-        """Record another agent that is searching for a cluster.
+        """Record another agent that is searching for a cluster, and whether that agent could form a new one.
 
-        If it is trying to rejoin a former cluster, it counts as able to form a new one only if this agent is too.
+        `remembers` is the id of the former cluster that the other agent wants to rejoin, or "". An agent with a former
+        cluster is not expected to form a new one, unless this agent has a former cluster too.
         """
         if profile.node_id == self._node_id:
             return  # the address leads back to this machine, as that of a container network can
@@ -277,7 +286,10 @@ class Admission:
         self._wait_until_us = now_boot_us + WAIT_US
 
     def called(self, profile: Profile, now_boot_us: int) -> None:
-        """Handle a join request from a cluster member: postpone forming a cluster, and send a join request back."""
+        """Handle a join request that a cluster member sent to this agent while this agent has no cluster.
+
+        This agent postpones forming its own cluster, and schedules a join request to that member.
+        """
         self.heard_of_cluster(now_boot_us)
         for host in hosts_of(profile):
             self._call_back(host, profile, now_boot_us)
@@ -318,7 +330,7 @@ class Admission:
     def _waits_for_join(self) -> bool:
         """Whether this agent must keep waiting for the cluster configured with --join, instead of forming its own.
 
-        It waits until that address responds or another searching agent appears.
+        The wait ends when a --join address responds, or when another agent without a cluster is discovered.
         """
         is_told = any(one.joined for one in self._addresses.values())
         return is_told and not self._join_answered and not self._forming and not self._remembers()
@@ -334,8 +346,8 @@ class Admission:
     def answer_as_newcomer(self, profile: Profile, asker: str, now_boot_us: int) -> Wait:
         """Build the response to a join request while this agent has no cluster.
 
-        The response lists other searching agents. Otherwise two agents that know only this one would each form a
-        cluster.
+        The response lists the other agents that are searching for a cluster, so that they find each other. Without the
+        list, two agents that know only this agent would each form a cluster.
         """
         others = self._others_forming(now_boot_us).keys() - {asker}
         gates = [Endpoint(*place, 0, 0) for place, one in self._addresses.items() if one.node_id in others]
@@ -351,8 +363,9 @@ def refusal_text(message: Refused) -> str:
 def meets(ours: str, ours_unused: bool, theirs: str, theirs_unused: bool) -> Literal["stay", "dissolve", "alarm"]:
     """Decide what this agent's cluster does when it discovers another cluster with the same key.
 
-    An unused cluster dissolves into a used one. Of two unused clusters, the one with the larger id dissolves. Two used
-    clusters never merge automatically.
+    To dissolve means that the members leave and join the other cluster. An unused cluster dissolves if the other one is
+    in use. Of two unused clusters, the one with the larger id dissolves. Two clusters in use never merge automatically,
+    so the result is "alarm".
     """
     if not ours_unused:
         return "stay" if theirs_unused else "alarm"

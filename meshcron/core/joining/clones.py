@@ -1,7 +1,8 @@
 """Detects two agents with the same node id, which happens when a data directory is copied or rolled back.
 
-Incarnation numbers only increase, and each belongs to one start of the agent. A lower number may come from a delayed
-message, so it proves nothing until the sender responds to a challenge. Two starts with the same number prove a copy.
+Each start of an agent (an incarnation) gets a higher number and a random start id. Two starts with the same number
+prove a copy. A number lower than the last one seen could come from a delayed message, so it proves nothing until the
+sender responds to a challenge.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ CloneCheck = Literal["", "unproven", "waits", "copy"]
 
 
 class Clones:
-    """Detects duplicates of this agent or of other members, by comparing incarnation numbers and start ids."""
+    """Detects duplicates of this agent or of other members, by the number and random id of each agent start."""
 
     def __init__(self, node_id: str, incarnation: int, start_id: str, ring: Ring, timing: Timing) -> None:
         self._node_id = node_id
@@ -48,10 +49,12 @@ class Clones:
         return f"{self._start_id}-{now_boot_us}"
 
     def judge(self, profile: Profile, echo: str, now_boot_us: int) -> CloneCheck:
-        """Check whether the sender of `profile` is a duplicate of a running agent.
+        """Check whether the sender of a join request is a duplicate of a running agent, and return the verdict.
 
-        Returns "" if it is not, `copy` if an older incarnation is running, `unproven` if the message may be a delayed
-        one, and `waits` if the other incarnation may have just exited.
+        - "": the sender is no duplicate.
+        - "copy": the sender runs on a copied or rolled back data directory.
+        - "unproven": the request may be an old, delayed one. The sender must return a fresh `nonce` as `echo`.
+        - "waits": undecided, for example because the other process with this node id may have just exited.
         """
         if not profile.start_id:
             return ""
@@ -69,17 +72,18 @@ class Clones:
         return "copy" if now_boot_us - self._since.get(profile.start_id, now_boot_us) >= self._proof_us else "waits"
 
     def _judge_own(self, profile: Profile) -> CloneCheck:
-        """Check another incarnation with this agent's own node id. Of the two, the one that started later must exit.
+        """Return the verdict of `judge` for a sender that has this agent's own node id.
 
-        If that is this agent, it finds out from the response to its own join request.
+        Of the two processes, the one that started later must exit. The verdict is "copy" if the sender started later,
+        and "waits" if this agent did. This agent then exits when it gets the response to its own join request.
         """
         if profile.start_id == self._start_id:
             return ""
         return "copy" if (profile.incarnation, profile.start_id) > (self._incarnation, self._start_id) else "waits"
 
     def is_ours(self, profile: Profile) -> bool:
-        """Whether a response came from an earlier, still running incarnation of this agent. If so, this agent is the
-        copy."""
+        """Whether this agent is a copy: `profile` is from a running agent with the same node id that started
+        earlier."""
         return profile.node_id == self._node_id and self._judge_own(profile) == "waits"
 
     def _is_fresh(self, echo: str, now_boot_us: int) -> bool:

@@ -1,7 +1,7 @@
 """The join protocol: responds to join requests, sends them to other agents, and handles the responses.
 
-An agent's join port is called its gate. Any agent with the cluster key may send a Hello there, and gets Welcome, Wait
-or Refused in return. Unsolicited responses are never trusted.
+Any agent with the cluster key may send a join request (Hello) to another agent's join port. The response is Welcome,
+Wait or Refused. Unsolicited responses are never trusted. In the code, the join port is named `gate`.
 """
 
 from __future__ import annotations
@@ -66,14 +66,15 @@ class Handshake:
         """The nonce to echo in the next join request (`Wait.nonce`)."""
 
     def remembered(self) -> str:
-        """Return the id of the cluster that this agent is trying to rejoin after a restart without a log; otherwise "".
+        """Return the id of the cluster that this agent is trying to rejoin, or "" if there is none.
 
-        A cluster that this agent is forming does not count, even before its first entry is durable, because other new
-        agents wait for that cluster.
+        This applies after a restart to an agent that has no copy of the log. The result is "" as soon as this agent
+        begins to form a cluster, even before the first entry is durable, because other new agents wait for that
+        cluster.
         """
         return "" if self._known.cluster or self._known.is_forming() else self._fencing.cluster
 
-    # Work in each turn
+    # Startup and timers
 
     def start(self, turn: Turn) -> None:
         """Start searching for a cluster, or form one immediately if no other cluster can exist."""
@@ -124,7 +125,7 @@ class Handshake:
         asked: set[str] = set()
 
         def is_reachable(node_id: str, untried_since_boot_us: int) -> bool:
-            """Whether a join request to this agent is unnecessary."""
+            """Whether the agent `node_id` counts as reachable, so that no join request needs to be sent to it."""
             if untried_since_boot_us and self._known.may_have_moved(node_id, untried_since_boot_us, turn.now):
                 return False
             if unled and len(asked) < QUERIED_MAX:
@@ -139,7 +140,8 @@ class Handshake:
         self._probe(turn)
 
     def moved(self, turn: Turn) -> None:
-        """Announce this agent's new address to all members with join requests, because they still dial the old one.
+        """Tell all members this agent's new address, by sending each a join request. They would otherwise dial the old
+        one.
 
         Members that are not reached learn the address through mDNS, or from their own join requests.
         """
@@ -183,10 +185,10 @@ class Handshake:
         return Wait(profile, ours, "it is being admitted", self._state.unused)
 
     def _claimed(self, hello: Hello) -> str:
-        """Return the cluster that the sender of a join request claims to belong to.
+        """Return the id of the cluster that the sender of a join request claims to belong to, or "" if it claims none.
 
-        After a restart, an agent without a log only remembers its former cluster. That claim is ignored unless it names
-        this cluster, because any other cluster may no longer exist.
+        A restarted sender with no copy of the log can only name its former cluster (`hello.remembers`). That name
+        counts only if it is this agent's cluster, because any other cluster may no longer exist.
         """
         return hello.remembers if hello.remembers == self._known.cluster else hello.cluster
 
@@ -242,8 +244,10 @@ class Handshake:
         return Refused(REMOVED)
 
     def heard(self, hello: Hello, turn: Turn) -> None:
-        """Act on a join request that has been responded to: record addresses, request admission, or detect another
-        cluster."""
+        """Update this agent's state for a join request, after `answer` has produced the response.
+
+        Depending on the sender, this records its addresses, asks the leader to admit it, or handles another cluster.
+        """
         profile, cluster = hello.profile, self._known.cluster
         if not cluster:
             if hello.cluster:

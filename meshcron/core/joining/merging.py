@@ -1,4 +1,4 @@
-"""Handles the discovery of another cluster with the same key, or of a newer generation of this agent's own cluster."""
+"""Handles the discovery of another cluster with the same key, or of a recovery (`meshcron recover`) of this cluster."""
 
 from __future__ import annotations
 
@@ -62,9 +62,11 @@ class Merging:
                 self._switch_cluster(wait, turn)
 
     def _switch_cluster(self, wait: Wait, turn: Turn) -> None:
-        """Move to the other cluster if this agent's unused cluster has long had no leader.
+        """Leave this cluster for the one that sent `wait`, if this cluster is unused and has had no leader for
+        LEADERLESS_US.
 
-        The cluster may have dissolved while this agent was partitioned, leaving no member to report that.
+        This cluster may have dissolved while this agent was partitioned. No member would then be left to tell this
+        agent.
         """
         leader = self._leadership.leader
         if not self._state.cluster or (leader and self._known.is_heard(leader, turn.now)):
@@ -80,9 +82,10 @@ class Merging:
         return self._state.unused and not jobs and not tokens
 
     def _missed_dissolution(self, wait: Wait, now: Instant) -> bool:
-        """Whether this agent, which has no log, missed the dissolution of its cluster.
+        """Whether this agent's cluster seems to have merged into another one while this agent was disconnected.
 
-        That is assumed if it never received an order, no replica is online, and a replica's machine is now in another
+        This applies only to an agent that has no copy of the log and never received a run request. No member that is
+        eligible to vote may be online, and `wait` must show that the machine of one such member is now in another
         cluster.
         """
         news = self._known.news
@@ -111,11 +114,12 @@ class Merging:
     # Recovery of this cluster
 
     def outlived(self, generation: int, turn: Turn, *, expelled: bool = False) -> bool:
-        """Handle a recovery of the cluster that happened without this agent. Returns True if it must rejoin as a new
+        """Handle the news that the cluster was recovered without this agent. Returns True if it must rejoin as a new
         node.
 
-        That applies to an agent that may be a replica, since its log is obsolete, and to one that the recovered cluster
-        no longer knows (`expelled`). Other agents simply follow the new generation.
+        Nothing happens unless `generation` is higher than this agent's own. An agent that may have a copy of the log
+        must rejoin, because that copy is obsolete. So must an agent that the recovered cluster no longer knows
+        (`expelled`). Any other agent stays a member and adopts `generation`.
         """
         if generation <= self._fencing.fence.generation:
             return False

@@ -1,8 +1,9 @@
-"""Raft leader election. Rank, as in the bully algorithm, decides which voter tries first; a majority decides who wins.
+"""Raft leader election. The voter with the highest rank (priority, then node id) tries first; a majority decides who
+wins.
 
 Safety comes from Raft (Ongaro & Ousterhout, figure 2 and sections 5.2, 5.4.1 and 9.6): each voter casts one durable
-vote per term, for a log at least as complete as its own. Everything else here (rank, failure evidence, leader
-stickiness) only affects timing.
+vote per term, for a log at least as complete as its own. The other rules only affect timing: ranking voters as in the
+bully algorithm, starting early when the leader's process has exited, and ignoring candidates while the leader is alive.
 """
 
 from __future__ import annotations
@@ -87,19 +88,21 @@ class Election:
         self._set_timer(turn)
 
     def ignores(self, sender: str, message: Append, turn: Turn) -> bool:
-        """Whether to drop an Append from the old leader because a `Vote` request is about to arrive.
+        """Whether to drop an Append from the old leader, because this voter has just granted a pre-vote to a candidate.
 
-        TCP delivers delayed Appends when a partition heals. One of them would make this voter reject the candidate,
-        although the old leader has stepped down.
+        When a partition heals, TCP delivers delayed Appends from a leader that has already stepped down. Accepting one
+        would make that leader seem alive, and this voter would then reject the candidate's Vote request.
         """
         raft = self._raft
         return turn.now.boot_us < self._vote_due_boot_us and (sender, message.term) == (raft.leader, raft.term)
 
     def lease_lost(self) -> None:
-        """Note that this agent's lease expired, so that it uses the base election timeout for the rest of the term.
+        """Record that this agent stepped down as leader because its lease expired, so that it starts an election
+        sooner.
 
-        The extended timeout protects a leader that may only be slow. This agent knows that it has stepped down, and the
-        other voters learn that only when it requests their votes.
+        For the rest of the term it uses the base election timeout. The extended timeout only protects a leader that may
+        be slow, and this agent knows that there is no leader. The other voters learn that only when it requests their
+        votes.
         """
         self._lease_lost_term = self._raft.term
 
@@ -177,7 +180,11 @@ class Election:
         turn.at_once(Send(sender, PreVoteReply(term=term, granted=granted, standing=standing)))
 
     def pre_vote_reply(self, sender: str, message: PreVoteReply, turn: Turn) -> None:
-        """Count a pre-vote, or defer to a voter of higher rank. Responses from non-voters are ignored."""
+        """Handle a response to this agent's PreVote request, and start an election once a majority has agreed.
+
+        If a voter of higher rank responds that it will be a candidate itself, this agent lets it go first, but only
+        once. Responses from non-voters are ignored.
+        """
         raft = self._raft
         if sender not in raft.voters:
             return
@@ -265,8 +272,10 @@ class Election:
         return Clocks(dict(self._marks), dict(self._walls))
 
     def take_over(self, sender: str, message: TakeOver, turn: Turn) -> None:
-        """Start an election immediately for a leadership transfer. The other voters then skip their election
-        timeout."""
+        """Start an election immediately, because the leader is transferring leadership to this agent.
+
+        The other voters then vote without waiting for their election timeout.
+        """
         raft = self._raft
         if sender == raft.leader and message.term == raft.term and raft.votes and raft.role == "follower":
             self._hand_over = True

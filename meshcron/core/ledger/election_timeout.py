@@ -1,8 +1,8 @@
 """Adapts the election timeout to the response times of the voters.
 
-The base timeout is `sticky_us`, 750 ms. It grows when responses are slow because processors or links are busy, so that
-a slow leader is not replaced and elections become rarer. The leader requests a timeout in each Append, and each voter
-confirms it in its response. An older release confirms nothing, and is assumed to use `sticky_us`.
+The base timeout is `Timing.sticky_us`, 750 ms. The timeout grows when busy processors or links slow the responses, so
+that a slow leader is not replaced and elections become rarer. The leader requests a timeout in each Append, and each
+voter confirms the value in its response. An older release confirms nothing, and is assumed to use the base timeout.
 """
 
 from __future__ import annotations
@@ -53,8 +53,11 @@ def bounded(patience_us: int, timing: Timing) -> int:
 
 
 def lease_for(patience_us: int, timing: Timing) -> int:
-    """Return the leader's lease for an election timeout. The lease expires before any voter supports another
-    candidate."""
+    """Return the length of the leader's lease, given the election timeout `patience_us`.
+
+    The lease is how long a leader may continue without a response from a majority. It is shorter than the election
+    timeout, so it expires before any voter supports another candidate.
+    """
     return patience_us * timing.lease_us // timing.sticky_us
 
 

@@ -12,14 +12,13 @@ from meshcron.formats.rows import LogRow
 
 
 class Follower:
-    """Handles the leader's Append messages on a voter or a learner."""
+    """Handles the leader's Append messages on a voter or a learner (a replica that does not vote)."""
 
     def __init__(self, raft: RaftState) -> None:
         self._raft = raft
 
     def has_forgotten(self, sender: str, message: Forgotten) -> bool:
-        """Whether a Forgotten message from the current leader is correct: this agent has lost entries that it
-        acknowledged."""
+        """Whether this agent has really lost log entries that it had acknowledged, as the leader's `message` claims."""
         raft = self._raft
         leads = message.term == raft.term and raft.leader in ("", sender) and raft.role != "leader"
         return leads and message.match_index > raft.log.last_index

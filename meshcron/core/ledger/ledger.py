@@ -89,8 +89,10 @@ class RaftLedger:
 
     @property
     def leader(self) -> str:
-        """The node id of the current leader; "" after an election timeout of silence, since it may be deposed or
-        unreachable."""
+        """The node id of the current leader, or "" if no leader has been heard within the election timeout.
+
+        A leader that has been silent for so long may be deposed or unreachable.
+        """
         return "" if self._lost_leader else self._raft.leader
 
     @property
@@ -109,8 +111,10 @@ class RaftLedger:
         return self._raft.votes
 
     def stop_campaigning(self, voters: frozenset[str]) -> None:
-        """Replace the voter set with `voters` and stop starting elections. Used when this agent's log missed the
-        change."""
+        """Stop starting elections, by replacing the voter set with `voters`, which no longer includes this agent.
+
+        This is needed when this agent's log lacks the entry that removed it from the voters.
+        """
         self._raft.rosters = [(self._raft.commit_index, voters)]
 
     @property
@@ -161,7 +165,10 @@ class RaftLedger:
         return earliest(self._election.next_wakeup(), self._replication.next_wakeup(now_boot_us), applying)
 
     def check_lease(self, turn: Turn) -> str:
-        """Step down if this agent may no longer lead. Returns the reason, or "". Call this first in every turn."""
+        """Step down if this agent may no longer be the leader. Returns the reason, or "" if it did not step down.
+
+        Call this before handling each event.
+        """
         why = self._replication.why_step_down(turn)
         if why:
             self._raft.become("follower")
@@ -182,7 +189,7 @@ class RaftLedger:
         self._election.gone(node_id, turn)
 
     def won(self) -> Clocks | None:
-        """Return the voters' clock readings once after this agent wins an election; otherwise None.
+        """Return the voters' clock readings if this agent has won an election since the last call; otherwise None.
 
         The caller must then call `lead` and propose the first entry of the term.
         """
@@ -222,14 +229,14 @@ class RaftLedger:
         return False
 
     def send(self, turn: Turn, others: frozenset[str], cluster_us: int) -> None:
-        """Send each replica in `others` the entries that it is missing. The leader calls this at the end of every
-        turn."""
+        """Send each replica in `others` the entries that it is missing. The leader calls this after every event."""
         if self._raft.role == "leader":
             self._replication.follow(others - {self._raft.node_id}, turn)
             self._replication.send(turn, cluster_us)
 
     def turn_closed(self, n: int, boot_us: int) -> None:
-        """Record that the Persist effect number `n` contains the writes of the turn that just ended."""
+        """Record that disk write number `n` (a Persist effect) contains the vote and entries of the event just
+        handled."""
         self._raft.turn_closed(n, boot_us)
 
     def persisted(self, n: int, now_boot_us: int) -> None:
@@ -289,7 +296,7 @@ class RaftLedger:
         self._raft.cut(turn)
 
     def erase(self, index: int, turn: Turn) -> None:
-        """Compact the log up to `index`, and make the store erase old versions of its rows."""
+        """Compact the log up to `index`, and make the database erase the deleted entries from disk too."""
         self._raft.erase(index, turn)
 
     # Snapshots

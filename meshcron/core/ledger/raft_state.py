@@ -61,7 +61,8 @@ class RaftState:
         self.first_index = 0
         """The index of the first entry of this leader's term."""
         self.vote_persist = 0
-        """The number of the Persist effect that stores this agent's vote for itself; -1 = that of the current turn."""
+        """The number of the Persist effect that stores this agent's vote for itself, or -1 until that effect has a
+        number."""
         self.rosters: list[tuple[int, frozenset[str]]] = []
         """The history of voter sets, as (log index, voters). The last one applies, committed or not (Raft, section
         6)."""
@@ -78,10 +79,11 @@ class RaftState:
 
     @property
     def votes(self) -> bool:
-        """Whether this agent may vote and campaign: it is a voter, or its removal from the voters is not committed yet.
+        """Whether this agent may vote and be a candidate: it is a voter, or its removal from the voters is not
+        committed yet.
 
-        An agent that is being removed may be the only one that can be elected, and so the only one that can commit its
-        own removal (Ongaro's dissertation, 4.2.2). It does not count toward the majority.
+        An agent that is being removed may be the only one that can win an election. Then nobody else could commit the
+        removal (Ongaro's dissertation, 4.2.2). Such an agent does not count toward the majority.
         """
         for index, roster in reversed(self.rosters):
             if self.node_id in roster:

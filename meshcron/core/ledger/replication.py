@@ -119,8 +119,10 @@ class Replication:
         return self._progress.get(node_id)
 
     def next_wakeup(self, now_boot_us: int) -> int | None:
-        """Return the monotonic time of the next heartbeat, the lease's expiry, or the end of a wait for a learner or
-        the disk."""
+        """Return the monotonic time at which the leader's next replication timer expires, or None if there is none.
+
+        The timers are for heartbeats, the lease, the wait for a learner's copy, and the wait for the disk.
+        """
         if self._raft.role != "leader":
             return None
         beats = [one.beat_boot_us + self._pace_us(id_) for id_, one in self._progress.items()]
@@ -135,8 +137,10 @@ class Replication:
         return min(wakeups) if wakeups else None
 
     def _lease_until_us(self) -> int:
-        """Return when the leader's lease expires. It is measured from the send times of Appends that a majority
-        acknowledged."""
+        """Return when the leader must step down, unless a majority of the voters acknowledges a newer Append first.
+
+        The time is measured from when the acknowledged Appends were sent.
+        """
         raft, voters = self._raft, self._raft.voters
         others = [self._promised_until_us(one) for id_, one in self._progress.items() if id_ in voters]
         others.sort()
@@ -312,10 +316,10 @@ class Replication:
 
     @staticmethod
     def _record_response_time(one: Progress, message: Appended, now_boot_us: int) -> None:
-        """Record a follower's response time.
+        """Record how long a follower took to respond to an Append.
 
-        A silence longer than the maximum election timeout is an outage. TCP may deliver old Appends after it, and their
-        responses are ignored because they say nothing about the follower's speed.
+        A silence longer than the maximum election timeout counts as an outage. Responses to Appends sent before the
+        outage ended are not recorded: TCP delivered those Appends late, so they say nothing about the follower's speed.
         """
         if now_boot_us - max(one.heard_boot_us, one.acked_sent_us) > ELECTION_TIMEOUT_MAX_US:
             one.back_boot_us = now_boot_us
@@ -366,7 +370,8 @@ class Replication:
             raft.commit_index = index
 
     def _with_second(self, index: int, now_boot_us: int) -> int:
-        """Limit the commit index: a sole voter waits briefly until an online learner also has the entries."""
+        """Return the index to commit: `index`, or a lower one while a sole voter waits for a learner to copy the
+        entries."""
         learners = () if self._needs_others() else self._progress.items()
         living = [one.match_index for id_, one in learners if not self._is_offline(id_, one, now_boot_us)]
         if not any(living):
@@ -390,7 +395,8 @@ MISSES_MAX = 2
 
 
 class SecondCopy:
-    """Delays the commits of a sole voter briefly, so that a learner has a second copy of each entry."""
+    """Delays the commits of a sole voter briefly, so that a learner (a non-voting replica) has a second copy of each
+    entry."""
 
     def __init__(self) -> None:
         self._misses = MISSES_MAX
@@ -410,10 +416,11 @@ class SecondCopy:
         return self._waiting[0][1] if self._waiting else None
 
     def reaches(self, durable: int, learner: int, last: int, now_boot_us: int) -> int:
-        """Return the highest index to commit: entries that are durable locally, and either on a learner or past their
-        wait.
+        """Return the highest log index that may be committed now.
 
-        `learner` is the highest match index of an online learner. `last` is the last index of the log.
+        An entry must be on this agent's disk. A learner must have it too, unless the wait for a learner has timed out.
+        `durable` is the last index on this agent's disk, `learner` the highest index that an online learner has, and
+        `last` the last index of the log.
         """
         if learner >= last:
             self._misses = 0

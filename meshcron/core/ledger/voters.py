@@ -1,9 +1,8 @@
-"""Chooses the voters (1, 3 or 5, except during a change) and the other replicas.
+"""Chooses which members are voters (1, 3 or 5, except during a change) and which are learners (non-voting replicas).
 
-One voter changes at a time, and each change is committed before the next. The majorities of two voter sets that differ
-by one member overlap (Raft's single-server change). No change happens before an entry of the leader's own term is
-committed (Raft's correction of 2015). Only the leader's own observations change the voters, never the reports of other
-agents.
+One voter is added or removed at a time, and each change is committed before the next. That way the old and the new
+majority always overlap (Raft's single-server change). A leader changes nothing until an entry of its own term is
+committed (Raft's correction of 2015). It relies only on its own observations, never on the reports of other agents.
 """
 
 from __future__ import annotations
@@ -90,7 +89,10 @@ def _add_successor(voters: frozenset[str], ready: list[Member]) -> frozenset[str
 
 
 def _make_odd(leader: str, voters: frozenset[str], dead: list[str], ready: list[Member]) -> frozenset[str] | None:
-    """Return the voter set that restores an odd number of voters. This is the immediate second step of a change."""
+    """Add or remove one voter, so that their number is odd again, and return the new set.
+
+    Voters change one at a time, so this step immediately follows a change that left an even number.
+    """
     if dead:
         return voters - {dead[0]}
     if ready and len(voters) < SIZES[0]:

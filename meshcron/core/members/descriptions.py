@@ -1,7 +1,7 @@
 """Stores the tags and host attributes of the members on the disk of each replica.
 
-Heartbeats carry newer values. The stored copy serves a leader that restarted after a member went offline: the leader
-still knows which jobs that member should run, and records their ticks as `skipped: agent down`.
+Current values arrive in heartbeats. The stored copy is needed when the leader restarts while a member is offline. The
+leader then still knows which jobs that member should run, and records their scheduled runs as `skipped: agent down`.
 """
 
 from __future__ import annotations

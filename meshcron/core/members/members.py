@@ -57,8 +57,8 @@ class KnownMembers:
     def is_forming(self) -> bool:
         """Whether this agent is forming a cluster whose first entry is not durable yet.
 
-        It is then too late to join another cluster, whose leader must not be mistaken for this cluster's. The two
-        clusters merge once both exist.
+        From then on, this agent must not join another cluster: it would mistake that cluster's leader for its own. The
+        two clusters merge once both exist.
         """
         return self._ledger.leads and not self._state.cluster
 
@@ -116,14 +116,18 @@ class KnownMembers:
     # Roles
 
     def can_vote(self, node_id: str) -> bool:
-        """Whether a member is eligible to vote and replicate the log. Orders are accepted only from such members."""
+        """Whether a member is eligible to vote and to replicate the log.
+
+        Requests to start or stop jobs are accepted only from such members.
+        """
         member = self.member(node_id)
         return member is not None and member.can_vote
 
     def log_holders(self) -> frozenset[str]:
-        """Return the node ids of the replicas.
+        """Return the node ids of the members that keep a copy of the log (the replicas).
 
-        On the leader, a member list from another agent never removes a voter: only the leader's log defines the quorum.
+        On the leader, the result includes every voter in the leader's own log, even if a member list from another agent
+        omits one. Only that log defines the quorum.
         """
         news = self.news and self._newer_news()
         leads = news is not None and self._ledger.leads
@@ -141,8 +145,8 @@ class KnownMembers:
         return self._settings.node_id in self.log_holders()
 
     def may_be_replica(self) -> bool:
-        """Whether this agent takes part in Raft: it is configured to vote, or the cluster still records it as
-        eligible."""
+        """Whether this agent takes part in Raft: its configuration or the member list says that it is eligible to
+        vote."""
         ours = self.member(self._settings.node_id)
         return self._settings.can_vote or (ours is not None and ours.can_vote)
 
@@ -155,8 +159,8 @@ class KnownMembers:
     def is_in_touch(self, node_id: str, now: Instant) -> bool:
         """Whether a member is considered reachable, so that no join request to it is needed.
 
-        In a large cluster this is also true for a member that others monitor, as long as any member that this agent
-        monitors is reachable.
+        In a large cluster, this agent monitors only some members. The others count as reachable while at least one
+        monitored member is reachable.
         """
         if not self._is_lost(node_id, now):
             return True
@@ -165,8 +169,10 @@ class KnownMembers:
         return any(not self._is_lost(one, now) for one in self._connected.dial)
 
     def may_have_moved(self, node_id: str, named_boot_us: int, now: Instant) -> bool:
-        """Whether a member went silent before a new address was announced for it at `named_boot_us`. It may have moved
-        there."""
+        """Whether a member may have moved to an address that was discovered at the time `named_boot_us`.
+
+        This is the case if the member's heartbeats stopped before that time.
+        """
         if self.is_heard(node_id, now) or self._ring.beat_of(node_id) is None:
             return False
         return now.boot_us - self._ring.silent_us(node_id, now.boot_us) <= named_boot_us
@@ -261,9 +267,9 @@ class KnownMembers:
         self._moves += 1
 
     def connect(self, generation: int, leader: str, turn: Turn) -> None:
-        """Tell the runtime which agents to accept and to connect to, whenever that changes.
+        """Tell the runtime which agents to accept connections from and which to connect to, if that has changed.
 
-        A replica serves the status of all members, so it connects to every member, as a voter does.
+        A replica connects to every member, even if it is not a voter, because it reports the status of all members.
         """
         cluster = self.cluster
         if not cluster or (not self._settings.public_key and len(self.roster()) < 2):

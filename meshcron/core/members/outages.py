@@ -1,7 +1,7 @@
-"""Remembers that `no_quorum` was sent, while there is no leader to record it in the log.
+"""Remembers that a `no_quorum` notification was sent, so that it is not repeated after a restart or by another replica.
 
-Each replica stores the report on its own disk and repeats it in its heartbeats, until the log records the end of the
-outage. So neither a restart nor another replica repeats the notification.
+Without a leader, this cannot be recorded in the log. So each replica stores the outage on its own disk and includes it
+in its heartbeats, until the log records that the outage has ended.
 """
 
 from __future__ import annotations

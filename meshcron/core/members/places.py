@@ -33,7 +33,7 @@ class Place(Struct, frozen=True):
 
 
 class Contact(Struct, frozen=True):
-    """A voter that this agent can reach without the cluster key."""
+    """The public key and address of a voter. They let this agent reach that voter without the cluster key."""
 
     node_id: str
     public_key: str
@@ -41,10 +41,10 @@ class Contact(Struct, frozen=True):
 
 
 class Places:
-    """The known addresses of every agent. Those of the newest incarnation come first, followed by others reported.
+    """The known addresses of every agent, by node id. The addresses from an agent's latest start come first.
 
-    Addresses of earlier incarnations are kept too: the newest may belong to a rejected copy of the data directory,
-    while the original agent is still running.
+    Addresses from earlier starts are kept too. The latest start may be a rejected copy of the data directory, while the
+    original agent is still running.
     """
 
     def __init__(self) -> None:
@@ -110,17 +110,19 @@ def hosts_of(one: Profile | MemberInfo) -> tuple[str, ...]:
 
 
 def seen_at(hello: Hello, host: str) -> Hello:
-    """Return the join request with its source address added to the sender's addresses.
+    """Return the join request with `host`, the address it came from, added to the sender's addresses.
 
-    An agent may not know the address that others see, and the first release advertises only one address.
+    An agent may not know the address that others see, and meshcron's first release advertises only one address.
     """
     addresses = _with(hosts_of(hello.profile), host)
     return replace(hello, profile=replace(hello.profile, addresses=addresses))
 
 
 def normalized_heartbeat(beat: Heartbeat) -> Heartbeat:
-    """Convert a heartbeat of the first release to the current format: it lacks `unheard`, so `suspects` is used
-    instead."""
+    """Convert a heartbeat from meshcron's first release to the current format. Other heartbeats are returned unchanged.
+
+    That release does not send the field `unheard`, so the field is filled from `suspects`.
+    """
     return replace(beat, unheard=beat.suspects) if beat.suspects and not beat.unheard else beat
 
 
@@ -142,16 +144,18 @@ def _merged(first: Iterable[str], then: Iterable[str]) -> tuple[str, ...]:
 
 
 def _added(newest: Place, earlier: Place) -> Place:
-    """Append the hosts of an earlier incarnation to those of the newest one, provided that the ports are the same."""
+    """Return `newest` with the hosts from an earlier start of the agent appended. If the ports differ, nothing is
+    added."""
     if replace(earlier.endpoint, host=newest.endpoint.host) != newest.endpoint:
         return newest
     return replace(newest, hosts=_merged(newest.hosts, earlier.hosts))
 
 
 def _checked(place: Place) -> Place | None:
-    """Drop invalid hosts and sort loopback last. Returns None if no usable address remains.
+    """Return `place` without overlong hosts and with loopback hosts last, or None if no usable address remains.
 
-    An agent that started before its machine had an address advertises loopback, while others see it at another address.
+    Loopback comes last because an agent advertises it when it starts before its machine has a network address. Other
+    agents then see that agent at a different address.
     """
     hosts = tuple(sorted((host for host in place.hosts if len(host) <= HOST_CHARS_MAX), key=is_loopback))
     if not place.endpoint.mesh_port or not hosts:

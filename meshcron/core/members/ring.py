@@ -79,7 +79,8 @@ class Ring:
     # Inputs
 
     def heartbeat(self, beat: Heartbeat, now_boot_us: int) -> bool:
-        """Record a heartbeat. Returns False if it is from an earlier incarnation of the sender and was ignored."""
+        """Record a heartbeat. Returns False, and ignores the heartbeat, if it dates from before the sender's last
+        restart."""
         node_id = beat.profile.node_id
         known = self._heard.get(node_id)
         if known is not None and beat.profile.incarnation < known.beat.profile.incarnation:
@@ -109,8 +110,11 @@ class Ring:
         self._gone.add(node_id)
 
     def discount_own_pause(self, now_boot_us: int) -> None:
-        """Extend the members' deadlines if this agent itself was stalled, as in Lifeguard. Call this first in every
-        turn."""
+        """Give the members more time for their heartbeats if this agent itself was stalled. Call this before each
+        event.
+
+        Otherwise this agent would suspect healthy members after its own pause. The idea comes from the Lifeguard paper.
+        """
         pause_us = now_boot_us - self._woke_boot_us - 2 * self._timing.beat_us
         self._woke_boot_us = now_boot_us
         if pause_us > 0:
@@ -139,8 +143,10 @@ class Ring:
         return now_boot_us - (found.last_boot_us if found else self.started_boot_us)
 
     def late_us(self, node_id: str, now_boot_us: int) -> int:
-        """Return the time since a member's last heartbeat, minus the extra heartbeat interval that the member
-        announced."""
+        """Return the time since a member's last heartbeat, adjusted for members that send heartbeats less often.
+
+        If the member announced a longer heartbeat interval than the standard one, the difference is subtracted.
+        """
         found = self._heard.get(node_id)
         allowed_us = self._pause_us(found.beat) - self._timing.beat_us if found else 0
         return max(0, self.silent_us(node_id, now_boot_us) - allowed_us)
@@ -227,8 +233,10 @@ class Ring:
 
 
 def misses_heartbeats(beat: Heartbeat, node_id: str) -> bool:
-    """Whether a heartbeat reports that its sender receives no broadcasts from `node_id`. The first release sets only
-    `failed`."""
+    """Whether the sender of the heartbeat `beat` reports that it does not receive the heartbeats of `node_id`.
+
+    Three fields can report this. meshcron's first release sets only `failed`.
+    """
     return node_id in beat.unsubscribed or node_id in beat.unheard or node_id in beat.failed
 
 

@@ -30,7 +30,7 @@ DEAD: frozenset[SeenState] = frozenset({new for _, new in SEEN_CHANGES} - {old f
 
 
 class LocalExecution(Struct):
-    """This agent's record of one execution that it was ordered to run."""
+    """This agent's record of one execution (one attempt to run a job on this machine) that the leader has requested."""
 
     execution_id: str
     state: SeenState

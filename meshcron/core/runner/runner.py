@@ -1,8 +1,12 @@
-"""Runs this agent's executions: accepts each order once, starts it on time, and reports the result until acknowledged.
+"""Runs jobs on this machine: accepts the leader's run requests, starts each process on time, and reports the results.
 
-At most one process starts for an execution id. The id is persisted before it is acknowledged, and the state `starting`
-is durable before the process starts. A row is deleted only when its result is acknowledged and no duplicate of its
-order can be accepted any more (start_by <= the durable high-water mark of cluster time).
+A run request (`Order`) asks for one execution, which is one attempt on one machine. At most one process starts for an
+execution id. Three rules ensure this:
+
+- The id is persisted before the request is acknowledged.
+- The state `starting` is durable before the process starts.
+- An execution's row is deleted only after its result is acknowledged and its start deadline has passed. The deadline is
+  persisted with the deletion (`FenceState.mark`), so a duplicate request is still rejected.
 """
 
 from __future__ import annotations
@@ -48,7 +52,7 @@ GRACE_US = 10 * SECOND_US
 """How long a process may take to exit after SIGTERM, before it gets SIGKILL."""
 
 STARTS_PER_TURN = 64
-"""The maximum number of processes started in one turn, so that no turn of the event loop takes over 20 ms."""
+"""The maximum number of processes started for one event, so that handling an event never takes over 20 ms."""
 
 FORGET_EVERY_US = SECOND_US
 """The interval at which the rows of acknowledged executions are garbage-collected."""
@@ -58,7 +62,7 @@ TICKS_PER_SECOND = 100
 
 
 class Runner:
-    """Accepts the leader's orders, starts and stops this agent's processes, and reports their results."""
+    """Accepts the leader's run requests, starts and stops this agent's processes, and reports their results."""
 
     def __init__(
         self, node_id: str, agent: str, incarnation: int, slots: int, loaded: Loaded, clock: ClusterClock
@@ -67,19 +71,19 @@ class Runner:
         self._agent = agent
         self._incarnation = incarnation
         self.start_id = ""
-        """The random id of this incarnation. Orders addressed to another incarnation are rejected."""
+        """The random id of this start of the agent. Run requests addressed to another start are rejected."""
         self._slots = slots
         self._specs = Specs(loaded.specs)
         self._seen = {row.execution_id: LocalExecution.from_row(row) for row in loaded.seen}
         self.fencing = FenceState(loaded.mark)
-        """The fencing state, which decides whose orders are accepted."""
+        """The state that decides which run requests are rejected as outdated."""
         self._clock = clock
         self.leader = ""
-        """The node id of the leader, to which results are sent. Updated at the end of each turn."""
+        """The node id of the leader, to which results are sent. Updated after each event."""
         self._queue = SlotQueue(self._seen, incarnation)
         self._unconfirmed: set[str] = set()
-        """Executions accepted before the last restart. A copy of this data directory may hold them too, so they start
-        only if the leader repeats the order to this incarnation before their start deadline."""
+        """Executions accepted before the last restart. A copy of this data directory may hold them too. So they start
+        only if the leader repeats the run request to the restarted agent before their start deadline."""
         self._busy = 0
         self._deadlines = Deadlines(self._runs)
         self._outbox = Outbox()
@@ -91,8 +95,9 @@ class Runner:
         """Resume after a restart: reattach to running processes, and wait for the leader to confirm unstarted
         executions.
 
-        `disown` drops the unstarted executions, because the cluster is about to record them as lost (recover,
-        --adopt-data-dir). `boot_start` is the number of the first incarnation since the machine booted.
+        With `disown`, the unstarted executions are dropped, because the cluster is about to record them as lost. That
+        happens after `meshcron recover` and with --adopt-data-dir. The agent numbers its starts, and `boot_start` is
+        the number of its first start since the machine booted.
         """
         if disown:
             dropped = tuple(id_ for id_, seen in self._seen.items() if seen.state == "accepted")
@@ -139,10 +144,10 @@ class Runner:
         self._forget_old(turn)
         self._specs.woke((seen.order.digest for seen in self._seen.values() if seen.order), turn)
 
-    # Orders
+    # Run requests
 
     def run(self, sender: str, message: Run, turn: Turn) -> None:
-        """Handle a batch of run orders from the leader: persist each order, then acknowledge it."""
+        """Handle a batch of run requests from the leader: persist each request, then acknowledge it."""
         if message.fence < self.fencing.fence:
             stale = tuple(
                 Ack(execution_id=order.execution_id, state="stale")
@@ -183,8 +188,11 @@ class Runner:
         return Ack(execution_id=order.execution_id, state="accepted")
 
     def _is_confirmed(self, order: Order) -> bool:
-        """Whether an accepted order is valid for this incarnation. An order that is repeated after a restart becomes
-        valid."""
+        """Whether the execution of an already accepted run request may start.
+
+        A request that was accepted before the agent restarted must be confirmed first. If `order` repeats that request
+        and is addressed to the restarted agent, it is the confirmation, and the execution is queued.
+        """
         if order.execution_id not in self._unconfirmed:
             return True
         if order.start_id != self.start_id:
@@ -194,7 +202,7 @@ class Runner:
         return True
 
     def _decline(self, order: Order, turn: Turn) -> Ack:
-        """Reject an order that arrived after its start deadline. Duplicates of the order get the same response."""
+        """Reject a run request that arrived after its start deadline. Duplicates of the request are rejected too."""
         self._remember(
             LocalExecution(order.execution_id, "late", self._incarnation, order.start_by_cluster_us, acknowledged=True),
             turn,
@@ -212,8 +220,8 @@ class Runner:
     # Starting processes
 
     def _fire(self, turn: Turn) -> None:
-        """Start the due executions for which slots are free. The others keep waiting, in the order of their due
-        times."""
+        """Start as many due executions as the limit on concurrent processes allows. The others wait, earliest due
+        first."""
         if not self._clock.running:
             return
         cluster_us = self._clock.cluster_us(turn.now)
@@ -238,7 +246,7 @@ class Runner:
     # Process events
 
     def process(self, event: ProcessEvent | ProcessesChanged, turn: Turn) -> None:
-        """Handle a batch of process events. The leader is notified and free slots are refilled once for the whole
+        """Handle a batch of process events, then notify the leader and start waiting executions, once for the whole
         batch."""
         busy = self._busy
         started: list[StartedItem] = []
@@ -314,7 +322,7 @@ class Runner:
         self._finish(seen, item, turn)
 
     def _finish(self, seen: LocalExecution, item: ResultItem, turn: Turn) -> None:
-        """Persist a result and add it to the outbox. It is sent with the other results at the end of the turn."""
+        """Persist an execution's result, and queue it to be sent to the leader with the next batch of results."""
         seen.become("ended")
         seen.result = item
         turn.write(seen.row())
@@ -326,9 +334,10 @@ class Runner:
             turn.after_writes(Send(self.leader, Result(some)))
 
     def result_ack(self, message: ResultAck, turn: Turn) -> None:
-        """Remove the results that the leader has committed from the outbox.
+        """Stop resending the results that the leader has committed.
 
-        Their rows are kept until no duplicate of their orders can be accepted.
+        The executions stay in the database until their start deadlines have passed, so that a duplicate run request is
+        still recognized.
         """
         self._clock.hear(turn.now, message.cluster_us)
         for execution_id in message.execution_ids:
@@ -367,8 +376,10 @@ class Runner:
     # Stopping
 
     def stop(self, sender: str, message: Stop, turn: Turn) -> None:
-        """Cancel or kill executions. An unknown id is persisted first, so that a delayed order for it starts
-        nothing."""
+        """Cancel or kill the executions in a stop request from the leader.
+
+        An unknown execution id is persisted as stopped, so that a delayed run request for that id starts nothing.
+        """
         if message.fence < self.fencing.fence:
             return
         self.fencing.obey(message.fence, turn)
@@ -419,7 +430,7 @@ class Runner:
 
     @property
     def running(self) -> int:
-        """The number of executions that occupy a slot."""
+        """The number of executions whose process is starting or running."""
         return self._busy
 
     def check(self) -> None:
@@ -440,22 +451,28 @@ def _why_failed(event: ProcessEnded) -> str:
 
 
 class FenceState:
-    """The persistent state used to reject stale orders: the cluster id, a fencing token and a high-water mark of
-    time."""
+    """The persistent state with which this agent rejects outdated run requests.
+
+    It holds the cluster id and two limits. `fence` is the newest (generation, Raft term) that this agent has accepted,
+    and rejects requests from former leaders. `mark_cluster_us` is a time that has passed, and rejects requests that had
+    to start by then.
+    """
 
     def __init__(self, mark: MarkRow) -> None:
         self.cluster = mark.cluster
-        """The cluster whose orders this agent accepts, or accepted before its restart; "" = none yet."""
+        """The cluster whose run requests this agent accepts, or accepted before its restart. It is "" if there is none
+        yet."""
         self.fence = Fence(mark.generation, mark.term)
-        """The highest fencing token that this agent has accepted."""
+        """The highest (generation, Raft term) that this agent has accepted. It serves as a fencing token."""
         self.mark_cluster_us = mark.cluster_us
-        """The durable high-water mark of cluster time. Orders whose start deadline is not after it are rejected."""
+        """A persisted cluster time that is known to have passed. Run requests that had to start by then are
+        rejected."""
 
     def enter(self, cluster: str, generation: int, turn: Turn) -> None:
-        """Accept orders only from this cluster, in this generation or a later one. The setting survives restarts.
+        """Accept run requests only from `cluster`, in `generation` or a later one. The setting survives restarts.
 
-        The fencing token and the high-water mark are reset when the cluster changes. Delayed orders of the old cluster
-        are then rejected only because they name an earlier incarnation of this agent.
+        When the cluster changes, the stored term and time limit are reset. Delayed requests from the old cluster are
+        still rejected, but only because they are addressed to an earlier start of this agent.
         """
         if cluster not in ("", self.cluster):
             if self.cluster:
@@ -465,13 +482,15 @@ class FenceState:
         self.obey(Fence(generation, 0), turn)
 
     def obey(self, fence: Fence, turn: Turn) -> None:
-        """Raise the stored fencing token, so that orders with a lower token are rejected from now on."""
+        """Record a leader's (generation, Raft term) if it is the highest so far. Requests from older leaders are then
+        rejected."""
         if fence > self.fence:
             self.fence = fence
             self._write(turn)
 
     def mark(self, cluster_us: int, turn: Turn) -> None:
-        """Raise the high-water mark, so that orders that had to start by `cluster_us` are rejected from now on."""
+        """Record that the time `cluster_us` has passed. Run requests that had to start by then are rejected from now
+        on."""
         self.mark_cluster_us = max(self.mark_cluster_us, cluster_us)
         self._write(turn)
 
@@ -485,7 +504,7 @@ running execution has at most two live deadlines."""
 
 
 class Deadlines:
-    """A priority queue of the signal deadlines of this agent's processes, in monotonic time."""
+    """A priority queue of the monotonic times at which running processes must be sent SIGTERM or SIGKILL."""
 
     def __init__(self, runs: Callable[[str], bool]) -> None:
         """`runs` returns whether the process of an execution is running."""

@@ -1,4 +1,4 @@
-"""Queues the accepted executions: they wait first for their due time, then for a free slot."""
+"""Queues accepted executions until they are due and a slot is free. An agent runs one process per slot."""
 
 from __future__ import annotations
 
@@ -10,7 +10,8 @@ from meshcron.core.runner.execution import LocalExecution
 from meshcron.formats.messages import AGENT_WAS_AWAY, Order
 
 GIVEN_UP_PER_TURN = 200
-"""The maximum number of waiting executions that expire in one turn, so that no turn takes over 20 ms."""
+"""The maximum number of waiting executions that expire for one event, so that handling an event never takes over 20
+ms."""
 
 
 class SlotQueue:
@@ -46,10 +47,10 @@ class SlotQueue:
             self._wait(heapq.heappop(self._due)[1], cluster_us)
 
     def _wait(self, execution_id: str, cluster_us: int) -> None:
-        """Queue a due execution for a free slot.
+        """Queue a due execution until a slot is free, and set the time at which it expires.
 
-        After an agent restart it may wait only until `start_by`. The incarnation that accepted it may let it wait
-        longer.
+        An execution that was accepted before the agent restarted expires at its start deadline. Any other execution may
+        wait until the `wait_until_cluster_us` of its run request, if that is later.
         """
         seen = self._seen.get(execution_id)
         if seen is None or seen.state != "accepted" or seen.order is None:
@@ -61,8 +62,10 @@ class SlotQueue:
         heapq.heappush(self._given_up, (until, execution_id))
 
     def give_up(self, cluster_us: int) -> Iterator[tuple[LocalExecution, str]]:
-        """Pop the executions that have waited too long, with the skip reason. They expire even if a slot is free by
-        now."""
+        """Remove the executions that have waited too long for a slot, and yield each with the reason for skipping it.
+
+        They expire even if a slot is free by now.
+        """
         for _ in range(GIVEN_UP_PER_TURN):
             if not self.is_late(cluster_us):
                 return
@@ -75,7 +78,7 @@ class SlotQueue:
                 yield seen, "late: no free slot in time" if waited_here else AGENT_WAS_AWAY
 
     def is_late(self, cluster_us: int) -> bool:
-        """Whether an expiry time has passed that `give_up` has not processed yet."""
+        """Whether `give_up` has work left: the earliest expiry time in the queue has passed."""
         return bool(self._given_up) and self._given_up[0][0] <= cluster_us
 
     def take(self) -> tuple[LocalExecution, Order] | None:

@@ -1,4 +1,4 @@
-"""A Spec is the part of a job's definition that is needed to start its process. Agents cache Specs by their digest."""
+"""Builds and caches Specs. A Spec is the part of a job's definition that is needed to start its process."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from meshcron.formats.rows import Drop, SpecRow
 from meshcron.text.sizes import size_bytes
 
 SPEC_KEPT_US = 3600 * SECOND_US
-"""How long an unused Spec is cached. If a later order needs it, the leader sends it again."""
+"""How long an unused Spec is cached. If a later run request needs it, the leader sends it again."""
 
 SPEC_CHECK_US = 60 * SECOND_US
 
@@ -57,12 +57,15 @@ def _request(job: Job) -> str:
 
 
 def spec_digest(spec: Spec) -> str:
-    """Return the content hash that identifies a Spec in orders and in the cache."""
+    """Return the content hash that identifies a Spec in run requests and in the cache."""
     return hashlib.sha256(msgspec.json.encode(spec)).hexdigest()[:32]
 
 
 def launch_of(order: Order, spec: Spec, agent: str) -> Launch:
-    """Build the process parameters for an order, including the MESHCRON_* variables. `agent` is this agent's name."""
+    """Build the parameters of the process for a run request, including the MESHCRON_* environment variables.
+
+    `agent` is this agent's name.
+    """
     scheduled = datetime.fromtimestamp(order.scheduled_wall_us // SECOND_US, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
     env = {
         **(spec.env or {}),
@@ -112,7 +115,8 @@ class Specs:
     def woke(self, needed: Iterable[str], turn: Turn) -> None:
         """Evict the Specs that have not been needed for SPEC_KEPT_US. The check runs once a minute.
 
-        They may hold the commands and environments of deleted jobs. `needed` yields the digests of unfinished orders.
+        Unused Specs may hold the commands and environments of deleted jobs. `needed` yields the digests of the Specs
+        that unfinished executions use.
         """
         now_us = turn.now.boot_us
         if now_us < self._looked_boot_us + SPEC_CHECK_US:

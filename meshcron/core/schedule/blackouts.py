@@ -35,8 +35,10 @@ class BlackoutWindow(Struct, frozen=True):
     """The start and end time, as seconds since midnight in local time."""
 
     def end_at(self, reading: int) -> int | None:
-        """Return the local time at which the window that contains the local time `reading` ends, or None if it is
-        outside."""
+        """Return when this window ends, if the local time `reading` is inside it; otherwise None.
+
+        Both times are local, in seconds since 1970-01-01.
+        """
         day, second = divmod(reading, DAY_S)
         if self.begin < self.end:
             return day * DAY_S + self.end if self._is_on(day) and self.begin <= second < self.end else None

@@ -24,10 +24,11 @@ _LONGEST_MONTH = {2: 29, 4: 30, 6: 30, 9: 30, 11: 30}
 
 @dataclass(frozen=True, slots=True)
 class Field:
-    """The name and value range of one cron field. `names[i]` stands for the value low + i.
+    """The name and value range of one cron field.
 
-    `top` is the highest accepted number: 7 means Sunday, like 0. `spread_high` is the highest value of a plain `H`:
-    every month has a day 28.
+    `names` holds the names of the values, such as JAN, starting at `low`. `top` is the highest accepted number. It
+    exceeds `high` only for day of week, where 7 means Sunday, like 0. `spread_high` is the highest value that `H` (a
+    value picked by hashing the job's name) may get. For day of month it is 28, which every month has.
     """
 
     noun: str
@@ -60,9 +61,10 @@ FIELDS = (SECOND, MINUTE, HOUR, DAY, MONTH, WEEKDAY)
 
 @dataclass(frozen=True, slots=True)
 class CronPart:
-    """One comma-separated item of a cron field. `text` is its canonical form, which parses to the same item.
+    """One comma-separated item of a cron field, such as `1-5` or `*/15`.
 
-    `ordinal` is the n of `FRI#n`, or `L` for the last such weekday or the last day of the month.
+    `text` is the item's canonical form, which parses to the same item. `ordinal` is "2" for `FRI#2` (the second
+    Friday), "L" for the last such weekday or the last day of the month, and otherwise "".
     """
 
     text: str
@@ -88,19 +90,28 @@ class CronFields:
 
     @property
     def text(self) -> str:
-        """The canonical form of all six fields, with `H` resolved. It has the same meaning for every job and agent."""
+        """The canonical form of all six fields, which has the same meaning for every job and agent.
+
+        Each `H` (a value picked by hashing the job's name) is replaced by its value.
+        """
         fields = (self.second, self.minute, self.hour, self.day, self.month, self.weekday)
         return " ".join(",".join(part.text for part in field) for field in fields)
 
     @property
     def fixed_time(self) -> bool:
-        """Whether hour and minute have neither a wildcard nor a step. `*/24` counts as no step: it is hour 0."""
+        """Whether the job runs at fixed times of day: neither hour nor minute has a wildcard or a step.
+
+        A step that leaves one value does not count. For example, `*/24` is just hour 0.
+        """
         return not any(part.wildcard or part.stepped for part in self.minute + self.hour)
 
     @property
     def crontab_days_differ(self) -> bool:
-        """Whether classic cron would run this on different days: if a day field begins with `*`, cron requires both to
-        match."""
+        """Whether classic cron would run this expression on other days than meshcron does by default.
+
+        That happens if both day fields are restricted and one begins with `*`, as in `*/2`. Classic cron then requires
+        both fields to match, and meshcron only one.
+        """
         return self.starred and not (self.day[0].wildcard or self.weekday[0].wildcard)
 
     def has_day(self, date: date) -> bool:
@@ -113,12 +124,13 @@ class CronFields:
         return any(weekday in part.values and part.ordinal in ordinals for part in self.weekday)
 
     def patterns(self) -> tuple[str, ...]:
-        """Return the croniter patterns, with seconds last. The earliest match of any counts; with none the schedule
-        never fires.
+        """Return croniter patterns that together match this expression. The result is empty if no date ever matches.
 
-        There are several patterns if day of month and day of week are both restricted, since a day needs to match only
-        one of them (crontab(5)), and if `L` is combined with other days. `*`, `?` and `*/1` do not restrict a field;
-        `*/2` and `1-31` do, as in Dkron.
+        The patterns have the seconds field last. A time matches if any one pattern matches it.
+
+        Several patterns are needed if day of month and day of week are both restricted, because a day needs to match
+        only one of them (crontab(5)). They are also needed if `L` (last day) is combined with other days. As in Dkron,
+        `*/2` and `1-31` restrict a field, but `*`, `?` and `*/1` do not.
         """
         by_day, by_weekday = not self.day[0].wildcard, not self.weekday[0].wildcard
         return self._patterns(by_day=by_day or not by_weekday, by_weekday=by_weekday)
@@ -217,8 +229,8 @@ class CronToken:
 def read_fields(text: str, column: int = 1, *, name: str = "") -> CronFields:
     """Parse five cron fields as in crontab(5), or six with seconds first.
 
-    `column` is where `text` begins in the schedule. `name` is the job's name, for `H`. Raises InvalidSchedule with the
-    column of the first error.
+    `column` is where `text` begins in the schedule. `name` is the job's name, whose hash picks the value of an `H`
+    item. Raises InvalidSchedule with the column of the first error.
     """
     words = [CronToken(match.group(), column + match.start()) for match in _WORD.finditer(text)]
     if not 5 <= len(words) <= 6:
@@ -368,8 +380,10 @@ def _read_nth(base: CronToken) -> CronPart:
 
 
 def _read_spread(field: Field, base: CronToken, step: int, name: str) -> CronPart:
-    """Parse `H` or `H(0-29)`, with an optional step. A hash of the job's name picks the value, or the start of the
-    steps."""
+    """Parse an `H` item, which spreads jobs over time: `H` or `H(0-29)`, with an optional step.
+
+    A hash of the job's name picks the value. With a step, the hash picks the first value.
+    """
     match = _SPREAD.fullmatch(base.text)
     if match is None:
         base.refuse(f"{base.shown!r} is not a valid {field.noun}", "H, H/15, H(0-29) or H(0-29)/10; ~ is the same as H")
@@ -386,7 +400,9 @@ def _read_spread(field: Field, base: CronToken, step: int, name: str) -> CronPar
 
 
 def _hash(name: str, field: Field) -> int:
-    """Hash a job's name and a field's name, for `H`. The result must be the same in all versions, or jobs would
-    move."""
+    """Return a stable hash of a job's name and a cron field, which picks the value of an `H` item in that field.
+
+    The result must be the same in all versions of meshcron, or an upgrade would change when jobs run.
+    """
     text = f"{name}\0{field.noun}".encode("utf-8", "surrogatepass")
     return int.from_bytes(blake2b(text, digest_size=8).digest(), "big")

@@ -14,7 +14,8 @@ from meshcron.domain.model import SECOND_US, Job
 WEEK_DAYS = 7
 
 _WEEKS_MAX = 1000
-"""The maximum number of inactive weeks skipped in one search. A schedule with rarer ticks is treated as having none."""
+"""The maximum number of inactive weeks skipped in one search. A schedule that fires more rarely is treated as never
+firing."""
 
 
 def job_schedule(job: Job, anchor_us: int) -> Schedule:
@@ -58,12 +59,12 @@ class EveryFewWeeks(Schedule):
         return f"{self.inner.describe()}, every {self.weeks} weeks"
 
     def _days_since_monday(self, tick: int) -> int:
-        """Return the number of days from the start of the last active week to a tick."""
+        """Return the number of days from the start of the last active week to the scheduled time `tick`."""
         day = wall_clock(self.timezone).reading(tick // SECOND_US) // DAY_S
         return (day - self.monday) % (self.weeks * WEEK_DAYS)
 
     def _midnight(self, tick: int, days: int) -> int:
-        """Return the time of local midnight at the start of the day that is `days` days from a tick."""
+        """Return the local midnight that begins the day `days` days after the time `tick`, in Unix microseconds."""
         clock = wall_clock(self.timezone)
         reading = (clock.reading(tick // SECOND_US) // DAY_S + days) * DAY_S
         return clock.near(reading).first(reading) * SECOND_US
@@ -71,7 +72,10 @@ class EveryFewWeeks(Schedule):
 
 @dataclass(frozen=True, slots=True)
 class JitteredSchedule(Schedule):
-    """A schedule whose ticks are delayed by up to `jitter_us`, never past the next tick. The delay is deterministic."""
+    """A schedule that delays each scheduled time by up to `jitter_us`, but never past the following one.
+
+    The delay is deterministic: it is a hash of the job's name and the scheduled time.
+    """
 
     inner: Schedule
     jitter_us: int

@@ -38,7 +38,7 @@ TEXT_CHARACTERS_MAX: Final = 256
 """A longer schedule is rejected before it is parsed: croniter needs 108 ms for 60 kB."""
 
 DEFAULT_TIMEZONE: Final = "UTC"
-"""The default is never the machine's own time zone, because all agents must compute the same ticks."""
+"""The default is never the machine's own time zone, because all agents must compute the same scheduled times."""
 
 Kind = Literal["cron", "every", "at", "manual", "reboot"]
 
@@ -62,10 +62,10 @@ _SPREADS: Final = re.compile("[Hh~]")  # also matches THU; without a match, the 
 
 @dataclass(frozen=True, slots=True)
 class Schedule(ABC):
-    """A parsed schedule. All times are Unix time in microseconds, and every tick is a whole second. Thread-safe.
+    """A parsed schedule. All times are Unix time in microseconds, and scheduled times are whole seconds. Thread-safe.
 
-    `follows_wall_clock` is true for fixed-time jobs and `@at`, which run once for each matching local time. Their
-    cursor is kept when the clock steps back a little. Other jobs follow elapsed time.
+    `follows_wall_clock` is true for `@at` and for jobs at fixed times of day. Such a job runs once for each matching
+    local time, and is not repeated when the clock is set back a little. Other jobs follow elapsed time.
     """
 
     text: str
@@ -75,12 +75,14 @@ class Schedule(ABC):
 
     @abstractmethod
     def next_after(self, wall_us: int) -> int | None:
-        """Return the first tick after `wall_us`, or None if there is none."""
+        """Return the first scheduled time after `wall_us`, or None if there is none."""
 
     @abstractmethod
     def latest_before(self, wall_us: int, after_us: int) -> int | None:
-        """Return the last tick t with after_us < t <= wall_us, or None. The cost does not depend on the length of the
-        range."""
+        """Return the last scheduled time that is after `after_us` and not after `wall_us`, or None if there is none.
+
+        The cost does not depend on the length of the range.
+        """
 
     @abstractmethod
     def describe(self) -> str:
@@ -88,11 +90,12 @@ class Schedule(ABC):
 
     @property
     def interval_us(self) -> int:
-        """The time between ticks if it never varies, otherwise 0."""
+        """The interval between scheduled times if it never varies, otherwise 0."""
         return 0
 
     def count_between(self, after_us: int, upto_us: int, most: int) -> int | None:
-        """Count the ticks t with after_us < t <= upto_us. Returns None if there are more than `most`.
+        """Count the scheduled times after `after_us`, up to and including `upto_us`. Returns None if there are over
+        `most`.
 
         `@every` schedules ignore the limit, because they count by division.
         """
@@ -107,10 +110,10 @@ class Schedule(ABC):
 
 @dataclass(frozen=True, slots=True)
 class CronSchedule(Schedule):
-    """A schedule given as cron fields or a nickname such as `@daily`. `expression` is the canonical form, with `H`
-    resolved.
+    """A schedule given as cron fields or as a nickname such as `@daily`.
 
-    With `both_days`, a day must match both day of month and day of week, as in crontab(5). Otherwise one is enough.
+    `expression` is the canonical six-field form (`CronFields.text`). With `both_days`, a day must match both day of
+    month and day of week, as in crontab(5). Otherwise one is enough.
     """
 
     expression: str
@@ -156,8 +159,10 @@ class CronSchedule(Schedule):
 
 @dataclass(frozen=True, slots=True)
 class EverySchedule(Schedule):
-    """An `@every` schedule, with ticks at anchor + k * period. k may be negative if the clock steps back before the
-    anchor."""
+    """An `@every` schedule, which fires at whole multiples of `period_us` from the time `anchor_us`.
+
+    It also fires before `anchor_us`, which matters if the clock is set back that far.
+    """
 
     period_us: int
     anchor_us: int
@@ -186,7 +191,7 @@ class EverySchedule(Schedule):
 
 @dataclass(frozen=True, slots=True)
 class OnceSchedule(Schedule):
-    """A schedule with one tick (`@at`), or with none if the job is not triggered by time (`@manually`, `@reboot`)."""
+    """A schedule that fires once (`@at`), or never if the job is not triggered by time (`@manually`, `@reboot`)."""
 
     at_us: int | None
 
@@ -206,7 +211,10 @@ class OnceSchedule(Schedule):
 
 @dataclass(frozen=True, slots=True)
 class Explanation:
-    """A schedule's description and next ticks, for display. `expression` is the canonical cron expression, or ""."""
+    """A schedule's description and next scheduled times, for display.
+
+    `expression` is the canonical cron expression, or "" for other kinds of schedule.
+    """
 
     words: str
     next_us: tuple[int, ...]
@@ -217,10 +225,11 @@ class Explanation:
 
 
 def parse(text: str, *, timezone: str = "", name: str = "", anchor_us: int = 0, crontab_days: bool = False) -> Schedule:
-    """Parse a schedule. `H` and `~` need the job's `name`, and `@every` needs its creation time, `anchor_us`.
+    """Parse the text of a schedule, such as `0 3 * * *` or `@every 1h`.
 
-    With `crontab_days`, the two day fields follow crontab(5), where a field that begins with `*` is unrestricted.
-    `timezone` is a name from the tz database; "" = UTC.
+    `timezone` is a name from the tz database, and defaults to UTC. `name` is the job's name: its hash picks the value
+    of an `H` or `~` in a cron field. `anchor_us` is the job's creation time, from which `@every` counts. With
+    `crontab_days`, the two day fields follow crontab(5), where a field that begins with `*` is unrestricted.
 
     Raises InvalidSchedule for the field "schedule", with the column of the error, or for the field "timezone". Use
     `check_fires` to check that the schedule ever fires.
@@ -251,8 +260,10 @@ def crontab_days_matter(schedule: Schedule) -> bool:
 
 
 def check_fires(schedule: Schedule, after_us: int) -> None:
-    """Raise InvalidSchedule, with column 0, if there is no tick after `after_us`. `@manually` and `@reboot` always
-    pass."""
+    """Raise InvalidSchedule if the schedule never fires after `after_us`. `@manually` and `@reboot` always pass.
+
+    The error has column 0.
+    """
     if schedule.kind in ("manual", "reboot") or schedule.next_after(after_us) is not None:
         return
     if not isinstance(schedule, CronSchedule):
@@ -263,7 +274,7 @@ def check_fires(schedule: Schedule, after_us: int) -> None:
 
 
 def next_n(schedule: Schedule, after_us: int, n: int) -> list[int]:
-    """Return the first `n` ticks after `after_us`, or fewer if the schedule ends."""
+    """Return the first `n` scheduled times after `after_us`, or fewer if the schedule ends."""
     ticks: list[int] = []
     while len(ticks) < n:
         tick = schedule.next_after(ticks[-1] if ticks else after_us)
@@ -274,7 +285,7 @@ def next_n(schedule: Schedule, after_us: int, n: int) -> list[int]:
 
 
 def explain(schedule: Schedule, after_us: int, count: int = 5) -> Explanation:
-    """Return a schedule's English description and its next `count` ticks."""
+    """Return a schedule's English description and its next `count` scheduled times."""
     return Explanation(
         words=schedule.describe(),
         next_us=tuple(next_n(schedule, after_us, count)),
@@ -331,7 +342,10 @@ class CronMatcher:
 
 @lru_cache(maxsize=4096)
 def _next(timezone: str, expression: str, instant: int, *, fixed: bool, both_days: bool) -> int | None:
-    """Return the next tick in Unix seconds. Cached, because validation, the proposal and the scheduler all need it."""
+    """Return the first scheduled time after `instant`, in Unix seconds, or None if there is none.
+
+    The result is cached, because it is needed to validate a job, to propose it for the log, and to schedule it.
+    """
     search = next_slot if fixed else next_match
     return search(wall_clock(timezone), _calendar(expression, both_days), instant)
 

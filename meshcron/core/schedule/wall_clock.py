@@ -134,11 +134,11 @@ def _load(name: str) -> ZoneInfo | None:
 
 
 FIRST_S: Final = 0
-"""The earliest possible tick: the start of 1970."""
+"""The earliest possible scheduled time: the start of 1970."""
 
 END_S: Final = 250_246_627_200
-"""The limit for ticks: the start of the year 9900. Dates end with the year 9999, and a search may look 50 years
-ahead."""
+"""The limit for scheduled times: the start of the year 9900. Dates end with the year 9999, and a search may look 50
+years ahead."""
 
 # An interval job is taken to never fire if this many consecutive matches fall into daylight saving gaps. Gaps are half
 # a year apart, so any other job has a match outside them sooner.
@@ -154,24 +154,27 @@ class ReadingFinder(Protocol):
 
 
 def next_slot(clock: WallClock, calendar: ReadingFinder, instant: int) -> int | None:
-    """Return the first tick of a fixed-time job after `instant`, in Unix seconds.
+    """Return the first scheduled time after `instant` for a job that runs at fixed times of day, in Unix seconds.
 
-    One search is enough, because a later local time never first occurs at an earlier instant. When an hour repeats, its
-    ticks do not fire again.
+    When the clocks go back and an hour repeats, the job does not run again in that hour. One search is enough, because
+    local times keep their order when only the first occurrence of each counts.
     """
     slot = calendar.next(_highest_reading(clock, instant))
     return None if slot is None else clock.near(slot).first(slot)
 
 
 def latest_slot(clock: WallClock, calendar: ReadingFinder, instant: int) -> int | None:
-    """Return the last tick of a fixed-time job at or before `instant`, in Unix seconds."""
+    """Return the last scheduled time at or before `instant` for a job that runs at fixed times of day, in Unix
+    seconds."""
     slot = calendar.previous(_highest_reading(clock, instant) + 1)
     return None if slot is None else clock.near(slot).first(slot)
 
 
 def _highest_reading(clock: WallClock, instant: int) -> int:
-    """Return the latest local time reached up to `instant`. After the clocks go back, it is later than the current
-    one."""
+    """Return the highest local time that the clock has shown up to the Unix time `instant`.
+
+    This is the current local time, except in the repeated hour after the clocks go back.
+    """
     reading = clock.reading(instant)
     around = clock.near(reading)
     again = around.repeats(reading) and instant >= around.at
@@ -179,9 +182,10 @@ def _highest_reading(clock: WallClock, instant: int) -> int:
 
 
 def next_match(clock: WallClock, calendar: ReadingFinder, instant: int) -> int | None:
-    """Return the first tick after `instant` for an interval job (one with a wildcard or step in its hour or minute).
+    """Return the first scheduled time after `instant` for a job with a wildcard or step in its hour or minute.
 
-    This is the next match, unless the clocks skip it, or go back before it so that an earlier match occurs again.
+    The result is in Unix seconds. Local times that a daylight saving change skips do not fire. Local times that occur
+    twice fire both times.
     """
     reading = clock.reading(instant)
     around = clock.near(reading)
@@ -200,7 +204,10 @@ def next_match(clock: WallClock, calendar: ReadingFinder, instant: int) -> int |
 
 
 def latest_match(clock: WallClock, calendar: ReadingFinder, instant: int) -> int | None:
-    """Return the last tick at or before `instant` for an interval job. This is the reverse of `next_match`."""
+    """Return the last scheduled time at or before `instant` for a job with a wildcard or step in its hour or minute.
+
+    This is the reverse of `next_match`.
+    """
     reading = clock.reading(instant)
     around = clock.near(reading)
     match = calendar.previous(reading + 1)

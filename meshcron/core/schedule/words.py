@@ -1,4 +1,5 @@
-"""Describes a cron expression in English. The text is derived from the matched values, so it is true for every tick."""
+"""Describes a cron expression in English. The text is built from the values that match, so it fits every scheduled
+time."""
 
 from __future__ import annotations
 
@@ -82,7 +83,7 @@ def _clock(seconds: Values, minutes: Values, hours: Values) -> str:
 
 
 def _hourly(second: int, minute: int, hours: Values) -> str:
-    """Describe the times of a schedule that has at most one tick per hour."""
+    """Describe the times of a schedule that fires at most once an hour."""
     if len(hours) == 24:
         if not second:
             return f"At {minute} minute{_s(minute)} past the hour" if minute else "Every hour"
@@ -127,7 +128,7 @@ def _during(hours: Values) -> str:
 
 
 def _days(fields: CronFields) -> list[str]:
-    """Return a phrase for each day pattern on which the job runs; "" = every day."""
+    """Return a phrase for each day pattern on which the job runs. A job that runs every day gets one empty phrase."""
     found = [] if fields.day[0].wildcard else _by_month(fields)
     found += [] if fields.weekday[0].wildcard else _by_week(fields)
     return found if found and "" not in found else [""]
