@@ -52,7 +52,7 @@ class Probe:
         self._deadline: asyncio.TimerHandle | None = None
 
     def start(self) -> None:
-        """Start the connection attempt. A host name is not resolved, which could be slow, and counts as not refused."""
+        """Start connecting, to see whether the peer refuses. Host names are skipped, because DNS could block."""
         family = socket.AF_INET6 if ":" in self._address else socket.AF_INET
         try:
             self._socket = socket.socket(family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)

@@ -180,9 +180,9 @@ class Driver:
                 response.set_result(OutcomeUnknown("this agent is shutting down; the write may still take effect"))
 
     async def finish(self) -> None:
-        """Close the driver, and wait until the pending job processes have been started.
+        """Stop handling events, and wait until the job processes that are about to be spawned have started.
 
-        The database already records them as starting, or will in a moment. If they were not started, the agent would
+        The database already records them as starting, or will in a moment. Without this wait, the agent would
         report them as lost after its restart.
         """
         if self._closed:

@@ -22,7 +22,7 @@ class Reload:
     def __init__(
         self, config: Config, reread: Callable[[], Config], reloaded: Callable[[], None] = lambda: None
     ) -> None:
-        """`reread` loads the configuration again. `reloaded` is called whenever `report` has changed."""
+        """`reread` loads the configuration again. `reloaded` is called whenever the outcome of a reload changes."""
         self._reloaded = reloaded
         self._reloads = 0
         self._error = ""

@@ -139,8 +139,8 @@ class Store:
         """Create `hard_state` and the database at the first start, or after an interrupted first start.
 
         A first start creates `hard_state`, creates the database, counts the start in `hard_state`, and sets `started`
-        in node.json, in this order. After that, a missing file counts as damage and is not created again, even if only
-        node.json is left. Otherwise a voter could forget its vote and vote twice in one term.
+        in node.json, in this order. Once `started` is set, a missing file counts as damage. Creating it again would let
+        a voter forget its vote, and vote twice in one term.
         """
         path = self.directory.path
         begun = self.directory.has_started() or (path / HARD_STATE).exists() or (path / DATABASE).exists()

@@ -145,8 +145,8 @@ class Notifications:
     # Individual executions
 
     def _ended(self, ended: Ended, result: Result | None, now_us: int) -> None:
-        """Queue the notifications for one finished execution. `result` is the run's result, if this entry determined
-        it."""
+        """Queue the notifications for one finished execution. `result` is the result of the whole run across its
+        machines, or None if this execution did not determine it."""
         subscriptions = list(subscriptions_of(self._state.receivers, ended.job.job))
         if not subscriptions or (ended.is_late and ended.final.status is Status.SKIPPED):  # already reported as lost
             return

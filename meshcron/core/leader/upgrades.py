@@ -61,9 +61,9 @@ class Upgrades:
         return all(self._ring.is_heard(node_id, now.boot_us) for node_id in others)
 
     def _has_parents(self, wanted: Sequence[Entry]) -> bool:
-        """Whether `wanted` stores a child job, and a protocol upgrade would give it the MESHCRON_PARENT* variables.
+        """Whether the log entries `wanted` store a job with a parent that needs an upgrade for MESHCRON_PARENT*.
 
-        Child jobs also work without these variables, so the cluster upgrades for them only if all members support it.
+        Such a job also works without these variables, so the protocol is upgraded only if all members support it.
         """
         if self._settings.protocol_schema.protocol < PARENT_ENV_SINCE or self._state.protocol >= PARENT_ENV_SINCE:
             return False

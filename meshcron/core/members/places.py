@@ -41,9 +41,9 @@ class Contact(Struct, frozen=True):
 
 
 class Places:
-    """The known addresses of every agent, by node id. The addresses from an agent's latest start come first.
+    """The known addresses of every agent, by node id. Those of the agent's newest process come first.
 
-    Addresses from earlier starts are kept too. The latest start may be a rejected copy of the data directory, while the
+    Older addresses are kept too: if a data directory was cloned, the newest process may be the clone, while the
     original agent is still running.
     """
 

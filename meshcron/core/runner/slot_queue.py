@@ -78,7 +78,7 @@ class SlotQueue:
                 yield seen, "late: no free slot in time" if waited_here else AGENT_WAS_AWAY
 
     def is_late(self, cluster_us: int) -> bool:
-        """Whether `give_up` has work left: the earliest expiry time in the queue has passed."""
+        """Whether the earliest start deadline of the executions that wait for a slot has passed."""
         return bool(self._given_up) and self._given_up[0][0] <= cluster_us
 
     def take(self) -> tuple[LocalExecution, Order] | None:

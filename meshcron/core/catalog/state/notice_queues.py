@@ -188,7 +188,7 @@ def is_unbatched(receiver: Receiver) -> bool:
 
 
 class NoticeQueues(Struct):
-    """The notification queues of all addresses. Every method that changes them returns the rows to write."""
+    """The unsent notifications, in one queue per recipient. Methods that change them return the database rows."""
 
     queues: dict[Address, Queue] = {}
     count: int = 0
