@@ -13,6 +13,9 @@ from meshcron.service.keyring import Keyring
 LOOK_SECONDS = 1.0
 """The interval between checks for unencrypted receivers. A check needs no I/O."""
 
+IDLE_SECONDS = 5.0
+"""The same interval while no receiver is unencrypted, which is the usual case."""
+
 log = structlog.get_logger("meshcron")
 
 
@@ -23,8 +26,8 @@ async def keep_receivers_encrypted(agent: Agent, keyring: Keyring) -> None:
     """
     last_error = ""
     while True:
-        await next_check(LOOK_SECONDS)
-        if not agent.leading or agent.protocol < ENCRYPTED_SINCE or not agent.state.has_plain_receivers:
+        await next_check(LOOK_SECONDS if agent.state.has_plain_receivers else IDLE_SECONDS)
+        if not agent.state.has_plain_receivers or not agent.leading or agent.protocol < ENCRYPTED_SINCE:
             continue
         try:
             log.info("encrypted the credentials of receivers", receivers=", ".join(await keyring.encrypt_stored()))

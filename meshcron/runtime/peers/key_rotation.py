@@ -81,6 +81,8 @@ class KeyRotation:
         """For each node ID, the member's start number and the key fingerprint of the last successful or pending
         delivery."""
         self._rotated = asyncio.Event()
+        self._has_rotation = asyncio.Event()
+        """Set once the log has a rotation. Until then, `watch` does not poll."""
 
     @property
     def _rotation(self) -> Rotation:
@@ -93,6 +95,9 @@ class KeyRotation:
 
         Secrets can be decrypted with the new key as soon as this returns. The key is saved in the background.
         """
+        if (KIND, NAME) not in self._agent.state.resources:
+            return
+        self._has_rotation.set()
         if self._accept(self._rotation):
             self._tasks.start("new cluster key", self._save())
 
@@ -212,6 +217,8 @@ class KeyRotation:
         While this agent is the leader, also complete the last rotation: send the key to the members, and revoke the old
         keys' access to the secrets.
         """
+        self.read_log()
+        await self._has_rotation.wait()
         while True:
             self.read_log()
             rotation = self._rotation
