@@ -22,7 +22,8 @@ from msgspec import Struct
 from meshcron.domain.model import ROLES, Role
 from meshcron.errors import InvalidRequest, StartRefused
 from meshcron.files import SAVE_AS_UTF_8, FileTooLarge, read_file, saved_text
-from meshcron.text import toml_text, values
+from meshcron.text import etcd_url, toml_text, values
+from meshcron.text.etcd_url import EtcdUrl
 from meshcron.text.values import Address, Reader
 
 FILE_BYTES_MAX = 1024 * 1024
@@ -60,6 +61,15 @@ DOWN_AFTER_US_MIN = 5_000_000
 """Lower limit of `down_after`. A shorter time would raise an alert for a leader election or an agent restart."""
 
 DOWN_AFTER_US_MAX = 7 * 24 * 3600 * 1_000_000
+
+FORGET_AFTER_US_MIN = 10_000_000
+"""Lower limit of `forget_after`. A shorter time would remove a machine for a leader election or an agent restart."""
+
+FORGET_AFTER_US_MAX = 365 * 86_400 * 10**6
+
+ETCD_TLS_KEYS = ("ledger_ca", "ledger_cert", "ledger_key")
+ETCD_KEYS = ("ledger", *ETCD_TLS_KEYS, "ledger_user", "ledger_password_file")
+"""The keys that say where etcd is and how to connect to it."""
 
 PRIORITY_MAX = 1_000_000
 """Upper limit of `priority`. Priorities are only compared, so the limit just catches typing errors."""
@@ -194,6 +204,25 @@ class Config:
     gate_port: int = _key(values.port, GATE_PORT, "Port for join requests; 0 = any free port.", "PORT")
     mesh_port: int = _key(values.port, 8947, "Port for messages between machines; 0 = any free port.", "PORT")
     pub_port: int = _key(values.port, 8948, "Port for broadcasts to other machines; 0 = any free port.", "PORT")
+    forget_after_us: int = _key(
+        values.duration(0, FORGET_AFTER_US_MAX),
+        "0s",
+        "Remove this machine from the cluster once it has been offline this long; 0s = never. For containers.",
+        "TIME",
+    )
+    ledger: EtcdUrl | None = _key(
+        etcd_url.ledger,
+        etcd_url.EMBEDDED,
+        "Where the cluster's data is committed: embedded, or etcd://HOST:PORT,HOST:PORT/PREFIX (etcds:// for TLS).",
+        "URL",
+    )
+    ledger_ca: Path | None = _key(
+        values.path, "", "CA certificates (PEM) that verify etcd (default: the system's).", "FILE"
+    )
+    ledger_cert: Path | None = _key(values.path, "", "Client certificate (PEM) for etcd. Requires ledger_key.", "FILE")
+    ledger_key: Path | None = _key(values.path, "", "Private key (PEM) of ledger_cert.", "FILE")
+    ledger_user: str = _key(values.text, "", "User name in etcd. Requires ledger_password_file.", "NAME")
+    ledger_password_file: Path | None = _key(values.path, "", "File with the password of ledger_user.", "FILE")
     http: Address = _key(
         values.listen_address,
         "127.0.0.1:8080",
@@ -341,7 +370,30 @@ class Config:
         if self.output_total_max_bytes < self.output_max_bytes:
             why = f"{self.output_total_max_bytes} bytes is less than output_max, the limit for a single output"
             raise InvalidRequest("output_total_max", why, f"at least {self.output_max_bytes}, or a lower output_max")
+        if 0 < self.forget_after_us < FORGET_AFTER_US_MIN:
+            why = "is so short that a restart would remove this machine"
+            raise InvalidRequest("forget_after", why, f"at least {FORGET_AFTER_US_MIN // 10**6}s, or 0s for never")
         self._refuse_shared_ports()
+        self._validate_ledger()
+
+    def _validate_ledger(self) -> None:
+        given = [name for name in ETCD_KEYS if getattr(self, name)]
+        if self.ledger is None:
+            if given:
+                raise InvalidRequest(
+                    given[0], "applies only to etcd, but ledger is not set", "set ledger, or remove it"
+                )
+            return
+        if self.voter == "never":
+            why = "a worker (voter = never) does not connect to etcd"
+            raise InvalidRequest("ledger", why, "remove ledger: a worker finds its cluster by mDNS or join")
+        if not self.ledger.tls and (unused := [name for name in given if name in ETCD_TLS_KEYS]):
+            raise InvalidRequest(
+                unused[0], "has no effect, because etcd:// does not use TLS", "write etcds:// in ledger"
+            )
+        for pair in (("ledger_cert", "ledger_key"), ("ledger_user", "ledger_password_file")):
+            if len(missing := [name for name in pair if name not in given]) == 1:
+                raise InvalidRequest(missing[0], "is missing", f"set both {pair[0]} and {pair[1]}")
 
     def _refuse_shared_ports(self) -> None:
         taken: dict[int, str] = {}
@@ -370,6 +422,8 @@ class Config:
         found = []
         if self.adopt_data_dir:
             found.append("adopt_data_dir is set, so the agent accepts a copied data_dir. Remove it after this start")
+        if self.ledger and self.ledger_user and not (self.ledger.tls or self.ledger.is_local):
+            found.append("the password for etcd is sent unencrypted (write etcds:// in ledger)")
         if values.is_loopback(self.http.host):
             return found
         if self.tls_cert is None:

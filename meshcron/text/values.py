@@ -266,13 +266,13 @@ def listen_address(place: str, value: object) -> Address:
     return Address(ip(place, "127.0.0.1" if address == "localhost" else address), number)
 
 
-def peer_address(default_port: int) -> Reader:
+def peer_address(default_port: int, port_name: str = "the other agent's port") -> Reader:
     """Return a reader for the `HOST[:PORT]` of another machine."""
 
     def read(place: str, value: object) -> Address:
         address, number = _split(place, value)
         if number == 0:
-            raise InvalidRequest(place, "cannot connect to port 0", f"the other agent's port, usually {default_port}")
+            raise InvalidRequest(place, "cannot connect to port 0", f"{port_name}, usually {default_port}")
         return Address(host(place, address), default_port if number is None else number)
 
     return read

@@ -345,3 +345,30 @@ def test_wrong_settings_of_a_proxy(given: dict[str, object], field: str) -> None
 def test_a_file_beyond_the_limits(tmp_path: Path, toml: str, error: str) -> None:
     with pytest.raises(StartRefused, match=error):
         load({}, {}, [write(tmp_path, toml)], MACHINE)
+
+
+@pytest.mark.parametrize(
+    ("given", "field", "hint"),
+    [
+        ({"ledger": "etcd://a", "voter": "never"}, "ledger", "remove ledger"),
+        ({"ledger_user": "u", "ledger_password_file": "p"}, "ledger_user", "set ledger"),
+        ({"ledger": "etcd://a", "ledger_ca": "ca.pem"}, "ledger_ca", "etcds://"),
+        ({"ledger": "etcds://a", "ledger_cert": "c.pem"}, "ledger_key", "set both"),
+        ({"ledger": "etcds://a", "ledger_key": "k.pem"}, "ledger_cert", "set both"),
+        ({"ledger": "etcds://a", "ledger_user": "u"}, "ledger_password_file", "set both"),
+        ({"ledger": "etcds://a", "ledger_password_file": "p"}, "ledger_user", "set both"),
+        ({"forget_after": "9s"}, "forget_after", "at least 10s"),
+    ],
+)
+def test_etcd_settings_that_contradict_each_other(given: dict[str, object], field: str, hint: str) -> None:
+    """A setting that would have no effect is refused, so that nobody believes in TLS or a login that is not used."""
+    error = refused(given)
+    assert error.field == field
+    assert hint in error.hint
+
+
+@pytest.mark.parametrize(("url", "warns"), [("etcd://[::1],a", 1), ("etcd://[::1]", 0), ("etcds://a", 0)])
+def test_a_password_without_tls_causes_a_warning(url: str, warns: int) -> None:
+    """Only if it leaves the machine. The commas in the variable do not make a list of it."""
+    config = load({"ledger_user": "u", "ledger_password_file": "p"}, {"MESHCRON_LEDGER": url}, [], MACHINE)
+    assert config.warnings() == ["the password for etcd is sent unencrypted (write etcds:// in ledger)"] * warns

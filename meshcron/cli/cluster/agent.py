@@ -14,11 +14,11 @@ from meshcron.cli.base.failures import Failure, from_error
 from meshcron.cli.base.options import with_screen
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.cluster import shipped
-from meshcron.config import KEYS, Config, Key
+from meshcron.config import ETCD_KEYS, KEYS, Config, Key
 from meshcron.errors import MeshcronError, WrongConfiguration
 
-RECOVER_KEYS = "config data_dir name key_file join no_mdns mdns_interface log_level log_format".split()
-"""The keys that an offline recovery reads: the data directory, discovery, and logging."""
+RECOVER_KEYS = [*"config data_dir name key_file join no_mdns mdns_interface log_level log_format".split(), *ETCD_KEYS]
+"""The keys that an offline recovery reads: the data directory, discovery, logging, and etcd."""
 
 
 def option(key: Key) -> click.Option:
