@@ -76,3 +76,27 @@ def test_all_groups_are_accessible(phone: Page) -> None:
     expect(phone.locator("#about-nice")).to_contain_text("0 to 19")
     expect(phone.get_by_label("Niceness")).to_have_attribute("aria-invalid", "true")
     assert problems(phone) == []
+
+
+@pytest.mark.parametrize(
+    ("field", "invalid", "valid"),
+    [
+        ("name", "my job", "my-job"),
+        ("schedule", "61 4 * * *", "1 4 * * *"),
+        ("timezone", "Berlin", "Europe/Berlin"),
+        ("tags", "role", "role=web"),
+    ],
+)
+def test_an_invalid_field_can_be_corrected(phone: Page, field: str, invalid: str, valid: str) -> None:
+    """The preview has synced the YAML before the form is sent. The error is shown at the field, and only there."""
+    phone.goto("/ui/new")
+    phone.get_by_label("Run on one machine or all?").select_option(label="One machine")
+    for name, value in {"name": "my-job", "schedule": "0 4 * * *", "command": "date", field: invalid}.items():
+        phone.locator(f".editor [name={name}]").fill(value)
+    expect(phone.locator(f"#about-{field}")).to_have_class("wrong")
+    with phone.expect_navigation():
+        phone.get_by_role("button", name="Create job").click()
+    expect(phone.locator(".editor [aria-invalid=true]")).to_have_attribute("name", field)
+    phone.locator(f".editor [name={field}]").fill(valid)
+    phone.get_by_role("button", name="Create job").click()
+    phone.wait_for_url("**/ui/jobs/my-job")

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from meshcron.domain.model import Job
 from meshcron.errors import InvalidRequest, MissingField
-from meshcron.service.schema import forms, views
+from meshcron.service.schema import fields, forms, views
 from meshcron.service.schema.bodies import JsonObject, merge_patch
 from meshcron.service.schema.job_files import compact, refuse_unknown_keys
 from meshcron.web.widgets.job_fields import Texts, merged, patch
@@ -61,7 +61,8 @@ def read(text: str, stored: Job) -> Job:
 
 def with_form_values(job: Job, texts: Texts, systems: Sequence[str]) -> Job:
     """Applies the form values to a job. Raises InvalidRequest."""
-    changes, named = patch(texts, job, systems), replace(job, name=texts["name"] or PLACEHOLDERS["name"])
+    name = fields.name(texts["name"] or PLACEHOLDERS["name"], "name")  # a patch does not check the name
+    changes, named = patch(texts, job, systems), replace(job, name=name)
     return replace(_unfinished(changes, lambda whole: forms.job_patch(whole, named)), name=texts["name"])
 
 
