@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from types import MappingProxyType
 from typing import ClassVar
 
@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from meshcron.domain.commands import JobView
 from meshcron.domain.excerpts import error_at
-from meshcron.domain.model import Execution, is_named_run
+from meshcron.domain.model import OUTPUT_TAIL_BYTES, Execution, Status, is_named_run
 from meshcron.domain.reasons import reworded
 from meshcron.domain.results import FAILURES
 from meshcron.errors import Conflict, NoLeader
@@ -91,6 +91,7 @@ class RunPage(Page):
             part=part,
             execution=execution,
             offline_ids=offline,
+            is_kill_pending=_is_kill_pending(executions, offline),
             is_open=service.run_goes_on(run_id),
             over=over,
             usual=usual,
@@ -102,7 +103,7 @@ class RunPage(Page):
             job=view and view.job,
             definition=view and await definition_of(service, view, execution.revision),
             chain=view and await self._graph(view, executions, times),
-            output=await self._output(execution),
+            output=_stored_output(execution) if execution.node_id in offline else await self._output(execution),
         )
 
     async def post(self, run_id: str) -> None:
@@ -193,9 +194,28 @@ class RunPage(Page):
             return ShownOutput([], 0, False, str(error))
         if is_truncated:
             content = content.partition(b"\n")[2]
-        text = content.decode("utf-8", "replace").removesuffix("\n")
-        lines = list(ansi.coloured(text)) if content else []
+        lines = _lines(content.decode("utf-8", "replace"))
         return ShownOutput(lines, offset, is_truncated, error_line=_error_line(execution, len(lines)))
+
+
+def _stored_output(execution: Execution) -> ShownOutput:
+    """The output of an offline machine, without asking it: the end that was stored with the result, if any."""
+    lines, error = _lines(execution.output_tail), ""
+    if execution.output_bytes > OUTPUT_TAIL_BYTES:
+        error = f"{execution.agent} is offline, so only the end of the output is available."
+    elif execution.status in {Status.RUNNING, Status.LOST} and not lines:
+        error = f"{execution.agent} is offline, so the output is not available."
+    return ShownOutput(lines, 0, False, error, _error_line(execution, len(lines)))
+
+
+def _lines(text: str) -> list[Markup]:
+    return list(ansi.coloured(text.removesuffix("\n"))) if text else []
+
+
+def _is_kill_pending(executions: Sequence[Execution], offline: Container[str]) -> bool:
+    """Whether the whole run is to be killed, and an offline machine has yet to receive that order."""
+    unfinished = [one for one in executions if not one.status.final]
+    return all(one.stop == "kill" for one in unfinished) and any(one.node_id in offline for one in unfinished)
 
 
 def machines_to_retry(run: RunSummary) -> list[str]:

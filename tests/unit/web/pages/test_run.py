@@ -161,3 +161,36 @@ def test_a_stored_reason_is_shown_in_todays_terms(admin, cluster):
     for path in ("/ui/runs/r", "/ui/jobs/a", "/ui/history", "/ui/machines/agent2"):
         text = words(page(admin, path))
         assert ("machine offline: a later run catches up" in text, "agent down" in text) == (True, False), path
+
+
+@pytest.mark.parametrize(
+    ("status", "more", "shown"),
+    [
+        ("running", {}, "agent2 is offline, so the output is not available."),
+        ("success", {}, "done 1 line"),
+        ("failed", {"output_bytes": 10**6}, "done agent2 is offline, so only the end of the output is available."),
+    ],
+)
+def test_an_offline_machine_is_not_asked_for_output(admin, cluster, monkeypatch, status, more, shown):
+    monkeypatch.delattr("meshcron.web.pages.run.read_output")
+    cluster.add_job("a")
+    on(cluster, "agent2", status, **more)
+    cluster.failed = {"agent2"}
+    assert shown in words(page(admin, "/ui/runs/r"))
+
+
+@pytest.mark.parametrize(("stop", "is_pending"), [("kill", True), ("leave", False), ("", False)])
+def test_a_pending_kill_is_not_offered_again(admin, cluster, stop, is_pending):
+    cluster.add_job("a")
+    on(cluster, "agent1", "killed")
+    on(cluster, "agent2", "running", stop=stop)
+    cluster.failed = {"agent2"}
+    html = page(admin, "/ui/runs/r")
+    assert ("A kill is pending" in html, "ask-kill" not in html) == (is_pending, is_pending)
+
+
+def test_the_caption_of_the_dependencies(admin, cluster):
+    cluster.add_job("parent")
+    cluster.add_job("a", parent_jobs=("parent",))
+    on(cluster, "agent1", "success")
+    assert "Dependencies with the related run of each job" in words(page(admin, "/ui/runs/r"))
