@@ -5,10 +5,13 @@ from __future__ import annotations
 import json
 from typing import ClassVar
 
+from msgspec import Struct
+
 from meshcron.service.reads.audit import AuditEntry, search
-from meshcron.text.times import instant_us
+from meshcron.text.times import LAST, instant_us
 from meshcron.web.page import Page
 from meshcron.web.widgets.markup import Markup, tag
+from meshcron.web.widgets.text import Times
 
 COUNT = 50
 VALUE_CHARS_MAX = 300
@@ -19,7 +22,6 @@ VERBS = {
     "change": "changed",
     "delete": "removed",
     "tag": "changed the tags of",
-    "use": "used",
     "run": "ran",
     "kill": "killed",
     "seen": "acknowledged a failure of",
@@ -27,6 +29,15 @@ VERBS = {
     "pause": "paused",
     "resume": "resumed",
 }
+
+
+class Sentence(Struct, frozen=True):
+    """The words around the name of the changed object."""
+
+    subject: str
+    action: str
+    ending: str = ""
+    lists_fields: bool = False
 
 
 class AuditPage(Page):
@@ -40,11 +51,24 @@ class AuditPage(Page):
         self.show_page(
             "audit.html",
             "Audit log",
-            changes=[(one, instant_us(one.at), action_text(one)) for one in found[:COUNT]],
+            changes=[(one, instant_us(one.at), sentence(one, self.times())) for one in found[:COUNT]],
             before=found[COUNT - 1].id if len(found) > COUNT else 0,
             asked={key: self.query.text(key) or "" for key in ("name", "who")},
             value=value_html,
         )
+
+
+def sentence(change: AuditEntry, times: Times) -> Sentence:
+    """Describes a change. The pause of a job is stored as an edit, and a join as the act of an invitation."""
+    who, detail = change.user or change.who, f"({change.detail})" if change.detail else ""
+    if change.action == "invitation.use":
+        return Sentence(change.detail.removeprefix("by "), "joined with the invitation")
+    if change.action == "job.change" and change.fields.keys() == {"paused_until"}:
+        until = change.fields["paused_until"][1]
+        if until is None:
+            return Sentence(who, "resumed the job")
+        return Sentence(who, "paused the job", "" if until == LAST else f"until {times.stamp(instant_us(until))}")
+    return Sentence(who, action_text(change), detail, lists_fields=True)
 
 
 def action_text(change: AuditEntry) -> str:

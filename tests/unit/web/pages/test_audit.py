@@ -7,10 +7,15 @@ from urllib.parse import quote
 import pytest
 
 from meshcron.domain.audit import Note, Record
+from meshcron.domain.model import DAY_US, Job
+from meshcron.domain.pauses import INDEFINITE_US
 from meshcron.formats.api_constants import UNIX_USER
 from meshcron.web.pages.audit import COUNT
-from tests.unit.api.api_fake import NODE_ID
+from meshcron.web.widgets.text import Times
+from tests.unit.api.api_fake import NODE_ID, NOW_US
 from tests.unit.web.test_pages import page, words
+
+LATER_US = NOW_US + DAY_US
 
 
 def test_older_changes_are_one_link_away(admin, cluster):
@@ -56,3 +61,25 @@ def test_a_local_command_names_its_unix_user(admin, cluster, token, header, user
     assert command.by == ("deploy" if token == "deploy" else f"{user or 'somebody'} on agent1")
     text = words(page(admin, "/ui/audit"))
     assert (f"{user or who} paused the cluster" in text, "not verified" in text) == (True, bool(user))
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "shown"),
+    [
+        ({}, {"paused_until": INDEFINITE_US}, "anna paused the job rt "),
+        ({}, {"paused_until": LATER_US}, f"anna paused the job rt until {Times(NOW_US).stamp(LATER_US)}"),
+        ({"paused_until": LATER_US}, {}, "anna resumed the job rt "),
+        ({}, {"paused_until": LATER_US, "retries": 1}, "anna changed the job rt "),
+    ],
+)
+def test_the_pause_of_a_job_is_not_shown_as_an_edit(admin, cluster, old, new, shown):
+    jobs = (Job(name="", schedule="", **values) for values in (old, new))
+    cluster.audited.append(Record(1, Note("anna@::1 via db1", NOW_US, "job.change", "rt"), *jobs))
+    text = words(page(admin, "/ui/audit"))
+    assert (shown in text, "paused_until" in text, "9999" in text) == (True, "changed" in shown, False)
+    assert admin.get("/v1/audit").json[0]["action"] == "job.change"
+
+
+def test_a_join_names_the_machine_first(admin, cluster):
+    cluster.audited.append(Record(1, Note("invitation 26d2@::1 via db1", NOW_US, "invitation.use", "26d2", "by pi")))
+    assert "pi joined with the invitation 26d2 " in words(page(admin, "/ui/audit"))
