@@ -12,6 +12,9 @@ from meshcron.domain.model import SECOND_US, Job, has_tags
 INDEFINITE_US = 253_402_300_799 * SECOND_US
 """The end of the year 9999. A job's pause without an end lasts until then."""
 
+UNKNOWN_USER = "somebody"
+"""The stored name of a user who has a machine's local token and reported no Unix user."""
+
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
@@ -47,6 +50,12 @@ def of_job(job: Job) -> Paused | None:
     if not job.paused_until:
         return None
     return Paused(until_wall_us=job.paused_until if job.paused_until < INDEFINITE_US else 0, by=job.paused_by)
+
+
+def author(by: str) -> str:
+    """The stored author of a pause, for display: `somebody on nas` becomes `a local user on nas`."""
+    user, on, machine = by.partition(" on ")
+    return f"a local user{on}{machine}" if user == UNKNOWN_USER else by
 
 
 def pause_words(until_wall_us: int, by: str, whose: str = "") -> str:

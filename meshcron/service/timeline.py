@@ -117,14 +117,14 @@ class RunSummary(Struct, frozen=True, kw_only=True):
 
     @property
     def failed_on(self) -> str:
-        """Where it failed: `on db1`, `on web2, not on web1`, `on all 3 machines`."""
+        """Where it failed: `on db1`, `on web2 (succeeded on web1)`, `on all 3 machines`."""
         parts, bad = self.last_attempts, self.failed_machines
         good = [part.agent for part in parts if part.status == "success" and part.agent not in bad]
         if not bad:
             return ""
         if len(bad) > NAMED_MAX:
             return f"on {len(bad)} machines" if good else f"on all {len(bad)} machines"
-        return f"on {', '.join(bad)}" + (f", not on {', '.join(good)}" if 0 < len(good) <= NAMED_MAX else "")
+        return f"on {', '.join(bad)}" + (f" (succeeded on {', '.join(good)})" if 0 < len(good) <= NAMED_MAX else "")
 
     @property
     def has_begun(self) -> bool:

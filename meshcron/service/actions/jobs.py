@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from meshcron.domain.commands import ClearHistory, DeleteJob, JobResponse, PutJob
 from meshcron.domain.model import Job
+from meshcron.domain.pauses import UNKNOWN_USER
 from meshcron.domain.results import FAILURES
 from meshcron.errors import Conflict, PreconditionFailed, UnknownJob
 from meshcron.service.caller import ANONYMOUS, LOCAL, Caller, split_local
@@ -129,7 +130,7 @@ def display_name(service: Service, caller: Caller) -> str:
     if not caller.name.startswith(LOCAL):
         return caller.name
     node_id, user = split_local(caller.name)
-    user = user or "somebody"
+    user = user or UNKNOWN_USER
     return next(
         (f"{user} on {one.name}" for one in service.cluster.member_views() if one.node_id.startswith(node_id)), user
     )

@@ -43,6 +43,7 @@ COUNT_MAX = 1_000_000
 """The largest count in a tag such as `web:2`."""
 
 _ASCII_NAME = re.compile(r"[A-Za-z0-9_-][A-Za-z0-9_.-]{0,127}")
+NOT_A_VARIABLE = "is not the name of a variable"
 _VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,255}")
 _ACCOUNT = re.compile(r"[^\s:/\\,\x00-\x1f\x7f-\x9f-][^\s:/,\x00-\x1f\x7f-\x9f]{0,255}")
 _ZONE = re.compile(r"[A-Za-z0-9_+/-]{1,64}")
@@ -302,7 +303,7 @@ def variable(value: object, path: str) -> str:
     """The name of an environment variable. The prefix MESHCRON_ is reserved."""
     found = _string(value, path, TEXT_CHARS_MAX)
     if not _VARIABLE.fullmatch(found):
-        raise InvalidRequest(path, "is not the name of a variable", "letters, digits and _")
+        raise InvalidRequest(path, NOT_A_VARIABLE, "letters, digits and _")
     if found.startswith(_OWN_VARIABLES):
         raise InvalidRequest(path, f"names that start with {_OWN_VARIABLES} are set by the agent", "rename it")
     return found

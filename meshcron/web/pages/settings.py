@@ -11,6 +11,7 @@ from meshcron.domain.backups import BACKUP_AGE_US_MAX
 from meshcron.domain.model import History
 from meshcron.errors import Conflict, InvalidRequest, NotFound
 from meshcron.service.admin.secrets import secret_of
+from meshcron.service.schema.fields import NOT_A_VARIABLE
 from meshcron.service.schema.forms import token_form
 from meshcron.service.schema.receiver_form import receiver_variants
 from meshcron.web.page import Form, Page, unknown_action
@@ -35,6 +36,8 @@ NEW_TOKEN = MappingProxyType({"name": "", "role": "viewer", "expires_in": ""})
 """The fields of the form for a token, with their defaults."""
 
 URL = links.page_url("settings")
+
+VARIABLE_RULE = "Use only letters, digits and _, and no digit first: a job gets the secret as a variable."
 
 
 class SettingsPage(Page):
@@ -122,7 +125,9 @@ class SettingsPage(Page):
         try:
             await self.context.secrets.put(self.caller, name, value)
         except (InvalidRequest, Conflict) as error:
-            wrong = {"value" if error.field == "value" else "secret": error}
+            wrong: dict[str, object] = {"value" if error.field == "value" else "secret": error}
+            if error.why == NOT_A_VARIABLE:
+                wrong["secret"] = VARIABLE_RULE
             await self._reject(secret_form=FormFields({"secret": name, "value": ""}, wrong))
         else:
             self.go(f"{URL}#secrets")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import UTC, datetime, tzinfo
 
 from meshcron.domain.model import DAY_US, SECOND_US, Job
-from meshcron.domain.pauses import INDEFINITE_US, Paused
+from meshcron.domain.pauses import INDEFINITE_US, Paused, author
 from meshcron.errors import InvalidRequest
 from meshcron.service.schema.bodies import printable
 from meshcron.text.durations import ALMOST_AN_HOUR_US, rounded, short
@@ -91,7 +91,7 @@ class Times:
     def until(self, paused: Paused) -> Markup:
         """` until Fri 18 Dec, 14:00 by anna`. Parts that are not set are left out."""
         end = join(" until ", self.at(paused.until_wall_us)) if paused.until_wall_us else ""
-        return join(end, f" by {paused.by}" if paused.by else "")
+        return join(end, f" by {author(paused.by)}" if paused.by else "")
 
     def _time(self, wall_us: int, text: str) -> Markup:
         return tag("time", text, datetime=f"{self.local(wall_us):%Y-%m-%dT%H:%M:%S%z}", title=self.full(wall_us))
@@ -144,5 +144,5 @@ def end_of_pause(text: str, times: Times) -> int:
     except (ValueError, OverflowError):
         raise InvalidRequest("until", f"{printable(text)!r} is not a time", "2030-01-31T14:00") from None
     if end_us <= times.now_us:
-        raise InvalidRequest("until", "has passed", "a time in the future")
+        raise InvalidRequest("until", "this time is in the past", "a time in the future")
     return end_us

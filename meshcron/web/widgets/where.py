@@ -23,16 +23,26 @@ def wanted(job: Job) -> str:
 
 
 def found(job: Job, members: Sequence[MemberView]) -> str:
-    """For a sentence: `on one of db1, db2`, `on all 3 machines`, `on no machine: none that is online has role=gpu`."""
+    """For a sentence: `on one of db1, db2`, `on all 3 machines`, `on no machine: no machine is online`."""
     alive = sum(member.status == ALIVE for member in members)
     fit = [member.name for member in fitting(job.tags, members)]
     count = lowest_count(job.tags)
     if not fit:
-        return f"on no machine: none that is online has {tags_text(job)}"
+        return f"on no machine: {_no_match(job)}" if alive else "on no machine: no machine is online"
     names = named(fit)
     if count and count < len(fit):
         return f"on {_some(count)} of {names}"
     return f"on all {alive} machines" if len(fit) == alive > 1 else f"on {names}"
+
+
+def _no_match(job: Job) -> str:
+    """`no online machine is named nas and has the tag role=web`."""
+    tags = without_counts(job.tags)
+    conditions = [f"is named {tags.pop(HOST)}"] if HOST in tags else []
+    if tags:
+        listed = " ".join(f"{key}={value}" for key, value in tags.items())
+        conditions.append(f"has the {'tag' if len(tags) == 1 else 'tags'} {listed}")
+    return f"no online machine {' and '.join(conditions)}"
 
 
 def named(machines: Collection[str]) -> str:

@@ -297,8 +297,8 @@ def previous_success(runs, run, machine):
 
 
 def failed_machines(html):
-    """The machines in a sentence such as `failed on one, not on two`."""
-    sentence = re.sub(r"<[^>]*>", "", html.partition("</p>")[0]).partition("not on")[0]
+    """The machines in a sentence such as `failed on one (succeeded on two)`."""
+    sentence = re.sub(r"<[^>]*>", "", html.partition("</p>")[0]).partition("(succeeded on")[0]
     return sorted(MACHINES if "all 3" in sentence else re.findall(rf"\b({'|'.join(MACHINES)})\b", sentence))
 
 

@@ -117,7 +117,7 @@ def test_where_it_failed() -> None:
         return runs_of(parts, NOW_US)[0].failed_on
 
     assert said("failed") == "on a0"
-    assert said("failed", "success") == "on a0, not on a1"
+    assert said("failed", "success") == "on a0 (succeeded on a1)"
     assert said("failed", "failed", "lost") == "on all 3 machines"
     assert said("failed", "failed", "lost", "success") == "on 3 machines"
     assert said("success") == ""
@@ -130,7 +130,7 @@ def test_a_machine_whose_retry_succeeded_has_not_failed() -> None:
             [("a", 1, "failed"), ("b", 1, "failed"), ("a", 2, "success"), ("b", 2, "failed")]
         )
     ]
-    assert runs_of(parts, NOW_US)[0].failed_on == "on b, not on a"
+    assert runs_of(parts, NOW_US)[0].failed_on == "on b (succeeded on a)"
 
 
 def test_agent_that_was_down() -> None:

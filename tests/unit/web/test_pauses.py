@@ -72,3 +72,10 @@ def test_the_pause_of_the_page_allows_new_jobs(admin, cluster):
     admin.send("/ui/", do="pause", until="")
     assert admin.send("/ui/new", name="a", schedule="@daily", command="true", revision="0", do="save").status == 303
     assert "a" in cluster.views
+
+
+def test_an_unnamed_user_and_a_past_time_in_words(admin: Browser, cluster: FakeCluster) -> None:
+    cluster.add_job("backup", paused_until=INDEFINITE_US, paused_by="somebody on nas")
+    assert "paused by a local user on nas" in words(page(admin, "/ui/jobs/backup"))
+    response = admin.send("/ui/jobs/backup", do="pause", until="2020-01-01T00:00")
+    assert "Until: this time is in the past." in words(response.body.decode())

@@ -159,7 +159,7 @@ def test_preview(admin: Browser, cluster: FakeCluster) -> None:
     assert "every day, as in a crontab 00:00 Tue 1 Jan" in said
     assert "Runs on one of agent1, agent2" in said
     said = words(admin.post("/ui/new", **form | {"tags": "role=gpu"}).body.decode())
-    assert "Runs on no machine: none that is online has role=gpu" in said
+    assert "Runs on no machine: no online machine has the tag role=gpu" in said
     said = words(admin.post("/ui/new", **form | {"tags": "gpu"}).body.decode())
     assert "&#x27;gpu&#x27; is not a tag." in said
     assert "Invalid tags" in said
@@ -216,3 +216,24 @@ def test_only_a_blank_form_proposes_the_browsers_zone(admin: Browser, cluster: F
     pages = [page(admin, path) for path in ("/ui/new", "/ui/new?from=a", "/ui/jobs/a/edit")]
     pages.append(admin.post("/ui/new", **new_form(admin)).body.decode())
     assert ["data-propose-zone" in html for html in pages] == [True, False, False, False]
+
+
+@pytest.mark.parametrize(
+    ("field", "invalid", "valid"),
+    [
+        ("name", "my job", "a"),
+        ("name", ".a", "a"),
+        ("name", "a" * 129, "a"),
+        ("schedule", "60 * * * *", "@daily"),
+        ("timeout", "soon", "1h"),
+        ("env", "1A=b", "A=b"),
+        ("parent_jobs", "a/b", ""),
+    ],
+)
+def test_an_invalid_value_does_not_get_stuck_in_the_yaml(admin: Browser, field: str, invalid: str, valid: str) -> None:
+    """The user previews and sends the form, then corrects the field without touching the YAML."""
+    form = new_form(admin) | {"name": "a", "command": "date", "schedule": "@daily", field: invalid}
+    form = fields(admin.post("/ui/new", **form, do="check").body.decode())
+    html = admin.post("/ui/new", **form).body.decode()
+    assert re.findall(r'id="about-([\w.]+)" class="wrong"', html) == [field]
+    assert admin.post("/ui/new", **fields(html) | {field: valid}).status == 303

@@ -43,7 +43,8 @@ def test_add_and_remove(admin: Browser, cluster: FakeCluster) -> None:
 def test_a_receiver_without_machine_alerts_gets_a_warning(admin: Browser, cluster: FakeCluster) -> None:
     cluster.protocols = dict.fromkeys(cluster.names.values(), 3)
     made = admin.send(PATH, do="tell", receiver="ops", to="ops@example.org")
-    assert "failures, recoveries, missed runs it has no machine alerts" in words(page(admin, made.headers["Location"]))
+    shown = words(page(admin, made.headers["Location"]))
+    assert "failures, recoveries, missed runs none yet Send test Remove it has no machine alerts" in shown
 
 
 def test_a_wrong_address_is_explained(admin: Browser, cluster: FakeCluster) -> None:

@@ -147,3 +147,9 @@ def test_age_of_the_last_backup(admin, cluster, monkeypatch, days, text, tone):
     html = page(admin, PATH)
     assert text in words(html)
     assert re.search(r'class="mark (\w+)"', html.partition('data-part="backup"')[2])[1] == tone
+
+
+@pytest.mark.parametrize("name", ["db-pass", "1KEY"])
+def test_the_rule_for_the_name_of_a_secret_is_explained(admin, name):
+    html = admin.send(PATH, do="set-secret", secret=name, value="long enough").body.decode()
+    assert "Use only letters, digits and _, and no digit first" in html

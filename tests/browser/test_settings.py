@@ -1,0 +1,17 @@
+"""The Settings page in a phone-sized browser."""
+
+from __future__ import annotations
+
+import pytest
+from playwright.sync_api import Page, expect
+
+from tests.browser.test_job_form import cluster, phone
+
+__all__ = ["cluster", "phone"]
+
+pytestmark = pytest.mark.browser
+
+
+def test_the_warning_of_a_receiver_is_visible(phone: Page) -> None:
+    phone.goto("/ui/settings")
+    expect(phone.get_by_text("credentials are stored unencrypted").first).to_be_visible()

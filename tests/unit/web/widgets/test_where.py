@@ -1,0 +1,12 @@
+"""Where a job runs, in words."""
+
+from meshcron.domain.model import HOST_TAG, Job
+from meshcron.web.widgets import where
+from tests.unit.api.api_fake import FakeCluster
+
+
+def test_no_matching_machine():
+    job = Job(name="a", schedule="@daily", tags={HOST_TAG: "nas", "role": "web:1"})
+    members = FakeCluster().member_views()
+    assert where.found(job, members) == "on no machine: no online machine is named nas and has the tag role=web"
+    assert where.found(job, []) == "on no machine: no machine is online"
