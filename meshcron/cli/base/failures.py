@@ -80,11 +80,22 @@ def from_response(status: int, error: Mapping[str, object], next_step: str = "")
     """The API's error object as an ApiFailure. Its hint follows the message; without a hint, `next_step` does."""
     reason = str(error.get("message") or f"the agent returned status {status}")
     field = str(error.get("field") or "")
-    if field and not reason.startswith(f"{field}:"):  # most of the API's messages begin with it, a schedule's do not
+    code, hint = str(error.get("code") or ""), str(error.get("hint") or "")
+    is_complete = reason.startswith(f"{field}:") or (code, field) == (errors.Conflict.code, "name")
+    if field and not is_complete:  # most of the API's messages begin with the field, a schedule's do not
         reason = f"{field}: {reason}"
     if error.get("column"):
         reason = f"{reason} (column {error['column']})"
-    return ApiFailure(reason, str(error.get("hint") or next_step), status, str(error.get("code") or ""))
+    return ApiFailure(reason, _advice(code, hint) or next_step, status, code)
+
+
+def _advice(code: str, hint: str) -> str:
+    """A hint that can follow its message. Some hints of a schedule are only a range or a noun."""
+    if code != errors.InvalidSchedule.code:
+        return hint
+    if re.match(r"\d+-\d+( or |$)", hint):
+        return f"valid values are {hint}"
+    return f"use {hint}" if hint.startswith("a ") else hint
 
 
 def naming(failure: ApiFailure, name: str) -> ApiFailure:
@@ -102,7 +113,7 @@ def from_error(error: errors.MeshcronError) -> Failure:
     if isinstance(error, errors.InvalidRequest | errors.Conflict):
         column = getattr(error, "column", 0)
         message = f"{error.field}: {error.why}" + (f" (column {column})" if column else "")
-        return Failure(with_next_step(message, error.hint), USAGE)
+        return Failure(with_next_step(message, _advice(error.code, error.hint)), USAGE)
     return Failure(str(error), JOB_FAILED)
 
 

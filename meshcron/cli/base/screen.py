@@ -7,7 +7,7 @@ import shutil
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
@@ -20,6 +20,9 @@ from meshcron.domain.reasons import explained, reworded
 COLORS = {
     "success": "green",
     "alive": "green",
+    "online": "green",
+    "offline": "red",
+    "machine": "yellow",  # machine offline
     "failed": "red",
     "timeout": "red",
     "lost": "red",
@@ -125,14 +128,22 @@ class Screen:
             for text in wrap(f"Hidden columns: {', '.join(table.hidden)}. Add --wide to show them.", limit):
                 click.echo(click.style(text, dim=True))
 
-    def fields(self, rows: Iterable[tuple[str, object]]) -> None:
-        """Print one name and value per line, and omit empty values."""
+    def fields(self, rows: Iterable[tuple[str, object]], wrapped: Container[str] = ()) -> None:
+        """Print one name and value per line, and omit empty values.
+
+        On a terminal, a value keeps its line breaks, and the values named in `wrapped` are fitted to the width.
+        """
         if self.as_json:
             return
-        shown = [(name, clean(str(value))) for name, value in rows if value not in (None, "", (), [], {})]
+        shown = [(name, str(value)) for name, value in rows if value not in (None, "", (), [], {})]
         longest = max((width(name) for name, _ in shown), default=0)
+        limit, indent = terminal_width(), " " * longest + GAP
         for name, value in shown:
-            click.echo(click.style(pad(name, longest), bold=True) + GAP + _colored(name, value, value.rstrip()))
+            lines = clean_lines(value) if limit else [clean(value)]
+            if limit > len(indent) and name in wrapped:
+                lines = [part for line in lines for part in wrap(line, limit - len(indent))]
+            text = f"\n{indent}".join(lines)
+            click.echo(click.style(pad(name, longest), bold=True) + GAP + _colored(name, text, text.rstrip()))
 
     def time_cell(self, text: object) -> Cell:
         """A timestamp of the API as a table cell. Its short form is that of `ago`."""
@@ -211,6 +222,11 @@ def warn(text: str) -> None:
 def clean(text: str) -> str:
     """Replace non-printable characters, so that untrusted text cannot control the terminal."""
     return "".join(char if char.isprintable() else "�" for char in text)
+
+
+def clean_lines(text: str) -> list[str]:
+    """The lines of a text such as a script, each cleaned. Tabs become spaces."""
+    return [clean(line.expandtabs()) for line in text.removesuffix("\n").split("\n")]
 
 
 def listed(names: Iterable[str], most: int = NAMES_SHOWN) -> str:

@@ -12,7 +12,7 @@ from meshcron.cli.base.client import TRANSIENT_CODES, Client, url_path
 from meshcron.cli.base.failures import NO_AGENT, NOT_ALLOWED, ApiFailure, Failure, unknown_machine
 from meshcron.cli.base.groups import Group
 from meshcron.cli.base.options import WIDE, filled, machine_names, with_client, with_optional_client, with_screen
-from meshcron.cli.base.screen import NAMES_SHOWN, Screen, listed, pairs
+from meshcron.cli.base.screen import NAMES_SHOWN, Screen, listed, pairs, terminal_width
 from meshcron.cli.base.tables import Layout
 from meshcron.cli.jobs.pauses import paused_members, paused_parts
 from meshcron.domain.model import DEFAULT_UMASK
@@ -25,6 +25,7 @@ Member = dict[str, Any]
 
 LAYOUT = Layout(optional=("CLOCK", "RUNNING", "VERSION", "ADDRESS"))
 
+TERMS = {"alive": "online", "failed": "offline", "agent": "worker"}
 
 SKEW_MS_SHOWN = 50
 """The smallest clock difference that is shown. Smaller differences are normal in a LAN."""
@@ -55,6 +56,7 @@ def status(ctx: click.Context, client: Client, screen: Screen) -> None:
 
 def _show(client: Client, screen: Screen, overview: dict[str, Any], members: list[Member], reason: str) -> None:
     mesh = overview.get("mesh", {})
+    pauses = paused_parts(client, screen, whole=bool(mesh.get("paused")))
     screen.fields(
         [
             (
@@ -62,7 +64,7 @@ def _show(client: Client, screen: Screen, overview: dict[str, Any], members: lis
                 f"{overview['agent']['name']} (meshcron {overview['agent']['version']}) at {client.endpoint.url}",
             ),
             ("state", f"not ready: {reason}" if reason else "ready"),
-            ("scheduling", "; ".join(paused_parts(client, screen, whole=bool(mesh.get("paused"))))),
+            ("scheduling", ("\n" if terminal_width() else "; ").join(pauses)),
             ("leader", mesh.get("leader") or "nobody"),
             ("term", mesh.get("term")),
             ("members", _member_counts(members)),
@@ -75,7 +77,8 @@ def _show(client: Client, screen: Screen, overview: dict[str, Any], members: lis
                 "encrypted",
                 "" if mesh.get("encrypted", True) else "no: anyone on the network can read the cluster's traffic",
             ),
-        ]
+        ],
+        wrapped={"scheduling"},
     )
     for warning in mesh.get("warnings", []):
         screen.warning(warning)
@@ -132,7 +135,7 @@ def _member_counts(members: list[Member]) -> str:
     """`3 (3 alive, 3 voters)`: how many of each state."""
     counts = {word: sum(_state(member) == word for member in members) for word in MEMBER_STATUS.values()}
     voters = sum(bool(member.get("voter")) for member in members)
-    states = [f"{count} {word}" for word, count in counts.items() if count]
+    states = [f"{count} {_term(word)}" for word, count in counts.items() if count]
     return f"{len(members)} ({', '.join(states)}; {voters} {'voter' if voters == 1 else 'voters'})"
 
 
@@ -258,7 +261,7 @@ def _row(member: Member, *, paused: bool) -> tuple[object, ...]:
     place = f"[{address}]:{member['Port']}" if ":" in address else f"{address}:{member['Port']}"
     return (
         member["Name"],
-        _state(member) + (", paused" if paused else ""),
+        _term(_state(member)) + (", paused" if paused else ""),
         _role(member),
         place if address else "",  # unknown until the member's first heartbeat
         str(member.get("running", "")),
@@ -275,7 +278,12 @@ def _state(member: Member) -> str:
 def _role(member: Member) -> str:
     if member.get("leader"):
         return "leader"
-    return "voter" if member.get("voter") else "agent"
+    return "voter" if member.get("voter") else _term("agent")
+
+
+def _term(word: str) -> str:
+    """A state or role in the words of the web UI on a terminal. Piped output keeps the word that scripts may match."""
+    return TERMS.get(word, word) if terminal_width() else word
 
 
 def _clock(skew_ms: int) -> str:

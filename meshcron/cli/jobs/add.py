@@ -12,7 +12,8 @@ import click
 from meshcron.cli.base.client import ApiResponse, Client, url_path
 from meshcron.cli.base.failures import USAGE, ApiFailure, Failure
 from meshcron.cli.base.options import filled, with_client, with_screen
-from meshcron.cli.base.screen import Screen, pairs
+from meshcron.cli.base.screen import Screen, clean_lines, pairs
+from meshcron.cli.base.tables import INDENT
 from meshcron.cli.jobs.advice import print_saved, warn
 from meshcron.cli.jobs.job_options import arguments, command_line, default_zone, given_fields, one_of, settings
 from meshcron.cli.jobs.jobs import Job, find_job
@@ -39,7 +40,8 @@ EXAMPLES = """\b
 meshcron add hello '@every 10s' -- echo hello
 meshcron add backup '0 3 * * *' --tag role=db:1 --timeout 2h -- \\
     'pg_dumpall | gzip > /srv/backup.gz'
-meshcron add refresh '*/15 * * * *' --one --http https://shop.example.org/refresh
+meshcron add refresh '*/15 * * * *' --one \\
+    --http https://shop.example.org/refresh
 """
 """The text below the help. \\b stops click from wrapping the lines."""
 
@@ -116,10 +118,17 @@ def add(
         screen, "Saved" if replace else "Added", response.value, response.headers.get(HOLDS_FROM, "") if replace else ""
     )
     if command and sys.stdout is not None and not sys.stdout.isatty():  # `> file` may belong to the command
-        screen.hint(f"the command is: {job['command']}")
+        _print_command(screen, job["command"])
     if dropped := _dropped(before or {}, response.value, job):
         screen.warning(f'reset the settings you left out: {dropped}. "meshcron set {name}" keeps such settings')
     warn(client, screen, response.value, job, command)
+
+
+def _print_command(screen: Screen, command: str) -> None:
+    lines = clean_lines(command)
+    screen.hint(f"the command is: {lines[0]}" if len(lines) == 1 else "the command is:")
+    for line in lines if len(lines) > 1 else ():
+        screen.hint(INDENT + line)
 
 
 def _only_name_before_dashes(command: tuple[str, ...]) -> bool:

@@ -9,12 +9,12 @@ from typing import Any, NamedTuple
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import nearest
-from meshcron.cli.base.screen import Screen
+from meshcron.cli.base.screen import Screen, pairs
 from meshcron.cli.base.times import local_zone
 from meshcron.cli.jobs.jobs import EVERY_AGENT, LEFT, Job, when_it_runs, where
 from meshcron.cli.jobs.typed_schedule import parse_job, spoken, zone_matters
 from meshcron.core.schedule.schedule import DEFAULT_TIMEZONE
-from meshcron.domain.model import has_tags, tag_and_count, without_counts
+from meshcron.domain.model import OS_TAG, has_tags, lowest_count, tag_and_count, without_counts
 from meshcron.errors import InvalidSchedule
 from meshcron.formats.api_constants import MANUALLY
 from meshcron.text import tag_warning
@@ -62,7 +62,11 @@ def print_saved(screen: Screen, verb: str, job: Job, holds_from: str = "") -> No
 
 
 def _machines(job: Job) -> str:
-    return f"machines with {where(job)}" if job["tags"] else "all machines"
+    count, tags = lowest_count(job["tags"]), without_counts(job["tags"])
+    if not count:
+        return f"machines with {where(job)}" if tags else "all machines"
+    machines = "one machine" if count == 1 else f"{count} machines"
+    return machines if tags == {OS_TAG: "linux"} else f"{machines} with {pairs(tags)}"  # --one adds that tag
 
 
 def _when(screen: Screen, job: Job) -> str:

@@ -13,14 +13,14 @@ import click
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NOT_FOUND, ApiFailure, Failure, nearest
 from meshcron.cli.base.options import NAME, WIDE, filled, job_names, pair, with_client, with_screen
-from meshcron.cli.base.screen import Screen, pairs, reason_text
+from meshcron.cli.base.screen import Screen, pairs, reason_text, terminal_width
 from meshcron.cli.base.tables import EMPTY, Layout
 from meshcron.cli.base.times import read
 from meshcron.cli.jobs.pauses import paused_job
 from meshcron.domain.field_types import Time
 from meshcron.domain.job_fields import FIELDS, default_of, keys_of
 from meshcron.domain.results import FAILURES
-from meshcron.formats.api_constants import MANUALLY, UNTRIGGERED
+from meshcron.formats.api_constants import MANUALLY, MEMBER_STATUS, UNTRIGGERED
 from meshcron.text.times import NEVER
 
 Job = dict[str, Any]
@@ -49,6 +49,8 @@ WAITING = "waiting"
 NO_AGENT = "no online agent has its tags"
 """The state of a job whose next tick will be skipped."""
 
+MACHINE_OFFLINE = "machine offline"
+"""On a terminal, the state of a run whose machine went offline while it was running."""
 
 NAMED_MAX = 3
 """The maximum number of agents that a table cell names. More agents are only counted."""
@@ -73,7 +75,12 @@ TRUE_BY_DEFAULT = frozenset(field.key for field in FIELDS if default_of(field) i
 @click.option(
     "--tag", "tags", metavar="K=V", multiple=True, callback=pair, help="Only jobs with this tag (repeatable)."
 )
-@click.option("--status", metavar="STATUS", help="Only jobs with this last status: success, failed, untriggered.")
+@click.option(
+    "--status",
+    metavar="STATUS",
+    help="Only jobs with exactly this last status: success, failed, timeout, lost, killed, skipped, untriggered. "
+    '"failed" does not include timeout or lost.',
+)
 @click.option("--disabled/--enabled", default=None, help="Only disabled or only enabled jobs.")
 @click.option("--no-agent", is_flag=True, help="Only jobs whose tags match no online machine.")
 @WIDE
@@ -118,11 +125,30 @@ def ls(
 
 def _print_jobs(client: Client, screen: Screen, query: dict[str, str], jobs: list[Job], layout: Layout) -> None:
     without_agent = _without_agent(client, query, jobs)
-    paused = client.get(url_path("")).get("mesh", {}).get("paused")
-    ordered = sorted(jobs, key=lambda job: str(job["name"]))
-    screen.table(TITLES, [_row(screen, job, has_agent=job["name"] not in without_agent) for job in ordered], layout)
-    if paused:
+    mesh = client.get(url_path("")).get("mesh", {})
+    may_be_stalled = terminal_width() and mesh.get("failed") and any(job["status"] == "running" for job in jobs)
+    stalled = _running_only_offline(client) if may_be_stalled else set()
+    rows = [
+        _row(screen, job, has_agent=job["name"] not in without_agent, is_stalled=job["name"] in stalled)
+        for job in sorted(jobs, key=lambda job: str(job["name"]))
+    ]
+    screen.table(TITLES, rows, layout)
+    if mesh.get("paused"):
         screen.warning("all schedules are paused. Try: meshcron resume")
+
+
+def offline_machines(client: Client) -> set[str]:
+    """The names of the members that are offline."""
+    return {one["Name"] for one in client.get(url_path("members")) if MEMBER_STATUS.get(one["Status"]) == "failed"}
+
+
+def _running_only_offline(client: Client) -> set[str]:
+    """The names of the jobs that are running, but only on offline machines."""
+    offline = offline_machines(client)
+    running = [one for one in client.get(url_path("busy")) if one["status"] == "running"]
+    return {one["job_name"] for one in running} - {
+        one["job_name"] for one in running if one["node_name"] not in offline
+    }
 
 
 def _without_agent(client: Client, query: dict[str, str], jobs: list[Job]) -> set[str]:
@@ -132,10 +158,12 @@ def _without_agent(client: Client, query: dict[str, str], jobs: list[Job]) -> se
     return {job["name"] for job in client.get(url_path("jobs"), query | {"no_agent": "true"})}
 
 
-def _row(screen: Screen, job: Job, *, has_agent: bool) -> tuple[object, ...]:
+def _row(screen: Screen, job: Job, *, has_agent: bool, is_stalled: bool) -> tuple[object, ...]:
     shown = paused_job(screen, job) or state(job)
     if not has_agent and not job.get("waits_for") and not shown.startswith(("disabled", "paused", "running", SKIPPED)):
         shown = f"{shown}, {NO_AGENT}" if shown.startswith(tuple(FAILURES)) else NO_AGENT
+    if is_stalled and shown.startswith("running"):
+        shown = MACHINE_OFFLINE + shown.removeprefix("running")
     return (
         job["name"],
         when_it_runs(job),

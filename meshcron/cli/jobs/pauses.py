@@ -13,9 +13,9 @@ from meshcron.cli.base import times
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NOT_FOUND, USAGE, ApiFailure, Failure, unknown_machine
 from meshcron.cli.base.options import filled, job_names, machine_names, pair, with_client, with_screen
-from meshcron.cli.base.screen import Screen
+from meshcron.cli.base.screen import Screen, terminal_width
 from meshcron.domain.model import FACT_PREFIX, SECOND_US
-from meshcron.domain.pauses import Paused
+from meshcron.domain.pauses import Paused, author
 from meshcron.text.times import LAST
 
 NAMED_MAX = 3
@@ -261,4 +261,5 @@ def _until(screen: Screen, one: dict[str, Any]) -> str:
 
 
 def _by(one: dict[str, Any]) -> str:
-    return f" by {one['by']}" if one.get("by") else ""
+    by = one.get("by", "")
+    return f" by {author(by) if terminal_width() else by}" if by else ""

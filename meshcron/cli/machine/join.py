@@ -18,6 +18,7 @@ from meshcron.cli.base.options import with_screen
 from meshcron.cli.base.screen import Screen, progress
 from meshcron.cli.cluster.agent import load, option
 from meshcron.cli.machine import service
+from meshcron.errors import InvalidRequest
 from meshcron.files import SAVE_AS_UTF_8, saved_text
 from meshcron.formats.invitation_code import InvitationCode, parse_code
 
@@ -54,11 +55,13 @@ def join(screen: Screen, /, code: str, **flags: Any) -> None:
 
 
 def read_code(argument: str) -> InvitationCode:
-    """The code in an argument, or on standard input for `-`. Raises InvalidRequest, Failure."""
-    if argument != STDIN:
-        return parse_code(argument)
+    """The code in an argument, or on standard input for `-`. Raises Failure."""
     try:
+        if argument != STDIN:
+            return parse_code(argument)
         return parse_code(saved_text(read_input(STDIN, INPUT_BYTES_MAX, "an invitation")))
+    except InvalidRequest as error:
+        raise Failure(f"the invitation code {error.why}; {error.hint}", USAGE) from None
     except OSError as error:
         raise Failure(f"cannot read the invitation: {error.strerror}", USAGE) from None
     except ValueError as error:

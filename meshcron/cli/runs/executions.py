@@ -16,7 +16,7 @@ from meshcron.cli.base.options import ID, NAME, RAW, WIDE, filled, job_names, ma
 from meshcron.cli.base.screen import Screen, reason_text, terminal_width
 from meshcron.cli.base.tables import EMPTY, Cell, Layout
 from meshcron.cli.base.times import instant, read, short
-from meshcron.cli.jobs.jobs import SKIPPED, Job, find_job, get_job, with_nearest
+from meshcron.cli.jobs.jobs import MACHINE_OFFLINE, SKIPPED, Job, find_job, get_job, offline_machines, with_nearest
 from meshcron.cli.runs.terminal import Cleaner
 from meshcron.domain import results
 from meshcron.domain.excerpts import excerpt_of
@@ -105,7 +105,9 @@ def history(
     else:
         empty = f"No runs yet. {_before_first_run(job, name or 'NAME')}"
     layout = LAYOUT._replace(wide=wide)
-    screen.listing(found, TITLES, (_row(screen, each) for each in found), empty, layout)
+    may_be_stalled = terminal_width() and not screen.as_json and any(each["status"] == "running" for each in found)
+    offline = offline_machines(client) if may_be_stalled else set()
+    screen.listing(found, TITLES, (_row(screen, each, offline) for each in found), empty, layout)
 
 
 def _before_first_run(job: Job, name: str) -> str:
@@ -125,7 +127,8 @@ def _newest(client: Client, query: dict[str, str | int], statuses: tuple[str, ..
     return sorted(found, key=lambda each: (read(each["scheduled_at"]) or 0, each["id"]), reverse=True)
 
 
-def _row(screen: Screen, execution: Execution) -> tuple[object, ...]:
+def _row(screen: Screen, execution: Execution, offline: set[str]) -> tuple[object, ...]:
+    is_stalled = execution["status"] == "running" and execution["node_name"] in offline
     started = execution["started_at"]
     at_us = read(started) or read(execution["scheduled_at"])
     if at_us is not None and execution["status"] == SKIPPED:
@@ -134,7 +137,7 @@ def _row(screen: Screen, execution: Execution) -> tuple[object, ...]:
         EMPTY if at_us is None else Cell(screen.moment(at_us), short(at_us, screen.now_us, utc=screen.utc)),
         execution["job_name"],
         execution["node_name"],
-        execution["status"],
+        MACHINE_OFFLINE if is_stalled else execution["status"],
         ending(execution),
         _duration(screen, execution),
         execution["trigger"],

@@ -115,7 +115,7 @@ def test_every_field_is_understood(cli: Cli) -> None:
             ["history", "--since", "soon"],
             '--since: "soon" is not a time. Try: 2h, yesterday, 2030-01-31 or "2030-01-31 20:00"',
         ),
-        (["add", "x", "60 * * * *", "--", "true"], "schedule: minute 60 is above 59 (column 3); 0-59"),
+        (["add", "x", "60 * * * *", "--", "true"], "schedule: minute 60 is above 59 (column 3); valid values are 0-59"),
     ],
 )
 def test_refusals_name_the_field(cli: Cli, args: list[str], line: str) -> None:

@@ -271,13 +271,20 @@ def test_a_tag_that_no_agent_has(cli: Any, agent: Any, tags: list[str], said: li
 @pytest.mark.parametrize(
     ("error", "line"),
     [
-        (InvalidSchedule("minute 60 is above 59", "0-59", 1), "schedule: minute 60 is above 59 (column 1); 0-59"),
+        (
+            InvalidSchedule("minute 60 is above 59", "0-59", 1),
+            "schedule: minute 60 is above 59 (column 1); valid values are 0-59",
+        ),
+        (
+            InvalidSchedule("unknown time zone 'Berlin'", "a name of the tz database", field="timezone"),
+            "timezone: unknown time zone 'Berlin'; use a name of the tz database",
+        ),
         (
             InvalidRequest("tags.role", "'web:0' has no valid count after the colon", "1 to 9"),
             "tags.role: 'web:0' has no valid count after the colon; 1 to 9",
         ),
         (TooLarge("command", "makes the job 70000 bytes", "65536"), "command: makes the job 70000 bytes; 65536"),
-        (Conflict("name", "the name is taken", "choose another"), "name: the name is taken; choose another"),
+        (Conflict("name", "the name is taken", "choose another"), "the name is taken; choose another"),
         (PreconditionFailed("'hello' is at revision 3, not 2"), "'hello' is at revision 3, not 2"),
     ],
 )
@@ -313,7 +320,7 @@ def test_one_without_tags_counts_a_tag_that_all_have(cli: Any, agent: Any) -> No
     """`--one`: the tag every agent has by itself, with a count of one, is written out in the job."""
     result = cli("add", "hello", "@daily", "--one", "--", "true")
     assert stored(agent)["tags"] == {"meshcron.os": "linux:1"}
-    assert "Runs on machines with meshcron.os=linux:1, next" in result.stdout
+    assert "Runs on one machine, next" in result.stdout
 
 
 def test_one_counts_the_members_that_were_heard(cli: Any, agent: Any) -> None:

@@ -37,7 +37,7 @@ def test_a_machine_with_the_key_only_notes_the_addresses(join, tmp_path, encodin
     [
         (b"", "is empty"),
         (KEY.text, "does not begin with"),
-        (CODE[:-2], "mistyped"),
+        (CODE[:-2], "the invitation code is mistyped"),
         (b"a" * 20_000, "the limit"),
         (CODE.encode("utf-16"), "UTF-16"),
     ],

@@ -1,0 +1,81 @@
+"""On a terminal, commands use the words of the web UI and fit the width. Piped output stays as scripts know it."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+
+from meshcron.cli.base import screen
+from tests.unit.cli.conftest import Reply, make_execution, make_job, make_member
+
+COLUMNS = 80
+
+
+@pytest.fixture
+def terminal(cli, monkeypatch):
+    """Like `cli`, but stdout is a terminal. Returns what is printed there."""
+
+    def run(*args):
+        stdout = SimpleNamespace(isatty=lambda: True, encoding="utf-8")
+        with monkeypatch.context() as patch:
+            patch.setattr(screen, "sys", SimpleNamespace(stdout=stdout, stderr=None))
+            result = cli(*args, env={"COLUMNS": str(COLUMNS)})
+        assert result.exit_code == 0, result.stderr
+        return result.stdout
+
+    return run
+
+
+def test_status_gives_each_pause_its_own_lines(terminal, cli, agent):
+    tags = [{"tag": f"role=web{n}", "until": "2999-01-01T14:00:00Z", "by": "somebody on nas"} for n in range(5)]
+    agent.will_answer("GET", "/v1/pause", *[Reply(200, {"paused": False, "tags": tags, "jobs": []})] * 2)
+    shown = terminal("status")
+    assert max(map(len, shown.splitlines())) <= COLUMNS
+    assert sum(line[12:].startswith("paused on machines") for line in shown.splitlines()) == 5
+    assert " ".join(shown.split()).count("by a local user on nas") == 5
+    assert cli("status").stdout.count("by somebody on nas; paused on") == 4
+
+
+def test_members_are_online_offline_and_workers(terminal, cli, agent):
+    agent.members = [make_member("a", leader=True), make_member("b", Status=4, voter=False)]
+    for shown, words in (
+        (terminal("members"), [["online", "leader"], ["offline", "worker"]]),
+        (cli("members").stdout, [["alive", "leader"], ["failed", "agent"]]),
+    ):
+        assert [line.split()[1:3] for line in shown.splitlines()[1:3]] == words
+    assert "2 (1 online, 1 offline; 1 voter)" in terminal("status")
+
+
+@pytest.mark.parametrize(("command", "stalled", "running"), [("ls", 1, 1), ("history", 2, 1)])
+def test_a_run_on_an_offline_machine_is_not_shown_as_running(terminal, cli, agent, command, stalled, running):
+    """The job `both` still runs on an online machine."""
+    agent.members, agent.mesh = [make_member("one"), make_member("nas", Status=4)], {"failed": 1}
+    for job, machine in (("backup", "nas"), ("both", "nas"), ("both", "one")):
+        agent.jobs[job] = make_job(job, status="running")
+        agent.executions.append(make_execution(job, f"1-{machine}", status="running", node_name=machine))
+    shown = terminal(command)
+    assert (shown.count("machine offline"), shown.count("running")) == (stalled, running)
+    assert cli(command).stdout.count("running") == stalled + running
+
+
+def test_ls_makes_no_further_request_while_all_machines_are_online(terminal, agent):
+    agent.jobs["backup"], agent.mesh = make_job("backup", status="running"), {"failed": 0}
+    terminal("ls")
+    assert [one.path for one in agent.requests] == ["/v1/jobs", "/v1/"]
+
+
+def test_a_script_keeps_its_lines(terminal, cli, agent):
+    """Other control characters are still replaced."""
+    added = cli("add", "a", "@daily", "--", "#!/usr/bin/env python3\nif 1:\n\tprint(42)\x1b\n")
+    assert "the command is:\n  #!/usr/bin/env python3\n  if 1:\n          print(42)�\n" in added.stderr
+    agent.jobs["a"]["command"] = "date\nuptime"
+    assert "uptime" in [line.strip() for line in terminal("show", "a").splitlines()]
+
+
+def test_the_help_of_add_fits(terminal):
+    assert [line for line in terminal("add", "--help").splitlines() if len(line) > COLUMNS] == []
+
+
+def test_the_help_of_ls_says_that_a_timeout_is_another_status(terminal):
+    assert '"failed" does not include timeout' in " ".join(terminal("ls", "--help").split())
