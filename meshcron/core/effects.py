@@ -12,8 +12,9 @@ from msgspec import Struct
 
 from meshcron.domain import notices
 from meshcron.domain.model import Launch
+from meshcron.formats.etcd_values import Head, LeaderRecord, StoredSnapshot
 from meshcron.formats.messages import Hello, MemberInfo, Message
-from meshcron.formats.rows import Row
+from meshcron.formats.rows import LogRow, Row
 
 
 class Persist(Struct, frozen=True):
@@ -167,6 +168,112 @@ class Halt(Struct, frozen=True):
     why: str
 
 
+# Requests to etcd
+#
+# The core numbers its requests, and the runtime responds to each with exactly one event that has the same `request`:
+# the event that the docstring names, or EtcdFailed. The runtime repeats a request at other etcd members for up to
+# 10 seconds. It has no timers or leadership state of its own. Requests of different types may be in progress at the
+# same time and must not delay each other. A request that failed as `unavailable` may still take effect later.
+#
+# A `version` is the value of the key `head` exactly as etcd stores it, or b"" if the key does not exist. The core only
+# passes it from an event to the next request.
+
+
+class ReadEtcd(Struct, frozen=True, kw_only=True):
+    """Read the keys `leader` and `head` in one linearizable transaction, then log entries. Response: EtcdRead."""
+
+    request: int
+    after_index: int | None = None
+    """Also read the entries after this index, unless it is below the index of the head's snapshot. None = read none."""
+    evict: tuple[str, int] | None = None
+    """A (node id, term). If the key `leader` has these values, revoke its lease first, which deletes the key."""
+
+
+class AcquireLeaderKey(Struct, frozen=True, kw_only=True):
+    """Obtain a new lease, and open a term in one transaction. Response: EtcdWritten, with the lease.
+
+    If the key `leader` does not exist and the head has the version `expected`, put `leader` with the lease and put
+    `head`. Otherwise the request fails as `conflict`, unless it finds its own new head: then an earlier attempt has
+    succeeded.
+    """
+
+    request: int
+    expected: bytes
+    head: Head
+    leader: LeaderRecord
+    lease_seconds: int
+    clear: bool = False
+    """Also delete all log entries and snapshots in the same transaction. Only a recovery does this."""
+
+
+class WriteEtcd(Struct, frozen=True, kw_only=True):
+    """Commit entries in one transaction. Response: EtcdWritten.
+
+    If the key `leader` has the lease `lease` and the head has the version `expected`, put `head` and make the other
+    changes. Otherwise the request fails as `conflict`, unless it finds its own new head.
+    """
+
+    request: int
+    lease: int
+    expected: bytes
+    head: Head
+    rows: tuple[LogRow, ...] = ()
+    """Consecutive entries of at most 512 KiB in total that end at `head.index`. They are stored as one key."""
+    leader: LeaderRecord | None = None
+    """A new value for the key `leader`, which keeps its lease; None = no change."""
+    compact: bool = False
+    """Also delete the log keys that end at or before `head.snapshot.index`, and the chunks of all other snapshots."""
+
+
+class CloseHead(Struct, frozen=True, kw_only=True):
+    """Put `head`, which is closed, if the head has the version `expected`. It needs no lease. Response: EtcdWritten."""
+
+    request: int
+    expected: bytes
+    head: Head
+
+
+class RenewLease(Struct, frozen=True, kw_only=True):
+    """Renew a lease once. Response: LeaseRenewed. The request fails as `conflict` if the lease no longer exists."""
+
+    request: int
+    lease: int
+
+
+class RevokeLease(Struct, frozen=True, kw_only=True):
+    """Revoke this agent's lease, which deletes the key `leader`. There is no response, and errors are ignored."""
+
+    lease: int
+
+
+class UploadSnapshot(Struct, frozen=True, kw_only=True):
+    """Write a snapshot of this agent's database to etcd. Response: SnapshotUploaded.
+
+    Each chunk is put only if the key `leader` has the lease `lease`; otherwise the request fails as `conflict`. The
+    snapshot is unused until a later WriteEtcd makes it current. The 10 seconds apply to each chunk.
+    """
+
+    request: int
+    lease: int
+    name: str
+    after: int = 0
+
+
+class DownloadSnapshot(Struct, frozen=True, kw_only=True):
+    """Read a snapshot from etcd. Response: SnapshotArrived, with an empty `sender` and a `leader_term` of 0.
+
+    The core may install it with InstallSnapshot while it handles that event. The request fails as `conflict` if a chunk
+    is missing, because a newer snapshot may have replaced this one. The 10 seconds apply to each chunk.
+    """
+
+    request: int
+    snapshot: StoredSnapshot
+
+
+EtcdRequest = (
+    ReadEtcd | AcquireLeaderKey | WriteEtcd | CloseHead | RenewLease | RevokeLease | UploadSnapshot | DownloadSnapshot
+)
+
 Effect = (
     Persist
     | Send
@@ -185,4 +292,5 @@ Effect = (
     | Alarm
     | LogLine
     | Halt
+    | EtcdRequest
 )

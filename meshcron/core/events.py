@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from typing import Literal
+
 from msgspec import Struct
 
 from meshcron.domain.commands import Command
 from meshcron.domain.model import Ending
 from meshcron.domain.notices import SendResult
+from meshcron.formats.etcd_values import Head, LeaderRecord, StoredSnapshot
 from meshcron.formats.messages import Endpoint, GateMessage, Hello, Message
-from meshcron.formats.rows import Loaded
+from meshcron.formats.rows import Loaded, LogRow
 
 
 class Woke(Struct, frozen=True):
@@ -87,9 +90,10 @@ class SnapshotSent(Struct, frozen=True):
 
 
 class SnapshotArrived(Struct, frozen=True):
-    """A complete snapshot of the state at log entry `index` arrived from an authenticated agent."""
+    """A complete snapshot of the state at log entry `index` arrived from an authenticated agent or from etcd."""
 
     sender: str
+    """The node id of the sender; "" = the snapshot is the response to DownloadSnapshot."""
     leader_term: int
     index: int
     term: int
@@ -167,6 +171,59 @@ class ProcessesChanged(Struct, frozen=True):
     changes: tuple[ProcessEvent, ...]
 
 
+class EtcdRead(Struct, frozen=True, kw_only=True):
+    """The response to ReadEtcd. `leader` and `head` are None if the key does not exist."""
+
+    request: int
+    leader: LeaderRecord | None
+    head: Head | None
+    version: bytes
+    rows: tuple[LogRow, ...] = ()
+    """Consecutive entries from `after_index` + 1 on, up to `head.index` at most. They may end earlier, after a few MiB
+    or at a key that was compacted meanwhile. The core then reads again."""
+    etcd_wall_us: int = 0
+    """The time in the `Date` header of etcd's last response; 0 = there was none."""
+
+
+class EtcdWritten(Struct, frozen=True, kw_only=True):
+    """The response to AcquireLeaderKey, WriteEtcd or CloseHead: etcd has the new head, with this version."""
+
+    request: int
+    version: bytes
+    lease: int = 0
+    """The id of the new lease, in the response to AcquireLeaderKey. Never 0 there."""
+
+
+class LeaseRenewed(Struct, frozen=True, kw_only=True):
+    """The response to RenewLease: the lease has its full duration again."""
+
+    request: int
+
+
+class SnapshotUploaded(Struct, frozen=True, kw_only=True):
+    """The response to UploadSnapshot: etcd has all chunks."""
+
+    request: int
+    snapshot: StoredSnapshot
+
+
+class EtcdFailed(Struct, frozen=True, kw_only=True):
+    """A request to etcd has failed. `kind` is one of:
+
+    - `conflict`: the keys or the lease are not as the request expected. This is normal during an election.
+    - `unavailable`: no etcd member responded in time. The request may still take effect.
+    - `rejected`: the operator must act, for example on a wrong password, an untrusted certificate or a full quota.
+    - `unreadable`: a value cannot be decrypted or decoded, for example with another cluster key. The agent exits.
+    """
+
+    request: int
+    kind: Literal["conflict", "unavailable", "rejected", "unreadable"]
+    why: str = ""
+    """The cause and the remedy, for the operator. It is logged and shown in the status, except for a conflict."""
+
+
+EtcdResponse = EtcdRead | EtcdWritten | LeaseRenewed | SnapshotUploaded | EtcdFailed
+
 Event = (
     Woke
     | Proposed
@@ -184,4 +241,5 @@ Event = (
     | EndpointChanged
     | ProcessEvent
     | ProcessesChanged
+    | EtcdResponse
 )

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Literal
+
 from msgspec import Struct
 
 from meshcron.core.timing import LAN, Timing
@@ -49,6 +51,8 @@ class Settings(Struct, frozen=True, kw_only=True):
     generation: int = 0
     """The generation that a manual recovery of this data directory creates, with this agent as the only voter. 0 =
     there was no recovery, or the log already records it."""
+    ledger: Literal["embedded", "etcd"] = "embedded"
+    """Where entries are committed: on a majority of the voters' disks, or in etcd. A worker never contacts etcd."""
     version: str = ""
     page: str = ""
     """The URL of this agent's web UI, as advertised to other agents (messages.Profile)."""

@@ -30,6 +30,8 @@ class Timing(Struct, frozen=True):
     """How long a voter that granted a pre-vote waits for the `Vote` request, before it accepts its old leader again."""
     fsync_us: int = 1000 * MS
     """A leader steps down if a write to its own disk takes longer than this."""
+    etcd_lease_us: int = 2000 * MS
+    """The duration of the leader's lease in etcd, in whole seconds. etcd grants no less than 2 s by default."""
     stable_us: int = 10_000 * MS
     """How long a member must be continuously online before it may become a voter."""
     agreed_us: int = 600_000 * MS
@@ -50,6 +52,7 @@ SLOW = Timing(
     stand_us=80 * MS,
     vote_us=1000 * MS,
     fsync_us=4000 * MS,
+    etcd_lease_us=8000 * MS,
 )
 
 

@@ -14,6 +14,7 @@ from meshcron.core.effects import (
     Connect,
     Deliver,
     Effect,
+    EtcdRequest,
     ForgetProcess,
     Halt,
     InstallSnapshot,
@@ -27,11 +28,12 @@ from meshcron.core.effects import (
     SignalProcess,
     StartOver,
     StartProcess,
+    UploadSnapshot,
 )
 from meshcron.domain.model import Instant
 from meshcron.formats.rows import Row
 
-Deferrable = Send | Respond | StartProcess | ForgetProcess | StartOver | Deliver
+Deferrable = Send | Respond | StartProcess | ForgetProcess | StartOver | Deliver | UploadSnapshot
 Immediate = (
     Send
     | Publish
@@ -45,6 +47,7 @@ Immediate = (
     | Halt
     | Respond
     | ForgetProcess
+    | EtcdRequest
 )
 
 
