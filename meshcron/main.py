@@ -19,7 +19,7 @@ import structlog
 from msgspec import Struct
 from msgspec.structs import replace
 
-from meshcron import systemd, wiring
+from meshcron import etcd_wiring, systemd, wiring
 from meshcron.api.access.session import Tickets
 from meshcron.api.application import Api, ask_inside
 from meshcron.api.connection_limit import CONNECTIONS_MAX
@@ -36,7 +36,7 @@ from meshcron.files import LOCAL_FILE
 from meshcron.formats.messages import Call, Endpoint
 from meshcron.formats.protocol import PROTOCOL_SCHEMA
 from meshcron.formats.rows import Loaded, Row
-from meshcron.net.keys import FILE_NAME, GATE, ClusterKey, CurvePair, FoundKey, find_key
+from meshcron.net.keys import FILE_NAME, GATE, ClusterKey, CurvePair, FoundKey
 from meshcron.net.throttled_log import ThrottledLog
 from meshcron.runtime.agent_file import prepare, update_config, update_key, withdraw
 from meshcron.runtime.credentials import (
@@ -538,7 +538,7 @@ class AgentProcess:
         return f"{'https' if self._config.tls_cert else 'http'}://{Address(host, port)}"
 
     def _load_keys(self, found: FoundKey) -> None:
-        keep_key(found, self._data_dir)
+        keep_key(found, self._data_dir, save=self._config.ledger is None)
         warn_of_old_key(found)
         self._key_files = KeyFiles(found, self._data_dir)
         self._vault = Vault(found.key.derive(LABEL), [old.derive(LABEL) for old in self._key_files.old_keys()])
@@ -569,7 +569,7 @@ class AgentProcess:
 
     def _found_key(self) -> FoundKey | None:
         """Return this machine's cluster key, or None if it has none and may generate one. Raises StartRefused."""
-        found = find_key(self._config.key_file, self._data_dir, os.environ)
+        found = etcd_wiring.find_cluster_key(self._config, os.environ)
         if found is None:
             refuse_new_key(self._data_dir, joins=bool(self._config.join))
         return found

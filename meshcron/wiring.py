@@ -66,6 +66,7 @@ def core_settings(
         version=version(),
         page=config.page,
         protocol_schema=PROTOCOL_SCHEMA,
+        ledger="embedded" if config.ledger is None else "etcd",
     )
 
 

@@ -85,11 +85,11 @@ def _has_had_a_key(data_dir: Path) -> bool:
     return (data_dir / LOCAL_FILE).exists() or any(data_dir.glob(f"{NODE_FILE}.old-*"))
 
 
-def keep_key(found: FoundKey, data_dir: Path) -> None:
+def keep_key(found: FoundKey, data_dir: Path, *, save: bool = True) -> None:
     """Save a key from MESHCRON_KEY, so that the next start works without the variable. Raises OSError.
 
     If a different key is already saved, it is kept, and a warning says which key is used. Another warning is logged if
-    the key file is world-readable.
+    the key file is world-readable. Without `save`, there are only the warnings: on etcd, a saved key is never used.
     """
     file = data_dir / FILE_NAME
     if _all_can_read(found, data_dir):
@@ -104,7 +104,7 @@ def keep_key(found: FoundKey, data_dir: Path) -> None:
                 given=found.source,
                 kept=str(file),
             )
-    elif found.source == VARIABLE:
+    elif save and found.source == VARIABLE:
         write_private(file, found.key.text + "\n")
 
 

@@ -40,7 +40,7 @@ ROOMS: dict[str, set[str]] = {
     "domain": {"domain"},
     "formats": {"formats", "domain", "errors"},
     "text": {"text", "domain", "errors"},
-    "config": {"domain.model", "text.toml_text", "text.values", "errors", "files"},
+    "config": {"domain.model", "text.etcd_url", "text.toml_text", "text.values", "errors", "files"},
     "service": INNER
     | {"service", "cache", "pacing", "files", "vault", "text.receivers", "text.tag_warning", "text.values"}
     | {"text.cron_environment", "text.crontab", "text.crontab_schedules"},
@@ -49,7 +49,7 @@ ROOMS: dict[str, set[str]] = {
     "net": INNER | {"net", "files", "text.values"},
     "runtime": INNER
     | {"runtime", "core", "store", "net", "service", "config", "files", "vault", "version"}
-    | {"cache", "pacing", "systemd", "text.receivers", "text.values"},
+    | {"cache", "pacing", "systemd", "text.etcd_url", "text.receivers", "text.values"},
     "api": INNER
     | {"api", "service", "cache", "pacing", "files", "vault", "text.tag_warning"}
     | {
@@ -76,6 +76,7 @@ ROOMS: dict[str, set[str]] = {
     "wiring": INNER
     | {"api.access.settings", "core.settings", "core.timing", "store.files.directory", "config", "version"}
     | {"runtime.notify.sender", "runtime.peers.mesh", "runtime.status", "runtime.tasks"},
+    "etcd_wiring": INNER | {"config", "net.keys", "runtime.etcd", "vault"},
     "cli": INNER
     | {"cli", "main", "config", "files", "vault", "version", "core.schedule.schedule", "net.keys"}
     | {"runtime.doctor.survey", "runtime.invitations.newcomer"}

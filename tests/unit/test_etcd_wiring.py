@@ -1,0 +1,55 @@
+"""On etcd the cluster key comes from outside the data directory."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from meshcron.config import Config, Machine, load
+from meshcron.errors import WrongConfiguration
+from meshcron.etcd_wiring import find_cluster_key
+from meshcron.net import keys
+from meshcron.net.keys import FoundKey
+from meshcron.runtime.credentials import new_key
+from meshcron.runtime.peers.key_files import KeyFiles
+
+KEY = new_key()
+
+
+@pytest.fixture(autouse=True)
+def data_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.setattr(keys, "SYSTEM_FILE", tmp_path / "system.key")
+    (tmp_path / "data").mkdir()
+    return tmp_path / "data"
+
+
+def on_etcd(data_dir: Path, **flags: object) -> Config:
+    return load({"ledger": "etcd://127.0.0.1:1", **flags}, {}, [], Machine("one", data_dir))
+
+
+def test_a_missing_key_is_not_generated(data_dir: Path) -> None:
+    """The embedded log accepts a missing key, because its first start generates one."""
+    assert find_cluster_key(on_etcd(data_dir, ledger="embedded"), {}) is None
+    with pytest.raises(WrongConfiguration, match=r"never generated.*meshcron key new"):
+        find_cluster_key(on_etcd(data_dir), {})
+
+
+def test_a_key_in_the_data_directory_is_refused(data_dir: Path, tmp_path: Path) -> None:
+    """Also if key_file names it, directly or through a symbolic link. A copy outside is accepted."""
+    inside, link, outside = data_dir / "cluster.key", tmp_path / "link", tmp_path / "data.key"
+    inside.write_text(KEY.text)
+    outside.write_text(KEY.text)
+    link.symlink_to(inside)
+    for key_file in (None, inside, link):
+        with pytest.raises(WrongConfiguration, match="would be lost with the data directory; copy it to"):
+            find_cluster_key(on_etcd(data_dir, key_file=key_file), {})
+    assert find_cluster_key(on_etcd(data_dir, key_file=outside), {}) == FoundKey(KEY, str(outside))
+    assert find_cluster_key(on_etcd(data_dir), {"MESHCRON_KEY": KEY.text}) == FoundKey(KEY, "MESHCRON_KEY")
+
+
+def test_a_rotated_key_must_reach_its_source(data_dir: Path) -> None:
+    """After a rotation on the embedded log, the variable has the old key and only the data directory has the new."""
+    KeyFiles(FoundKey(KEY, "MESHCRON_KEY"), data_dir).replace(new_key())
+    with pytest.raises(WrongConfiguration, match=r"only in .*rotated.key.*copy it to MESHCRON_KEY"):
+        find_cluster_key(on_etcd(data_dir), {"MESHCRON_KEY": KEY.text})
