@@ -41,17 +41,17 @@ from meshcron.domain.notices import SendResult
 from meshcron.formats import entries, ledger_messages, messages
 from meshcron.formats.messages import Endpoint, MemberInfo
 from meshcron.formats.rows import (
-    BallotRow,
     DropHistory,
     ExecutionRow,
     Loaded,
-    MarkRow,
     MetaRow,
     PendingRow,
     Row,
     SeenRow,
 )
 from tests.fits import assert_fits
+from tests.simulation.etcd import Etcd
+from tests.simulation.etcd_client import Request
 from tests.simulation.network import LAN, Card, address_seen, machine_at
 from tests.simulation.tcp import TcpLinks
 from tests.simulation.world import START_WALL_US, Disk
@@ -158,6 +158,8 @@ class Host:
         self.name = f"host{number}"
         self.tags = tags
         self.can_vote = can_vote
+        self.uses_etcd = can_vote and world.etcd is not None
+        """Whether its agent has the setting `ledger`. A change takes effect at the next start."""
         self.priority = priority
         self.slots = 8
         self.facts: dict[str, str] = {}
@@ -322,6 +324,7 @@ class Host:
             form_at_once=False,
             expect=self.expect,
             timing=self.world.timing,
+            ledger="etcd" if self.uses_etcd else "embedded",
             generation=ledger_messages.next_generation(self.disk.mark.generation, self.node_id) if self.recovers else 0,
         )
         self.recovers = False
@@ -573,6 +576,10 @@ class Host:
                     assert world.halts is not None, effect.why
                     world.halts[self.name] = effect.why
                 self.crash()
+            case _:
+                assert world.etcd is not None, f"there is no etcd for {effect}"
+                assert self.uses_etcd, f"{self.name} contacts etcd without the setting"
+                Request(world.etcd, self, effect).start()
 
     def _persist(self, n: int, write: Callable[[], None]) -> None:
         """Queue a write. There is one writer, and all that is queued during a commit forms its next group."""
@@ -656,7 +663,7 @@ class Host:
 class Cluster:
     """A seed's whole run."""
 
-    def __init__(self, seed: int, timing: Timing = SHORT) -> None:
+    def __init__(self, seed: int, timing: Timing = SHORT, *, on_etcd: bool = False) -> None:
         self.random = random.Random(seed)
         self.seed = seed
         self.happened: Counter[str] = Counter()
@@ -675,6 +682,8 @@ class Cluster:
         """(source, target) pairs whose messages are dropped, in that direction only."""
         self.tcp: TcpLinks | None = None
         """If set, these links carry the messages: cuts and packet loss delay them, and nothing is reordered."""
+        self.etcd = Etcd(self, own_dice(seed, "etcd")) if on_etcd else None
+        """If set, the machines that may vote use it as their ledger. `cuts` and `weather` do not affect it."""
         self.crash_chance = 0.0
         self.crashes = 0
         self.silent_chance = 0.0
@@ -803,6 +812,11 @@ class Cluster:
         return best[0]
 
     # time
+
+    @property
+    def true_wall_us(self) -> int:
+        """The time on a wall clock that is always right."""
+        return START_WALL_US + self.now_us - BOOT_US
 
     def later(self, delay_us: int, act: Callable[[], None]) -> None:
         self._order += 1
@@ -947,42 +961,27 @@ class Cluster:
 
     def send_snapshot(self, source: Host, effect: effects.SendSnapshot) -> None:
         target = self.by_node(effect.to)
-        loaded = source.disk.load()
+        catalog = source.disk.catalog()
         begun_us = self.now_us
 
         def done(arrived: bool) -> None:
             source.give(events.SnapshotSent(effect.to, arrived))
 
         def arrive() -> None:
-            index, term, crc = (int(part) for part in loaded.meta["applied"].split())
+            index, term, crc = (int(part) for part in catalog.meta["applied"].split())
             if target is None or not target.is_up or not self._passes(source, target):
                 if self.now_us - begun_us > STALLED_US:
                     done(arrived=False)
                 else:
                     source.later(SECOND_US, arrive)
                 return
-            catalog = Loaded(
-                ballot=BallotRow(0, ""),
-                log=[],
-                meta=loaded.meta,
-                jobs=loaded.jobs,
-                job_states=loaded.job_states,
-                open_executions=loaded.open_executions,
-                owed=loaded.owed,
-                members=loaded.members,
-                tokens=loaded.tokens,
-                calls=loaded.calls,
-                seen=[],
-                specs=[],
-                mark=MarkRow(0, 0, 0),
-            )
             snapshot = events.SnapshotArrived(source.node_id, effect.term, index, term, crc, catalog)
             target.arrived = snapshot
-            target.disk.offered = dict(executions), index
+            target.disk.offered = executions, omitted, index
             target.give(snapshot)
             source.later(1000, lambda: done(arrived=True))
 
-        executions = dict(source.disk.executions)
+        executions, omitted = dict(source.disk.executions), dict(source.disk.omitted)
         source.later(self.random.randrange(2_000, 50_000), arrive)
 
     def split(self, *groups: list[Host]) -> None:
@@ -1006,6 +1005,8 @@ class Cluster:
         self.crash_chance = 0.0
         for host in self.hosts:
             host.slow_disk = host.hanging_disk = False
+        if self.etcd is not None:
+            self.etcd.heal()
 
     # people
 
@@ -1031,7 +1032,7 @@ class Cluster:
             key = agent.cluster, agent.generation, agent.ledger.term
             assert self.leaders.setdefault(key, host.node_id) == host.node_id, f"1: two leaders in term {key[2]}"
             raft = agent.ledger._raft
-            if (raft.term, raft.rosters[-1][0]) > host.checked_roster:
+            if not host.uses_etcd and (raft.term, raft.rosters[-1][0]) > host.checked_roster:
                 self._check_rosters(raft, host.checked_roster)
                 host.checked_roster = raft.term, raft.rosters[-1][0]
         applied = agent.state.applied
@@ -1050,10 +1051,12 @@ class Cluster:
             same = not digest or self.digests.setdefault((*life, applied[0]), digest) == digest
             assert same or self.differ, f"5: entry {applied[0]} came to other rows on {host.name}"
             agent.check()
-            if agent.ledger.leads:
+            if host.uses_etcd:
+                self._check_stored(agent)
+            elif agent.ledger.leads:
                 self._check_copies(agent, *applied[:2])
         if agent.ledger.commit_index > host.checked_commit:
-            if agent.ledger.leads:
+            if agent.ledger.leads and not host.uses_etcd:
                 self._check_copies(agent, agent.ledger.commit_index, agent.ledger.term)
             host.checked_commit = agent.ledger.commit_index
 
@@ -1188,6 +1191,13 @@ class Cluster:
         holders = {node_id for node_id, disk in disks if node_id in voters and _holds(disk, index, term)}
         assert 2 * len(holders) > len(voters), f"4: entry {index} is committed, {len(holders)} disks hold it"
 
+    def _check_stored(self, agent: Agent) -> None:
+        """4: on etcd, every entry that an agent applies was committed in etcd. A recovery is exempt: it applies the
+        log of its own disk, and then writes the result to etcd."""
+        assert self.etcd is not None
+        stored = self.etcd.has_stored(agent.cluster, *agent.state.applied) or agent.leadership.is_recovering()
+        assert stored, f"4: entry {agent.state.applied[0]} is applied, but etcd never had it"
+
     def check_answer(self, host: Host, call_id: str, outcome: object) -> None:
         """14: an agent that acknowledges a write shows it in all later reads."""
         assert host.is_up
@@ -1291,7 +1301,7 @@ class Cluster:
         assert told is None or told.status is not Status.SKIPPED, f"P2: {execution_id} was {told.reason} and starts"
         if "MESHCRON_SCHEDULED_AT" in env:
             scheduled = datetime.fromisoformat(env["MESHCRON_SCHEDULED_AT"]).timestamp()
-            self.late_us[execution_id] = START_WALL_US + self.now_us - BOOT_US - int(scheduled) * SECOND_US
+            self.late_us[execution_id] = self.true_wall_us - int(scheduled) * SECOND_US
         running = [self.told[other_id] for other in self.hosts for other_id in other.processes]
         for other_run in running:
             self.check_overlap(self.told[execution_id], other_run)
@@ -1343,4 +1353,6 @@ class Cluster:
                     f"{sorted(one[:4] for one in agent.ledger.voters)} cluster {agent.cluster[:4]} "
                     f"leader {agent.leader[:4]} failed {[one[:4] for one in agent.ring.failed]}"
                 )
+        if self.etcd is not None:
+            lines.append(f"etcd: {self.etcd.leader}, {self.etcd.head}")
         return "\n".join(lines)

@@ -34,7 +34,10 @@ def check_all(world: Cluster, leader: Host, settled_us: int, steady: Iterable[st
     check_same_everywhere(world, leader)
     check_logs(world.hosts)
     check_fold(leader)
-    check_rosters(leader)
+    if world.etcd is None:
+        check_rosters(leader)
+    else:
+        world.etcd.check_complete()
     check_bounds(world)
 
 
@@ -42,7 +45,7 @@ def check_targets(world: Cluster, leader: Host, uid: int) -> None:
     """7: each chosen agent has the job's tags; `role: web:1` chooses one agent per run; no agent is chosen twice."""
     state = leader.agent.state.jobs[uid]
     chosen: dict[str, list[str]] = defaultdict(list)
-    for one in leader.disk.executions.values():
+    for one in leader.disk.history.values():
         if one.uid == uid and one.attempt == 1 and one.node_id and one.revision == state.revision:
             chosen[one.run_id].append(one.node_id)
     for run_id, nodes in chosen.items():
@@ -56,7 +59,7 @@ def check_once_a_tick(leader: Host) -> None:
     """10: within a clock epoch each tick has one run, and at most one skip or range, even if its job was edited."""
     found: Counter[tuple[int, str, int, str]] = Counter()
     runs: dict[tuple[int, str, int], set[str]] = defaultdict(set)
-    for one in leader.disk.executions.values():
+    for one in leader.disk.history.values():
         if one.trigger not in ("schedule", "catch_up"):
             continue
         epoch = one.run_id.split("-")[1]
@@ -72,7 +75,7 @@ def check_recorded(disk: Disk, pruned: Collection[int] = ()) -> None:
     """10: a job's count of records matches the disk, so no record has overwritten another. Jobs `pruned` by age are
     left out, because their count is higher."""
     loaded = State.load(disk.load())
-    kept = Counter(one.uid for one in disk.executions.values() if one.status.final)
+    kept = Counter(one.uid for one in disk.history.values() if one.status.final)
     for uid in loaded.jobs.keys() - set(pruned):
         state = loaded.jobs[uid]
         assert state.recorded == kept[uid], f"10: job {state.job.name} counts {state.recorded} records of {kept[uid]}"
@@ -94,7 +97,7 @@ def check_ends(world: Cluster, leader: Host) -> None:
     """11: nothing is open for ever. 6: what succeeded was started once."""
     settled_us = leader.agent.clock.cluster_us(leader.now()) - (world.now_us - world.healed_us)
     waiting = awaits_the_dead(leader, settled_us)
-    for execution in leader.disk.executions.values():
+    for execution in leader.disk.history.values():
         old = execution.due_cluster_us < settled_us and not execution.status.final
         host = world.by_node(execution.node_id)
         lives = host is not None and execution.id in host.processes
@@ -128,7 +131,7 @@ def check_same_everywhere(world: Cluster, leader: Host) -> None:
         assert not other, f"5: {other} of {host.name} differ"
         other = unlike(State.load(host.disk.load()), reference)
         assert not other, f"5: the rows on the disk of {host.name} are other {other}"
-        assert host.disk.executions == leader.disk.executions, f"5: the records of {host.name} differ"
+        assert host.disk.history == leader.disk.history, f"5: the records of {host.name} differ"
 
 
 def check_logs(hosts: list[Host]) -> None:

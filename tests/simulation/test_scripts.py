@@ -58,9 +58,9 @@ STOPPED_SECONDS = 1.3
 # the scene
 
 
-def grown(seed: int, hosts: int = 3, **more: Any) -> Cluster:
+def grown(seed: int, hosts: int = 3, *, on_etcd: bool = False, **more: Any) -> Cluster:
     """A cluster at rest: as many voters as there should be. Host n has the tag at=n."""
-    world = Cluster(seed)
+    world = Cluster(seed, on_etcd=on_etcd)
     for at in range(hosts):
         world.add({"role": "web", "at": str(at)}, **more)
     for host in world.hosts:

@@ -35,9 +35,12 @@ class Disk:
     def __init__(self) -> None:
         self.log: dict[int, LogRow] = {}
         self.last_index = 0
-        self.offered: tuple[dict[str, Execution], int] = ({}, 0)
+        self.offered: tuple[dict[str, Execution], dict[str, Execution], int] = ({}, {}, 0)
+        """The executions, the omitted records and the index of the snapshot that arrived last."""
         self.tables: dict[str, dict[object, rows.Row]] = defaultdict(dict)
         self.executions: dict[str, Execution] = {}
+        self.omitted: dict[str, Execution] = {}
+        """The older records that this disk lacks, because a snapshot in etcd left them out."""
         self.ballot = BallotRow(0, "")
         self.mark = MarkRow(0, 0, 0)
         self.taken: set[str] = set()
@@ -45,6 +48,11 @@ class Disk:
         self.left: dict[int, int] = {}
         """By term: the last log index when the next term began. One group may write entries of a term and truncate them
         in a later term. Their acknowledgement is then late, but not false."""
+
+    @property
+    def history(self) -> dict[str, Execution]:
+        """The executions by id, including the omitted records, so that the invariants cover every tick."""
+        return self.omitted | self.executions if self.omitted else self.executions
 
     def write(self, some: tuple[rows.Row, ...]) -> None:
         for row in some:
@@ -98,7 +106,7 @@ class Disk:
             case rows.Drop():
                 for key in row.keys:
                     if row.table == "executions":
-                        self.executions.pop(str(key), None)
+                        self._drop_execution(str(key))
                     else:
                         self.tables[row.table].pop(key, None)
             case rows.DropHistory():
@@ -106,11 +114,11 @@ class Disk:
 
     def install(self, snapshot: SnapshotArrived) -> None:
         """Replace the catalog and the log with a snapshot."""
-        executions, index = self.offered
+        executions, omitted, index = self.offered
         assert index == snapshot.index
         kept = {name: self.tables[name] for name in ("seen", "specs")}
         self.tables = defaultdict(dict, kept)
-        self.executions = dict(executions)
+        self.executions, self.omitted = dict(executions), dict(omitted)
         self.log.clear()
         self.last_index = snapshot.index
         catalog = snapshot.catalog
@@ -133,12 +141,32 @@ class Disk:
         )
 
     def _drop_history(self, row: rows.DropHistory) -> None:
-        final = [one for one in self.executions.values() if one.uid == row.uid and one.status.final]
+        final = [one for one in self.history.values() if one.uid == row.uid and one.status.final]
         final.sort(key=lambda one: (one.index, one.id), reverse=True)
         for at, one in enumerate(final):
             ended = one.finished_wall_us or one.scheduled_wall_us
             if at >= row.keep_newest or ended < row.before_wall_us:
-                del self.executions[one.id]
+                self._drop_execution(one.id)
+
+    def _drop_execution(self, execution_id: str) -> None:
+        self.executions.pop(execution_id, None)
+        self.omitted.pop(execution_id, None)
+
+    def newest_records(self, count: int) -> tuple[dict[str, Execution], dict[str, Execution]]:
+        """The open executions and the last `count` records of each job, and all other records of the history."""
+        kept: dict[str, Execution] = {}
+        finished = Counter[int]()
+        for one in sorted(self.executions.values(), key=lambda one: (one.index, one.id), reverse=True):
+            finished[one.uid] += one.status.final
+            if not one.status.final or finished[one.uid] <= count:
+                kept[one.id] = one
+        return kept, {key: one for key, one in self.history.items() if key not in kept}
+
+    def catalog(self) -> Loaded:
+        """The replicated tables, as a snapshot contains them."""
+        return msgspec.structs.replace(
+            self.load(), ballot=BallotRow(0, ""), log=[], seen=[], specs=[], mark=MarkRow(0, 0, 0)
+        )
 
     def load(self) -> Loaded:
         """The contents as an agent reads them at its start."""
@@ -373,7 +401,7 @@ def unaccounted_ticks(disk: Disk, uid: int, until_wall_us: int) -> list[int]:
     runs: Counter[str] = Counter()
     ranges: list[tuple[int, int]] = []
     singles: dict[int, set[str]] = defaultdict(set)
-    for one in disk.executions.values():
+    for one in disk.history.values():
         if one.uid != uid or one.trigger not in ("schedule", "catch_up", "retry"):
             continue
         if one.count != 1 or (one.until_wall_us and one.until_wall_us != one.scheduled_wall_us):
