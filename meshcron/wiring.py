@@ -9,7 +9,7 @@ from meshcron.api.access.settings import EVERY_ADDRESS, ApiSettings, ProxySettin
 from meshcron.config import Config, this_machine
 from meshcron.core.settings import Settings
 from meshcron.core.timing import LAN, SLOW
-from meshcron.domain.model import Token
+from meshcron.domain.model import FORGET_AFTER_TAG, Token
 from meshcron.domain.notices import SOMETIMES_OFFLINE
 from meshcron.formats.messages import Endpoint
 from meshcron.formats.protocol import PROTOCOL_SCHEMA
@@ -18,6 +18,7 @@ from meshcron.runtime.peers.mesh import MeshSettings
 from meshcron.runtime.status import AgentInfo, host_attributes
 from meshcron.runtime.tasks import Tasks
 from meshcron.store.files.directory import Identity
+from meshcron.text.durations import typed_format
 from meshcron.version import version
 
 
@@ -71,9 +72,12 @@ def core_settings(
 
 
 def _built_in_tags(config: Config) -> dict[str, str]:
-    return host_attributes(config.name, config.run_as) | (
-        {SOMETIMES_OFFLINE: "true"} if config.sometimes_offline else {}
-    )
+    tags = host_attributes(config.name, config.run_as)
+    if config.sometimes_offline:
+        tags |= {SOMETIMES_OFFLINE: "true"}
+    if config.forget_after_us:
+        tags |= {FORGET_AFTER_TAG: typed_format(config.forget_after_us)}
+    return tags
 
 
 def mesh_settings(config: Config) -> MeshSettings:

@@ -87,7 +87,7 @@ class Agent:
             f"{settings.version}/{settings.protocol_schema.protocol}", loaded.meta, self.state.applied[0]
         )
         """The running checksum of the rows that this agent has derived from the log."""
-        self.known = KnownMembers(settings, self.state, self.ledger, self.ring)
+        self.known = KnownMembers(settings, self.state, self.ledger, self.ring, lambda: self.runner.fencing.cluster)
         self._descriptions = Descriptions(loaded.meta)
         self.shared = Shared(
             settings=settings,
@@ -223,7 +223,7 @@ class Agent:
         self.ring.start(now.boot_us)
         self._cluster_log.start()
         self._descriptions.keep_only({member.node_id for member in self.state.members.values()}, turn)
-        self.runner.fencing.enter(self.state.cluster, max(self.state.generation, self._settings.generation), turn)
+        self.leadership.enter_cluster(turn)
         self.runner.resume(turn, disown=bool(self._settings.generation), boot_start=self._settings.boot_start)
         if self.leadership.is_recovering():
             self.ledger.recover()

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Literal
-
 from msgspec import Struct
 
 from meshcron.core.timing import LAN, Timing
-from meshcron.domain.model import MINUTE_US, Token
+from meshcron.domain.model import MINUTE_US, LedgerKind, Token
 from meshcron.formats.messages import Endpoint
 from meshcron.formats.protocol import PROTOCOL_SCHEMA, ProtocolSchema
 
@@ -51,7 +49,7 @@ class Settings(Struct, frozen=True, kw_only=True):
     generation: int = 0
     """The generation that a manual recovery of this data directory creates, with this agent as the only voter. 0 =
     there was no recovery, or the log already records it."""
-    ledger: Literal["embedded", "etcd"] = "embedded"
+    ledger: LedgerKind = "embedded"
     """Where entries are committed: on a majority of the voters' disks, or in etcd. A worker never contacts etcd."""
     version: str = ""
     page: str = ""

@@ -269,6 +269,10 @@ class Ending(Struct, frozen=True, kw_only=True):
     """Whether the output file is smaller than what the process wrote."""
 
 
+LedgerKind = Literal["embedded", "etcd"]
+"""Where a cluster commits its log: on the disks of a majority of its voters, or in etcd."""
+
+
 class Member(Struct, frozen=True, kw_only=True):
     """The committed state of a cluster member. Its addresses, tags and load are not replicated."""
 
@@ -397,6 +401,10 @@ FACT_PREFIX = "meshcron."
 HOST_TAG = f"{FACT_PREFIX}host"
 OS_TAG = f"{FACT_PREFIX}os"
 """The built-in tags with the name and the operating system of a machine."""
+
+
+FORGET_AFTER_TAG = f"{FACT_PREFIX}forget_after"
+"""The built-in tag with a machine's `forget_after` setting, as a duration. Tags stay known while it is offline."""
 
 
 def effective_tags(reported: Mapping[str, str], assigned: Iterable[tuple[str, str]]) -> dict[str, str]:

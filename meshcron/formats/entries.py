@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from meshcron.domain.audit import Note
 from meshcron.domain.invitations import Use
-from meshcron.domain.model import Job, Member, Resource, ResourceKind, Token, Trigger
+from meshcron.domain.model import Job, LedgerKind, Member, Resource, ResourceKind, Token, Trigger
 from meshcron.domain.notices import Outage
 from meshcron.formats.messages import ResultItem, StartedItem
 
@@ -71,6 +71,12 @@ class Recovered(Struct, frozen=True, tag="recovered"):
     generation: int = 0
 
 
+class LedgerSet(Struct, frozen=True, tag="ledger_set"):
+    """Records the ledger that the cluster uses from now on. A log without this entry is embedded."""
+
+    ledger: LedgerKind
+
+
 class MemberPut(AuditedEntry, frozen=True, tag="member_put", omit_defaults=True):
     """Add a member, or update its name, priority or flags.
 
@@ -84,6 +90,8 @@ class MemberPut(AuditedEntry, frozen=True, tag="member_put", omit_defaults=True)
     replaces: int = -1
     once: Once | None = None
     cluster_us: int = 0
+    expired: bool = False
+    """True if the member is leaving because it was offline for its `forget_after`. It may rejoin as a new node."""
 
 
 class Described(Struct, frozen=True, array_like=True):
@@ -459,6 +467,7 @@ Entry = (
     Noop
     | Formed
     | Recovered
+    | LedgerSet
     | MemberPut
     | MemberTags
     | TagsAssigned

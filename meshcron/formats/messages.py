@@ -11,7 +11,7 @@ from typing import Literal
 
 from msgspec import Struct, field
 
-from meshcron.domain.model import Condition, Ending, Spec, Token
+from meshcron.domain.model import Condition, Ending, LedgerKind, Spec, Token
 from meshcron.domain.notices import Outage
 from meshcron.formats.ledger_messages import (
     Append,
@@ -197,6 +197,8 @@ class Profile(Struct, frozen=True, kw_only=True, omit_defaults=True):
     page: str = ""
     """The URL of the agent's web UI. It has no host (`http://:8080`) if the agent listens on every address. "" = none,
     or not sent."""
+    ledger: LedgerKind = "embedded"
+    """The ledger that the agent is configured for. It has no meaning for a worker."""
 
 
 class Heartbeat(Struct, frozen=True, tag="heartbeat", kw_only=True):
@@ -325,6 +327,8 @@ class Refused(Struct, frozen=True, tag="refused"):
     cluster: str = ""
     """The sender's cluster id if that cluster was recovered without the receiver. The recovery created `generation`."""
     generation: int = 0
+    expired: bool = False
+    """True if the receiver was removed because of its own `forget_after` setting. It may rejoin as a new node."""
 
 
 class Redeem(Struct, frozen=True, tag="redeem"):

@@ -129,6 +129,7 @@ KINDS: dict[type[Struct], int] = {
     entries.MachineStates: MACHINE_EVENTS_SINCE,
     entries.InvitationUse: 4,
     entries.TagsAssigned: 4,
+    entries.LedgerSet: 4,
 }
 """Entry kinds added after the first protocol, each with the protocol that added it."""
 
@@ -142,6 +143,7 @@ JOB_FIELDS: dict[str, int] = {"listed": 3} | {
 
 ENTRY_FIELDS: dict[type[Struct], dict[str, int]] = {
     entries.Intents: {"named": 3},
+    entries.MemberPut: {"expired": 4},
     entries.Queued: {"named": 3},
     entries.Pause: {"until_wall_us": 3, "tag": 3, "by": 3, "allow_new_jobs": 4},
     entries.Skip: {"joins": 3},

@@ -88,6 +88,8 @@ class Catalog:
                 return self._cluster.formed(entry)
             case entries.Recovered():
                 return self._cluster.recovered(entry)
+            case entries.LedgerSet():
+                return self._cluster.ledger_set(entry)
             case entries.MemberPut():
                 return self._members.put(entry)
             case entries.MemberTags():

@@ -60,6 +60,14 @@ class Cluster:
         self._fold.rows += mask_responses(self._state)
         return None
 
+    def ledger_set(self, entry: entries.LedgerSet) -> object:
+        """Record the cluster's ledger. A cluster on etcd never dissolves, because its agents would load it again."""
+        self._state.ledger = entry.ledger
+        self._fold.rows.append(MetaRow("ledger", entry.ledger))
+        if entry.ledger == "etcd":
+            self._fold.use()
+        return None
+
     def recovered(self, entry: entries.Recovered) -> object:
         """Apply a manual recovery: make one member the only voter, and record all unfinished executions as lost."""
         for row in [row for _, row in sorted(self._state.owed.items()) if row.kind not in ("join", "late")]:

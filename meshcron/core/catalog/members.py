@@ -22,7 +22,7 @@ STANDING_CHANGES: dict[tuple[Standing | None, Standing | None], str] = {
     (None, "voter"): "Formed, or Recovered under a new node id",
     (None, "member"): "MemberPut (the leader admitted it)",
     ("member", "voter"): "Roster (stable, caught up), or Recovered on this member",
-    ("voter", "member"): "Roster (offline for 10 min, surplus, or it opted out)",
+    ("voter", "member"): "Roster (offline for too long, surplus, or it opted out)",
     ("member", "leaving"): "MemberPut (removal requested)",
     ("voter", "leaving voter"): "MemberPut (removal requested)",
     ("voter", "leaving"): "Roster (replaced as a voter after its name was taken)",
@@ -55,6 +55,9 @@ HOLD_DOWN_US = 300 * SECOND_US
 """The minimum time between two leadership transfers. It doubles if transfers follow each other closely."""
 
 HOLD_DOWN_MAX_US = 3600 * SECOND_US
+
+EXPIRED_MAX = 256
+"""How many expired members are remembered. An older one that returns is rejected like any removed member."""
 
 
 class Members:
@@ -97,6 +100,9 @@ class Members:
         for token in entry.tokens:
             self._state.token_map[token.id] = token
             self._fold.rows.append(TokenRow(token))
+        if entry.expired:
+            self._state.expired = (*self._state.expired, member.node_id)[-EXPIRED_MAX:]
+            self._fold.rows.append(MetaRow("expired", " ".join(self._state.expired)))
         self._fold.roster_changed()
         return self._state.members[member.number]
 

@@ -6,12 +6,15 @@ Wait or Refused. Unsolicited responses are never trusted. In the code, the join 
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from msgspec.structs import replace
 
 from meshcron.core.effects import Alarm, Halt, Send, SendJoinRequest
 from meshcron.core.events import Found, JoinResponded
-from meshcron.core.joining.admission import GATES_MAX, Admission, refusal_text
+from meshcron.core.joining.admission import GATES_MAX, SEARCH_US, Admission, refusal_text
 from meshcron.core.joining.clones import Clones, refusal
+from meshcron.core.joining.ledgers import INQUIRY, EtcdJoining, mismatch
 from meshcron.core.joining.merging import Merging
 from meshcron.core.leader.leadership import Leadership
 from meshcron.core.leader.member_changes import MEMBER_TEXT_MAX
@@ -50,10 +53,13 @@ class Handshake:
             settings.node_id,
             form_at_once=settings.form_at_once,
             expect=settings.expect,
-            can_vote=settings.can_vote,
+            can_vote=settings.can_vote and settings.ledger == "embedded",  # on etcd the first leader forms the cluster
             remembers=self.remembered,
         )
         self._clones = Clones(settings.node_id, settings.incarnation, settings.start_id, shared.ring, settings.timing)
+        self._etcd = EtcdJoining() if settings.ledger == "etcd" else None
+        self._is_removed = False
+        """True once this agent has found in etcd that it was removed from the cluster."""
         self.is_copy = False
         """True if an older agent is running with a copy of this data directory. This agent must then exit."""
         self.refused = ""
@@ -86,6 +92,8 @@ class Handshake:
         if self._hears_leader(turn.now):
             self._led_boot_us = turn.now.boot_us
             self.refused = ""
+        elif self._is_removed:  # no member may be left to say so
+            self._refused(Refused(REMOVED, expired=self._settings.node_id in self._state.expired), turn)
         self._consider_forming(turn)
         self._probe(turn)
 
@@ -106,6 +114,35 @@ class Handshake:
     def formed(self, turn: Turn) -> None:
         """Notify the agents that are searching for a cluster that this agent has formed one."""
         self._admission.formed(turn.now.boot_us)
+
+    # On etcd
+
+    def ledger_seen(self, cluster: str, leader: str, gates: Iterable[tuple[str, int]], turn: Turn) -> None:
+        """Handle a reading of etcd: its cluster id and its leader's node id ("" = none), and that leader's gates.
+
+        This agent sends join requests to a leader whose heartbeats it does not receive. It may be new to the cluster,
+        or the leader may be.
+        """
+        assert self._etcd is not None
+        self._etcd.cluster = cluster
+        if self._etcd.needs_move(turn.now.boot_us):
+            self._report_refusal(Refused(mismatch("embedded")), turn)
+        elif leader and not self._known.is_heard(leader, turn.now) and self._etcd.is_due(leader, turn.now.boot_us):
+            self._etcd.request(leader, gates, self._build_hello(), turn)
+
+    def may_lead(self, now: Instant, *, is_current: bool = False) -> bool:
+        """Whether this agent may become the leader on etcd. A removed or rejected agent may not admit itself.
+
+        `is_current` means that all entries in etcd are applied. Until then, a former member that is missing from its
+        own state may merely be behind.
+        """
+        assert self._etcd is not None
+        if self._state.member_of(self._settings.node_id) or self._leadership.is_recovering():
+            return True
+        self._is_removed |= is_current and self._fencing.cluster == self._state.cluster != ""
+        if not self._etcd.cluster and now.boot_us < self._ring.started_boot_us + SEARCH_US:
+            return False  # a cluster with this key may be running on the embedded log
+        return not self._is_removed and not self._etcd.is_refused(now.boot_us)
 
     # Sending join requests
 
@@ -133,7 +170,10 @@ class Handshake:
                 return False
             return self._known.is_in_touch(node_id, turn.now)
 
-        self._admission.probe(self._build_hello(), is_reachable, turn)
+        hello = self._build_hello()
+        if self._etcd is not None and not hello.cluster:
+            hello = replace(hello, cluster=INQUIRY, unused=True)  # admission is requested in `ledger_seen`
+        self._admission.probe(hello, is_reachable, turn)
 
     def found(self, event: Found, turn: Turn) -> None:
         self._admission.found(event.host, event.port, event.node_id, turn.now.boot_us, joined=event.joined)
@@ -146,7 +186,7 @@ class Handshake:
         Members that are not reached learn the address through mDNS, or from their own join requests.
         """
         hello = self._build_hello()
-        for one in self._known.roster():
+        for one in self._known.roster() if hello.cluster else ():
             if one.endpoint is not None and one.node_id != self._settings.node_id:
                 for host in reversed(hosts_of(one)):  # the runtime sends the last request first (runtime/peers/mesh.py)
                     turn.at_once(SendJoinRequest(host, one.endpoint.gate_port, hello))
@@ -203,13 +243,25 @@ class Handshake:
             return "this node id is known with another key; start with an empty data directory"
         if any(one.public_key == profile.public_key != "" for one in self._known.roster() if one is not member):
             return "another member has this agent's key; start with an empty data directory"
-        if member is not None and member.voter and not hello.cluster:
+        if member is not None and member.voter and not hello.cluster and profile.ledger == "embedded":
             return "it is a voter of this cluster, but has lost its data; start with an empty data directory"
+        if self._has_other_ledger(hello, member):
+            return mismatch(self._known.ledger)
         protocol = self._leadership.protocol
         if hello.cluster in ("", self._known.cluster) and profile.protocol < protocol:
             why = f"the cluster speaks protocol {protocol}, this agent only {profile.protocol}"
             return f"{why}; upgrade meshcron on its machine"
         return ""
+
+    def _has_other_ledger(self, hello: Hello, member: MemberInfo | None) -> bool:
+        """Whether a new agent or a member that is eligible to vote is configured for another ledger than the cluster.
+
+        A worker can only tell that the cluster is on etcd: it may not have received a heartbeat yet.
+        """
+        theirs, ledger = self._claimed(hello), self._known.ledger
+        belongs = not theirs or (theirs == self._known.cluster and member is not None)
+        is_known = self._settings.can_vote or ledger == "etcd"
+        return belongs and is_known and hello.profile.can_vote and hello.profile.ledger != ledger
 
     def _welcome(self, profile: Profile) -> Welcome:
         return Welcome(
@@ -241,7 +293,7 @@ class Handshake:
         if hello.generation < generation:
             why = "its cluster was recovered without it: start with an empty data directory"
             return Refused(why, cluster=self._known.cluster, generation=generation)
-        return Refused(REMOVED)
+        return Refused(REMOVED, expired=hello.profile.node_id in self._state.expired)
 
     def heard(self, hello: Hello, turn: Turn) -> None:
         """Update this agent's state for a join request, after `answer` has produced the response.
@@ -249,6 +301,8 @@ class Handshake:
         Depending on the sender, this records its addresses, asks the leader to admit it, or handles another cluster.
         """
         profile, cluster = hello.profile, self._known.cluster
+        if hello.cluster == INQUIRY and (not cluster or hello.remembers != cluster):
+            return
         if not cluster:
             if hello.cluster:
                 self._admission.called(profile, turn.now.boot_us)
@@ -315,6 +369,8 @@ class Handshake:
         cluster = self._known.cluster
         if self._known.is_forming() or (cluster and welcome.cluster != cluster):
             return
+        if not cluster and self._etcd is not None and welcome.cluster != self._etcd.cluster:
+            return
         if cluster:
             if self._merging.outlived(welcome.generation, turn):
                 return
@@ -334,6 +390,8 @@ class Handshake:
             self._admission.learn(gate.host, gate.gate_port, "", turn.now.boot_us)
         if self._known.cluster:
             self._merging.handle_wait(wait, turn)
+        elif self._etcd is not None:
+            self._etcd.responded(wait, turn.now.boot_us)
         elif wait.cluster:
             self._admission.heard_of_cluster(turn.now.boot_us)
         else:
@@ -346,9 +404,16 @@ class Handshake:
             turn.at_once(Halt(no.why))
         elif cluster and no.cluster == cluster and no.generation > self._fencing.fence.generation:
             self._merging.outlived(no.generation, turn, expelled=True)
+        elif no.expired and cluster and not self._hears_leader(turn.now):
+            self._merging.expired(turn)
         else:
             self._admission.heard_of_cluster(turn.now.boot_us)
-            self.refused = "" if self._hears_leader(turn.now) else refusal_text(no)
-            if turn.now.boot_us >= self._refused_boot_us:
-                self._refused_boot_us = turn.now.boot_us + REFUSED_EVERY_US
-                turn.at_once(Alarm("refused", refusal_text(no)))
+            if self._etcd is not None:
+                self._etcd.refused(turn.now.boot_us)
+            self._report_refusal(no, turn)
+
+    def _report_refusal(self, no: Refused, turn: Turn) -> None:
+        self.refused = "" if self._hears_leader(turn.now) else refusal_text(no)
+        if turn.now.boot_us >= self._refused_boot_us:
+            self._refused_boot_us = turn.now.boot_us + REFUSED_EVERY_US
+            turn.at_once(Alarm("refused", refusal_text(no)))

@@ -111,6 +111,12 @@ class Merging:
         if self._leave_boot_us and turn.now.boot_us >= self._leave_boot_us:
             self._start_over(f"its cluster was dissolved into {self._state.dissolved}", turn)
 
+    # Expiry of this member
+
+    def expired(self, turn: Turn) -> None:
+        """Rejoin as a new node, after the cluster has removed this agent because of its `forget_after` setting."""
+        self._start_over("it was offline for longer than its forget_after setting, and was removed", turn)
+
     # Recovery of this cluster
 
     def outlived(self, generation: int, turn: Turn, *, expelled: bool = False) -> bool:

@@ -6,7 +6,7 @@ everything it needs from the log.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
@@ -62,7 +62,7 @@ class LeaderTerm:
         self._ring = shared.ring
         self._known = shared.known
         self._descriptions = shared.descriptions
-        self._generation = shared.runner.fencing.fence.generation
+        self._fencing = shared.runner.fencing
         self._intents = IntentBuilder(shared.state, shared.clock)
         self._scheduler = Scheduler(shared.state, shared.clock, self._intents, shared.settings.horizon_us)
         self._reported: list[Candidate] = []
@@ -97,22 +97,23 @@ class LeaderTerm:
 
     # Start and end of the term
 
-    def open(self, turn: Turn, first: Iterable[Entry]) -> None:
+    def open(self, turn: Turn, first: Sequence[Entry]) -> None:
         """Propose the first entries of the term. They are written in one transaction, so they reach the disk
         together."""
         self._led_boot_us = self._watched_boot_us = turn.now.boot_us
         self._pruning.lead(turn.now.boot_us)
         now_us = self._clock.cluster_us(turn.now)
         self._ledger.propose(entries.Noop(now_us, turn.now.wall_us, self._clock.offset_us), turn)
-        for entry in first:
-            self._ledger.propose(entry, turn)
+        if first:
+            self._ledger.propose_all(first, turn)
 
     def begin(self, turn: Turn) -> None:
         """Start acting as the leader, once the term's first entry is applied."""
         self.ready = True
         self._update_candidates(turn)
-        self._dispatch.lead(Fence(self._generation, self._ledger.term), turn)
+        self._dispatch.lead(Fence(self._fencing.fence.generation, self._ledger.term), turn)
         self._scheduler.lead()
+        self._member_changes.begin(turn)
         self._reboots.watch(self._intents.candidates, turn)
 
     def end(self, turn: Turn) -> None:
@@ -147,6 +148,7 @@ class LeaderTerm:
             self._watched_boot_us = turn.now.boot_us
             self._watch_clocks(turn)
             self._member_changes.watch(turn)
+            self._member_changes.expire(self._reported, turn)
             self._member_tags.watch(self._reported, turn)
             self._reboots.watch(self._intents.candidates, turn)
             self.upgrades.watch(turn)
@@ -211,7 +213,10 @@ class LeaderTerm:
         if self._calls.stepping or not self._ledger.can_propose(turn.now.boot_us):
             return
         voters = self._ledger.voters
-        wall_us = agreed_wall_us(self._walls_us(voters, turn.now).values(), len(voters))
+        walls_us = self._walls_us(voters, turn.now)
+        if self._settings.ledger == "etcd" and 2 * len(walls_us) <= len(voters):
+            return  # the clocks do not disagree; the offline voters are about to be replaced (etcd_voters.py)
+        wall_us = agreed_wall_us(walls_us.values(), len(voters))
         if wall_us is None:
             if not self._disagree:
                 turn.at_once(

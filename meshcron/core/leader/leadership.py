@@ -5,6 +5,7 @@ from __future__ import annotations
 from meshcron.core.catalog.fold import Applied
 from meshcron.core.effects import Respond
 from meshcron.core.leader.calls import WriteRequest
+from meshcron.core.leader.first_entries import ledger_entries, self_admission
 from meshcron.core.leader.leader import LeaderTerm
 from meshcron.core.ledger.interface import Clocks, Committed
 from meshcron.core.shared import Shared
@@ -37,6 +38,16 @@ class Leadership:
 
     def start(self, now_boot_us: int) -> None:
         self.led_boot_us = now_boot_us
+
+    def enter_cluster(self, turn: Turn) -> None:
+        """Make the job runner accept run requests from the cluster in this agent's state.
+
+        On etcd this happens only for a member. The runner's durable record then tells a removed agent from a new one
+        that has only loaded the state.
+        """
+        settings = self._settings
+        if settings.ledger == "embedded" or settings.generation or self._state.member_of(settings.node_id):
+            self._fencing.enter(self._state.cluster, max(self._state.generation, settings.generation), turn)
 
     # The current leader
 
@@ -97,11 +108,13 @@ class Leadership:
         median_us = walls[(len(walls) - 1) // 2]
         self._clock.lead(turn.now, reading, clocks.marks_cluster_us.values(), median_us)
         formed = next((one for one in waiting if isinstance(one, entries.Formed)), None)
-        if not self._state.cluster:
+        if not self._state.cluster and self._settings.ledger == "embedded":
             self._fencing.enter(formed.cluster if formed else self._settings.cluster, 0, turn)
         generation = self._fencing.fence.generation
         self.ours = LeaderTerm(self._shared)
         first: list[entries.Entry] = []
+        if self._settings.ledger == "etcd" or self.is_recovering():
+            first += ledger_entries(self._settings, self._state, waiting)
         member = self._ourselves()
         if self.is_recovering():
             until_us = self._clock.wall_us(turn.now) + 2 * self._settings.horizon_us
@@ -109,7 +122,13 @@ class Leadership:
         if not self._state.cluster and formed is None:
             first.append(entries.Formed(self._settings.cluster, member, self._settings.tokens))
             self._known.forget_news()
+        elif self._settings.ledger == "etcd" and not self.is_recovering() and self._is_newcomer():
+            first += self_admission(member, self._settings, self._state, self._clock.cluster_us(turn.now))
         self.ours.open(turn, first)
+
+    def _is_newcomer(self) -> bool:
+        """Whether this agent's state is that of a cluster to which this node id has never belonged."""
+        return self._state.member_of(self._settings.node_id) is None and self._fencing.cluster != self._state.cluster
 
     def _ourselves(self) -> Member:
         settings = self._settings
@@ -151,6 +170,7 @@ class Leadership:
         if self.ours.ready:
             self.ours.applied(committed, applied, rows, turn)
         elif committed.index >= self._ledger.first_index and self._is_current():
+            self.enter_cluster(turn)
             self.ours.begin(turn)
 
     def _is_current(self) -> bool:

@@ -1,28 +1,37 @@
 """Proposes membership changes: admissions, renames, voter changes, removals and leadership transfers.
 
-core/ledger/voters.py chooses the voters. At most one entry of each kind is in flight at a time. Changes requested
-meanwhile are reconsidered once that entry is applied.
+core/ledger/voters.py and etcd_voters.py choose the voters. At most one entry of each kind is in flight at a time.
+Changes requested meanwhile are reconsidered once that entry is applied.
 """
 
 from __future__ import annotations
+
+from collections.abc import Iterable
 
 from msgspec.structs import replace
 
 from meshcron.core.catalog.fold import Applied, DecideAgain
 from meshcron.core.catalog.members import NAME_TAKEN
+from meshcron.core.leader.etcd_voters import etcd_voters
+from meshcron.core.leader.scheduling.selector import Candidate
 from meshcron.core.ledger.interface import VoterHealth
 from meshcron.core.ledger.voters import next_voters
 from meshcron.core.settings import Settings
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
-from meshcron.domain.model import SECOND_US, Member, Role, Token
+from meshcron.domain.model import FORGET_AFTER_TAG, SECOND_US, Member, Role, Token
 from meshcron.domain.rotation import rotation_of
 from meshcron.formats import entries
 from meshcron.formats.entries import Entry
 from meshcron.formats.messages import Admit, Profile
+from meshcron.text.durations import microseconds
 
 NAME_SILENCE_US = 30 * SECOND_US
 """How long a member must be offline before a new agent may take its name."""
+
+NAME_SILENCE_ETCD_BEATS = 16
+"""The shortest such time on etcd, in heartbeat intervals (4 s), for a member that is eligible to vote. There an agent
+often returns with an empty disk, and one that is still running finds a new leader through etcd within this time."""
 
 MEMBER_TEXT_MAX = 128
 """The maximum length of a member's name, id, key or token hash, so that its record fits into a log entry. A valid name
@@ -68,6 +77,20 @@ class MemberChanges:
         """True while a proposed Roster or HandOver entry is not applied yet."""
         self._updating_member = False
         """True while a proposed MemberPut with a member's changed settings is not applied yet."""
+        self._began_boot_us = 0
+        self._admitted_boot_us: dict[str, int] = {}
+        """When each member that joined during this term was admitted, by node id."""
+
+    def begin(self, turn: Turn) -> None:
+        """Start the term. On etcd the leader may not be a voter yet, so the voter set is checked immediately."""
+        self._began_boot_us = turn.now.boot_us
+        if self._settings.ledger == "etcd":
+            self.roster_due_boot_us = turn.now.boot_us
+
+    def _silent_us(self, node_id: str, turn: Turn) -> int:
+        """Return how long a member has been silent, counting only the time in which it could know this leader."""
+        since_us = self._admitted_boot_us.get(node_id, self._began_boot_us)
+        return min(self._ring.silent_us(node_id, turn.now.boot_us), turn.now.boot_us - since_us)
 
     def newcomer(self, node_id: str) -> Profile | None:
         """Return the profile of a newly admitted agent, for use until its first heartbeat arrives."""
@@ -83,6 +106,21 @@ class MemberChanges:
         """Check the voter set if a check is due before the next periodic `watch`."""
         if 0 < self.roster_due_boot_us <= turn.now.boot_us:
             self._watch_roster(turn)
+
+    def expire(self, candidates: Iterable[Candidate], turn: Turn) -> None:
+        """Start the removal of the members that have been offline for their own `forget_after` setting."""
+        if self._updating_member or not self._ledger.can_propose(turn.now.boot_us):
+            return
+        for one in candidates:
+            if not one.failed or FORGET_AFTER_TAG not in one.facts:
+                continue
+            member, after_us = self._state.members.get(one.number), microseconds(one.facts[FORGET_AFTER_TAG])
+            if member and not member.leaving and after_us and self._silent_us(member.node_id, turn) >= after_us:
+                entry = entries.MemberPut(replace(member, leaving=True), expired=True)
+                if self._settings.protocol_schema.needs(entry) > self._state.protocol:
+                    entry = replace(entry, expired=False)
+                self._updating_member = True
+                self._ledger.propose(entry, turn)
 
     def _as_reported(self, member: Member) -> Member:
         """Return a member's record updated with the name, priority and voting eligibility from its last heartbeat.
@@ -137,8 +175,8 @@ class MemberChanges:
             return
         health = self._health(turn)
         members = {number: self._as_reported(member) for number, member in self._state.members.items()}
-        own, timing = self._settings.node_id, self._settings.timing
-        voters = next_voters(own, self._ledger.voters, members, health, timing)
+        timing = self._settings.timing
+        voters = self._next_voters(members, health)
         if voters is not None:
             self._proposing = True
             self._ledger.propose(entries.Roster(tuple(sorted(voters))), turn)
@@ -160,6 +198,19 @@ class MemberChanges:
         if better:
             self._proposing = True
             self._ledger.propose(entries.HandOver(better, self._clock.cluster_us(turn.now)), turn)
+
+    def _next_voters(self, members: dict[int, Member], health: dict[str, VoterHealth]) -> frozenset[str] | None:
+        """Return the next voter set, or None if no change is needed.
+
+        A member that is configured for another ledger is never chosen, because it would elect a second leader.
+        """
+        own, voters, ledger = self._settings.node_id, self._ledger.voters, self._settings.ledger
+        beats = {node_id: self._ring.beat_of(node_id) for node_id in health}
+        health = {id_: health[id_] for id_, beat in beats.items() if beat is None or beat.profile.ledger == ledger}
+        if ledger == "embedded":
+            return next_voters(own, voters, members, health, self._settings.timing)
+        chosen = etcd_voters(own, voters, members.values(), health)
+        return None if chosen == voters else chosen
 
     def _advance_removals(self, members: dict[int, Member], health: dict[str, VoterHealth], turn: Turn) -> bool:
         """Take the next step in removing the members that are leaving. Returns True if a step was taken.
@@ -209,7 +260,7 @@ class MemberChanges:
     def admit(self, message: Admit, turn: Turn) -> None:
         """Propose adding an agent that has the cluster key as a member."""
         profile = message.profile
-        if profile.protocol < self._state.protocol:
+        if profile.protocol < self._state.protocol or (profile.can_vote and profile.ledger != self._settings.ledger):
             return  # the member that forwarded the request was out of date; the next one rejects it
         if 0 <= message.roster_index < self._removed_index:
             return  # a delayed request, perhaps for an agent removed since; a live agent will retry
@@ -242,7 +293,7 @@ class MemberChanges:
         nodes = {one.node_id for one in self._state.members.values()}
         unheard = {id_: one for id_, one in self._newcomers.items() if not self._ring.beat_of(id_)}
         self._newcomers = {id_: one for id_, one in unheard.items() if id_ in nodes} | {profile.node_id: profile}
-        tokens = (_local_token(message.token, profile),) if message.token else ()
+        tokens = (local_token(message.token, member),) if message.token else ()
         cluster_us = self._clock.cluster_us(turn.now) if replaces >= 0 else 0
         self._ledger.propose(entries.MemberPut(member, tokens, replaces, cluster_us=cluster_us), turn)
 
@@ -260,9 +311,17 @@ class MemberChanges:
         holder = next((one for one in self._state.members.values() if one.name == profile.name), None)
         if holder is None:
             return -1
-        alive = holder.node_id == self._settings.node_id
-        silent_us = self._ring.silent_us(holder.node_id, turn.now.boot_us)
-        return None if alive or silent_us < NAME_SILENCE_US else holder.number
+        return holder.number if self._is_name_free(holder, turn) else None
+
+    def _is_name_free(self, holder: Member, turn: Turn) -> bool:
+        node_id, now_us = holder.node_id, turn.now.boot_us
+        if node_id == self._settings.node_id:
+            return False
+        if self._settings.ledger == "embedded":
+            return self._ring.silent_us(node_id, now_us) >= NAME_SILENCE_US
+        is_missing = self._ring.beat_of(node_id) is None or self._ring.is_missing(node_id, now_us)
+        short_us = NAME_SILENCE_ETCD_BEATS * self._settings.timing.beat_us
+        return self._silent_us(node_id, turn) >= (short_us if holder.can_vote and is_missing else NAME_SILENCE_US)
 
     # Reacting to applied entries
 
@@ -272,6 +331,9 @@ class MemberChanges:
             case entries.MemberPut() | entries.MemberRemove():
                 if isinstance(entry, entries.MemberRemove) or entry.replaces >= 0:
                     self._removed_index = self._state.roster_index
+                members = {one.node_id for one in self._state.members.values()}
+                admitted = self._admitted_boot_us | self._admitting
+                self._admitted_boot_us = {id_: at_us for id_, at_us in admitted.items() if id_ in members}
                 self._admitting.clear()
                 self._updating_member = False
                 self._admit_next(turn)
@@ -286,15 +348,15 @@ class MemberChanges:
                 pass
 
 
-def _local_token(token: Token, profile: Profile) -> Token:
+def local_token(token: Token, member: Member) -> Token:
     """Build the stored form of a new member's local API token.
 
     Whatever the agent requested, the token is valid only on that agent, and a worker's token gets the restricted
     `local` role.
     """
-    short = profile.node_id[:12]
-    role = _local_role(can_vote=profile.can_vote)
-    return replace(token, id=f"local-{short}", name=f"local {short}", role=role, node_id=profile.node_id)
+    short = member.node_id[:12]
+    role = _local_role(can_vote=member.can_vote)
+    return replace(token, id=f"local-{short}", name=f"local {short}", role=role, node_id=member.node_id)
 
 
 def _local_role(*, can_vote: bool) -> Role:

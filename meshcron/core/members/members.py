@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from msgspec.structs import replace
 
 from meshcron.core.catalog.state.state import State
 from meshcron.core.effects import Connect
 from meshcron.core.ledger.interface import Voting
 from meshcron.core.ledger.voters import log_holders
-from meshcron.core.members.places import Places
+from meshcron.core.members.places import Places, hosts_of
 from meshcron.core.members.ring import Ring, to_hear
 from meshcron.core.settings import Settings
 from meshcron.core.turn import Turn
-from meshcron.domain.model import Instant, effective_tags
+from meshcron.domain.model import Instant, LedgerKind, effective_tags
 from meshcron.formats.ledger_messages import Fence
 from meshcron.formats.messages import ADDRESSES_MAX, Endpoint, MemberInfo, Profile, RosterNews
 
@@ -23,7 +25,12 @@ EXPIRED_ROSTER = 1
 class KnownMembers:
     """This agent's view of the cluster: the members, their addresses, and which of them are replicas."""
 
-    def __init__(self, settings: Settings, state: State, ledger: Voting, ring: Ring) -> None:
+    def __init__(
+        self, settings: Settings, state: State, ledger: Voting, ring: Ring, admitted_to: Callable[[], str] = str
+    ) -> None:
+        """`admitted_to` returns the id of the cluster of which this node id has been a member, or ""."""
+        self._admitted_to = admitted_to
+        self._on_etcd = settings.ledger == "etcd"
         self._settings = settings
         self._state = state
         self._ledger = ledger
@@ -51,8 +58,21 @@ class KnownMembers:
 
     @property
     def cluster(self) -> str:
-        """The cluster id; "" until this agent has joined or formed a cluster."""
-        return self._state.cluster or (self.news.cluster if self.news and not self.is_forming() else "")
+        """The cluster id; "" until this agent has joined or formed a cluster.
+
+        On etcd an agent can load the cluster's state without being a member. It still has to join.
+        """
+        if self._state.cluster and (not self._on_etcd or self._admitted_to() == self._state.cluster):
+            return self._state.cluster
+        return self.news.cluster if self.news and not self.is_forming() else ""
+
+    @property
+    def ledger(self) -> LedgerKind:
+        """The cluster's ledger. A worker learns it from the heartbeats of the members that are eligible to vote."""
+        if self._settings.can_vote:
+            return self._settings.ledger
+        beats = (self._ring.beat_of(one.node_id) for one in self.roster() if one.can_vote)
+        return "etcd" if any(beat is not None and beat.profile.ledger == "etcd" for beat in beats) else "embedded"
 
     def is_forming(self) -> bool:
         """Whether this agent is forming a cluster whose first entry is not durable yet.
@@ -222,7 +242,12 @@ class KnownMembers:
             protocol=settings.protocol_schema.protocol,
             addresses=self.addresses,
             page=settings.page,
+            ledger=settings.ledger,
         )
+
+    def gates(self) -> tuple[tuple[str, int], ...]:
+        """Return the addresses at which this agent accepts join requests, best first."""
+        return tuple((host, self.endpoint.gate_port) for host in hosts_of(self.profile()))
 
     # Member lists exchanged with other agents
 

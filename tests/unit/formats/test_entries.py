@@ -130,7 +130,8 @@ LARGEST: dict[type[Any], list[Entry]] = {
     entries.Noop: [entries.Noop(INSTANT, INSTANT, INSTANT)],
     entries.Formed: [entries.Formed(TEXT, MEMBER, (TOKEN, TOKEN))],
     entries.Recovered: [entries.Recovered(MEMBER, INSTANT, INTEGER_MAX)],
-    entries.MemberPut: [entries.MemberPut(MEMBER, (TOKEN, TOKEN), NUMBER, ONCE, INSTANT)],
+    entries.LedgerSet: [entries.LedgerSet("embedded")],
+    entries.MemberPut: [entries.MemberPut(MEMBER, (TOKEN, TOKEN), NUMBER, ONCE, INSTANT, expired=True)],
     entries.MemberTags: [entries.MemberTags((entries.Described(NUMBER, {"a": "x" * (ENTRY_ITEMS_BYTES - 30)}, {}),))],
     entries.MemberStarted: [
         entries.MemberStarted(

@@ -18,7 +18,7 @@ from meshcron.core.catalog.state.notice_runs import RunResults
 from meshcron.core.catalog.state.notice_tracks import Track, load_tracks
 from meshcron.core.catalog.state.summaries import Summaries
 from meshcron.domain.commands import JobView
-from meshcron.domain.model import Execution, Job, Member, Resource, ResourceKind, Status, Token
+from meshcron.domain.model import Execution, Job, LedgerKind, Member, Resource, ResourceKind, Status, Token
 from meshcron.domain.notices import Delivery, Receiver
 from meshcron.domain.pauses import Paused
 from meshcron.formats.entries import Described
@@ -190,6 +190,9 @@ class State:
         """The tags that admins have assigned to machines, by name."""
         self.protocol = FIRST
         """The cluster's protocol version."""
+        self.ledger: LedgerKind = "embedded"
+        self.expired: tuple[str, ...] = ()
+        """The node ids of the last members that were removed because of their `forget_after` setting, oldest first."""
         self.roster_index = 0
         """The index of the last entry that changed the members or the voters."""
         self.last_number = 0
@@ -199,7 +202,7 @@ class State:
         self.hand_over: tuple[int, int] = (0, 0)
         """The cluster time of the last leadership transfer, and the minimum time until the next one."""
         self.unused = True
-        """True until the first job, resource or user token is created."""
+        """True until the first job, resource or user token is created, or the cluster runs on etcd."""
         self.dissolved = ""
         """The id of the cluster into which this one was dissolved; empty if it is not dissolved."""
         self.token_map: dict[str, Token] = {}
@@ -256,6 +259,8 @@ class State:
 
     def _load_meta(self, meta: dict[str, str]) -> None:
         self.protocol = protocol_of(meta)
+        self.ledger = "etcd" if meta.get("ledger") == "etcd" else "embedded"
+        self.expired = tuple(meta.get("expired", "").split())
         self.roster_index = int(meta.get("roster", "0"))
         self.last_number = int(meta.get("number", "0"))
         self.last_execution = int(meta.get("execution", "0"))

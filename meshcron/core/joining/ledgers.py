@@ -1,0 +1,80 @@
+"""The rules of joining that depend on the ledger: on etcd, only etcd says which cluster an agent belongs to.
+
+A new agent on etcd requests admission only from the leader that etcd names. An address from mDNS or `--join` may belong
+to another cluster with the same key, on the embedded log or under another prefix.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from meshcron.core.effects import SendJoinRequest
+from meshcron.core.joining.admission import GATES_MAX, PROBE_MIN_US
+from meshcron.core.turn import Turn
+from meshcron.domain.model import SECOND_US, LedgerKind
+from meshcron.formats.messages import Hello, Wait
+
+INQUIRY = "~inquiry"
+"""The `Hello.cluster` of a join request that must not lead to an admission.
+
+Older agents take it for an unused cluster, and only respond with their own. It sorts after every cluster id, so their
+cluster does not dissolve (`admission.meets`)."""
+
+REFUSED_US = 5 * SECOND_US
+"""How long after a rejection a new agent refrains from becoming the leader. It repeats its request every second."""
+
+
+def mismatch(cluster: LedgerKind) -> str:
+    """Return the reason, with the remedy, for rejecting an agent whose ledger is not that of the `cluster`."""
+    if cluster == "etcd":
+        return (
+            "the cluster runs on etcd, but this agent uses the embedded log; give it the same `ledger` setting as the "
+            "other machines (upgrade meshcron if it has no such setting), or make it a worker with `voter = never`"
+        )
+    return (
+        "the cluster uses the embedded log, but this agent is set to etcd; remove its `ledger` setting, or move the "
+        "cluster to etcd with `meshcron recover`"
+    )
+
+
+class EtcdJoining:
+    """Sends join requests to the leader that etcd names, and remembers rejections that forbid this agent to lead."""
+
+    def __init__(self) -> None:
+        self.cluster: str | None = None
+        """The id of the cluster in etcd; "" if etcd has none, None until etcd has been read."""
+        self._leader = ""
+        self._due_boot_us = 0
+        self._delay_us = PROBE_MIN_US
+        self._refused_until_boot_us = 0
+        self._embedded_until_boot_us = 0
+
+    def is_due(self, leader: str, now_boot_us: int) -> bool:
+        """Whether to send join requests to `leader` now. A new leader is contacted immediately."""
+        return leader != self._leader or now_boot_us >= self._due_boot_us
+
+    def request(self, leader: str, gates: Iterable[tuple[str, int]], hello: Hello, turn: Turn) -> None:
+        """Send a join request to each of the leader's gates, which are listed best first."""
+        self._delay_us = min(SECOND_US, 2 * self._delay_us) if leader == self._leader else PROBE_MIN_US
+        self._leader, self._due_boot_us = leader, turn.now.boot_us + self._delay_us
+        for host, port in reversed(list(gates)[:GATES_MAX]):  # the runtime sends the last request first
+            turn.at_once(SendJoinRequest(host, port, hello))
+
+    def responded(self, wait: Wait, now_boot_us: int) -> None:
+        """Note whether a response comes from a cluster on the embedded log. A worker's response does not tell."""
+        if wait.cluster and wait.profile.can_vote and wait.profile.ledger == "embedded":
+            self._embedded_until_boot_us = now_boot_us + REFUSED_US
+
+    def needs_move(self, now_boot_us: int) -> bool:
+        """Whether etcd has no cluster, while one with the same key runs on the embedded log.
+
+        Forming a second, empty cluster would hide the operator's mistake.
+        """
+        return not self.cluster and now_boot_us < self._embedded_until_boot_us
+
+    def refused(self, now_boot_us: int) -> None:
+        self._refused_until_boot_us = now_boot_us + REFUSED_US
+
+    def is_refused(self, now_boot_us: int) -> bool:
+        """Whether this agent was rejected recently. It must not admit itself by becoming the leader instead."""
+        return now_boot_us < self._refused_until_boot_us or self.needs_move(now_boot_us)
