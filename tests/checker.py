@@ -32,7 +32,8 @@ SETTLE_SECONDS = 20.0
 OPEN = frozenset({"armed", "waiting", "running"})
 MAY_HAVE_STARTED = OPEN | {"success", "failed", "timeout", "killed", "lost"}
 
-NOBODY_THERE = ("agent down", "missed: ")
+MISSED = "missed: "
+NOBODY_THERE = ("agent down", MISSED)
 """Prefixes of skip reasons: a target was down at the tick; all agents were down past the tick's start deadline."""
 
 INDEFINITE_US = sys.maxsize
@@ -84,9 +85,13 @@ class Down(NamedTuple):
     agent: str
     from_us: int = 0
     to_us: int = INDEFINITE_US
+    only_missed: bool = False
+    """The agent ran, but the ledger was unavailable. Ticks may be recorded as missed, but none may be lost."""
 
     def explains(self, record: Record) -> bool:
         """Whether the record belongs to this agent and its downtime."""
+        if self.only_missed and not record.reason.startswith(MISSED):
+            return False
         return self.agent == record.agent and self.from_us <= record.tick_us <= self.to_us
 
     def leaves_open(self, record: Record) -> bool:

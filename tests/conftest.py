@@ -11,6 +11,8 @@ from hypothesis import HealthCheck, settings
 
 from tests.stalls import Stalls
 
+pytest_plugins = ["tests.ledgers"]
+
 # An example is not wrong for being slow: how long it takes is the machine's affair, and Hypothesis gives it 200 ms.
 settings.register_profile("random", derandomize=False, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 # Each run tries the same examples. `--hypothesis-profile random` searches for new ones.

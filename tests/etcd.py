@@ -68,7 +68,7 @@ class Member:
     def __init__(self, cluster: Etcd, name: str, port: int, peer_port: int) -> None:
         self._cluster = cluster
         self.name, self.port = name, port
-        self.address = f"{HERE}:{port}"
+        self.address = f"{cluster.host}:{port}"
         self.endpoint = f"{'https' if cluster.certificates else 'http'}://{self.address}"
         self.peer_url = f"http://{HERE}:{peer_port}"
         self.data = cluster.directory / name
@@ -95,6 +95,7 @@ class Member:
         if self.process:
             return
         command = [
+            *self._cluster.before,
             "etcd",
             *self.identity(),
             f"--listen-peer-urls={self.peer_url}",
@@ -126,6 +127,8 @@ class Member:
     def is_listening(self) -> bool:
         assert self.process
         assert self.process.poll() is None, f"etcd exited:\n{self.log.read_text()[-2000:]}"
+        if self._cluster.before:  # its port is in another network namespace, where only etcdctl can reach it
+            return True
         with socket.socket() as probe:
             return probe.connect_ex((HERE, self.port)) == 0
 
@@ -136,6 +139,7 @@ class Etcd:
     With `tls`, it requires a client certificate (see `certificates`). With `password`, it requires USER and the
     password in `password_file`; that user may access only keys that start with PREFIX. `options` are passed to each
     member, for example `--auth-token-ttl=1`. Changes to `self.options` apply at a member's next start.
+    In a network namespace, `host` is its address, and `before` is the command prefix that enters it.
     """
 
     def __init__(
@@ -147,10 +151,12 @@ class Etcd:
         password: bool = False,
         quota_bytes: int = 0,
         options: Sequence[str] = (),
+        host: str = HERE,
+        before: Sequence[str] = (),
     ) -> None:
         assert shutil.which("etcd"), "etcd is missing: install etcd-server and etcd-client"
         directory.mkdir(parents=True, exist_ok=True)
-        self.directory = directory
+        self.directory, self.host, self.before = directory, host, before
         self.certificates = Certificates(directory / "tls") if tls else None
         self.password_file = directory / "password" if password else None
         self._authenticating = False
@@ -292,7 +298,9 @@ class Etcd:
             command += [f"--cacert={files.ca}", f"--cert={files.client}", f"--key={files.client_key}"]
         if self._authenticating:
             command.append(f"--user=root:{ROOT_PASSWORD}")
-        return subprocess.run([*command, *arguments], input=stdin, capture_output=True, env=_environment(), check=False)
+        return subprocess.run(
+            [*self.before, *command, *arguments], input=stdin, capture_output=True, env=_environment(), check=False
+        )
 
     def _enable_authentication(self, password_file: Path) -> None:
         password_file.touch(0o600)

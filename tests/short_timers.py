@@ -23,6 +23,9 @@ HAND_OVER_SECONDS = 3
 NAME_SECONDS = 4
 """How long a member must be silent before another one may take its name. The real value is 30."""
 
+ETCD_LEASE_SECONDS = 4
+"""The leader's lease in etcd. The real value is 2. With the 8 of `timing = slow`, a fail-over would miss ticks."""
+
 SUSPECT_BEATS = 8
 """Missed heartbeats before a member is suspected. The real value is 4."""
 
@@ -48,6 +51,7 @@ def shorten_waits() -> None:
 def tolerate_load() -> None:
     """Use the lease of `timing = slow`, so that a stall of two seconds causes no election and fails no member."""
     override_timing(sticky_us=SLOW.sticky_us, lease_us=SLOW.lease_us, fsync_us=SLOW.fsync_us)
+    override_timing(etcd_lease_us=ETCD_LEASE_SECONDS * SECOND_US)
     override(ring, "SUSPECT_BEATS", SUSPECT_BEATS)
 
 

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.ledgers import selected_ledger
 from tests.netns.everywhere import Everywhere, every_second
 from tests.netns.machines import Lan, formed
 from tests.netns.network import why_not
@@ -24,12 +25,15 @@ def networks_work() -> None:
 def shared_trio(
     networks_work: None, request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[SharedCluster[Lan]]:
-    with SharedCluster(request.session, lambda: formed("trio", tmp_path_factory.mktemp("trio"), 3)) as made:
+    ledger = selected_ledger(request.config)
+    with SharedCluster(
+        request.session, lambda: formed("trio", tmp_path_factory.mktemp("trio"), 3, ledger=ledger)
+    ) as made:
         yield made
 
 
 @pytest.fixture
-def trio(shared_trio: SharedCluster[Lan]) -> Lan:
+def trio(shared_trio: SharedCluster[Lan], ledger: str) -> Lan:
     """Three healthy voters."""
     lan = shared_trio.get()
     lan.network.heal()

@@ -16,10 +16,16 @@ from urllib.parse import urlsplit
 from prometheus_client.parser import text_string_to_metric_families
 
 from meshcron.runtime.credentials import new_key
+from tests.etcd import Etcd
 from tests.integration.agent.real_agent import environment, wait_for
+from tests.integration.mesh.real_cluster import ETCD_MEMBERS
+from tests.ledgers import EMBEDDED, ETCD
 from tests.netns.network import Network, connection
 
 REAL_LEASE = "tests.real_lease"
+
+ETCD_MACHINE, ETCD_ADDRESS = "etcd", "10.77.0.250"
+"""On the etcd ledger, this extra machine runs all members of etcd."""
 
 ANSWER_SECONDS = 10.0
 """Longer than the 5 s after which an agent gives up a write without a majority."""
@@ -66,6 +72,8 @@ class Machine:
         self._process: subprocess.Popen[bytes] | None = None
         self.module = REAL_LEASE
         """The module to run as the agent."""
+        self.flags: Sequence[str] = ()
+        """The flags for every start."""
 
     @property
     def running(self) -> bool:
@@ -80,9 +88,8 @@ class Machine:
     def launch(self, *flags: str, before: Sequence[str] = ()) -> None:
         """Start the agent, with `before` as a prefix of its command line. The agent dies with the test process."""
         (self.folder / "agent.json").unlink(missing_ok=True)
-        inside = ("ip", "netns", "exec", self._network.namespace(self.name), "setpriv", "--pdeathsig", "KILL")
         up = (sys.executable, "-m", self.module, "up", "--data-dir", str(self.folder), "--name", self.name)
-        words = [*inside, *before, *up, "--http", "127.0.0.1:0", *flags]
+        words = [*self._network.inside(self.name), *before, *up, "--http", "127.0.0.1:0", *self.flags, *flags]
         with self._log.open("ab") as log:
             self._process = subprocess.Popen(words, env=environment(MESHCRON_KEY=self._key), stdout=log, stderr=log)
 
@@ -158,7 +165,7 @@ class Machine:
 class Lan:
     """Machines `a`, `b`, `c` ... on one network, 10.77.0.1 and on, with one key; all gone after `close`."""
 
-    def __init__(self, name: str, folder: Path, count: int, module: str = REAL_LEASE) -> None:
+    def __init__(self, name: str, folder: Path, count: int, module: str = REAL_LEASE, ledger: str = EMBEDDED) -> None:
         """`module` is the module that all machines run as their agent."""
         self._module = module
         self.network = Network(name)
@@ -166,10 +173,16 @@ class Lan:
         self._folder = folder
         self._count = count
         self.machines: list[Machine] = []
+        self.etcd: Etcd | None = None
+        if ledger == ETCD:
+            self.etcd = Etcd(folder / "etcd", ETCD_MEMBERS, host=ETCD_ADDRESS, before=self.network.inside(ETCD_MACHINE))
 
     def start(self) -> None:
         """Create the network and start all agents at once."""
         self.network.start()
+        if self.etcd:
+            self.network.add(ETCD_MACHINE, ETCD_ADDRESS)
+            self.etcd.start()
         for number in range(1, self._count + 1):
             self.add("abcdefgh"[number - 1], f"10.77.0.{number}", self.key).launch()
 
@@ -184,13 +197,20 @@ class Lan:
         self.network.add_bare(name)
         machine = Machine(self.network, name, self._folder, self.key if key is None else key)
         machine.module = self._module
+        machine.flags = ("--ledger", self.etcd.url()) if self.etcd else ()
         self.machines.append(machine)
         return machine
 
     def close(self) -> None:
         for machine in self.machines:
             machine.kill()
+        if self.etcd:
+            self.etcd.kill()
         self.network.close()
+
+    def majority_side(self, machines: Iterable[Machine]) -> list[str]:
+        """The names of these machines, and of etcd's machine. On etcd, the side that reaches it is the majority."""
+        return [*(one.name for one in machines), *([ETCD_MACHINE] if self.etcd else [])]
 
     def logs(self) -> str:
         """What all agents said."""
@@ -236,9 +256,9 @@ class Lan:
 
 
 @contextmanager
-def formed(name: str, folder: Path, voters: int, module: str = REAL_LEASE) -> Iterator[Lan]:
+def formed(name: str, folder: Path, voters: int, module: str = REAL_LEASE, ledger: str = EMBEDDED) -> Iterator[Lan]:
     """A network with a formed cluster of `voters` machines, which is removed when the block ends."""
-    lan = Lan(name, folder, voters, module)
+    lan = Lan(name, folder, voters, module, ledger)
     try:
         lan.start()
         lan.wait_until_whole(voters)

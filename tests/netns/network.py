@@ -84,6 +84,10 @@ class Network:
         """The name of a machine's network namespace."""
         return f"{self._prefix}-{machine}"
 
+    def inside(self, machine: str) -> tuple[str, ...]:
+        """The prefix for a command that runs on a machine, and dies with the test process."""
+        return "ip", "netns", "exec", self.namespace(machine), "setpriv", "--pdeathsig", "KILL"
+
     def start(self) -> None:
         """Create an empty switch, after removing what killed tests left behind."""
         sweep()

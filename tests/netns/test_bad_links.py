@@ -29,9 +29,9 @@ LATE_MS_MAX = 1000
 
 
 @pytest.fixture
-def trio(networks_work: None, tmp_path: Path) -> Iterator[Lan]:
+def trio(networks_work: None, tmp_path: Path, ledger: str) -> Iterator[Lan]:
     """Not the shared cluster: after these faults the voters wait longer for a silent leader."""
-    with formed("bad", tmp_path, 3) as lan:
+    with formed("bad", tmp_path, 3, ledger=ledger) as lan:
         yield lan
 
 
@@ -57,7 +57,7 @@ def flapping(lan: Lan, ticks: Everywhere, stalls: Stalls, seconds: float) -> Non
     no election, and what it asks for when it is back is refused."""
     before, leader = lan.term(), lan.leader()
     rest = lan.others(leader)
-    ways = between([leader.name], [one.name for one in rest])
+    ways = between([leader.name], lan.majority_side(rest))
     ticks.away(leader)
     for _ in range(round(seconds / (2 * FLAP_SECONDS))):
         lan.network.cut(ways)

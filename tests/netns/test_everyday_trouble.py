@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.ledgers import selected_ledger
 from tests.netns.everywhere import Everywhere, every_second
 from tests.netns.machines import NOTICED_SECONDS, Lan, Machine, formed
 from tests.shared_cluster import SharedCluster
@@ -27,14 +28,15 @@ ASLEEP_SECONDS = 12.0
 def shared(
     networks_work: None, request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[SharedCluster[Lan]]:
+    ledger = selected_ledger(request.config)
     with SharedCluster(
-        request.session, lambda: formed("five", tmp_path_factory.mktemp("five"), VOTERS, "tests.soon_raised")
+        request.session, lambda: formed("five", tmp_path_factory.mktemp("five"), VOTERS, "tests.soon_raised", ledger)
     ) as made:
         yield made
 
 
 @pytest.fixture
-def five(shared: SharedCluster[Lan]) -> Lan:
+def five(shared: SharedCluster[Lan], ledger: str) -> Lan:
     """Five voters, whose machines catch up on the ticks that they miss."""
     return shared.get()
 
@@ -73,6 +75,7 @@ def test_a_laptop_sleeps(five: Lan, ticks: Everywhere) -> None:
     ticks.check()
 
 
+@pytest.mark.embedded_only(reason="the setting names a fixed address in the old network")
 def test_a_new_router_gives_new_addresses(five: Lan, ticks: Everywhere) -> None:
     """All machines lose their addresses and get others."""
     ticks.away(*five.machines)

@@ -25,9 +25,9 @@ MINORITIES = ("ab", "cd", "ea", "bc", "de")
 
 
 @pytest.fixture
-def five(networks_work: None, tmp_path: Path) -> Iterator[Lan]:
+def five(networks_work: None, tmp_path: Path, ledger: str) -> Iterator[Lan]:
     """Five voters."""
-    with formed("five", tmp_path, 5) as lan:
+    with formed("five", tmp_path, 5, ledger=ledger) as lan:
         yield lan
 
 
@@ -43,7 +43,7 @@ def splits(lan: Lan, ticks: Everywhere, stalls: Stalls, count: int) -> None:
         before, leader = lan.term(), lan.leader()
         ticks.away(*few)
         began = int(time.time()) + 1
-        lan.network.cut(between([one.name for one in few], [one.name for one in many]))
+        lan.network.cut(between([one.name for one in few], lan.majority_side(many)))
         wait_for(lambda: lan.leader(many) in many, "a leader of the majority")  # noqa: B023 - called at once
         if leader in few:
             body = {"name": "nowhere", "schedule": "@manually", "command": "true"}

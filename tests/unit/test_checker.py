@@ -45,6 +45,16 @@ def test_a_tick_without_a_record_is_missing() -> None:
     assert line(ONE, [], []).startswith("missing 1 doubled 0")
 
 
+@pytest.mark.parametrize(
+    ("status", "reason", "missing"),
+    [("skipped", "missed: nobody could run it in time", 0), ("skipped", "agent down", 1), ("lost", "", 1)],
+)
+def test_an_unavailable_ledger_excuses_only_missed_ticks(status: str, reason: str, missing: int) -> None:
+    told = [*records("a")[:2], Record("j", TICKS[2], "a", 1, status, reason)]
+    found = check(ONE, starts("a")[:2], told, [Down("a", TICKS[2], UNTIL, only_missed=True)], UNTIL)
+    assert (len(found.missing), len(found.excused)) == (missing, 1 - missing)
+
+
 def test_a_tick_that_ran_without_a_record_is_a_fault() -> None:
     """Even if the job did run."""
     assert line(ONE, starts("a"), records("a")[1:]) == "missing 1 doubled 1 late>200ms 0"

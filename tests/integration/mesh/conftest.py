@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.mesh.real_cluster import RealCluster, Watch, three_voters
+from tests.ledgers import selected_ledger
 from tests.shared_cluster import SharedCluster
 
 
@@ -15,16 +16,23 @@ from tests.shared_cluster import SharedCluster
 def shared(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[SharedCluster[RealCluster]]:
-    with SharedCluster(request.session, lambda: three_voters(tmp_path_factory.mktemp("mesh"))) as made:
+    ledger = selected_ledger(request.config)
+    with SharedCluster(request.session, lambda: three_voters(tmp_path_factory.mktemp("mesh"), ledger=ledger)) as made:
         yield made
 
 
 @pytest.fixture
-def cluster(shared: SharedCluster[RealCluster]) -> RealCluster:
-    """Three healthy voters."""
-    real = shared.get()
-    real.heal()
-    return real
+def cluster(
+    shared: SharedCluster[RealCluster], ledger: str, request: pytest.FixtureRequest, tmp_path: Path
+) -> Iterator[RealCluster]:
+    """Three healthy voters. The few tests on the other ledger get their own, so that no idle etcd slows the rest."""
+    if ledger == selected_ledger(request.config):
+        real = shared.get()
+        real.heal()
+        yield real
+    else:
+        with three_voters(tmp_path / ledger, ledger=ledger) as real:
+            yield real
 
 
 @pytest.fixture

@@ -15,7 +15,9 @@ from typing import Any
 
 from meshcron.net.keys import SECRET_BYTES, ClusterKey
 from tests.checker import COMMAND, SECOND_US, Down, Findings, Job, Stalled, checked, never_stalled, now_us
+from tests.etcd import Etcd
 from tests.integration.agent.real_agent import RealAgent, environment, wait_for
+from tests.ledgers import EMBEDDED, ETCD
 
 SHORT_TIMERS = "tests.short_timers"
 
@@ -27,6 +29,8 @@ HEAL_SECONDS = 40.0
 HORIZON_US = 3 * SECOND_US
 """How far ahead ticks are decided (`--horizon`)."""
 
+ETCD_MEMBERS = 3
+
 RUNS_MAX = 100_000
 """The length of a job's history: enough for all runs that a test can start in an hour."""
 
@@ -34,8 +38,10 @@ RUNS_MAX = 100_000
 class MeshAgent(RealAgent):
     """An agent of a cluster. It finds the others by mDNS on the loopback interface only."""
 
-    def __init__(self, folder: Path, key_file: Path, *flags: str) -> None:
+    def __init__(self, folder: Path, key_file: Path, *flags: str, etcd: Etcd | None = None) -> None:
+        """With `etcd`, the agent gets the `ledger` setting unless it is a worker."""
         super().__init__(folder, *flags)
+        self.etcd = etcd
         self._key_file = key_file
         self.name = folder.name
         self.module = SHORT_TIMERS
@@ -46,6 +52,7 @@ class MeshAgent(RealAgent):
         words = ["--name", self.name, "--data-dir", str(self.folder), "--key-file", str(self._key_file)]
         words += ["--bind", "127.0.0.1", "--mdns-interface", "127.0.0.1", "--http", "127.0.0.1:0"]
         words += ["--gate-port", "0", "--mesh-port", "0", "--pub-port", "0", *self.flags, *flags]
+        words += self.ledger_flags
         with self._log.open("ab") as log:
             self.process = subprocess.Popen(
                 [sys.executable, "-m", self.module, "up", *words],
@@ -80,6 +87,10 @@ class MeshAgent(RealAgent):
         return "never" not in self.flags
 
     @property
+    def ledger_flags(self) -> list[str]:
+        return ["--ledger", self.etcd.url()] if self.etcd and self.is_replica else []
+
+    @property
     def members(self) -> list[dict[str, Any]]:
         """The members, as this agent reports them."""
         found: list[dict[str, Any]] = self.call("GET", "/v1/members")
@@ -104,9 +115,21 @@ class MeshAgent(RealAgent):
 class RealCluster:
     """Agents that share a cluster key."""
 
-    def __init__(self, folder: Path, names: Sequence[str], key: ClusterKey | None = None) -> None:
-        """Each agent's folder has its name; the last one has role=db, the others role=web."""
+    def __init__(
+        self,
+        folder: Path,
+        names: Sequence[str],
+        key: ClusterKey | None = None,
+        *,
+        ledger: str = EMBEDDED,
+        etcd_quota_bytes: int = 0,
+    ) -> None:
+        """Each agent's folder has its name; the last one has role=db, the others role=web. On the etcd ledger, an etcd
+        runs from now until `close`."""
         folder.mkdir(exist_ok=True)
+        self.etcd: Etcd | None = None
+        if ledger == ETCD:
+            self.etcd = Etcd(folder / "etcd", ETCD_MEMBERS, quota_bytes=etcd_quota_bytes).__enter__()
         self.folder = folder
         self.voters = 3
         """The number of voters to wait for, as last given to `start` or `heal`."""
@@ -116,7 +139,7 @@ class RealCluster:
         self.key_file.write_text(self.key.text + "\n")
         roles = ["web"] * (len(names) - 1) + ["db"]
         self.agents = [
-            MeshAgent(folder / name, self.key_file, "--tag", f"role={role}")
+            MeshAgent(folder / name, self.key_file, "--tag", f"role={role}", etcd=self.etcd)
             for name, role in zip(names, roles, strict=True)
         ]
 
@@ -178,17 +201,21 @@ class RealCluster:
         return [agent for agent in self.agents if agent is not leader]
 
     def close(self) -> None:
-        """Kill all agents, including paused ones."""
+        """Kill all agents, including paused ones, and etcd."""
         for agent in self.agents:
             if agent.process is not None and agent.running:
                 agent.resume()
                 agent.kill()
+        if self.etcd:
+            self.etcd.kill()
 
 
 @contextmanager
-def three_voters(folder: Path, *flags: str, module: str = SHORT_TIMERS) -> Iterator[RealCluster]:
+def three_voters(
+    folder: Path, *flags: str, module: str = SHORT_TIMERS, ledger: str = EMBEDDED, etcd_quota_bytes: int = 0
+) -> Iterator[RealCluster]:
     """A formed cluster of `one`, `two` and `three`, which is killed when the block ends."""
-    cluster = RealCluster(folder, ["one", "two", "three"])
+    cluster = RealCluster(folder, ["one", "two", "three"], ledger=ledger, etcd_quota_bytes=etcd_quota_bytes)
     for agent in cluster.agents:
         agent.flags += flags
         agent.module = module
@@ -209,14 +236,20 @@ class Watch:
     """Two jobs under the checker, each with a tick a second and overlap allowed: `everywhere` on all agents, `single`
     on one that has role=web."""
 
-    def __init__(self, cluster: RealCluster, label: str, *, everywhere: bool = True, then: str = "") -> None:
-        """`then` is shell code that each run executes after it has written down its start."""
+    def __init__(
+        self, cluster: RealCluster, label: str, *, everywhere: bool = True, on_last: bool = False, then: str = ""
+    ) -> None:
+        """`on_last` adds a job on the last agent, which has role=db. `then` is shell code that each run executes after
+        it has written down its start."""
         self._cluster = cluster
         self._then = then
-        self._file = cluster.folder / f"starts-{label}"
-        self._jobs = [Job(f"single-{label}", 1)]
+        self.file = cluster.folder / f"starts-{label}"
+        self._tags = {Job(f"single-{label}", 1): {"role": "web:1"}}
         if everywhere:
-            self._jobs.append(Job(f"everywhere-{label}", frozenset(cluster.names)))
+            self._tags[Job(f"everywhere-{label}", frozenset(cluster.names))] = {}
+        if on_last:
+            self._tags[Job(f"last-{label}", frozenset(cluster.names[-1:]))] = {"role": "db"}
+        self._jobs = list(self._tags)
         self._read = 0
         self._ticks: defaultdict[str, set[str]] = defaultdict(set)
         self._down: list[Down] = []
@@ -224,13 +257,13 @@ class Watch:
 
     def begin(self) -> None:
         """Add the jobs, and wait until both run."""
-        self._file.touch()
+        self.file.touch()
         for job in self._jobs:
             self._cluster.leader.add(
                 job.name,
-                COMMAND.format(file=self._file) + self._then,
+                COMMAND.format(file=self.file) + self._then,
                 "* * * * * *",
-                tags={"role": "web:1"} if job.targets == 1 else {},
+                tags=self._tags[job],
                 concurrency="allow",
                 history={"runs": RUNS_MAX, "days": 1},
             )
@@ -243,7 +276,7 @@ class Watch:
 
     def _count(self, job: Job) -> int:
         """Count the ticks that have started on any agent. Reads only new lines, because it is polled."""
-        with self._file.open("rb") as starts:
+        with self.file.open("rb") as starts:
             starts.seek(self._read)
             for line in starts:
                 if not line.endswith(b"\n"):
@@ -273,6 +306,13 @@ class Watch:
         yield
         self._down.append(Down("", from_us, now_us()))
 
+    @contextmanager
+    def without_etcd(self) -> Iterator[None]:
+        """Excuse the ticks of this block on all agents, but only if they are recorded as missed."""
+        from_us = now_us()
+        yield
+        self._down += [Down(name, from_us, now_us(), only_missed=True) for name in ("", *self._cluster.names)]
+
     def end(self, stalled: Stalled = never_stalled) -> Findings:
         """Check that no tick is missing or doubled. All log holders must report the same finished executions. Workers
         are left out, because their tokens see no jobs. Only a timed test may bound the lateness in the result."""
@@ -280,7 +320,7 @@ class Watch:
         for name in [*self._away]:
             self.back(self._cluster[name])
         self.wait_for_more(HORIZON_US // SECOND_US if self._down else 2)
-        found = checked(self._jobs, self._file, self._cluster.leader.executions, self._down, stalled=stalled)
+        found = checked(self._jobs, self.file, self._cluster.leader.executions, self._down, stalled=stalled)
         print(found.line)
         assert found.clean, found.story()
         self._same_story_everywhere(int(time.time()) - HORIZON_US // SECOND_US)

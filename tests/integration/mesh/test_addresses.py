@@ -17,9 +17,9 @@ NEW_LEADER_SECONDS = 0.6
 
 
 @pytest.fixture
-def own(folder: Path) -> Iterator[RealCluster]:
+def own(folder: Path, ledger: str) -> Iterator[RealCluster]:
     """Three agents that do not run yet."""
-    real = RealCluster(folder, ["one", "two", "three"])
+    real = RealCluster(folder, ["one", "two", "three"], ledger=ledger)
     try:
         yield real
     finally:

@@ -351,11 +351,11 @@ def wrong_notices(hook, runs):
 
 
 @pytest.mark.slow
-def test_all_interfaces_agree_on_the_results(tmp_path):
+def test_all_interfaces_agree_on_the_results(tmp_path, ledger):
     """After each round of runs another agent is asked, so leader and followers are both covered."""
     rng, runs, wrong = random.Random(SEED), [], []
     jobs = [f"job{number:02}" for number in range(JOBS)]
-    with Hook() as hook, three_voters(tmp_path, "--notify-local", "127.0.0.1") as cluster:
+    with Hook() as hook, three_voters(tmp_path, "--notify-local", "127.0.0.1", ledger=ledger) as cluster:
         leader = cluster.leader
         for job in jobs:
             add_job(leader, hook, job)

@@ -23,9 +23,9 @@ AWAY_SECONDS = 20
 
 
 @pytest.fixture
-def office(folder: Path) -> Iterator[RealCluster]:
+def office(folder: Path, ledger: str) -> Iterator[RealCluster]:
     """Three servers and a laptop, which have run this version for a while."""
-    real = RealCluster(folder, ["one", "two", "three", "laptop"])
+    real = RealCluster(folder, ["one", "two", "three", "laptop"], ledger=ledger)
     real["laptop"].flags += ("--voter", "never")
     for agent in real.agents:
         agent.module = "tests.soon_raised"

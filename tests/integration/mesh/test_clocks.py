@@ -50,9 +50,9 @@ class Clocks:
 
 
 @pytest.fixture
-def cluster(folder: Path) -> Iterator[RealCluster]:
+def cluster(folder: Path, ledger: str) -> Iterator[RealCluster]:
     """Three agents, which do not run yet."""
-    real = RealCluster(folder, ["one", "two", "three"])
+    real = RealCluster(folder, ["one", "two", "three"], ledger=ledger)
     yield real
     real.close()
 

@@ -239,12 +239,12 @@ def until_it_ends(agent: MeshAgent, leader: MeshAgent) -> None:
 
 @pytest.mark.slow
 @pytest.mark.skipif(os.geteuid() != 0, reason="mounting a tmpfs needs root")
-def test_22_a_full_disk(folder: Path) -> None:
+def test_22_a_full_disk(folder: Path, ledger: str) -> None:
     """A follower with a full disk gives its reserve back, then acknowledges nothing more and ends. A leader with a full
     disk ends, and another agent leads. Each comes back once there is room, and every tick has its record."""
     names = ["one", "two", "three"]
     with small_disks([folder / name for name in names]) as disks:
-        cluster = RealCluster(folder, names)
+        cluster = RealCluster(folder, names, ledger=ledger)
         try:
             cluster.start(voters=3)
             watch = Watch(cluster, "full")

@@ -20,12 +20,12 @@ PASSING = shutil.ignore_patterns("agent.json", "lock", "executions", "*.new")
 """A copy leaves out the files of the running agent, because they may vanish while they are copied."""
 
 
-def pair_story(folder: Path, rounds: int) -> None:
+def pair_story(folder: Path, rounds: int, ledger: str) -> None:
     """Two fresh nodes of one key start in the same instant: one cluster, each time. Jobs added at once run on both, and
     each tick has its one start and record."""
     folder.mkdir()
     for number in range(rounds):
-        pair = RealCluster(folder / str(number), ["left", "right"])
+        pair = RealCluster(folder / str(number), ["left", "right"], ledger=ledger)
         try:
             for agent in pair.agents:
                 agent.spawn()
@@ -44,15 +44,15 @@ def pair_story(folder: Path, rounds: int) -> None:
 
 
 @pytest.mark.slow
-def test_20_two_fresh_nodes_in_the_same_instant(folder: Path) -> None:
+def test_20_two_fresh_nodes_in_the_same_instant(folder: Path, ledger: str) -> None:
     """A short dose."""
-    pair_story(folder, 3)
+    pair_story(folder, 3, ledger)
 
 
 @pytest.mark.named
-def test_20_two_fresh_nodes_in_the_same_instant_a_hundred_times(folder: Path) -> None:
+def test_20_two_fresh_nodes_in_the_same_instant_a_hundred_times(folder: Path, ledger: str) -> None:
     """The full dose."""
-    pair_story(folder, 100)
+    pair_story(folder, 100, ledger)
 
 
 @pytest.mark.slow
@@ -128,7 +128,7 @@ def test_a_copy_that_no_check_at_its_start_can_tell(cluster: RealCluster, tmp_pa
     original = cluster.followers[0]
     watch = Watch(cluster, "twin", everywhere=False)
     watch.begin()
-    copy = MeshAgent(tmp_path / "copy", cluster.key_file)
+    copy = MeshAgent(tmp_path / "copy", cluster.key_file, etcd=cluster.etcd)
     copy_while_paused(original, copy.folder)
     believe(copy.folder)
     copy.name = original.name
@@ -156,9 +156,9 @@ def test_a_copy_of_a_data_directory(cluster: RealCluster, tmp_path: Path) -> Non
     it is one more member. No tick is disturbed."""
     watch = Watch(cluster, "copied", everywhere=False)  # a fourth member is a target of the other job
     watch.begin()
-    copy = MeshAgent(tmp_path / "copy", cluster.key_file)
+    copy = MeshAgent(tmp_path / "copy", cluster.key_file, etcd=cluster.etcd)
     copy_while_paused(cluster.followers[0], copy.folder)
-    assert "--adopt-data-dir" in refusal(copy.folder, "--key-file", cluster.key_file)
+    assert "--adopt-data-dir" in refusal(copy.folder, "--key-file", cluster.key_file, *copy.ledger_flags)
     try:
         copy.start("--adopt-data-dir")
         wait_for(lambda: len(cluster.leader.members) == 4, "a fourth member")

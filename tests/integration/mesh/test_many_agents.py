@@ -38,11 +38,11 @@ def idle_share(agents: list[MeshAgent]) -> float:
     return (cpu_seconds(agents) - before) / IDLE_SECONDS / len(agents)
 
 
-def many_story(folder: Path, count: int, seconds: int, stalls: Stalls) -> None:
+def many_story(folder: Path, count: int, seconds: int, stalls: Stalls, ledger: str) -> None:
     """All are members in time; a job on all of them each second, and one on any; the leader stays; nothing is missing
     or doubled."""
     names = [f"agent-{number:02}" for number in range(1, count + 1)]
-    cluster = RealCluster(folder, names)
+    cluster = RealCluster(folder, names, ledger=ledger)
     for agent in cluster.agents[VOTERS:]:
         agent.flags = (*agent.flags, "--voter", "never")
     for agent in cluster.agents:
@@ -71,17 +71,17 @@ def many_story(folder: Path, count: int, seconds: int, stalls: Stalls) -> None:
         cluster.close()
 
 
-def test_fifteen_agents(folder: Path, stalls: Stalls) -> None:
+def test_fifteen_agents(folder: Path, stalls: Stalls, ledger: str) -> None:
     """More than eight members, so that a worker hears only its neighbours in the ring and the voters."""
-    many_story(folder, 15, 10, stalls)
+    many_story(folder, 15, 10, stalls, ledger)
 
 
 @pytest.mark.named
-def test_thirty_agents_for_a_minute(folder: Path, stalls: Stalls) -> None:
-    many_story(folder, 30, 60, stalls)
+def test_thirty_agents_for_a_minute(folder: Path, stalls: Stalls, ledger: str) -> None:
+    many_story(folder, 30, 60, stalls, ledger)
 
 
 @pytest.mark.named
-def test_fifty_agents_for_five_minutes(folder: Path, stalls: Stalls) -> None:
+def test_fifty_agents_for_five_minutes(folder: Path, stalls: Stalls, ledger: str) -> None:
     """The full dose; MESHCRON_SOAK_SECONDS makes it longer."""
-    many_story(folder, 50, int(os.environ.get("MESHCRON_SOAK_SECONDS", "300")), stalls)
+    many_story(folder, 50, int(os.environ.get("MESHCRON_SOAK_SECONDS", "300")), stalls, ledger)

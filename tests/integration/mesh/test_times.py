@@ -27,9 +27,9 @@ JOB = {"schedule": "@manually", "command": "true"}
 
 
 @pytest.fixture
-def cluster(folder: Path) -> Iterator[RealCluster]:
+def cluster(folder: Path, ledger: str) -> Iterator[RealCluster]:
     """A new cluster for each test, because the voters adapt their timeouts to earlier faults."""
-    with three_voters(folder, module="tests.real_lease") as real:
+    with three_voters(folder, module="tests.real_lease", ledger=ledger) as real:
         yield real
 
 
