@@ -1,0 +1,82 @@
+"""The entries with which a new leader records its ledger and admits itself, and what the catalog makes of them."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from meshcron.core.catalog.catalog import Catalog
+from meshcron.core.catalog.members import EXPIRED_MAX
+from meshcron.core.catalog.state.state import State
+from meshcron.core.leader.first_entries import ledger_entries, self_admission
+from meshcron.core.ledger.interface import Committed
+from meshcron.core.settings import Settings
+from meshcron.domain.model import Member
+from meshcron.formats import entries
+from meshcron.formats.protocol import PROTOCOL, PROTOCOL_SCHEMA
+from tests.unit.core.disk import CLUSTER, TOKEN, Disk
+
+ON_ETCD = Settings(
+    node_id="new",
+    name="a",
+    incarnation=1,
+    tags={},
+    facts={},
+    slots=1,
+    horizon_us=1,
+    cluster=CLUSTER,
+    tokens=(),
+    local_token=TOKEN,
+    ledger="etcd",
+)
+EMBEDDED = replace(ON_ETCD, ledger="embedded")
+A, B = Member(node_id="old-a", name="a", number=1), Member(node_id="old-b", name="b", number=2)
+FORMED = entries.Formed(CLUSTER, A, (replace(TOKEN, node_id=A.node_id),))
+
+
+def state_after(*log: entries.Entry) -> State:
+    """Apply entries, none of which may fail, and load the state from the resulting rows."""
+    disk, catalog = Disk(), Catalog(State())
+    for index, entry in enumerate(log, 1):
+        applied, rows = catalog.apply(Committed(index, 1, 0, entry))
+        assert not isinstance(applied.outcome, Exception), entry
+        disk.write(tuple(rows))
+    return State.load(disk.load())
+
+
+def test_the_ledger_is_recorded_only_when_it_changes() -> None:
+    """A cluster on etcd counts as in use, and cannot be read by agents that know nothing of ledgers."""
+    assert ledger_entries(EMBEDDED, State(), []) == []
+    first = ledger_entries(ON_ETCD, State(), [])
+    assert first == [entries.ProtocolVersion(PROTOCOL), entries.LedgerSet("etcd")]
+    assert PROTOCOL_SCHEMA.needs(first[1]) == 4
+    assert ledger_entries(ON_ETCD, State(), first) == []
+    state = state_after(*first, FORMED)
+    assert (state.ledger, state.unused) == ("etcd", False)
+    assert ledger_entries(ON_ETCD, state, []) == []
+    back = ledger_entries(EMBEDDED, state, [])
+    assert state_after(*first, FORMED, *back).ledger == "embedded"
+
+
+@pytest.mark.parametrize(
+    ("name", "others"), [("a", [("b", "old-b")]), ("b", [("a", "old-a")]), ("c", [("a", "old-a"), ("b", "old-b")])]
+)
+def test_a_new_leader_becomes_the_only_voter_and_replaces_its_namesake(name: str, others: list[object]) -> None:
+    """`a` was a voter, and `b` was not. The leader gets a local token, and the machine keeps its assigned tags."""
+    log = FORMED, entries.MemberPut(B), entries.TagsAssigned(A.node_id, {"disk": "big"})
+    ourselves = Member(node_id="new", name=name, number=1)
+    state = state_after(*log, *self_admission(ourselves, ON_ETCD, state_after(*log), 1))
+    assert state.member_of("new") == replace(ourselves, number=3, voter=True)
+    assert [(one.name, one.node_id) for one in state.members.values() if not one.voter] == others
+    assert {one.node_id for one in state.token_map.values()} == {"new"} | ({A.node_id} if name != "a" else set())
+    assert state.assigned == {"a": {"disk": "big"}}
+
+
+def test_only_the_last_expired_members_are_remembered() -> None:
+    log: list[entries.Entry] = [FORMED]
+    for number in range(2, EXPIRED_MAX + 3):
+        member = Member(node_id=str(number), name="container", number=number)
+        expiry = entries.MemberPut(replace(member, leaving=True), expired=True)
+        log += [entries.MemberPut(member), expiry, entries.MemberRemove(number, 1)]
+    assert state_after(*log).expired == tuple(map(str, range(3, EXPIRED_MAX + 3)))
+    assert PROTOCOL_SCHEMA.needs(log[-2]) == 4
