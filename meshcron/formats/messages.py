@@ -338,6 +338,8 @@ class Redeem(Struct, frozen=True, tag="redeem"):
     public_key: str
     """The machine's node key (Z85)."""
     protocol: int
+    ledger: LedgerKind | None = None
+    """The ledger that the machine is configured for; None for a worker, which can join a cluster on any ledger."""
 
 
 class Pending(Struct, frozen=True, tag="pending"):

@@ -23,6 +23,10 @@ from meshcron.formats.messages import Heartbeat
 PAUSE_US = 5 * SECOND_US
 """A longer gap between two checks means that this agent was suspended. The leaderless time is then measured again."""
 
+ON_ETCD = (
+    "The cluster runs on etcd, where any one machine can lead. Check etcd first: `meshcron status` shows the error."
+)
+
 
 class OutageDelivery(Struct):
     """The delivery state of the `no_quorum` message to one receiver."""
@@ -103,6 +107,8 @@ class NoQuorum:
         notice = Notice(
             occasion="no_quorum", job="", agent=self._settings.name, at_wall_us=since_wall_us, offline=offline
         )
+        if self._settings.ledger == "etcd":
+            notice = replace(notice, reason=ON_ETCD)
         identity = f"{self._settings.node_id}|{receiver}|{now.wall_us}"
         id_ = hashlib.sha256(identity.encode()).hexdigest()[:32]
         notices = (with_jobs(notice, active_jobs(self._state)),)

@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable
 import structlog
 
 from meshcron.core.agent import Agent
+from meshcron.core.joining.ledgers import mismatch
 from meshcron.core.members.places import hosts_of
 from meshcron.domain.commands import Command, UseInvitation
 from meshcron.domain.invitations import Invitation, Use, id_of, invitation_of
@@ -83,7 +84,7 @@ class Issuer:
         return found if found and (found.credential, found.fingerprint) == (wanted, self._key().fingerprint) else None
 
     def _invalid(self, request: Redeem) -> str:
-        """Return an error message if the request's machine name, key or protocol version is unacceptable, otherwise "".
+        """Return an error message if the request's name, key, protocol version or ledger is unacceptable, otherwise "".
 
         Such a request does not use up the invitation.
         """
@@ -95,6 +96,8 @@ class Issuer:
             return "the machine's name or key is not valid"
         if request.protocol < (protocol := self._agent.state.protocol):
             return f"the cluster speaks protocol {protocol}, this machine only {request.protocol}; upgrade meshcron"
+        if request.ledger not in (None, self._agent.state.ledger):
+            return mismatch(self._agent.state.ledger)
         return ""
 
     def _sealed_key(self, request: Redeem) -> str:

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from meshcron.config import Config
+from meshcron.domain.model import LedgerKind
 from meshcron.errors import StartRefused
 from meshcron.formats.invitation_code import InvitationCode
 from meshcron.formats.messages import Redeem
@@ -124,7 +125,8 @@ def _redeem(config: Config, code: InvitationCode, identity: Identity) -> tuple[C
 
     The request can be repeated, because the identity is already on disk.
     """
-    redemption = Redemption.of(code, Redeem(config.name, identity.public_key, PROTOCOL))
+    ledger: LedgerKind | None = "etcd" if config.ledger else None if config.voter == "never" else "embedded"
+    redemption = Redemption.of(code, Redeem(config.name, identity.public_key, PROTOCOL, ledger))
     granted = asyncio.run(redemption.run(code.gates))
     try:
         key = parse_key(open_sealed(raw_key(identity.secret_key), granted.sealed_key))

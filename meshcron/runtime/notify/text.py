@@ -246,6 +246,8 @@ def _machine_lines(notice: Notice, zone: tzinfo) -> Iterator[str]:
             if offline
             else f"{sender} can reach all machines, but none can become the leader."
         )
+        if notice.reason:
+            yield notice.reason
         yield f"No new runs start, unless only {sender} is cut off from the others."
     more = notice.job_count - len(notice.jobs)
     yield f"Affected jobs: {one_line(', '.join(notice.jobs)) or 'none'}{f' and {more} more' if more else ''}"

@@ -135,6 +135,7 @@ def test_a_refused_request_is_no_use(inviter: RealAgent) -> None:
         replace(good, public_key="\u20ac" * 40): "not valid",
         replace(good, public_key="short"): "not valid",
         replace(good, protocol=3): "upgrade meshcron",
+        replace(good, ledger="etcd"): "remove its `ledger` setting",
     }
     for request, reason in refusals.items():
         with pytest.raises(StartRefused, match=reason):
