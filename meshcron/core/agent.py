@@ -21,8 +21,9 @@ from meshcron.core.joining.handshake import Handshake
 from meshcron.core.joining.merging import Merging
 from meshcron.core.leader.calls import WriteRequest
 from meshcron.core.leader.leadership import Leadership
-from meshcron.core.ledger.interface import Committed
-from meshcron.core.ledger.ledger import LedgerMessage, RaftLedger
+from meshcron.core.ledger.factory import create_ledger
+from meshcron.core.ledger.interface import Committed, LedgerMessage
+from meshcron.core.ledger_host import AgentHost
 from meshcron.core.members.descriptions import Descriptions
 from meshcron.core.members.members import KnownMembers
 from meshcron.core.members.outages import Outages
@@ -69,16 +70,8 @@ class Agent:
         self.ring = Ring(settings.node_id, settings.timing)
         self.runner = Runner(settings.node_id, settings.name, settings.incarnation, settings.slots, loaded, self.clock)
         self.runner.start_id = settings.start_id
-        self.ledger = RaftLedger(
-            settings.node_id,
-            settings.timing,
-            loaded,
-            self.state.applied,
-            priority_of=self._priority_of,
-            mark_cluster_us=lambda: self.runner.fencing.mark_cluster_us,
-            protocol_schema=settings.protocol_schema,
-            protocol=lambda: self.state.protocol,
-        )
+        host = AgentHost()
+        self.ledger = create_ledger(settings, loaded, self.state.applied, host)
         self._catalog = Catalog(self.state)
         self._audit = AuditLog(loaded.meta)
         self._erasure = Erasure(self.state, self.ledger.erase, loaded.log, settings.protocol_schema)
@@ -105,6 +98,7 @@ class Agent:
         self._heartbeats = Heartbeats(self.shared, self.leadership, self.digest)
         self._merging = Merging(self.shared, self.leadership)
         self._handshake = Handshake(self.shared, self.leadership, self._merging)
+        host.attach(self.shared, self._handshake, self._merging)
         self._no_quorum = NoQuorum(self.shared, self.leadership)
         self._cluster_log = ClusterLog(self.shared)
         self._watched_boot_us = 0
@@ -207,10 +201,6 @@ class Agent:
         later."""
         return self._handshake.answer(hello, now)
 
-    def _priority_of(self, node_id: str) -> int:
-        member = self.state.member_of(node_id)
-        return member.priority if member else self._settings.priority
-
     # Event handling
 
     def start(self, now: Instant) -> list[Effect]:
@@ -300,6 +290,8 @@ class Agent:
                 self.ledger.persisted(event.n, turn.now.boot_us)
             case _ if isinstance(event, OF_PROCESSES):
                 self.runner.process(event, turn)
+            case _ if isinstance(event, events.EtcdResponse):
+                self.ledger.responded(event, turn)
             case events.HigherGeneration():
                 if self.can_vote(event.sender):
                     self._merging.outlived(event.generation, turn)
@@ -449,13 +441,20 @@ class Agent:
         turn.after_writes(StartOver(why))
 
     def _snapshot_arrived(self, event: events.SnapshotArrived, turn: Turn) -> None:
-        """Install a snapshot from the leader, whose log no longer contains the entries that this agent needs."""
+        """Install a snapshot from the leader or from etcd, whose log no longer has the entries needed here."""
+        if not event.sender:
+            if self.ledger.downloaded(event, turn):
+                self._install(event, turn)
+            return
         if event.leader_term < self.ledger.term or event.index <= self.ledger.commit_index:
             return
         if not self.can_vote(event.sender):
             return
         if self.ledger.holds(event.index, event.term):
             return  # keep the log: later entries may already be acknowledged and counted (Raft, section 7)
+        self._install(event, turn)
+
+    def _install(self, event: events.SnapshotArrived, turn: Turn) -> None:
         self._settings.protocol_schema.refuse_newer(protocol_of(event.catalog.meta))
         self.state.take(event.catalog)
         self.digest.load(event.catalog.meta, self.state.applied[0])

@@ -130,7 +130,7 @@ class Heartbeats:
             profile=self._known.profile(),
             fence=self._fence(),
             leader=leader,
-            cluster_us=self._clock.cluster_us(turn.now) if leads else 0,
+            cluster_us=self._clock.cluster_us(turn.now) if leads else self._mark_cluster_us(),
             wall_us=turn.now.wall_us,
             running=self._runner.running,
             applied_index=self._state.applied[0],
@@ -149,6 +149,10 @@ class Heartbeats:
         turn.at_once(Publish(HEARTBEATS, beat))
         if leads:
             self._broadcast_addresses(turn)
+
+    def _mark_cluster_us(self) -> int:
+        """Return the cluster time that a new leader must not start below. On etcd there are no votes to carry it."""
+        return self._fencing.mark_cluster_us if self._settings.ledger == "etcd" else 0
 
     def _broadcast_addresses(self, turn: Turn) -> None:
         """On the leader, broadcast the member list whenever the membership or an address has changed."""
@@ -170,6 +174,10 @@ class Heartbeats:
         if beat.profile.node_id != sender or not self._ring.heartbeat(beat, turn.now.boot_us):
             return
         self._known.learn(beat.profile)
+        if self._known.can_vote(sender):
+            self._ledger.heartbeat(beat, turn)
+            if not self._ledger.leads:
+                self._leadership.end(turn)
         if self._known.is_replica:
             self._descriptions.heard(beat.profile, turn)
             if beat.outage is not None and self._known.can_vote(sender):

@@ -7,6 +7,15 @@ from __future__ import annotations
 
 from msgspec import Struct
 
+RESTORED = "restored"
+"""The reason for a closed head when etcd has lost committed entries: it was restored from a backup, or emptied."""
+
+MOVED = "moved"
+"""The reason for a closed head when the cluster has moved to the embedded log."""
+
+RECOVERING = "recovering"
+"""The reason for a closed head while a recovering agent writes its data to etcd."""
+
 
 class StoredSnapshot(Struct, frozen=True, kw_only=True):
     """A snapshot of the replicated state in etcd. Its chunks have the keys `snapshot/<name>/<number>`."""
@@ -38,7 +47,7 @@ class Head(Struct, frozen=True, kw_only=True):
     log_bytes: int = 0
     """The size of the entries that were written since the current snapshot."""
     closed: str = ""
-    """Why no agent may lead on this log until the cluster is recovered; "" = the log is open."""
+    """Why no agent may lead on this log until the cluster is recovered: RESTORED, MOVED or RECOVERING. "" = open."""
 
 
 class LeaderRecord(Struct, frozen=True, kw_only=True):

@@ -37,7 +37,8 @@ import pytest
 
 from meshcron.core import effects
 from meshcron.core.ledger import replication
-from meshcron.core.ledger.ledger import LedgerMessage, RaftLedger
+from meshcron.core.ledger.interface import LedgerMessage
+from meshcron.core.ledger.ledger import RaftLedger
 from meshcron.core.timing import LAN, MS
 from meshcron.core.turn import Turn
 from meshcron.domain.model import Instant, Member

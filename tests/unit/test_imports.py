@@ -103,7 +103,7 @@ WALLS: dict[str, str] = {
     "core.timing": "",
     "core.settings": "core.timing",
     "core.turn": "core.effects",
-    "core.ledger": "core.effects core.timing core.turn",
+    "core.ledger": "core.clocks core.effects core.events core.settings core.timing core.turn",
     "core.runner": "core.chunks core.clocks core.effects core.events core.turn",
     "core.catalog": "core.ledger",
     "core.members": "core.catalog core.effects core.ledger core.settings core.timing core.turn",
@@ -114,10 +114,11 @@ WALLS: dict[str, str] = {
     ),
     "core.heartbeats": "core.catalog core.effects core.leader core.ledger core.members core.shared core.turn",
     "core.joining": "core.effects core.events core.leader core.ledger core.members core.shared core.timing core.turn",
+    "core.ledger_host": "core.joining core.ledger core.shared core.turn",
     "core.alerts": "core.catalog core.effects core.leader core.members core.shared core.turn",
     "core.agent": (
         "core.catalog core.clocks core.effects core.events core.heartbeats core.joining core.leader core.ledger "
-        "core.alerts core.members core.runner core.settings core.shared core.timing core.turn"
+        "core.ledger_host core.alerts core.members core.runner core.settings core.shared core.timing core.turn"
     ),
     "runtime.driver": "core.agent core.effects core.events",
     "runtime.reload": "",
@@ -243,11 +244,17 @@ def test_every_package_has_walls() -> None:
 
 
 def test_the_ledger_is_known_by_its_interface() -> None:
-    """Only who makes a ledger knows which one it is."""
-    makers = {"core.agent", "runtime.recovery.survivors"}
-    outside = [file for file in FILES if part(dotted(file)) != "core.ledger" and dotted(file) not in makers]
-    used = {name.rpartition(".")[0] for file in outside for name in imports(file) if "core.ledger." in name}
-    assert used <= {"meshcron.core.ledger.interface", "meshcron.core.ledger.voters"}
+    """Outside its package, only the agent creates a ledger, and it does not know which one it gets.
+
+    The exception is `recover`, which reads the voters from a stored log without running an agent.
+    """
+    public = {"meshcron.core.ledger.interface", "meshcron.core.ledger.voters"}
+    outside = [file for file in FILES if part(dotted(file)) != "core.ledger"]
+    used = {(dotted(file), name) for file in outside for name in imports(file) if "core.ledger." in name}
+    assert {(user, name) for user, name in used if name.rpartition(".")[0] not in public} == {
+        ("core.agent", "meshcron.core.ledger.factory.create_ledger"),
+        ("runtime.recovery.survivors", "meshcron.core.ledger.ledger.RaftLedger"),
+    }
 
 
 def test_no_import_cycle() -> None:

@@ -70,6 +70,12 @@ class MemoryLog:
             return self.row(index).term
         return None
 
+    def crc_at(self, index: int) -> int | None:
+        """Return the chained CRC of the entry at `index`, or None if the log does not contain it."""
+        if index == self.base_index:
+            return self._base_crc
+        return self.row(index).crc if self.base_index < index <= self.last_index else None
+
     def append(self, term: int, body: bytes) -> LogRow:
         index = self.last_index + 1
         row = LogRow(index, term, chain(self.last_crc, index, term, body), body)

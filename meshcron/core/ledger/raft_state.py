@@ -19,7 +19,7 @@ Role = Literal["follower", "asking", "candidate", "leader"]
 
 ROLE_CHANGES: dict[tuple[Role, Role], str] = {
     ("follower", "asking"): "election timeout, or the leader's process has exited",
-    ("follower", "candidate"): "TakeOver, or the only voter",
+    ("follower", "candidate"): "TakeOver, the only voter, or the leader key in etcd",
     ("asking", "follower"): "a higher-ranked voter campaigns, an Append arrives, or a higher term",
     ("asking", "candidate"): "a majority grants the pre-vote",
     ("candidate", "asking"): "no majority in time",

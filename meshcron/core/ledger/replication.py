@@ -40,6 +40,8 @@ cleared."""
 LEASE_LOST = "a majority did not respond within the lease"
 """The reason for stepping down when the leader's lease expires."""
 
+DISK_STALLED = "its disk is not responding"
+
 
 class Progress(Struct):
     """The leader's replication state for one follower."""
@@ -113,7 +115,11 @@ class Replication:
             del self._progress[node_id]
         for node_id in sorted(others - self._progress.keys()):
             # A new follower counts as responsive for now, because it has had no time to respond to its first Append.
-            self._progress[node_id] = Progress(self._raft.log.last_index + 1, acked_sent_us=turn.now.boot_us)
+            self._progress[node_id] = Progress(self.end_index() + 1, acked_sent_us=turn.now.boot_us)
+
+    def end_index(self) -> int:
+        """Return the index of the last entry that may be sent to followers."""
+        return self._raft.log.last_index
 
     def progress(self, node_id: str) -> Progress | None:
         return self._progress.get(node_id)
@@ -185,16 +191,18 @@ class Replication:
             return ""
         if self._needs_others() and now_us > self._lease_until_us():
             return LEASE_LOST
-        since = raft.syncing_since_us()
-        if (
-            since is not None
-            and now_us - since > disk_limit_for(raft.patience_us, raft.timing)
-            and self._needs_others()
-        ):
-            return "its disk is not responding"
+        if self.is_disk_stalled(now_us):
+            return DISK_STALLED
         if not raft.votes and raft.roster_is_committed():
             return "it is no longer a voter"
         return ""
+
+    def is_disk_stalled(self, now_boot_us: int) -> bool:
+        """Whether a log write has taken so long that another voter, if there is one, should lead."""
+        raft = self._raft
+        since = raft.syncing_since_us()
+        is_slow = since is not None and now_boot_us - since > disk_limit_for(raft.patience_us, raft.timing)
+        return is_slow and self._needs_others()
 
     def is_handing_over(self, now_boot_us: int) -> bool:
         """Whether a leadership transfer is in progress. No entries may be proposed meanwhile."""
@@ -215,7 +223,7 @@ class Replication:
 
     def send(self, turn: Turn, cluster_us: int) -> None:
         """Send each follower the entries that it is missing, or a heartbeat."""
-        raft, now_us = self._raft, turn.now.boot_us
+        raft, now_us, end_index = self._raft, turn.now.boot_us, self.end_index()
         for node_id, one in self._progress.items():
             idle = now_us - one.beat_boot_us >= self._pace_us(node_id)
             if one.forgotten_index:
@@ -233,8 +241,8 @@ class Replication:
                 if idle:
                     self._append(node_id, one, (), turn, cluster_us)
                 continue
-            while one.next_index <= raft.log.last_index and len(one.in_flight) < IN_FLIGHT_MAX:
-                rows = raft.log.after(one.next_index - 1, APPEND_BYTES)
+            while one.next_index <= end_index and len(one.in_flight) < IN_FLIGHT_MAX:
+                rows = raft.log.after(one.next_index - 1, APPEND_BYTES)[: end_index - one.next_index + 1]
                 self._append(node_id, one, rows, turn, cluster_us)
                 one.in_flight.append(one.next_index - 1)
             if idle or raft.commit_index > one.sent_commit:
