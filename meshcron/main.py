@@ -87,6 +87,7 @@ from meshcron.vault import LABEL, Vault, public_key_of
 from meshcron.web.routes import ROUTES
 
 if TYPE_CHECKING:
+    from meshcron.runtime.etcd.performer import Performer
     from meshcron.runtime.recovery.restore import Restore
 
 SWITCH_SECONDS = 0.0005
@@ -149,6 +150,7 @@ class Parts(Struct, frozen=True, kw_only=True):
     agent: Agent
     cleanup: Cleanup
     driver: Driver
+    etcd: Performer | None
 
 
 class AgentProcess:
@@ -276,6 +278,7 @@ class AgentProcess:
         endpoint = mesh.open()
         agent = Agent(self._settings(loaded, local, wall_us, endpoint), loaded)
         cleanup = self._cleanup(agent, processes)
+        etcd = etcd_wiring.performer(self._config, self._vault, writer)
         driver = Driver(
             agent,
             identity.node_id,
@@ -285,6 +288,7 @@ class AgentProcess:
             now=now,
             on_halt=self._shutdown.halt,
             on_start_over=self._shutdown.start_over,
+            etcd=etcd,
         )
         return Parts(
             local=local,
@@ -295,6 +299,7 @@ class AgentProcess:
             agent=agent,
             cleanup=cleanup,
             driver=driver,
+            etcd=etcd,
         )
 
     def _start(self, parts: Parts) -> None:
@@ -373,6 +378,8 @@ class AgentProcess:
         marker.mark_copy(self._data_dir, parts.agent)
         await parts.driver.finish()
         await parts.mesh.close()
+        if parts.etcd:
+            await parts.etcd.close()
         parts.cleanup.close()
         parts.processes.close()
         await asyncio.get_running_loop().run_in_executor(None, parts.writer.close)

@@ -26,6 +26,8 @@ LABEL = "secrets"
 DATA_KEY = ".key-"
 """The name prefix of data keys. They are stored in the same table as secrets, whose names never have this prefix."""
 
+_DAMAGED = "what is stored of it is damaged"
+
 
 class Locked(Conflict):
     """A secret cannot be decrypted: it is encrypted with another cluster key, or damaged. Nothing was changed."""
@@ -79,13 +81,17 @@ class Vault:
         kept = {vault: sealed for vault, sealed in before.items() if vault not in retired}
         if kept == before:
             return data_key
-        return _stored(kept | {self.name: self.wrapped(name, self._data_key(name, data_key))}, closed=True)
+        return _stored(kept | {self.name: self.wrapped(name, self.unwrapped(name, data_key))}, closed=True)
 
     def protected_for(self, name: str, data_key: str, other: Vault, *, close: bool = False) -> str:
         """Re-encrypt a data key for this vault and `other` only. Returns its stored form; raises Locked."""
-        plain = self._data_key(name, data_key)
+        plain = self.unwrapped(name, data_key)
         sealed = {vault.name: vault.wrapped(name, plain) for vault in (self, other)}
         return _stored(sealed, closed=close or _read(data_key).closed)
+
+    def shared_with(self, name: str, data_key: str, other: Vault) -> str:
+        """Return a stored data key with an additional copy for `other`. Raises Locked."""
+        return _stored(_read(data_key).sealed | {other.name: other.wrapped(name, self.unwrapped(name, data_key))})
 
     def wrapped(self, name: str, plain: bytes) -> str:
         """Encrypt a data key with this vault's key."""
@@ -93,13 +99,14 @@ class Vault:
 
     def seal(self, name: str, value: str, key_name: str, data_key: str) -> str:
         """Encrypt the value of a secret for storage. Raises Locked."""
-        return _seal(self._data_key(key_name, data_key), name, value.encode())
+        return _seal(self.unwrapped(key_name, data_key), name, value.encode())
 
     def open(self, name: str, sealed: str, key_name: str, data_key: str) -> str:
         """Decrypt the stored value of a secret. Raises Locked."""
-        return _open(self._data_key(key_name, data_key), name, sealed).decode()
+        return _open(self.unwrapped(key_name, data_key), name, sealed).decode()
 
-    def _data_key(self, name: str, data_key: str) -> bytes:
+    def unwrapped(self, name: str, data_key: str) -> bytes:
+        """Decrypt a stored data key. Raises Locked."""
         for vault, sealed in _read(data_key).sealed.items():
             if vault in self._keys:
                 return _open(self._keys[vault], name, sealed)
@@ -153,14 +160,27 @@ def _box(key: bytes) -> Aead:
     return Aead(key)
 
 
-def _seal(key: bytes, name: str, plain: bytes) -> str:
-    return base64.b64encode(_box(key).encrypt(plain, name.encode())).decode()
+def encrypt(key: bytes, name: str, plain: bytes) -> bytes:
+    """Encrypt and authenticate bytes with a 32-byte key and a random nonce, bound to a name."""
+    return bytes(_box(key).encrypt(plain, name.encode()))
 
 
-def _open(key: bytes, name: str, sealed: str) -> bytes:
+def decrypt(key: bytes, name: str, encrypted: bytes) -> bytes:
+    """Decrypt a result of `encrypt`. Raises Locked."""
     from nacl.exceptions import CryptoError  # noqa: PLC0415 - as above
 
     try:
-        return bytes(_box(key).decrypt(base64.b64decode(sealed), name.encode()))
+        return bytes(_box(key).decrypt(encrypted, name.encode()))
     except (CryptoError, ValueError):
-        raise Locked("what is stored of it is damaged") from None
+        raise Locked(_DAMAGED) from None
+
+
+def _seal(key: bytes, name: str, plain: bytes) -> str:
+    return base64.b64encode(encrypt(key, name, plain)).decode()
+
+
+def _open(key: bytes, name: str, sealed: str) -> bytes:
+    try:
+        return decrypt(key, name, base64.b64decode(sealed))
+    except ValueError:
+        raise Locked(_DAMAGED) from None

@@ -15,7 +15,7 @@ import secrets
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
-from typing import Protocol, assert_never
+from typing import Protocol
 
 import structlog
 
@@ -119,6 +119,14 @@ class ProcessControl(Protocol):
     def forget(self, execution_id: str) -> None: ...
 
 
+class EtcdClient(Protocol):
+    """Performs the core's requests to etcd, if the cluster's log is there."""
+
+    def start(self, handle: Callable[[Event], None], fail: Callable[[Exception], None]) -> None: ...
+    def perform(self, request: effects.EtcdRequest) -> None: ...
+    def install_snapshot(self, effect: effects.InstallSnapshot) -> bool: ...
+
+
 class Driver:
     """Passes events to the core (the agent's I/O-free logic) and performs the actions that it returns."""
 
@@ -133,12 +141,14 @@ class Driver:
         now: Callable[[], Instant],
         on_halt: Callable[[str], None],
         on_start_over: Callable[[str], None],
+        etcd: EtcdClient | None = None,
     ) -> None:
         self._agent = agent
         self._node_id = node_id
         self._writer = writer
         self._processes = processes
         self._network = network
+        self._etcd = etcd
         self._now = now
         self._on_halt = on_halt
         self._on_start_over = on_start_over
@@ -166,6 +176,8 @@ class Driver:
     def start(self) -> None:
         """Start the core. Must be called on the running event loop."""
         self._loop = asyncio.get_running_loop()
+        if self._etcd:
+            self._etcd.start(self.handle, self._fail)
         self._guarded(lambda: self._perform(self._agent.start(self._now())))
         self._drain()
 
@@ -374,7 +386,8 @@ class Driver:
                 self._network.send_snapshot(effect)
             case effects.InstallSnapshot():
                 self._pending_writes.append((effect.n, effect.index, ()))
-                self._network.install_snapshot(effect)
+                if not (self._etcd and self._etcd.install_snapshot(effect)):
+                    self._network.install_snapshot(effect)
             case effects.StartOver():
                 self._on_start_over(effect.why)
             case effects.StartProcess():
@@ -396,7 +409,8 @@ class Driver:
             case effects.Halt():
                 self._on_halt(effect.why)
             case _:
-                assert_never(effect)
+                assert self._etcd is not None, "only an agent on etcd makes requests to it"
+                self._etcd.perform(effect)
 
     def _send(self, effect: effects.Send) -> None:
         if effect.to == self._node_id:

@@ -24,6 +24,25 @@ READ_ERRORS = (sqlite3.Error,)
 _ROWS_FETCHED = 64
 """How many rows are read at a time."""
 
+RECENT_RECORDS = 10
+"""How many finished executions of each job a snapshot with only the recent history includes, at least."""
+
+_RECENT_EXECUTIONS = f"""
+WHERE rowid IN (
+    SELECT kept.rowid FROM (
+        SELECT recent.uid, recent.run_id FROM job_states CROSS JOIN executions AS recent ON recent.rowid IN (
+            SELECT rowid FROM executions INDEXED BY executions_by_job
+            WHERE uid = job_states.uid AND status NOT IN ('armed', 'running')
+            ORDER BY idx DESC, rowid DESC LIMIT {RECENT_RECORDS}
+        )
+        UNION SELECT uid, run_id FROM executions INDEXED BY executions_open WHERE status IN ('armed', 'running')
+        UNION SELECT uid, run_id FROM owed
+    ) AS runs CROSS JOIN executions AS kept INDEXED BY executions_by_run
+    ON kept.run_id = runs.run_id AND kept.uid = runs.uid
+) ORDER BY rowid
+"""
+"""Selects whole runs: a run that lacked its one failed execution would look successful."""
+
 
 class Chunk(Struct, frozen=True, kw_only=True):
     """A group of rows from one table. Chunks are numbered consecutively from 0. Equal catalogs produce equal chunks."""
@@ -55,11 +74,18 @@ class Snapshot:
         self._connection.execute("BEGIN")
         self.meta = dict(self._connection.execute("SELECT key, value FROM meta"))
 
-    def chunks(self) -> Iterator[Chunk]:
-        """Yield all chunks in key order. Each step reads about CHUNK_BYTES. Raises sqlite3.Error."""
+    def chunks(self, *, recent_history: bool = False) -> Iterator[Chunk]:
+        """Yield all chunks in key order. Each step reads about CHUNK_BYTES. Raises sqlite3.Error.
+
+        With `recent_history`, the only executions included are those of unfinished runs, and of the runs to which each
+        job's last RECENT_RECORDS finished executions belong. They are in stored order.
+        """
         number = 0
         for table in CATALOG:
-            for rows in self._parts(BY_TABLE[table], ", ".join(BY_TABLE[table].key_columns)):
+            selection = f"ORDER BY {', '.join(BY_TABLE[table].key_columns)}"
+            if recent_history and table == "executions":
+                selection = _RECENT_EXECUTIONS
+            for rows in self._parts(BY_TABLE[table], selection):
                 yield _chunk(number, table, rows)
                 number += 1
         yield _chunk(number, "", b"[]", last=True)
@@ -70,7 +96,7 @@ class Snapshot:
         This saves a seek per row compared with `chunks`, but the order differs between agents. Raises sqlite3.Error.
         """
         for table in CATALOG:
-            for rows in self._parts(BY_TABLE[table], "rowid"):
+            for rows in self._parts(BY_TABLE[table], "ORDER BY rowid"):
                 yield table, rows
 
     def close(self) -> None:
@@ -79,10 +105,10 @@ class Snapshot:
             self._connection.close()
             self._connection = None
 
-    def _parts(self, shape: Shape, order: str) -> Iterator[bytes]:
+    def _parts(self, shape: Shape, selection: str) -> Iterator[bytes]:
         if self._connection is None:
             raise ValueError("the snapshot is not started")
-        sql = f"SELECT {', '.join(shape.columns)} FROM {shape.table} ORDER BY {order}"
+        sql = f"SELECT {', '.join(shape.columns)} FROM {shape.table} {selection}"
         cursor = self._connection.execute(sql)
         parts: list[bytes] = []
         size = 0

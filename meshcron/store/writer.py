@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import errno
 import sqlite3
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from queue import Empty, SimpleQueue
 from threading import Thread
 from typing import Protocol
@@ -61,7 +61,7 @@ class _Install(Struct, frozen=True):
 
     n: int
     base: LogBase
-    chunks: Sequence[Chunk]
+    chunks: Iterable[Chunk]
 
 
 class Writer:
@@ -114,11 +114,11 @@ class Writer:
         """
         self._queue.put(_Rows(n, rows))
 
-    def install(self, n: int, base: LogBase, chunks: Sequence[Chunk]) -> None:
+    def install(self, n: int, base: LogBase, chunks: Iterable[Chunk]) -> None:
         """Queue a snapshot that atomically replaces the replicated tables and the log. Never blocks.
 
         The new log begins after the entry `base`. `n` is a sequence number, as in `submit`. The caller must have
-        verified the chunks with `is_whole` and `open_chunk`.
+        verified the chunks with `open_chunk`, and that none is missing. They may be iterated twice.
         """
         self._queue.put(_Install(n, base, chunks))
 

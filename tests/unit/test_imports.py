@@ -76,7 +76,7 @@ ROOMS: dict[str, set[str]] = {
     "wiring": INNER
     | {"api.access.settings", "core.settings", "core.timing", "store.files.directory", "config", "version"}
     | {"runtime.notify.sender", "runtime.peers.mesh", "runtime.status", "runtime.tasks"},
-    "etcd_wiring": INNER | {"config", "net.keys", "runtime.etcd", "vault"},
+    "etcd_wiring": INNER | {"config", "net.keys", "runtime.etcd", "store.database", "store.writer", "vault"},
     "cli": INNER
     | {"cli", "main", "config", "files", "vault", "version", "core.schedule.schedule", "net.keys"}
     | {"runtime.doctor.survey", "runtime.invitations.newcomer"}
@@ -135,6 +135,7 @@ WALLS: dict[str, str] = {
         "core.agent core.effects core.events core.heartbeats core.leader core.members runtime.processes runtime.tasks "
         "runtime.credentials"
     ),
+    "runtime.etcd": "core.effects core.events runtime.notify runtime.peers",
     "runtime.agent_file": "runtime.credentials",
     "runtime.readiness": ("core.agent core.events runtime.credentials runtime.driver runtime.shutdown runtime.status"),
     "runtime.recovery": (

@@ -1,0 +1,284 @@
+"""The journal against a real etcd: fenced writes, reading the log, encryption, and what it refuses."""
+
+from __future__ import annotations
+
+import json
+import random
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from meshcron.formats.entries import ENTRY_BYTES_MAX
+from meshcron.formats.etcd_values import Head, LeaderRecord
+from meshcron.runtime.etcd import errors
+from meshcron.runtime.etcd.journal import Journal, View, check_start
+from meshcron.runtime.etcd.keys import log_name
+from meshcron.vault import Vault
+from tests.integration.etcd.prefix import CLUSTER, KEY, OTHER_KEY, Leader, Prefix, settings_for
+
+pytestmark = pytest.mark.slow
+
+
+def record_requests(journal: Journal, *, twice: bool = False) -> list[Callable[[], Any]]:
+    """Returns functions that send the journal's requests again. With `twice`, each first response is lost."""
+    call, sent = journal.gateway.call, []
+
+    def recording(*request: Any) -> Any:
+        sent.append(lambda: call(*request))
+        if twice:
+            call(*request)
+        return call(*request)
+
+    journal.gateway.call = recording
+    return sent
+
+
+def test_a_new_leader_reads_what_the_old_one_committed(prefix: Prefix) -> None:
+    """It can start at any index, also within a batch, and after etcd has compacted its revisions."""
+    assert prefix.journal().read() == View()
+    one = prefix.leader("one")
+    one.append(b"a", b"b", b"c")
+    one.append(b"d")
+    prefix.etcd.compact()
+    two = prefix.leader("two")
+    two.append(b"e", b"f")
+    view = prefix.journal().read()
+    assert view == View(LeaderRecord(node_id="two", name="two", term=2), two.head, two.version, two.lease)
+    rows = one.rows + two.rows
+    assert [prefix.journal().read_log(two.head, after) for after in range(7)] == [rows[after:] for after in range(7)]
+    assert prefix.journal().read_log(one.head, 0) == one.rows
+    assert list(prefix.dump()) == ["format", "head", "leader", log_name(3), log_name(4), log_name(6)]
+
+
+def test_only_one_of_two_candidates_wins(prefix: Prefix) -> None:
+    """On an empty prefix; while the key is taken; and on a free key, if the head has changed since it was read."""
+    one, two = Leader(prefix.journal(), "one"), Leader(prefix.journal(), "two")
+    one.acquire()
+    with pytest.raises(errors.Superseded):
+        two.acquire()
+    two = Leader(two.journal, "two")
+    with pytest.raises(errors.Superseded):
+        two.acquire()
+    one.append(b"unseen")
+    one.journal.revoke(one.lease)
+    with pytest.raises(errors.Superseded):
+        two.acquire()
+    assert prefix.journal().read() == View(None, one.head, one.version)
+
+
+@pytest.mark.parametrize("event", ["lease ended", "replaced", "closed", "head restored", "prefix deleted"])
+def test_a_former_leader_writes_nothing(prefix: Prefix, event: str) -> None:
+    one = prefix.leader()
+    older_head = one.version
+    one.append(b"committed")
+    match event:
+        case "lease ended":
+            prefix.journal().revoke(one.lease)
+        case "replaced":
+            prefix.leader("two")
+        case "closed":
+            prefix.journal().close_head(one.version, one.next_head(closed="restored"))
+        case "head restored":
+            prefix.put("head", older_head)
+        case _:
+            prefix.delete("")
+    before = prefix.dump()
+    with pytest.raises(errors.Superseded):
+        one.append(b"too late")
+    assert prefix.dump() == before
+
+
+def test_a_lost_response_and_a_late_request_change_nothing(prefix: Prefix) -> None:
+    """Each request is sent twice and succeeds. Later all of them arrive once more."""
+    one = Leader(prefix.journal(), "one")
+    sent = record_requests(one.journal, twice=True)
+    one.acquire()
+    one.append(b"a")
+    one.append(b"b")
+    one.journal.share_data_keys(Vault(OTHER_KEY))
+    before = prefix.dump()
+    for send in sent:
+        send()
+    assert prefix.dump() == before
+    assert [row.body for row in prefix.journal().read_log(one.head, 0)] == [b"a", b"b"]
+
+
+def test_a_renewal_fails_once_the_lease_has_ended(prefix: Prefix) -> None:
+    one = prefix.leader()
+    one.journal.renew(one.lease)
+    one.journal.revoke(one.lease)
+    one.journal.revoke(one.lease)
+    with pytest.raises(errors.Superseded):
+        one.journal.renew(one.lease)
+
+
+def test_a_copied_prefix_can_be_led(prefix: Prefix) -> None:
+    """A copy under another name has a key `leader` without a lease, which never expires."""
+    one = prefix.leader()
+    one.append(b"a")
+    with Prefix(prefix.etcd, prefix.name + "-copy") as copy:
+        for name, value in prefix.dump().items():
+            copy.put(name, value)
+        two = copy.leader("two")
+        assert two.journal.read_log(two.head, 0) == one.rows
+
+
+def test_the_largest_batches_are_written_and_read(prefix: Prefix) -> None:
+    """Incompressible entries of the maximum size lie among so many small ones that a page by the average size would
+    exceed the size limit of a response."""
+    one, chance = prefix.leader(), random.Random(1)
+    for _ in range(14):
+        one.append(chance.randbytes(ENTRY_BYTES_MAX), chance.randbytes(ENTRY_BYTES_MAX))
+    for _ in range(2):
+        one.append(*[b"x" * 32] * 16384)
+    assert prefix.journal().read_log(one.head, 0) == one.rows
+
+
+def test_a_recovery_clears_only_its_own_log(prefix: Prefix) -> None:
+    """Clusters whose prefixes start with the same text, or lie below it, keep their keys."""
+    one = prefix.leader()
+    one.append(b"a")
+    for suffix in ("2", "-b", "/staging", "/logs"):
+        prefix.enter_context(Prefix(prefix.etcd, prefix.name + suffix)).leader().append(b"b")
+    before = set(prefix.etcd.dump(prefix.name))
+    one.journal.revoke(one.lease)
+    one.acquire(clear=True)
+    assert before - set(prefix.etcd.dump(prefix.name)) == {f"{prefix.name}/{log_name(1)}"}
+
+
+def test_an_empty_prefix_can_be_closed(prefix: Prefix) -> None:
+    head = Head(cluster=CLUSTER, sequence=1, closed="restored")
+    version = prefix.journal().close_head(b"", head)
+    assert prefix.journal().read() == View(None, head, version)
+
+
+# Encryption
+
+
+def test_a_key_rotation_under_a_writing_leader(prefix: Prefix) -> None:
+    """Both keys work between the two steps. Afterwards the old key is rejected, even with the saved data key."""
+    vault = Vault(KEY)
+    one, rotating = prefix.leader(key=vault), prefix.journal(vault)
+    one.append(b"before")
+    rotating.share_data_keys(Vault(OTHER_KEY))
+    rotating.share_data_keys(Vault(b"3" * 32))  # a rotation that is never finished
+    one.append(b"between")
+    assert [prefix.journal(key).read_log(one.head, 0) for key in (KEY, OTHER_KEY)] == [one.rows] * 2
+    saved = prefix.dump()["format"]
+    vault.change_key(OTHER_KEY)
+    rotating.retire_other_keys()
+    one.append(b"after")
+    finished = prefix.dump()
+    rotating.retire_other_keys()
+    assert prefix.dump() == finished
+    assert prefix.journal(OTHER_KEY).read_log(one.head, 0) == one.rows
+    for key in (KEY, b"3" * 32):
+        with pytest.raises(errors.WrongKey):
+            prefix.journal(key).read()
+    prefix.put("format", saved)
+    with pytest.raises(errors.Damaged):
+        prefix.journal(KEY).read_log(one.head, 2)
+
+
+def flipped(value: bytes) -> bytes:
+    return value[:-1] + bytes([value[-1] ^ 1])
+
+
+def with_format(dump: dict[str, bytes], **changes: object) -> dict[str, bytes]:
+    return {"format": json.dumps(json.loads(dump["format"]) | changes).encode()}
+
+
+REMEDY = "stop all agents that use etcd, run `etcdctl del --prefix P/`, and then `meshcron recover`"
+DAMAGED = "in etcd is damaged, or was changed by another program; "
+
+CHANGES: dict[str, tuple[Callable[[dict[str, bytes]], dict[str, bytes | None]], type[Exception], str]] = {
+    "a flipped bit": (lambda old: {"head": flipped(old["head"])}, errors.Damaged, f"P/head {DAMAGED}{REMEDY}"),
+    "a truncated value": (lambda old: {"head": old["head"][:20]}, errors.Damaged, f"P/head {DAMAGED}"),
+    "plain text": (lambda old: {"head": b'{"cluster":"c"}'}, errors.Damaged, f"P/head {DAMAGED}"),
+    "a changed leader": (lambda old: {"leader": b"me"}, errors.Damaged, f"{DAMAGED}run `etcdctl del P/leader`"),
+    "a changed entry": (lambda old: {log_name(2): flipped(old[log_name(2)])}, errors.Damaged, log_name(2)),
+    "a value of another key": (lambda old: {log_name(2): old[log_name(1)]}, errors.Damaged, log_name(2)),
+    "a deleted entry": (lambda old: {log_name(2): None}, errors.Missing, f"{log_name(2)} in etcd is missing; {REMEDY}"),
+    "a deleted last entry": (lambda old: {log_name(3): None}, errors.Missing, log_name(3)),
+    "a deleted head": (lambda old: {"head": None}, errors.Missing, "P/head in etcd is missing"),
+    "a deleted format": (lambda old: {"format": None}, errors.ForeignPrefix, "use an empty prefix"),
+    "a truncated format": (lambda old: {"format": old["format"][:-9]}, errors.Damaged, f"P/format {DAMAGED}"),
+    "an unknown data key": (lambda old: with_format(old, current="x"), errors.Damaged, f"P/format {DAMAGED}"),
+    "a newer layout": (
+        lambda old: with_format(old, meshcron_layout=2, data_keys=7),
+        errors.NewerLayout,
+        "the data at P/ in etcd has layout 2, but this version of meshcron supports only layout 1; upgrade this agent",
+    ),
+}
+
+
+@pytest.mark.parametrize("what", CHANGES)
+def test_a_changed_value_is_reported(prefix: Prefix, what: str) -> None:
+    change, kind, text = CHANGES[what]
+    one = prefix.leader()
+    for body in (b"a", b"b", b"c"):
+        one.append(body)
+    for name, value in change(prefix.dump()).items():
+        prefix.put(name, value) if value else prefix.delete(name)
+    journal = prefix.journal()
+    with pytest.raises(kind) as raised:
+        journal.read_log(journal.read().head, 0)
+    assert text in str(raised.value).replace(prefix.name, "P")
+
+
+@pytest.mark.parametrize("index", [1, 2, 3])
+def test_an_entry_from_before_a_recovery_is_reported(prefix: Prefix, index: int) -> None:
+    """It has the right name and data key, but belongs to another chain of checksums."""
+    one = prefix.leader()
+    start = one.head
+    for _ in range(3):
+        one.append(b"old")
+    old = prefix.dump()
+    one.journal.revoke(one.lease)
+    one.head = replace(start, generation=1)
+    one.acquire(clear=True)
+    for _ in range(3):
+        one.append(b"new")
+    prefix.put(log_name(index), old[log_name(index)])
+    with pytest.raises(errors.Damaged):
+        prefix.journal().read_log(one.head, 0)
+
+
+def test_a_newer_layout_stops_a_leader_of_this_version(prefix: Prefix) -> None:
+    one = prefix.leader()
+    prefix.put("format", b'{"meshcron_layout":2}')
+    before = prefix.dump()
+    with pytest.raises(errors.NewerLayout):
+        one.append(b"a")
+    assert prefix.dump() == before
+
+
+# The check at the start
+
+
+def test_the_check_at_the_start_writes_nothing(prefix: Prefix) -> None:
+    """It accepts an empty prefix and the agent's own cluster, and rejects another cluster and another key."""
+    settings, revision = settings_for(prefix.etcd, prefix.name), prefix.etcd.revision()
+    assert check_start(settings, Vault(KEY), CLUSTER) == View()
+    assert prefix.etcd.revision() == revision
+    one = prefix.leader()
+    assert [check_start(settings, Vault(KEY), cluster).head for cluster in ("", CLUSTER)] == [one.head] * 2
+    with pytest.raises(errors.ForeignPrefix, match=f"belongs to the cluster {CLUSTER}, but .* correct the prefix"):
+        check_start(settings, Vault(KEY), "another")
+    with pytest.raises(errors.WrongKey, match="encrypted with another cluster key; give this agent"):
+        check_start(settings, Vault(OTHER_KEY))
+    assert prefix.etcd.revision() == revision + 1
+
+
+@pytest.mark.parametrize("name", ["config", "format", "head", "leader", "log/1", "ü/\n"])
+def test_keys_of_another_program_are_left_alone(prefix: Prefix, name: str) -> None:
+    """Also if they appear after this agent has found the prefix empty."""
+    candidate = Leader(prefix.journal(), "one")
+    prefix.put(name, b"theirs")
+    with pytest.raises((errors.Superseded, errors.ForeignPrefix)):
+        candidate.acquire(clear=True)
+    with pytest.raises(errors.ForeignPrefix, match="that are not this cluster's; use an empty prefix in ledger"):
+        candidate.journal.read()
+    assert prefix.dump() == {name: b"theirs"}
