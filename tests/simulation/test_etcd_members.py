@@ -1,0 +1,318 @@
+"""Membership on etcd: joining without mDNS, wiped disks, machines that never return, and agents with another ledger."""
+
+from __future__ import annotations
+
+from datetime import UTC
+
+import pytest
+from msgspec.structs import replace
+
+from meshcron.core import effects
+from meshcron.core.alerts.no_quorum import ON_ETCD
+from meshcron.core.joining.ledgers import mismatch
+from meshcron.domain import commands
+from meshcron.domain.model import FORGET_AFTER_TAG, SECOND_US, Member, Resource, Status, Token
+from meshcron.formats.messages import REMOVED
+from meshcron.formats.protocol import PROTOCOL
+from meshcron.runtime.notify.text import _machine_lines
+from tests.simulation.cluster import Cluster, Host
+from tests.simulation.invariants import check_once_a_tick
+from tests.simulation.test_machine_alerts import OPS, add_receiver
+from tests.simulation.test_scripts import ask, at_end, follower, grown, led, put, runs_of, voters_are
+
+pytestmark = pytest.mark.slow
+
+BACK_SECONDS = 12
+"""How soon after a restart with empty disks all agents are members and voters again."""
+
+
+def on_etcd(seed: int, hosts: int = 3, *, has_mdns: bool = False) -> Cluster:
+    """A cluster on etcd in which every host is a voter. Host n has the tag at=n."""
+    world = Cluster(seed, on_etcd=True)
+    for at in range(hosts):
+        host = world.add({"at": str(at)})
+        host.has_mdns, host.keeps_ports = has_mdns, True
+        host.start()
+    voters_are(world, hosts, seconds=8)
+    return world
+
+
+def wipe(*hosts: Host) -> None:
+    """Kill the agents together, and restart them with empty disks."""
+    for host in hosts:
+        host.crash()
+        host.wipe()
+    for host in hosts:
+        host.start()
+
+
+def members(world: Cluster) -> dict[str, str]:
+    """The node ids of the members by name, as the leader knows them."""
+    leader = world.leader()
+    return {one.name: one.node_id for one in leader.agent.state.members.values()} if leader else {}
+
+
+def members_become(world: Cluster, hosts: list[Host], seconds: float) -> None:
+    """Wait until exactly these hosts are members under their own names, and all follow the leader."""
+
+    def is_complete() -> bool:
+        leader = world.leader()
+        has_all = members(world) == {host.name: host.node_id for host in hosts}
+        return leader is not None and has_all and all(host.agent.leader == leader.node_id for host in hosts)
+
+    assert world.run_until(is_complete, seconds), f"the members are {sorted(members(world))}\n{world.describe()}"
+
+
+def remove(world: Cluster, host: Host) -> None:
+    assert isinstance(ask(world, commands.RemoveMember(host.name)), Member)
+    assert world.run_until(lambda: world.leader() is not None and host.name not in members(world), 15)
+
+
+@pytest.mark.parametrize("hosts", [1, 2, 4])
+def test_agents_form_one_cluster_without_mdns(hosts: int) -> None:
+    """They know only etcd. The cluster has the newest protocol at once, names its ledger, and counts as in use."""
+    world = on_etcd(400 + hosts, hosts)
+    world.run_for(2)
+    for host in world.hosts:
+        state = host.agent.state
+        assert (state.protocol, state.ledger, state.unused, len(state.described)) == (PROTOCOL, "etcd", False, hosts)
+    assert not world.alarms
+
+
+@pytest.mark.parametrize("finds_by", ["mdns", "name"])
+def test_all_agents_are_wiped_together(finds_by: str) -> None:
+    """The cluster returns with its data. The worker stays the same member, and no tick runs twice or is unrecorded."""
+    world = on_etcd(410, has_mdns=finds_by == "mdns")
+    agents = list(world.hosts)
+    worker = world.add({"at": "worker"}, can_vote=False)
+    if finds_by == "name":
+        world.dns["cron.example"] = agents[1].name
+        worker.has_mdns, worker.joins = False, ("cron.example",)
+    worker.start()
+    members_become(world, world.hosts, 5)
+    uids = [put(world, f"on-{at}", tags={"at": at}) for at in ("0", "1", "2", "worker")]
+    ask(world, commands.PutResource(Resource("secret", "password", "{}")))
+    ask(world, commands.PutToken(Token(id="t", name="ci", role="admin", sha256="ab", created_wall_us=1)))
+    world.run_for(5)
+    before = led(world).agent.state
+    succeeded = {one.id for uid in uids for one in runs_of(world, uid) if one.status is Status.SUCCESS}
+    wipe(*agents)
+    members_become(world, world.hosts, BACK_SECONDS)
+    world.run_for(2)
+    after = led(world).agent.state
+    assert len(led(world).agent.ledger.voters) == 3
+    assert (after.cluster, after.uids) == (before.cluster, before.uids)
+    assert (after.resources, after.token_map) == (before.resources, before.token_map)
+    assert worker.agent.known.ledger == "etcd"
+    back_us = world.true_wall_us
+    at_end(world)
+    check_once_a_tick(led(world))
+    assert set(world.starts.values()) == {1}
+    assert succeeded < {one.id for uid in uids for one in runs_of(world, uid) if one.status is Status.SUCCESS}
+    for uid in uids:
+        recent = [one for one in runs_of(world, uid) if 0 < one.scheduled_wall_us - back_us - 3 * SECOND_US < SECOND_US]
+        assert [one.status not in (Status.SKIPPED, Status.LOST) for one in recent] == [True]
+    assert not [one for one in runs_of(world, uids[-1]) if "matches" in one.reason]
+
+
+def test_runs_of_a_wiped_agent_are_lost_and_never_start_again() -> None:
+    """One run is running and others are armed when the disk goes. The new node id gets only later ticks."""
+    world = on_etcd(411)
+    world.lasts_us = 100 * SECOND_US
+    victim = follower(world)
+    old_id, uid = victim.node_id, put(world, "tick", "*/2 * * * * *", tags={"at": str(victim.number)})
+    world.run_for(5)
+    wipe(victim)
+    members_become(world, world.hosts, 14)  # nobody saw the process exit, so the name is free after 10 s
+    world.run_for(4)
+    old = [one for one in runs_of(world, uid) if one.node_id == old_id]
+    assert {one.status for one in old} == {Status.LOST, Status.SKIPPED}
+    assert any(world.starts[one.id] for one in old)
+    started = [one.scheduled_wall_us for one in runs_of(world, uid) if world.starts[one.id]]
+    assert len(started) == len(set(started)), "a tick ran on the old node id and on the new one"
+    assert any(world.starts[one.id] for one in runs_of(world, uid) if one.node_id == victim.node_id)
+
+
+def test_a_new_leader_that_dies_before_it_admits_itself_joins_later() -> None:
+    """Its database has the cluster's state, but it has never been a member. It must not count as removed."""
+    world = on_etcd(412)
+    loaded: list[Host] = []
+
+    def drop_first_write(host: Host, effect: effects.Effect) -> bool:
+        if isinstance(effect, effects.WriteEtcd) and host.agent.state.cluster and loaded in ([], [host]):
+            loaded[:] = [host]
+            return True
+        return False
+
+    wipe(*world.hosts)
+    world.tap = drop_first_write
+    assert world.run_until(lambda: bool(loaded), 8)
+    world.run_for(0.1)
+    loaded[0].crash()
+    world.tap = None
+    led(world, 10)
+    loaded[0].start()
+    assert (bool(loaded[0].agent.state.cluster), loaded[0].agent.cluster) == (True, "")
+    members_become(world, world.hosts, BACK_SECONDS)
+    assert "refused" not in world.alarms
+
+
+@pytest.mark.parametrize("is_offline", [False, True])
+def test_a_removed_agent_does_not_admit_itself(is_offline: bool) -> None:
+    """It is the only agent that runs, and may not know of its removal. It leaves the cluster to the others."""
+    world = on_etcd(413)
+    removed = follower(world)
+    others = [host for host in world.hosts if host is not removed]
+    if is_offline:
+        removed.crash()
+    remove(world, removed)
+    for host in world.hosts:
+        if host.is_up:
+            host.crash()
+    removed.start()
+    assert not world.run_until(lambda: world.leader() is not None, 15), "a removed agent leads"
+    assert REMOVED in removed.agent.refused
+    for host in others:
+        host.start()
+    members_become(world, others, 5)
+
+
+def test_an_agent_with_the_name_of_a_running_member_is_refused() -> None:
+    """Also after a leader change, when names are freed quickly."""
+    world = on_etcd(414)
+    hosts, twin = list(world.hosts), world.add()
+    twin.name = follower(world).name
+    twin.start()
+    world.run_for(10)
+    old = led(world)
+    old.crash()
+    world.run_for(1)
+    old.start()
+    world.run_for(15)
+    members_become(world, hosts, 1)
+    assert "is alive" in twin.agent.refused
+
+
+def test_one_agent_of_five_leads_and_removes_the_others() -> None:
+    """No majority is needed. The offline voters lose their role, and nobody reports that their clocks disagree."""
+    world = on_etcd(415, 5)
+    survivor = follower(world)
+    dead = [host for host in world.hosts if host is not survivor]
+    for host in dead:
+        host.crash()
+    assert led(world) is survivor
+    remove(world, dead[0])
+    assert len(survivor.agent.ledger.voters) == 4
+    world.run_for(32)
+    assert survivor.agent.ledger.voters == {survivor.node_id}
+    assert "clocks_disagree" not in world.alarms
+    for host in dead[1:]:
+        host.start()
+    voters_are(world, 4, seconds=8)
+
+
+def test_the_leader_leaves_a_cluster_of_two() -> None:
+    world = on_etcd(416, 2)
+    leader, other = led(world), follower(world)
+    put(world, "tick", tags={"at": str(other.number)})
+    remove(world, leader)
+    members_become(world, [other], 1)
+    leader.crash()
+    at_end(world, restart=False)
+
+
+@pytest.mark.parametrize("ledger", ["embedded", "etcd"])
+def test_a_machine_with_forget_after_is_removed_and_may_return(ledger: str) -> None:
+    """The run that waits for it is recorded, also by a leader that never heard from it. Other machines are kept."""
+    world = on_etcd(417, has_mdns=True) if ledger == "etcd" else grown(417)
+    agents = list(world.hosts)
+    container, laptop = world.add({"at": "container"}, can_vote=False), world.add(can_vote=False)
+    container.facts = {FORGET_AFTER_TAG: "20s"}
+    container.start()
+    laptop.start()
+    members_become(world, world.hosts, 5)
+    ask(world, commands.AssignTags(laptop.name, {"kind": "laptop"}))  # raises the embedded cluster's protocol
+    uid = put(world, "backup", "*/15 * * * * *", tags={"at": "container"})
+    world.run_for(2)
+    old_id = container.node_id
+    for host in world.hosts:
+        host.crash()
+    for host in agents:
+        host.start()
+    world.run_for(19)
+    assert container.name in members(world)
+    assert any(one.awaits_agent for one in runs_of(world, uid))
+    world.run_for(8)
+    assert set(members(world)) == {host.name for host in [*agents, laptop]}, "a machine was not forgotten"
+    assert all(one.status.final for one in runs_of(world, uid))
+    container.start()
+    laptop.start()
+    members_become(world, world.hosts, 15)
+    assert container.node_id != old_id
+
+
+def test_a_removal_by_an_admin_is_final_despite_forget_after() -> None:
+    world = on_etcd(418, 2)
+    hosts, container = list(world.hosts), world.add()
+    container.facts = {FORGET_AFTER_TAG: "20s"}
+    container.start()
+    members_become(world, world.hosts, 5)
+    remove(world, container)
+    world.run_for(15)
+    members_become(world, hosts, 1)
+    assert REMOVED in container.agent.refused
+
+
+def test_an_agent_without_the_setting_is_refused() -> None:
+    """As a voter it would elect a second leader. It forms no cluster of its own, and can join as a worker."""
+    world = on_etcd(419, has_mdns=True)
+    hosts, other = list(world.hosts), world.add()
+    other.uses_etcd = False
+    other.start()
+    world.run_for(15)
+    assert other.name not in members(world), "an agent with another ledger is a member"
+    assert (other.agent.cluster, mismatch("etcd") in other.agent.refused) == ("", True)
+    other.crash()
+    other.can_vote = False
+    other.start()
+    members_become(world, [*hosts, other], 5)
+
+
+@pytest.mark.parametrize("is_old", [False, True])
+def test_an_agent_with_the_setting_neither_joins_nor_shadows_an_embedded_cluster(is_old: bool) -> None:
+    """etcd is empty, and stays so. Older agents, which know nothing of ledgers, neither admit it nor dissolve."""
+    world = Cluster(420, on_etcd=True)
+    member, other = world.add(), world.add()
+    member.uses_etcd = False
+    member.start()
+    cluster = led(world).agent.cluster
+
+    def as_older_agents_read_it(host: Host, effect: effects.Effect) -> bool:
+        if host is other and isinstance(effect, effects.SendJoinRequest):
+            hello = replace(effect.hello, profile=replace(effect.hello.profile, ledger="embedded"))
+            world.knock(host, replace(effect, hello=hello))
+            return True
+        return False
+
+    world.tap = as_older_agents_read_it if is_old else None
+    other.start()
+    world.run_for(20)
+    assert (member.agent.cluster, list(members(world))) == (cluster, [member.name])
+    assert (other.agent.state.cluster, mismatch("embedded") in other.agent.refused) == ("", True)
+
+
+def test_an_outage_of_etcd_is_reported_as_such() -> None:
+    """All machines reach each other, so the alert points to etcd."""
+    world = Cluster(421, on_etcd=True)
+    assert world.etcd is not None
+    for _ in range(2):
+        host = world.add()
+        host.down_after_us = 12 * SECOND_US
+        host.start()
+    voters_are(world, 2)
+    add_receiver(world, "ops", OPS)
+    world.etcd.stop()
+    world.run_for(30)
+    notices = [notice for message in world.notified for notice in message.notices]
+    assert [(one.occasion, one.offline, one.reason) for one in notices] == [("no_quorum", (), ON_ETCD)]
+    assert ON_ETCD in _machine_lines(notices[0], UTC)
