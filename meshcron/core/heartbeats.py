@@ -174,10 +174,9 @@ class Heartbeats:
         if beat.profile.node_id != sender or not self._ring.heartbeat(beat, turn.now.boot_us):
             return
         self._known.learn(beat.profile)
-        if self._known.can_vote(sender):
-            self._ledger.heartbeat(beat, turn)
-            if not self._ledger.leads:
-                self._leadership.end(turn)
+        self._ledger.heartbeat(beat, turn, can_vote=self._known.can_vote(sender))
+        if not self._ledger.leads:
+            self._leadership.end(turn)
         if self._known.is_replica:
             self._descriptions.heard(beat.profile, turn)
             if beat.outage is not None and self._known.can_vote(sender):

@@ -23,6 +23,11 @@ OTHER_CLUSTER = (
 
 _RECOVER = 'stop the agents, and run "meshcron recover" on the replica with the newest data'
 
+WORKER_AHEAD = (
+    "the worker {name} has seen a later leader than etcd has, and rejects this leader's runs; etcd was probably "
+    f"restored from a backup: {_RECOVER}"
+)
+
 
 class Position(Struct, frozen=True):
     """A term and a log index that the cluster is known to have reached in a generation."""
@@ -78,7 +83,8 @@ def judge(head: Head | None, rows: Sequence[LogRow], known: Expectation) -> Verd
     is_newer = head.generation > ours.fence.generation
     if is_newer and ours.has_joined:
         return "outlived"
-    if ours.is_recovering and (head.generation < ours.fence.generation or head.closed == RECOVERING):
+    is_superseded = head.generation < ours.fence.generation or head.closed == RECOVERING or not head.index
+    if ours.is_recovering and is_superseded:
         return "replace"
     if head.closed:
         return "closed"

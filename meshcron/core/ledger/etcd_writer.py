@@ -12,10 +12,13 @@ from msgspec.structs import replace
 
 from meshcron.core.effects import AcquireLeaderKey, Alarm, RenewLease, RevokeLease, UploadSnapshot, WriteEtcd
 from meshcron.core.events import EtcdFailed, EtcdResponse, EtcdWritten, LeaseRenewed, SnapshotUploaded
+from meshcron.core.ledger.etcd_checks import WORKER_AHEAD
 from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.turn import Turn
 from meshcron.domain.model import SECOND_US
 from meshcron.formats.etcd_values import LeaderRecord, StoredSnapshot
+from meshcron.formats.ledger_messages import Fence
+from meshcron.formats.messages import Heartbeat
 
 BATCH_BYTES = 512 * 1024
 """The maximum size of the entries in one write. etcd accepts requests of 1.5 MiB by default."""
@@ -63,6 +66,9 @@ class EtcdWriter:
         """The size of the log that the snapshot being stored replaces."""
         self._uploaded: StoredSnapshot | None = None
         """A snapshot that etcd has, but that the head does not name yet."""
+        self._worker_ahead_boot_us: int | None = None
+        """When a worker first reported a later term than this one."""
+        self.problem = ""
 
     @property
     def is_writing(self) -> bool:
@@ -88,6 +94,19 @@ class EtcdWriter:
     def release(self, turn: Turn) -> None:
         """Give up the key, so that the next leader need not wait for the lease to expire."""
         turn.at_once(RevokeLease(lease=self._lease))
+
+    def check_worker(self, beat: Heartbeat, turn: Turn) -> None:
+        """Warn if a worker has accepted a later term, although the lease was renewed since it first said so.
+
+        Then no later leader exists, so etcd must have been restored. A worker is not trusted to stop the cluster.
+        """
+        if self.problem or beat.fence <= Fence(self.head.generation, self.head.term):
+            return
+        if self._worker_ahead_boot_us is None:
+            self._worker_ahead_boot_us = turn.now.boot_us
+        elif self._renewed_boot_us > self._worker_ahead_boot_us:
+            self.problem = WORKER_AHEAD.format(name=beat.profile.name)
+            turn.at_once(Alarm("etcd_behind", self.problem))
 
     # Writes
 

@@ -131,7 +131,7 @@ class RaftLedger(BaseLedger):
 
     # Inputs that only the etcd ledger uses
 
-    def heartbeat(self, beat: Heartbeat, turn: Turn) -> None:
+    def heartbeat(self, beat: Heartbeat, turn: Turn, *, can_vote: bool) -> None:
         """Ignore the heartbeat: Raft relies on its own messages only."""
 
     def responded(self, response: EtcdResponse, turn: Turn) -> None:  # noqa: ARG002 - part of the interface

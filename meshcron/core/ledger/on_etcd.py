@@ -66,7 +66,8 @@ class EtcdLedger(BaseLedger):
 
     @property
     def problem(self) -> str:
-        return self._election.problem
+        writer = self._election.writer
+        return self._election.problem or (writer.problem if writer is not None else "")
 
     @property
     def syncing(self) -> bool:
@@ -152,8 +153,11 @@ class EtcdLedger(BaseLedger):
             self._election.heard_leader(self.term, turn)
         return is_from_leader
 
-    def heartbeat(self, beat: Heartbeat, turn: Turn) -> None:
-        self._election.heartbeat(beat, turn)
+    def heartbeat(self, beat: Heartbeat, turn: Turn, *, can_vote: bool) -> None:
+        if can_vote:
+            self._election.heartbeat(beat, turn)
+        elif self._election.writer is not None:
+            self._election.writer.check_worker(beat, turn)
 
     def persisted(self, n: int, now_boot_us: int) -> None:  # noqa: ARG002 - part of the interface
         self._raft.persisted(n)
