@@ -217,6 +217,7 @@ class EtcdElection:
         self._lead_if_ready(turn)
 
     def _failed(self, failure: EtcdFailed, turn: Turn, *, is_write: bool) -> None:
+        self._evict = None  # the reason for it may be out of date when etcd responds again
         if failure.kind == "unreadable":
             turn.at_once(Halt(failure.why))
         elif failure.kind != "conflict":
@@ -285,7 +286,7 @@ class EtcdElection:
             self._host.leader_seen(cluster, owner.node_id if owner else "", owner.gates if owner else (), turn)
         if now.boot_us < self._timeout_boot_us or self._owner_boot_us is None:
             return
-        waited_us = now.boot_us - self._owner_boot_us - (0 if is_new or replaces else self._wait_us(now))
+        waited_us = now.boot_us - self._owner_boot_us - (0 if is_new or replaces else self._wait_us(head, now))
         may_lead = (replaces or self._host.may_lead(now, is_current=False)) and not self._is_disk_stalled(now.boot_us)
         if not may_lead or not self._has_right_clock(turn):
             self._poll_boot_us = now.boot_us + SLOW_POLL_US
@@ -297,9 +298,11 @@ class EtcdElection:
         elif waited_us >= UNREACHABLE_US:
             self._poll_boot_us = now.boot_us + SLOW_POLL_US
 
-    def _wait_us(self, now: Instant) -> int:
+    def _wait_us(self, head: Head | None, now: Instant) -> int:
         """Return how long this agent leaves the key to others. A replica waits only if a voter is online."""
         raft = self._raft
+        if head is not None and head.snapshot is not None and head.snapshot.index > raft.log.last_index:
+            return NON_VOTER_WAIT_US  # etcd's snapshot would replace its history of runs
         if raft.node_id in raft.voters:
             return 0
         is_next = self._expectation.membership.is_listed and raft.voters.isdisjoint(self._host.peers(now))

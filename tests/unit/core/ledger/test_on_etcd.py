@@ -266,6 +266,26 @@ def test_the_key_of_an_exited_leader_is_taken_without_delay() -> None:
     assert node.ledger.leads
 
 
+def test_a_leader_that_is_heard_again_is_not_evicted_later() -> None:
+    """The connection was refused for a moment, while etcd was unavailable too."""
+    node = follower()
+    node.do(lambda turn: node.ledger.gone("a", turn))
+    node.respond(events.EtcdFailed(request=node.one(effects.ReadEtcd).request, kind="unavailable"))
+    node.hear("a", APPEND)
+    node.wait(10 * SECOND_US)
+    assert node.one(effects.ReadEtcd).evict is None
+
+
+def test_a_voter_that_would_lose_its_history_lets_the_others_go_first() -> None:
+    head = head_of(log_of(1, 1, 1, 1), snapshot=StoredSnapshot(name="s", index=4, chunks=1, size_bytes=1))
+    node = follower()
+    for wait_us in (LAN.sticky_us, 3 * SECOND_US):
+        assert not node.taken(effects.AcquireLeaderKey)
+        node.wait(wait_us)
+        node.read(head)
+    assert node.grant().head.term == 2
+
+
 def test_a_delayed_key_is_given_up_if_a_later_leader_exists() -> None:
     node = follower()
     node.wait(LAN.sticky_us)
