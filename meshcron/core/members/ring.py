@@ -226,10 +226,14 @@ class Ring:
             one for one in node_ids - {node_id, self._node_id} if one in self._heard and self.is_heard(one, now_boot_us)
         ]
         agreed = not watchers or any(node_id in self._heard[one].beat.suspects for one in watchers)
-        if not agreed:
+        if not agreed and not (node_id in self._failed and all(self._misses(one, node_id) for one in watchers)):
             return False
         since = self._suspected_boot_us.setdefault(node_id, now_boot_us)
         return now_boot_us - since >= REFUTE_BEATS * self._timing.beat_us
+
+    def _misses(self, watcher: str, node_id: str) -> bool:
+        """Whether `watcher` expects heartbeats from a member and gets none. If it is new, it suspects nobody yet."""
+        return node_id in self._heard[watcher].beat.unheard
 
 
 def misses_heartbeats(beat: Heartbeat, node_id: str) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from meshcron.core.members.ring import Ring
 from meshcron.core.timing import LAN, MS
@@ -55,3 +56,19 @@ def test_an_announced_pause_is_no_silence(pause_ms: int, late_ms: int) -> None:
     ring.heartbeat(beat(pause_ms * MS), 0)
     assert ring.late_us("b", 1400 * MS) == late_ms * MS
     assert ring.late_us("b", 100 * MS) == (0 if pause_ms > 250 else 100 * MS)
+
+
+@pytest.mark.parametrize(("unheard", "failed"), [(("b",), {"b"}), ((), set())])
+def test_a_failed_member_stays_failed_when_a_new_member_has_not_heard_it_either(
+    unheard: tuple[str, ...], failed: set[str]
+) -> None:
+    """A new member suspects nobody for ten seconds. That must not make the leader send runs to a dead machine."""
+    ring, members = Ring("a", LAN), frozenset("abc")
+    ring.start(0)
+    ring.heartbeat(beat(0), 0)
+    ring.judge(frozenset("ab"), 0, 2000 * MS)
+    ring.judge(frozenset("ab"), 0, 3000 * MS)
+    assert ring.failed == {"b"}
+    ring.heartbeat(replace(beat(0), profile=replace(beat(0).profile, node_id="c"), unheard=unheard), 3000 * MS)
+    ring.judge(members, 0, 3100 * MS)
+    assert ring.failed == failed
