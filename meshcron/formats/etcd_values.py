@@ -36,6 +36,8 @@ class Head(Struct, frozen=True, kw_only=True):
     generation: int = 0
     term: int = 0
     """The last term that a leader has opened."""
+    leader: str = ""
+    """The node id of that leader. It keeps a rival from mistaking this head for the one that it tried to write."""
     sequence: int = 0
     """Increases with each write. No head occurs twice, so a delayed or repeated request changes nothing."""
     index: int = 0

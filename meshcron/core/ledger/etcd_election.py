@@ -336,7 +336,7 @@ class EtcdElection:
             head = Head(cluster=ours.cluster, generation=ours.fence.generation, index=index, crc=crc, closed=RECOVERING)
         else:
             self._commit(read.rows if ours.is_listed else (), turn)
-        head = replace(head, term=max(old.term, raft.term) + 1, sequence=old.sequence + 1)
+        head = replace(head, term=max(old.term, raft.term) + 1, leader=raft.node_id, sequence=old.sequence + 1)
         self._own_terms.add(head.term)
         request = AcquireLeaderKey(
             request=next(self._requests),

@@ -262,7 +262,7 @@ def test_the_key_of_an_exited_leader_is_taken_without_delay() -> None:
     node.hear("a", APPEND)
     assert node.read().evict == ("a", 1)
     acquire = node.grant()
-    assert (acquire.expected, acquire.head) == (b"read", replace(HEAD, term=2, sequence=1))
+    assert (acquire.expected, acquire.head) == (b"read", replace(HEAD, term=2, leader="c", sequence=1))
     assert node.ledger.leads
 
 
