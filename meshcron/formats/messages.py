@@ -318,6 +318,19 @@ REMOVED = "it was removed from this cluster; start with an empty data directory"
 """The reason in `Refused` for a removed member. `meshcron uninstall` recognizes this text, also from older agents."""
 
 
+def other_ledger(cluster: LedgerKind) -> str:
+    """Return the reason, with the remedy, for rejecting an agent whose ledger is not that of the `cluster`."""
+    if cluster == "etcd":
+        return (
+            "the cluster runs on etcd, but this agent uses the embedded log; give it the same `ledger` setting as the "
+            "other machines (upgrade meshcron if it has no such setting), or make it a worker with `voter = never`"
+        )
+    return (
+        "the cluster uses the embedded log, but this agent is set to etcd; remove its `ledger` setting, or move the "
+        "cluster to etcd with `meshcron recover`"
+    )
+
+
 class Refused(Struct, frozen=True, tag="refused"):
     """The rejection of a join request. `why` is the reason; an operator must fix the cause."""
 

@@ -1,15 +1,18 @@
-"""A cluster refuses an agent of a release that does not speak the protocol of the cluster."""
+"""A cluster refuses an agent of a release that does not speak its protocol, and the two ledgers never mix."""
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 
 import pytest
 
+from meshcron.formats.messages import other_ledger
 from meshcron.formats.protocol import UNASKED
 from tests.integration.agent.real_agent import wait_for
 from tests.integration.mesh.real_cluster import FORM_SECONDS, RealCluster
-from tests.released.releases import OldAgent, Release
+from tests.ledgers import ETCD
+from tests.released.releases import RELEASES, OldAgent, Release
 
 
 @pytest.mark.slow
@@ -24,6 +27,31 @@ def test_an_old_agent_is_told_to_upgrade(tmp_path: Path, release: Release, old_b
         old.spawn()
         wait_for(lambda: f"this agent only {release.protocol}; upgrade meshcron on its machine" in old.log, "a refusal")
         assert [one["Name"] for one in real.leader.members] == ["one"]
+    finally:
+        old.kill()
+        real.close()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("release", [RELEASES[-1]], ids=str, indirect=True)
+def test_an_old_agent_and_an_agent_on_etcd_do_not_join_each_other(tmp_path: Path, old_build: dict[str, str]) -> None:
+    """The old agent knows nothing of ledgers, and would admit the other one or be admitted as a voter."""
+    real = RealCluster(tmp_path / "new", ["one"], ledger=ETCD)
+    new, old = real["one"], OldAgent(tmp_path / "old", real.key_file, old_build)
+    try:
+        old.start()
+        wait_for(lambda: old.leader_name, "the old agent's cluster", FORM_SECONDS)
+        new.start("--join", f"127.0.0.1:{old.record['gate_port']}")
+        wait_for(lambda: other_ledger("embedded") in new.log, "the refusal of the agent on etcd")
+        assert [one["Name"] for one in old.members] == ["old"]
+        assert real.etcd is not None
+        assert real.etcd.dump() == {}
+        old.kill()
+        shutil.rmtree(old.folder)
+        real.heal(voters=1)
+        old.spawn("--join", f"127.0.0.1:{new.record['gate_port']}")
+        wait_for(lambda: other_ledger("etcd") in old.log, "the refusal of the old agent")
+        assert [one["Name"] for one in new.members] == ["one"]
     finally:
         old.kill()
         real.close()

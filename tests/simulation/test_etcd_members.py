@@ -9,10 +9,9 @@ from msgspec.structs import replace
 
 from meshcron.core import effects
 from meshcron.core.alerts.no_quorum import ON_ETCD
-from meshcron.core.joining.ledgers import mismatch
 from meshcron.domain import commands
 from meshcron.domain.model import FORGET_AFTER_TAG, SECOND_US, Member, Resource, Status, Token
-from meshcron.formats.messages import REMOVED
+from meshcron.formats.messages import REMOVED, other_ledger
 from meshcron.formats.protocol import PROTOCOL
 from meshcron.runtime.notify.text import _machine_lines
 from tests.simulation.cluster import Cluster, Host
@@ -271,7 +270,7 @@ def test_an_agent_without_the_setting_is_refused() -> None:
     other.start()
     world.run_for(15)
     assert other.name not in members(world), "an agent with another ledger is a member"
-    assert (other.agent.cluster, mismatch("etcd") in other.agent.refused) == ("", True)
+    assert (other.agent.cluster, other_ledger("etcd") in other.agent.refused) == ("", True)
     other.crash()
     other.can_vote = False
     other.start()
@@ -298,7 +297,7 @@ def test_an_agent_with_the_setting_neither_joins_nor_shadows_an_embedded_cluster
     other.start()
     world.run_for(20)
     assert (member.agent.cluster, list(members(world))) == (cluster, [member.name])
-    assert (other.agent.state.cluster, mismatch("embedded") in other.agent.refused) == ("", True)
+    assert (other.agent.state.cluster, other_ledger("embedded") in other.agent.refused) == ("", True)
 
 
 def test_an_outage_of_etcd_is_reported_as_such() -> None:

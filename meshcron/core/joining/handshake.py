@@ -14,7 +14,7 @@ from meshcron.core.effects import Alarm, Halt, Send, SendJoinRequest
 from meshcron.core.events import Found, JoinResponded
 from meshcron.core.joining.admission import GATES_MAX, SEARCH_US, Admission, refusal_text
 from meshcron.core.joining.clones import Clones, refusal
-from meshcron.core.joining.ledgers import INQUIRY, EtcdJoining, mismatch
+from meshcron.core.joining.ledgers import INQUIRY, EtcdJoining
 from meshcron.core.joining.merging import Merging
 from meshcron.core.leader.leadership import Leadership
 from meshcron.core.leader.member_changes import MEMBER_TEXT_MAX
@@ -24,7 +24,18 @@ from meshcron.core.turn import Turn
 from meshcron.domain.model import SECOND_US, Instant
 from meshcron.formats import messages
 from meshcron.formats.ledger_messages import Fence
-from meshcron.formats.messages import REMOVED, Endpoint, GateMessage, Hello, MemberInfo, Profile, Refused, Wait, Welcome
+from meshcron.formats.messages import (
+    REMOVED,
+    Endpoint,
+    GateMessage,
+    Hello,
+    MemberInfo,
+    Profile,
+    Refused,
+    Wait,
+    Welcome,
+    other_ledger,
+)
 
 REFUSED_EVERY_US = 600 * SECOND_US
 """The minimum interval between alarms that a member has rejected this agent."""
@@ -126,7 +137,7 @@ class Handshake:
         assert self._etcd is not None
         self._etcd.cluster = cluster
         if self._etcd.needs_move(turn.now.boot_us):
-            self._report_refusal(Refused(mismatch("embedded")), turn)
+            self._report_refusal(Refused(other_ledger("embedded")), turn)
         elif leader and not self._known.is_heard(leader, turn.now) and self._etcd.is_due(leader, turn.now.boot_us):
             self._etcd.request(leader, gates, self._build_hello(), turn)
 
@@ -246,7 +257,7 @@ class Handshake:
         if member is not None and member.voter and not hello.cluster and profile.ledger == "embedded":
             return "it is a voter of this cluster, but has lost its data; start with an empty data directory"
         if self._has_other_ledger(hello, member):
-            return mismatch(self._known.ledger)
+            return other_ledger(self._known.ledger)
         protocol = self._leadership.protocol
         if hello.cluster in ("", self._known.cluster) and profile.protocol < protocol:
             why = f"the cluster speaks protocol {protocol}, this agent only {profile.protocol}"

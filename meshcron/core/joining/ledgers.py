@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from meshcron.core.effects import SendJoinRequest
 from meshcron.core.joining.admission import GATES_MAX, PROBE_MIN_US
 from meshcron.core.turn import Turn
-from meshcron.domain.model import SECOND_US, LedgerKind
+from meshcron.domain.model import SECOND_US
 from meshcron.formats.messages import Hello, Wait
 
 INQUIRY = "~inquiry"
@@ -22,19 +22,6 @@ cluster does not dissolve (`admission.meets`)."""
 
 REFUSED_US = 5 * SECOND_US
 """How long after a rejection a new agent refrains from becoming the leader. It repeats its request every second."""
-
-
-def mismatch(cluster: LedgerKind) -> str:
-    """Return the reason, with the remedy, for rejecting an agent whose ledger is not that of the `cluster`."""
-    if cluster == "etcd":
-        return (
-            "the cluster runs on etcd, but this agent uses the embedded log; give it the same `ledger` setting as the "
-            "other machines (upgrade meshcron if it has no such setting), or make it a worker with `voter = never`"
-        )
-    return (
-        "the cluster uses the embedded log, but this agent is set to etcd; remove its `ledger` setting, or move the "
-        "cluster to etcd with `meshcron recover`"
-    )
 
 
 class EtcdJoining:

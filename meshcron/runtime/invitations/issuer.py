@@ -10,12 +10,11 @@ from collections.abc import Awaitable, Callable
 import structlog
 
 from meshcron.core.agent import Agent
-from meshcron.core.joining.ledgers import mismatch
 from meshcron.core.members.places import hosts_of
 from meshcron.domain.commands import Command, UseInvitation
 from meshcron.domain.invitations import Invitation, Use, id_of, invitation_of
 from meshcron.errors import InvalidRequest
-from meshcron.formats.messages import Granted, Pending, Redeem, RedeemResponse, Refused
+from meshcron.formats.messages import Granted, Pending, Redeem, RedeemResponse, Refused, other_ledger
 from meshcron.net.keys import ClusterKey, raw_key
 from meshcron.runtime.tasks import Tasks
 from meshcron.text.values import agent_name
@@ -97,7 +96,7 @@ class Issuer:
         if request.protocol < (protocol := self._agent.state.protocol):
             return f"the cluster speaks protocol {protocol}, this machine only {request.protocol}; upgrade meshcron"
         if request.ledger not in (None, self._agent.state.ledger):
-            return mismatch(self._agent.state.ledger)
+            return other_ledger(self._agent.state.ledger)
         return ""
 
     def _sealed_key(self, request: Redeem) -> str:
