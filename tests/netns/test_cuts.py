@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
 from tests.integration.agent.real_agent import wait_for
+from tests.ledgers import ETCD
 from tests.netns.everywhere import Everywhere
-from tests.netns.machines import Lan, Machine
+from tests.netns.machines import Lan, Machine, formed
 from tests.netns.network import between, both_ways
 from tests.stalls import Stalls
 
@@ -39,7 +42,7 @@ def test_8_a_leader_in_the_minority_stops_and_the_majority_goes_on(
     before, old = trio.term(), trio.leader()
     rest = trio.others(old)
     ticks.away(old)
-    trio.network.cut(between([old.name], [one.name for one in rest]))
+    trio.network.cut(between([old.name], trio.majority_side(rest)))
     with stalls.at_most(ELECTION_SECONDS, "no leader in the minority"):
         wait_for(lambda: old.ask("GET", "/v1/leader").status == 503, "no leader in the minority")
     with stalls.at_most(ELECTION_SECONDS, "a leader in the majority"):
@@ -65,7 +68,7 @@ def test_8_a_follower_in_the_minority_is_missed_by_nobody(trio: Lan, ticks: Ever
     before, leader = trio.term(), trio.leader()
     alone, other = trio.others(leader)
     ticks.away(alone)
-    trio.network.cut(between([alone.name], [leader.name, other.name]))
+    trio.network.cut(between([alone.name], trio.majority_side([leader, other])))
     with stalls.at_most(ELECTION_SECONDS, "no leader in the minority"):
         wait_for(lambda: alone.ask("GET", "/v1/leader").status == 503, "no leader in the minority")
     body = {"name": "nowhere", "schedule": "@manually", "command": "true"}
@@ -90,7 +93,7 @@ def test_9_10_a_leader_that_is_mute_or_deaf_is_replaced_once(
     before, old = trio.term(), trio.leader()
     rest = trio.others(old)
     ticks.away(old)
-    trio.network.cut((old.name, one.name) if mute else (one.name, old.name) for one in rest)
+    trio.network.cut((old.name, name) if mute else (name, old.name) for name in trio.majority_side(rest))
     with stalls.at_most(ELECTION_SECONDS, "a new leader"):
         wait_for(lambda: leads_one_of(rest), "a new leader")
     ticks.pass_by(CUT_SECONDS)
@@ -124,3 +127,24 @@ def test_11_an_intersecting_cut_leaves_one_leader(
     told = ticks.check()
     assert told.lateness_p99_ms([leader, one], stalls.during_us) < ON_TIME_MS
     assert set(told.states([other])) <= {"success", "skipped"}
+
+
+@pytest.mark.named
+@pytest.mark.usefixtures("networks_work", "ledger")
+def test_a_leader_that_reaches_only_etcd_is_replaced(tmp_path: Path) -> None:
+    """It keeps its lease, and records the others as offline until one of them evicts it. No tick runs twice."""
+    with formed("etcd", tmp_path, 3, ledger=ETCD) as lan:
+        ticks = Everywhere(lan, "tick", tmp_path / "starts")
+        ticks.begin()
+        old = lan.leader()
+        rest = lan.others(old)
+        ticks.away(*lan.machines)
+        lan.network.cut(between([old.name], [one.name for one in rest]))
+        wait_for(lambda: leads_one_of(rest), "a leader among the others")
+        term = lan.term(rest)
+        ticks.pass_by(2 * CUT_SECONDS)
+        assert (leads_one_of(rest), lan.term(rest)) == (True, term)
+        lan.network.heal()
+        lan.wait_until_whole(voters=3)
+        ticks.back(*lan.machines)
+        assert set(ticks.check().states(lan.machines)) <= {"success", "skipped"}

@@ -98,6 +98,7 @@ def test_1_to_5_the_leader_dies_at_a_step(cluster: RealCluster, step: str) -> No
     watch.remove()
 
 
+@pytest.mark.both_ledgers
 def test_1_to_5_the_leader_is_killed(cluster: RealCluster, watch: Watch) -> None:
     """A short dose for every run of the tests."""
     kill_leaders(cluster, watch, kills=1, seed=1)
@@ -116,6 +117,7 @@ def test_1_to_5_the_leader_is_killed_two_hundred_times(cluster: RealCluster, wat
 
 
 @pytest.mark.slow
+@pytest.mark.both_ledgers
 def test_6_the_leader_stands_still(cluster: RealCluster, watch: Watch) -> None:
     """Ten seconds of SIGSTOP: another one leads; the old one, once it goes on, steps down before it acts, and no
     tick is started twice."""
@@ -169,10 +171,10 @@ def test_7_an_agent_stands_still(cluster: RealCluster, watch: Watch) -> None:
 
 
 @pytest.mark.slow
-def test_14_the_agent_of_top_priority_flaps(folder: Path) -> None:
+def test_14_the_agent_of_top_priority_flaps(folder: Path, ledger: str) -> None:
     """It joins last, and takes over once it is stable. Then it dies and returns repeatedly, which causes one election.
     Within the hold-down of five minutes it does not take over again, however long it is stable."""
-    cluster = RealCluster(folder, ["two", "three", "top"])
+    cluster = RealCluster(folder, ["two", "three", "top"], ledger=ledger)
     top = cluster.agents.pop()
     top.flags = (*top.flags, "--priority", "1000")
     try:
@@ -200,6 +202,7 @@ def test_14_the_agent_of_top_priority_flaps(folder: Path) -> None:
         cluster.close()
 
 
+@pytest.mark.both_ledgers
 def test_18_all_are_killed_at_once(cluster: RealCluster, watch: Watch) -> None:
     """And come back with other ports: they find each other, have what was acknowledged a moment before, and make up for
     the ticks of that time."""
