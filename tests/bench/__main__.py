@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
 import backing_up
+import both_ledgers
 import burst
 import crowd
 import cut
@@ -40,7 +41,7 @@ from compare import check_out, compare
 from failed import Failed
 from goals import ONE_AGENT, THREE_VOTERS, Goals
 from machine import description, how_quiet
-from table import Figure, table, verdict
+from table import Figure, aligned, table, verdict
 
 Measure = Callable[[Bench], Iterable[Figure]]
 
@@ -92,10 +93,13 @@ def arguments() -> argparse.Namespace:
     )
     parser.add_argument("--plot", type=Path, metavar="FILE", help="only plot the ring in virtual time as an SVG (15 s)")
     parser.add_argument("--against", metavar="COMMIT", help="compare with another commit, in alternating turns")
+    parser.add_argument("--ledgers", action="store_true", help="compare the embedded log with etcd (under 4 minutes)")
     parser.add_argument("--keep", action="store_true", help="leave the folder with data directories and logs")
     chosen = parser.parse_args()
     if chosen.against and chosen.figures:
         parser.error("--against measures its own figures; name none")
+    if chosen.ledgers and (chosen.against or chosen.figures):
+        parser.error("--ledgers measures its own figures; name none, and omit --against")
     known = FIGURES if chosen.column == "all" else COLUMNS[chosen.column][1]
     if unknown := set(chosen.figures) - known.keys():
         parser.error(f"no such figure in this column: {', '.join(sorted(unknown))}")
@@ -141,6 +145,19 @@ def against(commit: str, columns: Iterable[str], folder: Path) -> None:
         sys.exit(str(failure))
 
 
+def ledgers(folder: Path) -> int:
+    """Print both ledgers side by side. Returns 1 if a goal is missed."""
+    began, before = time.perf_counter(), how_quiet()
+    try:
+        rows = both_ledgers.measure(Bench(folder / "ledgers", folder / "bytecode", THREE_VOTERS))
+    except Failed as failure:
+        sys.exit(str(failure))
+    print(f"three agents on each ledger: {description()}")
+    print(f"machine before: {before}; after: {how_quiet()}; took {time.perf_counter() - began:.0f} s\n")
+    print(aligned([both_ledgers.HEADINGS, *(row.cells for row in rows)]))
+    return int(any(row.met is False for row in rows))
+
+
 def main() -> int:
     """Returns 1 where something is not met."""
     chosen = arguments()
@@ -157,6 +174,8 @@ def main() -> int:
         # An installed agent has its bytecode; compiling takes time and memory.
         with Bench(folder / "compiled", folder / "bytecode", ONE_AGENT).running("compiled"):
             pass
+        if chosen.ledgers:
+            return ledgers(folder)
         for name in columns:
             figures += column(name, chosen.figures, folder)
     finally:

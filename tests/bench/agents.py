@@ -215,13 +215,16 @@ class Cluster:
         return True
 
 
-def made(folder: Path, count: int, bytecode: Path, source: Path = ROOT) -> Cluster:
+def made(folder: Path, count: int, bytecode: Path, source: Path = ROOT, ledger: str = "") -> Cluster:
     """Create agents below `folder` without starting them; existing data directories are reused. Compiled modules are
-    kept in `bytecode`. Several agents share a key and a tag, and find each other by mDNS on loopback."""
+    kept in `bytecode`. Several agents share a key and a tag, and find each other by mDNS on loopback. `ledger`
+    is the URL of an etcd."""
     folder.mkdir(parents=True, exist_ok=True)
     flags = [*LOOPBACK, "--no-mdns"]
     if count > 1:
         flags = [*LOOPBACK, "--mdns-interface", "127.0.0.1", *united(folder)]
+    if ledger:
+        flags += ["--ledger", ledger]
     return Cluster([Agent(name, folder / name, bytecode, *flags, source=source) for name in names(count)])
 
 

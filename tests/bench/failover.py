@@ -63,6 +63,10 @@ class Watched:
             }
             self.cluster.entrance.call("POST", "/v1/jobs", body)
 
+    def remove(self) -> None:
+        for job in self._jobs:
+            self.cluster.entrance.call("DELETE", f"/v1/jobs/{job.name}")
+
     def without(self, agent: Agent, gone: Callable[[], float], back: Callable[[], None]) -> float:
         """Return what `gone` measures while the agent is away, after the agent is back and all vote again."""
         from_us = now_us() - SECOND_US

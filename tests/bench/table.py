@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 HEADINGS = ("figure", "measured", "goal", "limit in the same run", "met")
+MET = {None: "", True: "yes", False: "NO"}
 
 
 @dataclass(frozen=True)
@@ -21,7 +22,7 @@ class Figure:
 
     @property
     def cells(self) -> tuple[str, ...]:
-        return self.name, self.measured, self.goal, self.limit, {None: "", True: "yes", False: "NO"}[self.met]
+        return self.name, self.measured, self.goal, self.limit, MET[self.met]
 
 
 def unmeasured(name: str, goal: str, why: str) -> Figure:
@@ -34,9 +35,12 @@ def line(cells: Sequence[str], widths: Sequence[int]) -> str:
 
 
 def table(figures: Iterable[Figure]) -> str:
-    """A Markdown table that also reads well as it is."""
-    rows = [HEADINGS, *(figure.cells for figure in figures)]
-    widths = [max(len(row[at]) for row in rows) for at in range(len(HEADINGS))]
+    return aligned([HEADINGS, *(figure.cells for figure in figures)])
+
+
+def aligned(rows: Sequence[Sequence[str]]) -> str:
+    """A Markdown table that also reads well as plain text. The first row has the headings."""
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     body = [line(row, widths) for row in rows]
     return "\n".join([body[0], line(["-" * width for width in widths], widths), *body[1:]])
 

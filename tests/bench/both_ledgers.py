@@ -1,0 +1,222 @@
+"""Compares three agents on the embedded log with three agents on a one-member etcd: `scripts/bench --ledgers`.
+
+Both clusters run at the same time and get their load in alternating turns, so a change in the machine's speed affects
+both alike. etcd shares the processors and the disk with the agents, and its CPU time counts for its cluster.
+"""
+
+from __future__ import annotations
+
+import json
+import random
+import shutil
+import statistics
+import sys
+import time
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from dataclasses import dataclass
+from functools import partial
+
+import agents
+import failover
+import http_post
+import sustained
+from agents import Cluster
+from bench import Bench
+from counting import Ledger as Starts
+from failed import Failed
+from goals import ETCD_KILLED_S, ETCD_SUSTAINED_SHARE
+from load import CONNECTIONS, Order, Report, generate
+from machine import cpu_ns, rss_bytes
+from table import MET
+from trampolines import trampoline_rate
+
+from tests.etcd import PREFIX, Etcd
+
+HEADINGS = ("figure", "embedded", "etcd", "etcd / embedded", "goal", "met")
+
+ETCD_DEFAULTS = ("--heartbeat-interval=100", "--election-timeout=1000")
+"""The test fixture shortens these timers, which would raise etcd's idle CPU time."""
+
+SETTLE_SECONDS, IDLE_SECONDS = 2.0, 10.0
+KILLS, STOPS = 8, 2
+POST_TURNS, POST_SECONDS = 2, 3.0
+
+RUN_TURNS, TURN_SECONDS = 2, 15
+"""The turns of each cluster in the sustained benchmark. Together they fill one minute, as a schedule does."""
+
+DUE_SECONDS, WARM_UP_SECONDS = 12, 2
+"""Jobs are due in the first seconds of a turn, and the rest of it lets them finish. The warm-up is not measured."""
+
+KEPT_UP_SHARE = 0.95
+"""If both clusters run this share of the due runs, the load was too low to find their limits."""
+
+LEAD_SECONDS = 10
+"""The time to create the jobs of both clusters before the first turn."""
+
+
+@dataclass(frozen=True)
+class Side:
+    """The cluster on one ledger."""
+
+    name: str
+    cluster: Cluster
+    etcd_pid: int = 0
+
+    def cpu_ms(self) -> float:
+        """The CPU time of all agents and etcd so far."""
+        pids = [*(agent.pid for agent in self.cluster.agents), self.etcd_pid]
+        return sum(cpu_ns(pid) for pid in pids if pid) / 1e6
+
+
+@dataclass(frozen=True)
+class Row:
+    name: str
+    embedded: str
+    etcd: str
+    ratio: float | None = None
+    goal: str = ""
+    met: bool | None = None
+
+    @property
+    def cells(self) -> tuple[str, ...]:
+        ratio = "" if self.ratio is None else f"{self.ratio:.2f}"
+        return self.name, self.embedded, self.etcd, ratio, self.goal, MET[self.met]
+
+
+def compared(name: str, form: str, values: Sequence[float], goal: str = "", met: bool | None = None) -> Row:
+    """A row with a number for each ledger, printed with the format string `form`."""
+    embedded, etcd = values
+    return Row(name, form.format(embedded), form.format(etcd), etcd / embedded if embedded else None, goal, met)
+
+
+def idle(bench: Bench, sides: Sequence[Side]) -> Iterator[Row]:
+    time.sleep(SETTLE_SECONDS)
+    etcd_pid = sides[1].etcd_pid
+    before, etcd_before = [side.cpu_ms() for side in sides], cpu_ns(etcd_pid)
+    time.sleep(IDLE_SECONDS)
+    percent = [(side.cpu_ms() - ms) / IDLE_SECONDS / 10 for side, ms in zip(sides, before, strict=True)]
+    etcd_percent = (cpu_ns(etcd_pid) - etcd_before) / IDLE_SECONDS / 1e7
+    mib = [max(rss_bytes(agent.pid) for agent in side.cluster.agents) / 2**20 for side in sides]
+    yield compared("idle CPU, all processes", "{:.1f} %", percent)
+    yield compared("idle RSS, the largest agent", "{:.1f} MiB", mib)
+    yield Row("idle CPU and RSS of etcd itself", "", f"{etcd_percent:.1f} %, {rss_bytes(etcd_pid) / 2**20:.1f} MiB")
+
+
+def one_failover(watched: failover.Watched, kill: bool) -> float:
+    """Kill or freeze the leader. Returns the seconds until the next leader has accepted a write."""
+    watched.cluster.unite()
+    old = watched.cluster.entrance
+    fault, repair = (failover.killed, old.start) if kill else (failover.stopped, old.resume)
+    return watched.without(old, lambda: failover.written(watched.cluster.others(old), fault(old)), repair)
+
+
+def failovers(bench: Bench, sides: Sequence[Side]) -> Iterator[Row]:
+    both = [failover.Watched(side.cluster, bench.folder / f"{side.name}-failover.txt") for side in sides]
+    for watched in both:
+        watched.begin(bench.goals.tags)
+    calm = [statistics.median(failover.Calm.of(side.cluster).writes) * 1e3 for side in sides]
+    chance = random.Random(failover.SEED)
+    rounds = []
+    for kill in [True] * KILLS + [False] * STOPS:
+        time.sleep(failover.APART_SECONDS + chance.random())
+        rounds.append([one_failover(watched, kill) for watched in both])
+    kills, stops = (list(zip(*some, strict=True)) for some in (rounds[:KILLS], rounds[KILLS:]))
+    found = [watched.judged() for watched in both]
+    for watched in both:
+        watched.remove()
+    slowest = [max(seconds) for seconds in kills]
+    yield compared("a write without a fault, p50", "{:.1f} ms", calm)
+    yield compared(f"fail-over, {KILLS} kills -9, p50", "{:.2f} s", [statistics.median(seconds) for seconds in kills])
+    yield compared("- the slowest", "{:.2f} s", slowest, f"< {ETCD_KILLED_S:g} s", slowest[1] < ETCD_KILLED_S)
+    yield compared(f"fail-over, the slowest of {STOPS} SIGSTOPs", "{:.2f} s", [max(seconds) for seconds in stops])
+    embedded, etcd = (f"{len(one.missing)} / {len(one.doubled)} of {one.ticks}" for one in found)
+    yield Row("ticks missing / doubled across them", embedded, etcd, None, "0 / 0", all(one.clean for one in found))
+
+
+def sleep_until(second: float) -> None:
+    time.sleep(max(0.0, second - time.time()))
+
+
+def one_turn(side: Side, begin: int) -> tuple[float, float]:
+    """Recorded runs a second in the turn that starts at `begin`, and CPU milliseconds for each run."""
+    samples = []
+    for offset in (WARM_UP_SECONDS, DUE_SECONDS):
+        sleep_until(begin + offset)
+        samples.append((sustained.recorded(side.cluster.entrance), time.perf_counter(), side.cpu_ms()))
+    count, seconds, cpu_ms = (after - before for before, after in zip(*samples, strict=True))
+    return count / seconds, cpu_ms / max(1, count)
+
+
+def sustained_runs(bench: Bench, sides: Sequence[Side]) -> Iterator[Row]:
+    """Both clusters have the same jobs, each with a schedule that covers only the cluster's own turns."""
+    command = Starts(bench.folder / "limit.txt").command
+    jobs = round(trampoline_rate(bench.folder / "limit", sustained.LIMIT_RUNS, command) * bench.goals.sustained_load)
+    starts = [Starts(bench.folder / f"{side.name}-sustained.txt") for side in sides]
+    first = int(time.time()) + LEAD_SECONDS
+    begins = [[first + (2 * turn + at) * TURN_SECONDS for turn in range(RUN_TURNS)] for at in range(len(sides))]
+    for side, file, own in zip(sides, starts, begins, strict=True):
+        seconds = ",".join(str((begin + offset) % 60) for begin in own for offset in range(DUE_SECONDS))
+        job = {"name": "run-@N@", "schedule": f"{seconds} * * * * *", "command": file.command}
+        body = json.dumps(bench.job(job | {"history": sustained.HISTORY}))
+        generate(Order(side.cluster.entrance.port, side.cluster.entrance.token, "POST", "/v1/jobs", body, count=jobs))
+    turns = [
+        [one_turn(side, begin) for side, begin in zip(sides, pair, strict=True)] for pair in zip(*begins, strict=True)
+    ]
+    with ThreadPoolExecutor(CONNECTIONS) as pool:
+        for side in sides:
+            list(pool.map(partial(side.cluster.entrance.call, "DELETE"), (f"/v1/jobs/run-{n}" for n in range(jobs))))
+    rates, costs = ([statistics.mean(turn[at][figure] for turn in turns) for at in range(2)] for figure in range(2))
+    doubled = [file.doubled() for file in starts]
+    name, goal = f"sustained recorded runs, {jobs} due a second", f">= {ETCD_SUSTAINED_SHARE:.2f}"
+    if min(rates) > jobs * KEPT_UP_SHARE:
+        yield compared(f"{name} (too few to compare)", "{:,.0f}/s", rates, goal)
+    else:
+        yield compared(name, "{:,.0f}/s", rates, goal, rates[1] >= rates[0] * ETCD_SUSTAINED_SHARE > 0)
+    yield compared("- CPU for each, all processes", "{:.2f} ms", costs)
+    yield Row("- doubled", str(doubled[0]), str(doubled[1]), None, "0", not any(doubled))
+
+
+def posts(bench: Bench, sides: Sequence[Side]) -> Iterator[Row]:
+    time.sleep(SETTLE_SECONDS)
+    far = (time.gmtime().tm_min + 30) % 60  # no job may become due during the measurement
+    body = json.dumps(http_post.JOB | {"schedule": f"0 {far} * * * *"})
+
+    def turn(side: Side, number: int) -> Report:
+        agent = side.cluster.entrance
+        order = Order(agent.port, agent.token, "POST", "/v1/jobs", body, first=number * 1_000_000)
+        order.seconds, order.warm_up_seconds = POST_SECONDS, http_post.WARM_UP_SECONDS
+        return generate(order)
+
+    reports = list(zip(*([turn(side, number) for side in sides] for number in range(POST_TURNS)), strict=True))
+    rates = [statistics.mean(one.per_second for one in own) for own in reports]
+    yield compared(f"durable POST/s at {CONNECTIONS} clients", "{:,.0f}/s", rates)
+    yield compared("- latency, p99", "{:.0f} ms", [max(one.p99_s for one in own) * 1e3 for own in reports])
+
+
+def measure(bench: Bench) -> list[Row]:
+    """Start both clusters and etcd, and measure all rows. Raises Failed."""
+    if not (shutil.which("etcd") and shutil.which("etcdctl")):
+        raise Failed("etcd or etcdctl is missing. On Debian, install the packages etcd-server and etcd-client.")
+    rows: list[Row] = []
+    with ExitStack() as stack:
+        etcd = stack.enter_context(Etcd(bench.folder / "etcd-server", options=ETCD_DEFAULTS))
+        assert etcd.members[0].process
+        made = partial(agents.made, count=bench.goals.agents, bytecode=bench.bytecode)
+        sides = (
+            Side("embedded", made(bench.folder / "embedded")),
+            Side("etcd", made(bench.folder / "etcd", ledger=etcd.url()), etcd.members[0].process.pid),
+        )
+        for side in sides:
+            stack.callback(side.cluster.stop)
+            side.cluster.start()
+        for figure in (idle, failovers, sustained_runs, posts):
+            began = time.perf_counter()
+            for side in sides:
+                side.cluster.unite()
+            if not etcd.dump(f"{PREFIX}/head"):
+                raise Failed("the agents with the setting `ledger` have written nothing to etcd")
+            rows += figure(bench, sides)
+            print(f"{figure.__name__}: {time.perf_counter() - began:.0f} s", file=sys.stderr)
+    return rows
