@@ -28,6 +28,8 @@ READ_BYTES = 256 * 1024
 BODY_SECONDS = 30.0
 """Time limit for the body of a response that keeps arriving."""
 
+INTERRUPTED = "the agent is stopping"
+
 _CERTIFICATE_ALERT = re.compile(r"ALERT_.*(CERTIFICATE|UNKNOWN_CA)")
 
 
@@ -53,6 +55,7 @@ class Connection:
         self._settings = settings
         self.address = address
         self._http: HTTPConnection | None = None
+        self._interrupted = False
 
     def request(self, path: str, body: bytes | None, headers: dict[str, str], seconds: float) -> Response:
         """POST `body`, or GET if it is None. Raises TlsFailed, ResponseTooLarge, and Unavailable with only the cause.
@@ -66,6 +69,8 @@ class Connection:
                 raise self._explain(error, seconds) from None
             except (OSError, HTTPException):
                 pass  # a restart or a load balancer may have closed the idle connection
+        if self._interrupted:
+            raise Unavailable(INTERRUPTED)
         host, port = self.address.host, self.address.port
         if self._settings.url.tls:
             self._http = HTTPSConnection(host, port, context=self._settings.tls_context())
@@ -82,7 +87,8 @@ class Connection:
             self._http = None
 
     def interrupt(self) -> None:
-        """Make a request in progress fail. This is the only method that another thread may call."""
+        """Make a request in progress fail, and connect no more. This is the only method for other threads."""
+        self._interrupted = True
         if (http := self._http) is not None and (sock := http.sock) is not None:
             with suppress(OSError):
                 socket.socket.shutdown(sock, socket.SHUT_RDWR)  # SSLSocket.shutdown would drop the TLS state in use
@@ -120,6 +126,8 @@ class Connection:
         return bytes(body)
 
     def _explain(self, error: OSError | HTTPException, seconds: float) -> EtcdError:
+        if self._interrupted:
+            return Unavailable(INTERRUPTED)
         if isinstance(error, TimeoutError):
             return Silent("timed out")
         if isinstance(error, ssl.SSLCertVerificationError):

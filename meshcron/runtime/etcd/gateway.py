@@ -17,7 +17,7 @@ from typing import Annotated, TypeVar
 import msgspec
 from msgspec import Struct
 
-from meshcron.runtime.etcd.connection import Connection, Response, Silent
+from meshcron.runtime.etcd.connection import INTERRUPTED, Connection, Response, Silent
 from meshcron.runtime.etcd.errors import AuthFailed, Denied, EtcdError, QuotaExceeded, TlsFailed, Unavailable
 from meshcron.runtime.etcd.settings import EtcdSettings
 
@@ -128,7 +128,7 @@ class Gateway:
         while True:
             for connection in self._connections[first:] + self._connections[:first]:
                 if self._interrupted.is_set():
-                    raise Unavailable("the connection to etcd was closed")
+                    raise Unavailable(INTERRUPTED)
                 try:
                     result = self._authenticated(connection, method, body, kind, timeout)
                     self._session.member = self._connections.index(connection)

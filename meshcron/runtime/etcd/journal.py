@@ -18,7 +18,7 @@ from meshcron.formats.etcd_values import Head, LeaderRecord, StoredSnapshot
 from meshcron.formats.rows import LogRow
 from meshcron.runtime.etcd.connection import ResponseTooLarge
 from meshcron.runtime.etcd.encryption import FORMAT, Cipher, foreign
-from meshcron.runtime.etcd.errors import Damaged, ForeignPrefix, Missing, Superseded
+from meshcron.runtime.etcd.errors import Damaged, ForeignPrefix, Missing, Superseded, Unavailable
 from meshcron.runtime.etcd.gateway import CALL_SECONDS, Empty, Gateway, LeaseNotFound
 from meshcron.runtime.etcd.keys import (
     HEAD,
@@ -281,9 +281,12 @@ class Journal:
     def _transaction(self, conditions: Sequence[Part], then: Sequence[Part], otherwise: Sequence[Part] = ()) -> Outcome:
         request = {"compare": conditions, "success": then, "failure": otherwise}
         try:
-            return self.gateway.call("kv/txn", request, Outcome, self._seconds)
+            outcome = self.gateway.call("kv/txn", request, Outcome, self._seconds)
         except LeaseNotFound:
             raise Superseded from None
+        if len(outcome.ranges()) != sum("request_range" in one for one in (then if outcome.succeeded else otherwise)):
+            raise Unavailable(f"{self.gateway.settings.url} sent an incomplete response; check that ledger names etcd")
+        return outcome
 
     def check_writable(self) -> None:
         """Raise the error that a write would get for a missing permission or a full quota. Nothing is written."""

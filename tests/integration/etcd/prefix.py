@@ -46,8 +46,8 @@ class Prefix(ExitStack):
         super().__init__()
         self.etcd, self.name = etcd, name
 
-    def journal(self, key: bytes | Vault = KEY, seconds: float = CALL_SECONDS, **changes: Any) -> Journal:
-        vault = key if isinstance(key, Vault) else Vault(key)
+    def journal(self, cluster_key: bytes | Vault = KEY, /, seconds: float = CALL_SECONDS, **changes: Any) -> Journal:
+        vault = cluster_key if isinstance(cluster_key, Vault) else Vault(cluster_key)
         return self.enter_context(open_journal(settings_for(self.etcd, self.name, **changes), vault, seconds))
 
     def leader(self, name: str = "one", key: bytes | Vault = KEY, **changes: Any) -> Leader:

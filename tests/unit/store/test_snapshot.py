@@ -6,6 +6,7 @@ import gc
 import threading
 import weakref
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -13,7 +14,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from meshcron.domain.model import Member, Token
+from meshcron.domain.model import Member, Status, Token
 from meshcron.formats.rows import (
     BallotRow,
     CallRow,
@@ -248,3 +249,30 @@ def test_it_may_be_read_in_another_thread(agent: Any, build: Any) -> None:
     thread.join(20)
     snapshot.close()
     assert is_whole(got)
+
+
+def test_the_recent_history_has_whole_runs(agent: Any, build: Any) -> None:
+    """Of 30 runs the last ten remain, and older ones that are unfinished or wait for a retry. A run on twelve machines
+    keeps its first, failed execution. A job with few runs keeps them all."""
+    old = [build.execution(n) for n in range(1, 31)]
+    running = build.execution(31, run_id=old[1].execution.run_id, index=2, status=Status.RUNNING)
+    wide = [
+        build.execution(100 + n, uid=2, run_id="2:0:1", index=50, status=Status.SUCCESS if n else Status.FAILED)
+        for n in range(12)
+    ]
+    rare = build.execution(200, uid=3, index=1)
+    agent.write(
+        *[JobStateRow(uid, 1, 2, 3, 4, 5, 6, 7, "success", 8) for uid in (1, 2, 3)],
+        PendingRow("o", 1, "retry", old[4].execution.run_id, 1, "retry", 1, 2, "n", ""),
+        rare,
+        *old,
+        running,
+        build.execution(99, uid=2, index=49),
+        *wide,
+    )
+    with closing(Snapshot(agent.store.database.path)) as snapshot:
+        snapshot.start()
+        chunks = list(snapshot.chunks(recent_history=True))
+    assert is_whole(chunks)
+    kept = [row for chunk in chunks if chunk.table == "executions" for row in open_chunk(chunk)]
+    assert kept == [rare, old[1], old[4], *old[-10:], running, *wide]

@@ -1,0 +1,335 @@
+"""The connection to etcd: several members, TLS, passwords, a full quota, and servers that are not etcd."""
+
+from __future__ import annotations
+
+import re
+import socket
+import subprocess
+import threading
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager, suppress
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from itertools import chain, repeat
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from meshcron.runtime.etcd import errors
+from meshcron.runtime.etcd.gateway import Empty, Gateway
+from meshcron.runtime.etcd.health import MemberHealth, read_health
+from meshcron.runtime.etcd.journal import View, check_start
+from meshcron.vault import Vault
+from tests.etcd import PASSWORD, PREFIX, Certificates, Etcd
+from tests.integration.agent.real_agent import wait_for
+from tests.integration.etcd.prefix import KEY, Prefix, settings_for
+from tests.integration.mesh.relay import HERE
+
+pytestmark = pytest.mark.slow
+
+QUOTA_BYTES = 4_000_000
+
+
+@pytest.fixture(scope="module")
+def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Etcd]:
+    """An etcd that requires TLS, a client certificate and a password."""
+    with Etcd(tmp_path_factory.mktemp("secured"), tls=True, password=True) as running:
+        yield running
+
+
+def refusal(etcd: Etcd, kind: type[errors.EtcdError], **changes: Any) -> str:
+    """The message of the check at the start, with the member's address and all directories removed."""
+    seconds = 0 if kind is errors.Unavailable else 600  # any other error must not wait for the timeout
+    with pytest.raises(kind) as raised:
+        check_start(settings_for(etcd, **changes), Vault(KEY), seconds=seconds)
+    assert PASSWORD not in str(raised.value)
+    return re.sub(rf"{HERE}:\d+", "HOST", re.sub(r"(/[\w.-]+)*/(?=\w+\.(pem|key|txt))", "", str(raised.value)))
+
+
+def sockets(gateway: Gateway) -> list[socket.socket]:
+    return [one._http.sock for one in gateway._connections if one._http]
+
+
+# Several members
+
+
+def test_writes_continue_while_a_majority_runs(tmp_path: Path) -> None:
+    """etcd's leader is frozen, and then the member in use is killed. With one member left, the error and the health
+    name each member's problem. Afterwards the log has every confirmed entry once."""
+    with Etcd(tmp_path, members=3) as etcd, Prefix(etcd) as prefix:
+        one = prefix.leader(attempt_seconds=0.5, seconds=60)
+        gateway = one.journal.gateway
+        frozen = etcd.leader()
+        gateway._session.member = etcd.members.index(frozen)
+        frozen.freeze()
+        one.append(b"a")
+        one.journal.renew(one.lease)
+        frozen.thaw()
+        killed = etcd.members[gateway._session.member]
+        killed.kill()
+        one.append(b"b")
+        assert prefix.journal().read_log(one.head, 0) == one.rows
+        assert [row.body for row in one.rows] == [b"a", b"b"]
+
+        frozen.kill()
+        [last] = [member for member in etcd.members if member.responsive]
+        problems = {member.address: "connection refused" for member in etcd.members} | {last.address: "no leader"}
+        wait_for(lambda: {one.endpoint: one.problem for one in read_health(gateway)} == problems, "the loss of quorum")
+        with pytest.raises(errors.Unavailable) as raised:
+            prefix.journal(seconds=0).read()
+        causes = ", ".join(f"{address} ({problem})" for address, problem in sorted(problems.items()))
+        assert str(raised.value) == (
+            f"cannot reach etcd at {causes}; check that a majority of its members is running, "
+            "and that ledger names their client ports"
+        )
+
+
+def test_a_connection_is_kept_and_survives_a_restart(tmp_path: Path) -> None:
+    """The restart also ends the token."""
+    with Etcd(tmp_path, password=True) as etcd, Prefix(etcd) as prefix:
+        one = prefix.leader(seconds=0)
+        [kept] = sockets(one.journal.gateway)
+        one.append(b"a")
+        one.journal.renew(one.lease)
+        assert sockets(one.journal.gateway) == [kept]
+        etcd.kill()
+        assert "cannot reach etcd at HOST (connection refused)" in refusal(etcd, errors.Unavailable)
+        etcd.start()
+        one.append(b"b")
+
+
+def test_a_call_can_be_interrupted(etcd: Etcd) -> None:
+    """A stopping agent does not wait for a server that never responds."""
+    with socket.create_server((HERE, 0)) as silent, ThreadPoolExecutor(1) as thread:
+        url = f"etcd://{HERE}:{silent.getsockname()[1]}"
+        with closing(Gateway(settings_for(etcd, url=url, attempt_seconds=20))) as gateway:
+            call = thread.submit(gateway.call, "kv/txn", {}, Empty, 0.0)
+            with silent.accept()[0] as accepted:
+                accepted.recv(1)
+                gateway.interrupt()
+                assert "(the agent is stopping)" in str(call.exception())
+            assert isinstance(call.exception(), errors.Unavailable)
+        assert "HOST (timed out)" in refusal(etcd, errors.Unavailable, url=url, attempt_seconds=0.05)
+
+
+def test_proxy_variables_are_ignored(etcd: Etcd, secured: Etcd, monkeypatch: pytest.MonkeyPatch) -> None:
+    with socket.create_server((HERE, 0)) as proxy:
+        for name in ("http_proxy", "https_proxy", "all_proxy"):
+            for spelling in (name, name.upper()):
+                monkeypatch.setenv(spelling, f"http://{HERE}:{proxy.getsockname()[1]}")
+        for name in ("no_proxy", "NO_PROXY"):
+            monkeypatch.delenv(name, raising=False)
+        for one in (etcd, secured):
+            assert check_start(settings_for(one, f"{PREFIX}/proxy"), Vault(KEY)) == View()
+        proxy.setblocking(False)
+        with pytest.raises(BlockingIOError):
+            proxy.accept()
+
+
+# TLS
+
+
+def test_the_scheme_must_match(etcd: Etcd, secured: Etcd) -> None:
+    assert refusal(secured, errors.TlsFailed, url=secured.url().replace("etcds:", "etcd:")) == (
+        "etcd at HOST requires TLS; write etcds:// instead of etcd:// in ledger"
+    )
+    assert refusal(etcd, errors.TlsFailed, url=etcd.url().replace("etcd:", "etcds:")) == (
+        "etcd at HOST does not use TLS; write etcd:// instead of etcds:// in ledger"
+    )
+
+
+def test_certificates_that_do_not_match(secured: Etcd, tmp_path: Path) -> None:
+    other, own = Certificates(tmp_path / "other"), secured.certificates
+    assert own
+    for ca in (other.ca, None):
+        assert re.fullmatch(
+            "the certificate of etcd at HOST is not valid: .*; set ledger_ca to the CA that signed it, .*",
+            refusal(secured, errors.TlsFailed, ca=ca),
+        )
+    assert "Hostname mismatch" in refusal(secured, errors.TlsFailed, url=secured.url().replace(HERE, "localhost"))
+    remedy = "set ledger_cert and ledger_key to a valid client certificate from a CA that etcd trusts"
+    assert refusal(secured, errors.TlsFailed, cert=None, key=None) == f"etcd at HOST requires a certificate; {remedy}"
+    assert refusal(secured, errors.TlsFailed, cert=other.client, key=other.client_key) == (
+        f"etcd at HOST rejects the certificate client.pem; {remedy}"
+    )
+    cert, key = own.sign("named", "/CN=meshcron")
+    assert "accepts no common name (CN)" in refusal(secured, errors.TlsFailed, cert=cert, key=key)
+
+
+def test_unusable_certificate_files(secured: Etcd, tmp_path: Path) -> None:
+    own, file = secured.certificates, tmp_path / "bad.pem"
+    assert own
+    assert refusal(secured, errors.TlsFailed, ca=file) == (
+        "ledger_ca: cannot read bad.pem: No such file or directory; check the path and its permissions"
+    )
+    for content in (b"", "ü".encode(), own.client_key.read_bytes()):
+        file.write_bytes(content)
+        assert "ledger_ca: bad.pem contains no certificate" in refusal(secured, errors.TlsFailed, ca=file)
+    file.write_bytes(own.ca.read_text().encode("utf-16"))
+    assert "ledger_ca: bad.pem is saved as UTF-16" in refusal(secured, errors.TlsFailed, ca=file)
+    assert "client.pem with server.key (KEY_VALUES_MISMATCH)" in refusal(secured, errors.TlsFailed, key=own.server_key)
+    assert "cannot use client.key with client.key" in refusal(secured, errors.TlsFailed, cert=own.client_key)
+    subprocess.run(
+        ["openssl", "pkey", "-in", own.client_key, "-aes128", "-passout", "pass:1234", "-out", file], check=True
+    )
+    assert "ledger_key: bad.pem is protected by a passphrase" in refusal(secured, errors.TlsFailed, key=file)
+
+
+def test_files_from_windows_and_renewed_files(secured: Etcd, tmp_path: Path) -> None:
+    """One journal is rejected until each file has been replaced by a right one, with a byte order mark and CRLF."""
+    right, other = settings_for(secured), Certificates(tmp_path / "other")
+    files = {"ca": other.ca, "cert": other.client, "key": other.client_key, "password_file": tmp_path / "password"}
+    files["password_file"].write_text("wrong")
+    with Prefix(secured, f"{PREFIX}/renewed") as prefix:
+        journal = prefix.journal(**files)
+        for name, file in files.items():
+            with pytest.raises((errors.TlsFailed, errors.AuthFailed)):
+                journal.read()
+            file.write_text(getattr(right, name).read_text(), encoding="utf-8-sig", newline="\r\n")
+        assert journal.read() == View()
+
+
+# Users
+
+
+def test_wrong_credentials(secured: Etcd, tmp_path: Path) -> None:
+    file = tmp_path / "password.txt"
+    assert "ledger_password_file: cannot read password.txt" in refusal(secured, errors.AuthFailed, password_file=file)
+    for content, message in {
+        b"wrong\n": "etcd rejects the user 'meshcron' or its password; check ledger_user and password.txt",
+        b"\n": "ledger_password_file: password.txt is empty; put only the password into it",
+        f"user\n{PASSWORD}\n".encode(): "ledger_password_file: password.txt has several lines; put only the password",
+        PASSWORD.encode("utf-16"): "ledger_password_file: password.txt is saved as UTF-16; save it as UTF-8",
+    }.items():
+        file.write_bytes(content)
+        assert refusal(secured, errors.AuthFailed, password_file=file).startswith(message)
+    assert "etcd rejects the user 'nobody'" in refusal(secured, errors.AuthFailed, user="nobody")
+    assert refusal(secured, errors.AuthFailed, user="") == (
+        "etcd requires a user name and a password; set ledger_user and ledger_password_file"
+    )
+
+
+def test_the_role_that_the_error_suggests_is_enough(secured: Etcd) -> None:
+    """Without a permission and with one to read, the start is refused. The grants also end the earlier token."""
+    message = (
+        "the etcd user 'meshcron' may not read and write /team/; "
+        "run `etcdctl role grant-permission ROLE --prefix readwrite /team/` for a role of that user"
+    )
+    for permission in ("read", "readwrite"):
+        assert refusal(secured, errors.Denied, prefix="/team") == message
+        secured.ctl("role", "grant-permission", "meshcron", "--prefix", permission, "/team/")
+    assert check_start(settings_for(secured, "/team"), Vault(KEY)) == View()
+    with Prefix(secured, "/team") as prefix:
+        prefix.leader().append(b"a")
+        prefix.leader("two").append(b"b")
+
+
+def test_an_expired_token_is_replaced(tmp_path: Path) -> None:
+    """Before that, authentication is disabled for a while, and the configured user does no harm."""
+    with Etcd(tmp_path, password=True, options=["--auth-token-ttl=1"]) as etcd, Prefix(etcd) as prefix:
+        one = prefix.leader(seconds=0)
+        session = one.journal.gateway._session
+        for state, has_token in (("disable", False), ("enable", True)):
+            etcd.ctl("auth", state)
+            one.append(state.encode())
+            assert bool(session.token) is has_token
+        first = session.token
+
+        def has_new_token() -> bool:
+            time.sleep(2)  # each use renews the token, and etcd looks for expired ones once per second
+            one.append(b"a")
+            return session.token != first
+
+        wait_for(has_new_token, "the expiry of the token")
+
+
+# The quota
+
+
+def test_a_full_quota(tmp_path: Path) -> None:
+    """Nothing is written, the health shows the alarm, and the remedy in the message works."""
+    with Etcd(tmp_path, password=True, quota_bytes=QUOTA_BYTES) as etcd, Prefix(etcd) as prefix:
+        one = prefix.leader()
+        [health] = read_health(one.journal.gateway)
+        assert 0 < health.in_use_bytes <= health.size_bytes < QUOTA_BYTES / 10
+        assert (health.problem, health.version[:2], health.quota_bytes, health.alarms) == ("", "3.", QUOTA_BYTES, ())
+        etcd.fill_quota()
+        before = prefix.dump()
+        with pytest.raises(errors.QuotaExceeded, match=r"`etcdctl compact .*`etcdctl defrag .*`etcdctl alarm disarm`"):
+            one.append(b"a")
+        assert "has reached its quota" in refusal(etcd, errors.QuotaExceeded)
+        assert prefix.dump() == before
+        assert read_health(one.journal.gateway)[0].alarms == ("NOSPACE",)
+        etcd.free_quota()
+        one.append(b"a")
+        assert read_health(one.journal.gateway)[0].alarms == ()
+
+
+# Other servers
+
+
+@contextmanager
+def serving(head: bytes, body: Iterator[bytes]) -> Iterator[str]:
+    """A server that sends these bytes as its first response. Returns a value for `ledger`."""
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            self.rfile.read(int(self.headers["Content-Length"]))
+            with suppress(OSError):
+                for part in chain([head], body):
+                    self.wfile.write(part)
+
+        def log_message(self, *_: object) -> None:
+            pass
+
+    with ThreadingHTTPServer((HERE, 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        try:
+            yield f"etcd://{HERE}:{server.server_port}"
+        finally:
+            server.shutdown()
+
+
+OK = b"HTTP/1.1 200 OK\r\n\r\n"
+NOT_ETCD = "not a response of etcd's JSON gateway: HTTP"
+
+
+@pytest.mark.parametrize(
+    ("response", "cause"),
+    [
+        (OK + b"<html>", f"{NOT_ETCD} 200"),
+        (OK + b"{}", f"{NOT_ETCD} 200"),
+        (OK + b"[1]", f"{NOT_ETCD} 200"),
+        (OK + b'{"message":"\xff"}', f"{NOT_ETCD} 200"),
+        (OK + b'{"header":' + b"[" * 100_000, f"{NOT_ETCD} 200"),
+        (OK + b'{"header":{},"succeeded":"perhaps"}', f"{NOT_ETCD} 200"),
+        (OK + b'{"header":{},"succeeded":true}', "sent an incomplete response"),
+        (b"HTTP/1.1 307 Moved\r\nLocation: /elsewhere\r\n\r\n", f"{NOT_ETCD} 307"),
+        (b'HTTP/1.1 503 No\r\n\r\n{"code":14,"message":"two\\nlines\\u001b"}', "two lines "),
+        (b'HTTP/1.1 200 OK\r\nContent-Length: 99\r\n\r\n{"header":{}}', "closed the connection"),
+        (b"SSH-2.0\r\n", "closed the connection without an HTTP response"),
+    ],
+    ids=range(11),
+)
+def test_a_server_that_is_not_etcd(etcd: Etcd, response: bytes, cause: str) -> None:
+    with serving(response, iter(())) as url:
+        assert cause in refusal(etcd, errors.Unavailable, url=url, attempt_seconds=1)
+
+
+def test_an_endless_response_is_cut_off(etcd: Etcd) -> None:
+    with serving(OK, repeat(b" " * 65536)) as url:
+        assert "HOST sent a response of more than 8 MiB" in refusal(etcd, errors.EtcdError, url=url)
+
+
+def test_the_peer_port_instead_of_the_client_port(etcd: Etcd) -> None:
+    """The other endpoint is used if there is one."""
+    member = etcd.members[0]
+    url = member.peer_url.replace("http", "etcd")
+    assert f"HOST ({NOT_ETCD} 404); " in refusal(etcd, errors.Unavailable, url=url)
+    with Prefix(etcd) as prefix:
+        journal = prefix.journal(url=f"{url},{member.address}/second")
+        assert journal.read() == View()
+        wrong, right = read_health(journal.gateway)
+        assert (wrong, right.problem) == (MemberHealth(endpoint=url[7:], problem=f"{NOT_ETCD} 404"), "")
