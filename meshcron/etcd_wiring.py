@@ -2,20 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from meshcron.config import Config
 from meshcron.errors import WrongConfiguration
-from meshcron.net.keys import SYSTEM_FILE, VARIABLE, FoundKey, find_key
+from meshcron.files import is_inside
+from meshcron.net.keys import SYSTEM_FILE, VARIABLE, ClusterKey, FoundKey, find_key
+from meshcron.runtime.driver import now
 from meshcron.store.database import DATABASE
+from meshcron.vault import LABEL, Vault
 
 if TYPE_CHECKING:
+    from meshcron.core.agent import Agent
+    from meshcron.domain.diagnosis import EtcdHealth
     from meshcron.runtime.etcd.performer import Performer
     from meshcron.runtime.etcd.settings import EtcdSettings
+    from meshcron.runtime.tasks import Tasks
     from meshcron.store.writer import Writer
-    from meshcron.vault import Vault
 
 KEY_SOURCES = f"{VARIABLE}, key_file or {SYSTEM_FILE}"
 
@@ -34,17 +39,12 @@ def find_cluster_key(config: Config, environment: Mapping[str, str]) -> FoundKey
             f"the cluster key is missing, and on etcd it is never generated; provide it in {KEY_SOURCES}. For a new "
             'cluster, create it with "meshcron key new"; otherwise "meshcron key show --secret" on a member prints it'
         )
-    if found.source != VARIABLE and is_in_data_dir(Path(found.source), config):
+    if found.source != VARIABLE and is_inside(Path(found.source), config.data_dir):
         raise WrongConfiguration(
             f"the cluster key is only in {found.source}, and without it the data in etcd would be lost with the data "
             f"directory; copy it to {KEY_SOURCES}"
         )
     return found
-
-
-def is_in_data_dir(file: Path, config: Config) -> bool:
-    """Whether a file would be lost with the data directory."""
-    return file.resolve().is_relative_to(config.data_dir.resolve())
 
 
 def etcd_settings(config: Config) -> EtcdSettings:
@@ -70,3 +70,29 @@ def performer(config: Config, vault: Vault, writer: Writer) -> Performer | None:
     from meshcron.runtime.etcd.performer import Performer  # noqa: PLC0415
 
     return Performer(etcd_settings(config), vault, config.data_dir / DATABASE, writer.install)
+
+
+def refuse_wrong_start(config: Config, vault: Vault, cluster: str) -> None:
+    """Raise StartRefused if the agent must not start on its etcd. `cluster` is the id that etcd must have, or ""."""
+    if config.ledger is not None:
+        from meshcron.runtime.etcd import monitor  # noqa: PLC0415
+
+        monitor.refuse_wrong_start(etcd_settings(config), vault, cluster)
+
+
+def watch(config: Config, etcd: Performer | None, agent: Agent, tasks: Tasks) -> Callable[[], EtcdHealth | None]:
+    """Start to check etcd in the background. Returns a function for the latest result; that is None without etcd."""
+    if config.ledger is None or etcd is None:
+        return lambda: None
+    from meshcron.runtime.etcd.monitor import Monitor  # noqa: PLC0415
+
+    monitor = Monitor(config.ledger, etcd, lambda: agent.is_led(now()), lambda: agent.ledger.problem)
+    tasks.start("etcd health", monitor.watch())
+    return monitor.health
+
+
+def examine(config: Config, key: ClusterKey) -> EtcdHealth:
+    """Check etcd once, as a stopped agent would see it. `config.ledger` must be set."""
+    from meshcron.runtime.etcd import monitor  # noqa: PLC0415
+
+    return monitor.examine(etcd_settings(config), Vault(key.derive(LABEL)))

@@ -60,6 +60,11 @@ def saved_text(data: bytes) -> str:
         raise ValueError(f"is not UTF-8 at byte {error.start}") from None
 
 
+def is_inside(file: Path, directory: Path) -> bool:
+    """Whether a file is below a directory, after following symbolic links. Neither has to exist."""
+    return file.resolve().is_relative_to(directory.resolve())
+
+
 def sync_directory(directory: Path) -> None:
     """Fsync a directory, so that files created, renamed or removed in it survive a crash. Raises OSError."""
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)

@@ -204,6 +204,8 @@ class AgentProcess:
                 )
                 return self._rejoin_as_new(sockets, "its cluster has other voters and continues without it")
             self._load_keys(found or self._new_key())
+            cluster = "" if marker.recovery(self._data_dir) else loaded.meta.get("cluster", "")
+            etcd_wiring.refuse_wrong_start(config, self._vault, cluster)
             parts = self._build(marker.without_old_mark(self._data_dir, loaded))
             del loaded  # free a copy of the catalog: this frame lives as long as the agent
             return await self._with_store(parts, sockets, secured)
@@ -235,7 +237,7 @@ class AgentProcess:
             tasks.start("other clusters", self._other_clusters(parts).watch(self._shutdown.halt))
             issuer = Issuer(parts.agent, lambda: self._key.key, parts.driver.propose, wall_clock_us, tasks)
             parts.mesh.accept_invitations(issuer)
-            status = self._status(parts)
+            status = self._status(parts, tasks)
             service = self._service(parts, status)
             keyring = Keyring(service, self._vault)
             app: Api
@@ -481,12 +483,13 @@ class AgentProcess:
             made_key=self._made_key,
         )
 
-    def _status(self, parts: Parts) -> AgentStatus:
+    def _status(self, parts: Parts, tasks: Tasks) -> AgentStatus:
         node_id = self._store.identity.node_id
         info = wiring.agent_info(self._config, node_id, self._key.key.fingerprint, self._started_wall_us)
         disk, others = DataDisk(self._data_dir), self._other_clusters(parts)
+        etcd = etcd_wiring.watch(self._config, parts.etcd, parts.agent, tasks)
         return AgentStatus(
-            parts.agent, info, now, parts.mesh.refused, disk, others.warning, parts.mesh.unreached_seconds
+            parts.agent, info, now, parts.mesh.refused, disk, others.warning, parts.mesh.unreached_seconds, etcd
         )
 
     def _other_clusters(self, parts: Parts) -> OtherClusters:
@@ -562,6 +565,7 @@ class AgentProcess:
             calls=parts.mesh.calls,
             tasks=tasks,
             use=use,
+            etcd=parts.etcd,
         )
         tasks.start("key rotation", rotation.watch())
         return rotation

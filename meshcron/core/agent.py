@@ -145,9 +145,9 @@ class Agent:
 
     @property
     def stands_alone(self) -> bool:
-        """Whether this agent is the only voter. In that case only a disk problem can prevent it from being the
-        leader."""
-        return self.ledger.voters == {self._settings.node_id}
+        """Whether this agent is the only voter of an embedded log. In that case only a disk problem can prevent it
+        from being the leader."""
+        return self._settings.ledger == "embedded" and self.ledger.voters == {self._settings.node_id}
 
     @property
     def endpoint(self) -> Endpoint:

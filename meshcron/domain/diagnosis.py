@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Literal, get_args
 
 from msgspec import Struct
 
 TRY_DOCTOR = "Try: meshcron doctor"
+
+QUOTA_WARNING_PERCENT = 70
+"""The use of etcd's quota that causes a warning. At one run a second, the rest of the default 2 GiB lasts a week."""
+
+COMPACT_ETCD = 'etcd must compact its history: start it with --auto-compaction-retention=1h, then run "etcdctl defrag"'
 
 PortState = Literal["open", "wrong_key", "silent", "refused", "timeout", "unreachable", "unknown_host", "failed"]
 """The result of a connection attempt, ordered from best to worst.
@@ -15,7 +20,7 @@ PortState = Literal["open", "wrong_key", "silent", "refused", "timeout", "unreac
 `silent`: the connection is accepted, but there is no response. `failed`: the cause is unknown.
 """
 
-Subject = Literal["configuration", "disk", "key", "receivers", "jobs"]
+Subject = Literal["configuration", "disk", "key", "ledger", "receivers", "jobs"]
 
 
 class PortResult(Struct, frozen=True):
@@ -33,6 +38,64 @@ class AgentWarning(Struct, frozen=True):
     text: str
 
 
+class EtcdEndpoint(Struct, frozen=True, kw_only=True):
+    """The state of one of the etcd members that the `ledger` setting lists."""
+
+    address: str
+    problem: str = ""
+    """Why this agent cannot use the member; "" if it is healthy."""
+    version: str = ""
+    size_bytes: int = 0
+    """The size of its database file, which is what counts toward the quota; 0 = unknown."""
+    quota_bytes: int = 0
+    """0 = unknown or unlimited."""
+
+    @property
+    def used_percent(self) -> int | None:
+        """How much of the quota is used, rounded down; None if that is unknown."""
+        return 100 * self.size_bytes // self.quota_bytes if self.size_bytes and self.quota_bytes else None
+
+
+class EtcdHealth(Struct, frozen=True, kw_only=True):
+    """The result of an agent's latest check of etcd."""
+
+    url: str
+    problem: str = ""
+    """Why this agent cannot write to etcd, then a semicolon and the remedy; "" if it can."""
+    quota_exceeded: bool = False
+    endpoints: tuple[EtcdEndpoint, ...] = ()
+    """Empty until the first check is complete."""
+
+    @property
+    def fullest(self) -> EtcdEndpoint | None:
+        """The member that is closest to its quota. If one member reaches it, all of etcd refuses writes."""
+        known = [one for one in self.endpoints if one.used_percent is not None]
+        return max(known, key=lambda one: one.size_bytes / one.quota_bytes, default=None)
+
+    def summary(self) -> str:
+        """For example `3 of 3 endpoints healthy, 12% of the quota used`."""
+        if not self.endpoints:
+            return "not checked yet"
+        healthy, total = sum(not one.problem for one in self.endpoints), len(self.endpoints)
+        used = f", {self.fullest.used_percent}% of the quota used" if self.fullest else ""
+        quota = ", quota exceeded" if self.quota_exceeded else used
+        return f"{healthy} of {total} endpoint{'s' * (total != 1)} healthy{quota}"
+
+    def warnings(self) -> Iterator[str]:
+        """Yield the problem if there is one. Otherwise yield the conditions that may lead to one."""
+        if self.problem:
+            yield self.problem
+            return
+        for one in self.endpoints:
+            if one.problem:
+                yield f"etcd at {one.address} is unavailable: {one.problem}; repair that member, or correct ledger"
+        if (fullest := self.fullest) and (fullest.used_percent or 0) >= QUOTA_WARNING_PERCENT:
+            yield (
+                f"etcd at {fullest.address} uses {fullest.used_percent}% of its quota, and no new runs start once it "
+                f"is full; {COMPACT_ETCD}"
+            )
+
+
 class MachineReport(Struct, frozen=True, kw_only=True):
     """A member of the cluster, as the reporting agent sees it. A port that is not listed could not be checked."""
 
@@ -42,6 +105,8 @@ class MachineReport(Struct, frozen=True, kw_only=True):
     online: bool = True
     sometimes_offline: bool = False
     voter: bool = False
+    can_vote: bool = True
+    """False for a worker, which can never become a voter or the leader."""
     leader: bool = False
     version: str = ""
     addresses: tuple[str, ...] = ()
@@ -71,6 +136,9 @@ class Diagnosis(Struct, frozen=True, kw_only=True):
     """False if no majority of the voters' clocks agree."""
     machines: tuple[MachineReport, ...] = ()
     """All members. Empty while the agent is in no cluster."""
+    ledger: str = "embedded"
+    etcd: EtcdHealth | None = None
+    """None unless this agent connects to etcd."""
 
 
 def best_state(states: Iterable[PortState]) -> PortState:

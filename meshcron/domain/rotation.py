@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from functools import lru_cache
+from typing import Literal
 
 import msgspec
 from msgspec import Struct
@@ -16,6 +17,15 @@ NAME = "current"
 
 ROTATION_SINCE = 4
 """The first protocol version that supports the `cluster_key` resource."""
+
+NEEDS_FILE = (
+    "on etcd, meshcron does not generate the new key, because it would be lost with the agents' disks",
+    'run "meshcron key new --file FILE", then "meshcron key rotate --file FILE"',
+)
+"""Why a cluster on etcd refuses an automatic rotation, and the remedy."""
+
+EtcdKeys = Literal["both_keys", "one_key"]
+"""Which cluster keys decrypt the data in etcd: the leader's and a new one, or only the leader's."""
 
 
 class Rotation(Struct, frozen=True):

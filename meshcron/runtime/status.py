@@ -28,7 +28,7 @@ from meshcron.core.schedule.calendars import running_out
 from meshcron.core.schedule.job_schedule import job_schedule
 from meshcron.domain.backups import last_backup_us
 from meshcron.domain.commands import PutJob, RunCounts
-from meshcron.domain.diagnosis import TRY_DOCTOR, AgentWarning, Subject, tcp_ports
+from meshcron.domain.diagnosis import TRY_DOCTOR, AgentWarning, EtcdHealth, Subject, tcp_ports
 from meshcron.domain.model import SECOND_US, Condition, Execution, Instant, Job, Status, effective_tags
 from meshcron.domain.notices import Delivery
 from meshcron.domain.pauses import INDEFINITE_US
@@ -147,12 +147,13 @@ class AgentStatus:
         disk: Disk | None = None,
         other_clusters: Callable[[], str] = str,
         unreached_seconds: Callable[[str], float] = lambda _: 0.0,
+        etcd: Callable[[], EtcdHealth | None] = lambda: None,
     ) -> None:
         """`refused` returns the counts of rejected connections and messages by (port, reason).
 
         `disk` is the disk of the data directory. `other_clusters` returns a warning about another cluster on this
         network, or "" if there is none. `unreached_seconds` returns how long this agent has had no connection to a
-        given member.
+        given member. `etcd` returns the latest check of etcd, or None if this agent does not connect to etcd.
         """
         self._agent = agent
         self._info = info
@@ -161,6 +162,7 @@ class AgentStatus:
         self._disk = disk
         self._other_clusters = other_clusters
         self._unreached_seconds = unreached_seconds
+        self._etcd = etcd
         self._calendars = CalendarReader()
 
     def change_key(self, fingerprint: str) -> None:
@@ -193,6 +195,8 @@ class AgentStatus:
             warnings=tuple(one.text for one in self.warnings()),
             last_backup_wall_us=last_backup_us(state.resources) if state else 0,
             refused=self._refused(),
+            ledger=agent.known.ledger,
+            etcd=self._etcd(),
         )
 
     def warnings(self) -> tuple[AgentWarning, ...]:
@@ -206,6 +210,8 @@ class AgentStatus:
         if self._disk is not None:
             yield "disk", [self._disk.warning()]
         yield "key", [self._other_clusters()]
+        if etcd := self._etcd():
+            yield "ledger", etcd.warnings()
         if self._agent.is_replica:
             yield "receivers", unreached(self._agent.state.deliveries())
             yield "jobs", self._calendars_running_out()
@@ -263,6 +269,7 @@ class AgentStatus:
             facts=info.machine if own else beat.profile.facts if beat else {},
             status=FAILED if failed and not own else LEAVING if member.leaving else ALIVE,
             voter=member.voter,
+            can_vote=member.can_vote,
             leader=member.node_id == agent.leader,
             version=version() if own else beat.profile.version if beat else "",
             running=agent.runner.running if own else beat.running if beat else 0,
@@ -289,12 +296,19 @@ class AgentStatus:
         agent, now = self._agent, self._now()
         if agent.refused:
             return agent.refused
+        etcd = self._etcd()
+        if etcd and etcd.problem and (etcd.quota_exceeded or agent.leading or not agent.is_led(now)):
+            return etcd.problem  # otherwise only this follower may be affected, and the leader takes its writes
         if agent.leading:
             return None
         if blocked := self._blocked_connection(now):
             return f"{blocked}; a firewall may block the connection. {TRY_DOCTOR}"
         if agent.is_led(now):
             return None if agent.ring.was_reached else "this agent is connecting to the leader"
+        if etcd:
+            return "no leader at the moment" if agent.cluster else "this agent is looking for its cluster in etcd"
+        if agent.known.ledger == "etcd":
+            return 'no leader at the moment; if this lasts, run "meshcron status" on a machine that connects to etcd'
         if agent.remembers:
             gone = "if that cluster is permanently gone, start with an empty data directory"
             return f"this agent is looking for the cluster that it was a member of; {gone}"

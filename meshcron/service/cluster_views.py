@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping
 
 from msgspec import Struct
 
+from meshcron.domain.diagnosis import EtcdHealth
 from meshcron.domain.model import Condition, has_tags, without_counts
 
 ALIVE = 1
@@ -43,6 +44,8 @@ class MemberView(Struct, frozen=True, kw_only=True):
     """The addresses at which it accepts join requests, the preferred one first."""
     assigned_tags: dict[str, str] = {}
     """Those of `tags` that admins have assigned."""
+    can_vote: bool = True
+    """False for a worker, which can never become a voter or the leader."""
 
 
 def fitting(tags: Mapping[str, str] | None, members: Iterable[MemberView]) -> list[MemberView]:
@@ -78,3 +81,7 @@ class AgentView(Struct, frozen=True, kw_only=True):
     """Warnings for the operator, such as that authentication is off."""
     refused: Mapping[tuple[str, str], int] = {}
     """How many connections or messages were refused since the start: (where, why) -> count."""
+    ledger: str = "embedded"
+    """Where the cluster commits its data: "embedded" or "etcd"."""
+    etcd: EtcdHealth | None = None
+    """None unless this agent connects to etcd. Workers never do."""

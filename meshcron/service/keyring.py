@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from meshcron.domain.commands import PutResource
 from meshcron.domain.model import Resource
 from meshcron.domain.notices import ENCRYPTED_SINCE, Receiver, masked
-from meshcron.domain.rotation import MachineKey
+from meshcron.domain.rotation import EtcdKeys, MachineKey
 from meshcron.errors import Conflict
 from meshcron.service.service import Service
 from meshcron.vault import DATA_KEY, Locked, Vault
@@ -45,6 +45,7 @@ class Rotator(Protocol):
 
     async def machines(self) -> Sequence[MachineKey]: ...
     async def rotate(self, fingerprint: str, actor: str, request: str) -> str: ...
+    async def reencrypt_etcd(self, other: Vault) -> EtcdKeys | None: ...
 
 
 class Keyring:

@@ -202,7 +202,7 @@ class Faults:
 
     def _all_hear(self, host: Host, besides: Host) -> bool:
         """Whether `host` cannot decide alone, and all running agents but `besides` share its cluster and hear it."""
-        if not host.is_up or not host.agent.cluster or host.agent.stands_alone:
+        if not host.is_up or not host.agent.cluster or host.agent.ledger.voters == {host.node_id}:
             return False
         live = [one for one in self.world.hosts if one.is_up and one not in (host, besides)]
         still = any(one.paused_until_us for one in self.world.hosts)

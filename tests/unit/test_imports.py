@@ -76,10 +76,12 @@ ROOMS: dict[str, set[str]] = {
     "wiring": INNER
     | {"api.access.settings", "core.settings", "core.timing", "store.files.directory", "config", "version"}
     | {"runtime.notify.sender", "runtime.peers.mesh", "runtime.status", "runtime.tasks"},
-    "etcd_wiring": INNER | {"config", "net.keys", "runtime.etcd", "store.database", "store.writer", "vault"},
+    "etcd_wiring": INNER
+    | {"config", "core.agent", "files", "net.keys", "runtime.driver", "runtime.etcd", "runtime.tasks"}
+    | {"store.database", "store.writer", "vault"},
     "cli": INNER
     | {"cli", "main", "config", "files", "vault", "version", "core.schedule.schedule", "net.keys"}
-    | {"runtime.doctor.survey", "runtime.invitations.newcomer"}
+    | {"etcd_wiring", "runtime.doctor.survey", "runtime.invitations.newcomer"}
     | {"core.schedule.words", "systemd", "text.tag_warning"}
     | {
         "text.cron_environment",
@@ -135,7 +137,7 @@ WALLS: dict[str, str] = {
         "core.agent core.effects core.events core.heartbeats core.leader core.members runtime.processes runtime.tasks "
         "runtime.credentials"
     ),
-    "runtime.etcd": "core.effects core.events runtime.notify runtime.peers",
+    "runtime.etcd": "core.effects core.events runtime.notify runtime.peers runtime.tasks",
     "runtime.agent_file": "runtime.credentials",
     "runtime.readiness": ("core.agent core.events runtime.credentials runtime.driver runtime.shutdown runtime.status"),
     "runtime.recovery": (
@@ -145,7 +147,7 @@ WALLS: dict[str, str] = {
         "core.agent core.clocks core.members runtime.logs runtime.peers runtime.processes runtime.recovery "
         "runtime.status"
     ),
-    "runtime.invitations": "core.agent core.members runtime.credentials runtime.recovery runtime.tasks",
+    "runtime.invitations": "core.agent core.joining core.members runtime.credentials runtime.recovery runtime.tasks",
 }
 """What a package or file of the core or the runtime may import of the others: only some above it."""
 

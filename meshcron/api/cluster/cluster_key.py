@@ -10,6 +10,7 @@ from meshcron.api.base.operation import Section, operation
 from meshcron.domain.rotation import KeyReport, MachineKey
 from meshcron.errors import InvalidRequest, NoLeader
 from meshcron.service.schema import fields
+from meshcron.vault import Vault
 
 
 class KeyOfMachine(Struct, frozen=True):
@@ -28,6 +29,7 @@ class KeyStatus(Struct, frozen=True):
 
     fingerprint: str
     machines: list[KeyOfMachine]
+    ledger: str
 
 
 class Fingerprint(Struct, frozen=True):
@@ -45,13 +47,17 @@ class NoMachines:
     async def rotate(self, fingerprint: str, actor: str, request: str) -> str:  # noqa: ARG002 - as in Rotator
         raise NoLeader("this API has no agent that could rotate the key")
 
+    async def reencrypt_etcd(self, other: Vault) -> None:
+        """There is no etcd."""
+
 
 class ClusterKeyHandler(Handler):
     @operation(Section.SECRETS, "admin", "Show the cluster key status of each machine")
     async def get(self) -> KeyStatus:
         found = await self.context.rotator.machines()
         machines = [KeyOfMachine(one.name, bool(one.key), **asdict(one.key or KeyReport())) for one in found]
-        return KeyStatus(self.context.service.cluster.agent_view().fingerprint, machines)
+        agent = self.context.service.cluster.agent_view()
+        return KeyStatus(agent.fingerprint, machines, agent.ledger)
 
 
 class RotateHandler(Handler):

@@ -26,6 +26,7 @@ class InvitationJson(TypedDict):
     created_by: str
     expires_at: Time
     code: NotRequired[Annotated[str, about("The secret for `meshcron join`. Only the response to POST has it.")]]
+    prerequisite: NotRequired[Annotated[str, about("With the code, on etcd: what the new machine needs first.")]]
 
 
 class InvitationInput(TypedDict):
@@ -54,6 +55,8 @@ class InvitationsHandler(Handler):
         result = _invitation_json(self.context, invitation)
         if code:
             result["code"] = code
+        if code and (prerequisite := self.context.members.prerequisite()):
+            result["prerequisite"] = prerequisite
         return result
 
 

@@ -10,6 +10,7 @@ from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import TEXT, Section, operation
 from meshcron.api.base.parameters import Parameter
 from meshcron.domain.commands import JobView, RunCounts
+from meshcron.domain.diagnosis import EtcdHealth
 from meshcron.domain.model import SECOND_US, Status
 from meshcron.domain.results import FAILURES
 from meshcron.formats.api_constants import MEMBER_STATUS
@@ -107,6 +108,10 @@ def _add_agent(metrics: Exposition, context: Context) -> None:
     ):
         metrics.declare(name, "gauge", description)
         metrics.add(name, float(value))
+    metrics.declare("ledger_info", "gauge", "Where the cluster commits its data: embedded or etcd.")
+    metrics.add("ledger_info", 1.0, label("ledger", agent.ledger))
+    if agent.etcd and agent.etcd.endpoints:
+        _add_etcd(metrics, agent.etcd)
     metrics.declare("members", "gauge", "Number of members by status.")
     counts = Counter(one.status for one in members)
     for code, status in MEMBER_STATUS.items():
@@ -115,6 +120,21 @@ def _add_agent(metrics: Exposition, context: Context) -> None:
     refused = {**agent.refused, ("api", "wrong_token"): context.authenticator.wrong_tokens}
     for (at, why), count in sorted(refused.items()):
         metrics.add("refused_total", float(count), f"{label('at', at)},{label('why', why)}")
+
+
+def _add_etcd(metrics: Exposition, etcd: EtcdHealth) -> None:
+    """The label is `address`, because the Prometheus Operator sets `endpoint` itself."""
+    metrics.declare("etcd_up", "gauge", "1 if this agent can use etcd.")
+    metrics.add("etcd_up", float(not etcd.problem))
+    metrics.declare("etcd_endpoint_up", "gauge", "1 if this agent can read from an etcd member.")
+    metrics.declare("etcd_size_bytes", "gauge", "Size of an etcd member's database; absent if unknown.")
+    metrics.declare("etcd_quota_bytes", "gauge", "Size at which etcd refuses writes; absent if unknown or unlimited.")
+    for one in etcd.endpoints:
+        address = label("address", one.address)
+        metrics.add("etcd_endpoint_up", float(not one.problem), address)
+        for name, value in (("etcd_size_bytes", one.size_bytes), ("etcd_quota_bytes", one.quota_bytes)):
+            if value:
+                metrics.add(name, value, address)
 
 
 async def _add_jobs(metrics: Exposition, context: Context) -> None:

@@ -12,6 +12,7 @@ from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import IDEMPOTENCY_KEY, PAGE
 from meshcron.domain.model import SECRET_BYTES_MAX, Resource
+from meshcron.domain.rotation import EtcdKeys
 from meshcron.errors import InvalidRequest
 from meshcron.service.admin.secrets import VALUE_CHARS_MIN, secret_of
 from meshcron.service.schema import fields
@@ -41,6 +42,7 @@ class KeyInput(TypedDict):
 class DataKeys(TypedDict):
     keys: int
     others: Annotated[int, about("The keys that are unchanged because a third cluster key protects them.")]
+    etcd: NotRequired[Annotated[EtcdKeys, about("Only on etcd: which cluster keys now decrypt the data there.")]]
 
 
 class SecretsHandler(Handler):
@@ -73,7 +75,10 @@ class SecretsKeyHandler(Handler):
             key = b""
         if len(key) != KEY_BYTES:
             raise InvalidRequest("key", "is not a 32-byte key in base64", "use meshcron key rotate")
+        etcd = await self.context.rotator.reencrypt_etcd(Vault(key))  # first, because it may refuse
         keys, others = await self.context.secrets.add_cluster_key(self.caller, Vault(key))
+        if etcd:
+            return {"keys": keys, "others": others, "etcd": etcd}
         return {"keys": keys, "others": others}
 
 

@@ -7,10 +7,12 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Annotated, Any, ClassVar, Literal, TypedDict
 
+from msgspec import to_builtins
+
 from meshcron.api.access.auth import secret_of
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Section, operation
-from meshcron.domain.diagnosis import Diagnosis
+from meshcron.domain.diagnosis import Diagnosis, EtcdHealth
 from meshcron.errors import NoLeader
 from meshcron.formats.api_constants import MEMBER_STATUS
 from meshcron.service.cluster_views import AgentView, MemberView
@@ -18,7 +20,7 @@ from meshcron.service.forwarder import Forwarder
 from meshcron.service.schema.json_types import Texts, Time, about
 from meshcron.text.times import instant_text
 
-NOT_IN_SERF = frozenset({"started_at", "last_backup", "warnings"})
+NOT_IN_SERF = frozenset({"started_at", "last_backup", "warnings", "etcd"})
 """The fields of `mesh` that `serf` does not repeat."""
 
 
@@ -46,6 +48,8 @@ class Mesh(TypedDict):
     started_at: Time
     last_backup: Annotated[Time | None, about("null before the first backup, and on an agent that is not a replica.")]
     warnings: Sequence[str]
+    ledger: Annotated[str, about("embedded or etcd.")]
+    etcd: Annotated[EtcdHealth | None, about("null unless this agent connects to etcd.")]
 
 
 class AgentJson(TypedDict):
@@ -176,4 +180,6 @@ def _mesh(agent: AgentView, members: Sequence[MemberView]) -> Mesh:
         "started_at": instant_text(agent.started_wall_us),
         "last_backup": instant_text(agent.last_backup_wall_us) if agent.last_backup_wall_us else None,
         "warnings": agent.warnings,
+        "ledger": agent.ledger,
+        "etcd": to_builtins(agent.etcd),
     }

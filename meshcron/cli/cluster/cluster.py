@@ -7,6 +7,7 @@ from http import HTTPStatus
 from typing import Any
 
 import click
+import msgspec
 
 from meshcron.cli.base.client import TRANSIENT_CODES, Client, url_path
 from meshcron.cli.base.failures import NO_AGENT, NOT_ALLOWED, ApiFailure, Failure, unknown_machine
@@ -15,6 +16,7 @@ from meshcron.cli.base.options import WIDE, filled, machine_names, with_client, 
 from meshcron.cli.base.screen import NAMES_SHOWN, Screen, listed, pairs, terminal_width
 from meshcron.cli.base.tables import Layout
 from meshcron.cli.jobs.pauses import paused_members, paused_parts
+from meshcron.domain.diagnosis import EtcdHealth
 from meshcron.domain.model import DEFAULT_UMASK
 from meshcron.formats.api_constants import MEMBER_STATUS
 from meshcron.text.cron_environment import UMASK, lacks_umask
@@ -67,6 +69,8 @@ def _show(client: Client, screen: Screen, overview: dict[str, Any], members: lis
             ("scheduling", ("\n" if terminal_width() else "; ").join(pauses)),
             ("leader", mesh.get("leader") or "nobody"),
             ("term", mesh.get("term")),
+            ("ledger", mesh["etcd"]["url"] if mesh.get("etcd") else mesh.get("ledger")),
+            ("etcd", msgspec.convert(mesh["etcd"], EtcdHealth).summary() if mesh.get("etcd") else ""),
             ("members", _member_counts(members)),
             ("jobs", _jobs(client, mesh.get("jobs", 0)) if mesh.get("applied_index") else ""),  # 0: not a replica
             ("running", sum(int(member.get("running", 0)) for member in members) or "nothing"),
@@ -81,10 +85,11 @@ def _show(client: Client, screen: Screen, overview: dict[str, Any], members: lis
         wrapped={"scheduling"},
     )
     for warning in mesh.get("warnings", []):
-        screen.warning(warning)
+        if not (mesh.get("etcd") and warning == reason):
+            screen.warning(warning)
     if mesh.get("jobs") and not reason:
         _warn_of_old_imports(client, screen)
-    _suggest_third_machine(screen, members)
+    _suggest_third_machine(screen, members, lambda: mesh)
 
 
 def _warn_of_old_imports(client: Client, screen: Screen) -> None:
@@ -139,9 +144,10 @@ def _member_counts(members: list[Member]) -> str:
     return f"{len(members)} ({', '.join(states)}; {voters} {'voter' if voters == 1 else 'voters'})"
 
 
-def _suggest_third_machine(screen: Screen, members: list[Member]) -> None:
+def _suggest_third_machine(screen: Screen, members: list[Member], mesh: Callable[[], dict[str, Any]]) -> None:
+    """`mesh` returns that field of `GET /v1/`. On etcd, two machines can replace each other."""
     warning = two_machines_warning(len(members), [member["Name"] for member in members if member.get("voter")])
-    if warning and not any(_state(member) == "leaving" for member in members):
+    if warning and not any(_state(member) == "leaving" for member in members) and mesh().get("ledger") != "etcd":
         screen.note(warning)
 
 
@@ -253,7 +259,7 @@ def _print_members(client: Client, screen: Screen, found: list[Member], layout: 
     )
     if len(found) == 1:
         screen.note('The cluster has one machine. Add another with "meshcron invite".')
-    _suggest_third_machine(screen, found)
+    _suggest_third_machine(screen, found, lambda: client.get(url_path("")).get("mesh", {}))
 
 
 def _row(member: Member, *, paused: bool) -> tuple[object, ...]:

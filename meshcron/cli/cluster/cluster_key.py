@@ -24,6 +24,7 @@ from meshcron.cli.base.local import AgentRecord, recorded
 from meshcron.cli.base.options import needs_newer_leader, with_client, with_screen
 from meshcron.cli.base.screen import Screen, progress
 from meshcron.cli.cluster.agent import load, option
+from meshcron.domain.rotation import NEEDS_FILE
 from meshcron.net.keys import SECRET_BYTES, VARIABLE, ClusterKey, FoundKey, find_key, read_key
 from meshcron.vault import LABEL
 
@@ -122,13 +123,16 @@ def rotate(client: Client, screen: Screen, file: Path | None, yes: bool) -> None
     Jobs keep running. An offline machine gets the new key when it returns, so remove a stolen machine first.
 
     With --file, the command only re-encrypts the secrets and receivers for that key, and you distribute the key. Run
-    it before the machines get the key, and again when all of them have it.
+    it before the machines get the key, and again when all of them have it. On etcd, --file is required, and the
+    command also re-encrypts the data in etcd.
     """
     if file is not None:
         _reencrypt(client, screen, file)
         return
     with needs_newer_leader("key rotation"):
         before = client.get(url_path("cluster-key"))
+        if before.get("ledger") == "etcd":
+            raise Failure("; ".join(NEEDS_FILE), USAGE)
         _confirm_offline(screen, before["machines"], yes=yes)
         body = {"fingerprint": before["fingerprint"]}
         fingerprint = client.call("POST", url_path("cluster-key", "rotate"), body=body).value["fingerprint"]
@@ -213,6 +217,11 @@ def _reencrypt(client: Client, screen: Screen, file: Path) -> None:
         screen.line("There are no secrets to re-encrypt.")
     else:
         screen.line(f"Re-encrypted the secrets for the key {other.fingerprint}.")
+    if found.get("etcd") == "both_keys":
+        screen.line(f"The data in etcd can now be decrypted with the current key and with {other.fingerprint}.")
+        screen.line("Next, give every machine the new key and restart its agent. Then run this command again.")
+    elif found.get("etcd") == "one_key":
+        screen.line(f"The data in etcd can now be decrypted only with the key {other.fingerprint}.")
     if found["others"]:
         screen.warning(
             "some secrets or receivers were stored with an earlier key; "

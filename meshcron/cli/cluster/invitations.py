@@ -40,6 +40,8 @@ def invite(
         raise Failure(f'{lost}; run "meshcron invite rm {created["id"]}", then invite again', JOB_FAILED)
     machines = "one machine" if created["uses"] == 1 else f"{created['uses']} machines"
     screen.hint(f"Invitation {created['id']} admits {machines} until {screen.when(created['expires_at'])}.")
+    if "prerequisite" in created:
+        screen.note(created["prerequisite"])
     screen.hint(
         "Keep it secret. Run this as root on the new machine (the install script of a checkout takes --invite too):"
     )

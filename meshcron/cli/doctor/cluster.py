@@ -1,4 +1,4 @@
-"""The checks of the cluster: clocks, versions, quorum, receivers, jobs and backup."""
+"""The checks of the cluster: clocks, versions, ledger, quorum, receivers, jobs and backup."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from meshcron.cli.cluster.cluster import count_stranded, two_machines_warning
 from meshcron.cli.doctor.findings import Finding, counted, from_warnings, without_own_name
 from meshcron.cli.doctor.network import others
 from meshcron.domain.backups import BACKUP_AGE_US_MAX
-from meshcron.domain.diagnosis import Diagnosis
+from meshcron.domain.diagnosis import Diagnosis, EtcdHealth
 from meshcron.text import durations
 
 NTP_REMEDY = 'enable time synchronization on {}, for example with "timedatectl set-ntp true"'
@@ -63,27 +63,62 @@ def check_versions(report: Diagnosis, installed: str | None) -> Iterator[Finding
         yield Finding("versions", "not_checked", f"no heartbeat from {listed(unknown)}")
 
 
+def check_ledger(report: Diagnosis) -> Iterator[Finding]:
+    """Which ledger the cluster uses, and whether the agent can use it."""
+    if report.etcd:
+        yield from check_etcd(report.etcd)
+    elif report.ledger == "etcd":
+        remedy = "run this command on a machine that is not a worker"
+        yield Finding("ledger", "not_checked", "the cluster uses etcd, to which a worker does not connect", remedy)
+    else:
+        yield Finding("ledger", "ok", "the agents replicate their own log (embedded)")
+
+
+def check_etcd(etcd: EtcdHealth) -> Iterator[Finding]:
+    """Report the health of etcd and the use of its quota."""
+    warnings = list(etcd.warnings())
+    for text in warnings:
+        message, _, remedy = text.partition("; ")
+        yield Finding("ledger", "problem" if etcd.problem else "warning", message, remedy or "see the agent's log")
+    if not warnings:
+        yield Finding("ledger", "ok" if etcd.endpoints else "not_checked", f"{etcd.url}: {etcd.summary()}")
+    if etcd.endpoints and not etcd.problem and not etcd.fullest:
+        message = "etcd does not report a quota. It must compact its history (--auto-compaction-retention)"
+        yield Finding("ledger", "not_checked", message)
+
+
 def check_quorum(report: Diagnosis, *, has_other_problem: bool) -> Iterator[Finding]:
     """Whether there is a leader, and whether the cluster survives the loss of a machine."""
+    on_etcd = report.ledger == "etcd"
+    if report.etcd and report.why_no_writes and report.why_no_writes == report.etcd.problem:
+        yield Finding("quorum", "problem", "not ready: this agent cannot use etcd", "fix the problem of the ledger")
+        return
     if report.why_no_writes:
-        first = "fix the problems above first" if has_other_problem else "start the other machines"
+        otherwise = "check again in a few seconds" if on_etcd else "start the other machines"
+        first = "fix the problems above first" if has_other_problem else otherwise
         remedy = f'{first}; "journalctl -u meshcron" shows the log of the agent'
         yield Finding("quorum", "problem", f"not ready: {without_own_name(report.why_no_writes)}", remedy)
         return
     machines = report.machines
-    voters, offline = [one for one in machines if one.voter], [one.name for one in machines if not one.online]
-    spare = sum(one.online for one in voters) - (len(voters) // 2 + 1)
+    offline = [one.name for one in machines if not one.online]
+    candidates = [one for one in machines if (one.can_vote if on_etcd else one.voter)]
+    spare = sum(one.online for one in candidates) - (1 if on_etcd else len(candidates) // 2 + 1)
+    noun = "machine" if on_etcd else "voter"
     leader = next((one.name for one in machines if one.leader), "unknown")
     state = f"{len(machines) - len(offline)} of {counted(len(machines), 'machine')} online, the leader is {leader}"
     if any(not one.online and (one.voter or not one.sometimes_offline) for one in machines):
-        risk = "" if spare > 0 or len(voters) == 1 else ". The loss of another voter stops all jobs"
+        risk = (
+            ""
+            if spare > 0 or len(candidates) == 1
+            else f". The loss of {'the leader' if on_etcd else 'another voter'} stops all jobs"
+        )
         remedy = f"start {listed(offline)}, or remove a machine that is permanently lost: meshcron members rm NAME"
         yield Finding("quorum", "warning", f"{state}; offline: {listed(offline)}{risk}", remedy)
-    elif warning := two_machines_warning(len(machines), [one.name for one in voters]):
+    elif not on_etcd and (warning := two_machines_warning(len(machines), [one.name for one in candidates])):
         message, _, remedy = warning.partition("; ")
         yield Finding("quorum", "warning", message, remedy)
     else:
-        survives = f". The cluster survives the loss of {counted(spare, 'voter')}" if spare > 0 else ""
+        survives = f". The cluster survives the loss of {counted(spare, noun)}" if spare > 0 else ""
         yield Finding("quorum", "ok", state + survives)
 
 

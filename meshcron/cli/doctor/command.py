@@ -36,8 +36,8 @@ def doctor(ctx: click.Context, _connect: Callable[[], Client], screen: Screen) -
     """Diagnose problems of this machine and its cluster.
 
     It checks the agent, the configuration, ports in both directions, multicast, the key, clocks, the disk, versions,
-    quorum, receivers, jobs that no machine can run, and the last backup. It changes nothing, and also works while the
-    agent is stopped.
+    etcd, quorum, receivers, jobs that no machine can run, and the last backup. It changes nothing, and also works while
+    the agent is stopped.
 
     The exit code is 0 without problems (warnings do not count), and 1 with problems. If it finds no problem but the
     agent does not respond, the code is 4, or 5 without permission.
@@ -69,6 +69,7 @@ class Examination:
     def run(self) -> list[Finding]:
         """At least one finding for each check."""
         findings = [*self._agent(), *self._machine(), *self._network()]
+        findings += self._ledger()
         findings += self._cluster(has_other_problem=any(one.status == "problem" for one in findings))
         done = {one.check for one in findings}
         why = "needs a report from the agent" if self._report is None else "works only on the agent's own machine"
@@ -150,6 +151,17 @@ class Examination:
         if key is None or (self._report is None and self._record.runs):  # that agent's flags may disable mDNS
             return None
         return survey(key, self._report.id if self._report else "", join, interfaces)
+
+    def _ledger(self) -> Iterator[Finding]:
+        if self._report:
+            yield from cluster.check_ledger(self._report)
+        elif self._is_local and not self._record.runs and self._settings and self._settings.ledger:
+            from meshcron import etcd_wiring  # noqa: PLC0415 - loads much of the agent
+
+            if key := machine.read_key(self._settings, self._record)[0]:
+                yield from cluster.check_etcd(etcd_wiring.examine(self._settings, key))
+            else:
+                yield Finding("ledger", "not_checked", "needs the cluster key")
 
     def _cluster(self, *, has_other_problem: bool) -> Iterator[Finding]:
         report, client = self._report, self._client

@@ -14,7 +14,9 @@ from meshcron.domain.diagnosis import TRY_DOCTOR, Diagnosis, Subject
 
 Status = Literal["ok", "warning", "problem", "not_checked"]
 
-CHECKS = tuple("agent configuration ports multicast key clocks disk versions quorum receivers jobs backup".split())
+CHECKS = tuple(
+    "agent configuration ports multicast key clocks disk versions ledger quorum receivers jobs backup".split()
+)
 """Every check, in the order of the output."""
 
 COLORS: dict[Status, str] = {"ok": "green", "warning": "yellow", "problem": "red", "not_checked": "cyan"}

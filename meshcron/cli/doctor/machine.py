@@ -64,6 +64,10 @@ def read_key(settings: Config | None, record: AgentRecord) -> tuple[ClusterKey |
     named = Path(record.key_from) if record.runs and record.key_from not in {"", VARIABLE} else None
     try:
         found = find_key(named or (settings.key_file if settings else None), record.directory, os.environ)
+        if settings and settings.ledger and not record.runs:
+            from meshcron.etcd_wiring import find_cluster_key  # noqa: PLC0415 - loads much of the agent
+
+            found = find_cluster_key(settings, os.environ)
         has_started = (record.directory / LOCAL_FILE).exists()
     except (StartRefused, OSError) as error:
         if isinstance(error, OSError) or isinstance(error.__context__, PermissionError):

@@ -22,8 +22,8 @@ from meshcron.errors import InvalidRequest
 from meshcron.files import SAVE_AS_UTF_8, saved_text
 from meshcron.formats.invitation_code import InvitationCode, parse_code
 
-JOIN_KEYS = ("config", "data_dir", "key_file", "name")
-"""The configuration keys that say which agent joins."""
+JOIN_KEYS = ("config", "data_dir", "key_file", "name", "ledger")
+"""The configuration keys that say which agent joins, and where it keeps the cluster key."""
 
 INPUT_BYTES_MAX = 16 * 1024
 

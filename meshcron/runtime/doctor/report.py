@@ -60,6 +60,8 @@ class Reporter:
             join=tuple((one.host, one.port) for one in self._settings.join),
             clocks_agree=clocks_agree,
             machines=machines,
+            ledger=view.ledger,
+            etcd=view.etcd,
         )
 
     async def answer(self, sender: str, _call: Call) -> RpcResponse:
@@ -90,6 +92,7 @@ class Reporter:
                 online=one.status != FAILED,
                 sometimes_offline=is_sometimes_offline((agent.shared.descriptions.of(one.node_id) or one).facts),
                 voter=one.voter,
+                can_vote=one.can_vote,
                 leader=one.leader,
                 version=one.version,
                 addresses=addresses[one.node_id],

@@ -137,6 +137,16 @@ class Performer:
         """Query each member of etcd."""
         return await asyncio.wrap_future(self._worker("health").submit(lambda journal: read_health(journal.gateway)))
 
+    async def check_access(self, seconds: float) -> None:
+        """Raise the EtcdError that a read or a write would get. The requests are repeated for `seconds`."""
+
+        def check(own: Journal) -> None:
+            journal = Journal(own.gateway, self._vault, seconds)
+            journal.read()
+            journal.check_writable()
+
+        await asyncio.wrap_future(self._worker("health").submit(check))
+
     async def prepare_rotation(self, new: Vault) -> None:
         """Let the next cluster key decrypt etcd's data, before any agent switches to it. Raises EtcdError."""
         await asyncio.wrap_future(self._worker("rotation").submit(lambda journal: journal.share_data_keys(new)))

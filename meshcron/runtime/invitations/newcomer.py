@@ -10,11 +10,12 @@ from pathlib import Path
 from meshcron.config import Config
 from meshcron.domain.model import LedgerKind
 from meshcron.errors import StartRefused
+from meshcron.files import is_inside
 from meshcron.formats.invitation_code import InvitationCode
 from meshcron.formats.messages import Redeem
 from meshcron.formats.protocol import PROTOCOL
 from meshcron.formats.rows import Loaded
-from meshcron.net.keys import FILE_NAME, GATE, VARIABLE, ClusterKey, FoundKey, find_key, parse_key, raw_key
+from meshcron.net.keys import FILE_NAME, GATE, SYSTEM_FILE, VARIABLE, ClusterKey, FoundKey, find_key, parse_key, raw_key
 from meshcron.runtime.credentials import new_identity, prepare_private, write_private
 from meshcron.runtime.invitations.redemption import Redemption
 from meshcron.runtime.recovery import quarantine, voter_note
@@ -63,6 +64,8 @@ def accept(config: Config, environment: Mapping[str, str], code: InvitationCode)
                 write_private(quarantined / FILE_NAME, found.key.text + "\n")
         if put_key:
             put_key()
+            if config.ledger and found and is_inside(Path(found.source), data_dir):
+                Path(found.source).unlink()  # the key of the discarded cluster
         store.close()
         quarantine.finish(data_dir, quiet=True)
         voter_note.note_invited(data_dir, gates)
@@ -98,9 +101,15 @@ def _use_of(loaded: Loaded) -> str:
 def _key_file(config: Config, found: FoundKey | None) -> Path:
     """Return the path from which the agent will read its cluster key.
 
-    Symbolic links are resolved, so that writing the key replaces the link's target and not the link.
+    Symbolic links are resolved, so that writing the key replaces the link's target and not the link. On etcd the
+    key must be outside the data directory. Raises StartRefused.
     """
-    return (Path(found.source) if found else config.key_file or config.data_dir / FILE_NAME).resolve()
+    file = Path(found.source) if found else config.key_file or config.data_dir / FILE_NAME
+    if config.ledger is None or (found and found.source == VARIABLE) or not is_inside(file, config.data_dir):
+        return file.resolve()
+    if config.key_file:
+        raise StartRefused(f"on etcd the cluster key must outlive {config.data_dir}; choose a key_file outside it")
+    return SYSTEM_FILE.resolve()
 
 
 def _refuse_fixed(file: Path, found: FoundKey | None) -> None:

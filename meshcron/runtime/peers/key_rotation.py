@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 from http import HTTPStatus
+from typing import Protocol
 
 import msgspec
 import structlog
@@ -14,8 +15,8 @@ from msgspec.structs import replace
 from meshcron.core.agent import Agent
 from meshcron.domain.commands import PutResource
 from meshcron.domain.model import Member, Resource
-from meshcron.domain.rotation import KIND, NAME, KeyReport, MachineKey, Rotation, rotation_of
-from meshcron.errors import Conflict, MeshcronError, NoLeader, OutcomeUnknown, PreconditionFailed
+from meshcron.domain.rotation import KIND, NAME, NEEDS_FILE, EtcdKeys, KeyReport, MachineKey, Rotation, rotation_of
+from meshcron.errors import Conflict, MeshcronError, NoLeader, OutcomeUnknown, PreconditionFailed, StartRefused
 from meshcron.formats.messages import Call
 from meshcron.net.keys import ClusterKey, parse_key, raw_key
 from meshcron.runtime.credentials import new_key
@@ -46,6 +47,13 @@ A member that missed more rotations must be given the key manually.
 log = structlog.get_logger("meshcron")
 
 
+class EtcdDataKeys(Protocol):
+    """Changes which cluster keys decrypt the data in etcd (runtime/etcd/performer.py). Raises StartRefused."""
+
+    async def prepare_rotation(self, new: Vault) -> None: ...
+    async def finish_rotation(self) -> None: ...
+
+
 class KeyRotation:
     """Switches this agent to a new cluster key. On the leader it also generates that key and distributes it."""
 
@@ -60,10 +68,12 @@ class KeyRotation:
         calls: RemoteCalls,
         tasks: Tasks,
         use: Callable[[ClusterKey], None],
+        etcd: EtcdDataKeys | None = None,
     ) -> None:
         """`use` is called with each new key, to update the components that derive their own keys from it.
 
-        The vault, which encrypts job secrets, is the exception: this class updates it directly.
+        The vault, which encrypts job secrets, is the exception: this class updates it directly. `etcd` is None on
+        the embedded log.
         """
         self._agent = agent
         self._identity = identity
@@ -73,6 +83,7 @@ class KeyRotation:
         self._calls = calls
         self._tasks = tasks
         self._use = use
+        self._etcd = etcd
         self._newest = files.found.key
         """The newest key that this agent has received. `files` has it once it is saved."""
         self._saving = asyncio.Lock()
@@ -167,6 +178,8 @@ class KeyRotation:
         `fingerprint` must be that of the current key. A retry with the same idempotency key (`request`) returns the
         same result. Raises Conflict, NoLeader, OutcomeUnknown.
         """
+        if self._etcd:
+            raise Conflict("fingerprint", *NEEDS_FILE)
         async with self._rotating:
             self.read_log()
             if request and request == self._rotation.request:
@@ -187,6 +200,31 @@ class KeyRotation:
             self.read_log()
             await self._save()
             return new.fingerprint
+
+    async def reencrypt_etcd(self, other: Vault) -> EtcdKeys | None:
+        """Let `other` decrypt the data in etcd too. If `other` is the leader's own key, revoke all other keys instead.
+
+        Returns None on the embedded log. Only the leader can do this. Raises Conflict, NoLeader, OutcomeUnknown.
+        """
+        if self._etcd is None:
+            return None
+        if not self._agent.leading:
+            raise NoLeader("the leader has changed; try again")
+        is_own = other.name == self._keyring.vault.name
+        if is_own:
+            await self._check_all_have_own_key()
+        try:
+            await (self._etcd.finish_rotation() if is_own else self._etcd.prepare_rotation(other))
+        except StartRefused as error:
+            raise OutcomeUnknown(str(error)) from None
+        return "one_key" if is_own else "both_keys"
+
+    async def _check_all_have_own_key(self) -> None:
+        """An agent exits once its key no longer decrypts the data in etcd."""
+        ours = self._files.found.key.fingerprint
+        if names := ", ".join(one.name for one in await self.machines() if one.key and one.key.fingerprint != ours):
+            why = f"the cluster key of {names} is not {ours}"
+            raise Conflict("key", why, "give every machine the new key and restart its agent; nothing was changed")
 
     def _check(self, ours: ClusterKey, fingerprint: str) -> None:
         if ours.fingerprint in self._rotation.retired:

@@ -66,6 +66,17 @@ class Members:
         stored = await self._service.write(Resource, PutResource(resource, caller.actor), key)
         return invitation_of(stored), code.text if stored == resource else ""
 
+    def prerequisite(self) -> str:
+        """What a machine needs before it accepts an invitation; "" if nothing. A code carries no configuration."""
+        agent = self._service.cluster.agent_view()
+        if agent.ledger != "etcd":
+            return ""
+        return (
+            'This cluster uses etcd. On the new machine, first run "meshcron install --no-start" and '
+            f'"meshcron config set ledger {agent.etcd.url if agent.etcd else "URL"}", and copy the other ledger_* '
+            'settings. For a worker, run "meshcron config set voter never" instead of these settings.'
+        )
+
     async def revoke_invitation(self, caller: Caller, id_: str, key: str = "") -> Invitation:
         """Machines that have used the invitation remain members. Raises NotFound."""
         return invitation_of(await self._service.write(Resource, DeleteResource("invitation", id_, caller.actor), key))

@@ -68,7 +68,7 @@ class MachinesPage(Page):
             activity={one.name: self._row(one, window, times) async for one in paced(members)},
             axis=day.axis(times, window),
             grid=day.grid(times, window),
-            **summary(members, problem),
+            **summary(members, problem, on_etcd=agent.ledger == "etcd"),
             **machine_states(service, times.now_us),
         )
 
@@ -78,7 +78,13 @@ class MachinesPage(Page):
         match form.get("do"):
             case "invite":
                 invitation, code = await self.context.members.invite(self.caller)
-                self.show_page("invitation.html", "Add a machine", invitation=invitation, command=f"{COMMAND} {code}")
+                self.show_page(
+                    "invitation.html",
+                    "Add a machine",
+                    invitation=invitation,
+                    command=f"{COMMAND} {code}",
+                    prerequisite=self.context.members.prerequisite(),
+                )
             case "revoke":
                 await self.context.members.revoke_invitation(self.caller, form.get("id", ""))
                 self.go(links.page_url("machines"))
@@ -122,11 +128,11 @@ def _is_long(one: Execution, now_us: int) -> bool:
     return bool(one.started_wall_us) and (one.finished_wall_us or now_us) - one.started_wall_us >= LONG_US
 
 
-def summary(members: Sequence[MemberView], problem: str | None) -> dict[str, str]:
+def summary(members: Sequence[MemberView], problem: str | None, *, on_etcd: bool = False) -> dict[str, str]:
     """The health of the cluster in words. `problem`: why it accepts no writes."""
     online = [one for one in members if one.status != FAILED]
-    voters = [one.name for one in online if one.voter]
-    spare = len(voters) - (sum(one.voter for one in members) // 2 + 1)
+    candidates = [one.name for one in online if (one.can_vote if on_etcd else one.voter)]
+    spare = len(candidates) - (1 if on_etcd else sum(one.voter for one in members) // 2 + 1)
     state = "Unavailable" if problem else "Healthy" if len(online) == len(members) else "Degraded"
     leader = next((one.name for one in members if one.leader), "")
     if problem:
@@ -136,8 +142,10 @@ def summary(members: Sequence[MemberView], problem: str | None) -> dict[str, str
         outlook = f"The cluster survives the loss of {count}{' more' if state == 'Degraded' else ''}."
         explanation = f"The leader is {leader}. Jobs that can run on several machines use those that are online."
     else:
-        outlook = f"The cluster stops if {' or '.join(voters)} goes offline."
+        outlook = f"The cluster stops if {' or '.join(candidates)} goes offline."
         explanation = "It needs a majority of its voters. With three voters online, it survives the loss of one."
+        if on_etcd:
+            explanation = "It needs etcd, and one machine that connects to etcd. With two, it survives the loss of one."
     headline = f"{state}: {len(online)} of {text.plural(len(members), 'machine')} online."
     return {"headline": headline, "outlook": outlook, "explanation": explanation}
 

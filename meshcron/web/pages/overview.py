@@ -103,6 +103,7 @@ class OverviewPage(Page):
         members = service.cluster.member_views()
         whole, tags = service.pauses()
         voters = [member for member in members if member.voter]
+        is_at_quorum = sum(one.status == ALIVE for one in voters) == len(voters) // 2 + 1 < len(voters)
         self.show_page(
             "overview.html",
             "Overview",
@@ -110,7 +111,7 @@ class OverviewPage(Page):
             members=members,
             online=sum(member.status == ALIVE for member in members),
             offline=[member for member in members if member.status == FAILED],
-            is_at_quorum=sum(one.status == ALIVE for one in voters) == len(voters) // 2 + 1 < len(voters),
+            is_at_quorum=is_at_quorum and service.cluster.agent_view().ledger != "etcd",
             why_not=service.cluster.why_not_ready(),
             paused=[one for one in [whole, *tags] if one and one.covers(self.context.wall_clock_us())],
             where=where,

@@ -37,6 +37,7 @@ from meshcron.domain.commands import (
     StopResponse,
     StopRun,
 )
+from meshcron.domain.diagnosis import EtcdHealth
 from meshcron.domain.model import (
     RANKS,
     SECOND_US,
@@ -113,6 +114,7 @@ class FakeCluster(FakeNotifications):
         self.silent_us = 38_500
         """How long ago each member was heard."""
         self.not_ready: str | None = None
+        self.etcd: EtcdHealth | None = None
         self.waiting: dict[str, str] = {}
         """Armed executions that wait, and why."""
         self.fails: BaseException | None = None
@@ -326,6 +328,9 @@ class FakeCluster(FakeNotifications):
             encrypted=True,
             started_wall_us=NOW_US,
             refused={("gate", "handshake"): 3},
+            ledger="etcd" if self.etcd else "embedded",
+            etcd=self.etcd,
+            warnings=tuple(self.etcd.warnings()) if self.etcd else (),
         )
 
     def member_views(self) -> Sequence[MemberView]:

@@ -11,6 +11,7 @@ import msgspec
 import pytest
 
 from meshcron.api.access.settings import ApiSettings, allowed_hosts
+from meshcron.api.cluster.cluster_key import NoMachines
 from meshcron.api.routes import make_app
 from meshcron.api.server import ApiServer, serve
 from meshcron.domain.rotation import KeyReport, MachineKey
@@ -72,7 +73,7 @@ Serve = Callable[..., int]
 """(settings, forwarder=None) -> port."""
 
 
-class OneMachine:
+class OneMachine(NoMachines):
     """In place of runtime/peers/key_rotation.py, which has its own tests."""
 
     async def machines(self) -> list[MachineKey]:

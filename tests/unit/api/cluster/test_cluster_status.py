@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from prometheus_client.parser import text_string_to_metric_families
 
+from meshcron.domain.diagnosis import EtcdEndpoint, EtcdHealth
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import FakeCluster
 
@@ -60,3 +61,22 @@ def test_debug_vars(viewer: Client) -> None:
     shown = viewer("GET", "/debug/vars").json
     assert shown.pop("memstats")["Sys"] > 10 * 2**20
     assert shown == {"cmdline": ["meshcron"], "node": "agent1", "mesh": viewer("GET", "/v1").json["mesh"]}
+
+
+def test_etcd_in_the_status_and_the_metrics(admin: Client, cluster: FakeCluster) -> None:
+    """An unknown size is absent from the metrics, because 0 would look like an empty database."""
+    assert [key for key in metrics(admin) if "etcd" in key[0] or "ledger" in key[0]] == [
+        ("meshcron_ledger_info", "embedded")
+    ]
+    healthy = EtcdEndpoint(address="a:1", version="3.4.23", size_bytes=1, quota_bytes=10)
+    cluster.etcd = EtcdHealth(url="etcd://a:1,b:1/x", endpoints=(healthy, EtcdEndpoint(address="b:1", problem="down")))
+    assert {key: value for key, value in metrics(admin).items() if "etcd" in key[0]} == {
+        ("meshcron_etcd_up",): 1,
+        ("meshcron_etcd_endpoint_up", "a:1"): 1,
+        ("meshcron_etcd_endpoint_up", "b:1"): 0,
+        ("meshcron_etcd_size_bytes", "a:1"): 1,
+        ("meshcron_etcd_quota_bytes", "a:1"): 10,
+    }
+    page = admin("GET", "/v1/").json
+    assert (page["mesh"]["ledger"], page["serf"]["ledger"], "etcd" in page["serf"]) == ("etcd", "etcd", False)
+    assert [one["problem"] for one in page["mesh"]["etcd"]["endpoints"]] == ["", "down"]

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from meshcron.cli.base import times
 from meshcron.cli.doctor import cluster, network
 from meshcron.cli.doctor.findings import CHECKS
-from meshcron.domain.diagnosis import AgentWarning, Diagnosis, MachineReport, PortResult
+from meshcron.domain.diagnosis import AgentWarning, Diagnosis, EtcdEndpoint, EtcdHealth, MachineReport, PortResult
 from meshcron.domain.model import DAY_US
 from meshcron.runtime.doctor.survey import Neighbor, Survey
 from tests.unit.cli.conftest import Reply, make_job, refused
@@ -115,6 +115,26 @@ def test_quorum_warns_when_no_other_voter_may_fail():
     [finding] = cluster.check_quorum(replace(ALONE, machines=voters), has_other_problem=False)
     state = "2 of 3 machines online, the leader is one; offline: three"
     assert (finding.status, finding.message) == ("warning", f"{state}. The loss of another voter stops all jobs")
+
+
+def test_on_etcd_quorum_needs_one_machine():
+    on_etcd = replace(with_peer(), ledger="etcd")
+    expected = "2 of 2 machines online, the leader is one. The cluster survives the loss of 1 machine"
+    assert results(cluster.check_quorum(on_etcd, has_other_problem=False)) == [("ok", expected)]
+    others = replace(PEER, voter=True, online=False), replace(PEER, name="worker", can_vote=False)
+    [finding] = cluster.check_quorum(replace(on_etcd, machines=(OWN, *others)), has_other_problem=False)
+    assert finding.message.endswith("offline: two. The loss of the leader stops all jobs")
+
+
+@pytest.mark.parametrize(
+    ("size", "quota", "statuses"),
+    [(699, 1000, ["ok"]), (700, 1000, ["warning"]), (700, 0, ["ok", "not_checked"])],
+)
+def test_the_fullest_member_of_etcd_decides(size, quota, statuses):
+    members = [EtcdEndpoint(address=f"a:{used}", size_bytes=used, quota_bytes=quota) for used in (1, size, 2)]
+    findings = list(cluster.check_etcd(EtcdHealth(url="etcd://a/x", endpoints=tuple(members))))
+    assert [one.status for one in findings] == statuses
+    assert all("must compact" in one.remedy for one in findings if one.status == "warning")
 
 
 @pytest.fixture

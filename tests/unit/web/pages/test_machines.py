@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.domain.commands import RemoveMember
+from meshcron.domain.diagnosis import EtcdEndpoint, EtcdHealth
 from meshcron.domain.model import HOUR_US, Status
 from meshcron.web.pages.machines import ring, summary
 from tests.unit.api.api_fake import NOW_US, FakeCluster
@@ -37,6 +38,28 @@ def members(kinds):
 def test_headline_counts_all_machines(kinds, expected):
     found = summary(members(kinds), None)
     assert f"{found['headline']} {found['outlook']}" == expected
+
+
+@pytest.mark.parametrize(
+    ("kinds", "expected"),
+    [
+        ("vvvw", "The cluster survives the loss of two."),
+        ("vv", "The cluster survives the loss of one."),
+        ("vVVw", "The cluster stops if m0 goes offline."),
+    ],
+)
+def test_on_etcd_one_machine_is_enough(kinds, expected):
+    found = summary([replace(one, can_vote=one.voter) for one in members(kinds)], None, on_etcd=True)
+    assert (found["outlook"], "majority" in found["explanation"]) == (expected, False)
+
+
+def test_the_members_of_etcd(admin, cluster):
+    """The text of etcd's responses stays text."""
+    healthy = EtcdEndpoint(address="a:1", version="3.4.23", size_bytes=3 * 2**29, quota_bytes=2**31)
+    cluster.etcd = EtcdHealth(url="etcd://a:1,b:1/x", endpoints=(healthy, EtcdEndpoint(address="b:1", problem=EVIL)))
+    html = page(admin, "/ui/machines")
+    assert "a:1 healthy 75% of 2 GiB 3.4.23 b:1 unavailable" in words(html)
+    assert ("etcd must compact" in html, EVIL in html) == (True, False)
 
 
 @pytest.mark.parametrize("kinds", ["v", "vvVwW", "vvv" + "w" * 200])
