@@ -219,6 +219,8 @@ class Host:
         """Its disk is a copy of another machine's, under whose node id it starts."""
         self.recovers = False
         """An operator has recovered the data directory, so the agent continues alone at its next start."""
+        self.recovery = 0
+        """The generation that the recovery creates. Like the marker file, it stays until the disk has recorded it."""
         self.checked_index = 0
         self.checked_commit = 0
         self.checked_roster = 0, 0
@@ -304,6 +306,10 @@ class Host:
         self.connected, self.known, self.lines = None, {}, {}
         self.waking_us = NEVER_US
         self.checked_index = 0
+        if self.recovers:
+            self.recovery = ledger_messages.next_generation(self.disk.mark.generation, self.node_id)
+        elif self.recovery and State.load(self.disk.load()).generation >= self.recovery:
+            self.recovery = 0
         settings = Settings(
             node_id=self.node_id,
             name=self.name,
@@ -325,7 +331,7 @@ class Host:
             expect=self.expect,
             timing=self.world.timing,
             ledger="etcd" if self.uses_etcd else "embedded",
-            generation=ledger_messages.next_generation(self.disk.mark.generation, self.node_id) if self.recovers else 0,
+            generation=self.recovery,
         )
         self.recovers = False
         if not self.is_copy:
@@ -376,7 +382,7 @@ class Host:
         assert self._agent is None
         if not self.is_copy:
             self.world.lost_disks[self.node_id] = self.disk
-        self.is_copy = False
+        self.is_copy, self.recovery = False, 0
         self.disk = Disk()
         self.node_id = f"{self.world.random.getrandbits(128):032x}"
         self.starts_taken = 0

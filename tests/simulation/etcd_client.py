@@ -173,12 +173,8 @@ class Request:
             yield partial(etcd.revoke, lease)
             leader, lease, head = yield partial(look)
         rows: list[LogRow] = []
-        after = effect.after_index
-        if (
-            head is not None
-            and after is not None
-            and (head.snapshot.index if head.snapshot else 0) <= after < head.index
-        ):
+        after, compacted = effect.after_index, head.snapshot.index if head and head.snapshot else 0
+        if head is not None and after is not None and compacted <= after < head.index:
             batches = yield partial(etcd.batches_after, after)
             for batch in batches[: etcd.random.choice(PAGE_KEYS)]:
                 if batch[0].index <= after + len(rows) + 1:

@@ -74,7 +74,11 @@ class Faults:
         self.flapping = world.random.choice(world.hosts) if world.random.random() < 0.3 else None
         if self.flapping is not None:
             self.flapping.priority = 200  # from its next start on
-        self._kinds: dict[Callable[[Host], None], int] = {
+        self._kinds = self.kinds()
+
+    def kinds(self) -> dict[Callable[[Host], None], int]:
+        """Each kind of fault or repair, with its weight."""
+        return {
             self.crash: 8,
             self.start: 12,
             self.pause: 4,
@@ -273,11 +277,12 @@ class Faults:
     def step_one_clock(self, host: Host) -> None:
         host.turn_clock(self.world.random.choice((1, -1)) * self.world.random.choice(STEPS_US))
 
-    def step_all_clocks(self) -> None:
-        """Somebody corrects the time server."""
+    def step_all_clocks(self) -> int:
+        """Somebody corrects the time server. Returns the step."""
         step_us = self.world.random.choice((1, -1)) * self.world.random.choice(STEPS_US)
         for host in self.world.hosts:
             host.turn_clock(step_us)
+        return step_us
 
     def drift(self, host: Host) -> None:
         ppm = self.world.random.randrange(-DRIFT_PPM, DRIFT_PPM) * self.scale

@@ -20,9 +20,9 @@ CHUNK = 10
 """Seeds per task of a worker process: a few seconds of work, so that progress shows soon."""
 
 
-def run_some(first: int, count: int, *, alone: bool, whole: bool) -> tuple[list[tuple[int, str]], int]:
+def run_some(first: int, count: int, *, alone: bool, on_etcd: bool, whole: bool) -> tuple[list[tuple[int, str]], int]:
     """Run `count` seeds. Returns the failures (first line, or traceback if `whole`) and the number of events."""
-    story = test_seeds.keeps_its_promise if alone else test_cluster_seeds.keeps_its_promise
+    story = test_seeds.keeps_its_promise if alone else partial(test_cluster_seeds.keeps_its_promise, on_etcd=on_etcd)
     failed: list[tuple[int, str]] = []
     events = 0
     for seed in range(first, first + count):
@@ -36,19 +36,23 @@ def run_some(first: int, count: int, *, alone: bool, whole: bool) -> tuple[list[
 
 def main() -> int:
     """0 when every seed ran clean, else 1."""
-    parser = argparse.ArgumentParser()
+    parser = argparse.ArgumentParser(prog="scripts/seeds")
+    parser.add_argument("--ledger", choices=("embedded", "etcd"), default="embedded")
     parser.add_argument("--alone", action="store_true")
-    parser.add_argument("count", type=int)
-    parser.add_argument("first", type=int)
+    parser.add_argument("count", type=int, nargs="?", default=10_000)
+    parser.add_argument("first", type=int, nargs="?", default=0)
     wanted = parser.parse_args()
+    on_etcd = wanted.ledger == "etcd"
+    if wanted.alone and on_etcd:
+        parser.error("--alone simulates only the embedded log; use --alone or --ledger etcd")
     processes = len(os.sched_getaffinity(0))
-    alone = ["--alone"] if wanted.alone else []
+    options = ["--alone"] * wanted.alone + ["--ledger", "etcd"] * on_etcd
     print(f"{wanted.count} seeds from {wanted.first} on, {processes} at a time", flush=True)
     began = shown = time.monotonic()
     done = events = 0
     failed: list[tuple[int, str]] = []
     end = wanted.first + wanted.count
-    some = partial(run_some, alone=wanted.alone, whole=wanted.count == 1)
+    some = partial(run_some, alone=wanted.alone, on_etcd=on_etcd, whole=wanted.count == 1)
     with ProcessPoolExecutor(processes) as pool:
         work = {
             pool.submit(some, first, min(CHUNK, end - first)): min(CHUNK, end - first)
@@ -64,7 +68,7 @@ def main() -> int:
                 shown = time.monotonic()
                 print(f"{done} of {wanted.count}, {len(failed)} failed, {shown - began:.0f} s", flush=True)
     if failed:
-        print(f"replay: {' '.join(['scripts/seeds', *alone, '1', str(min(failed)[0])])}")
+        print(f"replay: {' '.join(['scripts/seeds', *options, '1', str(min(failed)[0])])}")
     took = time.monotonic() - began
     print(f"{done} seeds, {len(failed)} failed, {events:,} events, {took:.0f} s")
     return 1 if failed else 0

@@ -27,6 +27,7 @@ from meshcron.domain.model import SECOND_US, Resource
 from meshcron.domain.notices import Receiver
 from meshcron.formats.rows import PendingRow
 from tests.simulation.cluster import Cluster, Weather, applied_on, own_dice
+from tests.simulation.etcd_faults import EtcdFaults
 from tests.simulation.faults import POLICIES, ROLES, Faults, some_jobs
 from tests.simulation.invariants import awaits_the_dead, check_all
 from tests.simulation.networks import Networks
@@ -210,12 +211,12 @@ def form(world: Cluster, *, voters: int, workers: int, spare: int = 0) -> None:
     world.home = leader.agent.cluster
 
 
-def live_through(seed: int) -> Cluster:
+def live_through(seed: int, *, on_etcd: bool = False) -> Cluster:
     """A cluster forms, has trouble, then quiet. Everything follows from the seed."""
     if is_long(seed):
-        return _two_hours(seed)
+        return _two_hours(seed, on_etcd=on_etcd)
     soon = own_dice(seed, "protocol").random() < 0.5  # from then on machines make up for what they missed
-    world = Cluster(seed, replace(SCALED, agreed_us=SECOND_US) if soon else SCALED)
+    world = Cluster(seed, replace(SCALED, agreed_us=SECOND_US) if soon else SCALED, on_etcd=on_etcd)
     if uses_tcp(seed):
         world.use_tcp()
     dice = world.random
@@ -238,7 +239,8 @@ def live_through(seed: int) -> Cluster:
     world.crash_chance = dice.choice((0, 0, 0.0002, 0.001))
     straggle_us = dice.choice((30, 30, 3600 // SCALE)) * SECOND_US
     hosts_max = AGENTS_MAX if large else len(world.hosts) + 2
-    faults = Faults(world, hosts_max=hosts_max, schedules=schedules, straggle_us=straggle_us, scale=SCALE)
+    kind = EtcdFaults if on_etcd else Faults
+    faults = kind(world, hosts_max=hosts_max, schedules=schedules, straggle_us=straggle_us, scale=SCALE)
     ends = world.now_us + TROUBLE_S * SECOND_US
     while world.now_us < ends:
         world.run_for(dice.random() * 2)
@@ -247,10 +249,10 @@ def live_through(seed: int) -> Cluster:
     return world
 
 
-def _two_hours(seed: int) -> Cluster:
+def _two_hours(seed: int, *, on_etcd: bool) -> Cluster:
     """Every time as in the product; trouble comes now and then, and goes before the next."""
     dice_timing = LAN if seed // LONG_EVERY % LAN_EVERY == 0 else SLOW
-    world = Cluster(seed, dice_timing)
+    world = Cluster(seed, dice_timing, on_etcd=on_etcd)
     if uses_tcp(seed):
         world.use_tcp()
     dice = world.random
@@ -260,7 +262,8 @@ def _two_hours(seed: int) -> Cluster:
     schedules = ("*/5 * * * *", "@every 10m", "0 * * * *", "*/2 * * * *")
     world.silent_chance = SILENT_CHANCE
     some_jobs(world, schedules, deadlines_s=(60, 3600))
-    faults = Faults(world, hosts_max=len(world.hosts) + 1, schedules=schedules, straggle_us=HOUR_US, scale=1)
+    kind = EtcdFaults if on_etcd else Faults
+    faults = kind(world, hosts_max=len(world.hosts) + 1, schedules=schedules, straggle_us=HOUR_US, scale=1)
     late = own_dice(seed, "late")
     ends = world.now_us + LONG_TROUBLE_S * SECOND_US
     while world.now_us < ends:
@@ -382,10 +385,10 @@ def _all_told(world: Cluster) -> bool:
     return all(at_us is None or at_us > now_us for at_us in due_us)
 
 
-def keeps_its_promise(seed: int) -> Cluster:
+def keeps_its_promise(seed: int, *, on_etcd: bool = False) -> Cluster:
     """The whole of one seed; raises AssertionError with the number of the invariant that does not hold."""
     with scaled(seed):
-        check(world := live_through(seed))
+        check(world := live_through(seed, on_etcd=on_etcd))
         return world
 
 

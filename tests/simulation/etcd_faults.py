@@ -1,0 +1,160 @@
+"""The faults of a seed on etcd: all faults of faults.py, and those of etcd itself."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from msgspec.structs import replace
+
+from meshcron.domain.model import SECOND_US
+from meshcron.formats.etcd_values import Head
+from tests.simulation.cluster import Cluster, Host, applied_on
+from tests.simulation.etcd import Conditions, Etcd, Keys
+from tests.simulation.faults import Faults
+
+CLOSED_S = 25
+"""How long a restored etcd may stay open: a request takes up to 10 s, and each voter reads the head every 10 s."""
+
+RECOVERED_S = 60
+"""How long a recovery may take, although the agent may crash meanwhile."""
+
+
+def etcd_of(world: Cluster) -> Etcd:
+    """The etcd of a cluster that has one."""
+    assert world.etcd is not None
+    return world.etcd
+
+
+def stop_replicas(world: Cluster) -> list[Host]:
+    """Stop every agent that has the setting `ledger`, and return their hosts."""
+    replicas = [host for host in world.hosts if host.uses_etcd]
+    for host in replicas:
+        Faults.crash(host)
+    return replicas
+
+
+def run_recover(world: Cluster, host: Host) -> None:
+    """Do what `meshcron recover` does on a stopped agent: close the head, and mark the data directory."""
+    etcd = etcd_of(world)
+    assert world.run_until(lambda: etcd.leader is None, 20), "the key `leader` outlives its owner"
+    head = etcd.head or Head(cluster=host.disk.mark.cluster)
+    etcd.commit({"head": replace(head, closed="the cluster is being recovered", sequence=head.sequence + 1)})
+    host.recovers = True
+
+
+class EtcdFaults(Faults):
+    """The faults of one seed on etcd. Any disk may be lost, because etcd has every committed entry."""
+
+    _backup: Keys | None = None
+
+    def kinds(self) -> dict[Callable[[Host], None], int]:
+        return super().kinds() | {
+            self.wipe: 3,
+            self.wipe_all: 2,
+            self.conditions: 7,
+            self.cut_off: 4,
+            self.reconnect: 4,
+            self.outage: 3,
+            self.end_lease: 4,
+            self.quota: 2,
+            self.back_up: 5,
+            self.restore: 4,
+        }
+
+    @property
+    def etcd(self) -> Etcd:
+        return etcd_of(self.world)
+
+    def _is_spare(self, host: Host) -> bool:
+        return not self.leaving()
+
+    def wipe_all(self, _host: Host) -> None:
+        """Replace the disks of all replicas at once, and sometimes those of the workers too."""
+        if self.leaving():
+            return
+        self.world.happened["all disks wiped"] += 1
+        with_workers = self.etcd.random.random() < 0.5
+        lost = [host for host in self.world.hosts if host.uses_etcd or with_workers]
+        for host in lost:
+            self._lose(host)
+        for host in lost:
+            host.start()
+
+    def step_all_clocks(self) -> int:
+        """The time server is that of etcd, too."""
+        step_us = super().step_all_clocks()
+        self.etcd.clock_shift_us += step_us
+        return step_us
+
+    def conditions(self, _host: Host) -> None:
+        """Draw each fault of the link to etcd independently of the others."""
+        dice = self.etcd.random
+        self.etcd.conditions = Conditions(
+            lost_request=dice.choice((0.0, 0.0, 0.2)),
+            lost_response=dice.choice((0.0, 0.0, 0.2)),
+            late_request=dice.choice((0.0, 0.0, 0.1)),
+            late_us=dice.choice((2 * SECOND_US, self.straggle_us)),
+            delay_us=dice.choice((Conditions().delay_us, Conditions().delay_us, (5_000, 300_000))),
+            lease_overrun_us=dice.choice((0, 0, 4 * SECOND_US)),
+        )
+
+    def cut_off(self, host: Host) -> None:
+        """A machine, often the leader, cannot reach etcd. It still reaches the other agents."""
+        self.etcd.cut_off.add(self.etcd.random.choice((host, self.world.leader() or host)))
+
+    def reconnect(self, _host: Host) -> None:
+        self.etcd.cut_off.clear()
+
+    def outage(self, _host: Host) -> None:
+        """etcd responds to nothing: during an election of its own, or for longer than a request is repeated."""
+        self.etcd.stop()
+        self.world.later(self.etcd.random.choice((1_200_000, 3 * SECOND_US, 12 * SECOND_US)), self.etcd.start)
+
+    def end_lease(self, _host: Host) -> None:
+        """etcd ends the leader's lease before its time."""
+        self.world.happened["lease ended early"] += self.etcd.leader is not None
+        self.etcd.revoke(self.etcd.keys.leader_lease)
+
+    def quota(self, _host: Host) -> None:
+        self.etcd.fill_quota()
+        self.world.later(self.etcd.random.choice((SECOND_US, 5 * SECOND_US, 12 * SECOND_US)), self.etcd.free_quota)
+
+    def back_up(self, _host: Host) -> None:
+        self._backup = self.etcd.backup()
+
+    def restore(self, _host: Host) -> None:
+        """Restore etcd from the last backup. An agent must close the head. An operator then recovers the cluster.
+
+        This happens only if every replica has applied more than the backup contains. An agent that knows of nothing
+        newer cannot notice the restore, which is a documented limit.
+        """
+        world, etcd, backup = self.world, self.etcd, self._backup
+        old = backup.values.get("head") if backup else None
+        replicas = [host for host in world.hosts if host.uses_etcd]
+        if backup is None or not isinstance(old, Head) or self.leaving():
+            return
+        if any(host.disk.mark.generation != old.generation or applied_on(host.disk) <= old.index for host in replicas):
+            return
+        world.happened["etcd restored"] += 1
+        crash_chance, world.crash_chance = world.crash_chance, 0.0
+        etcd.heal()
+        etcd.restore(backup)
+        for host in replicas:
+            host.wake_up()
+            self.start(host)
+        closed = world.run_until(lambda: bool(etcd.head and etcd.head.closed), CLOSED_S)
+        assert closed, f"nobody notices that etcd was restored\n{world.describe()}"
+        world.crash_chance = crash_chance
+        self._recover(max(stop_replicas(world), key=lambda host: (applied_on(host.disk), host.disk.last_index)))
+
+    def _recover(self, newest: Host) -> None:
+        world = self.world
+        run_recover(world, newest)
+
+        def is_recovered() -> bool:
+            self.start(newest)
+            return newest.is_up and newest.agent.leading
+
+        assert world.run_until(is_recovered, RECOVERED_S), f"the recovery does not end\n{world.describe()}"
+        for host in world.hosts:
+            self.start(host)
