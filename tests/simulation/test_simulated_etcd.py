@@ -1,0 +1,114 @@
+"""The simulated etcd has the limits of the real one, and its invariants detect a damaged log."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from meshcron.domain.model import SECOND_US
+from meshcron.formats.entries import CHAIN_START, chain
+from meshcron.formats.etcd_values import Head, LeaderRecord
+from meshcron.formats.rows import LogRow
+from tests.simulation.cluster import Cluster
+from tests.simulation.etcd import OPERATIONS_MAX, REQUEST_BYTES_MAX, Etcd, RejectedError, log_key
+from tests.simulation.etcd_faults import etcd_of
+
+OWNER = LeaderRecord(node_id="a", name="a", term=1)
+FIRST = LogRow(1, 1, chain(CHAIN_START, 1, 1, b"one"), b"one")
+SECOND = LogRow(2, 1, chain(FIRST.crc, 2, 1, b"two"), b"two")
+OPENED = Head(cluster="c", term=1, sequence=1)
+WRITTEN = replace(OPENED, sequence=2, index=1, crc=FIRST.crc)
+
+
+def with_one_entry(seed: int = 0) -> tuple[Cluster, Etcd, int]:
+    """An etcd whose leader has asked for a lease of 1 s, and has written one entry. Also returns the lease."""
+    world = Cluster(seed, on_etcd=True)
+    etcd = etcd_of(world)
+    lease = etcd.grant(SECOND_US)
+    etcd.commit({"leader": OWNER, "head": OPENED}, lease=lease)
+    etcd.commit({"head": WRITTEN, log_key(1): (FIRST,)})
+    return world, etcd, lease
+
+
+def test_a_lease_lasts_two_seconds_at_least_and_takes_its_key_with_it() -> None:
+    """It can be renewed until then, but not afterwards."""
+    world, etcd, lease = with_one_entry()
+    world.run_for(1.99)
+    assert etcd.renew(lease)
+    world.run_for(1.99)
+    assert etcd.leader == OWNER
+    world.run_for(0.52)
+    assert (etcd.leader, etcd.renew(lease), etcd.head) == (None, False, WRITTEN)
+
+
+def test_no_lease_expires_during_an_outage() -> None:
+    """Afterwards it has its full duration again."""
+    world, etcd, _ = with_one_entry()
+    etcd.stop()
+    world.run_for(60)
+    etcd.start()
+    world.run_for(1.99)
+    assert etcd.leader == OWNER
+    world.run_for(0.52)
+    assert etcd.leader is None
+
+
+def test_a_full_quota_rejects_writes_and_new_leases_until_an_operator_acts() -> None:
+    """An existing lease can be renewed. The write that exceeds the quota fails, but may have taken effect."""
+    stored = set()
+    for seed in range(8):
+        _, etcd, lease = with_one_entry(seed)
+        etcd.fill_quota()
+        with pytest.raises(RejectedError):
+            etcd.commit({"other": OWNER})
+        stored.add("other" in etcd.keys.values)
+        with pytest.raises(RejectedError):
+            etcd.grant(SECOND_US)
+        assert etcd.renew(lease)
+        etcd.free_quota()
+        etcd.commit({"other": OWNER})
+    assert stored == {False, True}
+
+
+def test_a_request_has_a_maximum_size_and_number_of_operations() -> None:
+    """The core must never exceed them, so they fail the test."""
+    _, etcd, _ = with_one_entry()
+    with pytest.raises(AssertionError, match="refuses a request of"):
+        etcd.commit({"large": (LogRow(1, 1, 0, bytes(REQUEST_BYTES_MAX + 1)),)})
+    with pytest.raises(AssertionError, match="so many operations"):
+        etcd.commit({str(number): OWNER for number in range(OPERATIONS_MAX + 1)})
+
+
+def test_a_restore_brings_back_the_key_and_its_lease() -> None:
+    """Only the head then shows that etcd has gone back."""
+    _, etcd, lease = with_one_entry()
+    backup = etcd.backup()
+    etcd.commit({"head": replace(WRITTEN, sequence=3, index=2, crc=SECOND.crc), log_key(2): (SECOND,)})
+    etcd.revoke(lease)
+    etcd.restore(backup)
+    assert (etcd.leader, etcd.renew(lease), etcd.head, etcd.batches_after(0)) == (OWNER, True, WRITTEN, [(FIRST,)])
+
+
+@pytest.mark.parametrize(
+    ("head", "rows", "message"),
+    [
+        (WRITTEN, (), "20: a head occurs twice"),
+        (replace(WRITTEN, sequence=3, term=0), (), "20: the term of the head falls"),
+        (replace(WRITTEN, sequence=3, cluster="d"), (), "20: .* follows"),
+        (replace(WRITTEN, sequence=3, index=2, crc=SECOND.crc), (), "21: .* does not follow"),
+        (replace(WRITTEN, sequence=3), (FIRST,), "21: in etcd, entry 1 follows entry 1"),
+        (replace(WRITTEN, sequence=3, index=2), (replace(SECOND, crc=7),), "21: entry 2 in etcd is of another log"),
+    ],
+)
+def test_a_wrong_head_is_detected(head: Head, rows: tuple[LogRow, ...], message: str) -> None:
+    """Each of these writes would lose or repeat an entry."""
+    _, etcd, _ = with_one_entry()
+    with pytest.raises(AssertionError, match=message):
+        etcd.commit({"head": head} | ({log_key(head.index): rows} if rows else {}))
+
+
+def test_deleting_entries_that_no_snapshot_contains_is_detected() -> None:
+    """The head still includes them."""
+    _, etcd, _ = with_one_entry()
+    with pytest.raises(AssertionError, match="21: etcd has the entries up to 0, and its head says 1"):
+        etcd.commit({}, [("log/", "log0")])
