@@ -1030,6 +1030,13 @@ class Cluster:
 
     # invariants
 
+    def forget_entries(self) -> None:
+        """Let the invariants accept another log from now on, because every copy of the last entries was destroyed."""
+        for seen in (self.leaders, self.committed, self.digests, self.newest, self.cursors, self.folded, self.chains):
+            seen.clear()
+        self.folds.clear()
+        self.records.clear()
+
     def watch(self, host: Host) -> None:
         """What must hold after each event of a host."""
         agent = host.agent

@@ -17,7 +17,7 @@ from msgspec import Struct
 
 from meshcron.domain.model import SECOND_US, Execution
 from meshcron.formats.entries import CHAIN_START, chain
-from meshcron.formats.etcd_values import Head, LeaderRecord
+from meshcron.formats.etcd_values import RECOVERING, Head, LeaderRecord
 from meshcron.formats.rows import Loaded, LogRow
 
 if TYPE_CHECKING:
@@ -269,22 +269,23 @@ class Etcd:
         if head.snapshot is not None and (before is None or head.snapshot != before.snapshot):
             self._world.happened["snapshot in etcd"] += 1
             self.check_complete()
-        if before is None or head.generation > before.generation:
-            return
-        assert (head.cluster, head.generation) == (before.cluster, before.generation), f"20: {head} follows {before}"
-        assert head.closed or not before.closed, "20: a closed head is opened without a recovery"
+        if before is None or (head.closed == RECOVERING and "leader" in puts and not rows and head.snapshot is None):
+            return  # the first head, or that of a recovery
+        assert head.closed or before.closed in ("", RECOVERING), "20: a closed head is opened without a recovery"
         assert head.term >= before.term, f"20: the term of the head falls from {before.term} to {head.term}"
-        if not rows and before.index == 0 and head.snapshot is not None:
-            return  # a recovery has uploaded its first snapshot
+        same = (head.cluster, head.generation) == (before.cluster, before.generation)
+        assert same or not head.index, f"20: {head} follows {before}"
         end = _end_of(rows, before.index, before.crc if before.index else CHAIN_START) if rows else None
         assert (head.index, head.crc) == (end or (before.index, before.crc)), f"21: {head} does not follow {before}"
-        assert all(row.term == head.term for row in rows) or head.generation, "1: an entry of another term is written"
+        assert before.closed or all(row.term == head.term for row in rows), "1: an entry of another term is written"
+        if before.closed and not head.closed:
+            self.check_complete()
 
     def check_complete(self) -> None:
         """21: the current snapshot and the log keys contain every entry that the head includes."""
         head = self.head
-        if head is None:
-            return
+        if head is None or (head.closed and head.snapshot is None):
+            return  # a recovery has not stored its snapshot yet
         index, crc = 0, CHAIN_START
         if head.snapshot is not None:
             for number in range(head.snapshot.chunks):

@@ -6,11 +6,17 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
+from meshcron.core.catalog.catalog import Catalog
+from meshcron.core.catalog.state.state import State
+from meshcron.core.ledger.interface import Committed
 from meshcron.domain.model import SECOND_US
-from meshcron.formats.etcd_values import Head
+from meshcron.formats import entries
+from meshcron.formats.etcd_values import MOVED, RECOVERING, Head
+from meshcron.formats.ledger_messages import next_generation
 from tests.simulation.cluster import Cluster, Host, applied_on
 from tests.simulation.etcd import Conditions, Etcd, Keys
 from tests.simulation.faults import Faults
+from tests.simulation.world import Disk
 
 CLOSED_S = 25
 """How long a restored etcd may stay open: a request takes up to 10 s, and each voter reads the head every 10 s."""
@@ -33,13 +39,30 @@ def stop_replicas(world: Cluster) -> list[Host]:
     return replicas
 
 
-def run_recover(world: Cluster, host: Host) -> None:
-    """Do what `meshcron recover` does on a stopped agent: close the head, and mark the data directory."""
+def close_head(world: Cluster, host: Host, why: str) -> Head:
+    """Close the head from a host, as `meshcron recover` does once all replicas are stopped. Returns the old head."""
     etcd = etcd_of(world)
     assert world.run_until(lambda: etcd.leader is None, 20), "the key `leader` outlives its owner"
     head = etcd.head or Head(cluster=host.disk.mark.cluster)
-    etcd.commit({"head": replace(head, closed="the cluster is being recovered", sequence=head.sequence + 1)})
-    host.recovers = True
+    etcd.commit({"head": replace(head, closed=why, sequence=head.sequence + 1)})
+    return head
+
+
+def run_recover(world: Cluster, host: Host, *, to_embedded: bool = False) -> None:
+    """Do what `meshcron recover` does on a stopped agent (meshcron/runtime/recovery/on_etcd.py)."""
+    head = close_head(world, host, MOVED if to_embedded else RECOVERING)
+    if not applied_on(host.disk):
+        _load_from_etcd(etcd_of(world), host.disk)
+    host.recovery = next_generation(max(head.generation, host.disk.mark.generation), host.node_id)
+
+
+def _load_from_etcd(etcd: Etcd, disk: Disk) -> None:
+    """Apply etcd's log to an empty disk. The log must be complete, without a snapshot."""
+    catalog = Catalog(State.load(disk.load()))
+    for batch in etcd.batches_after(0):
+        for row in batch:
+            _, rows = catalog.apply(Committed(row.index, row.term, row.crc, entries.decode(row.body)))
+            disk.write((row, *rows))
 
 
 class EtcdFaults(Faults):

@@ -119,10 +119,28 @@ CONTAINED = (
 )
 """What is to happen in seeds (`Cluster.happened`)."""
 
+CONTAINED_ON_ETCD = (
+    "all disks wiped",
+    "etcd over its quota",
+    "etcd restored",
+    "late request to etcd",
+    "lease ended early",
+    "lost response of etcd",
+    "snapshot in etcd",
+    "snapshot loaded from etcd",
+)
+"""What must also happen in the seeds on etcd."""
+
+ETCD_SEEDS = 16
+"""How many seeds on etcd run in CI."""
+
 SCALED = Timing(stable_us=LAN.stable_us // SCALE, lost_us=LAN.lost_us // SCALE)
 
 KEPT_ENTRIES = (20, 200, 10_000)
 """So many entries a log keeps behind its catalog, by the seed: where they are few, who was away gets a snapshot."""
+
+SNAPSHOT_AFTER_BYTES = (2_000, 30_000, 8 * 1024 * 1024)
+"""The size of the log in etcd that leads to a snapshot, by the seed."""
 
 DEAD_US = (6 * SECOND_US, 30 * SECOND_US)
 """When a silent voter is replaced, by the seed: soon, so that it happens during the trouble, or as all is scaled."""
@@ -148,6 +166,8 @@ def scaled(seed: int) -> Iterator[None]:
     """The long times of the protocol made short, so that a seed sees them in a minute, and its log, in some."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("meshcron.core.ledger.log.KEPT_ENTRIES", own_dice(seed, "kept entries").choice(KEPT_ENTRIES))
+        snapshot_bytes = own_dice(seed, "snapshots in etcd").choice(SNAPSHOT_AFTER_BYTES)
+        patch.setattr("meshcron.core.ledger.etcd_writer.SNAPSHOT_AFTER_BYTES", snapshot_bytes)
         for target, us in LONG_TIMES_US.items() if not is_long(seed) else ():
             patch.setattr(target, us // SCALE)
         if not is_long(seed):
@@ -169,7 +189,8 @@ def formed(world: Cluster) -> None:
     """Everyone is a member, in one cluster, and as many vote as should."""
     seconds = 60 + 2 * world.timing.stable_us // SECOND_US
     hosts = world.hosts
-    wanted = next(size for size in (5, 3, 1) if size <= max(1, sum(host.can_vote for host in hosts)))
+    sizes = (5, 3, 1) if world.etcd is None else (5, 4, 3, 2, 1)
+    wanted = next(size for size in sizes if size <= max(1, sum(host.can_vote for host in hosts)))
 
     def ready() -> bool:
         leader = world.leader()
@@ -398,6 +419,16 @@ def test_a_cluster_keeps_its_promise(first: int) -> None:
     for seed in range(first, min(first + BATCH, FIRST + SEEDS)):
         with replayed(seed, f"scripts/seeds 1 {seed}"):
             keeps_its_promise(seed)
+
+
+@pytest.mark.slow
+def test_a_cluster_on_etcd_keeps_its_promise() -> None:
+    """The same faults and invariants, and those of etcd. Together these seeds contain every fault of etcd."""
+    happened = Counter[str]()
+    for seed in range(ETCD_SEEDS):
+        with replayed(seed, f"scripts/seeds --ledger etcd 1 {seed}"):
+            happened += keeps_its_promise(seed, on_etcd=True).happened
+    assert [what for what in CONTAINED_ON_ETCD if not happened[what]] == []
 
 
 def test_a_leader_is_found_again_after_each_burst() -> None:

@@ -1,0 +1,477 @@
+"""Scenarios on etcd: each way to lose or double a run, and the rule against it. tests/README.md lists them.
+
+test_etcd_members.py has the scenarios about membership, and test_etcd_mutations.py removes the rules.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+
+import pytest
+
+from meshcron.core import effects, events
+from meshcron.core.agent import Agent
+from meshcron.domain import commands
+from meshcron.domain.model import SECOND_US, Job, Status
+from meshcron.formats import ledger_messages
+from meshcron.formats.etcd_values import RESTORED, Head
+from tests.simulation.cluster import Cluster, Host
+from tests.simulation.etcd import Conditions, Keys
+from tests.simulation.etcd_client import RECORDS_KEPT
+from tests.simulation.etcd_faults import CLOSED_S, etcd_of, run_recover, stop_replicas
+from tests.simulation.invariants import check_once_a_tick
+from tests.simulation.test_etcd_members import members_become, on_etcd, wipe
+from tests.simulation.test_scripts import at_end, changed, follower, led, put, runs_of, voters_are
+
+pytestmark = pytest.mark.slow
+
+HOUR_US = 3_600 * SECOND_US
+
+
+def ticking(seed: int, hosts: int = 3, **job: object) -> tuple[Cluster, int]:
+    """A cluster on etcd with a short job that runs on every machine each second. Also returns the job's uid."""
+    world = on_etcd(seed, hosts, has_mdns=True)
+    world.lasts_us = 1_000
+    uid = put(world, "tick", **job)
+    world.run_for(3)
+    return world, uid
+
+
+def head_of(world: Cluster) -> Head:
+    head = etcd_of(world).head
+    assert head is not None
+    return head
+
+
+def request_job(world: Cluster, name: str) -> str:
+    """Ask the leader to create a job, without waiting. Returns the id of the call."""
+    return world.ask(commands.PutJob(Job(name=name, schedule="@every 1h", command="true")))
+
+
+def is_created(world: Cluster, call: str) -> bool:
+    return isinstance(world.answers.get(call), commands.JobResponse)
+
+
+def job_names(agent: Agent) -> set[str]:
+    return {one.job.name for one in agent.state.jobs.values()}
+
+
+def hold_writes_of(world: Cluster, host: Host) -> None:
+    etcd_of(world).hold = lambda sender, effect: sender is host and isinstance(effect, effects.WriteEtcd)
+
+
+def repeated_ticks(world: Cluster) -> list[int]:
+    """The ticks that started more than once on one machine, under any node id."""
+    started = Counter((world.told[one].agent, world.told[one].scheduled_wall_us) for one in world.starts)
+    return sorted(tick for (_, tick), count in started.items() if count > 1)
+
+
+def finish(world: Cluster) -> None:
+    """Repair everything. Every tick must have one record, none ran twice, and etcd has the whole log."""
+    etcd_of(world).hold = None
+    at_end(world)
+    check_once_a_tick(led(world))
+    assert not repeated_ticks(world), "a tick ran twice"
+    etcd_of(world).check_complete()
+
+
+def nobody_leads(world: Cluster, seconds: float) -> bool:
+    return not world.run_until(lambda: any(host.is_up and host.agent.ledger.leads for host in world.hosts), seconds)
+
+
+# Leases
+
+
+def test_a_leader_whose_lease_ended_early_writes_nothing() -> None:
+    """Its write is delayed until another agent leads, while it still trusts its lease and hears nobody."""
+    world, _ = ticking(500)
+    etcd, old = etcd_of(world), led(world)
+    world.split([old])
+    etcd.hold = lambda sender, _effect: sender is old
+    call = request_job(world, "late")
+    etcd.revoke(etcd.keys.leader_lease)
+    assert world.run_until(lambda: world.leader() not in (None, old), 1.3)
+    assert old.agent.leading
+    etcd.hold = None
+    etcd.release()
+    world.run_for(1)
+    assert not is_created(world, call), "a replaced leader confirms a write"
+    assert not old.agent.leading
+    finish(world)
+    assert job_names(led(world).agent) == {"tick"}
+
+
+def test_a_frozen_leader_steps_down_before_it_does_anything() -> None:
+    """Another agent takes over when the lease expires. The first event after the pause is a write request."""
+    world, _ = ticking(501)
+    old = led(world)
+    old.pause(60 * SECOND_US)
+    world.split([old])
+    assert world.run_until(lambda: world.leader() not in (None, old), 3)
+    writes: list[effects.Effect] = []
+    etcd_of(world).hold = lambda sender, effect: sender is old and bool(writes.append(effect))
+    old.backlog.insert(0, events.Proposed("call", commands.SetPaused(paused=True)))
+    old.wake_up()
+    assert not any(isinstance(one, effects.WriteEtcd) for one in writes), "a leader writes after its lease"
+    assert isinstance(world.answers["call"], Exception)
+    finish(world)
+
+
+# Lost responses and late requests
+
+
+def test_a_write_whose_response_is_lost_is_committed_once() -> None:
+    """The repetition finds its own head. The client gets its response, and the leader stays."""
+    world, _ = ticking(502)
+    etcd, term = etcd_of(world), head_of(world).term
+    etcd.conditions = Conditions(lost_response=1.0)
+    call = request_job(world, "once")
+    world.run_for(0.3)
+    assert world.happened["lost response of etcd"]
+    assert not is_created(world, call)
+    etcd.conditions = Conditions()
+    world.run_for(1)
+    assert is_created(world, call), "a committed write is not confirmed"
+    finish(world)
+    assert head_of(world).term == term
+
+
+def test_a_request_that_arrives_late_changes_nothing() -> None:
+    """The late write has no entries: it says that the leader reaches one member fewer. That has changed back since."""
+    world = on_etcd(503, has_mdns=True)
+    world.run_for(2)
+    etcd, other = etcd_of(world), follower(world)
+    etcd.hold = lambda _sender, effect: isinstance(effect, effects.WriteEtcd) and not etcd.hung
+    other.crash()
+    world.run_for(3)
+    other.start()
+    world.run_for(3)
+    assert etcd.hung
+    before = etcd.backup().values
+    etcd.release()
+    assert etcd.keys.values == before, "a late request has changed etcd"
+    assert etcd.leader is not None
+    assert etcd.leader.reachable == 2
+
+
+# Terms and the commit index
+
+
+def test_agents_that_take_the_key_together_get_one_leader_for_each_term() -> None:
+    """Both find the key free, and their transactions arrive in the same instant. The winner then restarts."""
+    world, _ = ticking(504)
+    etcd, term = etcd_of(world), head_of(world).term
+    asked: set[Host] = set()
+    etcd.hold = lambda sender, effect: isinstance(effect, effects.AcquireLeaderKey) and not asked.add(sender)
+    led(world).crash()
+    assert world.run_until(lambda: len(asked) == 2, 0.4)
+    etcd.hold = None
+    etcd.release()
+    world.run_for(1)
+    assert [host.agent.ledger.term for host in world.hosts if host.is_up and host.agent.leading] == [term + 1]
+    finish(world)
+
+
+def test_an_entry_that_is_only_on_the_leader_s_disk_is_never_committed() -> None:
+    """The only agent stores an entry that etcd never gets, and restarts. It drops the entry when it leads again."""
+    world, _ = ticking(505, hosts=1)
+    host = led(world)
+    hold_writes_of(world, host)
+    call = request_job(world, "unconfirmed")
+    world.run_for(1)
+    assert any(b"unconfirmed" in row.body for row in host.disk.log.values())
+    assert not is_created(world, call), "a write is confirmed before etcd has it"
+    host.crash()
+    etcd_of(world).hold = None
+    host.start()
+    led(world)
+    etcd_of(world).release()
+    finish(world)
+    assert job_names(host.agent) == {"tick"}
+
+
+def test_a_new_leader_reads_an_entry_that_only_etcd_has() -> None:
+    """The old leader confirmed the write, and was wiped before any replica got the entry."""
+    world, _ = ticking(506)
+    old = led(world)
+    world.split([old])
+    call = request_job(world, "confirmed")
+    assert world.run_until(lambda: is_created(world, call), 0.2)
+    wipe(old)
+    assert "confirmed" in job_names(led(world).agent), "14: a confirmed write is gone"
+    finish(world)
+
+
+# Outages
+
+
+@pytest.mark.parametrize("fault", ["outage", "quota"])
+def test_armed_runs_start_while_etcd_takes_no_writes(fault: str) -> None:
+    """Their results wait. Afterwards the latest tick is caught up, and one record lists those that were missed."""
+    world, uid = ticking(507)
+    etcd, began_us = etcd_of(world), world.true_wall_us
+    armed = {one.id for one in runs_of(world, uid) if one.scheduled_wall_us > began_us}
+    assert armed
+    (etcd.stop if fault == "outage" else etcd.fill_quota)()
+    world.run_for(40)
+    assert all(world.starts[one] == 1 for one in armed)
+    assert not any(world.told[one].status.final for one in armed)
+    assert world.leader() is None, "an agent leads although etcd takes no writes"
+    assert all(host.agent.ledger.problem for host in world.hosts)
+    etcd.heal()
+    finish(world)
+    assert {world.told[one].status for one in armed} == {Status.SUCCESS}
+    missed = [one for one in runs_of(world, uid) if one.status is Status.SKIPPED]
+    assert [one.count > 20 for one in missed] == [True]
+    assert not any(host.agent.ledger.problem for host in world.hosts)
+
+
+def test_a_leader_that_cannot_reach_etcd_is_replaced() -> None:
+    """It still reaches the other agents, and follows the new leader."""
+    world, _ = ticking(508)
+    old = led(world)
+    etcd_of(world).cut_off.add(old)
+    assert world.run_until(lambda: world.leader() not in (None, old), 4), "18: no other agent takes over"
+    put(world, "after", "@every 1h")
+    world.run_for(1)
+    assert job_names(old.agent) == {"tick", "after"}
+    finish(world)
+
+
+# Snapshots
+
+
+def test_empty_disks_load_the_snapshot_with_the_last_records() -> None:
+    """etcd has deleted the older log and all older snapshots. The older records went with the disks."""
+    with changed("meshcron.core.ledger.etcd_writer.SNAPSHOT_AFTER_BYTES", 2_000):
+        world, uid = ticking(509)
+        world.run_for(30)
+        etcd, snapshot = etcd_of(world), head_of(world).snapshot
+        assert snapshot is not None
+        assert world.happened["snapshot in etcd"] > 1
+        assert etcd.batches_after(0) == etcd.batches_after(snapshot.index)
+        assert len([key for key in etcd.keys.values if key.startswith("snapshot/")]) == snapshot.chunks
+        before = [one for one in runs_of(world, uid) if one.status.final]
+        wipe(*world.hosts)
+        members_become(world, world.hosts, 15)
+        kept = [one for one in before if one in runs_of(world, uid)]
+        assert RECORDS_KEPT <= len(kept) < len(before)
+        assert set(before[-RECORDS_KEPT + 3 :]) <= set(kept)
+        finish(world)
+
+
+# A restored etcd
+
+
+def is_closed(world: Cluster) -> bool:
+    head = etcd_of(world).head
+    return head is not None and head.closed == RESTORED
+
+
+def recover_on(world: Cluster, host: Host) -> None:
+    """Stop all replicas, recover the cluster on one of them, and start them again."""
+    stop_replicas(world)
+    run_recover(world, host)
+    host.start()
+    assert led(world, 10) is host
+    for other in world.hosts:
+        if not other.is_up:
+            other.start()
+    members_become(world, world.hosts, 15)
+
+
+@pytest.mark.parametrize("is_emptied", [False, True])
+def test_a_restored_etcd_is_closed_until_the_cluster_is_recovered(is_emptied: bool) -> None:
+    """The agents know of later entries than etcd has. A job from after the backup survives the recovery."""
+    world, _ = ticking(510)
+    etcd, newest = etcd_of(world), led(world)
+    backup = Keys() if is_emptied else etcd.backup()
+    put(world, "later", "@every 1h")
+    world.run_for(5)
+    etcd.restore(backup)
+    assert world.run_until(lambda: is_closed(world), CLOSED_S), "nobody notices that etcd was restored"
+    assert nobody_leads(world, 15)
+    assert all("meshcron recover" in host.agent.ledger.problem for host in world.hosts)
+    recover_on(world, newest)
+    finish(world)
+    assert job_names(led(world).agent) == {"tick", "later"}
+
+
+def test_a_restore_is_noticed_through_another_replica_s_heartbeat() -> None:
+    """The only agent that reaches etcd was stopped before the backup, so its own log fits the restored one."""
+    world, _ = ticking(511)
+    etcd, stale = etcd_of(world), follower(world)
+    stale.crash()
+    world.run_for(1)
+    backup = etcd.backup()
+    world.run_for(5)
+    etcd.cut_off = set(world.hosts)
+    stale.start()
+    world.hold = lambda _source, target, message: target is stale and isinstance(message, ledger_messages.Append)
+    world.run_for(4)
+    assert stale.agent.state.applied[0] <= backup.values["head"].index  # type: ignore[union-attr]
+    etcd.restore(backup)
+    etcd.cut_off.remove(stale)
+    assert nobody_leads(world, CLOSED_S), "an agent leads on a restored etcd"
+    assert is_closed(world)
+
+
+def test_a_slow_read_is_not_taken_for_a_restore() -> None:
+    """A follower applies many entries between its read of the head and the response."""
+    world, _ = ticking(512)
+    etcd_of(world).conditions = Conditions(delay_us=(100_000, 200_000))
+    for number in range(300):
+        request_job(world, f"job-{number % 3}")
+        world.run_for(0.1)
+    assert not is_closed(world), "a healthy etcd is closed"
+    finish(world)
+
+
+def restored_without_witnesses(seed: int) -> Cluster:
+    """A cluster that was wiped while etcd was restored to its state of 15 s before. No agent runs."""
+    world, _ = ticking(seed, hosts=1)
+    backup = etcd_of(world).backup()
+    world.run_for(15)
+    for host in stop_replicas(world):
+        host.wipe()
+    etcd_of(world).restore(backup)
+    world.forget_entries()
+    return world
+
+
+def test_nobody_notices_a_restore_if_all_disks_are_wiped_too() -> None:
+    """This is the documented limit: the cluster continues, and runs ticks again that it ran after the backup."""
+    world = restored_without_witnesses(513)
+    world.hosts[0].start()
+    led(world, 10)
+    world.run_for(10)
+    assert not is_closed(world)
+    assert repeated_ticks(world)
+
+
+def test_recover_after_a_restore_without_witnesses_runs_nothing_twice() -> None:
+    """The documented remedy: run `meshcron recover` before any agent starts. The ticks in doubt are `lost`."""
+    world = restored_without_witnesses(513)
+    recover_on(world, world.hosts[0])
+    world.run_for(10)
+    assert not repeated_ticks(world), "a tick ran twice"
+    finish(world)
+    assert {one.reason for one in led(world).disk.executions.values() if one.status is Status.LOST} == {"recovered"}
+
+
+# Moving back to the embedded log
+
+
+@pytest.mark.parametrize("is_wiped", [False, True])
+def test_an_old_agent_does_not_lead_on_etcd_after_a_move_back(is_wiped: bool) -> None:
+    """It still has the setting, and reaches etcd but no agent. The cluster continues on the embedded log."""
+    world, _ = ticking(514)
+    moved, old = led(world), follower(world)
+    stop_replicas(world)
+    run_recover(world, moved, to_embedded=True)
+    moved.uses_etcd = False
+    moved.start()
+    assert led(world) is moved
+    world.split([old])
+    if is_wiped:
+        old.wipe()
+    closed = head_of(world)
+    old.start()
+    world.run_for(20)
+    assert head_of(world) == closed, "an agent writes to a closed head"
+    assert not old.agent.ledger.leads
+    assert 'remove the setting "ledger"' in old.agent.ledger.problem
+    assert not repeated_ticks(world)
+
+
+# A leader that reaches only etcd
+
+
+def test_a_leader_that_reaches_etcd_but_no_agent_is_replaced() -> None:
+    """It keeps its lease. The two others take the key after 5 s, and the old leader does not take it back."""
+    world, _ = ticking(515)
+    old = led(world)
+    world.split([old])
+    assert world.run_until(lambda: world.leader() not in (None, old), 8), "18: the isolated leader keeps the key"
+    term = head_of(world).term
+    world.run_for(30)
+    assert head_of(world).term == term, "an isolated agent takes the key"
+    assert not old.agent.leading
+    finish(world)
+
+
+# Clocks
+
+
+@pytest.mark.parametrize("shift_us", [HOUR_US, -HOUR_US])
+def test_an_agent_with_an_empty_disk_and_a_wrong_clock_does_not_lead(shift_us: int) -> None:
+    """Nothing else tells it the time, so it would decide the ticks of the wrong hour. It leads once it is corrected."""
+    world, _ = ticking(516, hosts=1)
+    (host,) = world.hosts
+    host.turn_clock(shift_us)
+    wipe(host)
+    assert nobody_leads(world, 15), "an agent with a wrong clock leads"
+    assert "check NTP" in host.agent.ledger.problem
+    host.turn_clock(-shift_us)
+    led(world)
+    finish(world)
+    assert host.agent.state.epoch == 0
+
+
+def test_a_new_leader_takes_the_time_from_the_other_voters() -> None:
+    """All agents restart, and only the one with a wrong clock reaches etcd. The heartbeats bring the right time."""
+    world, _ = ticking(517)
+    wrong = follower(world)
+    stop_replicas(world)
+    wrong.turn_clock(HOUR_US)
+    etcd_of(world).cut_off = set(world.hosts) - {wrong}
+    for host in world.hosts:
+        host.start()
+    assert led(world, 10) is wrong
+    off_us = wrong.agent.clock.wall_us(wrong.now()) - world.true_wall_us
+    assert abs(off_us) < SECOND_US, "the cluster follows a wrong clock"
+    finish(world)
+
+
+# Dissolving and handing over
+
+
+def test_an_unused_cluster_on_etcd_does_not_dissolve() -> None:
+    """It has no job when it meets an embedded cluster with its key that has one. It would load itself again."""
+    world = on_etcd(518, 1, has_mdns=True)
+    ours, other = world.hosts[0], world.add()
+    world.split([ours])
+    other.uses_etcd = False
+    other.start()
+    assert world.run_until(lambda: other.agent.leading, 10)
+    other.give(events.Proposed("call", commands.PutJob(Job(name="job", schedule="@every 1h", command="true"))))
+    node_id = ours.node_id
+    world.run_for(1)
+    world.heal()
+    world.run_for(20)
+    assert ours.node_id == node_id, "the cluster on etcd has dissolved"
+    assert ours.agent.leading
+    assert world.alarms["two_clusters"]
+
+
+def test_a_leadership_transfer_waits_until_etcd_has_every_entry() -> None:
+    """etcd is slow, and clients write all the time. Each write that the old leader accepted is confirmed."""
+    world, _ = ticking(519)
+    old, heir = led(world), follower(world)
+    heir.crash()
+    heir.priority = 200
+    heir.start()
+    voters_are(world, 3)
+    world.run_for(28)
+    etcd_of(world).conditions = Conditions(delay_us=(20_000, 40_000))
+    accepted: list[str] = []
+    for number in range(1_000):
+        call = request_job(world, f"job-{number % 3}")
+        accepted += [call] * (call not in world.answers)
+        world.run_for(0.03)
+        if world.leader() is heir:
+            break
+    assert world.leader() is heir is not old, "leadership is not transferred"
+    world.run_for(1)
+    assert all(is_created(world, call) for call in accepted), "a transfer drops entries"
+    finish(world)
