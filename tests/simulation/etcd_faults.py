@@ -24,6 +24,9 @@ CLOSED_S = 25
 RECOVERED_S = 60
 """How long a recovery may take, although the agent may crash meanwhile."""
 
+RIGHT_CLOCK_US = 28 * SECOND_US
+"""A clock within this distance of etcd's is certainly accepted. The limit is 30 s, and etcd's time is rounded."""
+
 
 def etcd_of(world: Cluster) -> Etcd:
     """The etcd of a cluster that has one."""
@@ -108,6 +111,16 @@ class EtcdFaults(Faults):
         step_us = super().step_all_clocks()
         self.etcd.clock_shift_us += step_us
         return step_us
+
+    def end(self) -> None:
+        """An agent does not take over if nothing confirms its clock, and asks the operator to set the clock. The
+        operator must do that only if no replica's clock agrees with etcd's."""
+        etcd_wall_us = self.world.true_wall_us + self.etcd.clock_shift_us
+        skews_us = {host: host.now().wall_us - etcd_wall_us for host in self.world.hosts if host.uses_etcd}
+        if self.world.leader() is None and all(abs(skew_us) > RIGHT_CLOCK_US for skew_us in skews_us.values()):
+            host, skew_us = next(iter(skews_us.items()))
+            host.turn_clock(-skew_us)
+        super().end()
 
     def conditions(self, _host: Host) -> None:
         """Draw each fault of the link to etcd independently of the others."""
