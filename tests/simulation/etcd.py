@@ -61,7 +61,9 @@ class Keys(Struct):
     """The duration of each lease, by id."""
     leader_lease: int = 0
     """The lease to which the key `leader` is attached."""
-    versions: set[bytes] = set()
+    version: bytes = b""
+    """The stored bytes of the key `head`; b"" = there is no such key."""
+    heads: set[Head] = set()
     """Every head that led to this state. Only the invariants read them."""
 
 
@@ -77,11 +79,6 @@ class Conditions(Struct):
     """The duration of each direction, including etcd's own commit."""
     lease_overrun_us: int = 0
     """How long an expired lease may survive, as it does while etcd is overloaded."""
-
-
-def version_of(head: Head | None) -> bytes:
-    """The stored bytes of a head. Without encryption, equal heads have equal bytes, which is the harder case."""
-    return b"" if head is None else msgspec.json.encode(head)
 
 
 def log_key(last_index: int) -> str:
@@ -120,7 +117,7 @@ class Etcd:
         self.hold: Callable[[Host, object], bool] | None = None
         """A test's hook that holds an agent's requests back. They stay in `hung` until `release`."""
         self.hung: list[Callable[[], None]] = []
-        self._last_lease = 0
+        self._last_lease = self._last_version = 0
         self._expiries_us: dict[int, int] = {}
         self._stored: set[tuple[str, int, int, int]] = set()
         """The cluster, index, term and CRC of every entry that a head has ever included."""
@@ -149,12 +146,21 @@ class Etcd:
 
     # Writing
 
-    def commit(self, puts: Mapping[str, Value], deletes: Sequence[tuple[str, str]] = (), lease: int = 0) -> None:
+    def new_version(self) -> bytes:
+        """The stored bytes for a head. Encryption uses a random nonce, so even equal heads have different bytes."""
+        self._last_version += 1
+        return b"%d" % self._last_version
+
+    def commit(
+        self, puts: Mapping[str, Value], deletes: Sequence[tuple[str, str]] = (), lease: int = 0, version: bytes = b""
+    ) -> None:
         """Apply a transaction whose comparisons have succeeded. `deletes` are ranges of keys, which are deleted first.
-        `lease` is the lease for the key `leader`. Raises RejectedError."""
+        `lease` is for the key `leader`, and `version` for the key `head`. Raises RejectedError."""
         size_bytes = sum(map(_size_bytes, puts.values()))
         assert size_bytes <= REQUEST_BYTES_MAX, f"etcd refuses a request of {size_bytes} bytes"
         assert len(puts) + len(deletes) <= OPERATIONS_MAX, "etcd refuses a transaction with so many operations"
+        twice = [key for key in puts for first, end in deletes if first <= key < end]
+        assert not twice, f"etcd refuses a transaction that puts and deletes {twice}"
         self.require_space()
         self.used_bytes += size_bytes
         self.is_full = self.used_bytes > self.quota_bytes
@@ -169,6 +175,7 @@ class Etcd:
             assert lease in self.keys.leases, "the key `leader` is put without a lease"
             self.keys.leader_lease = lease
         if "head" in puts:
+            self.keys.version = version or self.new_version()
             self._check_head(before, puts)
         if deletes:
             self.check_complete()
@@ -261,9 +268,8 @@ class Etcd:
         """20: no head occurs twice, and each continues the previous head, unless a recovery starts a generation."""
         head = self.head
         assert head is not None
-        version = version_of(head)
-        assert version not in self.keys.versions, f"20: a head occurs twice: {head}"
-        self.keys.versions.add(version)
+        assert head not in self.keys.heads, f"20: a head occurs twice: {head}"
+        self.keys.heads.add(head)
         rows = [row for value in puts.values() if isinstance(value, tuple) for row in value]
         self._stored.update((head.cluster, row.index, row.term, row.crc) for row in rows)
         if head.snapshot is not None and (before is None or head.snapshot != before.snapshot):

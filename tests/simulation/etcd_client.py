@@ -16,7 +16,7 @@ from meshcron.core import effects, events
 from meshcron.domain.model import SECOND_US
 from meshcron.formats.etcd_values import Head, LeaderRecord, StoredSnapshot
 from meshcron.formats.rows import LogRow
-from tests.simulation.etcd import Etcd, RejectedError, SnapshotChunk, Value, chunk_key, log_key, version_of
+from tests.simulation.etcd import Etcd, RejectedError, SnapshotChunk, Value, chunk_key, log_key
 
 if TYPE_CHECKING:
     from tests.simulation.cluster import Host
@@ -53,6 +53,8 @@ class Request:
         self._world = host.world
         self._effect = effect
         self._number = getattr(effect, "request", 0)
+        self._version = etcd.new_version()
+        """The stored bytes of the head that this request writes, if any. They are the same in each attempt."""
         self._steps = self._perform(effect)
         self._pending: Call | None = None
         """The call whose response the client waits for."""
@@ -136,12 +138,12 @@ class Request:
                 return (yield from self._read(effect))
             case effects.AcquireLeaderKey():
                 lease = yield partial(etcd.grant, effect.lease_seconds * SECOND_US)
-                return self._written((yield partial(self._acquire, effect, lease)), effect.head, lease)
+                return self._written((yield partial(self._acquire, effect, lease)), lease)
             case effects.WriteEtcd():
-                return self._written((yield partial(self._write, effect)), effect.head)
+                return self._written((yield partial(self._write, effect)))
             case effects.CloseHead():
                 assert effect.head.closed, "an open head is written without a lease"
-                return self._written((yield partial(self._close, effect)), effect.head)
+                return self._written((yield partial(self._close, effect)))
             case effects.RenewLease():
                 alive = yield partial(etcd.renew, effect.lease)
                 return events.LeaseRenewed(request=self._number) if alive else self._conflict()
@@ -156,22 +158,22 @@ class Request:
     def _conflict(self) -> events.EtcdFailed:
         return events.EtcdFailed(request=self._number, kind="conflict")
 
-    def _written(self, found: Head | None, wanted: Head, lease: int = 0) -> events.Event:
-        """The response to a transaction after which etcd has the head `found`."""
-        if found != wanted:
+    def _written(self, found: bytes, lease: int = 0) -> events.Event:
+        """The response to a transaction after which etcd has the version `found`."""
+        if found != self._version:
             return self._conflict()
-        return events.EtcdWritten(request=self._number, version=version_of(found), lease=lease)
+        return events.EtcdWritten(request=self._number, version=found, lease=lease)
 
     def _read(self, effect: effects.ReadEtcd) -> Steps:
         etcd = self._etcd
 
-        def look() -> tuple[LeaderRecord | None, int, Head | None]:
-            return etcd.leader, etcd.keys.leader_lease, etcd.head
+        def look() -> tuple[LeaderRecord | None, int, Head | None, bytes]:
+            return etcd.leader, etcd.keys.leader_lease, etcd.head, etcd.keys.version
 
-        leader, lease, head = yield look
+        leader, lease, head, version = yield look
         if leader is not None and (leader.node_id, leader.term) == effect.evict:
             yield partial(etcd.revoke, lease)
-            leader, lease, head = yield partial(look)
+            leader, lease, head, version = yield partial(look)  # a new object, because it is a new call
         rows: list[LogRow] = []
         after, compacted = effect.after_index, head.snapshot.index if head and head.snapshot else 0
         if head is not None and after is not None and compacted <= after < head.index:
@@ -184,19 +186,20 @@ class Request:
             request=self._number,
             leader=leader,
             head=head,
-            version=version_of(head),
+            version=version,
             rows=tuple(rows),
             etcd_wall_us=wall_us,
         )
 
-    def _acquire(self, effect: effects.AcquireLeaderKey, lease: int) -> Head | None:
+    def _acquire(self, effect: effects.AcquireLeaderKey, lease: int) -> bytes:
         etcd = self._etcd
         etcd.require_space()
-        if etcd.leader is None and version_of(etcd.head) == effect.expected and lease in etcd.keys.leases:
-            etcd.commit({"leader": effect.leader, "head": effect.head}, EVERYTHING if effect.clear else (), lease)
-        return etcd.head
+        if etcd.leader is None and etcd.keys.version == effect.expected and lease in etcd.keys.leases:
+            puts: dict[str, Value] = {"leader": effect.leader, "head": effect.head}
+            etcd.commit(puts, EVERYTHING if effect.clear else (), lease, self._version)
+        return etcd.keys.version
 
-    def _write(self, effect: effects.WriteEtcd) -> Head | None:
+    def _write(self, effect: effects.WriteEtcd) -> bytes:
         etcd, head = self._etcd, effect.head
         assert sum(len(row.body) for row in effect.rows) <= BATCH_BYTES_MAX, "a batch of entries is too large"
         puts: dict[str, Value] = {"head": head}
@@ -210,15 +213,15 @@ class Request:
             kept = f"snapshot/{head.snapshot.name}"
             deletes = ("log/", log_key(head.snapshot.index + 1)), ("snapshot/", f"{kept}/"), (f"{kept}0", "snapshot0")
         etcd.require_space()
-        if etcd.keys.leader_lease == effect.lease and version_of(etcd.head) == effect.expected:
-            etcd.commit(puts, deletes, effect.lease)
-        return etcd.head
+        if etcd.keys.leader_lease == effect.lease and etcd.keys.version == effect.expected:
+            etcd.commit(puts, deletes, effect.lease, self._version)
+        return etcd.keys.version
 
-    def _close(self, effect: effects.CloseHead) -> Head | None:
+    def _close(self, effect: effects.CloseHead) -> bytes:
         self._etcd.require_space()
-        if version_of(self._etcd.head) == effect.expected:
-            self._etcd.commit({"head": effect.head})
-        return self._etcd.head
+        if self._etcd.keys.version == effect.expected:
+            self._etcd.commit({"head": effect.head}, version=self._version)
+        return self._etcd.keys.version
 
     def _upload(self, effect: effects.UploadSnapshot) -> Steps:
         etcd, catalog = self._etcd, self._host.disk.catalog()

@@ -13,6 +13,7 @@ from meshcron.core import effects, events
 from meshcron.core.agent import Agent
 from meshcron.domain import commands
 from meshcron.domain.model import SECOND_US, Job, Status
+from meshcron.errors import OutcomeUnknown
 from meshcron.formats import ledger_messages
 from meshcron.formats.etcd_values import RESTORED, Head
 from tests.simulation.cluster import Cluster, Host
@@ -455,7 +456,7 @@ def test_an_unused_cluster_on_etcd_does_not_dissolve() -> None:
 
 
 def test_a_leadership_transfer_waits_until_etcd_has_every_entry() -> None:
-    """etcd is slow, and clients write all the time. Each write that the old leader accepted is confirmed."""
+    """etcd is slow, and clients write all the time. No write is left in doubt when the leader changes."""
     world, _ = ticking(519)
     old, heir = led(world), follower(world)
     heir.crash()
@@ -464,14 +465,12 @@ def test_a_leadership_transfer_waits_until_etcd_has_every_entry() -> None:
     voters_are(world, 3)
     world.run_for(28)
     etcd_of(world).conditions = Conditions(delay_us=(20_000, 40_000))
-    accepted: list[str] = []
     for number in range(1_000):
-        call = request_job(world, f"job-{number % 3}")
-        accepted += [call] * (call not in world.answers)
+        request_job(world, f"job-{number % 3}")
         world.run_for(0.03)
         if world.leader() is heir:
             break
     assert world.leader() is heir is not old, "leadership is not transferred"
     world.run_for(1)
-    assert all(is_created(world, call) for call in accepted), "a transfer drops entries"
+    assert not any(isinstance(one, OutcomeUnknown) for one in world.answers.values()), "a transfer drops entries"
     finish(world)

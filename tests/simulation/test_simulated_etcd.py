@@ -77,6 +77,8 @@ def test_a_request_has_a_maximum_size_and_number_of_operations() -> None:
         etcd.commit({"large": (LogRow(1, 1, 0, bytes(REQUEST_BYTES_MAX + 1)),)})
     with pytest.raises(AssertionError, match="so many operations"):
         etcd.commit({str(number): OWNER for number in range(OPERATIONS_MAX + 1)})
+    with pytest.raises(AssertionError, match="puts and deletes"):
+        etcd.commit({log_key(1): (FIRST,)}, [("log/", "log0")])
 
 
 def test_a_restore_brings_back_the_key_and_its_lease() -> None:
