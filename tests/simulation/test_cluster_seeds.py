@@ -92,6 +92,8 @@ LONG_TIMES_US = {
     "meshcron.core.leader.machine_watch.GRACE_US": 30 * SECOND_US,
     "meshcron.core.leader.notifier.ANSWER_US": 600 * SECOND_US,
     "meshcron.core.leader.notifier.LONG_LEAST_US": 60 * SECOND_US,
+    "meshcron.core.leader.etcd_voters.SILENT_US": 30 * SECOND_US,
+    "meshcron.core.ledger.etcd_writer.SNAPSHOT_RETRY_US": 30 * SECOND_US,
 }
 UNSCALED_US = {
     "meshcron.core.clocks.STEP_US": "clocks step in seeds by up to an hour, as people set them",
@@ -99,6 +101,7 @@ UNSCALED_US = {
         "the same; what lies three hours ahead is for directed stories"
     ),
     "meshcron.core.catalog.outcomes.RETRY_DELAY_MAX_US": "a bound of what a job may ask for",
+    "meshcron.core.leader.scheduling.offline_runs.BACKOFF_MAX_US": "the upper bound of a delay that starts at 1 s",
     "meshcron.core.catalog.pauses.FAR_WALL_US": "means never",
     "meshcron.core.leader.dispatch.LAST_US": "means after all others",
     "meshcron.core.joining.admission.REJOIN_SEARCH_US": (
