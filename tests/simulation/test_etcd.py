@@ -173,6 +173,15 @@ def test_agents_that_take_the_key_together_get_one_leader_for_each_term() -> Non
     finish(world)
 
 
+def test_a_leader_with_an_empty_disk_opens_a_new_term() -> None:
+    """Only the head says which terms were used."""
+    world, _ = ticking(520, hosts=1)
+    for term in (2, 3):
+        wipe(*world.hosts)
+        assert led(world, 10).agent.ledger.term == term
+    finish(world)
+
+
 def test_an_entry_that_is_only_on_the_leader_s_disk_is_never_committed() -> None:
     """The only agent stores an entry that etcd never gets, and restarts. It drops the entry when it leads again."""
     world, _ = ticking(505, hosts=1)

@@ -1,0 +1,238 @@
+"""Removes each rule of the etcd ledger from the source. The scenario for that rule must then fail."""
+
+from __future__ import annotations
+
+import re
+from functools import partial
+
+import pytest
+
+from meshcron.core.catalog.cluster import Cluster as ClusterEntries
+from meshcron.core.joining.handshake import Handshake
+from meshcron.core.leader.member_changes import MemberChanges
+from meshcron.core.ledger import etcd_election
+from meshcron.core.ledger.etcd_election import EtcdElection
+from meshcron.core.ledger.etcd_writer import EtcdWriter
+from meshcron.core.ledger.on_etcd import CommittedReplication, EtcdLedger
+from tests.simulation import test_etcd as scenarios
+from tests.simulation import test_etcd_members as members
+from tests.simulation.etcd_client import Request
+from tests.simulation.test_mutations import Mutation, mutate, why_broken
+
+MUTATIONS = (
+    Mutation(
+        "a write compares the lease and the head",
+        Request,
+        "_write",
+        "if etcd.keys.leader_lease == effect.lease and etcd.keys.version == effect.expected:",
+        "if True:",
+        scenarios.test_a_leader_whose_lease_ended_early_writes_nothing,
+        "20: the term of the head falls",
+    ),
+    Mutation(
+        "a leader steps down when its lease may have expired",
+        EtcdLedger,
+        "check_lease",
+        "if now_us >= writer.lease_until_us:",
+        "if False:",
+        scenarios.test_a_frozen_leader_steps_down_before_it_does_anything,
+        "a leader writes after its lease",
+    ),
+    Mutation(
+        "no head occurs twice",
+        EtcdWriter,
+        "flush",
+        "head.sequence + 1",
+        "head.sequence",
+        scenarios.test_a_request_that_arrives_late_changes_nothing,
+        "20: a head occurs twice",
+    ),
+    Mutation(
+        "a repeated write recognizes its own head",
+        Request,
+        "_written",
+        "if found != self._version:",
+        "if found != self._version or self._attempts > 1 + bool(lease):",
+        scenarios.test_a_write_whose_response_is_lost_is_committed_once,
+        "a committed write is not confirmed",
+    ),
+    Mutation(
+        "a term comes from the head",
+        EtcdElection,
+        "_acquire",
+        "max(old.term, raft.term) + 1",
+        "raft.term + 1",
+        scenarios.test_a_leader_with_an_empty_disk_opens_a_new_term,
+        "20: the term of the head falls",
+    ),
+    Mutation(
+        "only etcd commits",
+        EtcdLedger,
+        "persisted",
+        "self._raft.persisted(n)",
+        "self._raft.persisted(n); self._raft.commit_index = self._raft.durable_index",
+        scenarios.test_an_entry_that_is_only_on_the_leader_s_disk_is_never_committed,
+        "4: entry .* is applied, but etcd never had it",
+    ),
+    Mutation(
+        "a new leader reads the rest of the log",
+        EtcdElection,
+        "_commit",
+        "for row in rows:",
+        "for row in rows if raft.commit_index == 0 else ():",
+        scenarios.test_a_new_leader_reads_an_entry_that_only_etcd_has,
+        "18: no leader",
+    ),
+    Mutation(
+        "an agent with a new disk has a new node id",
+        members.Host,
+        "wipe",
+        'self.node_id = f"{self.world.random.getrandbits(128):032x}"',
+        "pass",
+        members.test_runs_of_a_wiped_agent_are_lost_and_never_start_again,
+        "XX",
+    ),
+    Mutation(
+        "a machine is removed after its forget_after",
+        MemberChanges,
+        "expire",
+        "not one.failed",
+        "True",
+        partial(members.test_a_machine_with_forget_after_is_removed_and_may_return, "etcd"),
+        "a machine was not forgotten",
+    ),
+    Mutation(
+        "a rejected write ends the term",
+        EtcdWriter,
+        "responded",
+        "return response",
+        'return None if response.kind == "rejected" else response',
+        partial(scenarios.test_armed_runs_start_while_etcd_takes_no_writes, "quota"),
+        "an agent leads although etcd takes no writes",
+    ),
+    Mutation(
+        "a head that has lost entries is closed",
+        etcd_election,
+        "judge",
+        "if known.position.is_beyond(head) or not _continues(head, rows, known):",
+        "if False:",
+        partial(scenarios.test_a_restored_etcd_is_closed_until_the_cluster_is_recovered, is_emptied=False),
+        "XX",
+    ),
+    Mutation(
+        "an empty prefix counts as restored",
+        etcd_election,
+        "judge",
+        '"rolled_back" if ours.cluster else "unformed"',
+        '"unformed"',
+        partial(scenarios.test_a_restored_etcd_is_closed_until_the_cluster_is_recovered, is_emptied=True),
+        "XX",
+    ),
+    Mutation(
+        "heartbeats reveal a restore",
+        EtcdElection,
+        "heartbeat",
+        "self._witnessed = self._witnessed.merged(position)",
+        "pass",
+        scenarios.test_a_restore_is_noticed_through_another_replica_s_heartbeat,
+        "XX",
+    ),
+    Mutation(
+        "only what was known before the read counts",
+        EtcdElection,
+        "_handle_read",
+        "read.rows, self._expectation)",
+        "read.rows, replace(self._expectation, position=self._witnessed))",
+        scenarios.test_a_slow_read_is_not_taken_for_a_restore,
+        "a healthy etcd is closed",
+    ),
+    Mutation(
+        "a recovery records the ticks in doubt as lost",
+        ClusterEntries,
+        "recovered",
+        "= (entry.until_wall_us, self._fold.index)",
+        "= (0, self._fold.index)",
+        scenarios.test_recover_after_a_restore_without_witnesses_runs_nothing_twice,
+        "a tick ran twice",
+    ),
+    Mutation(
+        "an agent with another ledger is rejected",
+        Handshake,
+        "_has_other_ledger",
+        "return belongs",
+        "return False",
+        members.test_an_agent_without_the_setting_is_refused,
+        "XX",
+    ),
+    Mutation(
+        "nobody leads on a closed head",
+        etcd_election,
+        "judge",
+        'if head.closed:\n        return "closed"',
+        "pass",
+        partial(scenarios.test_an_old_agent_does_not_lead_on_etcd_after_a_move_back, is_wiped=False),
+        "XX",
+    ),
+    Mutation(
+        "an unreachable leader is replaced",
+        EtcdElection,
+        "_reaches_more",
+        "len(peers) > owner.reachable",
+        "False",
+        scenarios.test_a_leader_that_reaches_etcd_but_no_agent_is_replaced,
+        "18: the isolated leader keeps the key",
+    ),
+    Mutation(
+        "only an agent that reaches more members replaces it",
+        EtcdElection,
+        "_reaches_more",
+        "len(peers) > owner.reachable",
+        "True",
+        scenarios.test_a_leader_that_reaches_etcd_but_no_agent_is_replaced,
+        "an isolated agent takes the key",
+    ),
+    Mutation(
+        "an agent with a wrong clock does not lead",
+        EtcdElection,
+        "_compete",
+        " or not self._has_right_clock(turn)",
+        "",
+        partial(scenarios.test_an_agent_with_an_empty_disk_and_a_wrong_clock_does_not_lead, scenarios.HOUR_US),
+        "an agent with a wrong clock leads",
+    ),
+    Mutation(
+        "a new leader uses the voters' clocks",
+        EtcdElection,
+        "_lead_if_ready",
+        "self._walls(turn.now) or ",
+        "",
+        scenarios.test_a_new_leader_takes_the_time_from_the_other_voters,
+        "the cluster follows a wrong clock",
+    ),
+    Mutation(
+        "a cluster on etcd counts as in use",
+        ClusterEntries,
+        "ledger_set",
+        "self._fold.use()",
+        "pass",
+        scenarios.test_an_unused_cluster_on_etcd_does_not_dissolve,
+        "the cluster on etcd has dissolved",
+    ),
+    Mutation(
+        "a transfer waits until all is committed",
+        CommittedReplication,
+        "ready_successor",
+        "min(one.match_index, raft.applied_index) >= raft.log.last_index",
+        "True",
+        scenarios.test_a_leadership_transfer_waits_until_etcd_has_every_entry,
+        "a transfer drops entries",
+    ),
+)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("mutation", MUTATIONS, ids=lambda one: one.rule.replace(" ", "_"))
+def test_a_scenario_on_etcd_fails_without_its_rule(mutation: Mutation, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It must fail for the expected reason. The rules of a single request are removed from the simulated client."""
+    mutate(monkeypatch, mutation.where, mutation.method, mutation.old, mutation.new)
+    assert re.search(mutation.breaks, why_broken(mutation.story)), mutation.rule
