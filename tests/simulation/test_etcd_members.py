@@ -125,7 +125,7 @@ def test_runs_of_a_wiped_agent_are_lost_and_never_start_again() -> None:
     members_become(world, world.hosts, 14)  # nobody saw the process exit, so the name is free after 10 s
     world.run_for(4)
     old = [one for one in runs_of(world, uid) if one.node_id == old_id]
-    assert {one.status for one in old} == {Status.LOST, Status.SKIPPED}
+    assert {one.status for one in old} == {Status.LOST, Status.SKIPPED}, "the runs of a wiped agent are not recorded"
     assert any(world.starts[one.id] for one in old)
     started = [one.scheduled_wall_us for one in runs_of(world, uid) if world.starts[one.id]]
     assert len(started) == len(set(started)), "a tick ran on the old node id and on the new one"
@@ -270,7 +270,8 @@ def test_an_agent_without_the_setting_is_refused() -> None:
     other.start()
     world.run_for(15)
     assert other.name not in members(world), "an agent with another ledger is a member"
-    assert (other.agent.cluster, other_ledger("etcd") in other.agent.refused) == ("", True)
+    assert not other.agent.cluster
+    assert other_ledger("etcd") in other.agent.refused, "the agent is not told of its wrong ledger"
     other.crash()
     other.can_vote = False
     other.start()

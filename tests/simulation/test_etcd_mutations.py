@@ -9,6 +9,7 @@ import pytest
 
 from meshcron.core.catalog.cluster import Cluster as ClusterEntries
 from meshcron.core.joining.handshake import Handshake
+from meshcron.core.leader.leader import LeaderTerm
 from meshcron.core.leader.member_changes import MemberChanges
 from meshcron.core.ledger import etcd_election
 from meshcron.core.ledger.etcd_election import EtcdElection
@@ -63,7 +64,7 @@ MUTATIONS = (
         "max(old.term, raft.term) + 1",
         "raft.term + 1",
         scenarios.test_a_leader_with_an_empty_disk_opens_a_new_term,
-        "20: the term of the head falls",
+        "1: two leaders in term",
     ),
     Mutation(
         "only etcd commits",
@@ -84,13 +85,13 @@ MUTATIONS = (
         "18: no leader",
     ),
     Mutation(
-        "an agent with a new disk has a new node id",
-        members.Host,
-        "wipe",
-        'self.node_id = f"{self.world.random.getrandbits(128):032x}"',
+        "the runs of a wiped agent are recorded",
+        LeaderTerm,
+        "_watch_silent",
+        "self._reports.lost(self._dispatch.lost(silent_us, turn))",
         "pass",
         members.test_runs_of_a_wiped_agent_are_lost_and_never_start_again,
-        "XX",
+        "the runs of a wiped agent are not recorded",
     ),
     Mutation(
         "a machine is removed after its forget_after",
@@ -117,7 +118,7 @@ MUTATIONS = (
         "if known.position.is_beyond(head) or not _continues(head, rows, known):",
         "if False:",
         partial(scenarios.test_a_restored_etcd_is_closed_until_the_cluster_is_recovered, is_emptied=False),
-        "XX",
+        "1: an entry of another term is written",
     ),
     Mutation(
         "an empty prefix counts as restored",
@@ -126,7 +127,7 @@ MUTATIONS = (
         '"rolled_back" if ours.cluster else "unformed"',
         '"unformed"',
         partial(scenarios.test_a_restored_etcd_is_closed_until_the_cluster_is_recovered, is_emptied=True),
-        "XX",
+        "1: an entry of another term is written",
     ),
     Mutation(
         "heartbeats reveal a restore",
@@ -135,7 +136,7 @@ MUTATIONS = (
         "self._witnessed = self._witnessed.merged(position)",
         "pass",
         scenarios.test_a_restore_is_noticed_through_another_replica_s_heartbeat,
-        "XX",
+        "4: entry .* was committed twice",
     ),
     Mutation(
         "only what was known before the read counts",
@@ -162,7 +163,7 @@ MUTATIONS = (
         "return belongs",
         "return False",
         members.test_an_agent_without_the_setting_is_refused,
-        "XX",
+        "the agent is not told of its wrong ledger",
     ),
     Mutation(
         "nobody leads on a closed head",
@@ -171,7 +172,7 @@ MUTATIONS = (
         'if head.closed:\n        return "closed"',
         "pass",
         partial(scenarios.test_an_old_agent_does_not_lead_on_etcd_after_a_move_back, is_wiped=False),
-        "XX",
+        "an agent writes to a closed head",
     ),
     Mutation(
         "an unreachable leader is replaced",
