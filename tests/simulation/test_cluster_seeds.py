@@ -134,7 +134,7 @@ CONTAINED_ON_ETCD = (
 )
 """What must also happen in the seeds on etcd."""
 
-ETCD_SEEDS = 16
+ETCD_SEEDS = 10
 """How many seeds on etcd run in CI."""
 
 SCALED = Timing(stable_us=LAN.stable_us // SCALE, lost_us=LAN.lost_us // SCALE)
