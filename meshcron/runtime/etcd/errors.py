@@ -59,6 +59,13 @@ class NewerLayout(EtcdError):
     code = "etcd_newer_layout"
 
 
+class Undecodable(NewerLayout):
+    """A value is authentic, so an agent wrote it, but this version cannot decode it."""
+
+    def __init__(self, prefix: str, name: str) -> None:
+        super().__init__(f"a newer version of meshcron wrote the key {prefix}/{name} in etcd; upgrade this agent")
+
+
 class ForeignPrefix(EtcdError):
     """The prefix belongs to another cluster or another program."""
 

@@ -18,7 +18,7 @@ from meshcron.formats.etcd_values import Head, LeaderRecord, StoredSnapshot
 from meshcron.formats.rows import LogRow
 from meshcron.runtime.etcd.connection import ResponseTooLarge
 from meshcron.runtime.etcd.encryption import FORMAT, Cipher, foreign
-from meshcron.runtime.etcd.errors import Damaged, ForeignPrefix, Missing, Superseded, Unavailable
+from meshcron.runtime.etcd.errors import Damaged, ForeignPrefix, Missing, Superseded, Unavailable, Undecodable
 from meshcron.runtime.etcd.gateway import CALL_SECONDS, Empty, Gateway, LeaseNotFound
 from meshcron.runtime.etcd.keys import (
     HEAD,
@@ -176,7 +176,7 @@ class Journal:
         try:
             return decode(self._cipher.decrypt(name, found.value), type=kind)
         except msgspec.MsgspecError:
-            raise Damaged(self.prefix, name) from None
+            raise Undecodable(self.prefix, name) from None
 
     # Writing. `expected` is the version of the head that the caller has seen, and the result is the new version.
 

@@ -13,7 +13,7 @@ import msgspec
 from meshcron.core.events import SnapshotArrived
 from meshcron.formats.etcd_values import StoredSnapshot
 from meshcron.formats.rows import ExecutionRow, KeyedRow
-from meshcron.runtime.etcd.errors import Damaged
+from meshcron.runtime.etcd.errors import Undecodable
 from meshcron.runtime.etcd.journal import Journal
 from meshcron.runtime.etcd.keys import chunk_name
 from meshcron.runtime.peers.snapshots import catalog_of
@@ -62,7 +62,7 @@ def download(journal: Journal, snapshot: StoredSnapshot, directory: Path) -> tup
         try:
             state += [row for row in open_chunk(chunk) if not _is_history(row)]
         except ValueError:
-            raise Damaged(journal.prefix, chunk_name(snapshot.name, chunk.number)) from None
+            raise Undecodable(journal.prefix, chunk_name(snapshot.name, chunk.number)) from None
         chunks.append(chunk)
     catalog = catalog_of(state)
     index, term, crc = map(int, catalog.meta["applied"].split())

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from meshcron.formats.entries import ENTRY_BYTES_MAX
 from meshcron.formats.etcd_values import Head, LeaderRecord
 from meshcron.runtime.etcd import errors
+from meshcron.runtime.etcd.encryption import Cipher
 from meshcron.runtime.etcd.journal import Journal, View, check_start
 from meshcron.runtime.etcd.keys import log_name
 from meshcron.vault import Vault
@@ -253,6 +254,17 @@ def test_a_newer_layout_stops_a_leader_of_this_version(prefix: Prefix) -> None:
     with pytest.raises(errors.NewerLayout):
         one.append(b"a")
     assert prefix.dump() == before
+
+
+def test_an_authentic_value_is_never_called_damaged(prefix: Prefix) -> None:
+    """The remedy for damage would delete what a newer agent has written. An additional field is ignored."""
+    one = prefix.leader()
+    cipher = Cipher(Vault(KEY), prefix.name, prefix.dump()["format"])
+    prefix.put("head", cipher.encrypt("head", b'{"cluster":"c","later":1}'))
+    assert one.journal.read().head == Head(cluster="c")
+    prefix.put("head", cipher.encrypt("head", b'{"cluster":["c"]}'))
+    with pytest.raises(errors.NewerLayout, match=r"a newer version of meshcron wrote .*/head in etcd; upgrade"):
+        one.journal.read()
 
 
 # The check at the start

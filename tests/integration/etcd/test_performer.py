@@ -24,7 +24,7 @@ from meshcron.runtime.etcd import errors, snapshots
 from meshcron.runtime.etcd.journal import Journal
 from meshcron.runtime.etcd.keys import chunk_name, log_name
 from meshcron.runtime.etcd.performer import Performer
-from meshcron.store.snapshot import Snapshot, open_chunk
+from meshcron.store.snapshot import Snapshot, _chunk, open_chunk
 from meshcron.vault import Vault
 from tests.integration.agent.real_agent import wait_for
 from tests.integration.etcd.prefix import KEY, LEASE_SECONDS, OTHER_KEY, Leader, Prefix, settings_for
@@ -223,6 +223,9 @@ def test_a_damaged_snapshot_is_not_installed(prefix: Prefix, core: Core, leader:
     prefix.delete(chunk_name("s", 2))
     failed = empty.ask(download)
     assert (failed.kind, "snapshot/s/000002 in etcd is missing" in failed.why) == ("rejected", True)
+    leader.journal.write_chunk(leader.lease, "s", _chunk(2, "a_later_table", b"[]"))
+    failed = empty.ask(download)
+    assert (failed.kind, failed.why.endswith("snapshot/s/000002 in etcd; upgrade this agent")) == ("unreadable", True)
     assert empty.rows() == before
 
 
