@@ -365,6 +365,19 @@ def test_a_cluster_needs_no_curl(tmp_path: Path, bare_path: str, venv: Path) -> 
     assert process.returncode == -signal.SIGKILL
 
 
+def test_a_cluster_on_etcd_names_the_missing_package(tmp_path: Path, bare_path: str, venv: Path) -> None:
+    """It starts nothing, and also refuses to change the ledger of an existing cluster."""
+    start = "cluster", "--dir", str(tmp_path / "cluster"), "start", "3", "--ledger"
+    done = run(*start, "etcd", PATH=bare_path, VENV=venv)
+    assert (done.returncode, "apt-get install etcd-server" in done.stderr) == (1, True)
+    assert not list((tmp_path / "cluster").iterdir())
+    assert run(*start, "consul", PATH=bare_path, VENV=venv).returncode == 2
+    (tmp_path / "cluster/one").mkdir()
+    assert "uses the embedded log" in run(*start, "etcd", PATH=bare_path, VENV=venv).stderr
+    (tmp_path / "cluster/etcd").mkdir()
+    assert "uses etcd" in run(*start, "embedded", PATH=bare_path, VENV=venv).stderr
+
+
 def program(path: Path, text: str) -> None:
     """One that a script finds in place of the real one."""
     path.parent.mkdir(parents=True, exist_ok=True)

@@ -114,6 +114,20 @@ def test_cluster(script: Script, tmp_path: Path) -> None:
     assert script("cluster", "stop").stdout == "no agent is running\n"
 
 
+def test_cluster_on_etcd(script: Script, tmp_path: Path) -> None:
+    """`start` also starts etcd, a second `start` remembers the ledger, and `stop` stops etcd too."""
+    started = script("cluster", "start", "3", "--ledger", "etcd")
+    assert started.returncode == 0, started
+    ledger = started.stdout.splitlines()[-1]
+    assert ledger.startswith("Ledger: etcd://127.0.0.1:")
+    etcd = Path("/proc", (tmp_path / ".meshcron/cluster/etcd.pid").read_text().strip(), "cmdline")
+    assert etcd.read_text().startswith("etcd")
+    assert script("cluster", "start", "3").stdout.splitlines()[-1] == ledger
+    assert script("cluster", "stop").stdout == "stopped\n"
+    assert not etcd.exists() or not etcd.read_text()
+    assert script("cluster", "stop").stdout == "no agent is running\n"
+
+
 def test_demo_failover(script: Script, tmp_path: Path) -> None:
     """It ends with the checker's line, and ends what it started. Whether this machine is quick enough today is not the
     question here."""
