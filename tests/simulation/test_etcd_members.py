@@ -250,6 +250,35 @@ def test_a_machine_with_forget_after_is_removed_and_may_return(ledger: str) -> N
     assert container.node_id != old_id
 
 
+def test_a_forgotten_voter_returns_as_a_new_member() -> None:
+    """It was only suspended, and its own log still lists it as a voter."""
+    world = on_etcd(422, 2)
+    container = world.add()
+    container.facts = {FORGET_AFTER_TAG: "10s"}
+    container.start()
+    voters_are(world, 3)
+    old_id = container.node_id
+    container.pause(20 * SECOND_US)
+    world.run_for(19)
+    assert container.name not in members(world)
+    members_become(world, world.hosts, 10)  # an agent without a leader sends join requests after 6 s
+    assert container.node_id != old_id
+
+
+def test_an_agent_that_waited_for_its_name_reports_no_machine_as_offline() -> None:
+    """It has run for more than ten seconds without their heartbeats, but only because it was not a member."""
+    world = on_etcd(423)
+    victim = follower(world)
+    victim.log.clear()
+    wipe(victim)
+    world.hold = lambda _source, target, _message: target is victim  # its connections are slow to open
+    assert world.run_until(lambda: bool(victim.agent.cluster), 15)
+    world.run_for(1.5)
+    world.hold = None
+    members_become(world, world.hosts, 5)
+    assert not [line for line in victim.log if "offline" in line and victim.name not in line]
+
+
 def test_a_removal_by_an_admin_is_final_despite_forget_after() -> None:
     world = on_etcd(418, 2)
     hosts, container = list(world.hosts), world.add()

@@ -50,7 +50,8 @@ class ClusterLog:
             turn.at_once(LogLine("machine left the cluster", before[node_id]))
         self._offline &= names.keys()
         waiting = {node_id: due_us for node_id, due_us in self._due_boot_us.items() if due_us > turn.now.boot_us}
-        self._due_boot_us = waiting | dict.fromkeys(joined, turn.now.boot_us + UNHEARD_US)
+        new = joined if before else names.keys()  # to an agent that has just joined, every member is new
+        self._due_boot_us = waiting | dict.fromkeys(new, turn.now.boot_us + UNHEARD_US)
         if self._known.is_replica:  # only replicas receive the heartbeats of every member
             self._watch_failures(leader, turn)
 
