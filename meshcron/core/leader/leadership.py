@@ -170,7 +170,8 @@ class Leadership:
         if self.ours.ready:
             self.ours.applied(committed, applied, rows, turn)
         elif committed.index >= self._ledger.first_index and self._is_current():
-            self.enter_cluster(turn)
+            if self._settings.ledger == "etcd":  # this agent may have just admitted itself
+                self.enter_cluster(turn)
             self.ours.begin(turn)
 
     def _is_current(self) -> bool:
