@@ -13,7 +13,7 @@ from meshcron.domain.model import HOUR_US, SECOND_US, Execution, Status
 from meshcron.formats import messages
 from meshcron.formats.protocol import UNASKED
 from tests.simulation.cluster import SHORT, Cluster, Host
-from tests.simulation.test_scripts import armed_at, at_end, changed, led, put, runs_of, voters_are
+from tests.simulation.test_scripts import armed_at, at_end, changed, grown, led, put, runs_of, voters_are
 
 HOUR_S = 3600
 
@@ -232,3 +232,24 @@ def test_a_worker_runs_jobs_after_the_only_voter_restarts_with_a_slow_clock(behi
     finished = [one.status for one in runs_of(world, uid) if one.id not in before and one.status.final]
     assert len(finished) >= 5
     assert set(finished) <= {Status.SUCCESS, Status.FAILED}  # simulated processes fail at random
+
+
+@pytest.mark.slow
+def test_a_run_from_before_a_clock_step_does_not_wait_for_its_old_time() -> None:
+    """A queued tick is launched after the clocks went back an hour, while the worker is offline. It runs on return."""
+    world = grown(6, hosts=1, on_etcd=True)  # for protocol 4
+    worker = world.add(can_vote=False)
+    worker.start()
+    world.run_for(2)
+    world.lasts_us = 8 * SECOND_US
+    uid = put(world, "queue", "*/3 * * * * *", concurrency="queue", catch_up="all")
+    assert world.run_until(lambda: led(world).agent.state.has_pending("queued", uid), 10)
+    world.lasts_us = 1000
+    worker.crash()
+    for host in world.hosts:
+        host.turn_clock(-HOUR_US)
+    assert world.run_until(lambda: any(one.awaits_agent for one in runs_of(world, uid)), 200)
+    (old,) = (one for one in runs_of(world, uid) if one.awaits_agent)
+    assert old.scheduled_wall_us > worker.now().wall_us
+    worker.start()
+    assert world.run_until(lambda: world.starts[old.id] == 1, 15)

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from meshcron.core.catalog.fold import Fold, waiting_execution
 from meshcron.core.catalog.state.state import JobState
-from meshcron.domain.model import Execution, Job, Status, Trigger, execution_id, lowest_count
+from meshcron.domain.model import SECOND_US, Execution, Job, Status, Trigger, execution_id, lowest_count
 from meshcron.formats.entries import Intent
 from meshcron.formats.messages import AGENT_WAS_AWAY, ORDER_TOO_LATE, ResultItem
 from meshcron.formats.rows import ExecutionRow, PendingRow
@@ -20,6 +20,12 @@ from meshcron.text.durations import spaced
 
 SINCE = 3
 """The first protocol version in which runs wait for offline machines. Earlier versions skip them immediately."""
+
+STEP_SINCE = 4
+"""The first protocol version in which a waiting run is not delayed by a backward step of the clock."""
+
+AHEAD_MAX_US = 10 * SECOND_US
+"""A run whose scheduled time is further after its due time than this was scheduled before a clock step."""
 
 WAITING_MAX = 50_000
 """The maximum number of waiting runs in the cluster: fifty jobs on each of a thousand machines. A row takes about 500
@@ -87,9 +93,12 @@ class OfflineRunStore:
     def _counts_from(self, trigger: Trigger, scheduled_wall_us: int, due_cluster_us: int) -> int:
         """Return the cluster time from which `start_deadline` is measured.
 
-        This is the run's scheduled time or, for a child job, the time at which the run became due.
+        This is the run's scheduled time or, for a child job, the time at which the run became due. The due time is also
+        used if the clock has stepped back since the tick, because the run would wait until its time came again.
         """
-        return due_cluster_us if trigger == "parent" else scheduled_wall_us - self._state.clock[2]
+        scheduled_us = scheduled_wall_us - self._state.clock[2]
+        stepped_back = self._state.protocol >= STEP_SINCE and scheduled_us > due_cluster_us + AHEAD_MAX_US
+        return due_cluster_us if trigger == "parent" or stepped_back else scheduled_us
 
     def _add_pending(self, state: JobState, execution: Execution) -> None:
         """Store an execution as waiting for its offline machine.
