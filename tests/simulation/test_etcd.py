@@ -483,3 +483,35 @@ def test_a_leadership_transfer_waits_until_etcd_has_every_entry() -> None:
     world.run_for(1)
     assert not any(isinstance(one, OutcomeUnknown) for one in world.answers.values()), "a transfer drops entries"
     finish(world)
+
+
+# Agents that the voters would not have elected
+
+
+def test_a_copied_data_directory_does_not_take_a_free_key() -> None:
+    """Only the copy reaches etcd. As the leader, it would start the runs that the original has accepted, too."""
+    world, _ = ticking(560)
+    original = follower(world)
+    etcd_of(world).cut_off |= set(world.hosts)
+    world.run_for(3)
+    copied = world.add()
+    copied.copy_of(original)
+    copied.start()
+    assert nobody_leads(world, 10), "a copy leads"
+    assert (original.is_up, copied.is_up) == (True, False)
+
+
+def test_a_worker_that_restarts_with_the_setting_does_not_lead() -> None:
+    """It stays a worker, and the other agents would ignore its entries and run requests."""
+    world, _ = ticking(561)
+    voters, worker = set(world.hosts), world.add(can_vote=False)
+    worker.start()
+    members_become(world, world.hosts, 15)
+    worker.crash()
+    etcd_of(world).cut_off |= voters
+    world.run_for(3)
+    worker.can_vote = worker.uses_etcd = True
+    worker.start()
+    assert nobody_leads(world, 10), "a worker leads"
+    etcd_of(world).cut_off.clear()
+    finish(world)

@@ -27,6 +27,9 @@ ECHO_US = 10 * SECOND_US
 REMEMBERED = 100
 """The maximum number of suspicious incarnations tracked. More cannot be accidental, and the oldest is evicted."""
 
+SUSPECTED = "another instance of this agent is running"
+"""The `Wait.why` for an agent that may be a copy."""
+
 CloneCheck = Literal["", "unproven", "waits", "copy"]
 
 

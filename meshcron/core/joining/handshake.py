@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from meshcron.core.effects import Alarm, Halt, Send, SendJoinRequest
 from meshcron.core.events import Found, JoinResponded
 from meshcron.core.joining.admission import GATES_MAX, SEARCH_US, Admission, refusal_text
-from meshcron.core.joining.clones import Clones, refusal
+from meshcron.core.joining.clones import SUSPECTED, Clones, refusal
 from meshcron.core.joining.ledgers import INQUIRY, EtcdJoining
 from meshcron.core.joining.merging import Merging
 from meshcron.core.leader.leadership import Leadership
@@ -148,10 +148,17 @@ class Handshake:
         own state may merely be behind.
         """
         assert self._etcd is not None
-        if self._state.member_of(self._settings.node_id) or self._leadership.is_recovering():
+        if self._leadership.is_recovering():
+            return True
+        ours, is_new = self._known.member(self._settings.node_id), now.boot_us < self._ring.started_boot_us + SEARCH_US
+        if ours is not None and not ours.can_vote:
+            return False  # a worker stays a worker, whatever its settings say now
+        if self._etcd.is_suspected(now.boot_us) or (is_new and ours is not None and len(self._known.roster()) > 1):
+            return False  # only the other members can tell whether this agent runs on a copied data directory
+        if self._state.member_of(self._settings.node_id):
             return True
         self._is_removed |= is_current and self._fencing.cluster == self._state.cluster != ""
-        if not self._etcd.cluster and now.boot_us < self._ring.started_boot_us + SEARCH_US:
+        if not self._etcd.cluster and is_new:
             return False  # a cluster with this key may be running on the embedded log
         return not self._is_removed and not self._etcd.is_refused(now.boot_us)
 
@@ -220,7 +227,7 @@ class Handshake:
             return refusal(hello.profile.name)
         if judged:
             nonce = self._clones.nonce(now.boot_us) if judged == "unproven" else ""
-            return Wait(profile, ours, "another instance of this agent is running", nonce=nonce)
+            return Wait(profile, ours, SUSPECTED, nonce=nonce)
         if member is not None and theirs in ("", ours):
             return self._welcome(profile)
         if theirs == ours:
@@ -357,6 +364,8 @@ class Handshake:
         message = event.message
         if isinstance(message, Welcome | Wait) and self._clones.is_ours(message.profile):
             message = refusal(self._settings.name)
+        if self._etcd is not None and isinstance(message, Welcome | Wait):
+            self._etcd.note_suspicion(message, turn.now.boot_us)
         match message:
             case Welcome() as welcome:
                 if self._clones.judge(welcome.profile, "", turn.now.boot_us):

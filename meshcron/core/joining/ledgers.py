@@ -10,9 +10,10 @@ from collections.abc import Iterable
 
 from meshcron.core.effects import SendJoinRequest
 from meshcron.core.joining.admission import GATES_MAX, PROBE_MIN_US
+from meshcron.core.joining.clones import SUSPECTED
 from meshcron.core.turn import Turn
 from meshcron.domain.model import SECOND_US
-from meshcron.formats.messages import Hello, Wait
+from meshcron.formats.messages import Hello, Wait, Welcome
 
 INQUIRY = "~inquiry"
 """The `Hello.cluster` of a join request that must not lead to an admission.
@@ -35,6 +36,8 @@ class EtcdJoining:
         self._delay_us = PROBE_MIN_US
         self._refused_until_boot_us = 0
         self._embedded_until_boot_us = 0
+        self._suspected_until_boot_us: dict[str, int] = {}
+        """The members that suspect this agent of being a copy, by node id, and when each suspicion expires."""
 
     def is_due(self, leader: str, now_boot_us: int) -> bool:
         """Whether to send join requests to `leader` now. A new leader is contacted immediately."""
@@ -51,6 +54,17 @@ class EtcdJoining:
         """Note whether a response comes from a cluster on the embedded log. A worker's response does not tell."""
         if wait.cluster and wait.profile.can_vote and wait.profile.ledger == "embedded":
             self._embedded_until_boot_us = now_boot_us + REFUSED_US
+
+    def note_suspicion(self, response: Welcome | Wait, now_boot_us: int) -> None:
+        """Note whether a member's latest response says that another agent runs with this agent's node id."""
+        if isinstance(response, Wait) and response.why == SUSPECTED:
+            self._suspected_until_boot_us[response.profile.node_id] = now_boot_us + REFUSED_US
+        else:
+            self._suspected_until_boot_us.pop(response.profile.node_id, None)
+
+    def is_suspected(self, now_boot_us: int) -> bool:
+        """Whether this agent may be a copy. As the leader, a copy would start the original's runs a second time."""
+        return any(now_boot_us < until_us for until_us in self._suspected_until_boot_us.values())
 
     def needs_move(self, now_boot_us: int) -> bool:
         """Whether etcd has no cluster, while one with the same key runs on the embedded log.
