@@ -229,12 +229,15 @@ def test_the_role_that_the_error_suggests_is_enough(secured: Etcd) -> None:
 def test_an_expired_token_is_replaced(tmp_path: Path) -> None:
     """Before that, authentication is disabled for a while, and the configured user does no harm."""
     with Etcd(tmp_path, password=True, options=["--auth-token-ttl=1"]) as etcd, Prefix(etcd) as prefix:
+        before = prefix.journal(seconds=0)
+        assert before.read() == View()
+        etcd.ctl("auth", "disable")
         one = prefix.leader(seconds=0)
+        assert before.read().head == one.head
         session = one.journal.gateway._session
-        for state, has_token in (("disable", False), ("enable", True)):
-            etcd.ctl("auth", state)
-            one.append(state.encode())
-            assert bool(session.token) is has_token
+        assert session.token == ""
+        etcd.ctl("auth", "enable")
+        one.append(b"enabled")
         first = session.token
 
         def has_new_token() -> bool:
@@ -265,6 +268,22 @@ def test_a_full_quota(tmp_path: Path) -> None:
         etcd.free_quota()
         one.append(b"a")
         assert read_health(one.journal.gateway)[0].alarms == ()
+
+
+def test_the_health_without_access_to_the_status(secured: Etcd, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Some releases of etcd 3.5 and 3.6 deny the status to all users but root
+    (https://github.com/etcd-io/etcd/issues/21663). The metrics have the same values."""
+
+    def deny(*_: object) -> None:
+        raise errors.Denied("permission denied")
+
+    with closing(Gateway(settings_for(secured))) as gateway:
+        [status] = read_health(gateway)
+        monkeypatch.setattr(gateway, "call_member", deny)
+        [metrics] = read_health(gateway)
+    assert (metrics.problem, metrics.version, metrics.quota_bytes) == ("", status.version, 2 * 1024**3)
+    assert metrics.size_bytes >= max(status.size_bytes, metrics.in_use_bytes)
+    assert metrics.in_use_bytes > 0
 
 
 # Other servers
