@@ -124,6 +124,7 @@ class Inquiry:
         profile = Profile(
             node_id=ours.node_id,
             name=name,
+            can_vote=False,  # otherwise a cluster on another ledger rejects the request
             public_key=public_key,
             endpoint=NOWHERE,
             tags={},

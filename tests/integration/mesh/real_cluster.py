@@ -16,7 +16,7 @@ from typing import Any
 from meshcron.net.keys import SECRET_BYTES, ClusterKey
 from tests.checker import COMMAND, SECOND_US, Down, Findings, Job, Stalled, checked, never_stalled, now_us
 from tests.etcd import Etcd
-from tests.integration.agent.real_agent import RealAgent, environment, wait_for
+from tests.integration.agent.real_agent import RealAgent, environment, meshcron, wait_for
 from tests.ledgers import EMBEDDED, ETCD
 
 SHORT_TIMERS = "tests.short_timers"
@@ -199,6 +199,13 @@ class RealCluster:
         """All agents except the leader."""
         leader = self.leader
         return [agent for agent in self.agents if agent is not leader]
+
+    def remove_replaced(self, old_id: str, through: MeshAgent) -> None:
+        """Remove a member whose name a new agent has taken, and heal. On etcd, the leader removes it by itself."""
+        if not self.etcd:
+            [name] = [one["Name"] for one in through.members if one["id"] == old_id]
+            assert meshcron("members", "rm", name, MESHCRON_DATA_DIR=str(through.folder)).returncode == 0
+        self.heal()
 
     def close(self) -> None:
         """Kill all agents, including paused ones, and etcd."""

@@ -85,9 +85,7 @@ def remove_old(cluster: RealCluster, back: MeshAgent, old_id: str) -> None:
     wait_for(
         lambda: {one["id"]: one["Name"] for one in other.members}.get(old_id) != back.name, "its return", RETURN_SECONDS
     )
-    [left] = [one["Name"] for one in other.members if one["id"] == old_id]
-    assert meshcron("members", "rm", left, MESHCRON_DATA_DIR=str(other.folder)).returncode == 0
-    cluster.heal()
+    cluster.remove_replaced(old_id, other)
 
 
 @pytest.mark.slow
@@ -123,6 +121,7 @@ def test_24_a_flipped_bit_on_a_follower(cluster: RealCluster, damage: Callable[[
 
 
 @pytest.mark.slow
+@pytest.mark.embedded_only(reason="on etcd, one agent leads without a majority")
 def test_a_damaged_voter_is_refused_where_nobody_says_that_others_lead(cluster: RealCluster) -> None:
     """All agents are down, and the only one that is back has a damaged disk: what lies there may be all that is
     left. It is refused and touches nothing, also beside one other, which leads nobody; salvaged, it is none of the

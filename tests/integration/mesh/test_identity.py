@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from meshcron.store.files import directory
-from tests.integration.agent.real_agent import contents, meshcron, refusal, wait_for
+from tests.integration.agent.real_agent import contents, refusal, wait_for
 from tests.integration.mesh.real_cluster import MeshAgent, RealCluster, Watch
 
 PAIR_SECONDS = 20.0
@@ -89,10 +89,8 @@ def test_21_a_wiped_disk(cluster: RealCluster) -> None:
     shutil.rmtree(wiped.folder)
     wiped.spawn(*same_place)
     wait_for(lambda: {one["id"]: one["Name"] for one in other.members}.get(old_id) != wiped.name, "its return", 60)
-    [left] = [one["Name"] for one in other.members if one["id"] == old_id]
-    assert [one["voter"] for one in other.members if one["Name"] == wiped.name] == [False]
-    assert meshcron("members", "rm", left, MESHCRON_DATA_DIR=str(other.folder)).returncode == 0
-    cluster.heal()
+    assert cluster.etcd or [one["voter"] for one in other.members if one["Name"] == wiped.name] == [False]
+    cluster.remove_replaced(old_id, other)
     assert old_id not in {one["id"] for agent in cluster.agents for one in agent.members}
     assert wiped.jobs() == other.jobs()
     watch.back(wiped)
