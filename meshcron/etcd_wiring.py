@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from meshcron.config import Config
+from meshcron.core.timing import LAN, SLOW
+from meshcron.domain.model import SECOND_US
 from meshcron.errors import WrongConfiguration
 from meshcron.files import is_inside
 from meshcron.net.keys import SYSTEM_FILE, VARIABLE, ClusterKey, FoundKey, find_key
 from meshcron.runtime.driver import now
+from meshcron.runtime.recovery.prefix import Prefix
 from meshcron.store.database import DATABASE
 from meshcron.vault import LABEL, Vault
 
@@ -96,3 +100,13 @@ def examine(config: Config, key: ClusterKey) -> EtcdHealth:
     from meshcron.runtime.etcd import monitor  # noqa: PLC0415
 
     return monitor.examine(etcd_settings(config), Vault(key.derive(LABEL)))
+
+
+@contextmanager
+def open_prefix(config: Config, key: ClusterKey) -> Iterator[Prefix]:
+    """Give offline commands and the start checks access to the configured prefix. It connects at the first request."""
+    from meshcron.runtime.etcd.journal import open_journal  # noqa: PLC0415
+
+    timing = SLOW if config.timing == "slow" else LAN
+    with open_journal(etcd_settings(config), Vault(key.derive(LABEL))) as journal:
+        yield Prefix(journal, str(config.ledger), timing.etcd_lease_us / SECOND_US)

@@ -10,7 +10,7 @@ import socket
 import ssl
 import sys
 from collections.abc import Callable, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
@@ -29,14 +29,14 @@ from meshcron.config import Config
 from meshcron.core.agent import Agent
 from meshcron.core.events import Delivered, Event, Found, TagsChanged
 from meshcron.core.settings import Settings
-from meshcron.domain.model import Token
+from meshcron.domain.model import LedgerKind, Token
 from meshcron.domain.notices import Message, Receiver
 from meshcron.errors import DamagedStore, NoLeader, PortInUse, StartRefused
 from meshcron.files import LOCAL_FILE
 from meshcron.formats.messages import Call, Endpoint
 from meshcron.formats.protocol import PROTOCOL_SCHEMA
 from meshcron.formats.rows import Loaded, Row
-from meshcron.net.keys import FILE_NAME, GATE, ClusterKey, CurvePair, FoundKey
+from meshcron.net.keys import FILE_NAME, GATE, ClusterKey, CurvePair, FoundKey, find_key
 from meshcron.net.throttled_log import ThrottledLog
 from meshcron.runtime.agent_file import prepare, update_config, update_key, withdraw
 from meshcron.runtime.credentials import (
@@ -69,7 +69,7 @@ from meshcron.runtime.processes.host.disk import DataDisk
 from meshcron.runtime.processes.launch import RunAsPolicy
 from meshcron.runtime.processes.processes import Processes
 from meshcron.runtime.readiness import Readiness
-from meshcron.runtime.recovery import backup, commands, marker, quarantine, voter_note
+from meshcron.runtime.recovery import backup, commands, marker, quarantine, start_checks, voter_note
 from meshcron.runtime.reload import Reload
 from meshcron.runtime.shutdown import START_OVER, Shutdown
 from meshcron.runtime.status import AgentStatus, condition
@@ -195,9 +195,11 @@ class AgentProcess:
             try:
                 loaded = self._store.open(lambda: marker.create_identity(self._data_dir), adopt=config.adopt_data_dir)
             except DamagedStore as damage:
-                why = await quarantine.confirm_rejoin(damage, self._store, key, config.join, interfaces)
-                return self._rejoin_as_new(sockets, why, loud=True)
+                return self._rejoin_as_new(sockets, await self._confirm_rejoin(damage, key, interfaces), loud=True)
             PROTOCOL_SCHEMA.refuse_newer_disk(loaded)
+            if why := await self._why_obsolete(loaded, key):
+                gates = () if config.ledger else voter_note.gates(self._data_dir)  # etcd names the leader's gates
+                return self._rejoin_as_new(sockets, why, gates=gates)
             if marker.votes_elsewhere(self._data_dir, loaded):
                 await commands.require_reachable_replica(
                     self._data_dir, loaded.meta["cluster"], key, config.join, interfaces
@@ -214,11 +216,31 @@ class AgentProcess:
         finally:
             self._store.close()
 
-    def _rejoin_as_new(self, sockets: Sequence[socket.socket], why: str, *, loud: bool = False) -> int:
+    async def _confirm_rejoin(
+        self, damage: DamagedStore, key: ClusterKey | None, interfaces: tuple[str, ...] | None
+    ) -> str:
+        """Return the reason to quarantine a damaged database. Raises StartRefused if it may still be needed."""
+        if self._config.ledger is None or key is None:
+            return await quarantine.confirm_rejoin(damage, self._store, key, self._config.join, interfaces)
+        self._store.directory.lock()  # the failed open has released the lock
+        with etcd_wiring.open_prefix(self._config, key) as prefix:
+            return start_checks.confirm_rejoin(damage, self._data_dir, prefix)
+
+    async def _why_obsolete(self, loaded: Loaded, key: ClusterKey | None) -> str:
+        """Return the reason to quarantine a database that does not fit the ledger, or "". Raises StartRefused."""
+        node_id = self._store.identity.node_id
+        if self._config.ledger is None or key is None:
+            return await start_checks.check_embedded(self._config, loaded, node_id, key)
+        with etcd_wiring.open_prefix(self._config, key) as prefix:
+            return start_checks.check_etcd(self._data_dir, loaded, node_id, prefix)
+
+    def _rejoin_as_new(
+        self, sockets: Sequence[socket.socket], why: str, *, loud: bool = False, gates: tuple[tuple[str, int], ...] = ()
+    ) -> int:
         """Close the HTTP sockets and restart with a new identity. Call this before any component has started."""
         for one in sockets:
             one.close()
-        return self._start_over(why, loud=loud)
+        return self._start_over(why, loud=loud, gates=gates)
 
     async def _with_store(self, parts: Parts, sockets: Sequence[socket.socket], secured: ssl.SSLContext | None) -> int:
         """Start the components and serve.
@@ -366,8 +388,8 @@ class AgentProcess:
             log.error(self._shutdown.failure)
         return self._start_over(self._shutdown.restart_reason) if code == START_OVER else code
 
-    def _start_over(self, why: str, *, loud: bool = False) -> int:
-        quarantined = quarantine.begin(self._data_dir, self._store.identity.node_id, why)
+    def _start_over(self, why: str, *, loud: bool = False, gates: tuple[tuple[str, int], ...] = ()) -> int:
+        quarantined = quarantine.begin(self._data_dir, self._store.identity.node_id, why, gates)
         if loud:
             log.error(
                 "the database is damaged: this agent rejoins its cluster with a new identity",
@@ -594,11 +616,25 @@ class AgentProcess:
         return FoundKey(key, str(file))
 
 
-def recover(config: Config) -> str:
-    """Recover the cluster offline, with this agent as its only voter. Returns a report; raises StartRefused."""
+def recover(config: Config, to: LedgerKind | None = None, *, without_etcd: bool = False) -> str:
+    """Recover the cluster offline, with this agent as its only voter. Returns a report; raises StartRefused.
+
+    The cluster continues on the ledger `to`, by default on the configured one.
+    """
     configure_logs(config.log_level, config.log_format)
-    interfaces = None if config.no_mdns else config.mdns_interface
-    return commands.recover(Path(config.data_dir), config.key_file, config.join, interfaces)
+    if config.ledger is None and not without_etcd:
+        interfaces = None if config.no_mdns else config.mdns_interface
+        return commands.recover(Path(config.data_dir), config.key_file, config.join, interfaces)
+    from meshcron.runtime.recovery.on_etcd import EtcdRecovery  # noqa: PLC0415 - most agents never need it
+
+    if to == "embedded":
+        found = find_key(config.key_file, config.data_dir, os.environ)
+    else:
+        found = etcd_wiring.find_cluster_key(config, os.environ)
+    if found is None:
+        raise StartRefused(f"{config.data_dir}: the cluster key is missing; give it with --key-file")
+    with nullcontext() if without_etcd else etcd_wiring.open_prefix(config, found.key) as prefix:
+        return EtcdRecovery(config, found.key, prefix, to or "etcd").run()
 
 
 def salvage(config: Config) -> str:
@@ -611,7 +647,7 @@ def begin_restore(config: Config, file: BinaryIO, *, as_new_cluster: bool) -> Re
     from meshcron.runtime.recovery.restore import Restore  # noqa: PLC0415 - loads libsodium, which most agents never need
 
     configure_logs("warning", config.log_format)
-    return Restore(config, file, as_new_cluster=as_new_cluster)
+    return Restore(config, file, partial(etcd_wiring.open_prefix, config), as_new_cluster=as_new_cluster)
 
 
 def quarantine_data_dir(data_dir: Path) -> Path:

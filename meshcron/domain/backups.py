@@ -34,6 +34,12 @@ class RestorePlan(Struct, frozen=True, kw_only=True):
     kept: tuple[str, ...]
     """The workers that stay members."""
     replaces_data: bool
+    etcd: str = ""
+    """The etcd and prefix that the cluster is restored to; "" = the embedded log."""
+    leaves_etcd: bool = False
+    """Whether the backup's cluster ran on etcd, where its old prefix may still be open."""
+    new_key_file: str = ""
+    """The file outside the data directory that will be created for the cluster key, if any."""
 
 
 def last_backup_resource(taken_wall_us: int) -> Resource:

@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from msgspec import Struct
 
+from meshcron.domain.model import LedgerKind
+
 RESTORED = "restored"
 """The reason for a closed head when etcd has lost committed entries: it was restored from a backup, or emptied."""
 
@@ -27,6 +29,19 @@ class StoredSnapshot(Struct, frozen=True, kw_only=True):
     chunks: int
     size_bytes: int
     """The total size of the chunks before compression."""
+
+
+class Claim(Struct, frozen=True, kw_only=True):
+    """Records which agent has closed the head for `meshcron recover` or `meshcron restore`."""
+
+    node_id: str
+    name: str
+    generation: int
+    """The generation that the recovery begins. The claim is pending while the head has a lower one."""
+    ledger: LedgerKind
+    """The ledger on which the cluster continues."""
+    last: tuple[int, int]
+    """The term and index of the last entry that the agent has."""
 
 
 class Head(Struct, frozen=True, kw_only=True):
@@ -50,6 +65,8 @@ class Head(Struct, frozen=True, kw_only=True):
     """The size of the entries that were written since the current snapshot."""
     closed: str = ""
     """Why no agent may lead on this log until the cluster is recovered: RESTORED, MOVED or RECOVERING. "" = open."""
+    claim: Claim | None = None
+    """The last recovery that was prepared on this prefix. Only runtime/recovery uses it."""
 
 
 class LeaderRecord(Struct, frozen=True, kw_only=True):

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import errno
 import sqlite3
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from queue import Empty, SimpleQueue
 from threading import Thread
 from typing import Protocol
@@ -319,6 +319,24 @@ class Writer:
             return False
         self._hop(self._on_low_disk)
         return True
+
+
+def write_offline(store: Store, rows: Sequence[Row]) -> None:
+    """Write rows in one transaction while no agent is running, and wait until they are durable. Raises OSError."""
+    failures: list[BaseException] = []
+    writer = Writer(
+        store,
+        on_persisted=lambda _: None,
+        on_failure=failures.append,
+        on_low_disk=lambda: None,
+        hop=lambda callback, *arguments: callback(*arguments),
+        clock=lambda: 0.0,  # no timer is needed: `close` saves the hard state
+    )
+    writer.start()
+    writer.submit(1, tuple(rows))
+    writer.close()
+    for error in failures:
+        raise OSError(errno.EIO, str(error)) if isinstance(error, sqlite3.Error) else error
 
 
 def _cost(rows: Iterable[Row]) -> int:

@@ -78,7 +78,7 @@ ROOMS: dict[str, set[str]] = {
     | {"runtime.notify.sender", "runtime.peers.mesh", "runtime.status", "runtime.tasks"},
     "etcd_wiring": INNER
     | {"config", "core.agent", "files", "net.keys", "runtime.driver", "runtime.etcd", "runtime.tasks"}
-    | {"store.database", "store.writer", "vault"},
+    | {"core.timing", "runtime.recovery.prefix", "store.database", "store.writer", "vault"},
     "cli": INNER
     | {"cli", "main", "config", "files", "vault", "version", "core.schedule.schedule", "net.keys"}
     | {"etcd_wiring", "runtime.doctor.survey", "runtime.invitations.newcomer"}
@@ -141,7 +141,8 @@ WALLS: dict[str, str] = {
     "runtime.agent_file": "runtime.credentials",
     "runtime.readiness": ("core.agent core.events runtime.credentials runtime.driver runtime.shutdown runtime.status"),
     "runtime.recovery": (
-        "core.agent core.catalog core.ledger core.members core.settings core.timing runtime.credentials runtime.tasks"
+        "core.agent core.catalog core.ledger core.members core.settings core.timing runtime.credentials runtime.etcd "
+        "runtime.peers runtime.tasks"
     ),
     "runtime.doctor": (
         "core.agent core.clocks core.members runtime.logs runtime.peers runtime.processes runtime.recovery "

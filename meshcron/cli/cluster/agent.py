@@ -10,11 +10,12 @@ from typing import Any
 import click
 
 from meshcron import config, systemd
-from meshcron.cli.base.failures import Failure, from_error
+from meshcron.cli.base.failures import USAGE, Failure, from_error
 from meshcron.cli.base.options import with_screen
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.cluster import shipped
 from meshcron.config import ETCD_KEYS, KEYS, Config, Key
+from meshcron.domain.model import LedgerKind
 from meshcron.errors import MeshcronError, WrongConfiguration
 
 RECOVER_KEYS = [*"config data_dir name key_file join no_mdns mdns_interface log_level log_format".split(), *ETCD_KEYS]
@@ -79,20 +80,33 @@ def _without_restart(errors: type[MeshcronError]) -> Iterator[None]:
 
 @click.command()
 @click.option("--salvage", is_flag=True, help="Quarantine damaged files, and keep the intact data.")
+@click.option(
+    "--to", type=click.Choice(["embedded", "etcd"]), help="The ledger to continue on. [default: as configured]"
+)
+@click.option("--without-etcd", is_flag=True, help="With --to embedded: etcd is permanently lost, do not contact it.")
 @with_screen
-def recover(screen: Screen, /, salvage: bool, **flags: Any) -> None:
-    """Recover from a lost majority or a damaged database.
+def recover(screen: Screen, /, salvage: bool, to: LedgerKind | None, without_etcd: bool, **flags: Any) -> None:
+    """Recover a cluster, or move it to or from etcd.
 
     Stop this machine's agent first. Without --salvage, this machine becomes the only voter. Use this if most voters are
     permanently lost, or on a copy of a data directory if the whole cluster is lost. The command contacts the other
     machines, and refuses if they can elect a leader or have newer data. Nothing is deleted: damaged files are
     quarantined, and runs with an unknown result are recorded as lost.
+
+    With the `ledger` setting, the cluster continues on etcd from this machine's data, or from etcd's if the data
+    directory is empty. Use this to move to etcd, and after etcd was restored. --to embedded moves the cluster back.
     """
     settings = load(flags)
+    if salvage and (to or without_etcd):
+        raise Failure("--salvage only repairs the database; run it alone, and then the command with --to", USAGE)
+    if without_etcd and to != "embedded":
+        raise Failure("--without-etcd needs --to embedded; to continue on a new etcd, name it in --ledger", USAGE)
+    if to == "etcd" and settings.ledger is None:
+        raise Failure('--to etcd needs the setting "ledger"; add it to the configuration of all replicas', USAGE)
     from meshcron.main import recover as recover_cluster  # noqa: PLC0415 - as in `up`
     from meshcron.main import salvage as salvage_files  # noqa: PLC0415 - as in `up`
 
-    report = salvage_files(settings) if salvage else recover_cluster(settings)
+    report = salvage_files(settings) if salvage else recover_cluster(settings, to, without_etcd=without_etcd)
     screen.result({"report": report.splitlines()}, lambda: click.echo(report))
 
 

@@ -18,14 +18,14 @@ from meshcron.cli.base.screen import Screen, progress
 from meshcron.cli.cluster.agent import load, option
 from meshcron.cli.cluster.backup import read_passphrase
 from meshcron.cli.machine import service
-from meshcron.config import KEYS, Config
+from meshcron.config import ETCD_KEYS, KEYS, Config
 from meshcron.domain.backups import RestorePlan
 from meshcron.formats.backup import BadBackup
 from meshcron.net.keys import read_key
 from meshcron.text.times import instant_text
 
 SEARCH_KEYS = ("join", "no_mdns", "mdns_interface")
-RESTORE_KEYS = ("config", "data_dir", *SEARCH_KEYS)
+RESTORE_KEYS = ("config", "data_dir", *SEARCH_KEYS, *ETCD_KEYS)
 """The configuration keys that say where the data goes, and where to look for the old cluster."""
 
 COUNTED = ("jobs", "records", "secrets", "receivers", "calendars", "tokens")
@@ -91,6 +91,8 @@ def _settings(flags: dict[str, Any]) -> Config:
     if not service.manages(given.data_dir) and (names_a_place or os.geteuid() != 0 or not service.installed()):
         return given
     own = {name: getattr(given, name) for name in SEARCH_KEYS if flags[name]}
+    if flags["ledger"] and given.ledger != service.settings().ledger:
+        raise Failure('the service has another ledger; change it with "meshcron config set ledger" first', USAGE)
     return replace(service.settings(), **own)
 
 
@@ -121,6 +123,12 @@ def _show(screen: Screen, plan: RestorePlan, settings: Config, *, as_new_cluster
         show(f"  - Remove the old machines: {', '.join(plan.removed)}. None responded. They must be off.")
         if plan.kept:
             show(f"  - Keep the workers: {', '.join(plan.kept)}.")
+    if plan.new_key_file:
+        show(f"  - Save the cluster key in {plan.new_key_file}.")
+    if plan.etcd:
+        show(f"  - Write the cluster to {plan.etcd} when the agent starts.")
+    elif plan.leaves_etcd:
+        show("  - Use the embedded log. The backup's cluster ran on etcd: no agent may start on its old prefix.")
     show('  - Record unfinished runs, and all runs due since the backup, as "lost: recovered". They do not run again.')
     screen.warning(TOKENS_WARNING)
 
@@ -136,7 +144,8 @@ def _start(screen: Screen, settings: Config) -> bool:
     """Start the service if it uses the restored directory. Otherwise say how to start the agent."""
     show = screen.note if screen.as_json else screen.line
     if not service.manages(settings.data_dir):
-        show(f"Start the agent with: meshcron up --data-dir {shlex.quote(str(settings.data_dir))}")
+        more = " the same ledger and key settings" if settings.ledger else ""
+        show(f"Start the agent with{more}: meshcron up --data-dir {shlex.quote(str(settings.data_dir))}")
         return False
     try:
         with progress("Starting the service") as report:

@@ -33,6 +33,13 @@ from meshcron.store.store import Store
 from meshcron.systemd import HOW_TO_START
 from meshcron.text.values import Address
 
+WILL_BE_LOST = "unfinished runs, and all runs that were due after the last recorded one, will be recorded as lost"
+
+NEEDS_ETCD = (
+    'this cluster runs on etcd, but the setting "ledger" is missing; put it back, and repeat the command. If etcd is '
+    'permanently lost, run "meshcron recover --to embedded --without-etcd"'
+)
+
 
 def recover(data_dir: Path, key_file: Path | None, join: Sequence[Address], interfaces: tuple[str, ...] | None) -> str:
     """Make this agent the cluster's only voter, after the majority of the voters is permanently lost.
@@ -47,9 +54,11 @@ def recover(data_dir: Path, key_file: Path | None, join: Sequence[Address], inte
         is_copy, begun = store.directory.is_copy(), recovery(data_dir)
         loaded = store.open_copy() if is_copy else store.open(new_identity)
         is_stranded = votes_elsewhere(data_dir, loaded)  # it already has a new node ID, and found no cluster to join
+        ours = held(loaded, store.identity.node_id)
+        if (begun.ledger if begun and begun.why == "alone" else ours.ledger) == "etcd":
+            raise StartRefused(f"nothing was changed: {NEEDS_ETCD}")
         if begun is not None and not is_copy and not is_stranded:
             raise StartRefused(f"{data_dir}: a recovery has already begun; start the agent with {HOW_TO_START}")
-        ours = held(loaded, store.identity.node_id)
         key = find_key(key_file, data_dir, os.environ)
         if key is None:
             raise StartRefused(
@@ -81,13 +90,18 @@ def _recover_copy(
         raise StartRefused(f"nothing was changed: {old.why_alive}")
     generation = restored_generation(max(ours.generation, old.generation), int(time.time()))
     begin_recovery(data_dir, Recovery("alone", generation=generation))
-    for name in (LOCAL_FILE, voter_note.OTHERS_FILE):  # they belong to the old node ID
-        (data_dir / name).unlink(missing_ok=True)
-    directory.adopt(new_identity)
+    adopt(directory)
     lines = _recovered_lines(replace(ours, node_id="", generation=max(ours.generation, old.generation)), ())
     return "\n".join(
         [f"{data_dir} is a copy: it continues with a new node ID, and with the data from the time of the copy", *lines]
     )
+
+
+def adopt(directory: DataDirectory) -> None:
+    """Give a copied data directory a new node ID. Raises OSError, StartRefused."""
+    for name in (LOCAL_FILE, voter_note.OTHERS_FILE):  # they belong to the old node ID
+        (directory.path / name).unlink(missing_ok=True)
+    directory.adopt(new_identity)
 
 
 async def require_reachable_replica(
@@ -126,7 +140,7 @@ def _recovered_lines(ours: Held, responses: Sequence[GateMessage]) -> list[str]:
     ]
     if silent:
         lines.append(f"not reached: {', '.join(silent)}; if one of them still works, this was a mistake")
-    lines.append("unfinished runs, and all runs that were due after the last recorded one, will be recorded as lost")
+    lines.append(WILL_BE_LOST)
     lines.append(f"start the agent with {HOW_TO_START}; the other agents then rejoin as new members")
     return lines
 

@@ -16,6 +16,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from meshcron.core.agent import Agent
+from meshcron.domain.model import LedgerKind
 from meshcron.errors import StartRefused
 from meshcron.files import LOCAL_FILE
 from meshcron.formats.rows import Loaded, MarkRow
@@ -39,6 +40,8 @@ class Recovery(Struct, frozen=True):
     """The node IDs under which an adopted directory may have voted."""
     generation: int = 0
     """The generation that the first start chose, or 0. If that start crashes, the next one uses the same generation."""
+    ledger: LedgerKind = "embedded"
+    """With `alone`, the ledger on which the cluster continues."""
 
 
 def recovery(data_dir: Path) -> Recovery | None:

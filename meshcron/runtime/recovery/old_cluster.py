@@ -81,6 +81,11 @@ async def look_for(
     )
 
 
+async def is_in_use(key: ClusterKey, join: Iterable[Address], interfaces: tuple[str, ...] | None) -> bool:
+    """Whether any running agent has the cluster key `key`. The search is that of `look_for`."""
+    return bool(await _inquiry(OUTSIDER, key).ask([(one.host, one.port) for one in join], interfaces))
+
+
 def _inquiry(cluster: str, key: ClusterKey) -> Inquiry:
     us = new_identity()
     return Inquiry(Held(us.node_id, cluster, 0, frozenset(), (0, 0), {}), us.public_key, 0, key, unused=True)

@@ -39,7 +39,7 @@ KEY_FILES = frozenset({FILE_NAME, ROTATED_FILE})
 log = structlog.get_logger("meshcron")
 
 
-class Quarantine(Struct, frozen=True):
+class Quarantine(Struct, frozen=True, omit_defaults=True):
     """The plan for a quarantine, as stored in PLAN_FILE: its reason, the target directory and the node ID to give
     up."""
 
@@ -48,15 +48,17 @@ class Quarantine(Struct, frozen=True):
     """The name of the quarantine subdirectory in the data directory."""
     node_id: str
     """The node ID to retire. The agent has voted under it, and must not do so again without the record of its votes."""
+    gates: tuple[tuple[str, int], ...] = ()
+    """The hosts and join ports at which the cluster continues. The agent then never forms a cluster of its own."""
 
 
-def begin(data_dir: Path, node_id: str, why: str) -> Path:
+def begin(data_dir: Path, node_id: str, why: str, gates: tuple[tuple[str, int], ...] = ()) -> Path:
     """Durably write the plan to quarantine the database, and return the target directory. Raises OSError.
 
     `finish` carries out the plan, at the next start if necessary.
     """
     free = _free_name(data_dir)
-    write_private(data_dir / PLAN_FILE, msgspec.json.encode(Quarantine(why, free, node_id)).decode() + "\n")
+    write_private(data_dir / PLAN_FILE, msgspec.json.encode(Quarantine(why, free, node_id, gates)).decode() + "\n")
     return data_dir / free
 
 
@@ -129,6 +131,8 @@ def _finish(directory: DataDirectory, plan: Quarantine) -> None:
         directory.rename(new_identity())
     _move([file for file in sorted(data_dir.iterdir()) if _belongs_to_database(file)], quarantined)
     marker.drop(data_dir)
+    if plan.gates:
+        voter_note.note_invited(data_dir, plan.gates)
     sync_directory(data_dir)
     (data_dir / PLAN_FILE).rename(quarantined / "why")  # last, so that an interrupted move is resumed
     sync_directory(data_dir)

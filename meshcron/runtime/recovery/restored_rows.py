@@ -107,7 +107,12 @@ def log_base(contents: Contents, age_us: int) -> LogBase:
     contain a log index, and a surviving worker would refuse to start a run with an ID that it has already seen.
     """
     index, term, crc = map(int, contents.meta["applied"].split())
-    return LogBase(index + SKIPPED_ENTRIES_MIN + max(0, age_us) // ENTRY_US, term, crc)
+    return LogBase(index + skipped_entries(age_us), term, crc)
+
+
+def skipped_entries(age_us: int) -> int:
+    """Return more log indexes than a cluster can have used within `age_us`."""
+    return SKIPPED_ENTRIES_MIN + max(0, age_us) // ENTRY_US
 
 
 def as_same_cluster(contents: Contents, taken_wall_us: int) -> list[Row]:

@@ -10,12 +10,15 @@ import asyncio
 from collections.abc import Iterable
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from meshcron.core.catalog.state.state import State
 from meshcron.core.ledger.ledger import RaftLedger
 from meshcron.core.members.places import hosts_of
 from meshcron.core.settings import NOWHERE
 from meshcron.core.timing import LAN
+from meshcron.domain.model import LedgerKind
+from meshcron.formats import entries
 from meshcron.formats.ledger_messages import generation_number, next_generation
 from meshcron.formats.messages import GateMessage, Hello, Profile, Refused, Welcome
 from meshcron.formats.protocol import PROTOCOL_SCHEMA
@@ -45,6 +48,7 @@ class Held(Struct, frozen=True):
     """Term and index of the log's last entry."""
     names: dict[str, str]
     """Names of the members, by node id."""
+    ledger: LedgerKind = "embedded"
 
     @property
     def has_log(self) -> bool:
@@ -70,7 +74,16 @@ def held(loaded: Loaded, node_id: str) -> Held:
         ledger.voters,
         (ledger.last_term, ledger.last_index),
         {one.node_id: one.name for one in state.members.values()},
+        ledger_of(loaded),
     )
+
+
+def ledger_of(loaded: Loaded) -> LedgerKind:
+    """Return the ledger that a database names, including in the entries that are not applied yet."""
+    applied = int(loaded.meta.get("applied", "0").split()[0])
+    waiting = (PROTOCOL_SCHEMA.decode(row.body) for row in reversed(loaded.log) if row.index > applied)
+    stored: LedgerKind = "etcd" if loaded.meta.get("ledger") == "etcd" else "embedded"
+    return next((entry.ledger for entry in waiting if isinstance(entry, entries.LedgerSet)), stored)
 
 
 def why_not(ours: Held, responses: Iterable[GateMessage]) -> str:
@@ -95,6 +108,22 @@ def why_not(ours: Held, responses: Iterable[GateMessage]) -> str:
         why = f"{len(voting)} of {len(ours.voters)} voters are available, enough to elect a leader"
         return f"{why}: start this agent with {HOW_TO_START}"
     return ""
+
+
+def why_not_on_etcd(ours: Held, responses: Iterable[GateMessage], *, moves: bool) -> str:
+    """Like `why_not`, for a recovery that involves etcd. If the cluster `moves`, no other replica may be running.
+
+    Voters are not counted, and etcd tells whether there is a leader.
+    """
+    welcomes = []
+    for response in responses:
+        if isinstance(response, Refused):
+            return f"a member refuses this agent: {response.why}"
+        if isinstance(response, Welcome) and response.cluster == ours.cluster:
+            welcomes.append(response)
+    if moves and (running := sorted({one.profile.name for one in welcomes if one.profile.can_vote})):
+        return f"the cluster still runs on {', '.join(running)}; stop all replicas first, the leader last"
+    return next(filter(None, (_why_not_beside(ours, replace(one, leader="")) for one in welcomes)), "")
 
 
 def _why_not_beside(ours: Held, other: Welcome) -> str:
@@ -131,6 +160,7 @@ class Inquiry:
             facts={},
             incarnation=incarnation,
             protocol=PROTOCOL_SCHEMA.protocol,
+            ledger=ours.ledger,
         )
         self._hello = Hello(profile, ours.cluster, ours.generation, unused=unused)
         self._gate = Gate(

@@ -31,7 +31,7 @@ class StandIn(ModuleType):
             raise self.ending
         return self.ending
 
-    def recover(self, config: Config) -> str:
+    def recover(self, config: Config, *_: object, **__: object) -> str:
         self.configs.append(config)
         if isinstance(self.ending, Exception):
             raise self.ending

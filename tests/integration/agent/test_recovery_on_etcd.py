@@ -1,0 +1,252 @@
+"""`recover`, `restore` and the start checks of single agents on a real etcd: mistakes, interruptions and lost data."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import time
+from collections import Counter
+
+import pytest
+
+from meshcron.net.keys import SECRET_BYTES, ClusterKey
+from tests.checker import COMMAND, read_starts
+from tests.etcd import PREFIX, Etcd
+from tests.integration.agent.real_agent import LOOPBACK, RealAgent, meshcron, refusal, wait_for
+
+pytestmark = pytest.mark.slow
+
+
+class Site:
+    """An etcd, a cluster key, and the agents that use them."""
+
+    def __init__(self, folder, etcd):
+        self.folder, self.etcd = folder, etcd
+        self.key_file = folder / "cluster.key"
+        self.key_file.touch(0o600)
+        self.key_file.write_text(ClusterKey(os.urandom(SECRET_BYTES)).text)
+        self.embedded = ("--key-file", str(self.key_file))
+        self.on_etcd = (*self.embedded, "--ledger", etcd.url())
+        self.agents = []
+
+    def start(self, name, flags):
+        agent = RealAgent(self.folder / name, *flags)
+        self.agents.append(agent)
+        agent.start()
+        wait_for(lambda: agent.client("GET", "/ready").status == 200, "readiness")
+        return agent
+
+    def stopped(self, name, flags, *jobs):
+        """Run an agent, add and run `jobs`, and stop it. Returns all records."""
+        agent = self.start(name, flags)
+        for job in jobs:
+            agent.add(job)
+            agent.call("POST", f"/v1/jobs/{job}/run?wait=20")
+        records = {job: agent.executions(job) for job in agent.jobs()}
+        assert agent.stop() == 0
+        return records
+
+    def run(self, command, name, *arguments, code=0, **variables):
+        """Run an offline command. If it must fail, it must not change etcd either."""
+        before = self.data() if code else None
+        done = meshcron(command, "--data-dir", self.folder / name, "--no-mdns", *arguments, **variables)
+        assert done.returncode == code, done
+        assert not code or self.data() == before
+        return done.stdout + done.stderr
+
+    def data(self):
+        return {key: value for key, value in self.etcd.dump().items() if not key.endswith("/leader")}
+
+    def refusal(self, name, flags):
+        return refusal(self.folder / name, *flags)
+
+
+@pytest.fixture
+def site(tmp_path):
+    with Etcd(tmp_path / "etcd") as etcd:
+        made = Site(tmp_path, etcd)
+        yield made
+        for agent in made.agents:
+            if agent.running:
+                agent.kill()
+
+
+def test_each_forgotten_step_of_a_move_is_named_and_each_step_can_be_repeated(site):
+    """A lost marker is what an interruption leaves after the prefix was claimed."""
+    records = site.stopped("a", site.embedded, "first")
+    assert 'run "meshcron recover"' in site.refusal("a", site.on_etcd)
+    assert "already uses the embedded log" in site.run("recover", "a", *site.on_etcd, "--to", "embedded", code=1)
+    assert site.data() == {}
+    site.run("recover", "a", *site.on_etcd)
+    (site.folder / "a" / "recovered").unlink()
+    assert 'repeat "meshcron recover"' in site.refusal("a", site.on_etcd)
+    site.run("recover", "a", *site.on_etcd)
+    assert "already prepared" in site.run("recover", "a", *site.on_etcd)
+    assert "Add the setting" in site.refusal("a", site.embedded)
+    assert site.stopped("a", site.on_etcd) == records
+
+    assert "Put the setting back" in site.refusal("a", site.embedded)
+    assert "put it back" in site.run("recover", "a", *site.embedded, "--to", "embedded", code=1)
+    site.run("recover", "a", *site.on_etcd, "--to", "embedded")
+    (site.folder / "a" / "recovered").unlink()
+    site.run("recover", "a", *site.on_etcd, "--to", "embedded")
+    assert 'remove the setting "ledger"' in site.refusal("a", site.on_etcd)
+    assert 'remove the setting "ledger"' in site.run("recover", "empty", *site.on_etcd, code=1)
+    assert site.stopped("a", site.embedded) == records
+
+
+@pytest.mark.named
+def test_a_closed_prefix_can_be_used_again_and_a_lost_etcd_can_be_left(site):
+    site.stopped("a", site.on_etcd, "first")
+    site.run("recover", "a", *site.on_etcd, "--to", "embedded")
+    records = site.stopped("a", site.embedded, "second")
+    site.run("recover", "a", *site.on_etcd)
+    assert site.stopped("a", site.on_etcd) == records
+    site.etcd.kill()
+    assert "etcd was not contacted" in site.run("recover", "a", *site.on_etcd, "--to", "embedded", "--without-etcd")
+    assert site.stopped("a", site.embedded) == records
+
+
+@pytest.mark.named
+def test_the_prefix_of_another_or_a_running_cluster_is_not_taken(site):
+    site.stopped("other", site.embedded, "foreign")
+    records = site.stopped("a", site.on_etcd, "first")
+    assert "belongs to another cluster" in site.run("recover", "other", *site.on_etcd, code=1)
+    assert "belongs to another cluster" in site.refusal("other", site.on_etcd)
+    assert "check --data-dir" in site.run("recover", "typo", *site.embedded, "--ledger", site.etcd.url("/x"), code=1)
+    assert not (site.folder / "typo").exists()
+    shutil.copytree(site.folder / "a", site.folder / "copy")
+    agent = site.start("a", site.on_etcd)
+    for name in ("copy", "empty"):
+        done = meshcron("recover", "--data-dir", site.folder / name, "--no-mdns", *site.on_etcd)
+        assert (done.returncode, "one leads the cluster" in done.stderr) == (1, True), done
+    agent.add("second")
+    assert (agent.call("GET", "/v1/")["mesh"]["generation"], agent.executions("first")) == (0, records["first"])
+
+
+@pytest.mark.named
+def test_an_old_replica_gets_the_missing_entries_or_is_refused(site):
+    """The copies stand for replicas that were offline."""
+    site.stopped("a", site.on_etcd, "first")
+    for name in ("behind", "outlived"):
+        shutil.copytree(site.folder / "a", site.folder / name)
+    records = site.stopped("a", site.on_etcd, "second")
+    site.run("recover", "behind", *site.on_etcd)
+    assert site.stopped("behind", site.on_etcd) == records
+    assert "recovered without this agent" in site.run("recover", "outlived", *site.on_etcd, "--to", "embedded", code=1)
+
+
+@pytest.mark.parametrize("loss", ["restored", pytest.param("emptied", marks=pytest.mark.named)])
+def test_a_replica_recovers_what_etcd_has_lost(site, loss):
+    site.stopped("a", site.on_etcd, "first")
+    saved = site.etcd.save(site.folder / "etcd.backup")
+    records = site.stopped("a", site.on_etcd, "second")
+    site.etcd.restore(saved) if loss == "restored" else site.etcd.delete(PREFIX)
+    agent = RealAgent(site.folder / "a", *site.on_etcd)
+    site.agents.append(agent)
+    agent.start()
+    wait_for(lambda: "meshcron recover" in agent.log, "the remedy")
+    agent.stop()
+    site.run("recover", "a", *site.on_etcd)
+    assert site.stopped("a", site.on_etcd) == records
+    assert site.stopped("wiped", (*site.on_etcd, "--name", "two")) == records
+
+
+@pytest.mark.named
+def test_after_a_restore_of_etcd_and_the_loss_of_all_disks_no_tick_runs_again(site):
+    starts = site.folder / "starts"
+    starts.touch()
+    agent = site.start("a", site.on_etcd)
+    agent.add("ticking", COMMAND.format(file=starts), "* * * * * *", concurrency="allow", catch_up="all")
+    wait_for(lambda: read_starts(starts), "a start")
+    saved = site.etcd.save(site.folder / "etcd.backup")
+    count = len(read_starts(starts))
+    wait_for(lambda: len(read_starts(starts)) > count + 5, "starts that the backup does not know")
+    agent.kill()
+    site.etcd.restore(saved)
+    assert "loaded from etcd" in site.run("recover", "lost", *site.on_etcd)
+    assert "loaded from etcd" in site.run("recover", "new", *site.on_etcd)  # the first machine was lost too
+    recovered_us = time.time_ns() // 1000
+    agent = site.start("new", site.on_etcd)
+    wait_for(lambda: read_starts(starts)[-1].tick_us > recovered_us, "a new start")
+    assert max(Counter(one.tick_us for one in read_starts(starts)).values()) == 1
+    assert "recovered" in {one["reason"] for one in agent.executions("ticking")}
+
+
+def damage(folder):
+    """Overwrite the last page. The agent was stopped, so the write-ahead log is not needed."""
+    (folder / "database-wal").unlink(missing_ok=True)
+    with (folder / "database").open("r+b") as file:
+        file.seek(-100, os.SEEK_END)
+        file.write(b"damaged")
+
+
+@pytest.mark.named
+def test_a_damaged_or_copied_database_is_given_up_only_if_etcd_has_the_cluster(site):
+    records = site.stopped("a", site.on_etcd, "first")
+    for name in ("copy", "last"):
+        shutil.copytree(site.folder / "a", site.folder / name)
+    damage(site.folder / "a")
+    assert site.stopped("a", (*site.on_etcd, "--name", "two")) == records
+    assert site.stopped("copy", (*site.on_etcd, "--name", "three", "--adopt-data-dir")) == records
+    assert [len(list((site.folder / name).glob("set-aside-*"))) for name in ("a", "copy")] == [1, 1]
+
+    site.etcd.delete(PREFIX)
+    assert 'run "meshcron recover"' in site.run("up", "last", *LOOPBACK, *site.on_etcd, "--adopt-data-dir", code=1)
+    assert "Put the setting back" in site.refusal("last", site.embedded)
+    damage(site.folder / "a")
+    assert "--salvage" in site.refusal("a", site.on_etcd)
+    site.run("recover", "a", "--salvage")
+    assert 'run "meshcron recover"' in site.refusal("a", site.on_etcd)
+    assert site.data() == {}
+    site.run("recover", "a", *site.on_etcd)
+    assert site.stopped("a", site.on_etcd).keys() == records.keys()
+
+
+def back_up(site, name, flags, file):
+    agent = site.start(name, flags)
+    passphrase = site.folder / "passphrase"
+    passphrase.write_text("a long passphrase\n")
+    done = meshcron("backup", site.folder / file, "--data-dir", agent.folder, "--passphrase-file", passphrase)
+    assert done.returncode == 0, done
+    agent.stop()
+    return site.folder / file, "--passphrase-file", passphrase, "--yes"
+
+
+@pytest.mark.named
+def test_a_backup_of_either_ledger_is_restored_on_the_other(site):
+    """The new machine on etcd has no cluster key: the restore saves the one from the backup."""
+    site.stopped("a", site.embedded, "first")
+    backup = back_up(site, "a", site.embedded, "embedded.backup")
+    site.key_file.unlink()
+    ledger = ("--ledger", site.etcd.url())
+    assert "set key_file" in site.run("restore", "b", *backup, *ledger, code=1)
+    site.run("restore", "b", *backup, *ledger, MESHCRON_KEY_FILE=str(site.key_file))
+    records = site.stopped("b", site.on_etcd, "second")
+    assert sorted(records) == ["first", "second"]
+    backup = back_up(site, "b", site.on_etcd, "etcd.backup")
+    assert "ran on etcd" in site.run("restore", "c", *backup)
+    assert site.stopped("c", ()) == records
+
+
+@pytest.mark.named
+def test_a_restore_on_etcd_needs_an_unused_prefix_and_a_drill_its_own_key(site):
+    records = site.stopped("a", site.on_etcd, "first")
+    backup = back_up(site, "a", site.on_etcd, "etcd.backup")
+    key, drill_key = ({"MESHCRON_KEY_FILE": str(site.folder / name)} for name in ("cluster.key", "drill.key"))
+    used, empty = ("--ledger", site.etcd.url()), ("--ledger", site.etcd.url("/drill"))
+    assert "still has a cluster" in site.run("restore", "b", *backup, *used, code=1, **key)
+    drill = (*backup, "--as-new-cluster")
+    assert "a key of its own" in site.run("restore", "drill", *drill, *empty, code=1, **key)
+    assert "another cluster key" in site.run("restore", "drill", *drill, *used, code=1, **drill_key)
+    for _ in range(2):  # the first attempt stands for an interrupted one
+        shutil.rmtree(site.folder / "drill", ignore_errors=True)
+        site.run("restore", "drill", *drill, *empty, **drill_key)
+    assert site.stopped("drill", (*empty, "--key-file", drill_key["MESHCRON_KEY_FILE"])) == records
+    site.run("restore", "embedded-drill", *drill)
+    assert site.stopped("embedded-drill", ()) == records
+
+    site.etcd.delete(f"{PREFIX}/")
+    for _ in range(2):
+        site.run("restore", "a", *backup, *used, **key)
+    assert site.stopped("a", site.on_etcd) == records

@@ -1,0 +1,97 @@
+"""A cluster with history moves to etcd and back, with the commands of docs/scaling.md."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from tests.etcd import Etcd
+from tests.integration.agent.real_agent import meshcron, wait_for
+from tests.integration.mesh.real_cluster import RealCluster
+
+RUNS = 12
+"""More records than the 10 of each job that a snapshot in etcd keeps."""
+
+
+def recover(cluster, agent, *arguments, code=0):
+    where = ("--data-dir", agent.folder, "--key-file", cluster.key_file, "--no-mdns", *agent.ledger_flags)
+    done = meshcron("recover", *where, *arguments)
+    assert done.returncode == code, done
+    return done.stdout + done.stderr
+
+
+def contents(agent):
+    """The exported jobs, and the records of the job `history`."""
+    done = meshcron("export", "--data-dir", agent.folder)
+    assert done.returncode == 0, done
+    return done.stdout, agent.executions("history")
+
+
+def add_history(cluster, replicas, runs):
+    """Run `history` on the worker, and return the contents once all replicas have the records."""
+    leader = cluster.leader
+    count = len(leader.executions("history")) + runs
+    for _ in range(runs):
+        leader.call("POST", "/v1/jobs/history/run?wait=20")
+    for agent in replicas:
+        wait_for(lambda: [one["status"] for one in agent.executions("history")] == ["success"] * count)  # noqa: B023
+    return contents(leader)
+
+
+def stop_replicas(cluster, replicas):
+    """Stop the followers, then the leader. Returns the leader."""
+    leader = cluster.leader
+    for agent in replicas:
+        wait_for(lambda: len(json.loads((agent.folder / "others").read_text())["gates"]) == 2)  # noqa: B023
+    for agent in sorted(replicas, key=lambda agent: agent is leader):
+        assert agent.stop() == 0
+    return leader
+
+
+def start_replicas(cluster, first, replicas):
+    first.start()
+    for agent in replicas:
+        if agent is not first:
+            agent.spawn()
+    for agent in replicas:
+        agent.wait()
+    cluster.heal(voters=3)
+
+
+@pytest.mark.slow
+def test_a_cluster_with_history_moves_to_etcd_and_back(folder):
+    """After each move, every replica has the same jobs and all earlier records, and the worker keeps its identity."""
+    cluster = RealCluster(folder, ["one", "two", "three", "worker"])
+    *replicas, worker = cluster.agents
+    worker.flags += ("--voter", "never")
+    with Etcd(folder / "etcd") as etcd:
+        try:
+            cluster.start(voters=3)
+            cluster.leader.add("history", "echo $MESHCRON_EXECUTION_ID", tags={"role": "db"})
+            cluster.leader.add("nightly", "backup --all", "0 0 2 1 1 *")
+            identity = (worker.folder / "node.json").read_text()
+            before = add_history(cluster, replicas, RUNS)
+
+            leader = stop_replicas(cluster, replicas)
+            for agent in replicas:
+                agent.etcd = etcd
+            assert f"continues on {etcd.url()}" in recover(cluster, leader)
+            start_replicas(cluster, leader, replicas)
+            assert [contents(agent) for agent in replicas] == [before] * 3
+            assert any("/snapshot/" in key for key in etcd.dump())
+            before = add_history(cluster, replicas, 1)
+
+            leader = stop_replicas(cluster, replicas)
+            assert "continues on the embedded log" in recover(cluster, leader, "--to", "embedded")
+            other = next(agent for agent in replicas if agent is not leader)
+            assert f"moved to the embedded log on {leader.name}" in recover(cluster, other, "--to", "embedded", code=1)
+            etcd.kill()
+            for agent in replicas:
+                agent.etcd = None
+            start_replicas(cluster, leader, replicas)
+            assert [contents(agent) for agent in replicas] == [before] * 3
+            add_history(cluster, replicas, 1)
+            assert ((worker.folder / "node.json").read_text(), worker.mesh["generation"]) == (identity, 2)
+        finally:
+            cluster.close()
