@@ -291,7 +291,7 @@ class Journal:
     def check_writable(self) -> None:
         """Raise the error that a write would get for a missing permission or a full quota. Nothing is written."""
         never = [self._keys.exists(HEAD), self._keys.has_value(HEAD, b"")]
-        self._transaction(never, [self._keys.put(HEAD, b""), self._keys.delete(LOG, end_of(SNAPSHOTS))])
+        self._transaction(never, [self._keys.put("check", b"")])
 
     # Leases
 
