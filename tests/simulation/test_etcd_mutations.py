@@ -8,8 +8,8 @@ from functools import partial
 import pytest
 
 from meshcron.core.catalog.cluster import Cluster as ClusterEntries
+from meshcron.core.catalog.members import Members
 from meshcron.core.joining.handshake import Handshake
-from meshcron.core.leader.leader import LeaderTerm
 from meshcron.core.leader.member_changes import MemberChanges
 from meshcron.core.ledger import etcd_election
 from meshcron.core.ledger.etcd_election import EtcdElection
@@ -86,9 +86,9 @@ MUTATIONS = (
     ),
     Mutation(
         "the runs of a wiped agent are recorded",
-        LeaderTerm,
-        "_watch_silent",
-        "self._reports.lost(self._dispatch.lost(silent_us, turn))",
+        Members,
+        "_drop",
+        "self._outcomes.results(entries.Results(cluster_us, items))",
         "pass",
         members.test_runs_of_a_wiped_agent_are_lost_and_never_start_again,
         "the runs of a wiped agent are not recorded",
