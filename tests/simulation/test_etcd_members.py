@@ -114,6 +114,21 @@ def test_all_agents_are_wiped_together(finds_by: str) -> None:
     assert not [one for one in runs_of(world, uids[-1]) if "matches" in one.reason]
 
 
+@pytest.mark.parametrize("can_vote", [False, True])
+def test_a_member_that_missed_the_wipe_causes_no_false_alarm(can_vote: bool) -> None:
+    """Its member list lacks the new agents. They must not tell the operator that they were removed."""
+    world = on_etcd(424, 2, has_mdns=True)
+    agents, stale = list(world.hosts), world.add(can_vote=can_vote)
+    stale.start()
+    members_become(world, world.hosts, 5)
+    world.run_for(2)
+    world.tap = lambda host, effect: host is stale and not isinstance(effect, effects.Persist)  # it only responds
+    wipe(*agents)
+    world.run_for(25)
+    assert [host.agent.cluster for host in agents] == [stale.agent.cluster] * 2
+    assert "refused" not in world.alarms
+
+
 def test_runs_of_a_wiped_agent_are_lost_and_never_start_again() -> None:
     """One run is running and others are armed when the disk goes. The new node id gets only later ticks."""
     world = on_etcd(411)

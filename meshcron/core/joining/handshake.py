@@ -306,11 +306,15 @@ class Handshake:
         gates.sort(key=lambda gate: gate[0])  # every member's best address comes before any second-best address
         return tuple(gate for _, gate in gates)[:GATES_MAX]
 
-    def _reject_former_member(self, hello: Hello) -> Refused:
+    def _reject_former_member(self, hello: Hello) -> Refused | Wait:
         generation = self._fencing.fence.generation
         if hello.generation < generation:
             why = "its cluster was recovered without it: start with an empty data directory"
             return Refused(why, cluster=self._known.cluster, generation=generation)
+        if self._known.ledger == "etcd" and self._leadership.ours is None:
+            # After a wipe, the whole member list may be out of date. Only the leader knows who was removed.
+            why = "this agent does not know it"
+            return Wait(self._known.profile(), self._known.cluster, why, unused=False, gates=self._admitting_gates())
         return Refused(REMOVED, expired=hello.profile.node_id in self._state.expired)
 
     def heard(self, hello: Hello, turn: Turn) -> None:
