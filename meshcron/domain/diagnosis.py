@@ -62,6 +62,8 @@ class EtcdHealth(Struct, frozen=True, kw_only=True):
     url: str
     problem: str = ""
     """Why this agent cannot write to etcd, then a semicolon and the remedy; "" if it can."""
+    warning: str = ""
+    """Something that is wrong with etcd although the cluster has a leader, in the same form; "" if there is nothing."""
     quota_exceeded: bool = False
     endpoints: tuple[EtcdEndpoint, ...] = ()
     """Empty until the first check is complete."""
@@ -86,6 +88,8 @@ class EtcdHealth(Struct, frozen=True, kw_only=True):
         if self.problem:
             yield self.problem
             return
+        if self.warning:
+            yield self.warning
         for one in self.endpoints:
             if one.problem:
                 yield f"etcd at {one.address} is unavailable: {one.problem}; repair that member, or correct ledger"

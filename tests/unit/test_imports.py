@@ -137,7 +137,7 @@ WALLS: dict[str, str] = {
         "core.agent core.effects core.events core.heartbeats core.leader core.members runtime.processes runtime.tasks "
         "runtime.credentials"
     ),
-    "runtime.etcd": "core.effects core.events runtime.notify runtime.peers runtime.tasks",
+    "runtime.etcd": "core.effects core.events core.ledger runtime.notify runtime.peers runtime.tasks",
     "runtime.agent_file": "runtime.credentials",
     "runtime.readiness": ("core.agent core.events runtime.credentials runtime.driver runtime.shutdown runtime.status"),
     "runtime.recovery": (
@@ -250,12 +250,14 @@ def test_every_package_has_walls() -> None:
 def test_the_ledger_is_known_by_its_interface() -> None:
     """Outside its package, only the agent creates a ledger, and it does not know which one it gets.
 
-    The exception is `recover`, which reads the voters from a stored log without running an agent.
+    The exceptions work without an agent: `recover` reads the voters from a stored log, and `doctor` explains a closed
+    head in etcd.
     """
     public = {"meshcron.core.ledger.interface", "meshcron.core.ledger.voters"}
     outside = [file for file in FILES if part(dotted(file)) != "core.ledger"]
     used = {(dotted(file), name) for file in outside for name in imports(file) if "core.ledger." in name}
     assert {(user, name) for user, name in used if name.rpartition(".")[0] not in public} == {
+        ("runtime.etcd.monitor", "meshcron.core.ledger.etcd_checks.why_closed"),
         ("core.agent", "meshcron.core.ledger.factory.create_ledger"),
         ("runtime.recovery.survivors", "meshcron.core.ledger.ledger.RaftLedger"),
     }

@@ -78,7 +78,7 @@ def check_etcd(etcd: EtcdHealth) -> Iterator[Finding]:
     """Report the health of etcd and the use of its quota."""
     warnings = list(etcd.warnings())
     for text in warnings:
-        message, _, remedy = text.partition("; ")
+        message, _, remedy = text.partition("; ") if "; " in text else text.partition(": ")
         yield Finding("ledger", "problem" if etcd.problem else "warning", message, remedy or "see the agent's log")
     if not warnings:
         yield Finding("ledger", "ok" if etcd.endpoints else "not_checked", f"{etcd.url}: {etcd.summary()}")

@@ -7,8 +7,10 @@ from collections.abc import Callable, Sequence
 import structlog
 from msgspec.structs import replace
 
+from meshcron.core.ledger.etcd_checks import why_closed
 from meshcron.domain.diagnosis import EtcdEndpoint, EtcdHealth
 from meshcron.errors import WrongConfiguration
+from meshcron.formats.etcd_values import RECOVERING
 from meshcron.runtime.etcd.errors import EtcdError, ForeignPrefix, NewerLayout, QuotaExceeded, WrongKey
 from meshcron.runtime.etcd.health import MemberHealth, read_health
 from meshcron.runtime.etcd.journal import check_start, open_journal
@@ -52,9 +54,11 @@ def examine(settings: EtcdSettings, vault: Vault) -> EtcdHealth:
     with open_journal(settings, vault) as journal:
         members = read_health(journal.gateway)
     try:
-        check_start(settings, vault, seconds=CHECK_SECONDS)
+        head = check_start(settings, vault, seconds=CHECK_SECONDS).head
     except EtcdError as error:
         return _health(settings.url, members, error)
+    if head and head.closed not in ("", RECOVERING):  # the agent's next start completes a recovery
+        return _health(settings.url, members, EtcdError(why_closed(head)))
     return _health(settings.url, members, None)
 
 
@@ -64,7 +68,7 @@ class Monitor:
     def __init__(
         self, url: EtcdUrl, etcd: Performer, has_leader: Callable[[], bool], core_problem: Callable[[], str]
     ) -> None:
-        """`core_problem` returns the core's reason not to lead, such as a closed head, or ""."""
+        """`core_problem` returns what the core has found wrong with etcd, such as a closed head, or ""."""
         self._url = url
         self._etcd = etcd
         self._has_leader = has_leader
@@ -73,8 +77,10 @@ class Monitor:
 
     def health(self) -> EtcdHealth:
         """Return the result of the latest check. This needs no I/O."""
-        if self._checked.problem or self._has_leader():
+        if self._checked.problem:
             return self._checked
+        if self._has_leader():
+            return replace(self._checked, warning=self._core_problem())
         return replace(self._checked, problem=self._core_problem())
 
     async def watch(self) -> None:

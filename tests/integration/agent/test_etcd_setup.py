@@ -183,6 +183,18 @@ def test_the_quota(etcd: Etcd, machine: NewMachine) -> None:
     assert (one.jobs(), one.call("GET", "/v1/")["mesh"]["warnings"]) == (["backup"], [])
 
 
+def test_an_emptied_etcd(etcd: Etcd, machine: NewMachine) -> None:
+    """etcd itself is healthy, but no agent may lead on it. `doctor` says so whether or not the agent runs."""
+    one = machine("one", ledger=etcd.url())
+    one.start()
+    one.wait_ready()
+    etcd.delete("/")
+    one.expect_waiting("etcd lacks entries", "meshcron recover")
+    while_running = one.doctor()
+    one.stop()
+    assert one.doctor() == while_running
+
+
 def test_a_new_cluster_key_survives_a_wipe(etcd: Etcd, machine: NewMachine, tmp_path: Path) -> None:
     """The documented steps, with a wipe after each half. Then only the new key opens the jobs and the secret."""
     one, new, output = machine("one", ledger=etcd.url()), key_file(tmp_path / "new.key"), tmp_path / "output"

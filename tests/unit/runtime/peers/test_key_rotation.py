@@ -7,6 +7,7 @@ import functools
 import os
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import msgspec
 import pytest
@@ -24,6 +25,7 @@ from meshcron.runtime.credentials import new_identity, new_key
 from meshcron.runtime.peers.key_files import KeyFiles
 from meshcron.runtime.peers.key_rotation import KeyRotation
 from meshcron.runtime.tasks import Tasks
+from meshcron.service.cluster_views import ALIVE, FAILED
 from meshcron.service.keyring import Keyring, LockedReceiver
 from meshcron.vault import LABEL, Vault
 from tests.unit.runtime.mesh_stage import unopened_mesh
@@ -55,7 +57,7 @@ class Cluster:
     def key(self, name):
         return read_key(self.root / name / "cluster.key")
 
-    def start(self, name):
+    def start(self, name, etcd=None):
         files = KeyFiles(FoundKey(self.key(name), str(self.root / name / "cluster.key")), self.root / name)
         vault = Vault(self.key(name).derive(LABEL), [old.derive(LABEL) for old in files.old_keys()])
         beat = SimpleNamespace(profile=SimpleNamespace(incarnation=1))
@@ -74,13 +76,14 @@ class Cluster:
             calls=SimpleNamespace(ask=lambda to, *call: self.call(name, to, call[-1])),
             tasks=self.tasks,
             use=lambda _: None,
+            etcd=etcd,
         )
         return self.running[name]
 
     async def call(self, sender, node_id, body):
         name = next(name for name, one in self.identities.items() if one.node_id == node_id)
         self.calls.append((name, body))
-        call = Call(call_id="1", method="KEY", path="", headers={}, payload=(body,))
+        call = Call(call_id="1", method="KEY", path="", headers={}, payload=(body,) if body else ())
         return await self.running[name].answer(self.identities[sender].node_id, call)
 
     def resources(self, kind):
@@ -211,3 +214,24 @@ def test_a_knock_cannot_claim_another_gate_key(tmp_path: Path) -> None:
     mesh = unopened_mesh(tmp_path)
     mesh._core = SimpleNamespace(on_join_request=lambda hello: hello.gate_key)
     assert mesh._on_join_request(Hello(None, "", 0, gate_key=OLD.fingerprint)) == mesh._fingerprint
+
+
+@on_a_loop
+async def test_on_etcd_the_old_key_is_revoked_only_when_no_online_machine_uses_it(cluster: Cluster) -> None:
+    """Otherwise the second `key rotate --file` would end the agents that were not restarted yet."""
+    new, etcd = new_key(), AsyncMock()
+    views = [SimpleNamespace(node_id=one.node_id, name=name, status=ALIVE) for name, one in cluster.members.items()]
+    cluster.cluster = SimpleNamespace(member_views=lambda: views)
+
+    def restart(name):
+        (cluster.root / name / "cluster.key").write_text(new.text)
+        return cluster.start(name, etcd)
+
+    leader = restart("a")
+    with pytest.raises(Conflict, match="the cluster key of b, w is not"):
+        await leader.reencrypt_etcd(Vault(new.derive(LABEL)))
+    assert etcd.mock_calls == []
+    restart("b")
+    views[2].status = FAILED
+    assert await leader.reencrypt_etcd(Vault(new.derive(LABEL))) == "one_key"
+    assert [name for name, *_ in etcd.mock_calls if not name.startswith("__")] == ["finish_rotation"]
