@@ -183,6 +183,23 @@ def test_the_quota(etcd: Etcd, machine: NewMachine) -> None:
     assert (one.jobs(), one.call("GET", "/v1/")["mesh"]["warnings"]) == (["backup"], [])
 
 
+@pytest.mark.named
+def test_etcd_loses_one_member_and_then_its_quorum(tmp_path: Path, machine: NewMachine) -> None:
+    """The first loss is a warning that names the member. After the second, the survivor is not called healthy."""
+    with Etcd(tmp_path / "etcd", members=3) as etcd:
+        one = machine("one", ledger=etcd.url())
+        etcd.members[0].kill()
+        etcd.wait_ready()
+        one.start()
+        one.wait_ready()
+        wait_for(lambda: one.call("GET", "/v1/")["mesh"]["warnings"], "the warning")
+        assert one.doctor()[:2] == ("warning", f"etcd at {etcd.members[0].address} is unavailable: connection refused")
+        etcd.members[1].kill()
+        wait_for(lambda: "0 of 3 endpoints healthy" in one.command("status")[1], "the loss of the quorum", 60)
+        one.expect_waiting("cannot reach etcd", "a majority of its members")
+
+
+@pytest.mark.named
 def test_an_emptied_etcd(etcd: Etcd, machine: NewMachine) -> None:
     """etcd itself is healthy, but no agent may lead on it. `doctor` says so whether or not the agent runs."""
     one = machine("one", ledger=etcd.url())
@@ -223,6 +240,7 @@ def test_a_new_cluster_key_survives_a_wipe(etcd: Etcd, machine: NewMachine, tmp_
     assert "another cluster key" in refusal(stale.folder, "--config", stale.config)
 
 
+@pytest.mark.named
 def test_invitations(etcd: Etcd, machine: NewMachine, tmp_path: Path) -> None:
     """A machine with the setting saves the key outside its data directory. A worker needs no setting."""
     one = machine("one", ledger=etcd.url())

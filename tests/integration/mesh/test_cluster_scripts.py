@@ -114,6 +114,7 @@ def test_cluster(script: Script, tmp_path: Path) -> None:
     assert script("cluster", "stop").stdout == "no agent is running\n"
 
 
+@pytest.mark.named
 def test_cluster_on_etcd(script: Script, tmp_path: Path) -> None:
     """`start` also starts etcd, a second `start` remembers the ledger, and `stop` stops etcd too."""
     started = script("cluster", "start", "3", "--ledger", "etcd")
