@@ -229,7 +229,7 @@ class Handshake:
             nonce = self._clones.nonce(now.boot_us) if judged == "unproven" else ""
             return Wait(profile, ours, SUSPECTED, nonce=nonce)
         if member is not None and theirs in ("", ours):
-            return self._welcome(profile)
+            return self._welcome(profile, now)
         if theirs == ours:
             return self._reject_former_member(hello)
         if theirs:
@@ -281,14 +281,17 @@ class Handshake:
         is_known = self._settings.can_vote or ledger == "etcd"
         return belongs and is_known and hello.profile.can_vote and hello.profile.ledger != ledger
 
-    def _welcome(self, profile: Profile) -> Welcome:
+    def _welcome(self, profile: Profile, now: Instant) -> Welcome:
+        leader = self._leadership.leader
+        if leader and not self._known.is_replica and not self._known.is_heard(leader, now):
+            leader = ""  # a worker remembers a lost leader, which must not prevent `meshcron recover`
         return Welcome(
             profile=profile,
             cluster=self._known.cluster,
             generation=self._fencing.fence.generation,
             roster_index=self._known.roster_index,
             members=self._known.roster(),
-            leader=self._leadership.leader,
+            leader=leader,
             last_index=self._ledger.last_index,
             last_term=self._ledger.last_term,
         )

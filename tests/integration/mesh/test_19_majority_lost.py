@@ -110,3 +110,22 @@ def test_19_the_majority_is_lost_for_good(folder: Path) -> None:
         for agent in every:
             if agent.running:
                 agent.kill()
+
+
+@pytest.mark.slow
+@pytest.mark.named
+def test_19_a_worker_that_remembers_the_lost_leader_does_not_prevent_the_recovery(folder: Path) -> None:
+    cluster = RealCluster(folder, ["one", "two", "worker"])
+    worker = cluster["worker"]
+    worker.flags += ("--voter", "never")
+    try:
+        cluster.start(voters=1)
+        leader = cluster.leader
+        (left,) = (agent for agent in cluster.followers if agent is not worker)
+        leader.kill()
+        left.kill()
+        wait_for(lambda: worker.client("GET", "/ready").status != 200, "the loss of the leader")
+        code, said = recover(left, cluster)
+        assert code == 0, said
+    finally:
+        cluster.close()
