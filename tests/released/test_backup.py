@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.etcd import Etcd
 from tests.integration.agent.real_agent import RealAgent, meshcron
 from tests.integration.mesh.real_cluster import RealCluster
 from tests.released.releases import OldAgent, Release
@@ -18,14 +19,24 @@ HERE = Path(__file__).parent
 
 
 def test_a_backup_of_format_1(tmp_path: Path) -> None:
+    restore_format_1(tmp_path)
+
+
+@pytest.mark.named
+def test_a_backup_of_format_1_on_etcd(tmp_path: Path) -> None:
+    with Etcd(tmp_path / "etcd") as etcd:
+        restore_format_1(tmp_path, MESHCRON_LEDGER=etcd.url(), MESHCRON_KEY_FILE=str(tmp_path / "cluster.key"))
+
+
+def restore_format_1(tmp_path: Path, **variables: str) -> None:
     """The API shows the saved values, the token works, and a job gets its secret."""
     sample = json.loads((HERE / "backup-1.json").read_text(encoding="utf-8"))
     (tmp_path / "passphrase").write_text(sample["passphrase"])
     agent = RealAgent(tmp_path / "data")
     words = ("--data-dir", agent.folder, "--passphrase-file", tmp_path / "passphrase", "--no-mdns", "--yes")
-    done = meshcron("restore", HERE / "backup-1.bin", *words)
+    done = meshcron("restore", HERE / "backup-1.bin", *words, **variables)
     assert done.returncode == 0, done
-    agent.start()
+    agent.start(**variables)
     try:
         for path, saved in sample["responses"].items():
             found = zip(agent.call("GET", path), saved, strict=True)

@@ -95,3 +95,35 @@ def test_a_cluster_with_history_moves_to_etcd_and_back(folder):
             assert ((worker.folder / "node.json").read_text(), worker.mesh["generation"]) == (identity, 2)
         finally:
             cluster.close()
+
+
+@pytest.mark.slow
+@pytest.mark.named
+def test_running_replicas_follow_a_recovery_after_etcd_was_restored(folder):
+    """The replica that was offline during the last runs is refused. Afterwards all replicas have all records."""
+    cluster = RealCluster(folder, ["one", "two", "three", "worker"])
+    *replicas, worker = cluster.agents
+    worker.flags += ("--voter", "never")
+    with Etcd(folder / "etcd") as etcd:
+        try:
+            for agent in replicas:
+                agent.etcd = etcd
+            cluster.start(voters=3)
+            leader = cluster.leader
+            old, follower = (agent for agent in replicas if agent is not leader)
+            leader.add("history", tags={"role": "db"})
+            saved = etcd.save(folder / "etcd.backup")
+            wait_for(lambda: len(json.loads((old.folder / "others").read_text())["gates"]) == 2)
+            old.stop()
+            before = add_history(cluster, [leader, follower], RUNS)
+            etcd.restore(saved)
+            wait_for(lambda: "meshcron recover" in leader.log + follower.log, "the remedy")
+            assert "has a newer log" in recover(cluster, old, code=1)
+            leader.stop()
+            recover(cluster, leader)
+            leader.start()
+            cluster.heal(voters=3)
+            assert [contents(agent) for agent in replicas] == [before] * 3
+            add_history(cluster, replicas, 1)
+        finally:
+            cluster.close()

@@ -168,3 +168,16 @@ def test_a_salvage_that_is_refused(cli: Any, main: StandIn) -> None:
     result = cli("recover", "--salvage")
     assert result.exit_code == 1
     assert result.stderr == "meshcron: an agent runs on this data directory; stop it first\n"
+
+
+@pytest.mark.parametrize(
+    ("arguments", "why"),
+    [
+        (("--to", "etcd"), '--to etcd needs the setting "ledger"'),
+        (("--without-etcd",), "--without-etcd needs --to embedded"),
+        (("--salvage", "--to", "embedded"), "--salvage only repairs the database"),
+    ],
+)
+def test_recover_rejects_contradictory_options(cli: Any, main: StandIn, arguments: tuple[str, ...], why: str) -> None:
+    result = cli("recover", *arguments)
+    assert (result.exit_code, why in result.stderr, main.configs) == (2, True, [])

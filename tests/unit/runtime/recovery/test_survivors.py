@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from meshcron.core.settings import NOWHERE
 from meshcron.formats.ledger_messages import generation_number, next_generation
 from meshcron.formats.messages import GateMessage, MemberInfo, Profile, Refused, Wait, Welcome
-from meshcron.runtime.recovery.survivors import Held, held, why_not
+from meshcron.runtime.recovery.survivors import Held, held, why_not, why_not_on_etcd
 from tests.unit.core.disk import CLUSTER, NODE
 from tests.unit.core.lab import Lab
 
@@ -96,3 +96,12 @@ def test_generations_rise_by_number_and_differ_by_agent() -> None:
     assert generation_number(one) == generation_number(two) == 1
     assert min(next_generation(one, "a" * 32), next_generation(one, "c" * 32)) > max(one, two)
     assert next_generation(two, "b" * 32) < 1 << 63
+
+
+def test_on_etcd_only_a_newer_log_or_a_running_replica_during_a_move_stands_in_the_way() -> None:
+    worker = told("worker", (0, 0), leader="a")
+    worker = replace(worker, profile=replace(worker.profile, can_vote=False))
+    assert why_not_on_etcd(OURS, [told("b"), told("c"), worker], moves=False) == ""
+    assert why_not_on_etcd(OURS, [worker], moves=True) == ""
+    assert "agent-b has a newer log" in why_not_on_etcd(OURS, [told("b", (4, 121))], moves=False)
+    assert "still runs on agent-b; stop all replicas" in why_not_on_etcd(OURS, [told("b"), worker], moves=True)
