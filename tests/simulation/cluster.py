@@ -1037,21 +1037,26 @@ class Cluster:
         self.folds.clear()
         self.records.clear()
 
+    def _life_of(self, agent: Agent) -> tuple[str, int]:
+        """The cluster and generation of an agent's log. On etcd, an agent applies the log before it is a member."""
+        if agent.cluster or not agent.state.cluster or self.etcd is None or self.etcd.head is None:
+            return agent.cluster, agent.generation
+        return agent.state.cluster, self.etcd.head.generation
+
     def watch(self, host: Host) -> None:
         """What must hold after each event of a host."""
         agent = host.agent
-        assert agent is not None
-        if agent.ledger.leads and agent.cluster:
-            key = agent.cluster, agent.generation, agent.ledger.term
+        life = self._life_of(agent)
+        if agent.ledger.leads and life[0]:
+            key = *life, agent.ledger.term
             assert self.leaders.setdefault(key, host.node_id) == host.node_id, f"1: two leaders in term {key[2]}"
             raft = agent.ledger._raft
             if not host.uses_etcd and (raft.term, raft.rosters[-1][0]) > host.checked_roster:
                 self._check_rosters(raft, host.checked_roster)
                 host.checked_roster = raft.term, raft.rosters[-1][0]
         applied = agent.state.applied
-        if applied[0] != host.checked_index and agent.cluster:
+        if applied[0] != host.checked_index and life[0]:
             host.checked_index = applied[0]
-            life = agent.cluster, agent.generation
             self._check_read(host)
             first = applied[0] > self.newest.get(life, 0)
             known = self.committed.setdefault((*life, applied[0]), applied[1:])
@@ -1088,7 +1093,7 @@ class Cluster:
 
     def _watch_state(self, agent: Agent) -> None:
         """Check a state against the earlier states. Called for the first agent that applies an entry."""
-        state, cluster = agent.state, f"{agent.cluster} {agent.generation}"
+        state, cluster = agent.state, " ".join(map(str, self._life_of(agent)))
         if agent.ledger.leads:
             voted, self.voting[cluster] = self.voting.get(cluster, frozenset()), agent.ledger.voters
             for gone in voted - agent.ledger.voters:
@@ -1110,7 +1115,7 @@ class Cluster:
 
     def check_rows(self, agent: Agent, rows: tuple[Row, ...]) -> None:
         """Check the execution records of each entry, on the first agent that applies it."""
-        life, some = (agent.cluster, agent.generation), []
+        life, some = self._life_of(agent), []
         for row in rows:
             if isinstance(row, ExecutionRow):
                 some.append(row.execution)
@@ -1128,24 +1133,24 @@ class Cluster:
     def _stays(self, agent: Agent, told: Execution) -> bool:
         """Whether an attempt may stay on the agent of the previous attempt despite the job's tags: the job was edited
         in between, and the leader has not heard that agent, so it does not know the agent's tags."""
-        before = self.records.get((agent.cluster, told.run_id, told.attempt - 1), {}).values()
+        before = self.records.get((agent.state.cluster, told.run_id, told.attempt - 1), {}).values()
         edited = any(one.node_id == told.node_id and one.revision != told.revision for one in before)
         leads = agent.leadership.ours
         return edited and not (leads and any(one.node_id == told.node_id for one in leads._intents.candidates))
 
     def _check_record(self, agent: Agent, told: Execution) -> None:
         """Check that the execution's agent matches the job's tags (7), and that the attempt is allowed (12)."""
-        known = self.records.setdefault((agent.cluster, told.run_id, told.attempt), {})
+        known = self.records.setdefault((agent.state.cluster, told.run_id, told.attempt), {})
         opens = told.id not in known and not told.status.final
         ends = told.status.final and (told.id not in known or not known[told.id].status.final)
         known[told.id] = self.told[told.id] = told
         most_attempts = self.again_max.get(told.uid, (1 << 62, 1 << 62))[told.status is Status.LOST]
         badly = told.status in {Status.FAILED, Status.TIMEOUT, Status.LOST} and told.stop != "kill"
         if ends and badly and told.attempt <= most_attempts:
-            self.followed[agent.cluster, told.run_id, told.attempt].add(told.id)
+            self.followed[agent.state.cluster, told.run_id, told.attempt].add(told.id)
         never_started = told.status is Status.SKIPPED and told.reason.startswith("late")
         if never_started and agent.state.protocol >= offline_runs.SINCE:  # its machine runs it later
-            self.followed[agent.cluster, told.run_id, told.attempt].add(told.id)
+            self.followed[agent.state.cluster, told.run_id, told.attempt].add(told.id)
         if not opens:
             return
         job = agent.state.definition(told.uid, told.revision)
@@ -1163,7 +1168,7 @@ class Cluster:
             assert enough, f"7: {told.run_id} is for {len(targets)} agents, wanted are {most}"
         if told.attempt == 1:
             return
-        over = len(self.followed[agent.cluster, told.run_id, told.attempt - 1])
+        over = len(self.followed[agent.state.cluster, told.run_id, told.attempt - 1])
         begun = sum(one.due_cluster_us > 0 for one in known.values())
         assert begun <= over, f"12: {begun} times attempt {told.attempt} of {told.run_id}, {over} before it allow one"
 
@@ -1208,7 +1213,7 @@ class Cluster:
         """4: on etcd, every entry that an agent applies was committed in etcd. A recovery is exempt: it applies the
         log of its own disk, and then writes the result to etcd."""
         assert self.etcd is not None
-        stored = self.etcd.has_stored(agent.cluster, *agent.state.applied) or agent.leadership.is_recovering()
+        stored = self.etcd.has_stored(agent.state.cluster, *agent.state.applied) or agent.leadership.is_recovering()
         assert stored, f"4: entry {agent.state.applied[0]} is applied, but etcd never had it"
 
     def check_answer(self, host: Host, call_id: str, outcome: object) -> None:
