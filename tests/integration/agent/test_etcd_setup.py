@@ -9,7 +9,10 @@ from pathlib import Path
 
 import pytest
 
+from meshcron import config
+from meshcron.formats.invitation_code import parse_code
 from meshcron.runtime.credentials import new_key
+from meshcron.runtime.invitations import newcomer
 from tests.etcd import PASSWORD, USER, Certificates, Etcd
 from tests.integration.agent.real_agent import RealAgent, meshcron, refusal, wait_for
 
@@ -263,3 +266,23 @@ def test_invitations(etcd: Etcd, machine: NewMachine, tmp_path: Path) -> None:
     one.kill()
     two.kill()
     assert "a machine that connects to etcd" in wait_for(worker.why_not_ready, "the loss of the leader")
+
+
+@pytest.mark.named
+def test_an_invitation_replaces_a_generated_key(
+    etcd: Etcd, machine: NewMachine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A machine ran alone after its installation. Without key_file, the new key goes to the system's key file."""
+    one, two, system = machine("one", ledger=etcd.url()), machine("two", key_file=""), tmp_path / "system.key"
+    for agent in (one, two):
+        agent.start()
+        agent.wait_ready()
+    two.stop()
+    two.configure(ledger=etcd.url())
+    monkeypatch.setattr(newcomer, "SYSTEM_FILE", system)
+    code = parse_code(one.call("POST", "/v1/invitations", {})["code"])
+    newcomer.accept(config.load({"data_dir": two.folder, "name": "two"}, {}, [two.config]), {}, code)
+    assert not (two.folder / "cluster.key").exists()
+    two.configure(key_file=system)
+    two.start()
+    wait_for(lambda: len(one.call("GET", "/v1/members")) == 2, "the new member")
