@@ -17,6 +17,7 @@ from meshcron.core.ledger.etcd_checks import OTHER_CLUSTER, Expectation, Positio
 from meshcron.core.ledger.etcd_writer import EtcdWriter
 from meshcron.core.ledger.interface import Clocks, LedgerHost
 from meshcron.core.ledger.raft_state import RaftState
+from meshcron.core.ledger.replication import DISK_STALLED
 from meshcron.core.settings import Settings
 from meshcron.core.timing import MS, earliest
 from meshcron.core.turn import Turn
@@ -39,6 +40,9 @@ NON_VOTER_WAIT_US = 3 * SECOND_US
 
 UNREACHABLE_US = 5 * SECOND_US
 """How long the owner of the key may be silent before a member with more connections replaces it."""
+
+INSTALL_US = 60 * SECOND_US
+"""How long a candidate keeps the key while it waits for its disk to store a snapshot."""
 
 
 class EtcdElection:
@@ -130,7 +134,10 @@ class EtcdElection:
         return earliest(self._next_read(), self.writer.next_renewal(), expiry)
 
     def woke(self, turn: Turn) -> None:
-        now_us, writer = turn.now.boot_us, self.writer
+        now_us, since_us = turn.now.boot_us, self._raft.syncing_since_us()
+        if self._raft.role == "candidate" and since_us is not None and now_us - since_us > INSTALL_US:
+            self.step_down(DISK_STALLED, turn)
+        writer = self.writer
         if writer is not None and (due_us := writer.next_renewal()) is not None and now_us >= due_us:
             writer.renew(self._record(writer.head.term, turn.now), turn)
         if (due_us := self._next_read()) is not None and now_us >= due_us:
@@ -405,6 +412,8 @@ class EtcdElection:
         raft, writer = self._raft, self.writer
         if writer is None or raft.role != "candidate" or self._lacks_entries(writer):
             return False
+        if raft.durable_index < raft.log.base_index:
+            return False  # a snapshot is being installed, and reads and snapshots for followers need the database
         return not raft.has_committed() and now_boot_us < writer.lease_until_us
 
     def _lead_if_ready(self, turn: Turn) -> None:

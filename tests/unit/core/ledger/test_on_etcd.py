@@ -316,7 +316,9 @@ def loading_newcomer(head: Head) -> tuple[Node, effects.AcquireLeaderKey]:
     return node, node.grant()
 
 
-def test_an_empty_agent_loads_snapshot_and_log_before_it_leads() -> None:
+@pytest.mark.parametrize("has_working_disk", [True, False])
+def test_an_empty_agent_loads_snapshot_and_log_before_it_leads(has_working_disk: bool) -> None:
+    """The snapshot must be on its disk, from where it sends snapshots to others. With a stalled disk it gives up."""
     node, acquire = loading_newcomer(replace(HEAD, snapshot=StoredSnapshot(name="s", index=1, chunks=1, size_bytes=1)))
     node.read(acquire.head, acquire.leader)
     assert node.one(effects.DownloadSnapshot).snapshot == acquire.head.snapshot
@@ -325,11 +327,15 @@ def test_an_empty_agent_loads_snapshot_and_log_before_it_leads() -> None:
         assert node.ledger.downloaded(events.SnapshotArrived("", 0, 1, 1, LOG[0].crc, catalog_of([])), turn)
         node.ledger.installed(1, 1, LOG[0].crc, frozenset("a"))
 
+    node.has_working_disk = has_working_disk
     node.do(install)
     assert node.read(acquire.head, acquire.leader, rows=(LOG[1],)).after_index == 1
     assert node.clocks is None
     node.read(acquire.head, acquire.leader, rows=(LOG[2],))
-    assert (node.applied, node.ledger.leads) == ([2, 3], True)
+    assert (node.applied, node.ledger.leads) == ([2, 3], has_working_disk)
+    if not has_working_disk:
+        node.wait(61 * SECOND_US)
+        assert node.one(effects.RevokeLease).lease == LEASE
 
 
 def test_an_agent_that_finds_its_removal_gives_the_key_up() -> None:
