@@ -16,7 +16,7 @@ from meshcron.domain.model import SECOND_US, Job, Status
 from meshcron.errors import OutcomeUnknown
 from meshcron.formats import ledger_messages
 from meshcron.formats.etcd_values import RESTORED, Head
-from tests.simulation.cluster import Cluster, Host
+from tests.simulation.cluster import Cluster, Host, applied_on
 from tests.simulation.etcd import Conditions, Keys
 from tests.simulation.etcd_client import RECORDS_KEPT
 from tests.simulation.etcd_faults import CLOSED_S, etcd_of, run_recover, stop_replicas
@@ -268,6 +268,26 @@ def test_empty_disks_load_the_snapshot_with_the_last_records() -> None:
         assert RECORDS_KEPT <= len(kept) < len(before)
         assert set(before[-RECORDS_KEPT + 3 :]) <= set(kept)
         finish(world)
+
+
+def test_a_leader_sends_no_snapshot_before_its_own_is_on_disk() -> None:
+    """It leads as soon as it has loaded etcd's snapshot. Its slow disk is still empty when another agent joins."""
+    with changed("meshcron.core.ledger.etcd_writer.SNAPSHOT_AFTER_BYTES", 2_000):
+        world, _ = ticking(521, hosts=1)
+        assert head_of(world).snapshot is not None
+        (first,) = world.hosts
+        first.hanging_disk = True
+        wipe(first)
+        led(world, 10)
+        second = world.add()
+        second.start()
+        assert world.run_until(lambda: first.agent.state.member_of(second.node_id) is not None, 1)
+        events_before = world.events
+        world.run_for(0.5)
+        assert not applied_on(first.disk)
+        assert world.events - events_before < 1_000, "the leader wakes in a loop while it waits"
+        finish(world)
+        assert second.agent.is_replica
 
 
 # A restored etcd
