@@ -55,12 +55,13 @@ def requirements():
 
 def wheels():
     """/wheels, where pip finds the dependencies. The machines have no route to the internet."""
+    wanted = [*requirements(), "prometheus-client"]  # upgrade tests install 8034c91, which needs it
 
     def build(root):
         options = ["--quiet", "--dest", root / "wheels", "--python-version", "3.11", "--only-binary", ":all:"]
-        subprocess.run([sys.executable, "-m", "pip", "download", *options, "setuptools", *requirements()], check=True)
+        subprocess.run([sys.executable, "-m", "pip", "download", *options, "setuptools", *wanted], check=True)
 
-    return cached("wheels", requirements(), build)
+    return cached("wheels", wanted, build)
 
 
 def dependencies():
