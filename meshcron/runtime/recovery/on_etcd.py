@@ -22,6 +22,7 @@ from meshcron.formats.protocol import PROTOCOL_SCHEMA
 from meshcron.formats.rows import Loaded, Row
 from meshcron.net.keys import ClusterKey
 from meshcron.runtime.credentials import new_identity
+from meshcron.runtime.etcd.errors import Unavailable
 from meshcron.runtime.recovery import commands, marker, old_cluster, quarantine, voter_note
 from meshcron.runtime.recovery.prefix import Prefix, has_data, pending_claim, refused
 from meshcron.runtime.recovery.replay import replay
@@ -53,7 +54,7 @@ class EtcdRecovery:
     def run(self) -> str:
         """Check and prepare the recovery, and return a report for the operator. Raises StartRefused."""
         quarantine.finish(self._data_dir, quiet=True)
-        head = self._prefix.read() if self._prefix else None
+        head = self._read_head()
         if not (self._data_dir / NODE_FILE).exists():
             self._require_data_in(head)  # before a mistyped directory is created
         try:
@@ -73,6 +74,14 @@ class EtcdRecovery:
         finally:
             self._store.close()
         return "\n".join([*lines, NEXT_STEP[self._to]])
+
+    def _read_head(self) -> Head | None:
+        try:
+            return self._prefix.read() if self._prefix else None
+        except Unavailable as error:
+            if self._to == "etcd":
+                raise
+            raise refused(f"{error}. If etcd is permanently lost, add --without-etcd") from None
 
     def _is_prepared(self, head: Head | None, ours: Held) -> bool:
         begun, claim = marker.recovery(self._data_dir), pending_claim(head)

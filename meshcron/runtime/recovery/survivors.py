@@ -160,7 +160,6 @@ class Inquiry:
             facts={},
             incarnation=incarnation,
             protocol=PROTOCOL_SCHEMA.protocol,
-            ledger=ours.ledger,
         )
         self._hello = Hello(profile, ours.cluster, ours.generation, unused=unused)
         self._gate = Gate(

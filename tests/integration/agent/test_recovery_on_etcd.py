@@ -103,6 +103,8 @@ def test_a_closed_prefix_can_be_used_again_and_a_lost_etcd_can_be_left(site):
     site.run("recover", "a", *site.on_etcd)
     assert site.stopped("a", site.on_etcd) == records
     site.etcd.kill()
+    done = meshcron("recover", "--data-dir", site.folder / "a", "--no-mdns", *site.on_etcd, "--to", "embedded")
+    assert (done.returncode, "add --without-etcd" in done.stderr) == (1, True), done
     assert "etcd was not contacted" in site.run("recover", "a", *site.on_etcd, "--to", "embedded", "--without-etcd")
     assert site.stopped("a", site.embedded) == records
 

@@ -11,7 +11,7 @@ import pytest
 from meshcron.errors import StartRefused
 from meshcron.files import LOCAL_FILE
 from meshcron.runtime.credentials import ADMIN_FILE, new_identity
-from meshcron.runtime.recovery import commands, marker, quarantine
+from meshcron.runtime.recovery import commands, marker, quarantine, voter_note
 from meshcron.runtime.recovery.marker import Recovery
 from meshcron.runtime.recovery.voter_note import OTHERS_FILE
 from meshcron.store.files.directory import COPY_FILE, machine_id
@@ -131,3 +131,11 @@ def test_a_garbled_plan_is_refused(tmp_path: Path) -> None:
     (tmp_path / quarantine.PLAN_FILE).write_text("garbled")
     with pytest.raises(StartRefused, match="garbled"):
         quarantine.finish(tmp_path)
+
+
+def test_after_a_move_the_agent_waits_for_its_cluster_at_the_known_gates(tmp_path: Path) -> None:
+    """Without mDNS it would otherwise form an empty cluster."""
+    gates = (("10.0.0.1", 8946),)
+    quarantine.begin(tmp_path, lived_in(tmp_path), "its cluster was moved", gates)
+    quarantine.finish(tmp_path)
+    assert (voter_note.is_invited(tmp_path), voter_note.gates(tmp_path)) == (True, gates)
