@@ -6,12 +6,13 @@ from __future__ import annotations
 
 import os
 import signal
+import sys
 from collections.abc import Callable, Mapping
 
 import structlog
 
 from meshcron.core.agent import Agent
-from meshcron.core.effects import Effect, Publish, Send
+from meshcron.core.effects import Effect, Publish, Send, WriteEtcd
 from meshcron.core.events import Event, MessageReceived
 from meshcron.domain.model import Instant
 from meshcron.formats import entries
@@ -24,9 +25,14 @@ log = structlog.get_logger("meshcron")
 
 
 def _shows_intents(step: Event | Effect) -> bool:
-    if not isinstance(step, Send) or not isinstance(step.message, Append):
+    """Whether the step sends a decision to where it is committed. On etcd, an Append has only committed entries."""
+    if isinstance(step, WriteEtcd):
+        bodies = [row.body for row in step.rows]
+    elif isinstance(step, Send) and isinstance(step.message, Append) and "--ledger" not in sys.argv:
+        bodies = list(step.message.payload)
+    else:
         return False
-    return any(isinstance(entries.decode(body), entries.Intents) for body in step.message.payload)
+    return any(isinstance(entries.decode(body), entries.Intents) for body in bodies)
 
 
 STEPS: Mapping[str, Callable[[Event | Effect], bool]] = {
@@ -38,7 +44,7 @@ STEPS: Mapping[str, Callable[[Event | Effect], bool]] = {
 }
 """The steps of a launch, all on the leader.
 
-`intent`: the leader is about to send a decision to launch; no majority has it yet.
+`intent`: the leader is about to send a decision to launch; neither a majority nor etcd has it yet.
 `run`: the decision is committed, but no order has been sent.
 `run_ack`: the orders are sent, but the leader has heard no answer.
 `started`: a process runs.

@@ -108,7 +108,7 @@ def test_24_a_flipped_bit_on_a_follower(cluster: RealCluster, damage: Callable[[
     [aside] = set(hurt.folder.glob("set-aside-*")) - aside_before
     assert str(file) in loud
     assert str(aside) in loud
-    assert f"{other.name} leads the cluster" in loud
+    assert ("etcd" if cluster.etcd else f"{other.name} leads the cluster") in loud
     there = contents(aside)
     assert {"database", "database-wal", HARD_STATE, "why"} <= there.keys()
     kept = there.keys() - {"why", "database-shm"}  # SQLite's own, made anew whenever it looks
@@ -166,7 +166,8 @@ def test_25_a_torn_end_of_the_log(cluster: RealCluster) -> None:
     """The `-wal` of a killed follower is cut at ever less: into nothing, into its half, a hundred frames before its
     end, in its last frame, at its last byte. Each start goes on with all that it has promised, or is refused and
     touches nothing; its vote is never forgotten. From where it can, it follows again. Only the last transaction can
-    be lost unseen. Where the follower had acknowledged it, the leader notices, and the follower joins anew."""
+    be lost unseen. Where the follower had acknowledged it, the leader notices, and the follower joins anew.
+    On etcd the database is only a cache, so the agent joins anew instead of being refused."""
     torn = follower_with_failpoint(cluster)
     old_id = torn.record["node_id"]
     watch = Watch(cluster, "torn", everywhere=False)  # the old member is a target, too
@@ -188,12 +189,12 @@ def test_25_a_torn_end_of_the_log(cluster: RealCluster) -> None:
         refused += 1
         assert contents(torn.folder) == files
         assert "`meshcron recover --salvage`" in torn.log.strip().splitlines()[-1]
-    assert refused
+    assert bool(refused) != bool(cluster.etcd)
     if not torn.running:
         wal.write_bytes(whole)
         torn.start()
     wait_for(lambda: FORGOT in torn.log or cluster.is_one(cluster.voters), "its return", RETURN_SECONDS)
-    if FORGOT in torn.log:
+    if FORGOT in torn.log or cluster.etcd:
         remove_old(cluster, torn, old_id)
     else:
         after = ballot(torn.folder)

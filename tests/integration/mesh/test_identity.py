@@ -31,7 +31,7 @@ def pair_story(folder: Path, rounds: int, ledger: str) -> None:
                 agent.spawn()
             for agent in pair.agents:
                 agent.wait()
-            pair.heal(voters=1, seconds=PAIR_SECONDS)
+            pair.heal(voters=2 if pair.etcd else 1, seconds=PAIR_SECONDS)
             pair.agents[number % 2].add("first", "echo both")
             for agent in pair.agents:
                 wait_for(lambda: agent.jobs() == ["first"], "the job on both")  # noqa: B023 - called here
