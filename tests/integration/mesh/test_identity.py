@@ -61,7 +61,7 @@ def test_21_a_wiped_disk(cluster: RealCluster) -> None:
     comes back on its old ports, under its name and key. Where node.json alone is left it does not start: under its old
     node id it would vote again in a term in which it has voted. Under a new one it is a new member, which takes the
     name after some silence and holds what the others hold. The old one keeps only its seat, until an operator
-    removes it: then the new one votes."""
+    removes it: then the new one votes. On etcd, the agent takes a new node id and the seat by itself."""
     watch = Watch(cluster, "wiped", everywhere=False)  # the old member is a target of its own until it is removed
     watch.begin()
     wiped, other = cluster.followers[0], cluster.leader
@@ -80,13 +80,14 @@ def test_21_a_wiped_disk(cluster: RealCluster) -> None:
             shutil.rmtree(path)
         elif path.name != "node.json":
             path.unlink()
-    before = contents(wiped.folder)
-    wiped.spawn(*same_place)
-    assert wiped.process is not None
-    assert wiped.process.wait(30) == 1, wiped.log
-    assert "hard_state: missing, although the agent has started before" in wiped.log.strip().splitlines()[-1]
-    assert contents(wiped.folder) == before
-    shutil.rmtree(wiped.folder)
+    if not cluster.etcd:
+        before = contents(wiped.folder)
+        wiped.spawn(*same_place)
+        assert wiped.process is not None
+        assert wiped.process.wait(30) == 1, wiped.log
+        assert "hard_state: missing, although the agent has started before" in wiped.log.strip().splitlines()[-1]
+        assert contents(wiped.folder) == before
+        shutil.rmtree(wiped.folder)
     wiped.spawn(*same_place)
     wait_for(lambda: {one["id"]: one["Name"] for one in other.members}.get(old_id) != wiped.name, "its return", 60)
     assert cluster.etcd or [one["voter"] for one in other.members if one["Name"] == wiped.name] == [False]
@@ -162,9 +163,8 @@ def test_a_copy_of_a_data_directory(cluster: RealCluster, tmp_path: Path) -> Non
         wait_for(lambda: len(cluster.leader.members) == 4, "a fourth member")
         wait_for(lambda: copy.client("GET", "/ready").status == 200, "its place among them")
         assert copy.leader_name == cluster.leader.name
-        assert {one["Name"]: one["voter"] for one in copy.members} == dict.fromkeys(cluster.names, True) | {
-            "copy": False
-        }
+        votes = dict.fromkeys(cluster.names, True) | {"copy": bool(cluster.etcd)}  # on etcd, four voters are normal
+        wait_for(lambda: {one["Name"]: one["voter"] for one in copy.members} == votes, "the voters")
         wait_for(lambda: copy.jobs() == cluster.leader.jobs(), "the jobs")
         assert list(copy.folder.glob("set-aside-*/database"))
         assert not (copy.folder / "recovered").exists()
