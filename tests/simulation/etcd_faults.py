@@ -94,6 +94,11 @@ class EtcdFaults(Faults):
     def _is_spare(self, host: Host) -> bool:
         return not self.leaving()
 
+    def _all_hear(self, host: Host, besides: Host) -> bool:
+        """A machine whose address has just changed still counts as heard, but its next heartbeats do not arrive."""
+        others = [one for one in self.world.hosts if one.is_up and one not in (host, besides)]
+        return super()._all_hear(host, besides) and all(one.reaches(host) for one in others)
+
     def wipe_all(self, _host: Host) -> None:
         """Replace the disks of all replicas at once, and sometimes those of the workers too."""
         if self.leaving():
