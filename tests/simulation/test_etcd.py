@@ -271,21 +271,23 @@ def test_empty_disks_load_the_snapshot_with_the_last_records() -> None:
 
 
 def test_a_leader_sends_no_snapshot_before_its_own_is_on_disk() -> None:
-    """It leads as soon as it has loaded etcd's snapshot. Its slow disk is still empty when another agent joins."""
+    """It has loaded etcd's snapshot, but leads only when its slow disk has stored it."""
     with changed("meshcron.core.ledger.etcd_writer.SNAPSHOT_AFTER_BYTES", 2_000):
         world, _ = ticking(521, hosts=1)
         assert head_of(world).snapshot is not None
         (first,) = world.hosts
         first.hanging_disk = True
         wipe(first)
-        led(world, 10)
+        assert world.run_until(lambda: bool(first.agent.state.cluster), 10)
         second = world.add()
         second.start()
-        assert world.run_until(lambda: first.agent.state.member_of(second.node_id) is not None, 1)
         events_before = world.events
-        world.run_for(0.5)
+        world.run_for(1.5)
         assert not applied_on(first.disk)
-        assert world.events - events_before < 1_000, "the leader wakes in a loop while it waits"
+        assert not first.agent.ledger.leads, "it leads with an empty disk"
+        assert world.events - events_before < 1_000, "it wakes in a loop while it waits"
+        first.hanging_disk = False
+        members_become(world, world.hosts, 30)
         finish(world)
         assert second.agent.is_replica
 

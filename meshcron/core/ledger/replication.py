@@ -235,9 +235,6 @@ class Replication:
                 # `next_index` keeps advancing; when the follower returns, its response says where to resume
                 one.in_flight = []
             if not one.snapshot and self._lacks_log(one):
-                if not raft.durable_index:  # a leader on etcd may not have stored its own snapshot yet
-                    one.beat_boot_us = now_us
-                    continue
                 one.snapshot, one.in_flight = True, []
                 turn.at_once(SendSnapshot(node_id, raft.term))
             if one.snapshot:
