@@ -122,11 +122,12 @@ class Examination:
         key, key_finding = machine.read_key(self._settings, self._record) if self._is_local else (None, None)
         join, interfaces = self._discovery()
         found = self._survey(key, join, interfaces)
+        on_etcd = bool(report.etcd if report else self._settings and self._settings.ledger)
         yield from network.check_ports(report, found)
         if interfaces is None and (report or self._settings):
             yield Finding("multicast", "not_checked", "mDNS is disabled (no_mdns)")
         elif found and interfaces is not None:
-            yield network.check_multicast(report, found, has_join=bool(join))
+            yield network.check_multicast(report, found, has_join=bool(join), on_etcd=on_etcd)
         elif self._is_local:
             yield Finding("multicast", "not_checked", "needs a valid configuration and the cluster key")
         if report and found:
@@ -134,7 +135,7 @@ class Examination:
         if key_finding:
             yield key_finding
         elif fingerprint := (report.fingerprint if report else key.fingerprint if key else ""):
-            yield from network.check_key(fingerprint, report, found)
+            yield from network.check_key(fingerprint, report, found, on_etcd=on_etcd)
 
     def _discovery(self) -> tuple[tuple[tuple[str, int], ...], tuple[str, ...] | None]:
         """The addresses in `join` and the mDNS interfaces (None = no mDNS). A running agent knows its own flags."""

@@ -130,12 +130,14 @@ def _inbound(members: Sequence[MachineReport]) -> Iterator[Finding]:
             yield Finding("ports", "problem", message, "set advertise to an address that the other machines can reach")
 
 
-def check_multicast(report: Diagnosis | None, survey: Survey, *, has_join: bool) -> Finding:
+def check_multicast(report: Diagnosis | None, survey: Survey, *, has_join: bool, on_etcd: bool = False) -> Finding:
     """Whether mDNS queries of this machine get a response."""
     announced = {one.id for one in survey.neighbors if one.id}
     if announced or survey.strangers:
         count = len(announced) + len(survey.strangers)
         return Finding("multicast", "ok", f"{counted(count, 'other agent')} responded to mDNS")
+    if on_etcd:
+        return Finding("multicast", "not_checked", "no other agent responded to mDNS. On etcd, only workers need it")
     if not survey.has_interface:
         cause = "no network interface has an address, so mDNS cannot work"
     elif report and not survey.hears_itself:
@@ -161,7 +163,9 @@ def check_outsiders(report: Diagnosis, survey: Survey) -> Iterator[Finding]:
         yield Finding("quorum", "warning", message, remedy)
 
 
-def check_key(fingerprint: str, report: Diagnosis | None, survey: Survey | None) -> Iterator[Finding]:
+def check_key(
+    fingerprint: str, report: Diagnosis | None, survey: Survey | None, *, on_etcd: bool = False
+) -> Iterator[Finding]:
     """Whether the other agents accept the key with this fingerprint."""
     gates = {one.name: each.state for one in others(report) for each in one.outbound if each.role == "gate"}
     gates |= {one.hosts[0]: one.state for one in _unprobed(report, survey)}
@@ -174,7 +178,7 @@ def check_key(fingerprint: str, report: Diagnosis | None, survey: Survey | None)
     elif warnings:
         message = f"the cluster key of this machine ({fingerprint}) may be wrong: {warnings[0].message.split('. ')[0]}"
         yield warnings[0]._replace(message=message, remedy=f"unless you want two clusters, {INVITE_REMEDY}")
-    elif survey and survey.strangers and not accepting and not others(report):
+    elif survey and survey.strangers and not accepting and not others(report) and not on_etcd:
         message = f"the cluster key of this machine ({fingerprint}) differs from that of {listed(survey.strangers)}"
         yield Finding("key", "problem", message, f"unless you want two clusters, {INVITE_REMEDY}")
     elif accepting:

@@ -86,6 +86,13 @@ def test_multicast_passes_only_if_another_agent_answers(report, survey, status):
     assert network.check_multicast(report, survey, has_join=False).status == status
 
 
+def test_on_etcd_neither_multicast_nor_another_cluster_is_a_problem():
+    assert network.check_multicast(ALONE, Survey(), has_join=False, on_etcd=True).status == "not_checked"
+    beside = Survey(strangers=("192.0.2.9",))
+    statuses = [next(network.check_key("ab", ALONE, beside, on_etcd=on_etcd)).status for on_etcd in (False, True)]
+    assert statuses == ["problem", "not_checked"]
+
+
 def test_an_agent_with_the_key_outside_the_cluster_is_named():
     survey = Survey(neighbors=tuple(Neighbor(node, (f"192.0.2.{node}",), 8946, "open") for node in "23"))
     expected = "not in this cluster, although they have its key: 192.0.2.3"

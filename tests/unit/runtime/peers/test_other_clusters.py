@@ -27,8 +27,11 @@ class Around:
         return self._refused
 
 
-def clusters(around: Around, *, cluster: str = "", remembers: str = "", members: int = 0) -> OtherClusters:
+def clusters(
+    around: Around, *, cluster: str = "", remembers: str = "", members: int = 0, ledger: str = "embedded"
+) -> OtherClusters:
     agent = SimpleNamespace(cluster=cluster, remembers=remembers, roster=lambda: (None,) * members)
+    agent.known = SimpleNamespace(ledger=ledger)
     return OtherClusters(cast("Any", agent), around, "/etc/meshcron/cluster.key")
 
 
@@ -40,6 +43,7 @@ def test_only_an_agent_that_is_alone_is_told_of_another_cluster() -> None:
     assert "put its key into /etc/meshcron/cluster.key" in told
     assert clusters(around, cluster="c", members=2).warning() == ""
     assert clusters(around).warning() == ""
+    assert clusters(around, cluster="c", members=1, ledger="etcd").warning() == ""
     assert clusters(Around(), cluster="c", members=1).warning() == ""
 
 
