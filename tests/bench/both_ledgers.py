@@ -40,6 +40,7 @@ ETCD_DEFAULTS = ("--heartbeat-interval=100", "--election-timeout=1000")
 """The test fixture shortens these timers, which would raise etcd's idle CPU time."""
 
 SETTLE_SECONDS, IDLE_SECONDS = 2.0, 10.0
+REMOVE_SECONDS = 60.0
 KILLS, STOPS = 8, 2
 POST_TURNS, POST_SECONDS = 2, 3.0
 
@@ -48,6 +49,9 @@ RUN_TURNS, TURN_SECONDS = 2, 15
 
 DUE_SECONDS, WARM_UP_SECONDS = 12, 2
 """Jobs are due in the first seconds of a turn, and the rest of it lets them finish. The warm-up is not measured."""
+
+JOBS_MIN = 650
+"""More runs a second than two processors manage. A limit that was measured at a busy moment must not lower the load."""
 
 KEPT_UP_SHARE = 0.95
 """If both clusters run this share of the due runs, the load was too low to find their limits."""
@@ -149,11 +153,29 @@ def one_turn(side: Side, begin: int) -> tuple[float, float]:
     return count / seconds, cpu_ms / max(1, count)
 
 
+def term(side: Side) -> int:
+    return int(side.cluster.entrance.call("GET", "/v1/")["mesh"]["term"])
+
+
+def remove_run_jobs(side: Side) -> bool:
+    """Delete the jobs of the sustained benchmark. Returns False if a request failed, as it does during an election."""
+    agent = side.cluster.entrance
+    try:
+        paths = [f"/v1/jobs/{job['name']}" for job in agent.call("GET", "/v1/jobs") if job["name"].startswith("run-")]
+        with ThreadPoolExecutor(CONNECTIONS) as pool:
+            list(pool.map(partial(agent.call, "DELETE"), paths))
+    except Failed:
+        return False
+    return True
+
+
 def sustained_runs(bench: Bench, sides: Sequence[Side]) -> Iterator[Row]:
     """Both clusters have the same jobs, each with a schedule that covers only the cluster's own turns."""
     command = Starts(bench.folder / "limit.txt").command
-    jobs = round(trampoline_rate(bench.folder / "limit", sustained.LIMIT_RUNS, command) * bench.goals.sustained_load)
+    limit = trampoline_rate(bench.folder / "limit", sustained.LIMIT_RUNS, command)
+    jobs = max(JOBS_MIN, round(limit * bench.goals.sustained_load))
     starts = [Starts(bench.folder / f"{side.name}-sustained.txt") for side in sides]
+    terms = [term(side) for side in sides]
     first = int(time.time()) + LEAD_SECONDS
     begins = [[first + (2 * turn + at) * TURN_SECONDS for turn in range(RUN_TURNS)] for at in range(len(sides))]
     for side, file, own in zip(sides, starts, begins, strict=True):
@@ -164,9 +186,9 @@ def sustained_runs(bench: Bench, sides: Sequence[Side]) -> Iterator[Row]:
     turns = [
         [one_turn(side, begin) for side, begin in zip(sides, pair, strict=True)] for pair in zip(*begins, strict=True)
     ]
-    with ThreadPoolExecutor(CONNECTIONS) as pool:
-        for side in sides:
-            list(pool.map(partial(side.cluster.entrance.call, "DELETE"), (f"/v1/jobs/run-{n}" for n in range(jobs))))
+    elections = [term(side) - before for side, before in zip(sides, terms, strict=True)]
+    for side in sides:
+        agents.wait_until("the removal of the jobs", partial(remove_run_jobs, side), REMOVE_SECONDS)
     rates, costs = ([statistics.mean(turn[at][figure] for turn in turns) for at in range(2)] for figure in range(2))
     doubled = [file.doubled() for file in starts]
     name, goal = f"sustained recorded runs, {jobs} due a second", f">= {ETCD_SUSTAINED_SHARE:.2f}"
@@ -175,6 +197,7 @@ def sustained_runs(bench: Bench, sides: Sequence[Side]) -> Iterator[Row]:
     else:
         yield compared(name, "{:,.0f}/s", rates, goal, rates[1] >= rates[0] * ETCD_SUSTAINED_SHARE > 0)
     yield compared("- CPU for each, all processes", "{:.2f} ms", costs)
+    yield Row("- elections meanwhile", str(elections[0]), str(elections[1]))
     yield Row("- doubled", str(doubled[0]), str(doubled[1]), None, "0", not any(doubled))
 
 
