@@ -15,6 +15,7 @@ from meshcron.runtime.credentials import new_key
 from meshcron.runtime.invitations import newcomer
 from tests.etcd import PASSWORD, USER, Certificates, Etcd
 from tests.integration.agent.real_agent import RealAgent, meshcron, refusal, wait_for
+from tests.integration.mesh.real_cluster import SHORT_TIMERS
 
 pytestmark = pytest.mark.slow
 
@@ -28,6 +29,7 @@ class Machine(RealAgent):
         self.config = folder.with_suffix(".toml")
         self.settings: dict[str, object] = {}
         super().__init__(folder, "--name", folder.name, "--config", str(self.config))
+        self.module = SHORT_TIMERS
         self.configure(**settings)
 
     def configure(self, **settings: object) -> None:
