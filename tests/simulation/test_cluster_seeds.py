@@ -102,6 +102,7 @@ UNSCALED_US = {
     ),
     "meshcron.core.catalog.outcomes.RETRY_DELAY_MAX_US": "a bound of what a job may ask for",
     "meshcron.core.leader.scheduling.offline_runs.BACKOFF_MAX_US": "the upper bound of a delay that starts at 1 s",
+    "meshcron.core.ledger.etcd_election.INSTALL_US": "it is for a disk that never finishes; a simulated one takes 5 s",
     "meshcron.core.catalog.pauses.FAR_WALL_US": "means never",
     "meshcron.core.leader.dispatch.LAST_US": "means after all others",
     "meshcron.core.joining.admission.REJOIN_SEARCH_US": (
