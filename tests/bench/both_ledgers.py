@@ -21,6 +21,7 @@ from functools import partial
 import agents
 import failover
 import http_post
+import lateness
 import sustained
 from agents import Cluster
 from bench import Bench
@@ -181,6 +182,8 @@ def sustained_runs(bench: Bench, sides: Sequence[Side]) -> Iterator[Row]:
     for side, file, own in zip(sides, starts, begins, strict=True):
         seconds = ",".join(str((begin + offset) % 60) for begin in own for offset in range(DUE_SECONDS))
         job = {"name": "run-@N@", "schedule": f"{seconds} * * * * *", "command": file.command}
+        # The schedule repeats each minute, and must not load the cluster while jobs are created or deleted.
+        job |= {"starts_at": lateness.text(own[0] - 1), "expires_at": lateness.text(own[-1] + DUE_SECONDS)}
         body = json.dumps(bench.job(job | {"history": sustained.HISTORY}))
         generate(Order(side.cluster.entrance.port, side.cluster.entrance.token, "POST", "/v1/jobs", body, count=jobs))
     turns = [
