@@ -323,7 +323,10 @@ def test_a_restored_etcd_is_closed_until_the_cluster_is_recovered(is_emptied: bo
     etcd.restore(backup)
     assert world.run_until(lambda: is_closed(world), CLOSED_S), "nobody notices that etcd was restored"
     assert nobody_leads(world, 15)
-    assert all("meshcron recover" in host.agent.ledger.problem for host in world.hosts)
+    for host in world.hosts:
+        remedy = host.agent.ledger.problem.partition("; ")[2]
+        assert remedy.startswith('first compare the setting "ledger"')
+        assert "meshcron recover" in remedy
     recover_on(world, newest)
     finish(world)
     assert job_names(led(world).agent) == {"tick", "later"}

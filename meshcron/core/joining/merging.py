@@ -46,11 +46,10 @@ class Merging:
             self._ledger.propose(entries.Dissolve(other), turn)
         elif what == "alarm" and other not in self._met_clusters:
             self._met_clusters.add(other)
-            turn.at_once(
-                Alarm(
-                    "two_clusters", "another cluster with this key also has jobs: back up one, then rejoin its machines"
-                )
-            )
+            remedy = "back up one, then rejoin its machines"
+            if self._settings.ledger == "etcd":
+                remedy = f'check whether its setting "ledger" has a different prefix by mistake. If so, {remedy}'
+            turn.at_once(Alarm("two_clusters", f"another cluster with this key also has jobs: {remedy}"))
 
     def handle_wait(self, wait: Wait, turn: Turn) -> None:
         """Handle a Wait response to this member's join request, which may reveal another cluster with the same key."""

@@ -23,6 +23,8 @@ OTHER_CLUSTER = (
 
 _RECOVER = 'stop the agents, and run "meshcron recover" on the replica with the newest data'
 
+_COMPARE = 'compare the setting "ledger" (endpoints and prefix) with that of the other machines'
+
 WORKER_AHEAD = (
     "the worker {name} has seen a later leader than etcd has, and rejects this leader's runs; etcd was probably "
     f"restored from a backup: {_RECOVER}"
@@ -114,8 +116,9 @@ def why_closed(head: Head) -> str:
     if head.closed == RECOVERING:
         return f"another agent is writing the recovered cluster to etcd; if that agent is lost, {_RECOVER}"
     return (
-        "etcd lacks entries that this cluster has committed (it was restored or emptied, or the prefix is wrong), "
-        f"so no agent leads and no new runs start: {_RECOVER}"
+        "etcd lacks entries that this cluster has committed (the prefix is wrong, or etcd was restored or emptied), "
+        f"so no agent leads on this prefix; first {_COMPARE}, and correct it if it differs. Only if it is the same "
+        f"everywhere, {_RECOVER}"
     )
 
 
