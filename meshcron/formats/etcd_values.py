@@ -15,6 +15,9 @@ RESTORED = "restored"
 MOVED = "moved"
 """The reason for a closed head when the cluster has moved to the embedded log."""
 
+OUTLIVED = "outlived"
+"""The reason for a closed head when the cluster was recovered elsewhere, usually under another prefix."""
+
 RECOVERING = "recovering"
 """The reason for a closed head while a recovering agent writes its data to etcd."""
 
@@ -64,7 +67,7 @@ class Head(Struct, frozen=True, kw_only=True):
     log_bytes: int = 0
     """The size of the entries that were written since the current snapshot."""
     closed: str = ""
-    """Why no agent may lead on this log until the cluster is recovered: RESTORED, MOVED or RECOVERING. "" = open."""
+    """Why no agent may lead on this log until the cluster is recovered: one of the reasons above. "" = open."""
     claim: Claim | None = None
     """The last recovery that was prepared on this prefix. Only runtime/recovery uses it."""
 

@@ -394,6 +394,52 @@ def test_recover_after_a_restore_without_witnesses_runs_nothing_twice() -> None:
     assert {one.reason for one in led(world).disk.executions.values() if one.status is Status.LOST} == {"recovered"}
 
 
+@pytest.mark.parametrize("case", ["leader", "follower", "etcd_down", "emptied"])
+def test_a_recovery_on_another_prefix_closes_this_one(case: str) -> None:
+    """A member was recovered with a mistyped prefix. A leader on the old prefix would run each tick a second time."""
+    world, _ = ticking(515)
+    etcd, leader, other = etcd_of(world), led(world), follower(world)
+    told, recovered = (other, leader) if case == "follower" else (leader, other)
+    news = events.HigherGeneration(recovered.node_id, ledger_messages.next_generation(0, recovered.node_id))
+    old_id = told.node_id
+    if case != "follower":
+        recovered.crash()
+    if case == "emptied":
+        etcd.restore(Keys())
+    if case == "etcd_down":
+        etcd.stop()
+    told.give(news)
+    if case == "etcd_down":
+        world.run_for(12)
+        assert told.node_id == old_id, "it forgets the recovery before the head is closed"
+        etcd.start()
+    assert world.run_until(lambda: told.node_id != old_id, 15), "it does not start over"
+    assert head_of(world).closed, "the old prefix stays open"
+    world.run_for(2)
+    assert nobody_leads(world, 10)
+    assert 'setting "ledger" probably differs' in told.agent.ledger.problem
+
+
+def test_news_of_a_recovery_on_the_same_prefix_closes_nothing() -> None:
+    """The other agents keep running. They hear of the new generation before they read its head."""
+    world, _ = ticking(516)
+    etcd, chosen = etcd_of(world), led(world)
+    others = {host: host.node_id for host in world.hosts if host is not chosen}
+    etcd.cut_off = set(others)
+    chosen.crash()
+    run_recover(world, chosen)
+    chosen.start()
+    assert led(world, 10) is chosen
+    term = head_of(world).term
+    for host in others:
+        host.give(events.HigherGeneration(chosen.node_id, chosen.agent.generation))
+    etcd.cut_off.clear()
+    members_become(world, world.hosts, 15)
+    assert all(host.node_id != old_id for host, old_id in others.items())
+    assert (head_of(world).closed, head_of(world).term) == ("", term)
+    finish(world)
+
+
 # Moving back to the embedded log
 
 

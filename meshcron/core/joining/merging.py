@@ -5,7 +5,6 @@ from __future__ import annotations
 from meshcron.core.effects import Alarm
 from meshcron.core.joining.admission import meets
 from meshcron.core.leader.leadership import Leadership
-from meshcron.core.ledger.interface import Log
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
 from meshcron.domain.model import SECOND_US, Instant
@@ -26,7 +25,7 @@ class Merging:
     def __init__(self, shared: Shared, leadership: Leadership) -> None:
         self._settings = shared.settings
         self._state = shared.state
-        self._ledger: Log = shared.ledger
+        self._ledger = shared.ledger
         self._fencing = shared.runner.fencing
         self._known = shared.known
         self._leadership = leadership
@@ -130,6 +129,8 @@ class Merging:
             return False
         number = ledger_messages.generation_number(generation)
         if expelled or self._settings.can_vote or self._state.cluster:
+            if not self._ledger.retire(generation, turn):
+                return True
             turn.at_once(
                 Alarm("outlived", f"this cluster was recovered (generation {number}): this agent's log is obsolete")
             )

@@ -13,7 +13,7 @@ from msgspec import Struct
 from meshcron.core.clocks import STEP_US, agreed_wall_us
 from meshcron.core.ledger.interface import Membership
 from meshcron.formats.entries import chain
-from meshcron.formats.etcd_values import MOVED, RECOVERING, Head
+from meshcron.formats.etcd_values import MOVED, OUTLIVED, RECOVERING, Head
 from meshcron.formats.rows import LogRow
 
 OTHER_CLUSTER = (
@@ -95,6 +95,16 @@ def judge(head: Head | None, rows: Sequence[LogRow], known: Expectation) -> Verd
     return "usable"
 
 
+def is_left_open(head: Head | None, cluster: str, generation: int) -> bool:
+    """Whether an agent could still lead on this head, although `cluster` was recovered to `generation`.
+
+    A recovery on the same prefix closes the head before its generation exists, and opens it only in that generation.
+    """
+    if head is None:
+        return True
+    return not head.closed and (not head.index or (head.cluster == cluster and head.generation < generation))
+
+
 def _continues(head: Head, rows: Sequence[LogRow], known: Expectation) -> bool:
     """Whether etcd's log includes the agent's committed entries, as far as the response shows.
 
@@ -113,6 +123,11 @@ def why_closed(head: Head) -> str:
     """Explain a closed head to the operator, with the remedy."""
     if head.closed == MOVED:
         return 'this cluster has moved from etcd to the embedded log: remove the setting "ledger"'
+    if head.closed == OUTLIVED:
+        return (
+            'this cluster was recovered on an agent whose setting "ledger" probably differs from this one, so no agent '
+            f"leads on this prefix; {_COMPARE}, use that of the recovered agent, and restart this agent"
+        )
     if head.closed == RECOVERING:
         return f"another agent is writing the recovered cluster to etcd; if that agent is lost, {_RECOVER}"
     return (

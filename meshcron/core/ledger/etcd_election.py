@@ -13,7 +13,15 @@ from msgspec.structs import replace
 
 from meshcron.core.effects import AcquireLeaderKey, Alarm, CloseHead, DownloadSnapshot, Halt, ReadEtcd, RevokeLease
 from meshcron.core.events import EtcdFailed, EtcdRead, EtcdResponse, EtcdWritten, SnapshotArrived
-from meshcron.core.ledger.etcd_checks import OTHER_CLUSTER, Expectation, Position, judge, trusted_walls, why_closed
+from meshcron.core.ledger.etcd_checks import (
+    OTHER_CLUSTER,
+    Expectation,
+    Position,
+    is_left_open,
+    judge,
+    trusted_walls,
+    why_closed,
+)
 from meshcron.core.ledger.etcd_writer import EtcdWriter
 from meshcron.core.ledger.interface import Clocks, LedgerHost
 from meshcron.core.ledger.raft_state import RaftState
@@ -22,7 +30,7 @@ from meshcron.core.settings import Settings
 from meshcron.core.timing import MS, earliest
 from meshcron.core.turn import Turn
 from meshcron.domain.model import SECOND_US, Instant
-from meshcron.formats.etcd_values import RECOVERING, RESTORED, Head, LeaderRecord
+from meshcron.formats.etcd_values import OUTLIVED, RECOVERING, RESTORED, Head, LeaderRecord
 from meshcron.formats.messages import Heartbeat
 from meshcron.formats.rows import LogRow
 
@@ -68,6 +76,10 @@ class EtcdElection:
         """The highest position in the heartbeats of members that are eligible to vote."""
         self._rolled_back_generation: int | None = None
         """The generation of a head that was found to have lost entries. It must be closed, however it grows."""
+        self._retiring_for = 0
+        """The generation of a recovery without this agent, while the head is not yet checked against it; else 0."""
+        self._retired_for = 0
+        """The highest generation for which that check is complete."""
         self._timeout_boot_us = 0
         """When the election timeout expires. Each message from the leader postpones it."""
         self._poll_boot_us = 0
@@ -119,6 +131,8 @@ class EtcdElection:
     def _next_read(self) -> int | None:
         if self._request is not None or not self._settings.can_vote:
             return None
+        if self._retiring_for:
+            return self._poll_boot_us
         if self._raft.role == "leader":
             return self._check_boot_us
         if self.writer is not None:
@@ -176,6 +190,14 @@ class EtcdElection:
     def take_over(self, turn: Turn) -> None:
         """Take the key immediately, because the leader has stepped down in favor of this agent."""
         self._evict_after((self._raft.leader, self._raft.term), 0, turn)
+
+    def retire(self, generation: int, turn: Turn) -> bool:
+        """Stop competing, and close the head if the recovery to `generation` left it open. Returns True once done."""
+        if generation <= self._retired_for or not self._settings.can_vote:
+            return True
+        self._retiring_for = max(self._retiring_for, generation)
+        self.step_down("its cluster was recovered without it", turn)
+        return False
 
     def _evict_after(self, owner: tuple[str, int], delay_us: int, turn: Turn) -> None:
         self._evict = owner
@@ -239,6 +261,12 @@ class EtcdElection:
         self._problems.pop("etcd", None)
         self._note_owner(read, turn.now)
         head, writer = read.head, self.writer
+        if self._retiring_for:
+            if is_left_open(head, self._expectation.membership.cluster, self._retiring_for):
+                self._close(read, OUTLIVED, turn)  # the next read shows whether that succeeded
+            else:
+                self._outlived(self._retiring_for, turn)
+            return
         if writer is not None and self._owner != (self._raft.node_id, writer.head.term):
             self.step_down("its key in etcd has expired or was taken", turn)
         elif writer is not None and head is not None and head.closed == writer.head.closed == RECOVERING:
@@ -256,13 +284,17 @@ class EtcdElection:
         self.step_down("the log in etcd can no longer be used", turn)
         self._poll_boot_us = turn.now.boot_us + SLOW_POLL_US
         if verdict == "rolled_back" or head is None:
-            self._close(read, turn)
+            self._close(read, RESTORED, turn)
         elif verdict == "closed":
             self._report("etcd_closed", why_closed(head), turn)
         elif verdict == "outlived":
-            self._host.outlived(head.generation, turn)
+            self._outlived(head.generation, turn)
         else:
             turn.at_once(Halt(OTHER_CLUSTER.format(theirs=head.cluster, ours=self._expectation.membership.cluster)))
+
+    def _outlived(self, generation: int, turn: Turn) -> None:
+        self._retiring_for, self._retired_for = 0, generation
+        self._host.outlived(generation, turn)
 
     def _note_owner(self, read: EtcdRead, now: Instant) -> None:
         owner = (read.leader.node_id, read.leader.term) if read.leader else None
@@ -272,14 +304,14 @@ class EtcdElection:
         self._own_terms = {term for term in self._own_terms if read.head is None or term >= read.head.term}
         self._etcd_ahead_us = read.etcd_wall_us - now.wall_us if read.etcd_wall_us else None
 
-    def _close(self, read: EtcdRead, turn: Turn) -> None:
-        """Close a head that has lost entries. A leader on it would start runs again that have already run."""
+    def _close(self, read: EtcdRead, why: str, turn: Turn) -> None:
+        """Close a head that is out of date. A leader on it would start runs again that have already run."""
         ours = self._expectation.membership
         head = read.head or Head(cluster=ours.cluster)
         if not head.index:
             head = replace(head, cluster=ours.cluster, generation=ours.fence.generation)
         self._rolled_back_generation = head.generation
-        closed = replace(head, sequence=head.sequence + 1, closed=RESTORED)
+        closed = replace(head, sequence=head.sequence + 1, closed=why)
         self._report("etcd_closed", why_closed(closed), turn)
         self._send(CloseHead(request=next(self._requests), expected=read.version, head=closed), turn)
 
@@ -357,7 +389,7 @@ class EtcdElection:
 
     def _acquired(self, request: AcquireLeaderKey, response: EtcdWritten, turn: Turn) -> None:
         raft = self._raft
-        if raft.term >= request.head.term:
+        if raft.term >= request.head.term or self._retiring_for:
             turn.at_once(RevokeLease(lease=response.lease))  # the response was delayed, and a later leader exists
             return
         self._problems.pop("etcd_write", None)

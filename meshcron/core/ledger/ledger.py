@@ -86,6 +86,9 @@ class RaftLedger(BaseLedger):
         self._election.woke(turn)
         self._replication.count_copies(turn.now.boot_us)
 
+    def retire(self, generation: int, turn: Turn) -> bool:  # noqa: ARG002 - part of the interface
+        return True
+
     def gone(self, node_id: str, turn: Turn) -> None:
         self._election.gone(node_id, turn)
 

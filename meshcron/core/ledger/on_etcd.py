@@ -101,6 +101,9 @@ class EtcdLedger(BaseLedger):
         self._lost_leader = False
         self._replication.lead(turn)
 
+    def retire(self, generation: int, turn: Turn) -> bool:
+        return self._election.retire(generation, turn)
+
     def check_lease(self, turn: Turn) -> str:
         writer, now_us = self._election.writer, turn.now.boot_us
         if writer is None or not self.leads:
