@@ -56,7 +56,8 @@ def ledger(place: str, value: object) -> EtcdUrl | None:
         return None
     found = _URL.fullmatch(given)
     if found is None or given.count("://") > 1:
-        hint = f"{EXAMPLE}, or etcds:// for TLS; write the scheme once"
+        advice = "write the scheme once" if given.count("://") > 1 else "begin with etcd://"
+        hint = f"{advice}, as in {EXAMPLE}, or use etcds:// for TLS"
         raise InvalidRequest(place, f"{given!r} is neither {EMBEDDED} nor an etcd URL", hint)
     endpoints = (_endpoint(place, one) for one in found["endpoints"].split(","))
     prefix = _prefix(place, found["prefix"] or "")

@@ -91,7 +91,8 @@ def check_quorum(report: Diagnosis, *, has_other_problem: bool) -> Iterator[Find
     """Whether there is a leader, and whether the cluster survives the loss of a machine."""
     on_etcd = report.ledger == "etcd"
     if report.etcd and report.why_no_writes and report.why_no_writes == report.etcd.problem:
-        yield Finding("quorum", "problem", "not ready: this agent cannot use etcd", "fix the problem of the ledger")
+        remedy = 'follow the advice of the "ledger" check'
+        yield Finding("quorum", "problem", "not ready: this agent cannot use etcd", remedy)
         return
     if report.why_no_writes:
         otherwise = "check again in a few seconds" if on_etcd else "start the other machines"

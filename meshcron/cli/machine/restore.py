@@ -145,7 +145,9 @@ def _start(screen: Screen, settings: Config) -> bool:
     show = screen.note if screen.as_json else screen.line
     if not service.manages(settings.data_dir):
         more = " the same ledger and key settings" if settings.ledger else ""
-        show(f"Start the agent with{more}: meshcron up --data-dir {shlex.quote(str(settings.data_dir))}")
+        config = ["--config", str(settings.config)] if settings.config else []
+        command = shlex.join(["meshcron", "up", *config, "--data-dir", str(settings.data_dir)])
+        show(f"Start the agent with{more}: {command}")
         return False
     try:
         with progress("Starting the service") as report:

@@ -35,6 +35,8 @@ def test_valid(given: str, expected: EtcdUrl | None) -> None:
     [
         ("etcd", "neither embedded nor an etcd URL"),
         ("https://a:2379", "etcds:// for TLS"),
+        ("http://a:2379", "begin with etcd://"),
+        ("etdc://a/x", "begin with etcd://"),
         ("etcd://a,etcd://b", "write the scheme once"),
         ("etcd:///x", "a host is missing"),
         ("etcd://a,/x", "a host is missing"),
