@@ -262,10 +262,7 @@ class EtcdElection:
         self._note_owner(read, turn.now)
         head, writer = read.head, self.writer
         if self._retiring_for:
-            if is_left_open(head, self._expectation.membership.cluster, self._retiring_for):
-                self._close(read, OUTLIVED, turn)  # the next read shows whether that succeeded
-            else:
-                self._outlived(self._retiring_for, turn)
+            self._close_or_leave(read, turn)
             return
         if writer is not None and self._owner != (self._raft.node_id, writer.head.term):
             self.step_down("its key in etcd has expired or was taken", turn)
@@ -291,6 +288,12 @@ class EtcdElection:
             self._outlived(head.generation, turn)
         else:
             turn.at_once(Halt(OTHER_CLUSTER.format(theirs=head.cluster, ours=self._expectation.membership.cluster)))
+
+    def _close_or_leave(self, read: EtcdRead, turn: Turn) -> None:
+        if is_left_open(read.head, self._expectation.membership.cluster, self._retiring_for):
+            self._close(read, OUTLIVED, turn)  # the next read shows whether that succeeded
+        else:
+            self._outlived(self._retiring_for, turn)
 
     def _outlived(self, generation: int, turn: Turn) -> None:
         self._retiring_for, self._retired_for = 0, generation
