@@ -45,11 +45,11 @@ REMOVE_SECONDS = 60.0
 KILLS, STOPS = 8, 2
 POST_TURNS, POST_SECONDS = 2, 3.0
 
-RUN_TURNS, TURN_SECONDS = 2, 15
-"""The turns of each cluster in the sustained benchmark. Together they fill one minute, as a schedule does."""
+RUN_TURNS, DUE_SECONDS = 2, 10
+"""The turns of each cluster in the sustained benchmark, and for how long jobs are due in a turn."""
 
-DUE_SECONDS, WARM_UP_SECONDS = 12, 2
-"""Jobs are due in the first seconds of a turn, and the rest of it lets them finish. The warm-up is not measured."""
+DRAINED_SECONDS = 3
+"""A turn ends when no run has started for this long, so that its backlog cannot load the other cluster's turn."""
 
 JOBS_MIN = 650
 """More runs a second than two processors manage. A limit that was measured at a busy moment must not lower the load."""
@@ -57,8 +57,8 @@ JOBS_MIN = 650
 KEPT_UP_SHARE = 0.95
 """If both clusters run this share of the due runs, the load was too low to find their limits."""
 
-LEAD_SECONDS = 10
-"""The time to create the jobs of both clusters before the first turn."""
+LEAD_SECONDS = 5
+"""The time to create the jobs of a turn."""
 
 
 @dataclass(frozen=True)
@@ -144,14 +144,28 @@ def sleep_until(second: float) -> None:
     time.sleep(max(0.0, second - time.time()))
 
 
-def one_turn(side: Side, begin: int) -> tuple[float, float]:
-    """Recorded runs a second in the turn that starts at `begin`, and CPU milliseconds for each run."""
-    samples = []
-    for offset in (WARM_UP_SECONDS, DUE_SECONDS):
-        sleep_until(begin + offset)
-        samples.append((sustained.recorded(side.cluster.entrance), time.perf_counter(), side.cpu_ms()))
-    count, seconds, cpu_ms = (after - before for before, after in zip(*samples, strict=True))
-    return count / seconds, cpu_ms / max(1, count)
+def one_turn(bench: Bench, side: Side, starts: Starts, jobs: int) -> tuple[float, float]:
+    """Recorded runs a second, from the first due time until the last start, and CPU milliseconds for each run.
+
+    The runs are counted after the backlog has drained, because an overloaded agent responds late and with old counts.
+    """
+    side.cluster.unite()
+    agent, begin = side.cluster.entrance, int(time.time()) + LEAD_SECONDS
+    job = {"name": "run-@N@", "schedule": "* * * * * *", "command": starts.command, "history": sustained.HISTORY}
+    job |= {"starts_at": lateness.text(begin), "expires_at": lateness.text(begin + DUE_SECONDS)}
+    before = sustained.recorded(agent)
+    generate(Order(agent.port, agent.token, "POST", "/v1/jobs", json.dumps(bench.job(job)), count=jobs))
+    if time.time() > begin:
+        raise Failed(f"creating {jobs} jobs took more than {LEAD_SECONDS} s")
+    cpu_ms = side.cpu_ms()
+    sleep_until(begin + DUE_SECONDS)
+    while time.time() < (last_start := starts.path.stat().st_mtime) + DRAINED_SECONDS:
+        sleep_until(last_start + DRAINED_SECONDS)
+    cpu_ms = side.cpu_ms() - cpu_ms
+    side.cluster.unite()
+    count = sustained.recorded(side.cluster.entrance) - before
+    agents.wait_until("the removal of the jobs", partial(remove_run_jobs, side), REMOVE_SECONDS)
+    return count / max(DUE_SECONDS, last_start - begin), cpu_ms / max(1, count)
 
 
 def term(side: Side) -> int:
@@ -171,27 +185,16 @@ def remove_run_jobs(side: Side) -> bool:
 
 
 def sustained_runs(bench: Bench, sides: Sequence[Side]) -> Iterator[Row]:
-    """Both clusters have the same jobs, each with a schedule that covers only the cluster's own turns."""
+    """Both clusters get the same jobs, one cluster at a time."""
     command = Starts(bench.folder / "limit.txt").command
     limit = trampoline_rate(bench.folder / "limit", sustained.LIMIT_RUNS, command)
     jobs = max(JOBS_MIN, round(limit * bench.goals.sustained_load))
     starts = [Starts(bench.folder / f"{side.name}-sustained.txt") for side in sides]
     terms = [term(side) for side in sides]
-    first = int(time.time()) + LEAD_SECONDS
-    begins = [[first + (2 * turn + at) * TURN_SECONDS for turn in range(RUN_TURNS)] for at in range(len(sides))]
-    for side, file, own in zip(sides, starts, begins, strict=True):
-        seconds = ",".join(str((begin + offset) % 60) for begin in own for offset in range(DUE_SECONDS))
-        job = {"name": "run-@N@", "schedule": f"{seconds} * * * * *", "command": file.command}
-        # The schedule repeats each minute, and must not load the cluster while jobs are created or deleted.
-        job |= {"starts_at": lateness.text(own[0] - 1), "expires_at": lateness.text(own[-1] + DUE_SECONDS)}
-        body = json.dumps(bench.job(job | {"history": sustained.HISTORY}))
-        generate(Order(side.cluster.entrance.port, side.cluster.entrance.token, "POST", "/v1/jobs", body, count=jobs))
     turns = [
-        [one_turn(side, begin) for side, begin in zip(sides, pair, strict=True)] for pair in zip(*begins, strict=True)
+        [one_turn(bench, side, file, jobs) for side, file in zip(sides, starts, strict=True)] for _ in range(RUN_TURNS)
     ]
     elections = [term(side) - before for side, before in zip(sides, terms, strict=True)]
-    for side in sides:
-        agents.wait_until("the removal of the jobs", partial(remove_run_jobs, side), REMOVE_SECONDS)
     rates, costs = ([statistics.mean(turn[at][figure] for turn in turns) for at in range(2)] for figure in range(2))
     doubled = [file.doubled() for file in starts]
     name, goal = f"sustained recorded runs, {jobs} due a second", f">= {ETCD_SUSTAINED_SHARE:.2f}"

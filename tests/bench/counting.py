@@ -13,18 +13,18 @@ class Ledger:
     """The executions that ran, as written down by their own processes."""
 
     def __init__(self, path: Path) -> None:
-        self._path = path
+        self.path = path
         path.touch()
 
     @property
     def command(self) -> str:
         """What a job runs: `true`, and its line. The trampolines of the limit run the same."""
-        return f'true; echo "$MESHCRON_EXECUTION" >>{self._path}'
+        return f'true; echo "$MESHCRON_EXECUTION" >>{self.path}'
 
     def lines(self) -> int:
         """How many ran so far. Costs a stat."""
-        return self._path.stat().st_size // LINE_BYTES
+        return self.path.stat().st_size // LINE_BYTES
 
     def doubled(self) -> int:
         """The number of repeated starts of executions."""
-        return sum(count - 1 for count in Counter(self._path.read_text().split()).values())
+        return sum(count - 1 for count in Counter(self.path.read_text().split()).values())
