@@ -107,6 +107,8 @@ class Handshake:
             self._refused(Refused(REMOVED, expired=self._settings.node_id in self._state.expired), turn)
         self._consider_forming(turn)
         self._probe(turn)
+        if self._etcd is not None:
+            self._etcd.repeat_if_suspected(self._build_hello, turn)
 
     def _hears_leader(self, now: Instant) -> bool:
         leader = self._leadership.leader

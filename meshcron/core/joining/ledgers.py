@@ -6,7 +6,7 @@ to another cluster with the same key, on the embedded log or under another prefi
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 from meshcron.core.effects import SendJoinRequest
 from meshcron.core.joining.admission import GATES_MAX, PROBE_MIN_US
@@ -32,6 +32,7 @@ class EtcdJoining:
         self.cluster: str | None = None
         """The id of the cluster in etcd; "" if etcd has none, None until etcd has been read."""
         self._leader = ""
+        self._gates: list[tuple[str, int]] = []
         self._due_boot_us = 0
         self._delay_us = PROBE_MIN_US
         self._refused_until_boot_us = 0
@@ -47,8 +48,17 @@ class EtcdJoining:
         """Send a join request to each of the leader's gates, which are listed best first."""
         self._delay_us = min(SECOND_US, 2 * self._delay_us) if leader == self._leader else PROBE_MIN_US
         self._leader, self._due_boot_us = leader, turn.now.boot_us + self._delay_us
-        for host, port in reversed(list(gates)[:GATES_MAX]):  # the runtime sends the last request first
+        self._gates = list(gates)[:GATES_MAX]
+        for host, port in reversed(self._gates):  # the runtime sends the last request first
             turn.at_once(SendJoinRequest(host, port, hello))
+
+    def repeat_if_suspected(self, hello: Callable[[], Hello], turn: Turn) -> None:
+        """Repeat the join request until the leader has decided whether this agent is a copy.
+
+        A member that does not receive the original's heartbeats may have welcomed this agent meanwhile.
+        """
+        if self._due_boot_us <= turn.now.boot_us < self._suspected_until_boot_us.get(self._leader, 0):
+            self.request(self._leader, self._gates, hello(), turn)
 
     def responded(self, wait: Wait, now_boot_us: int) -> None:
         """Note whether a response comes from a cluster on the embedded log. A worker's response does not tell."""

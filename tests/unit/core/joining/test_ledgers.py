@@ -1,0 +1,29 @@
+"""Join requests of an agent on etcd."""
+
+from __future__ import annotations
+
+from meshcron.core.effects import SendJoinRequest
+from meshcron.core.joining.clones import SUSPECTED
+from meshcron.core.joining.ledgers import EtcdJoining
+from meshcron.core.turn import Turn
+from meshcron.domain.model import SECOND_US, Instant
+from meshcron.formats.messages import Hello, Wait
+from tests.unit.core.joining.test_clones import start
+
+
+def test_a_suspected_copy_asks_the_leader_until_it_has_decided():
+    """Otherwise a welcome from any other member would end the check, and the copy would keep running."""
+    joining, hello, leader = EtcdJoining(), Hello(start(2, "copy"), "", 0), start(1, "s", "leader")
+
+    def repeated(seconds):
+        turn = Turn(Instant(seconds * SECOND_US, 0))
+        joining.repeat_if_suspected(lambda: hello, turn)
+        return turn.close(0)[1]
+
+    joining.request("leader", [("host", 1)], hello, Turn(Instant(0, 0)))
+    assert repeated(1) == []
+    joining.note_suspicion(Wait(leader, "cluster", SUSPECTED), SECOND_US)
+    assert repeated(2) == [SendJoinRequest("host", 1, hello)]
+    assert repeated(2) == []
+    joining.note_suspicion(Wait(leader, "cluster", "it is being admitted"), 2 * SECOND_US)
+    assert repeated(3) == []
