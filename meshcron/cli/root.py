@@ -89,7 +89,7 @@ SECTIONS: dict[str, dict[str, Entry]] = {
         "doctor": Entry("doctor.command:doctor", "Diagnose problems of this machine and its cluster."),
         "key": Entry("cluster.cluster_key:key", "Show, generate or rotate the cluster key."),
         "restore": Entry("machine.restore:restore", "Restore a lost cluster on this machine from a backup."),
-        "recover": Entry("cluster.agent:recover", "Recover from a lost majority or a damaged database."),
+        "recover": Entry("cluster.agent:recover", "Recover a cluster, or move it to or from etcd."),
     },
 }
 """Every command, in the order of the help."""
