@@ -39,11 +39,17 @@ def add_history(cluster, replicas, runs):
     return contents(leader)
 
 
+def wait_for_addresses(agent):
+    """Wait until the agent has saved the addresses of both other voters. The file is missing until it knows one."""
+    file = agent.folder / "others"
+    wait_for(lambda: file.exists() and len(json.loads(file.read_text())["gates"]) == 2)
+
+
 def stop_replicas(cluster, replicas):
     """Stop the followers, then the leader. Returns the leader."""
     leader = cluster.leader
     for agent in replicas:
-        wait_for(lambda: len(json.loads((agent.folder / "others").read_text())["gates"]) == 2)  # noqa: B023
+        wait_for_addresses(agent)
     for agent in sorted(replicas, key=lambda agent: agent is leader):
         assert agent.stop() == 0
     return leader
@@ -113,7 +119,7 @@ def test_running_replicas_follow_a_recovery_after_etcd_was_restored(folder):
             old, follower = (agent for agent in replicas if agent is not leader)
             leader.add("history", tags={"role": "db"})
             saved = etcd.save(folder / "etcd.backup")
-            wait_for(lambda: len(json.loads((old.folder / "others").read_text())["gates"]) == 2)
+            wait_for_addresses(old)
             old.stop()
             before = add_history(cluster, [leader, follower], RUNS)
             etcd.restore(saved)
