@@ -28,7 +28,8 @@ def test_a_copy_of_one_of_three_voters_never_becomes_an_empty_cluster(folder):
         cluster.leader.add("kept")
         cluster.leader.call("POST", "/v1/jobs/kept/run?wait=20")
         wait_for(lambda: [one["status"] for one in original.executions("kept")] == ["success"] * 3, "the records")
-        wait_for(lambda: len(json.loads((original.folder / "others").read_text())["gates"]) == 2, "the note")
+        others = original.folder / "others"
+        wait_for(lambda: others.exists() and len(json.loads(others.read_text())["gates"]) == 2, "the note")
         records = original.executions("kept")
         original.stop()
         copies = [MeshAgent(folder / name, cluster.key_file) for name in ("direct", "adopted")]
