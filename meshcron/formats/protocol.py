@@ -139,7 +139,7 @@ JOB_KEYS: dict[str, int] = {field.key: field.protocol for field in FIELDS if fie
 JOB_FIELDS: dict[str, int] = {"listed": 3} | {
     field.attribute: field.protocol for field in FIELDS if field.protocol > FIRST
 }
-"""The same by attribute of Job. `listed` is internal, so the table of job fields does not have it."""
+"""The protocol that introduced each attribute of Job. `listed` is internal, so the field table lacks it."""
 
 ENTRY_FIELDS: dict[type[Struct], dict[str, int]] = {
     entries.Intents: {"named": 3},

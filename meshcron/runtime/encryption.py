@@ -14,7 +14,7 @@ LOOK_SECONDS = 1.0
 """The interval between checks for unencrypted receivers. A check needs no I/O."""
 
 IDLE_SECONDS = 5.0
-"""The same interval while no receiver is unencrypted, which is the usual case."""
+"""The interval between checks while no receiver is unencrypted, which is the usual case."""
 
 log = structlog.get_logger("meshcron")
 

@@ -29,7 +29,7 @@ UNCACHED_MAX = 2000
 """A search through at most this many jobs takes 1-2 ms, and is not cached."""
 
 UNCACHED_STATES_MAX = 25
-"""The same limit for a search by `state`, which may read the last run of each job from disk."""
+"""The most jobs in an uncached search by `state`, which may read the last run of each job from disk."""
 
 
 STATUSES = (UNTRIGGERED, *(str(status) for status in Status if status is not Status.ARMED))

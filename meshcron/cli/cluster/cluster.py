@@ -214,7 +214,7 @@ def remove(client: Client, screen: Screen, name: str) -> None:
 
 
 def _with_nearest(client: Client, name: str, error: ApiFailure) -> Failure:
-    """The same error. If the member is unknown, it also suggests the nearest name."""
+    """Return `error`, with a suggestion of the nearest name if the member is unknown."""
     if error.status != HTTPStatus.NOT_FOUND:
         return error
     return unknown_machine(name, [member["Name"] for member in client.get(url_path("members"))])

@@ -306,7 +306,7 @@ def find_job(client: Client, name: str) -> Job | None:
 
 
 def with_nearest(client: Client, name: str, error: ApiFailure) -> Failure:
-    """The same error. If the job is unknown, it also suggests the nearest name."""
+    """Return `error`, with a suggestion of the nearest name if the job is unknown."""
     if error.exit_code != NOT_FOUND:
         return error
     close = nearest(name, [str(job["name"]) for job in client.get(url_path("jobs"))])

@@ -23,7 +23,7 @@ ATTEMPT_SECONDS = 0.5
 """A quarter of the leader's lease, which leaves time to renew it at another member."""
 
 SLOW_ATTEMPT_SECONDS = 2.0
-"""The same for `timing = "slow"`."""
+"""The timeout of one request to an etcd member with `timing = "slow"`."""
 
 
 class EtcdSettings(Struct, frozen=True):
