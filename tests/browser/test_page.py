@@ -81,6 +81,7 @@ def test_the_end_of_a_run_does_not_cancel_a_click(page: Page, agent: RealAgent, 
         expect(page.get_by_role("link", name="Edit")).to_be_visible()
     finally:
         page.unroute_all(behavior="wait")
+        page.close()  # or the job's page refreshes itself, and gets 404
         agent.call("DELETE", "/v1/jobs/ending")
 
 
