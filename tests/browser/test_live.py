@@ -54,3 +54,13 @@ def test_without_events_the_page_asks(page: Page, agent: RealAgent) -> None:
     page.wait_for_timeout(5000)
     assert asked.count("/ui/jobs") >= 2
     agent.call("DELETE", "/v1/jobs/fresh")
+
+
+def test_the_page_of_a_deleted_job_says_so(page, agent):
+    """The agent responds with 404, which must not be reported as a missing response."""
+    agent.add("short-lived")
+    page.goto(link(agent.folder))
+    page.goto(f"{agent.url}/ui/jobs/short-lived")
+    expect(page.locator("[data-live]").first).to_have_text("Live")
+    agent.call("DELETE", "/v1/jobs/short-lived")
+    expect(page.locator("[data-live]").first).to_have_text("No longer exists")

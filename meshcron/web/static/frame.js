@@ -14,11 +14,12 @@ const inUse = part => part.querySelector('details[open], [type=checkbox]:checked
 
 export async function renew(anyway = true) {
   const asked = Date.now();
-  let page;
+  let page, gone = false;
   try { // an unchanged page is sent only every RENEW_MS, to update times such as "3 min ago"
     const state = anyway || Date.now() - renewed > RENEW_MS ? '' : document.body.dataset.state;
     const response = await fetch(location.href, {headers: {Accept: 'text/html', 'X-Page-State': state}});
     if (response.redirected) return location.reload(); // signed out
+    gone = response.status === 404; // for example a deleted job
     if (!response.ok) throw new Error(response.status);
     heard = Date.now();
     if (response.status === 200) {
@@ -28,9 +29,10 @@ export async function renew(anyway = true) {
       took = Date.now() - asked;
     }
   } catch { /* reported below if it persists */ }
-  const stale = Date.now() - heard > STALE_MS;
+  const stale = gone || Date.now() - heard > STALE_MS;
   document.body.classList.toggle('stale', stale);
-  const status = stale ? `No response since ${new Date(heard).toTimeString().slice(0, 8)}, retrying` : 'Live';
+  const status = gone ? 'No longer exists'
+    : stale ? `No response since ${new Date(heard).toTimeString().slice(0, 8)}, retrying` : 'Live';
   for (const place of $$('[data-live]')) place.textContent = status;
   if (!page) return;
   document.title = page.title;
