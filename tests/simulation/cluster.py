@@ -751,8 +751,8 @@ class Cluster:
         """The commands that were requested, by call id."""
         self.pausing = ""
         """The id of the last call to pause or unpause."""
-        self.leavers: set[str] = set()
-        """Node ids of members whose removal was acknowledged."""
+        self.leavers: set[tuple[str, int | None]] = set()
+        """Members whose removal was acknowledged, as `_leaver` describes them."""
         self.answered: dict[tuple[str, int, str], int] = {}
         """The index that each agent had applied when it made its last answer, by cluster, generation and node id. A
         client that got the answer must never read an older state there."""
@@ -1224,7 +1224,7 @@ class Cluster:
         agent = host.agent
         self.answered[agent.cluster, agent.generation, host.node_id] = self.made_from[call_id]
         is_tagged = isinstance(self.asked.get(call_id), commands.AssignTags)
-        going = {outcome.node_id} if isinstance(outcome, Member) and not is_tagged else set()
+        going = {self._leaver(outcome)} if isinstance(outcome, Member) and not is_tagged else set()
         self.leavers |= going
         self.check_people(host, call_id, going)
         if not isinstance(outcome, commands.JobResponse) or outcome.view.job.name in self.deletable:
@@ -1236,12 +1236,23 @@ class Cluster:
         key = outcome.view.job.name, uid
         self.acknowledged[key] = max(revision, self.acknowledged.get(key, 0))
 
-    def check_people(self, host: Host, call_id: str, going: set[str]) -> None:
+    def _leaver(self, member: Member) -> tuple[str, int | None]:
+        """Return the node id and the member number that a removal ends. None means every number: the agent never returns.
+
+        An agent that has not learned of its admission is still a new agent with the key. It keeps sending join
+        requests, and may be admitted again under a new number.
+        """
+        host = self.by_node(member.node_id)
+        is_joining = host is not None and host.is_up and not host.agent.runner.fencing.cluster
+        return member.node_id, member.number if is_joining else None
+
+    def check_people(self, host: Host, call_id: str, going: set[tuple[str, int | None]]) -> None:
         """14: acknowledged removals are in the state, and so is an acknowledged pause unless another was requested."""
         state, asked = host.agent.state, self.asked.get(call_id)
         if isinstance(asked, commands.SetPaused) and call_id == self.pausing:
             assert state.paused == asked.paused, f"14: {host.name} says that paused={asked.paused} is written"
-        stay = [one.name for one in state.members.values() if one.node_id in going and not one.leaving]
+        staying = (one for one in state.members.values() if not one.leaving)
+        stay = [one.name for one in staying if going & {(one.node_id, one.number), (one.node_id, None)}]
         assert not stay, f"14: {host.name} says that {stay} are on their way out"
 
     def _check_read(self, host: Host) -> None:
