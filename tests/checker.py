@@ -349,3 +349,8 @@ def main() -> int:
 
 if __name__ == "__main__":
     sys.exit(main())
+
+
+def horizon_seconds(*, on_etcd: bool) -> int:
+    """How far ahead ticks are decided by default (`--horizon`). An agent that is offline at that moment is left out."""
+    return 5 if on_etcd else 3

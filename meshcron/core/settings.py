@@ -55,3 +55,8 @@ class Settings(Struct, frozen=True, kw_only=True):
     page: str = ""
     """The URL of this agent's web UI, as advertised to other agents (messages.Profile)."""
     protocol_schema: ProtocolSchema = PROTOCOL_SCHEMA
+
+    @property
+    def ahead_us(self) -> int:
+        """How far ahead runs are scheduled. On etcd a failover takes longer, because the leader's lease must expire."""
+        return self.horizon_us + (self.timing.etcd_lease_us if self.ledger == "etcd" else 0)

@@ -118,7 +118,10 @@ def one_failover(watched: failover.Watched, kill: bool) -> float:
 
 
 def failovers(bench: Bench, sides: Sequence[Side]) -> Iterator[Row]:
-    both = [failover.Watched(side.cluster, bench.folder / f"{side.name}-failover.txt") for side in sides]
+    both = [
+        failover.Watched(side.cluster, bench.folder / f"{side.name}-failover.txt", on_etcd=bool(side.etcd_pid))
+        for side in sides
+    ]
     for watched in both:
         watched.begin(bench.goals.tags)
     calm = [statistics.median(failover.Calm.of(side.cluster).writes) * 1e3 for side in sides]

@@ -19,7 +19,7 @@ from failed import Failed
 from goals import KILLED_P50_S, KILLED_P99_S, SEEN_KILLED_S, SILENT_P99_S
 from table import Figure, milliseconds, quantile
 
-from tests.checker import COMMAND, LATE_US, SECOND_US, Down, Findings, Job, checked
+from tests.checker import COMMAND, LATE_US, SECOND_US, Down, Findings, Job, checked, horizon_seconds
 
 KILLS = 50
 STOPS = 10
@@ -28,8 +28,6 @@ SEED = 4
 CALMS = 20
 WRITE_SECONDS = 20.0
 HEAL_SECONDS = 40.0
-HORIZON_US = 3 * SECOND_US
-"""How far ahead ticks are decided. An agent stays excused for this long after it is back."""
 
 APART_SECONDS = 2.0
 """The pause between two faults. It is long enough that the agents are never all excused at the same time."""
@@ -43,8 +41,9 @@ WRITTEN: dict[str, object] = {"name": "written", "schedule": "@manually", "comma
 class Watched:
     """A cluster whose agents are taken away and come back, with the two jobs on it."""
 
-    def __init__(self, cluster: Cluster, starts: Path) -> None:
+    def __init__(self, cluster: Cluster, starts: Path, *, on_etcd: bool = False) -> None:
         self.cluster = cluster
+        self._horizon_us = horizon_seconds(on_etcd=on_etcd) * SECOND_US
         self._starts = starts
         self._down: list[Down] = []
         self._jobs = [Job(EVERYWHERE, frozenset(agent.name for agent in cluster.agents)), Job(ANYWHERE, 1)]
@@ -75,11 +74,11 @@ class Watched:
         finally:
             back()
             self.cluster.unite()
-            self._down.append(Down(agent.name, from_us, now_us() + HORIZON_US))
+            self._down.append(Down(agent.name, from_us, now_us() + self._horizon_us))
 
     def judged(self) -> Findings:
         """Check all ticks. The ticks of an agent that was away are excused."""
-        time.sleep(HORIZON_US / SECOND_US)
+        time.sleep(self._horizon_us / SECOND_US)
         return checked(self._jobs, self._starts, self._executions, self._down)
 
     def _executions(self, name: str) -> list[dict[str, Any]]:

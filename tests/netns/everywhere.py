@@ -23,6 +23,7 @@ from tests.checker import (
     Stalled,
     Start,
     checked,
+    horizon_seconds,
     read_records,
     read_starts,
 )
@@ -32,9 +33,6 @@ from tests.netns.machines import Lan, Machine
 SETTLED_SECONDS = 30.0
 """How long to wait for records. An agent that was cut off gets its missed orders again and runs them late. That may
 take as long as the cut lasted."""
-
-HORIZON_SECONDS = 3
-"""How far ahead ticks are decided (`--horizon`). Agents that are not heard at that moment are left out."""
 
 RUNS_MAX = 5000
 """The most runs in the job's history, and in one answer."""
@@ -104,11 +102,9 @@ class Everywhere:
     def back(self, *machines: Machine) -> None:
         """Note that these machines are heard again. They stay excused for the ticks that are already decided. Returns
         once a later tick has started on every machine."""
-        now = int(time.time())
-        self._down += [
-            Down(one.name, self._away.pop(one.name), (now + HORIZON_SECONDS) * SECOND_US) for one in machines
-        ]
-        self._wait_until_together(now + HORIZON_SECONDS)
+        decided = int(time.time()) + horizon_seconds(on_etcd=self._lan.etcd is not None)
+        self._down += [Down(one.name, self._away.pop(one.name), decided * SECOND_US) for one in machines]
+        self._wait_until_together(decided)
 
     def _wait_until_together(self, since: int) -> None:
         names = {one.name for one in self._lan.machines}

@@ -200,7 +200,7 @@ def check_forgotten(host: Host) -> None:
     runner, cluster_us = host.agent.runner, host.agent.clock.cluster_us(host.now())
     remembered = sorted(id_ for _, id_ in runner._forgettable)
     assert remembered == sorted(runner._seen), f"17: {host.name} remembers for ever what is over"
-    latest_us = cluster_us + intents.START_WINDOW_US + host.agent._settings.horizon_us
+    latest_us = cluster_us + intents.START_WINDOW_US + host.agent._settings.ahead_us
     past_us, looked_us = cluster_us - 2 * FORGET_EVERY_US, host.now().boot_us - runner._forgot_boot_us
     for at_us, id_ in (*runner._queue._due, *runner._forgettable):
         assert at_us <= latest_us, f"17: {host.name} remembers {id_} for too long"

@@ -14,6 +14,7 @@ from meshcron.domain.model import FORGET_AFTER_TAG, SECOND_US, Member, Resource,
 from meshcron.formats.messages import REMOVED, other_ledger
 from meshcron.formats.protocol import PROTOCOL
 from meshcron.runtime.notify.text import _machine_lines
+from tests.checker import horizon_seconds
 from tests.simulation.cluster import Cluster, Host
 from tests.simulation.invariants import check_once_a_tick
 from tests.simulation.test_machine_alerts import OPS, add_receiver
@@ -103,13 +104,14 @@ def test_all_agents_are_wiped_together(finds_by: str) -> None:
     assert (after.cluster, after.uids) == (before.cluster, before.uids)
     assert (after.resources, after.token_map) == (before.resources, before.token_map)
     assert worker.agent.known.ledger == "etcd"
-    back_us = world.true_wall_us
+    decided_us = world.true_wall_us + horizon_seconds(on_etcd=True) * SECOND_US
+    world.run_for(2)
     at_end(world)
     check_once_a_tick(led(world))
     assert set(world.starts.values()) == {1}
     assert succeeded < {one.id for uid in uids for one in runs_of(world, uid) if one.status is Status.SUCCESS}
     for uid in uids:
-        recent = [one for one in runs_of(world, uid) if 0 < one.scheduled_wall_us - back_us - 3 * SECOND_US < SECOND_US]
+        recent = [one for one in runs_of(world, uid) if 0 < one.scheduled_wall_us - decided_us < SECOND_US]
         assert [one.status not in (Status.SKIPPED, Status.LOST) for one in recent] == [True]
     assert not [one for one in runs_of(world, uids[-1]) if "matches" in one.reason]
 
@@ -138,7 +140,7 @@ def test_runs_of_a_wiped_agent_are_lost_and_never_start_again() -> None:
     world.run_for(5)
     wipe(victim)
     members_become(world, world.hosts, 14)  # nobody saw the process exit, so the name is free after 10 s
-    world.run_for(4)
+    world.run_for(horizon_seconds(on_etcd=True) + 1)
     old = [one for one in runs_of(world, uid) if one.node_id == old_id]
     assert {one.status for one in old} == {Status.LOST, Status.SKIPPED}, "the runs of a wiped agent are not recorded"
     assert any(world.starts[one.id] for one in old)

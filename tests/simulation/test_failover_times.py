@@ -6,9 +6,12 @@ from collections.abc import Callable
 
 import pytest
 
+from meshcron.core.ledger.etcd_writer import RENEWALS_PER_LEASE
 from meshcron.domain import commands
 from meshcron.domain.model import SECOND_US, Job, Status
 from tests.simulation.cluster import Cluster, Host
+from tests.simulation.etcd_faults import etcd_of
+from tests.simulation.test_etcd_members import on_etcd
 from tests.simulation.test_scripts import STOPPED_SECONDS, grown, led, put, runs_of
 
 KILLED_SECONDS = 0.2
@@ -58,9 +61,26 @@ def test_a_new_leader_commits_a_write_in_the_documented_time(fault: Fault, secon
 
 @pytest.mark.parametrize("fault", [kill, pause, disconnect])
 def test_ticks_start_on_time_across_a_failover(fault: Fault) -> None:
+    assert_on_time(three_voters(7), fault)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("tenths", range(0, 10, 2))
+def test_ticks_start_on_time_while_the_lease_of_a_deaf_leader_expires(tenths: int) -> None:
+    """The longest fail-over on etcd: one more renewal arrives after the leader has stopped working."""
+
+    def deafen(host: Host) -> None:
+        world.split([host])
+        world.later(world.timing.etcd_lease_us // RENEWALS_PER_LEASE, lambda: etcd_of(world).cut_off.add(host))
+
+    world = on_etcd(tenths, has_mdns=True)
+    world.run_for(tenths / 10)
+    assert_on_time(world, deafen)
+
+
+def assert_on_time(world: Cluster, fault: Fault) -> None:
     """Both remaining machines run every tick, from before the fault until well after the last tick that the old leader
     had scheduled."""
-    world = three_voters(7)
     world.lasts_us = 1000
     uid = put(world, "tick", concurrency="allow")
     world.run_for(4)

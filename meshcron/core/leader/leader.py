@@ -64,7 +64,7 @@ class LeaderTerm:
         self._descriptions = shared.descriptions
         self._fencing = shared.runner.fencing
         self._intents = IntentBuilder(shared.state, shared.clock)
-        self._scheduler = Scheduler(shared.state, shared.clock, self._intents, shared.settings.horizon_us)
+        self._scheduler = Scheduler(shared.state, shared.clock, self._intents, shared.settings.ahead_us)
         self._reported: list[Candidate] = []
         """The candidate members with only their self-reported tags, without admin-assigned ones."""
         self._member_tags = TagRecorder(shared.state, shared.ledger)

@@ -117,7 +117,7 @@ class Leadership:
             first += ledger_entries(self._settings, self._state, waiting)
         member = self._ourselves()
         if self.is_recovering():
-            until_us = self._clock.wall_us(turn.now) + 2 * self._settings.horizon_us
+            until_us = self._clock.wall_us(turn.now) + self._settings.horizon_us + self._settings.ahead_us
             first.append(entries.Recovered(member, until_us, generation))
         if not self._state.cluster and formed is None:
             first.append(entries.Formed(self._settings.cluster, member, self._settings.tokens))

@@ -14,7 +14,18 @@ from pathlib import Path
 from typing import Any
 
 from meshcron.net.keys import SECRET_BYTES, ClusterKey
-from tests.checker import COMMAND, SECOND_US, Down, Findings, Job, Stalled, checked, never_stalled, now_us
+from tests.checker import (
+    COMMAND,
+    SECOND_US,
+    Down,
+    Findings,
+    Job,
+    Stalled,
+    checked,
+    horizon_seconds,
+    never_stalled,
+    now_us,
+)
 from tests.etcd import Etcd
 from tests.integration.agent.real_agent import RealAgent, environment, meshcron, wait_for
 from tests.ledgers import EMBEDDED, ETCD
@@ -25,9 +36,6 @@ FORM_SECONDS = 60.0
 """A timeout: three agents vote within 15 s of their start even with the real timers."""
 
 HEAL_SECONDS = 40.0
-
-HORIZON_US = 3 * SECOND_US
-"""How far ahead ticks are decided (`--horizon`)."""
 
 ETCD_MEMBERS = 3
 
@@ -261,6 +269,7 @@ class Watch:
         self._ticks: defaultdict[str, set[str]] = defaultdict(set)
         self._down: list[Down] = []
         self._away: dict[str, int] = {}
+        self.horizon_us = horizon_seconds(on_etcd=cluster.etcd is not None) * SECOND_US
 
     def begin(self) -> None:
         """Add the jobs, and wait until both run."""
@@ -304,7 +313,7 @@ class Watch:
 
     def back(self, agent: MeshAgent) -> None:
         """Note that the agent runs again. Its ticks stay excused for one more horizon."""
-        self._down.append(Down(agent.name, self._away.pop(agent.name) - SECOND_US, now_us() + HORIZON_US))
+        self._down.append(Down(agent.name, self._away.pop(agent.name) - SECOND_US, now_us() + self.horizon_us))
 
     @contextmanager
     def without_a_majority(self) -> Iterator[None]:
@@ -326,11 +335,11 @@ class Watch:
         self._cluster.heal()
         for name in [*self._away]:
             self.back(self._cluster[name])
-        self.wait_for_more(HORIZON_US // SECOND_US if self._down else 2)
+        self.wait_for_more(self.horizon_us // SECOND_US if self._down else 2)
         found = checked(self._jobs, self.file, self._cluster.leader.executions, self._down, stalled=stalled)
         print(found.line)
         assert found.clean, found.story()
-        self._same_story_everywhere(int(time.time()) - HORIZON_US // SECOND_US)
+        self._same_story_everywhere(int(time.time()) - self.horizon_us // SECOND_US)
         return found
 
     def remove(self) -> None:

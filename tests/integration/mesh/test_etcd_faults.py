@@ -13,7 +13,6 @@ from tests.etcd import Etcd
 from tests.integration.agent.real_agent import wait_for
 from tests.integration.mesh.real_cluster import (
     HEAL_SECONDS,
-    HORIZON_US,
     RealCluster,
     Watch,
     three_voters,
@@ -107,7 +106,7 @@ def test_all_of_etcd_is_down(cluster: RealCluster, etcd: Etcd, watch: Watch, sec
         assert_read_only(cluster, "before")
         time.sleep(max(0, seconds - (now_us() - down_us) / SECOND_US))
         assert_read_only(cluster, "before")
-        assert max(start.tick_us for start in read_starts(watch.file)) <= down_us + HORIZON_US
+        assert max(start.tick_us for start in read_starts(watch.file)) <= down_us + watch.horizon_us
         etcd.start()
         write(cluster, "after")
     end(cluster, watch)
