@@ -1237,7 +1237,7 @@ class Cluster:
         self.acknowledged[key] = max(revision, self.acknowledged.get(key, 0))
 
     def _leaver(self, member: Member) -> tuple[str, int | None]:
-        """Return the node id and the member number that a removal ends. None means every number: the agent never returns.
+        """Return the node id and the member number that a removal ends. None means every number.
 
         An agent that has not learned of its admission is still a new agent with the key. It keeps sending join
         requests, and may be admitted again under a new number.
