@@ -59,4 +59,4 @@ class Settings(Struct, frozen=True, kw_only=True):
     @property
     def ahead_us(self) -> int:
         """How far ahead runs are scheduled. On etcd a failover takes longer, because the leader's lease must expire."""
-        return self.horizon_us + (self.timing.etcd_lease_us if self.ledger == "etcd" else 0)
+        return self.horizon_us + (LAN.etcd_lease_us if self.ledger == "etcd" else 0)
