@@ -34,6 +34,7 @@ class Site:
         self.agents.append(agent)
         agent.start()
         wait_for(lambda: agent.client("GET", "/ready").status == 200, "readiness")
+        wait_for(lambda: agent.client("GET", "/v1/jobs").status == 200, "the commit of a new local token")
         return agent
 
     def stopped(self, name, flags, *jobs):
