@@ -17,7 +17,7 @@ from typing import Annotated, TypeVar
 import msgspec
 from msgspec import Struct
 
-from meshcron.runtime.etcd.connection import INTERRUPTED, Connection, Response, Silent
+from meshcron.runtime.etcd.connection import INTERRUPTED, Connection, Response, ResponseTooLarge, Silent
 from meshcron.runtime.etcd.errors import AuthFailed, Denied, EtcdError, QuotaExceeded, TlsFailed, Unavailable
 from meshcron.runtime.etcd.settings import EtcdSettings
 
@@ -34,6 +34,8 @@ PAUSE_SECONDS = 0.05, 0.5
 """The first and the longest pause after a request has failed at every member."""
 
 QUOTED_CHARACTERS_MAX = 200
+
+_REQUIREMENTS = "meshcron needs etcd 3.4 or later, with at least the default --max-request-bytes and --max-txn-ops"
 
 _FINAL_CODES = frozenset({3, 5, 7, 8, 9, 11, 12, 16})
 """The gRPC status codes that a repetition would get again, such as INVALID_ARGUMENT and PERMISSION_DENIED."""
@@ -233,9 +235,10 @@ class Gateway:
             return QuotaExceeded()
         if "lease not found" in message:
             return LeaseNotFound(message)
+        if "received message larger than max" in message:  # the gateway of etcd 3.4.16 passes on at most 4 MiB
+            return ResponseTooLarge(f"etcd rejects a request: {message}; {_REQUIREMENTS}")
         if code in _FINAL_CODES and "too many requests" not in message:
-            remedy = "meshcron needs etcd 3.4 or later, with at least the default --max-request-bytes and --max-txn-ops"
-            return EtcdError(f"etcd rejects a request: {message}; {remedy}")
+            return EtcdError(f"etcd rejects a request: {message}; {_REQUIREMENTS}")
         return Unavailable(message.removeprefix("etcdserver: "))
 
 
