@@ -2378,7 +2378,7 @@ def standing(host: Host) -> AgentStatus:
     return AgentStatus(host.agent, facts, host.now)
 
 
-REMOVED = "a member refuses this agent: it was removed from this cluster; start with an empty data directory"
+REMOVED = "this agent is no longer a member: it was removed from this cluster; start with an empty data directory"
 REMOVED_S = 8
 """An agent asks why it hears no leader once an election would be over (handshake.NO_LEADER_US)."""
 

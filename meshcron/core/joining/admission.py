@@ -14,7 +14,7 @@ from meshcron.core.effects import SendJoinRequest
 from meshcron.core.members.places import hosts_of
 from meshcron.core.turn import Turn
 from meshcron.domain.model import SECOND_US, Instant
-from meshcron.formats.messages import Endpoint, Hello, Profile, Refused, Wait
+from meshcron.formats.messages import REMOVED, Endpoint, Hello, Profile, Refused, Wait
 
 SEARCH_US = 2 * SECOND_US
 """How long a new agent with a key searches for other agents before it forms a cluster."""
@@ -357,6 +357,8 @@ class Admission:
 
 def refusal_text(message: Refused) -> str:
     """Format the message for the operator when a member has rejected this agent's join request."""
+    if message.why == REMOVED:  # also the normal result of `meshcron leave`
+        return f"this agent is no longer a member: {REMOVED}"
     return f"a member refuses this agent: {message.why}"
 
 

@@ -113,7 +113,7 @@ def finish(data_dir: Path, *, quiet: bool = False) -> None:
             plan = msgspec.json.decode((data_dir / PLAN_FILE).read_bytes(), type=Quarantine)
             _finish(directory, plan)
             if not quiet:
-                what = "the database was quarantined; this agent joins as a new member"
+                what = "this agent joins as a new member; its old database is kept in a subdirectory"
                 log.warning(what, why=plan.why, folder=plan.folder)
     except (msgspec.MsgspecError, UnicodeDecodeError):
         raise StartRefused(
