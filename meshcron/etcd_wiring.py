@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -25,6 +26,7 @@ if TYPE_CHECKING:
     from meshcron.runtime.etcd.settings import EtcdSettings
     from meshcron.runtime.tasks import Tasks
     from meshcron.store.writer import Writer
+    from meshcron.text.etcd_url import EtcdUrl
 
 KEY_SOURCES = f"{VARIABLE}, key_file or {SYSTEM_FILE}"
 
@@ -90,7 +92,10 @@ def watch(config: Config, etcd: Performer | None, agent: Agent, tasks: Tasks) ->
         return lambda: None
     from meshcron.runtime.etcd.monitor import Monitor  # noqa: PLC0415
 
-    monitor = Monitor(config.ledger, etcd, lambda: agent.is_led(now()), lambda: agent.ledger.problem)
+    def problem() -> str:
+        return agent.ledger.problem or (agent.prefix_warning(now()) if agent.is_led(now()) else "")
+
+    monitor = Monitor(config.ledger, etcd, lambda: agent.is_led(now()), problem)
     tasks.start("etcd health", monitor.watch())
     return monitor.health
 
@@ -103,10 +108,14 @@ def examine(config: Config, key: ClusterKey) -> EtcdHealth:
 
 
 @contextmanager
-def open_prefix(config: Config, key: ClusterKey) -> Iterator[Prefix]:
-    """Give offline commands and the start checks access to the configured prefix. It connects at the first request."""
+def open_prefix(config: Config, key: ClusterKey, url: EtcdUrl | None = None) -> Iterator[Prefix]:
+    """Give offline commands and the start checks access to the prefix `url`, by default to the configured one.
+
+    It connects at the first request.
+    """
     from meshcron.runtime.etcd.journal import open_journal  # noqa: PLC0415
 
     timing = SLOW if config.timing == "slow" else LAN
-    with open_journal(etcd_settings(config), Vault(key.derive(LABEL))) as journal:
-        yield Prefix(journal, str(config.ledger), timing.etcd_lease_us / SECOND_US)
+    settings = etcd_settings(replace(config, ledger=url) if url else config)
+    with open_journal(settings, Vault(key.derive(LABEL))) as journal:
+        yield Prefix(journal, settings.url, timing.etcd_lease_us / SECOND_US)

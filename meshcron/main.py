@@ -634,7 +634,8 @@ def recover(config: Config, to: LedgerKind | None = None, *, without_etcd: bool 
     if found is None:
         raise StartRefused(f"{config.data_dir}: the cluster key is missing; give it with --key-file")
     with nullcontext() if without_etcd else etcd_wiring.open_prefix(config, found.key) as prefix:
-        return EtcdRecovery(config, found.key, prefix, to or "etcd").run()
+        open_other = partial(etcd_wiring.open_prefix, config, found.key)
+        return EtcdRecovery(config, found.key, prefix, to or "etcd", open_other).run()
 
 
 def salvage(config: Config) -> str:

@@ -172,6 +172,10 @@ class Agent:
         """Whether an older agent is running with a copy of this data directory. If so, this agent must exit."""
         return self._handshake.is_copy
 
+    def prefix_warning(self, now: Instant) -> str:
+        """Return a warning if this agent's cluster on etcd may have been formed on a mistyped prefix, otherwise ""."""
+        return self._merging.prefix_warning(now)
+
     def roster(self) -> tuple[MemberInfo, ...]:
         """Return all cluster members known to this agent."""
         return self.known.roster()

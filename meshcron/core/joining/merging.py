@@ -18,6 +18,15 @@ DISSOLVE_GRACE_US = 3 * SECOND_US
 LEADERLESS_US = 30 * SECOND_US
 """How long an agent of an unused cluster waits for a leader before it moves to another cluster with the same key."""
 
+NEARBY_US = 60 * SECOND_US
+"""How long after its last response another cluster counts as present. It is contacted several times meanwhile."""
+
+OTHER_PREFIX = (
+    'another cluster with this key is on the network, so the setting "ledger" may be mistyped; compare it on all '
+    "machines. Where it is wrong, correct it, and start the agent with an empty data directory, after saving any new "
+    'jobs with "meshcron export". If you want two clusters, give each its own key'
+)
+
 
 class Merging:
     """Decides whether this agent stays in its cluster or rejoins as a new node, after a merge or a recovery."""
@@ -32,6 +41,7 @@ class Merging:
         self._start_over = shared.start_over
         self._met_clusters: set[str] = set()
         self._leave_boot_us = 0
+        self._nearby_until_boot_us = 0
 
     # Another cluster with the same key
 
@@ -45,16 +55,23 @@ class Merging:
             self._ledger.propose(entries.Dissolve(other), turn)
         elif what == "alarm" and other not in self._met_clusters:
             self._met_clusters.add(other)
-            remedy = "back up one, then rejoin its machines"
-            if self._settings.ledger == "etcd":
-                remedy = f'check whether its setting "ledger" has a different prefix by mistake. If so, {remedy}'
-            turn.at_once(Alarm("two_clusters", f"another cluster with this key also has jobs: {remedy}"))
+            text = "another cluster with this key also has jobs: back up one, then rejoin its machines"
+            turn.at_once(Alarm("two_clusters", OTHER_PREFIX if self._settings.ledger == "etcd" else text))
+
+    def prefix_warning(self, now: Instant) -> str:
+        """Return a warning if this cluster on etcd may have been formed on a mistyped prefix, otherwise "".
+
+        That is likely if another cluster has the same key, and this one has no jobs or only one member.
+        """
+        is_new = not self._state.jobs or len(self._known.roster()) == 1
+        return OTHER_PREFIX if is_new and now.boot_us < self._nearby_until_boot_us else ""
 
     def handle_wait(self, wait: Wait, turn: Turn) -> None:
         """Handle a Wait response to this member's join request, which may reveal another cluster with the same key."""
         if self._missed_dissolution(wait, turn.now):
             self._start_over("its cluster was dissolved while this agent was disconnected", turn)
         elif self._known.cluster and wait.cluster not in ("", self._known.cluster):
+            self._nearby_until_boot_us = turn.now.boot_us + NEARBY_US
             self.met(wait.cluster, turn, unused=wait.unused)
             if wait.led:
                 self._switch_cluster(wait, turn)

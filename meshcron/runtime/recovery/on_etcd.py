@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -23,7 +24,7 @@ from meshcron.formats.rows import Loaded, Row
 from meshcron.net.keys import ClusterKey
 from meshcron.runtime.credentials import new_identity
 from meshcron.runtime.etcd.errors import Unavailable
-from meshcron.runtime.recovery import commands, marker, old_cluster, quarantine, voter_note
+from meshcron.runtime.recovery import commands, etcd_note, marker, old_cluster, quarantine, voter_note
 from meshcron.runtime.recovery.prefix import Prefix, has_data, pending_claim, refused
 from meshcron.runtime.recovery.replay import replay
 from meshcron.runtime.recovery.survivors import NO_LOG, Held, Inquiry, held, why_not_on_etcd
@@ -32,6 +33,7 @@ from meshcron.store.files.directory import NODE_FILE, machine_id
 from meshcron.store.store import Store
 from meshcron.store.writer import write_offline
 from meshcron.systemd import HOW_TO_START
+from meshcron.text.etcd_url import EtcdUrl
 
 NEXT_STEP: dict[LedgerKind, str] = {
     "etcd": f"start this agent with {HOW_TO_START}, which writes its data to etcd; then start the other replicas",
@@ -42,7 +44,16 @@ NEXT_STEP: dict[LedgerKind, str] = {
 class EtcdRecovery:
     """Prepares a stopped agent to continue its cluster alone on the ledger `to`. `prefix` is None if etcd is lost."""
 
-    def __init__(self, config: Config, key: ClusterKey, prefix: Prefix | None, to: LedgerKind) -> None:
+    def __init__(
+        self,
+        config: Config,
+        key: ClusterKey,
+        prefix: Prefix | None,
+        to: LedgerKind,
+        open_other: Callable[[EtcdUrl], AbstractContextManager[Prefix]],
+    ) -> None:
+        """`open_other` connects to a prefix other than the configured one."""
+        self._open_other = open_other
         self._config = config
         self._key = key
         self._prefix = prefix
@@ -106,6 +117,7 @@ class EtcdRecovery:
                 "this database was salvaged and may lack rows, while etcd has all of them; start the agent, or run "
                 "the command with an empty data directory"
             )
+        lines = self._check_earlier_prefix(head, ours)
         generation = self._ask_others(ours, as_member=not is_copy and ours.node_id in ours.names)
         rows = []
         if prefix:
@@ -113,10 +125,34 @@ class EtcdRecovery:
             rows = prefix.missing_entries(ours, loaded)
         if rows:
             ours = replace(ours, last=(rows[-1].term, rows[-1].index))
-        lines = [f"{self._data_dir} is a copy: it continues with a new node ID"] if is_copy else []
+        if is_copy:
+            lines.append(f"{self._data_dir} is a copy: it continues with a new node ID")
         if prefix is None:
             lines.append("etcd was not contacted: make sure that no agent can use it, or jobs will run twice")
         return [*lines, *self._prepare(ours, generation, rows, is_copy=is_copy)]
+
+    def _check_earlier_prefix(self, head: Head | None, ours: Held) -> list[str]:
+        """Raise StartRefused if the setting has changed, and agents can still lead where this one last ran.
+
+        Both prefixes would have a leader. Returns a warning for the report if the earlier prefix cannot be read.
+        """
+        earlier, prefix = etcd_note.noted(self._data_dir), self._prefix
+        if prefix is None or earlier is None or earlier == prefix.url or ours.ledger != "etcd":
+            return []
+        if head and has_data(head) and earlier.prefix == prefix.url.prefix:
+            return []  # only the endpoints have changed
+        try:
+            with self._open_other(earlier) as other:
+                left = other.read()
+        except StartRefused:
+            return [f"cannot read {earlier}, which this agent last used: if another still uses it, jobs will run twice"]
+        if left and not left.closed and left.cluster == ours.cluster and left.generation >= ours.generation:
+            raise refused(
+                f'the setting "ledger" is probably mistyped: {self._data_dir} last used {earlier}, which still has '
+                f"this cluster, so jobs would run twice. Correct the setting, and start the agent. To move to "
+                f'{prefix.url}, stop all replicas, and first run "meshcron recover --to embedded --ledger {earlier}"'
+            )
+        return []
 
     def _from_etcd(self, head: Head | None, *, is_copy: bool) -> list[str]:
         """Continue from the data in etcd, because this agent has none."""
@@ -170,6 +206,7 @@ class EtcdRecovery:
             name = ours.names.get(ours.node_id, self._config.name)
             claim = Claim(node_id=ours.node_id, name=name, generation=generation, ledger=self._to, last=ours.last)
             self._prefix.claim(ours.cluster, claim)
+            etcd_note.note(self._data_dir, self._prefix.url)
         write_offline(self._store, rows)
         marker.begin_recovery(self._data_dir, marker.Recovery("alone", generation=generation, ledger=self._to))
         if is_copy:

@@ -22,6 +22,7 @@ from meshcron.formats.rows import KeyedRow, Loaded, LogRow
 from meshcron.net.keys import ClusterKey
 from meshcron.runtime.recovery.survivors import Held
 from meshcron.store.snapshot import open_chunk
+from meshcron.text.etcd_url import EtcdUrl
 
 if TYPE_CHECKING:
     from meshcron.runtime.etcd.journal import Journal, View
@@ -57,7 +58,7 @@ def why_claimed(claim: Claim) -> str:
 class Prefix:
     """One cluster's keys in etcd, as of the last `read`. All methods block, and raise StartRefused if etcd fails."""
 
-    def __init__(self, journal: Journal, url: str, lease_seconds: float) -> None:
+    def __init__(self, journal: Journal, url: EtcdUrl, lease_seconds: float) -> None:
         self._journal = journal
         self._lease_seconds = lease_seconds
         self._view: View
@@ -133,8 +134,8 @@ class Prefix:
                 f"command on a newer replica, or {other}"
             )
         raise refused(
-            f"this agent's log and the log in {self.url} have diverged; to keep this agent's data choose an empty "
-            "prefix, and to keep etcd's use an empty data directory"
+            f"this agent's log and the log in {self.url} have diverged; to keep etcd's data, use an empty data "
+            f"directory; to keep this agent's, stop all replicas, run {self.delete_command}, and repeat the command"
         )
 
     def contents(self) -> tuple[list[KeyedRow], list[LogRow]]:
@@ -158,9 +159,14 @@ class Prefix:
         if has_data(head) and not (cluster and head.closed == MOVED):
             raise refused(
                 f"{self.url} still has a cluster (entry {head.index}), which may be newer than the backup; to restore "
-                'anyway, choose another prefix in "ledger", or delete this one with "etcdctl del --prefix"'
+                f'anyway, choose another prefix in "ledger", or delete this one with {self.delete_command}'
             )
         self.require_no_leader()
+
+    @property
+    def delete_command(self) -> str:
+        """The command that deletes this cluster's keys, in quotes. The slash spares prefixes that begin like this."""
+        return f'"etcdctl del --prefix {self.url.prefix}/"'
 
     @property
     def generation(self) -> int:

@@ -16,7 +16,7 @@ from meshcron.errors import DamagedStore, StartRefused
 from meshcron.formats.etcd_values import RECOVERING, Head
 from meshcron.formats.rows import Loaded
 from meshcron.net.keys import ClusterKey
-from meshcron.runtime.recovery import marker, old_cluster, voter_note
+from meshcron.runtime.recovery import etcd_note, marker, old_cluster, voter_note
 from meshcron.runtime.recovery.prefix import POLL_SECONDS, Prefix, pending_claim, why_claimed
 from meshcron.runtime.recovery.survivors import LOOK_SECONDS, ledger_of
 from meshcron.store.errors import what_of
@@ -58,14 +58,19 @@ async def check_embedded(config: Config, loaded: Loaded, node_id: str, key: Clus
 
 
 def check_etcd(data_dir: Path, loaded: Loaded, node_id: str, prefix: Prefix) -> str:
-    """Like `check_embedded`, for an agent with the setting. It contacts etcd only if the database is in doubt."""
+    """Like `check_embedded`, for an agent with the setting.
+
+    It contacts etcd only if the database is in doubt, or if the setting has changed.
+    """
     begun = _pending(data_dir, loaded)
     if not begun and (not _is_member(loaded, node_id) or ledger_of(loaded) == "etcd"):
+        _check_setting(data_dir, loaded, prefix)
         return ""
     head = prefix.read()
     if head and head.cluster != loaded.meta["cluster"]:
         raise StartRefused(f"{prefix.belongs_to_another(head)}. {UNCHANGED}")
     if begun and begun.why == "alone" and begun.ledger == "etcd" and head and begun.generation == prefix.generation:
+        etcd_note.note(data_dir, prefix.url)
         return ""
     head = _after_claim(prefix, head, node_id)
     applied = int(loaded.meta["applied"].split()[0])
@@ -79,6 +84,30 @@ def check_etcd(data_dir: Path, loaded: Loaded, node_id: str, prefix: Prefix) -> 
         'replicas, and run "meshcron recover" on the one with the newest data. Otherwise correct or remove the setting '
         '"ledger".'
     )
+
+
+def _check_setting(data_dir: Path, loaded: Loaded, prefix: Prefix) -> None:
+    """Raise StartRefused if the setting has changed to an empty prefix. Save a setting that fits the database.
+
+    A running agent would take that prefix for an emptied etcd, and close it.
+    """
+    earlier = etcd_note.noted(data_dir)
+    if earlier == prefix.url:
+        return
+    if earlier and "cluster" in loaded.meta:
+        try:
+            head = prefix.read()
+        except StartRefused:
+            return  # the agent reports this error later, and waits if the cause can pass
+        if head is None:
+            raise StartRefused(
+                f'the setting "ledger" is probably mistyped: {data_dir} last used {earlier}, and {prefix.url} is '
+                f"empty. {UNCHANGED} Correct the setting. To move the cluster there, stop all replicas, and run "
+                '"meshcron recover" on the one with the newest data.'
+            )
+        if head.closed or head.cluster != loaded.meta["cluster"]:
+            return
+    etcd_note.note(data_dir, prefix.url)
 
 
 def confirm_rejoin(damage: DamagedStore, data_dir: Path, prefix: Prefix) -> str:

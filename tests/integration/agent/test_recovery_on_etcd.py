@@ -238,7 +238,9 @@ def test_a_restore_on_etcd_needs_an_unused_prefix_and_a_drill_its_own_key(site):
     backup = back_up(site, "a", site.on_etcd, "etcd.backup")
     key, drill_key = ({"MESHCRON_KEY_FILE": str(site.folder / name)} for name in ("cluster.key", "drill.key"))
     used, empty = ("--ledger", site.etcd.url()), ("--ledger", site.etcd.url("/drill"))
-    assert "still has a cluster" in site.run("restore", "b", *backup, *used, code=1, **key)
+    refused = site.run("restore", "b", *backup, *used, code=1, **key)
+    assert "still has a cluster" in refused
+    assert f'"etcdctl del --prefix {PREFIX}/"' in refused
     drill = (*backup, "--as-new-cluster")
     assert "a key of its own" in site.run("restore", "drill", *drill, *empty, code=1, **key)
     assert "another cluster key" in site.run("restore", "drill", *drill, *used, code=1, **drill_key)

@@ -12,9 +12,13 @@ from meshcron.formats.rows import LogRow
 from meshcron.runtime.peers.snapshots import catalog_of
 from meshcron.runtime.recovery.prefix import Prefix
 from meshcron.runtime.recovery.survivors import Held
+from meshcron.text.etcd_url import EtcdUrl
+from meshcron.text.values import Address
 from tests.integration.etcd.prefix import CLUSTER
 
 pytestmark = pytest.mark.slow
+
+URL = EtcdUrl((Address("etcd1", 2379),))
 
 
 @pytest.fixture
@@ -30,7 +34,7 @@ def opened(prefix, leader, snapshot_index=0):
     if snapshot_index:
         leader.append(snapshot=StoredSnapshot(name="s", index=snapshot_index, chunks=0, size_bytes=0))
     leader.journal.revoke(leader.lease)
-    found = Prefix(prefix.journal(), "URL", lease_seconds=0)
+    found = Prefix(prefix.journal(), URL, lease_seconds=0)
     found.read()
     return found
 
