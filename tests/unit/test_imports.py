@@ -78,7 +78,7 @@ ROOMS: dict[str, set[str]] = {
     | {"runtime.notify.sender", "runtime.peers.mesh", "runtime.status", "runtime.tasks"},
     "etcd_wiring": INNER
     | {"config", "core.agent", "files", "net.keys", "runtime.driver", "runtime.etcd", "runtime.tasks"}
-    | {"core.timing", "runtime.recovery.prefix", "store.database", "store.writer", "vault"},
+    | {"core.timing", "runtime.recovery.prefix", "store.database", "store.writer", "text.etcd_url", "vault"},
     "cli": INNER
     | {"cli", "main", "config", "files", "vault", "version", "core.schedule.schedule", "net.keys"}
     | {"etcd_wiring", "runtime.doctor.survey", "runtime.invitations.newcomer"}

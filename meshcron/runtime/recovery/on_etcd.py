@@ -145,7 +145,7 @@ class EtcdRecovery:
             with self._open_other(earlier) as other:
                 left = other.read()
         except StartRefused:
-            return [f"cannot read {earlier}, which this agent last used: if another still uses it, jobs will run twice"]
+            return [f"cannot read {earlier}, which this agent last used: if an agent leads there, jobs will run twice"]
         if left and not left.closed and left.cluster == ours.cluster and left.generation >= ours.generation:
             raise refused(
                 f'the setting "ledger" is probably mistyped: {self._data_dir} last used {earlier}, which still has '
