@@ -278,6 +278,8 @@ class Host:
     def reaches(self, peer: Host) -> bool:
         """Whether this host is connected to a peer, or can connect at a known address. A working connection is kept
         even if the peer announces other addresses (net/sockets/dial.py)."""
+        if peer.is_copy and self._has_line_to_original(peer):
+            return False
         told = self.known.get(peer.node_id)
         line = self.lines.get(peer)
         if line is not None and line.told is told and line.ports == peer.ports and line.rewired == self.world.rewired:
@@ -292,6 +294,11 @@ class Host:
             host = next((one for one in hosts if self.world.machine_at(self, one) is peer), "")
         self.lines[peer] = Line(told, peer.ports, self.world.rewired, host)
         return bool(host)
+
+    def _has_line_to_original(self, copied: Host) -> bool:
+        """An agent has one connection for each node id, even if another of the known addresses leads to a copy."""
+        originals = (one for one in self.world.hosts if one.node_id == copied.node_id and not one.is_copy)
+        return any(one is not self and one.is_up and self.reaches(one) for one in originals)
 
     # life of the agent
 
@@ -1143,6 +1150,7 @@ class Cluster:
         known = self.records.setdefault((agent.state.cluster, told.run_id, told.attempt), {})
         opens = told.id not in known and not told.status.final
         ends = told.status.final and (told.id not in known or not known[told.id].status.final)
+        ends |= told.reason == "recovered"  # a result that only a restored etcd had is lost, and may be rerun
         known[told.id] = self.told[told.id] = told
         most_attempts = self.again_max.get(told.uid, (1 << 62, 1 << 62))[told.status is Status.LOST]
         badly = told.status in {Status.FAILED, Status.TIMEOUT, Status.LOST} and told.stop != "kill"
