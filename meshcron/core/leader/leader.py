@@ -65,6 +65,8 @@ class LeaderTerm:
         self._fencing = shared.runner.fencing
         self._intents = IntentBuilder(shared.state, shared.clock)
         self._scheduler = Scheduler(shared.state, shared.clock, self._intents, shared.settings.ahead_us)
+        self._candidates: dict[int, tuple[Candidate, Candidate]] = {}
+        """Each member that is not leaving, by number: with only its self-reported tags, and with the assigned ones."""
         self._reported: list[Candidate] = []
         """The candidate members with only their self-reported tags, without admin-assigned ones."""
         self._member_tags = TagRecorder(shared.state, shared.ledger)
@@ -168,30 +170,32 @@ class LeaderTerm:
 
     def _update_candidates(self, turn: Turn) -> None:
         """Rebuild the list of members that may be selected for runs, with their last reported tags."""
-        heard: list[Candidate] = []
-        unheard: list[Candidate] = []
-        failed = self._ring.failed
-        staying = {number: member for number, member in self._state.members.items() if not member.leaving}
-        for number, member in staying.items():
-            if member.node_id == self._settings.node_id:
-                heard.append(Candidate(number, self._known.tags, self._settings.facts, node_id=member.node_id))
-            elif beat := self._ring.beat_of(member.node_id):
-                tags, facts, down = beat.profile.tags, beat.profile.facts, member.node_id in failed
-                heard.append(Candidate(number, tags, facts, down, member.node_id))
-            elif newcomer := self._member_changes.newcomer(member.node_id):
-                tags, facts, down = newcomer.tags, newcomer.facts, member.node_id in failed
-                heard.append(Candidate(number, tags, facts, down, member.node_id))
-            else:
-                unheard.append(self._unheard(member))
+        members = self._state.members
+        self._candidates = {number: self._candidate(one) for number, one in members.items() if not one.leaving}
+        self._list_candidates(turn)
+
+    def _list_candidates(self, turn: Turn) -> None:
+        heard = [pair for pair in self._candidates.values() if pair[0].is_heard]
+        unheard = [pair for pair in self._candidates.values() if not pair[0].is_heard]
         early = turn.now.boot_us < max(self._ring.started_boot_us + HEARING_US, self._led_boot_us + HEARING_NEW_US)
         self._cold = early and bool(unheard)
-        self._reported = heard if early else heard + unheard
-        self._intents.candidates = [self._with_assigned_tags(one) for one in self._reported]
-        self._intents.failed = failed
+        listed = heard if early else heard + unheard
+        self._reported = [reported for reported, _ in listed]
+        self._intents.candidates = [assigned for _, assigned in listed]
+        self._intents.failed = self._ring.failed
 
-    def _with_assigned_tags(self, one: Candidate) -> Candidate:
-        assigned = self._state.assigned.get(self._state.members[one.number].name)
-        return replace(one, tags=effective_tags(one.tags, assigned.items())) if assigned else one
+    def _candidate(self, member: Member) -> tuple[Candidate, Candidate]:
+        """Return a member as a Candidate with its self-reported tags, and as one with its assigned tags too."""
+        number, node_id = member.number, member.node_id
+        beat = self._ring.beat_of(node_id)
+        if node_id == self._settings.node_id:
+            one = Candidate(number, self._known.tags, self._settings.facts, node_id=node_id)
+        elif profile := beat.profile if beat else self._member_changes.newcomer(node_id):
+            one = Candidate(number, profile.tags, profile.facts, node_id in self._ring.failed, node_id)
+        else:
+            one = self._unheard(member)
+        assigned = self._state.assigned.get(member.name)
+        return one, replace(one, tags=effective_tags(one.tags, assigned.items())) if assigned else one
 
     def _unheard(self, member: Member) -> Candidate:
         """Build the Candidate for a member from which no heartbeat has arrived since this agent started.
@@ -291,9 +295,13 @@ class LeaderTerm:
         """Resend outstanding run and stop requests to a member that is back online or has restarted."""
         self._dispatch.heard_again(node_id, turn, restarted=restarted)
         self._dispatch.ask_about_lost(node_id, turn)
-        if restarted:
-            self._update_candidates(turn)
-            self._reboots.watch(self._intents.candidates, turn)
+        known = self._known.member(node_id)
+        member = self._state.members.get(known.number) if known else None
+        if restarted and member is not None and not member.leaving:
+            # Only this member is updated: after a cold start, every member's first heartbeat arrives here.
+            _, candidate = self._candidates[member.number] = self._candidate(member)
+            self._list_candidates(turn)
+            self._reboots.watch([candidate], turn)
 
     def stop_ack(self, sender: str, message: StopAck) -> None:
         self._reports.conclude(self._dispatch.stop_ack(sender, message))

@@ -135,7 +135,8 @@ class MemberChanges:
                 return member
             reported = beat.profile
         can_vote = reported.can_vote and (member.can_vote or member.voter)
-        name = reported.name if self._may_rename(reported.name, member) else member.name
+        is_renamed = reported.name != member.name and self._may_rename(reported.name, member)
+        name = reported.name if is_renamed else member.name
         if (name, reported.priority, can_vote) == (member.name, member.priority, member.can_vote):
             return member
         return replace(member, name=name, priority=reported.priority, can_vote=can_vote)

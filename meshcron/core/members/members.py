@@ -47,7 +47,10 @@ class KnownMembers:
         """The addresses of the other agents."""
         self._moves = 0
         """The number of times that this agent's own addresses have changed."""
-        self._roster_cache: tuple[object, tuple[MemberInfo, ...]] = (None, ())
+        self._roster: tuple[MemberInfo, ...] = ()
+        self._roster_basis: object = None
+        self._placed_changes = 0
+        """The value of `Places.changes` for which `_roster` is current."""
         self._infos: dict[str, MemberInfo] = {}
         """The members by node id. Cached, because every message needs a lookup."""
         self._holders: tuple[object, frozenset[str]] = (None, frozenset())
@@ -90,12 +93,19 @@ class KnownMembers:
     def roster(self) -> tuple[MemberInfo, ...]:
         """Return all cluster members known to this agent."""
         news = self.news and self._newer_news()
-        key = self._state.roster_index, self.places.changes, self._moves, news
-        if self._roster_cache[0] != key:
+        basis = self._state.roster_index, self._moves, news
+        if self._roster_basis != basis:
+            self._roster_basis = basis
             known = news.members if news is not None else self._state_infos()
-            self._roster_cache = key, tuple(map(self._placed, known))
-            self._infos = {one.node_id: one for one in self._roster_cache[1]}
-        return self._roster_cache[1]
+            self._infos = {one.node_id: self._placed(one) for one in known}
+            self._roster = tuple(self._infos.values())
+            self.places.set_members(self._infos)
+        if self._placed_changes != self.places.changes:
+            self._placed_changes = self.places.changes
+            if moved := self._infos.keys() & self.places.take_changed():
+                self._infos.update({one: self._placed(self._infos[one]) for one in moved})
+                self._roster = tuple(self._infos.values())
+        return self._roster
 
     def _newer_news(self) -> RosterNews | None:
         """Return the member list received from a replica if it is newer than this agent's own log; otherwise None."""
@@ -264,6 +274,7 @@ class KnownMembers:
             self.news = news
         elif news.roster_index == old.roster_index and news.members != old.members:
             self.news = news  # only if it differs: `roster` compares this object on every message
+        self.roster()  # tells the address book who the members are, so that it has room for them
         for member in news.members:
             if member.node_id != self._settings.node_id:
                 self.places.take(member)
@@ -305,7 +316,7 @@ class KnownMembers:
             return
         self._connect_basis = basis
         own = self._settings.node_id
-        everyone = frozenset(one.node_id for one in members)
+        everyone = frozenset(self._infos)
         dial = everyone - {own} if self.is_replica else to_hear(own, members, leader)
         wanted = Connect(cluster, generation, members, dial)
         if wanted != self._connected:

@@ -6,7 +6,7 @@ kept, and the connection attempts find one that works (net/sockets/dial.py).
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from ipaddress import ip_address
 
 from msgspec import Struct
@@ -19,7 +19,8 @@ HOST_CHARS_MAX = 255
 oversized host could make that message undeliverable."""
 
 PLACES_MAX = 1000
-"""The maximum number of agents in the address book, including those that have only sent a join request."""
+"""The maximum number of agents in the address book that are not members, such as those that have only sent a join
+request."""
 
 
 class Place(Struct, frozen=True):
@@ -51,6 +52,9 @@ class Places:
         self.changes = 0
         """A counter that increases with each change."""
         self._places: dict[str, Place] = {}
+        self._members: Collection[str] = ()
+        self._changed: set[str] = set()
+        """The members whose addresses have changed since the last call of `take_changed`."""
         self._learned: dict[str, tuple[Profile, str]] = {}
         """The last arguments of `learn` for each agent, to skip the identical profile in every heartbeat."""
 
@@ -92,16 +96,27 @@ class Places:
             return replace(info, endpoint=None, addresses=(), incarnation=0)
         return replace(info, endpoint=place.endpoint, addresses=place.hosts, incarnation=place.incarnation)
 
+    def set_members(self, node_ids: Collection[str]) -> None:
+        """Name the members. Their addresses are never evicted, and `take_changed` reports their changes."""
+        self._members = node_ids
+
+    def take_changed(self) -> set[str]:
+        """Return the members whose addresses have changed since the last call."""
+        changed, self._changed = self._changed, set()
+        return changed
+
     def _keep(self, node_id: str, place: Place) -> None:
         if self._places.get(node_id) == place:
             return
-        if node_id not in self._places and len(self._places) >= PLACES_MAX:
-            oldest = next(iter(self._places))
+        if node_id not in self._places and len(self._places) >= PLACES_MAX + len(self._members):
+            oldest = next(one for one in self._places if one not in self._members)
             del self._places[oldest]
             self._learned.pop(oldest, None)
         self._places[node_id] = place
         self._learned.pop(node_id, None)
         self.changes += 1
+        if node_id in self._members:
+            self._changed.add(node_id)
 
 
 def hosts_of(one: Profile | MemberInfo) -> tuple[str, ...]:

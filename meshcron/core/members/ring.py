@@ -208,32 +208,40 @@ class Ring:
 
     def judge(self, node_ids: frozenset[str], led_boot_us: int, now_boot_us: int) -> bool:
         """Recompute the set of failed members, on the leader. Returns True if the set changed."""
-        before = self._failed
-        self._failed = frozenset(one for one in node_ids if self._has_failed(one, node_ids, led_boot_us, now_boot_us))
-        return before != self._failed
+        others = node_ids - {self._node_id}
+        online = {one for one in others if self.is_heard(one, now_boot_us)}
+        for node_id in online.intersection(self._suspected_boot_us):
+            del self._suspected_boot_us[node_id]
+        silent = others - online
+        confirmed = self._confirmed(silent, [self._heard[one].beat for one in online]) if silent else silent
+        failed = frozenset(one for one in silent if self._has_failed(one, confirmed, led_boot_us, now_boot_us))
+        if failed == self._failed:
+            return False  # keep the old object: caches compare it on every message
+        self._failed = failed
+        return True
 
-    def _has_failed(self, node_id: str, node_ids: frozenset[str], led_boot_us: int, now_boot_us: int) -> bool:
-        if node_id == self._node_id:
-            return False
+    def _confirmed(self, silent: frozenset[str], watchers: list[Heartbeat]) -> frozenset[str]:
+        """Return the `silent` members whose silence is confirmed by `watchers`, the heartbeats of the online members.
+
+        One suspicion is enough. A failed member also stays confirmed while every watcher misses its heartbeats, because
+        a new watcher suspects nobody yet.
+        """
+        missed = silent & self._failed
+        for beat in watchers:
+            missed = missed.intersection(beat.unheard)
+        suspected = silent.intersection(one for beat in watchers for one in beat.suspects)
+        return suspected | missed if watchers else silent
+
+    def _has_failed(self, node_id: str, confirmed: frozenset[str], led_boot_us: int, now_boot_us: int) -> bool:
+        """Whether a silent member has failed."""
         if node_id in self._gone:
             return True
         if node_id not in self._heard:
             return now_boot_us - max(led_boot_us, self.started_boot_us) > UNHEARD_US
-        if self.is_heard(node_id, now_boot_us):
-            self._suspected_boot_us.pop(node_id, None)
-            return False
-        watchers = [
-            one for one in node_ids - {node_id, self._node_id} if one in self._heard and self.is_heard(one, now_boot_us)
-        ]
-        agreed = not watchers or any(node_id in self._heard[one].beat.suspects for one in watchers)
-        if not agreed and not (node_id in self._failed and all(self._misses(one, node_id) for one in watchers)):
+        if node_id not in confirmed:
             return False
         since = self._suspected_boot_us.setdefault(node_id, now_boot_us)
         return now_boot_us - since >= REFUTE_BEATS * self._timing.beat_us
-
-    def _misses(self, watcher: str, node_id: str) -> bool:
-        """Whether `watcher` expects heartbeats from a member and gets none. If it is new, it suspects nobody yet."""
-        return node_id in self._heard[watcher].beat.unheard
 
 
 def misses_heartbeats(beat: Heartbeat, node_id: str) -> bool:

@@ -95,3 +95,16 @@ def test_a_copy_of_a_data_directory_does_not_hide_its_agent() -> None:
     places.learn(profile("192.0.2.1"))
     places.take(told("192.0.2.8"))
     assert hosts(places) == ("198.51.100.7", "192.0.2.1", "192.0.2.8")
+
+
+def test_members_are_never_evicted() -> None:
+    """More members than PLACES_MAX, then as many join requests: an evicted member would be learned again with its next
+    heartbeat, and every such change is sent to all members."""
+    places, members = Places(), [f"m{number}" for number in range(PLACES_MAX + 1)]
+    places.set_members(set(members))
+    for node_id in (*members, *(f"n{number}" for number in range(PLACES_MAX + 1))):
+        places.learn(replace(profile(), node_id=node_id))
+    kept = [one for one in (*members, "n0", "n1") if places.fill(replace(INFO, node_id=one)).endpoint]
+    assert kept == [*members, "n1"]
+    assert places.take_changed() == set(members)
+    assert not places.take_changed()
