@@ -16,10 +16,7 @@ from pathlib import Path
 from typing import Any, Literal, NamedTuple
 from urllib.parse import urlsplit
 
-import platformdirs
-from msgspec import Struct
-
-from meshcron.domain.model import ROLES, Role
+from meshcron.domain.constants import ROLES, Role
 from meshcron.errors import InvalidRequest, StartRefused
 from meshcron.files import SAVE_AS_UTF_8, FileTooLarge, read_file, saved_text
 from meshcron.text import etcd_url, toml_text, values
@@ -96,7 +93,7 @@ class Setting(NamedTuple):
     value: object
 
 
-class Key(Struct, frozen=True, kw_only=True):
+class Key(NamedTuple):
     """One configuration key: its names, its parser and its help text."""
 
     name: str
@@ -461,7 +458,7 @@ def file_key(name: str) -> Key:
     return FILE_KEYS[name]
 
 
-class Machine(Struct, frozen=True):
+class Machine(NamedTuple):
     """The defaults that depend on the machine."""
 
     host_name: str
@@ -477,6 +474,8 @@ def _default_data_dir() -> Path:
     """Return the user's state directory, or ROOT_DATA_DIR for root and for a user without a home directory."""
     if os.geteuid() == 0:
         return ROOT_DATA_DIR
+    import platformdirs  # noqa: PLC0415 - most commands load this module, and root does not need the library
+
     try:
         return platformdirs.user_state_path("meshcron", appauthor=False)
     except RuntimeError:  # no HOME and no entry in /etc/passwd, as in a container

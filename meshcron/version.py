@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import functools
-import hashlib
-import subprocess
 from pathlib import Path
 
 RELEASE = "0.1.0"
@@ -39,20 +37,30 @@ def _of_checkout() -> str:
     try:
         number, commit = _git("rev-list", "--count", "HEAD"), _git("rev-parse", "--short=7", "HEAD")
         edited = _git("status", "--porcelain", "--", "meshcron")
-    except (OSError, subprocess.SubprocessError):  # git is not installed, or there is no commit
+    except OSError:  # git is not installed, or there is no commit
         return f"{RELEASE}+{_digest()}"
     return f"{RELEASE}.post{number}+g{commit}" + (f".{_digest()}" if edited else "")
 
 
 def _git(*words: str) -> str:
-    """Run git and return its output. The checkout may belong to another user, as with `sudo pip install .`."""
+    """Run git and return its output. Raises OSError if it fails.
+
+    The checkout may belong to another user, as with `sudo pip install .`.
+    """
+    import subprocess  # noqa: PLC0415 - every command imports this module, and few need the version
+
     command = ["git", "-c", "safe.directory=*", "-C", str(ROOT), *words]
-    done = subprocess.run(command, capture_output=True, text=True, check=True, timeout=GIT_SECONDS_MAX)
+    try:
+        done = subprocess.run(command, capture_output=True, text=True, check=True, timeout=GIT_SECONDS_MAX)
+    except subprocess.SubprocessError as error:
+        raise OSError(str(error)) from error
     return done.stdout.strip()
 
 
 def _digest() -> str:
     """Return a short hash of all source files of the package."""
+    import hashlib  # noqa: PLC0415 - loads OpenSSL, which `meshcron --help` does not need
+
     digest = hashlib.sha256()
     for path in sorted(ROOT.glob("meshcron/**/*.*")):
         if path.suffix != ".pyc" and path.is_file():

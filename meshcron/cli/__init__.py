@@ -12,11 +12,16 @@ AGENT_COMMANDS = frozenset({"up", "agent"})
 
 def main() -> None:
     """Run the command line on `sys.argv` and exit with its code."""
-    if sys.argv[1:2] and sys.argv[1] in AGENT_COMMANDS:
+    is_agent = not AGENT_COMMANDS.isdisjoint(sys.argv[1:2])
+    if is_agent:
         # Systemd may ask for a reload in the first second of a start. Block HUP until main.py handles it, or
         # it would end the process. This comes first, because the imports take time.
         signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGHUP})
-        gc.disable()  # imports make little garbage, and the search for it takes a tenth of a start; `run` enables it
+    gc.disable()  # imports make little garbage, and the search for it takes a tenth of a start; `root` enables it
     from meshcron.cli.root import root  # noqa: PLC0415 - `import meshcron.cli` alone must not cost click
 
-    root.main(prog_name="meshcron")
+    try:
+        root.main(prog_name="meshcron")
+    finally:
+        if not is_agent:
+            gc.freeze()  # otherwise the interpreter searches all modules for garbage when it exits

@@ -7,6 +7,7 @@ the help line of each command is in this file. A test compares it with the docst
 from __future__ import annotations
 
 import errno
+import gc
 import importlib
 import io
 import os
@@ -44,7 +45,7 @@ SECTIONS: dict[str, dict[str, Entry]] = {
         "add": Entry("jobs.add:add", "Add a job."),
         "set": Entry("jobs.set_job:set_", "Change individual settings of a job."),
         "ls": Entry("jobs.jobs:ls", "List jobs with their state and next run."),
-        "show": Entry("jobs.jobs:show", "Show the details of a job."),
+        "show": Entry("jobs.show:show", "Show the details of a job."),
         "rm": Entry("jobs.jobs:rm", "Remove jobs and their history."),
         "toggle": Entry("jobs.jobs:toggle", "Switch jobs between enabled and disabled."),
         "enable": Entry("jobs.jobs:enable", "Enable the schedules of jobs."),
@@ -234,3 +235,8 @@ def root() -> None:
     with "meshcron ls". Every command has its own --help. The options --url, --token-file, --data-dir, --json and --utc
     can come before or after the command.
     """
+    # The command is imported now, and about to run. An agent imports more, so main.py enables its garbage collector.
+    ctx = click.get_current_context()
+    if not gc.isenabled() and root.own_name(ctx, ctx.invoked_subcommand or "") != "up":
+        gc.freeze()  # imported modules are never garbage
+        gc.enable()

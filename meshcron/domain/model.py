@@ -15,12 +15,14 @@ from typing import Literal
 
 from msgspec import Struct, field
 
+from meshcron.domain.constants import DAY_US as DAY_US  # noqa: PLC0414 - an export
+from meshcron.domain.constants import HOUR_US as HOUR_US  # noqa: PLC0414 - an export
+from meshcron.domain.constants import MINUTE_US as MINUTE_US  # noqa: PLC0414 - an export
+from meshcron.domain.constants import RANKS as RANKS  # noqa: PLC0414 - an export
+from meshcron.domain.constants import ROLES as ROLES  # noqa: PLC0414 - an export
+from meshcron.domain.constants import SECOND_US as SECOND_US  # noqa: PLC0414 - an export
+from meshcron.domain.constants import Role as Role  # noqa: PLC0414 - an export
 from meshcron.domain.notices import NotifyRule, Receiver
-
-SECOND_US = 1_000_000
-MINUTE_US = 60 * SECOND_US
-HOUR_US = 60 * MINUTE_US
-DAY_US = 24 * HOUR_US
 
 OUTPUT_TAIL_BYTES = 4096
 """The size of the output tail in an execution record. The full output stays on the machine that ran the job."""
@@ -92,15 +94,6 @@ OnLost = Literal["lost", "rerun"]
 When = Literal["success", "failure", "always"]
 SecretForm = Literal["variable", "file"]
 """How a secret is passed to a job: in a variable, or in a file whose path is in the variable."""
-Role = Literal["local", "viewer", "operator", "editor", "admin"]
-RANKS: tuple[Role, ...] = ("local", "viewer", "operator", "editor", "admin")
-"""All roles, weakest first.
-
-Each role includes the rights of the roles before it. `local` is the role of a worker's own token: it sees the agents
-and the leader, but no jobs.
-"""
-ROLES = RANKS[1:]
-"""The roles that can be given to a user's token."""
 
 
 class Limits(Struct, frozen=True, omit_defaults=True):

@@ -7,10 +7,8 @@ from datetime import UTC, datetime, timedelta
 
 from msgspec import Struct
 
-from meshcron.domain.model import SECOND_US, Job, has_tags
-
-INDEFINITE_US = 253_402_300_799 * SECOND_US
-"""The end of the year 9999. A job's pause without an end lasts until then."""
+from meshcron.domain.constants import INDEFINITE_US, SECOND_US
+from meshcron.domain.model import Job, has_tags
 
 UNKNOWN_USER = "somebody"
 """The stored name of a user who has a machine's local token and reported no Unix user."""

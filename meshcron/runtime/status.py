@@ -28,10 +28,10 @@ from meshcron.core.schedule.calendars import running_out
 from meshcron.core.schedule.job_schedule import job_schedule
 from meshcron.domain.backups import last_backup_us
 from meshcron.domain.commands import PutJob, RunCounts
+from meshcron.domain.constants import INDEFINITE_US
 from meshcron.domain.diagnosis import TRY_DOCTOR, AgentWarning, EtcdHealth, Subject, tcp_ports
 from meshcron.domain.model import SECOND_US, Condition, Execution, Instant, Job, Status, effective_tags
 from meshcron.domain.notices import Delivery
-from meshcron.domain.pauses import INDEFINITE_US
 from meshcron.errors import InvalidRequest
 from meshcron.formats.ledger_messages import generation_number
 from meshcron.formats.messages import Endpoint, MemberInfo, Profile

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import re
-
-from msgspec import Struct
+from dataclasses import dataclass
 
 from meshcron.errors import InvalidRequest
 from meshcron.text import values
@@ -29,7 +28,8 @@ EXAMPLE = "etcd://host1:2379,host2:2379/meshcron"
 _URL = re.compile(r"(?P<scheme>etcds?)://(?P<endpoints>[^/]*)(?P<prefix>/.*)?", re.IGNORECASE | re.ASCII)
 
 
-class EtcdUrl(Struct, frozen=True):
+@dataclass(frozen=True)
+class EtcdUrl:
     """The members of an etcd cluster, and the prefix of one meshcron cluster's keys in it."""
 
     endpoints: tuple[Address, ...]

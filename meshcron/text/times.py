@@ -9,8 +9,7 @@ from functools import lru_cache
 from typing import NamedTuple
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
-from meshcron.domain.model import SECOND_US
-from meshcron.domain.pauses import INDEFINITE_US
+from meshcron.domain.constants import INDEFINITE_US, SECOND_US
 
 NEVER = "0001-01-01T00:00:00Z"
 """The timestamp with which the API says "never": Go's zero time."""

@@ -11,13 +11,12 @@ import os
 import re
 import unicodedata
 from collections.abc import Callable, Collection, Iterable
+from dataclasses import dataclass
 from difflib import get_close_matches
 from ipaddress import ip_address, ip_network
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
-
-from msgspec import Struct
 
 from meshcron.errors import InvalidRequest
 from meshcron.text import durations
@@ -41,7 +40,8 @@ Reader = Callable[[str, object], Any]
 """A parser that takes the value's source and the raw value, and returns the typed value."""
 
 
-class Address(Struct, frozen=True):
+@dataclass(frozen=True)
+class Address:
     """A host and a port. `host` is an IP address without brackets or, where allowed, a DNS name."""
 
     host: str

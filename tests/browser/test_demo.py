@@ -8,7 +8,7 @@ import pytest
 from playwright.sync_api import Browser, Page, expect
 
 from meshcron.domain.commands import PutJob
-from meshcron.domain.pauses import INDEFINITE_US
+from meshcron.domain.constants import INDEFINITE_US
 from tests.browser.demo import DemoCluster, served, signed_in
 from tests.browser.screenshots import pages, problems
 

@@ -40,7 +40,7 @@ ROOMS: dict[str, set[str]] = {
     "domain": {"domain"},
     "formats": {"formats", "domain", "errors"},
     "text": {"text", "domain", "errors"},
-    "config": {"domain.model", "text.etcd_url", "text.toml_text", "text.values", "errors", "files"},
+    "config": {"domain.constants", "text.etcd_url", "text.toml_text", "text.values", "errors", "files"},
     "service": INNER
     | {"service", "cache", "pacing", "files", "vault", "text.receivers", "text.tag_warning", "text.values"}
     | {"text.cron_environment", "text.crontab", "text.crontab_schedules"},

@@ -10,7 +10,8 @@ from meshcron.api.base.handler import Handler
 from meshcron.api.base.job_writes import precondition
 from meshcron.api.base.operation import Section, operation
 from meshcron.api.base.parameters import IDEMPOTENCY_KEY
-from meshcron.domain.pauses import INDEFINITE_US, Paused, of_job
+from meshcron.domain.constants import INDEFINITE_US
+from meshcron.domain.pauses import Paused, of_job
 from meshcron.errors import InvalidRequest
 from meshcron.service.actions.pauses import pause_job, pause_schedules, resume_schedules
 from meshcron.service.schema import fields

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from difflib import get_close_matches
 
 import click
 
@@ -154,6 +153,8 @@ def _takes_a_command(context: click.Context | None) -> bool:
 
 def nearest(word: str, words: list[str]) -> str:
     """The most similar word, or "" if no word is similar."""
+    from difflib import get_close_matches  # noqa: PLC0415 - only a mistyped name needs it
+
     found = get_close_matches(word, words, n=1)
     return found[0] if found else ""
 

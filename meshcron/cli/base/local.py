@@ -166,7 +166,7 @@ def data_dir(given: ConnectionOptions) -> Path:
         return given.data_dir
     if named := given.environment.get("MESHCRON_DATA_DIR", "").strip():
         return Path(named).expanduser()
-    from meshcron import config  # noqa: PLC0415 - half of the start-up time of a command, so skip it if possible
+    from meshcron import config  # noqa: PLC0415 - slow to import, so skip it if possible
 
     environment = {name: value for name, value in given.environment.items() if name == "MESHCRON_CONFIG"}
     mine = config.load({}, environment, config.config_files({}, environment)).data_dir

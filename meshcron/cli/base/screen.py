@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shutil
 import sys
 import threading
 import time
@@ -193,7 +192,7 @@ def progress(text: str) -> Iterator[Callable[[str], None]]:
     def draw() -> None:
         while not done.wait(PROGRESS_SECONDS):
             line = f"[{time.monotonic() - began:.0f} s] {clean(text)}"
-            line = wrap(line, shutil.get_terminal_size().columns - 1)[0]
+            line = wrap(line, _columns() - 1)[0]
             click.echo(f"\r{line}\x1b[K", nl=False, err=True, color=True)
         click.echo("\r\x1b[K", nl=False, err=True, color=True)
 
@@ -211,7 +210,13 @@ def progress(text: str) -> Iterator[Callable[[str], None]]:
 
 def terminal_width() -> int:
     """The width of the terminal on stdout, or 0 if stdout is not a terminal. COLUMNS overrides the width."""
-    return shutil.get_terminal_size().columns if sys.stdout is not None and sys.stdout.isatty() else 0
+    return _columns() if sys.stdout is not None and sys.stdout.isatty() else 0
+
+
+def _columns() -> int:
+    import shutil  # noqa: PLC0415 - loads three compression libraries, which piped output does not need
+
+    return shutil.get_terminal_size().columns
 
 
 def warn(text: str) -> None:

@@ -10,7 +10,7 @@ from pathlib import Path
 from zoneinfo import ZoneInfo
 
 from meshcron.cli.base.failures import USAGE, Failure
-from meshcron.domain.model import DAY_US, SECOND_US
+from meshcron.domain.constants import DAY_US, SECOND_US
 from meshcron.text import durations
 from meshcron.text.times import instant_us as parse_instant
 

@@ -1,4 +1,4 @@
-"""Commands for existing jobs: ls, show, rm, toggle, enable, disable."""
+"""Commands for existing jobs: ls, rm, toggle, enable, disable."""
 
 from __future__ import annotations
 
@@ -12,16 +12,13 @@ import click
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NOT_FOUND, ApiFailure, Failure, nearest
-from meshcron.cli.base.options import NAME, WIDE, filled, job_names, pair, with_client, with_screen
+from meshcron.cli.base.options import WIDE, filled, job_names, pair, with_client, with_screen
 from meshcron.cli.base.screen import Screen, pairs, reason_text, terminal_width
 from meshcron.cli.base.tables import EMPTY, Layout
 from meshcron.cli.base.times import read
-from meshcron.cli.jobs.pauses import paused_job
-from meshcron.domain.field_types import Time
-from meshcron.domain.job_fields import FIELDS, default_of, keys_of
 from meshcron.domain.results import FAILURES
 from meshcron.formats.api_constants import MANUALLY, MEMBER_STATUS, UNTRIGGERED
-from meshcron.text.times import NEVER
+from meshcron.text.times import LAST
 
 Job = dict[str, Any]
 """A job as the API returns it."""
@@ -57,17 +54,6 @@ NAMED_MAX = 3
 
 
 FIRST_JOB = "No jobs yet. Try: meshcron add hello '@every 10s' -- echo hello"
-
-SHOWN_ELSEWHERE = frozenset(
-    {"id", "name", "tags", "success_count", "error_count", "executor", "executor_config", "parent_job", "last_run"}
-)
-"""Keys of a job that `show` prints in a special form, or that repeat another key."""
-
-TIMES = keys_of(Time) - {"paused_until"} | {"next", "last_success", "last_error", "created_at"}
-"""Keys of a job whose value is a timestamp."""
-
-TRUE_BY_DEFAULT = frozenset(field.key for field in FIELDS if default_of(field) is True)
-"""Boolean keys that `show` also prints when they are false."""
 
 
 @click.command()
@@ -207,6 +193,20 @@ def _state(job: Job) -> str:
     return f"{last['status']} on {named}"
 
 
+def paused_job(screen: Screen, job: Job) -> str:
+    """`paused until 2030-01-31 14:00:00 (in 2h)` for a job that is paused now, else ""."""
+    until_us = read(job.get("paused_until"))
+    if until_us is None or until_us <= screen.now_us:
+        return ""
+    return f"paused{pause_end(screen, {'until': job['paused_until']})}"
+
+
+def pause_end(screen: Screen, pause: dict[str, Any]) -> str:
+    """` until 2030-01-31 14:00:00 (in 2h)`, or "" for a pause without an end."""
+    until = pause.get("until")
+    return f" until {screen.when(until)}" if until and until != LAST else ""
+
+
 def when_it_runs(job: Job) -> str:
     """The schedule of a job, or the jobs that it follows."""
     parents = ", ".join(job.get("parent_jobs") or ())
@@ -233,56 +233,6 @@ def last_run(screen: Screen, job: Job) -> str:
     """When a job last ended, relative to now."""
     ended = [instant for key in ("last_success", "last_error") if (instant := read(job[key])) is not None]
     return screen.ago(max(ended)) if ended else EMPTY
-
-
-@click.command()
-@NAME
-@with_screen
-@with_client
-def show(client: Client, screen: Screen, name: str) -> None:
-    """Show the details of a job."""
-    job = get_job(client, name)
-    screen.result(job, lambda: _print_job(screen, job))
-
-
-def _print_job(screen: Screen, job: Job) -> None:
-    runs = f"{job['success_count']} succeeded, {job['error_count']} failed"
-    job["timezone"] = zone(job)
-    paused = paused_job(screen, job)
-    job["paused_until"] = paused.partition(" until ")[2] or (paused and "resumed manually")
-    with_own_lines = {"disabled": False, "skip_reason": "", "waits_for": [], "wait_reason": ""}
-    job["status"] = state(job | with_own_lines)
-    request = []
-    if job.get("executor") == "http":
-        request = [(key, value) for key, value in job["executor_config"].items() if value and key not in job]
-        job["shell"] = None
-    screen.fields([("name", job["name"]), ("where", where(job)), *request, *_details(screen, job), ("runs", runs)])
-
-
-def _details(screen: Screen, job: Job) -> list[tuple[str, object]]:
-    """Every key that has a value, in the order of the API: the keys that a user sets come first."""
-    rows: list[tuple[str, object]] = []
-    for key, value in job.items():
-        if key in TRUE_BY_DEFAULT and value is False:
-            rows.append((key, "no"))
-        if key in SHOWN_ELSEWHERE or _is_empty(value):
-            continue
-        if key in TIMES:
-            rows.append((key, screen.when(value)))
-        elif isinstance(value, dict):
-            rows.append((key, pairs(value)))
-        elif isinstance(value, list):
-            rows.append((key, ", ".join(str(item) for item in value)))
-        else:
-            rows.append((key, "yes" if value is True else value))
-    return rows
-
-
-def _is_empty(value: object) -> bool:
-    """Whether a value is empty, zero or "never", or is an object with only such values."""
-    if isinstance(value, dict):
-        return all(map(_is_empty, value.values()))
-    return value in ("", NEVER, "0s", None, False, 0) or value == []
 
 
 def get_job(client: Client, name: str) -> Job:

@@ -14,9 +14,9 @@ from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NOT_FOUND, USAGE, ApiFailure, Failure, unknown_machine
 from meshcron.cli.base.options import filled, job_names, machine_names, pair, with_client, with_screen
 from meshcron.cli.base.screen import Screen, terminal_width
+from meshcron.cli.jobs.jobs import pause_end
 from meshcron.domain.model import FACT_PREFIX, SECOND_US
 from meshcron.domain.pauses import Paused, author
-from meshcron.text.times import LAST
 
 NAMED_MAX = 3
 """The maximum number of paused jobs that a line names. More jobs are only counted."""
@@ -185,13 +185,13 @@ def _describe_pause(
     if names:
         found = [one for one in response["jobs"] if one["job"] in names]
         named = ", ".join(f'"{one["job"]}"' for one in found)
-        yield f"Paused {named}{_until(screen, found[0] if found else {})}"
+        yield f"Paused {named}{pause_end(screen, found[0] if found else {})}"
     elif tags:
         for one in response["tags"]:
             if one["tag"] in _tag_pairs(tags):
-                yield f"Paused machines with {one['tag']}{_until(screen, one)}"
+                yield f"Paused machines with {one['tag']}{pause_end(screen, one)}"
     else:
-        yield f"Paused all schedules{_until(screen, response)}"
+        yield f"Paused all schedules{pause_end(screen, response)}"
 
 
 def _tag_pairs(tags: dict[str, str]) -> list[str]:
@@ -237,27 +237,14 @@ def paused_parts(client: Client, screen: Screen, *, whole: bool) -> list[str]:
 
 def _parts(screen: Screen, response: dict[str, Any]) -> Iterator[str]:
     if response.get("paused"):
-        yield f"paused for the whole cluster{_until(screen, response)}{_by(response)}"
+        yield f"paused for the whole cluster{pause_end(screen, response)}{_by(response)}"
     for one in response.get("tags", ()):
-        yield f"paused on machines with {one['tag']}{_until(screen, one)}{_by(one)}"
+        yield f"paused on machines with {one['tag']}{pause_end(screen, one)}{_by(one)}"
     jobs = response.get("jobs", ())
     if len(jobs) > NAMED_MAX:
         yield f"{len(jobs)} jobs are paused"
     else:
-        yield from (f'"{one["job"]}" is paused{_until(screen, one)}{_by(one)}' for one in jobs)
-
-
-def paused_job(screen: Screen, job: dict[str, Any]) -> str:
-    """`paused until 2030-01-31 14:00:00 (in 2h)` for a job that is paused now, else ""."""
-    until_us = times.read(job.get("paused_until"))
-    if until_us is None or until_us <= screen.now_us:
-        return ""
-    return f"paused{_until(screen, {'until': job['paused_until']})}"
-
-
-def _until(screen: Screen, one: dict[str, Any]) -> str:
-    until = one.get("until")
-    return f" until {screen.when(until)}" if until and until != LAST else ""
+        yield from (f'"{one["job"]}" is paused{pause_end(screen, one)}{_by(one)}' for one in jobs)
 
 
 def _by(one: dict[str, Any]) -> str:

@@ -7,8 +7,8 @@ from typing import ClassVar
 
 from msgspec import Struct, structs
 
+from meshcron.domain.constants import INDEFINITE_US
 from meshcron.domain.model import DAY_US, Execution, Job, Status
-from meshcron.domain.pauses import INDEFINITE_US
 from meshcron.domain.results import FAILURES
 from meshcron.errors import InvalidRequest
 from meshcron.pacing import paced

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from datetime import UTC, datetime, tzinfo
 
+from meshcron.domain.constants import INDEFINITE_US
 from meshcron.domain.model import DAY_US, SECOND_US, Job
-from meshcron.domain.pauses import INDEFINITE_US, Paused, author
+from meshcron.domain.pauses import Paused, author
 from meshcron.errors import InvalidRequest
 from meshcron.service.schema.bodies import printable
 from meshcron.text.durations import ALMOST_AN_HOUR_US, rounded, short

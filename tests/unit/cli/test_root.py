@@ -15,7 +15,7 @@ import pytest
 from meshcron.cli.root import ALIASES, COMMANDS, root
 from tests import cli_reference
 
-HEAVY = ("tornado", "zmq", "zeroconf", "asyncio", "msgspec", "croniter", "http.client")
+HEAVY = ("tornado", "zmq", "zeroconf", "asyncio", "msgspec", "croniter", "http.client", "subprocess", "hashlib")
 
 
 @pytest.mark.parametrize("name", COMMANDS)
@@ -145,13 +145,6 @@ def test_help_loads_nothing_heavy() -> None:
     script = "import sys\nfrom meshcron.cli.root import root\ntry:\n root.main(['--help'])\nexcept SystemExit: pass\n"
     script += f"print([name for name in {HEAVY!r} if name in sys.modules])"
     assert _run(script).splitlines()[-1] == "[]"
-
-
-def test_a_client_command_loads_no_part_of_the_agent(agent: Any) -> None:
-    """Commands that only ask the API need neither tornado nor zmq."""
-    script = "import sys\nfrom meshcron.cli.root import root\ntry:\n root.main(['ls'])\nexcept SystemExit: pass\n"
-    script += "print([name for name in ('tornado', 'zmq', 'zeroconf', 'asyncio') if name in sys.modules])"
-    assert _run(script, MESHCRON_URL=agent.url, MESHCRON_TOKEN=agent.token).splitlines()[-1] == "[]"
 
 
 def _run(script: str, **env: str) -> str:

@@ -19,8 +19,9 @@ from meshcron.core.schedule.blackouts import blackout_end
 from meshcron.core.schedule.calendars import holiday_end
 from meshcron.core.schedule.schedule import zone_of
 from meshcron.domain import pauses
+from meshcron.domain.constants import INDEFINITE_US
 from meshcron.domain.model import Execution, Job, Status
-from meshcron.domain.pauses import INDEFINITE_US, Paused
+from meshcron.domain.pauses import Paused
 from meshcron.formats import entries
 
 

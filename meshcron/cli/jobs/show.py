@@ -1,0 +1,74 @@
+"""The command `show`. It needs the table of job fields, which the commands in jobs.py do not load."""
+
+from __future__ import annotations
+
+import click
+
+from meshcron.cli.base.client import Client
+from meshcron.cli.base.options import NAME, with_client, with_screen
+from meshcron.cli.base.screen import Screen, pairs
+from meshcron.cli.jobs.jobs import Job, get_job, paused_job, state, where, zone
+from meshcron.domain.field_types import Time
+from meshcron.domain.job_fields import FIELDS, default_of, keys_of
+from meshcron.text.times import NEVER
+
+SHOWN_ELSEWHERE = frozenset(
+    {"id", "name", "tags", "success_count", "error_count", "executor", "executor_config", "parent_job", "last_run"}
+)
+"""Keys of a job that `show` prints in a special form, or that repeat another key."""
+
+TIMES = keys_of(Time) - {"paused_until"} | {"next", "last_success", "last_error", "created_at"}
+"""Keys of a job whose value is a timestamp."""
+
+TRUE_BY_DEFAULT = frozenset(field.key for field in FIELDS if default_of(field) is True)
+"""Boolean keys that `show` also prints when they are false."""
+
+
+@click.command()
+@NAME
+@with_screen
+@with_client
+def show(client: Client, screen: Screen, name: str) -> None:
+    """Show the details of a job."""
+    job = get_job(client, name)
+    screen.result(job, lambda: _print_job(screen, job))
+
+
+def _print_job(screen: Screen, job: Job) -> None:
+    runs = f"{job['success_count']} succeeded, {job['error_count']} failed"
+    job["timezone"] = zone(job)
+    paused = paused_job(screen, job)
+    job["paused_until"] = paused.partition(" until ")[2] or (paused and "resumed manually")
+    with_own_lines = {"disabled": False, "skip_reason": "", "waits_for": [], "wait_reason": ""}
+    job["status"] = state(job | with_own_lines)
+    request = []
+    if job.get("executor") == "http":
+        request = [(key, value) for key, value in job["executor_config"].items() if value and key not in job]
+        job["shell"] = None
+    screen.fields([("name", job["name"]), ("where", where(job)), *request, *_details(screen, job), ("runs", runs)])
+
+
+def _details(screen: Screen, job: Job) -> list[tuple[str, object]]:
+    """Every key that has a value, in the order of the API: the keys that a user sets come first."""
+    rows: list[tuple[str, object]] = []
+    for key, value in job.items():
+        if key in TRUE_BY_DEFAULT and value is False:
+            rows.append((key, "no"))
+        if key in SHOWN_ELSEWHERE or _is_empty(value):
+            continue
+        if key in TIMES:
+            rows.append((key, screen.when(value)))
+        elif isinstance(value, dict):
+            rows.append((key, pairs(value)))
+        elif isinstance(value, list):
+            rows.append((key, ", ".join(str(item) for item in value)))
+        else:
+            rows.append((key, "yes" if value is True else value))
+    return rows
+
+
+def _is_empty(value: object) -> bool:
+    """Whether a value is empty, zero or "never", or is an object with only such values."""
+    if isinstance(value, dict):
+        return all(map(_is_empty, value.values()))
+    return value in ("", NEVER, "0s", None, False, 0) or value == []

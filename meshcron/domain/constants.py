@@ -1,0 +1,26 @@
+"""The constants of the data model that most commands need: units of time, and roles.
+
+They are separate from model.py so that the command line can use them without loading msgspec.
+"""
+
+from __future__ import annotations
+
+from typing import Literal
+
+SECOND_US = 1_000_000
+MINUTE_US = 60 * SECOND_US
+HOUR_US = 60 * MINUTE_US
+DAY_US = 24 * HOUR_US
+
+INDEFINITE_US = 253_402_300_799 * SECOND_US
+"""The end of the year 9999. A job's pause without an end lasts until then."""
+
+Role = Literal["local", "viewer", "operator", "editor", "admin"]
+RANKS: tuple[Role, ...] = ("local", "viewer", "operator", "editor", "admin")
+"""All roles, weakest first.
+
+Each role includes the rights of the roles before it. `local` is the role of a worker's own token: it sees the agents
+and the leader, but no jobs.
+"""
+ROLES = RANKS[1:]
+"""The roles that can be given to a user's token."""

@@ -1,0 +1,112 @@
+"""The start of a command: the modules that it imports, and the state of the garbage collector."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from meshcron.files import AGENT_FILE, LOCAL_FILE
+from tests.unit.cli.conftest import make_job
+
+LS_MODULES = set(
+    """
+    click meshcron meshcron.errors meshcron.files meshcron.systemd meshcron.version
+    meshcron.cli meshcron.cli.root meshcron.cli.jobs meshcron.cli.jobs.jobs
+    meshcron.cli.base meshcron.cli.base.client meshcron.cli.base.failures meshcron.cli.base.groups
+    meshcron.cli.base.local meshcron.cli.base.options meshcron.cli.base.screen meshcron.cli.base.tables
+    meshcron.cli.base.times
+    meshcron.domain meshcron.domain.constants meshcron.domain.reasons meshcron.domain.results
+    meshcron.formats meshcron.formats.api_constants
+    meshcron.text meshcron.text.durations meshcron.text.times
+    """.split()
+)
+"""The modules of meshcron and the libraries that `ls` may import. Imports take most of its time."""
+
+CONFIG_MODULES = set(
+    """
+    platformdirs meshcron.config meshcron.text.etcd_url meshcron.text.sizes meshcron.text.toml_text meshcron.text.values
+    """.split()
+)
+"""What a command may also import if it has to look up the data directory in the configuration."""
+
+RUN_MODULES = {f"meshcron.cli.runs{name}" for name in ("", ".executions", ".run", ".terminal")} | {
+    "meshcron.domain.excerpts"
+}
+
+SLOW_STANDARD_MODULES = {"asyncio", "logging", "sqlite3", "subprocess"}
+
+IMPORTS = """
+import atexit, sys
+
+before = set(sys.modules)
+atexit.register(lambda: print(*(name for name in sys.modules.keys() - before)))
+from meshcron.cli import main
+main()
+"""
+"""The command line, followed by a line with the modules that it imported."""
+
+COLLECTOR = """
+import gc, sys, types
+
+def report(*args, **kwargs):
+    print(gc.isenabled(), gc.get_threshold())
+    sys.exit()
+
+import meshcron.cli.base.client
+meshcron.cli.base.client.Client.call = report
+sys.modules["meshcron.main"] = types.SimpleNamespace(run=report)
+meshcron.cli.main()
+"""
+"""The command line, which prints the state of the collector instead of sending a request or starting an agent."""
+
+
+def _run(script: str, words: str, **env: str) -> str:
+    inherited = {name: value for name, value in os.environ.items() if not name.startswith("MESHCRON_")}
+    command = [sys.executable, "-c", script, *words.split()]
+    ended = subprocess.run(command, capture_output=True, text=True, timeout=20, check=False, env=inherited | env)
+    assert ended.returncode == 0, ended.stderr
+    return ended.stdout
+
+
+def _imports(words: str, **env: str) -> set[str]:
+    """The modules of meshcron, the libraries and the slow standard modules that a command imports."""
+    *output, last = _run(IMPORTS, words, **env).splitlines()
+    assert "nightly" in "".join(output)
+    names = {name if name.startswith("meshcron.") else name.partition(".")[0] for name in last.split()}
+    standard = sys.stdlib_module_names - SLOW_STANDARD_MODULES
+    return {name for name in names - standard if not name.startswith("_sysconfigdata")}
+
+
+@pytest.mark.parametrize(("words", "more"), [("ls", set()), ("run nightly", RUN_MODULES)])
+def test_a_command_imports_only_what_it_needs(agent: Any, words: str, more: set[str]) -> None:
+    """The environment names the agent. Neither the data model nor msgspec is loaded, even for a paused job."""
+    agent.jobs["nightly"] = make_job("nightly", paused_until="9000-01-01T00:00:00Z")
+    assert _imports(words, MESHCRON_URL=agent.url, MESHCRON_TOKEN=agent.token) == LS_MODULES | more
+
+
+def test_ls_finds_the_local_agent_with_few_imports(agent: Any, tmp_path: Path) -> None:
+    """Without options, `ls` reads the configuration to find the data directory, and the agent's address there."""
+    agent.jobs["nightly"] = make_job("nightly")
+    (tmp_path / AGENT_FILE).write_text(json.dumps({"url": agent.url, "pid": os.getpid()}))
+    (tmp_path / LOCAL_FILE).write_text(agent.token)
+    (tmp_path / "meshcron.toml").write_text(f'data_dir = "{tmp_path}"\n')
+    assert _imports("ls", MESHCRON_CONFIG=str(tmp_path / "meshcron.toml")) - CONFIG_MODULES == LS_MODULES
+
+
+@pytest.mark.parametrize("words", ["output nightly -f", "--utc run nightly", "token list"])
+def test_a_command_runs_with_the_default_collector(agent: Any, words: str) -> None:
+    """The collector is disabled only during imports, because a command may follow a run for hours."""
+    default = _run("import gc; print(True, gc.get_threshold())", "")
+    assert _run(COLLECTOR, words, MESHCRON_URL=agent.url, MESHCRON_TOKEN=agent.token) == default
+
+
+@pytest.mark.parametrize("word", ["up", "agent"])
+def test_an_agent_is_imported_without_the_collector(word: str, tmp_path: Path) -> None:
+    """The collector is still disabled when `run` of main.py is called, which enables it."""
+    assert _run(COLLECTOR, f"{word} --data-dir {tmp_path}").startswith("False ")
