@@ -7,7 +7,6 @@ from calendar import monthrange, timegm
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 from typing import NamedTuple
-from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from meshcron.domain.constants import INDEFINITE_US, SECOND_US
 
@@ -100,6 +99,8 @@ def with_midnight(text: str, zone: str) -> str:
     """Expand a plain date to midnight of that day in a time zone. Any other text is returned unchanged."""
     if not re.fullmatch(r"\d{4}-\d\d-\d\d", text, re.ASCII):
         return text
+    from zoneinfo import ZoneInfo, ZoneInfoNotFoundError  # noqa: PLC0415 - every command imports this module
+
     try:
         return datetime.fromisoformat(text).replace(tzinfo=ZoneInfo(zone or "UTC")).isoformat()
     except (ValueError, OSError, ZoneInfoNotFoundError):  # reported when the instant or the zone is checked

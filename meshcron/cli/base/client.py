@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import hashlib
 import http.client
 import json
 import os
 import pwd
-import secrets
 import ssl
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -70,6 +68,9 @@ class TlsConnection(http.client.HTTPConnection):
 
     def connect(self) -> None:
         """Connect with TCP, then TLS. Raises ConnectionFailure if the TLS handshake times out."""
+        import hashlib  # noqa: PLC0415 - only https needs these
+        import hmac  # noqa: PLC0415
+
         super().connect()
         self.sock.settimeout(TLS_SECONDS)
         try:
@@ -81,7 +82,7 @@ class TlsConnection(http.client.HTTPConnection):
                 f"{message}; if it is an agent without tls_cert, use --url http://{where}"
             ) from None
         found = hashlib.sha256(self.sock.getpeercert(binary_form=True) or b"").hexdigest()
-        if self.tls_sha256 and not secrets.compare_digest(found, self.tls_sha256):
+        if self.tls_sha256 and not hmac.compare_digest(found, self.tls_sha256):
             message = f"the server at {_bracketed(self.host)}:{self.port} does not have the agent's certificate"
             raise ConnectionFailure(f"{message}. Try again, or specify the agent with --url")
         self.sock.settimeout(RESPONSE_SECONDS)
@@ -127,7 +128,7 @@ class Client:
         sent = {"Accept": "application/json", **(headers or {})}
         content = None
         if method != "GET":
-            sent["Idempotency-Key"] = secrets.token_hex(16)
+            sent["Idempotency-Key"] = os.urandom(16).hex()
             sent[UNIX_USER] = quote(unix_user(), errors="replace")
         if body is not None:
             sent["Content-Type"] = "application/json"

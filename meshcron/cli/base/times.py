@@ -7,7 +7,6 @@ from collections.abc import Mapping
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from zoneinfo import ZoneInfo
 
 from meshcron.cli.base.failures import USAGE, Failure
 from meshcron.domain.constants import DAY_US, SECOND_US
@@ -92,7 +91,12 @@ def _named(text: str, now: datetime, *, ahead: bool) -> datetime:
 
 def local(instant_us: int, zone: str = "") -> datetime:
     """Convert a timestamp to a time zone; "" means the local one."""
-    return datetime.fromtimestamp(instant_us // SECOND_US, UTC).astimezone(ZoneInfo(zone) if zone else None)
+    moment = datetime.fromtimestamp(instant_us // SECOND_US, UTC)
+    if not zone:
+        return moment.astimezone()
+    from zoneinfo import ZoneInfo  # noqa: PLC0415 - most commands print only the terminal's time
+
+    return moment.astimezone(ZoneInfo(zone))
 
 
 def local_zone(environment: Mapping[str, str], localtime: Path = LOCALTIME) -> str:
