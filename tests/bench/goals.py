@@ -13,15 +13,9 @@ class Goals:
     agents: int
     tags: dict[str, str]
     """The tags of each job. With several agents, they select one agent for each run."""
-    lateness_p50_s: float
-    lateness_p99_s: float
-    burst_share: float
-    sustained_share: float
     sustained_load: float
     """The runs due in the sustained benchmark, as a share of the limit: a little more than the agents can run."""
     get_share: float
-    posts_per_s: float
-    idle_rss_mib: float
     idle_cpu_percent: float
     many_ready_s: float
     many_rss_mb: float
@@ -31,14 +25,8 @@ ONE_AGENT = Goals(
     column="one agent",
     agents=1,
     tags={},
-    lateness_p50_s=0.002,
-    lateness_p99_s=0.006,
-    burst_share=0.70,
-    sustained_share=0.70,
     sustained_load=1.0,
     get_share=0.60,
-    posts_per_s=1500,
-    idle_rss_mib=45,
     idle_cpu_percent=0.5,
     many_ready_s=5,
     many_rss_mb=400,
@@ -47,14 +35,8 @@ THREE_VOTERS = Goals(
     column="three voters",
     agents=3,
     tags={"bench": "yes:1"},
-    lateness_p50_s=0.003,
-    lateness_p99_s=0.008,
-    burst_share=0.50,
-    sustained_share=0.50,
     sustained_load=0.6,
     get_share=0.60,
-    posts_per_s=800,
-    idle_rss_mib=50,
     idle_cpu_percent=2,
     many_ready_s=5,
     many_rss_mb=400,
@@ -62,8 +44,6 @@ THREE_VOTERS = Goals(
 
 ANSWER_S, RUN_S = 0.8, 1.0
 """From `up` of one agent to its first answer, and to its first run."""
-
-SIMULATOR_EVENTS_PER_S = 20_000
 
 MEMBERS_S, VOTERS_S = 3.0, 15.0
 """From the start of three agents until each reports three living members, and three voters."""

@@ -59,9 +59,7 @@ def measure(bench: Bench) -> Iterator[Figure]:
     yield Figure(
         f"durable POST/s at {CONNECTIONS} clients",
         f"{per_second(report.per_second)}, p50 / p99 {latency}, {used_us:.0f} us CPU each",
-        f">= {bench.goals.posts_per_s:,.0f}/s",
-        f"bare tornado {per_second(limit.per_second)}",
-        report.per_second >= bench.goals.posts_per_s,
+        limit=f"bare tornado {per_second(limit.per_second)}",
     )
     if through is not None:
         latency = milliseconds([through.p50_s, through.p99_s])

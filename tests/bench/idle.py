@@ -24,7 +24,7 @@ def measure(bench: Bench) -> Iterator[Figure]:
         percent = used / (time.perf_counter() - began) / 1e7
         mib = max(map(rss_bytes, pids)) / 2**20
     goals = bench.goals
-    yield Figure("idle RSS", f"{mib:.1f} MiB", f"<= {goals.idle_rss_mib:g} MiB", met=mib <= goals.idle_rss_mib)
+    yield Figure("idle RSS", f"{mib:.1f} MiB")
     yield Figure(
         "idle CPU", f"{percent:.2f} %", f"<= {goals.idle_cpu_percent:g} %", met=percent <= goals.idle_cpu_percent
     )

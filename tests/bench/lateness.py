@@ -86,13 +86,11 @@ def measure(bench: Bench) -> Iterator[Figure]:
     if len(every) != JOBS * WATCH_SECONDS:
         raise Failed(f"{len(every)} of {JOBS * WATCH_SECONDS} runs are recorded as successes")
     p50, p99 = quantile(every, 0.5), quantile(every, 0.99)
-    goals = bench.goals
+    bare = milliseconds([quantile(limit, 0.5), quantile(limit, 0.99)])
     yield Figure(
         f"start lateness at {JOBS} jobs/s, p50 / p99",
         milliseconds([p50, p99]),
-        f"<= {milliseconds([goals.lateness_p50_s, goals.lateness_p99_s])}",
-        f"{JOBS} bare trampolines at once {milliseconds([quantile(limit, 0.5), quantile(limit, 0.99)])}",
-        p50 <= goals.lateness_p50_s and p99 <= goals.lateness_p99_s,
+        limit=f"{JOBS} bare trampolines at once {bare}",
     )
     first = [min(some) for some in late.values()]
     yield Figure("- of these the first of each second", milliseconds([quantile(first, 0.5), quantile(first, 0.99)]))

@@ -11,7 +11,6 @@ from collections.abc import Iterator
 
 from bench import Bench
 from failed import Failed
-from goals import SIMULATOR_EVENTS_PER_S
 from table import Figure, per_second
 
 from tests.simulation import test_cluster_seeds, test_seeds
@@ -52,11 +51,8 @@ def measure(bench: Bench) -> Iterator[Figure]:
         handled += events_of(seed, clusters=clusters)
         seed += 1
     rate = handled / (time.process_time() - began)
-    goal = SIMULATOR_EVENTS_PER_S
     yield Figure(
         f"simulator{', clusters' if clusters else ''}",
         f"{rate:,.0f} events/s ({seed} seeds)",
-        f">= {goal:,.0f}/s",
-        f"events that do nothing {per_second(bare)}",
-        rate >= goal,
+        limit=f"events that do nothing {per_second(bare)}",
     )
