@@ -16,6 +16,7 @@ from pathlib import Path
 import backing_up
 import both_ledgers
 import burst
+import compare
 import crowd
 import cut
 import failover
@@ -37,10 +38,11 @@ import starting
 import sustained
 import tick_cost
 from bench import Bench
-from compare import check_out, compare
+from builds import check_out, compile_and_verify
 from failed import Failed
-from goals import ONE_AGENT, THREE_VOTERS, Goals
+from goals import BASELINE, ONE_AGENT, THREE_VOTERS, Goals, Ratios
 from machine import description, how_quiet
+from pairs import TURNS, Builds, Row
 from table import Figure, aligned, table, verdict
 
 Measure = Callable[[Bench], Iterable[Figure]]
@@ -84,24 +86,30 @@ def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         prog="bench", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("figures", nargs="*", metavar="FIGURE", help=f"some of: {' '.join(FIGURES)} (all)")
+    names = f"some of: {' '.join(FIGURES)}; with --against: {' '.join(compare.FIGURES)} (all)"
+    parser.add_argument("figures", nargs="*", metavar="FIGURE", help=names)
     parser.add_argument(
-        "--column", choices=[*COLUMNS, "all"], default="one", help="one agent (5 minutes), three voters (16), or all"
+        "--column", choices=[*COLUMNS, "all"], help="one agent, three voters, or all (one; with --against, all)"
     )
     parser.add_argument(
         "--folder", type=Path, help="where to write: a disk, not a tmpfs (the system's temporary folder)"
     )
-    parser.add_argument("--plot", type=Path, metavar="FILE", help="only plot the ring in virtual time as an SVG (15 s)")
+    parser.add_argument("--plot", type=Path, metavar="FILE", help="only plot the ring in virtual time as an SVG")
     parser.add_argument("--against", metavar="COMMIT", help="compare with another commit, in alternating turns")
+    parser.add_argument("--turns", type=int, metavar="N", help=f"with --against: the turns of each build ({TURNS})")
     parser.add_argument("--ledgers", action="store_true", help="compare the embedded log with etcd (under 4 minutes)")
     parser.add_argument("--keep", action="store_true", help="leave the folder with data directories and logs")
-    chosen = parser.parse_args()
-    if chosen.against and chosen.figures:
-        parser.error("--against measures its own figures; name none")
+    chosen = parser.parse_intermixed_args()
+    chosen.column = chosen.column or ("all" if chosen.against else "one")
+    if chosen.turns is not None and (chosen.turns < 1 or not chosen.against):
+        parser.error("--turns needs --against, and a number of at least 1")
     if chosen.ledgers and (chosen.against or chosen.figures):
         parser.error("--ledgers measures its own figures; name none, and omit --against")
-    known = FIGURES if chosen.column == "all" else COLUMNS[chosen.column][1]
-    if unknown := set(chosen.figures) - known.keys():
+    chosen.columns = list(COLUMNS) if chosen.column == "all" else [chosen.column]
+    known: set[str] = set()
+    for goals, figures in (COLUMNS[name] for name in chosen.columns):
+        known.update(compare.figures_of(goals.agents) if chosen.against else figures)
+    if unknown := set(chosen.figures) - known:
         parser.error(f"no such figure in this column: {', '.join(sorted(unknown))}")
     return chosen
 
@@ -132,17 +140,45 @@ def column(name: str, chosen: Sequence[str], folder: Path) -> list[Figure]:
     return figures
 
 
-def against(commit: str, columns: Iterable[str], folder: Path) -> None:
-    """Print how this checkout compares with another commit."""
+def compared(name: str, builds: Builds) -> list[Row]:
+    """One figure's rows of a comparison; what cannot be measured is not met."""
+    began = time.perf_counter()
     try:
-        source = check_out(commit, folder / "source")
-        for name in columns:
-            print(f"{description()}; {how_quiet()}\n")
-            for line in compare(Bench(folder / name, folder / "bytecode", COLUMNS[name][0]), commit, source):
-                print(line, flush=True)
-            print()
+        return list(compare.FIGURES[name](builds))
+    except Failed as failure:
+        return [Row(f"{name} failed: {failure}", met=False)]
+    finally:
+        print(f"{builds.both[0].goals.column}, {name}: {time.perf_counter() - began:.0f} s", file=sys.stderr)
+
+
+def against(chosen: argparse.Namespace, folder: Path) -> int:
+    """Print how this checkout compares with another commit. Returns 1 if a goal is missed or a figure fails."""
+
+    def benches(name: str, goals: Goals) -> tuple[Bench, Bench]:
+        theirs = Bench(folder / name / "a", folder / "bytecode-a", goals, folder / "source")
+        return theirs, Bench(folder / name / "b", folder / "bytecode-b", goals)
+
+    try:
+        judged = check_out(chosen.against, folder / "source").startswith(BASELINE)
+        for bench in benches("first", ONE_AGENT):
+            compile_and_verify(bench)
     except Failed as failure:
         sys.exit(str(failure))
+    missed = False
+    for name in chosen.columns:
+        goals = COLUMNS[name][0]
+        wanted = [one for one in compare.figures_of(goals.agents) if one in chosen.figures or not chosen.figures]
+        if not wanted:
+            continue
+        began, before = time.perf_counter(), how_quiet()
+        builds = Builds(benches(name, goals), goals.ratios if judged else Ratios(), chosen.turns or TURNS)
+        rows = [row for one in wanted for row in compared(one, builds)]
+        missed |= any(row.met is False for row in rows)
+        headings = goals.column, chosen.against, "this checkout", "ratio", "middle half", "goal", "met"
+        print(f"{goals.column}: {description()}")
+        print(f"machine before: {before}; after: {how_quiet()}; took {time.perf_counter() - began:.0f} s\n")
+        print(aligned([headings, *(row.cells for row in rows)]), end="\n\n", flush=True)
+    return int(missed)
 
 
 def ledgers(folder: Path) -> int:
@@ -166,17 +202,15 @@ def main() -> int:
         return 0
     folder = Path(tempfile.mkdtemp(prefix="meshcron-bench-", dir=chosen.folder))
     figures: list[Figure] = []
-    columns = list(COLUMNS) if chosen.column == "all" else [chosen.column]
     try:
         if chosen.against:
-            against(chosen.against, columns, folder.absolute())
-            return 0
+            return against(chosen, folder.resolve())
         # An installed agent has its bytecode; compiling takes time and memory.
         with Bench(folder / "compiled", folder / "bytecode", ONE_AGENT).running("compiled"):
             pass
         if chosen.ledgers:
             return ledgers(folder)
-        for name in columns:
+        for name in chosen.columns:
             figures += column(name, chosen.figures, folder)
     finally:
         if chosen.keep:

@@ -29,7 +29,7 @@ FORM_SECONDS = 60.0
 """Three agents all vote about 12 s after their start, because an agent must be heard for 10 s before it may vote."""
 
 LOOPBACK = ("--bind", "127.0.0.1", "--gate-port", "0", "--mesh-port", "0", "--pub-port", "0")
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).resolve().parents[2]
 
 
 def environment(bytecode: Path, source: Path = ROOT) -> dict[str, str]:

@@ -1,77 +1,46 @@
-"""Compares this checkout with another commit: `scripts/bench --against COMMIT`.
+"""The figures that compare this checkout with another commit: `scripts/bench --against COMMIT`.
 
 The speed of a shared machine can change by half within a minute, so two tables in a row cannot be compared. Here the
 agents of both builds run at the same time and get their load in short, alternating turns. Each row shows the median of
-the ratios of these pairs. All figures are costs: a ratio below 1 means that this checkout is better.
+the ratios of these pairs.
 """
 
 from __future__ import annotations
 
 import json
 import os
-import statistics
+import shlex
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator, Sequence
-from dataclasses import replace
-from functools import partial
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import http_get
 import http_post
+import instant
 import lateness
-from agents import ROOT, Cluster, environment, wait_until
-from bench import Bench
+from agents import Agent, Cluster, environment, wait_until
+from burst import post
 from failed import Failed
-from load import Order, generate
+from load import CONNECTIONS, Order, generate
 from machine import cpu_ns, rss_bytes
+from pairs import Builds, Pair, Row, in_turns, row
 from starting import one_start
+from table import quantile
 
-TURNS = 21
-LONG_TURNS = 5
-"""The number of turns for a figure that takes several seconds each time."""
-REQUESTS = 500
+GETS, POSTS = 500, 1000
 """The requests of one turn."""
+LISTED_JOBS = 10
 IDLE_SECONDS = 4.0
 SETTLE_SECONDS = 5
 
+PERIOD = 4
+"""In the lateness figure, each build's jobs are due every 4 s, and 2 s after the other's. An agent arms a tick 3 s
+ahead, so neither build has work while the other starts its jobs."""
+
 TICK = "import tick_cost as t; print(t.cost_together(1000, {0}) if {0} > 1 else t.cost_alone(1000))"
 """Prints the cost of a tick. Each build runs its own `tick_cost.py`, because that imports the core."""
-
-Pair = Sequence[float]
-"""One figure of the other commit, and the same figure of this checkout."""
-
-
-def check_out(commit: str, folder: Path) -> Path:
-    """Clone a commit of this repository into `folder`. Raises Failed."""
-
-    def git(where: Path, *words: str) -> str:
-        return subprocess.run(["git", *words], cwd=where, capture_output=True, text=True, check=True).stdout.strip()
-
-    try:
-        found = git(ROOT, "rev-parse", "--verify", "--end-of-options", f"{commit}^{{commit}}")
-        git(ROOT, "clone", "--shared", "--no-checkout", ".", str(folder))
-        git(folder, "checkout", found)
-    except (OSError, subprocess.CalledProcessError):
-        raise Failed(f"git cannot check out {commit!r}. Try: git log --oneline") from None
-    return folder
-
-
-def row(name: str, pairs: Sequence[Pair]) -> str:
-    """A line of the table: both medians, the median ratio, and the quartiles of the ratios."""
-    theirs, ours = (statistics.median(side) for side in zip(*pairs, strict=True))
-    low, middle, high = statistics.quantiles((new / old for old, new in pairs), method="inclusive")
-    return f"| {name} | {theirs:,.1f} | {ours:,.1f} | {middle:.2f} | {low:.2f} to {high:.2f} |"
-
-
-def in_turns(measure: Callable[..., float], both: Sequence[object]) -> list[Pair]:
-    """Call `measure(side, turn)` for both sides. They take turns to go first. The first pair only warms up."""
-    pairs: list[Pair] = []
-    for turn in range(TURNS + 1):
-        step = -1 if turn % 2 else 1
-        pairs.append([measure(side, turn) for side in both[::step]][::step])
-    return pairs[1:]
 
 
 def used_us(cluster: Cluster) -> float:
@@ -79,61 +48,139 @@ def used_us(cluster: Cluster) -> float:
     return sum(cpu_ns(agent.pid) for agent in cluster.agents) / 1e3
 
 
-def idle(clusters: Sequence[Cluster]) -> Iterator[str]:
-    time.sleep(SETTLE_SECONDS)
+def leader(cluster: Cluster) -> Agent:
+    """The current leader. An earlier turn may have caused an election."""
+    if len(cluster.agents) > 1:
+        cluster.unite()
+    return cluster.entrance
+
+
+def starts(builds: Builds) -> Iterator[Row]:
+    """The lateness of jobs that are due at one instant, by the time that each job's own `date` prints."""
+    files = [one.folder / "dates.txt" for one in builds.both]
+    with builds.running("lateness") as clusters:
+        for side, one in enumerate(clusters):
+            command = f'date "+$MESHCRON_SCHEDULED_AT %s.%N" >>{shlex.quote(str(files[side]))}'
+            job = lateness.JOB | {"schedule": f"{2 * side}-59/{PERIOD} * * * * *", "command": command}
+            post(one.entrance, builds.both[side].job(job), lateness.JOBS)
+        begin = (int(time.time() + SETTLE_SECONDS) // PERIOD + 1) * PERIOD
+        ticks, used = range(begin, begin + PERIOD * builds.turns, PERIOD), []
+        time.sleep(begin - 0.5 - time.time())
+        for tick in ticks:
+            before = {one: used_us(one) for one in clusters}
+            time.sleep(max(0.0, tick + PERIOD - 0.5 - time.time()))
+            used.append([(used_us(one) - before[one]) / lateness.JOBS for one in clusters])
+        late = [[late_ms(clusters[side], files[side], tick + 2 * side) for side in (0, 1)] for tick in ticks]
+    name = f"{lateness.JOBS} jobs due at one instant: lateness"
+    yield row(f"{name}, p50 in ms", [[quantile(one, 0.5) for one in pair] for pair in late], builds.goals.lateness_p50)
+    # One instant has too few starts for a p99, so all turns are pooled.
+    pooled = [quantile((each for pair in late for each in pair[side]), 0.99) for side in (0, 1)]
+    yield row(f"{name}, p99 in ms", [pooled], builds.goals.lateness_p99)
+    yield row("- the last start of each instant, ms", [[max(one) for one in pair] for pair in late])
+    yield row("a recorded run, CPU us", used)
+
+
+def late_ms(cluster: Cluster, file: Path, tick: int) -> list[float]:
+    """The lateness of each run of one instant. Raises Failed if a run is missing, doubled or early."""
+    query = f"status=success&since={lateness.text(tick)}&until={lateness.text(tick)}"
+    wait_until("all runs of a tick", lambda: len(list(cluster.entrance.history(query))) == lateness.JOBS, 10)
+    lines = map(str.split, file.read_text().splitlines())
+    late = [(float(printed) - tick) * 1e3 for due, printed in lines if lateness.seconds(due) == tick]
+    if len(late) != lateness.JOBS:
+        raise Failed(f"{lateness.JOBS} jobs started {len(late)} times")
+    if min(late) < 0:
+        raise Failed(f"a job started {-min(late):.1f} ms early")
+    return late
+
+
+def posts(builds: Builds) -> Iterator[Row]:
+    far = (time.gmtime().tm_min + 30) % 60  # no job may become due during the measurement
+    body = json.dumps(http_post.JOB | {"schedule": f"0 {far} * * * *"})
+
+    def turn(side: int, number: int) -> tuple[float, float]:
+        """The rate, and the processor time of one request until every agent has the job."""
+        cluster, first = clusters[side], number * POSTS
+        agent, before = leader(cluster), used_us(cluster)
+        report = generate(Order(agent.port, agent.token, "POST", "/v1/jobs", body, first=first, count=POSTS))
+        wait_until(
+            "all posted jobs on every agent",
+            lambda: all(one.call("GET", "/v1/")["mesh"]["jobs"] == first + POSTS for one in cluster.agents),
+            SETTLE_SECONDS,
+        )
+        return report.per_second, (used_us(cluster) - before) / POSTS
+
+    with builds.running("post") as clusters:
+        pairs = in_turns(turn, builds.turns)
+    rates, costs = ([[one[at] for one in pair] for pair in pairs] for at in (0, 1))
+    yield row(f"POST of a job, {CONNECTIONS} connections, per second", rates, builds.goals.posts_per_s, rate=True)
+    yield row("POST of a job, CPU us", costs, builds.goals.post_cpu)
+
+
+def at_once(builds: Builds) -> Iterator[Row]:
+    def turn(side: int, _: int) -> float:
+        took, kept, whole = instant.all_recorded(builds.both[side], leader(clusters[side]))
+        if not (kept and whole):
+            problem = "the leader or the term changed" if whole else "not every job has one successful record"
+            raise Failed(f"{('the other commit', 'this checkout')[side]}: {problem}")
+        return took * 1e3
+
+    with builds.running("instant") as clusters:
+        pairs = in_turns(turn, builds.long_turns)
+    yield row(f"{instant.JOBS:,} jobs due at one instant: all recorded, ms", pairs, builds.goals.instant)
+
+
+def listing(builds: Builds) -> Iterator[Row]:
+    """The wall time of each build's `ls` against its own agent. The warm-up compiles the command's bytecode."""
+
+    def turn(side: int, _: int) -> float:
+        bench, folder = builds.both[side], clusters[side].entrance.folder
+        variables = environment(bench.bytecode, bench.source) | {"MESHCRON_DATA_DIR": str(folder)}
+        words, began = [sys.executable, "-m", "meshcron", "ls"], time.perf_counter()
+        done = subprocess.run(words, env=variables, cwd=folder.parent, capture_output=True, text=True, check=False)
+        took = time.perf_counter() - began
+        if done.returncode or done.stdout.count("listed-") != LISTED_JOBS:
+            raise Failed(f"ls did not list {LISTED_JOBS} jobs: {done.stderr.strip()}")
+        return took * 1e3
+
+    with builds.running("ls") as clusters:
+        for one in clusters:
+            post(one.entrance, http_post.JOB | {"name": "listed-@N@"}, LISTED_JOBS)
+        pairs = in_turns(turn, builds.turns)
+    yield row(f"`meshcron ls` of {LISTED_JOBS} jobs, ms", pairs, builds.goals.ls)
+
+
+def starting(builds: Builds) -> Iterator[Row]:
+    pairs = in_turns(lambda side, turn: one_start(builds.both[side], f"up/{turn}")[1] * 1e3, builds.turns)
+    yield row("`up` to first run, ms", pairs)
+
+
+def idle(builds: Builds) -> Iterator[Row]:
     used, memory = [], []
-    for _ in range(LONG_TURNS):
-        before = {one: used_us(one) for one in clusters}
-        time.sleep(IDLE_SECONDS)
-        used.append([(used_us(one) - before[one]) / 1e3 / IDLE_SECONDS for one in clusters])
-        memory.append([max(rss_bytes(agent.pid) for agent in one.agents) / 2**20 for one in clusters])
+    with builds.running("idle") as clusters:
+        time.sleep(SETTLE_SECONDS)
+        for _ in range(builds.long_turns):
+            before = {one: used_us(one) for one in clusters}
+            time.sleep(IDLE_SECONDS)
+            used.append([(used_us(one) - before[one]) / 1e3 / IDLE_SECONDS for one in clusters])
+            memory.append([max(rss_bytes(agent.pid) for agent in one.agents) / 2**20 for one in clusters])
     yield row("idle, RSS in MiB", memory)
     yield row("idle, CPU ms a second", used)
 
 
-def request_us(method: str, path: str, body: str, cluster: Cluster, turn: int) -> float:
-    """The processor time of one request."""
-    agent, before = cluster.entrance, used_us(cluster)
-    generate(Order(agent.port, agent.token, method, path, body, first=turn * REQUESTS, count=REQUESTS))
-    return (used_us(cluster) - before) / REQUESTS
+def gets(builds: Builds) -> Iterator[Row]:
+    def turn(side: int, _: int) -> float:
+        agent, before = clusters[side].entrance, used_us(clusters[side])
+        generate(Order(agent.port, agent.token, "GET", "/v1/jobs/bench_job", count=GETS))
+        return (used_us(clusters[side]) - before) / GETS
+
+    with builds.running("get") as clusters:
+        for one in clusters:
+            one.entrance.call("POST", "/v1/jobs", http_get.JOB)
+        pairs = in_turns(turn, builds.turns)
+    yield row("GET of a job, CPU us", pairs)
 
 
-def requests(clusters: Sequence[Cluster]) -> Iterator[str]:
-    for one in clusters:
-        one.entrance.call("POST", "/v1/jobs", http_get.JOB)
-    yield row("GET of a job, CPU us", in_turns(partial(request_us, "GET", "/v1/jobs/bench_job", ""), clusters))
-    far = (time.gmtime().tm_min + 30) % 60  # no job may become due during the measurement
-    body = json.dumps(http_post.JOB | {"schedule": f"0 {far} * * * *"})
-    yield row("POST of a job, CPU us", in_turns(partial(request_us, "POST", "/v1/jobs", body), clusters))
-
-
-def runs(bench: Bench, clusters: Sequence[Cluster]) -> Iterator[str]:
-    """One build runs its jobs in the even seconds, the other build in the odd seconds."""
-    for second, one in enumerate(clusters):
-        body = json.dumps(bench.job(lateness.JOB) | {"schedule": f"{second}-59/2 * * * * *"})
-        generate(Order(one.entrance.port, one.entrance.token, "POST", "/v1/jobs", body, count=lateness.JOBS))
-    begin = int(time.time() + SETTLE_SECONDS) // 2 * 2 + 2
-    ticks, used = range(begin, begin + 2 * TURNS, 2), []
-    time.sleep(begin - 0.2 - time.time())
-    for tick in ticks:
-        before = {one: used_us(one) for one in clusters}
-        time.sleep(max(0.0, tick + 1.8 - time.time()))
-        used.append([(used_us(one) - before[one]) / lateness.JOBS for one in clusters])
-    late = [[late_ms(one, tick + second) for second, one in enumerate(clusters)] for tick in ticks]
-    yield row("a recorded run, CPU us", used)
-    yield row(f"start lateness of {lateness.JOBS} jobs, p50 in ms", late)
-
-
-def late_ms(cluster: Cluster, tick: int) -> float:
-    """The median lateness of the runs of one second. Raises Failed if a run is missing."""
-    records = partial(
-        cluster.entrance.history, f"status=success&since={lateness.text(tick)}&until={lateness.text(tick)}"
-    )
-    wait_until("all runs of a tick", lambda: len(list(records())) == lateness.JOBS, SETTLE_SECONDS)
-    return statistics.median(lateness.seconds(record["started_at"]) - tick for record in records()) * 1e3
-
-
-def tick_us(benches: Sequence[Bench]) -> Pair:
+def tick_us(builds: Builds) -> Pair:
     """Both cores compute at the same time on one processor, so the same disturbances hit both."""
     pinned = ["taskset", "--cpu-list", str(min(os.sched_getaffinity(0))), sys.executable, "-c"]
     both = [
@@ -143,7 +190,7 @@ def tick_us(benches: Sequence[Bench]) -> Pair:
             env=environment(one.bytecode, one.source),
             stdout=subprocess.PIPE,
         )
-        for one in benches
+        for one in builds.both
     ]
     printed = [one.communicate()[0] for one in both]
     if not all(printed):
@@ -151,22 +198,23 @@ def tick_us(benches: Sequence[Bench]) -> Pair:
     return [float(text) * 1e6 for text in printed]
 
 
-def compare(bench: Bench, commit: str, source: Path) -> Iterator[str]:
-    """The lines of one column's table. `source` is the checkout of `commit`."""
-    theirs, ours = both = (
-        replace(bench, folder=bench.folder / "a", source=source),
-        replace(bench, folder=bench.folder / "b"),
-    )
-    yield f"| {bench.goals.column} | {commit} | this checkout | ratio | middle half of the ratios |"
-    yield "| --- | ---: | ---: | ---: | --- |"
-    for one in both:
-        with one.running("compiled"):  # compiling takes time and memory
-            pass
-    if bench.goals.agents == 1:
-        yield row("`up` to first run, ms", in_turns(lambda one, turn: one_start(one, f"up/{turn}")[1] * 1e3, both))
-    with theirs.running("requests") as old, ours.running("requests") as new:
-        yield from idle((old, new))
-        yield from requests((old, new))
-    with theirs.running("runs") as old, ours.running("runs") as new:
-        yield from runs(bench, (old, new))
-    yield row("a tick in the core, CPU us", [tick_us(both) for _ in range(LONG_TURNS)])
+def ticks(builds: Builds) -> Iterator[Row]:
+    yield row("a tick in the core, CPU us", [tick_us(builds) for _ in range(builds.long_turns)])
+
+
+FIGURES: dict[str, Callable[[Builds], Iterator[Row]]] = {
+    "lateness": starts,
+    "post": posts,
+    "instant": at_once,
+    "ls": listing,
+    "starting": starting,
+    "idle": idle,
+    "get": gets,
+    "tick": ticks,
+}
+ALONE = frozenset({"ls", "starting"})
+"""The figures that are measured only with one agent."""
+
+
+def figures_of(agents: int) -> list[str]:
+    return [name for name in FIGURES if agents == 1 or name not in ALONE]

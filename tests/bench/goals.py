@@ -4,6 +4,24 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+BASELINE = "8034c91"
+"""The commit that all `Ratios` refer to. A comparison with any other commit has no goals."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Ratios:
+    """The goals of `--against`: a figure of this checkout divided by that of BASELINE. None means no goal.
+
+    `posts_per_s` is a minimum. The others are costs, and so maximums.
+    """
+
+    lateness_p50: float | None = None
+    lateness_p99: float | None = None
+    posts_per_s: float | None = None
+    post_cpu: float | None = None
+    instant: float | None = None
+    ls: float | None = None
+
 
 @dataclass(frozen=True, kw_only=True)
 class Goals:
@@ -19,6 +37,7 @@ class Goals:
     idle_cpu_percent: float
     many_ready_s: float
     many_rss_mb: float
+    ratios: Ratios
 
 
 ONE_AGENT = Goals(
@@ -30,6 +49,7 @@ ONE_AGENT = Goals(
     idle_cpu_percent=0.5,
     many_ready_s=5,
     many_rss_mb=400,
+    ratios=Ratios(lateness_p50=1 / 3, lateness_p99=0.45, instant=1.1, ls=2 / 3),
 )
 THREE_VOTERS = Goals(
     column="three voters",
@@ -40,6 +60,7 @@ THREE_VOTERS = Goals(
     idle_cpu_percent=2,
     many_ready_s=5,
     many_rss_mb=400,
+    ratios=Ratios(posts_per_s=2.5, post_cpu=0.35, instant=1.1),
 )
 
 ANSWER_S, RUN_S = 0.8, 1.0

@@ -2,20 +2,23 @@
 
 from __future__ import annotations
 
-import json
 import math
 import time
 from collections.abc import Iterator
-from datetime import UTC, datetime
 
 from agents import Agent, wait_until
 from bench import Bench
-from load import Order, generate
+from burst import post
+from failed import Failed
+from lateness import text
 from table import Figure
 
 JOBS = 1_000
-AHEAD_SECONDS = 8.0
-"""The time from posting the jobs until they are due."""
+PILOT = 200
+"""Jobs posted first, to learn how long posting all will take."""
+
+ARMED_SECONDS = 3.0
+"""Ticks are armed this far ahead; posting must be over by then."""
 
 RUN_SECONDS = 60.0
 RECORDED_SECONDS = 2.5
@@ -27,20 +30,26 @@ def reign(agent: Agent) -> tuple[object, object]:
     return mesh["leader"], mesh["term"]
 
 
+def all_recorded(bench: Bench, agent: Agent) -> tuple[float, bool, bool]:
+    """Run the jobs once. Returns the seconds from the due time until all are recorded, whether the same agent still
+    leads in the same term, and whether each job has one record, a success."""
+    job = bench.job({"name": "pilot-@N@", "schedule": "@manually", "command": "true"})
+    rate = post(agent, job, PILOT)
+    due = math.ceil(time.time() + ARMED_SECONDS + 2 + 1.5 * JOBS / rate)
+    post(agent, job | {"name": f"instant-{due}-@N@", "schedule": f"@at {text(due)}"}, JOBS)
+    if time.time() > due - ARMED_SECONDS:
+        raise Failed("posting the jobs took until they were due")
+    before = reign(agent)
+    time.sleep(max(0, due - time.time()) + 0.5)
+    wait_until("their records", agent.settled, RUN_SECONDS)
+    took = time.time() - due
+    found = [one["status"] for one in agent.history(f"since={text(due)}")]
+    return took, reign(agent) == before, found == ["success"] * JOBS
+
+
 def measure(bench: Bench) -> Iterator[Figure]:
     with bench.running("instant") as cluster:
-        agent = cluster.entrance
-        due = math.ceil(time.time() + AHEAD_SECONDS)
-        at = datetime.fromtimestamp(due, UTC).strftime("@at %Y-%m-%dT%H:%M:%SZ")
-        job = bench.job({"name": "instant-@N@", "schedule": at, "command": "true"})
-        generate(Order(agent.port, agent.token, "POST", "/v1/jobs", json.dumps(job), count=JOBS))
-        before = reign(agent)
-        time.sleep(max(0, due - time.time()) + 0.5)
-        wait_until("their records", agent.settled, RUN_SECONDS)
-        took = time.time() - due
-        found = [one["status"] for one in agent.history("")]
-        kept = reign(agent) == before
-    whole = found == ["success"] * JOBS
+        took, kept, whole = all_recorded(bench, cluster.entrance)
     yield Figure(
         f"{JOBS:,} jobs due at one instant: all recorded",
         f"{took:.1f} s, {'the same leader' if kept else 'ANOTHER TERM'}{'' if whole else ', records are MISSING'}",

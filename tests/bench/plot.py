@@ -88,5 +88,5 @@ def _panel(panel: Panel, across: Sequence[float], unit: str, left: int) -> list[
         parts.append(f'<path class="line {colour}" d="M{way}"/>')
         parts += [f'<circle class="{colour}" cx="{x(one)}" cy="{y(value)}" r="3"/>' for one, value in line.points]
         at, value = line.points[-1]
-        parts.append(f'<text class="{colour}" x="{x(at)}" y="{y(value) - 10}" text-anchor="end">{line.name}</text>')
+        parts.append(f'<text class="{colour}" x="{x(at)}" y="{y(value) - 16}" text-anchor="end">{line.name}</text>')
     return parts

@@ -16,8 +16,9 @@ from typing import Literal
 
 from plot import Line, Panel, drawn
 
+from meshcron.core.ledger.voters import SMALL
+from meshcron.core.members.ring import PAUSE_BEATS, to_hear
 from meshcron.core.members.ring import Ring as MemberRing
-from meshcron.core.members.ring import to_hear
 from meshcron.core.timing import LAN
 from meshcron.domain.model import SECOND_US
 from meshcron.formats.ledger_messages import Fence
@@ -32,7 +33,10 @@ DELAY_US = (80, 500)
 CLOSED_US = (20_000, 60_000)
 """How long an agent takes to notice that a connection is closed and cannot be reopened, as in tests/simulation."""
 
-WARM_UP_US = 3 * SECOND_US
+WARM_UP_US = 2 * SECOND_US
+COUNTED_US = 2 * PAUSE_BEATS * LAN.beat_us
+"""How long heartbeats are counted: a multiple of every agent's interval."""
+
 LIMIT_US = 30 * SECOND_US
 Fault = Literal["killed", "cut"]
 
@@ -45,6 +49,10 @@ class Peer:
         self.hears = to_hear(info.node_id, members, leader)
         self.ring = MemberRing(info.node_id, LAN)
         self.listeners: list[Peer] = []
+        self.pause_us = LAN.beat_us
+        """The interval between its heartbeats."""
+        self.beat_us = 0
+        """When it sent its last heartbeat."""
         self.sent = 0
         self.heard = 0
         self.gone = False
@@ -65,7 +73,10 @@ class Ring:
         for peer in self.peers:
             peer.listeners = [other for other in self.peers if peer.info.node_id in other.hears]
             peer.ring.start(self.now_us)
-            self._later(self.random.randrange(LAN.beat_us), lambda peer=peer: self._beats(peer))  # type: ignore[misc]
+            if size > SMALL and peer.info.node_id != self.leader:
+                peer.pause_us = PAUSE_BEATS * LAN.beat_us
+            peer.beat_us = self.now_us - self.random.randrange(peer.pause_us)
+        self._later(self.random.randrange(LAN.beat_us), self._leads)
 
     def _info(self, number: int) -> MemberInfo:
         return MemberInfo(
@@ -94,16 +105,20 @@ class Ring:
 
     # what core/heartbeats.py does with these machines
 
-    def _beats(self, peer: Peer) -> None:
-        if peer.gone:
-            return
-        self._later(LAN.beat_us, lambda: self._beats(peer))
-        peer.ring.discount_own_pause(self.now_us)
-        if peer.info.node_id == self.leader:
-            peer.ring.judge(self.nodes, SECOND_US, self.now_us)
-        self._say(peer)
+    def _leads(self) -> None:
+        """The leader's timer. The others need none here, because the leader's heartbeats wake them first."""
+        self._later(LAN.beat_us, self._leads)
+        leader = self.peers[0]
+        leader.ring.discount_own_pause(self.now_us)
+        leader.ring.judge(self.nodes, SECOND_US, self.now_us)
+        self._say(leader)
+
+    def _keep_time(self, peer: Peer) -> None:
+        if self.now_us - peer.beat_us >= peer.pause_us - LAN.beat_us // 2:
+            self._say(peer)
 
     def _say(self, peer: Peer) -> None:
+        peer.beat_us = self.now_us
         leads = peer.info.node_id == self.leader
         failed = tuple(sorted(peer.ring.failed)) if leads else ()
         beat = Heartbeat(
@@ -128,6 +143,7 @@ class Ring:
             roster_index=0,
             suspects=peer.ring.suspects(peer.hears, self.now_us),
             failed=failed,
+            pause_us=peer.pause_us,
         )
         for other in peer.listeners:
             peer.sent += 1
@@ -141,6 +157,7 @@ class Ring:
         peer.ring.heartbeat(beat, self.now_us)
         if beat.profile.node_id == self.leader and peer.info.node_id != self.leader:
             peer.ring.adopt_failed(beat.failed)
+            self._keep_time(peer)
 
     def _told(self, peer: Peer, gone: str) -> None:
         peer.ring.gone(gone)
@@ -178,7 +195,8 @@ class Row:
     cut: list[float]
     worker: tuple[float, float]
     voter: tuple[float, float]
-    """Beats sent and heard a second by each agent without a vote, and by each voter."""
+    leader: tuple[float, float]
+    """Heartbeats sent and received a second: by an agent without a vote, by a voter that follows, by the leader."""
 
 
 def measured(size: int) -> Row:
@@ -188,11 +206,14 @@ def measured(size: int) -> Row:
     for fault, times in took.items():
         for trial in range(TRIALS):
             ring = Ring(size, trial)
-            ring.run(ring.now_us + WARM_UP_US + ring.random.randrange(LAN.beat_us))
-            seconds = (ring.now_us - SECOND_US) / SECOND_US
+            ring.run(ring.now_us + WARM_UP_US + ring.random.randrange(PAUSE_BEATS * LAN.beat_us))
+            for peer in ring.peers:
+                peer.sent = peer.heard = 0
+            ring.run(ring.now_us + COUNTED_US)
+            seconds = COUNTED_US / SECOND_US
             beats = [(peer.sent / seconds, peer.heard / seconds) for peer in ring.peers]
             times.append(ring.lose(fault))
-    return Row(size, took["killed"], took["cut"], _mean(beats[VOTERS:]), _mean(beats[:VOTERS]))
+    return Row(size, took["killed"], took["cut"], _mean(beats[VOTERS:]), _mean(beats[1:VOTERS]), beats[0])
 
 
 def _mean(beats: list[tuple[float, float]]) -> tuple[float, float]:
@@ -202,11 +223,11 @@ def _mean(beats: list[tuple[float, float]]) -> tuple[float, float]:
 
 def table(rows: Iterable[Row]) -> Iterator[str]:
     """The results as a Markdown table."""
-    yield "| agents | killed: p50 / worst | power lost: p50 / worst | beats sent, heard a second | a voter's |"
-    yield "| ---: | ---: | ---: | ---: | ---: |"
+    yield "| agents | killed: p50 / worst | power lost: p50 / worst | without a vote | a voter | the leader |"
+    yield "| ---: | ---: | ---: | ---: | ---: | ---: |"
     for row in rows:
         killed, cut = (f"{statistics.median(some):.2f} / {max(some):.2f} s" for some in (row.killed, row.cut))
-        beats = " | ".join(f"{sent:,.0f}, {heard:,.0f}" for sent, heard in (row.worker, row.voter))
+        beats = " | ".join(f"{sent:,.0f} / {heard:,.0f}" for sent, heard in (row.worker, row.voter, row.leader))
         yield f"| {row.size:,} | {killed} | {cut} | {beats} |"
 
 
@@ -220,13 +241,13 @@ def plot(path: Path) -> str:
     times = Panel(
         "seconds until all agree that an agent failed",
         [line("its machine lost power", lambda row: max(row.cut)), line("it was killed", lambda row: max(row.killed))],
-        (0, 0.5, 1, 1.5, 2, 2.5),
+        (0, 1, 2, 3, 4),
         logarithmic=False,
     )
     beats = Panel(
-        "beats an agent hears in a second",
+        "heartbeats that an agent receives a second",
         [line("a voter", lambda row: row.voter[1]), line("any other", lambda row: row.worker[1])],
-        (10, 100, 1000, 10_000),
+        (1, 10, 100, 1000, 10_000),
         logarithmic=True,
     )
     path.write_text(drawn([times, beats], SIZES, "agents"))

@@ -1,0 +1,85 @@
+"""Two builds that are measured in alternating turns, and the rows of the table that compares them."""
+
+from __future__ import annotations
+
+import statistics
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import TypeVar
+
+from agents import Cluster
+from bench import Bench
+from goals import Ratios
+from table import MET
+
+TURNS = 21
+LONG_TURNS = 5
+"""The number of turns for a figure that takes several seconds each time."""
+
+Pair = Sequence[float]
+"""One figure of the other commit, and the same figure of this checkout."""
+
+Result = TypeVar("Result")
+
+
+@dataclass(frozen=True)
+class Builds:
+    """The other commit and this checkout, in one column."""
+
+    both: tuple[Bench, Bench]
+    goals: Ratios
+    turns: int
+
+    @property
+    def long_turns(self) -> int:
+        return min(self.turns, LONG_TURNS)
+
+    @contextmanager
+    def running(self, name: str) -> Iterator[tuple[Cluster, Cluster]]:
+        """Run a cluster of each build."""
+        theirs, ours = self.both
+        with theirs.running(name) as old, ours.running(name) as new:
+            yield old, new
+
+
+def in_turns(measure: Callable[[int, int], Result], turns: int) -> list[Sequence[Result]]:
+    """Call `measure(side, turn)` for the other commit (side 0) and for this checkout (side 1). They take turns to go
+    first. One more pair at the beginning only warms up."""
+    pairs: list[Sequence[Result]] = []
+    for turn in range(turns + 1):
+        step = -1 if turn % 2 else 1
+        pairs.append([measure(side, turn) for side in (0, 1)[::step]][::step])
+    return pairs[1:]
+
+
+@dataclass(frozen=True)
+class Row:
+    """A line of the table. `met` is None if it has no goal."""
+
+    name: str
+    theirs: str = ""
+    ours: str = ""
+    ratio: str = ""
+    spread: str = ""
+    goal: str = ""
+    met: bool | None = None
+
+    @property
+    def cells(self) -> tuple[str, ...]:
+        return self.name, self.theirs, self.ours, self.ratio, self.spread, self.goal, MET[self.met]
+
+
+def row(name: str, pairs: Sequence[Pair], goal: float | None = None, *, rate: bool = False) -> Row:
+    """Both medians, the median ratio, and the quartiles of the ratios. `goal` is the highest ratio allowed, or the
+    lowest for a `rate`."""
+    theirs, ours = (f"{statistics.median(side):,.1f}" for side in zip(*pairs, strict=True))
+    ratios = [new / old for old, new in pairs]
+    ratio, spread = statistics.median(ratios), ""
+    if len(ratios) > 1:
+        low, _, high = statistics.quantiles(ratios, method="inclusive")
+        spread = f"{low:.2f} to {high:.2f}"
+    if goal is None:
+        return Row(name, theirs, ours, f"{ratio:.3f}", spread)
+    sign, met = (">=", ratio >= goal) if rate else ("<=", ratio <= goal)
+    return Row(name, theirs, ours, f"{ratio:.3f}", spread, f"{sign} {goal:.3f}", met)
