@@ -212,7 +212,8 @@ class Gate:
             if connection.refused:
                 self.counters.another_key += 1
                 self._refusals[host, port] = self._refusals.get((host, port), 0) + 1
-                self._complaints.say(ANOTHER_KEY.format(host, port))
+                if self.refused_at(host, port):
+                    self._complaints.say(ANOTHER_KEY.format(host, port))
             else:
                 self._refusals.pop((host, port), None)
 

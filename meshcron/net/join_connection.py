@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Mapping
 from contextlib import ExitStack
 
@@ -18,6 +19,9 @@ from meshcron.net.sockets.reader import Reader
 
 IPV4_IN_IPV6 = "::ffff:"
 """The prefix of an IPv4-mapped address, as reported by a dual-stack socket."""
+
+TIMED_OUT = 0.9
+"""A connection that closes after this part of the handshake timeout has timed out. libzmq's timers are not exact."""
 
 
 def peer_address(frame: zmq.Frame) -> str:
@@ -36,7 +40,7 @@ class JoinConnection:
     ) -> None:
         self.refused = 0
         """1 if the port accepted the connection but the handshake failed: the gate has another key, or it is not a
-        gate."""
+        gate. A handshake that times out does not count."""
         self.malformed = 0
         """1 if the response could not be decoded."""
         self._context = context
@@ -44,6 +48,7 @@ class JoinConnection:
         self._gate_key = gate_key
         self._timeouts = timeouts
         self._answer: asyncio.Future[Message | None]
+        self._began = 0.0
 
     async def ask(self, address: str, port: int, hello: Hello) -> GateMessage | None:
         """Send a join request, and return the response or None. See `exchange` for timeouts and errors."""
@@ -60,6 +65,7 @@ class JoinConnection:
         because an offline host never responds. Raises ZMQError for an invalid address.
         """
         self._answer = asyncio.get_running_loop().create_future()
+        self._began = time.monotonic()
         with ExitStack() as opened:
             socket = self._context.socket(zmq.DEALER)
             opened.callback(socket.close)
@@ -75,8 +81,10 @@ class JoinConnection:
             reader.start()
             return await self._answer
 
-    def _failed(self, _event: int, _value: int, _endpoint: str) -> None:
-        self.refused = 1
+    def _failed(self, event: int, _value: int, _endpoint: str) -> None:
+        # libzmq gives no detail for a wrong server key, nor for a timeout on either side. Only the time differs.
+        is_late = time.monotonic() - self._began >= TIMED_OUT * self._timeouts.handshake_ms / 1000
+        self.refused = int(not (is_late and event == zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL))
         self._settle(None)
 
     def _take(self, parts: list[zmq.Frame], responses: Mapping[str, Kind]) -> None:

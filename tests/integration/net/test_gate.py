@@ -21,6 +21,7 @@ from meshcron.net import gate as module
 from meshcron.net.address import endpoint
 from meshcron.net.codec import ALL, Header, encode
 from meshcron.net.gate import Gate
+from meshcron.net.join_connection import JoinConnection
 from meshcron.net.keys import GATE, GATE_CLIENT, ClusterKey, CurvePair, new_curve_pair
 from meshcron.net.sockets.curve import LAN, SocketTimeouts, harden
 from meshcron.runtime.processes.host.agent_limits import raise_limit
@@ -201,13 +202,40 @@ async def test_another_key_is_said_once_in_words() -> None:
         with capture_logs() as lines:
             for _ in range(5):
                 assert await client.request_join(HOST, server.port, hello()) is None
-            assert await client.request_join(HOST, second.port, hello()) is None
+            for _ in range(module.REJECTIONS_THRESHOLD):
+                assert await client.request_join(HOST, second.port, hello()) is None
         said = [line["event"] for line in lines if "does not accept" in line["event"]]
         assert said == [
             f"the agent at {HOST}:{port} does not accept this cluster key; it may belong to another cluster"
             for port in (server.port, second.port)
         ]
-        assert client.counters.another_key == 6
+        assert client.counters.another_key == 8
+
+
+@pytest.mark.slow
+async def test_a_handshake_that_times_out_is_no_rejection() -> None:
+    """Both machines are overloaded: the gate does not respond, and this event loop sees libzmq's timeout late."""
+    async with gate(timeouts=SocketTimeouts(handshake_ms=100)) as client:
+        with socket.create_server((HOST, 0)) as overloaded, capture_logs() as lines:
+            port = overloaded.getsockname()[1]
+            for _ in range(module.REJECTIONS_THRESHOLD):
+                connection = JoinConnection(client._context, *client.client_keys, client._timeouts)
+                assert await connection.ask(HOST, port, hello()) is None
+                assert not connection.refused
+                asyncio.get_running_loop().call_later(0.02, time.sleep, 0.15)
+                assert await client.request_join(HOST, port, hello()) is None
+        assert (lines, client.counters.another_key, client.refused_at(HOST, port)) == ([], 0, False)
+
+
+async def test_one_dropped_handshake_is_not_reported_as_another_key() -> None:
+    """An agent that stops or restarts closes the connections that it has just accepted."""
+    async with (
+        await asyncio.start_server(lambda _reader, writer: writer.close(), HOST, 0) as stopping,
+        gate() as client,
+    ):
+        with capture_logs() as lines:
+            assert await client.request_join(HOST, stopping.sockets[0].getsockname()[1], hello()) is None
+        assert lines == []
 
 
 async def test_a_host_name_is_looked_up() -> None:
