@@ -260,6 +260,9 @@ class Hello(Struct, frozen=True, tag="hello"):
     """If the sender has no cluster: the cluster that it belonged to before its restart, under the same node id."""
     gate_key: str = ""
     """The fingerprint of the cluster key of the join port that received this Hello. Set by the receiver."""
+    roster_index: int = 0
+    """The log index of the last membership change that the sender knows; 0 = not sent. A receiver that knows less
+    cannot tell whether the sender was removed."""
 
 
 class MemberInfo(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -308,6 +311,7 @@ class Wait(Struct, frozen=True, tag="wait"):
     gates: tuple[Endpoint, ...] = ()
     """Other join endpoints to try, because the responder cannot admit members."""
     led: bool = False
+    """True if `cluster` has a leader. Without `cluster`: the responder has found a cluster, at `gates`."""
     nonce: str = ""
     """A challenge that the requester sends back in `Hello.echo`, to prove that its request is fresh."""
     remembers: str = ""

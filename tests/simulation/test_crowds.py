@@ -88,3 +88,61 @@ def test_nobody_looks_for_members_that_are_only_late() -> None:
     world.weather.delay_us = (2_000_000, 2_000_001)
     world.run_for(5)
     assert ears.knocks == 0
+
+
+def crowd(seed: int, count: int, pause_s: float, voters: int, expect: int = 0) -> tuple[Cluster, Ears]:
+    """Start agents `pause_s` apart, and wait until all know each other. The first `voters` are eligible to vote."""
+    world = Cluster(seed)
+    ears = Ears(world)
+    for number in range(count):
+        host = world.add(can_vote=number < voters)
+        host.expect = expect
+        host.start()
+        world.run_for(pause_s)
+    assert world.run_until(lambda: all(len(host.known) == count for host in world.hosts), 20), world.describe()
+    world.run_for(2)
+    return world, ears
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("pause_s", "voters"), [(0, 40), (0, 3), (0.1, 40)])
+def test_a_crowd_forms_with_few_join_requests_for_each_agent(pause_s: float, voters: int) -> None:
+    """Forty agents need fewer requests than there are pairs, form only one cluster, and raise no alarm."""
+    world, ears = crowd(95, 40, pause_s, voters)
+    assert ears.knocks < 40 * 39
+    assert not world.lost_disks, "a second cluster was formed and dissolved"
+    assert not world.alarms
+
+
+@pytest.mark.slow
+def test_a_crowd_that_expects_all_its_agents_forms() -> None:
+    """No agent contacts all others, but all contact the one that forms the cluster."""
+    crowd(96, 30, 0, 3, expect=30)
+
+
+@pytest.mark.slow
+def test_two_crowds_merge_when_a_partition_ends() -> None:
+    """Half of the members have no log, so they do not receive the entry that dissolves their cluster."""
+    world = Cluster(97)
+    hosts = [world.add() for _ in range(20)]
+    world.split(hosts[:10], hosts[10:])
+    for host in hosts:
+        host.start()
+    assert world.run_until(lambda: all(len(host.known) == 10 for host in hosts), 20)
+    world.heal()
+    assert world.run_until(lambda: all(host.is_up and len(host.known) == 20 for host in hosts), 20), world.describe()
+
+
+def test_a_lagging_member_does_not_tell_a_new_member_that_it_was_removed() -> None:
+    world = grown(98, 3)
+    lagging = world.add()
+    lagging.start()
+    assert world.run_until(lambda: len(lagging.known) == 4, 5)
+    world.run_for(1)
+    world.hold = lambda _source, target, _message: target is lagging
+    world.tap = lambda host, effect: host is lagging and isinstance(effect, effects.SendJoinRequest)
+    new = world.add()
+    new.start()
+    world.run_for(3)
+    assert (len(new.known), len(lagging.known)) == (5, 4)
+    assert not world.alarms["refused"]

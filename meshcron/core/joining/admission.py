@@ -46,9 +46,21 @@ SEARCH_PROBES_MAX = 8
 thirty new agents on one machine could do nothing else. Any member either admits the agent or names a member that
 can."""
 
+FEW_AGENTS = 8
+"""More known agents than this are a crowd. In a crowd, an agent's rate of join requests must not grow with the number
+of agents, because the total would be quadratic."""
+
 JOINING_PROBES_MAX = 2
-"""The lower limit that applies once a cluster has responded and more than SEARCH_PROBES_MAX addresses are due: one
-request to a member, to learn when this agent is admitted, and one to the least recently tried address."""
+"""The join requests of one round in a crowd. A new agent sends one to the most promising address, and one to the least
+recently tried address."""
+
+ROUND_PER_AGENT_US = SECOND_US // 32
+"""A new agent that waits for admission extends its rounds by this much per known agent, so that the members get about
+32 requests per second from all waiting agents together."""
+
+RANK_MAX = 10
+"""In a crowd, a new agent searches one more second for each announced agent with a lower node id, up to this many. It
+cannot contact them all, and one of them probably forms the cluster."""
 
 ADDRESSES_MAX = 1000
 """The maximum number of stored peer addresses. A new address evicts an unconfirmed one. No mDNS network needs more."""
@@ -92,7 +104,11 @@ class GateAddress(Struct):
     joined: bool = False
     """True if the operator configured this address with --join. It never expires."""
     has_cluster: bool = False
-    """True if the last response came from a member of a cluster."""
+    """True if the last response came from a member of a cluster, or another agent has reported a member here."""
+    admits: bool = False
+    """True if the agent at this address is eligible to vote, so that it can admit agents once it is a member."""
+    is_silent: bool = False
+    """True while the last join request has had no response."""
 
     @property
     def untried_since_boot_us(self) -> int:
@@ -143,7 +159,13 @@ class Admission:
         """True once an address configured with --join has responded, even if it is this agent's own."""
         self._looking_boot_us = 0
         self._wait_until_us = 0
+        self._admitting_until_us = 0
+        """Until when the last response of a member that can admit agents counts as recent."""
         self._probe_boot_us = 0
+        self._agents: set[str] = set()
+        """The node ids at the known addresses, as of the last `probe`."""
+        self._round_boot_us = 0
+        """When the last round of join requests in a crowd began; 0 = never."""
 
     def start(self, now_boot_us: int) -> None:
         self._looking_boot_us = now_boot_us
@@ -206,17 +228,31 @@ class Admission:
             wakeups.append(ready if ready > now.boot_us else now.boot_us + PROBE_MIN_US)
         return min(wakeups, default=None)
 
-    def probe(self, hello: Hello, is_in_touch: Callable[[str, int], bool], turn: Turn) -> None:
+    def probe(
+        self,
+        hello: Hello,
+        is_in_touch: Callable[[str, int], bool],
+        turn: Turn,
+        *,
+        is_outsider: Callable[[str], bool] = lambda _node_id: False,
+        follows: bool = False,
+    ) -> None:
         """Send the join requests that are due, skipping agents that are already reachable.
 
         `is_in_touch(node_id, since)` returns whether an agent is reachable. `since` is the time at which the address
-        was discovered, or 0 if the address has already been tried.
+        was discovered, or 0 if the address has already been tried. `is_outsider(node_id)` returns whether an agent is
+        outside this member's cluster. `follows` is true if another member is the leader.
         """
         now_us = turn.now.boot_us
         if now_us < self._probe_boot_us:
             return
         for place in [place for place, one in self._addresses.items() if one.is_expired(now_us)]:
             del self._addresses[place]
+        self._agents = {one.node_id for one in self._addresses.values() if one.node_id}
+        in_rounds = self._is_crowd() and not hello.cluster
+        if in_rounds and now_us < self._next_round_boot_us(now_us):
+            self._probe_boot_us = self._next_round_boot_us(now_us)
+            return
         # Align the checks of all reachable agents, or each of them would cause its own wake-up every second.
         look_boot_us = now_us + LOOK_US - (now_us - self._looking_boot_us) % LOOK_US
         due = []
@@ -229,21 +265,69 @@ class Admission:
                 due.append((place, one))
         # Untried addresses come first.
         due.sort(key=lambda item: item[1].probed_boot_us)
-        at_once = SEARCH_PROBES_MAX
-        if len(due) > at_once and now_us < self._wait_until_us:
-            at_once = JOINING_PROBES_MAX
-            due.sort(key=lambda item: not item[1].has_cluster)
-            due = [due[0], min(due[1:], key=lambda item: item[1].probed_boot_us)]
-        due = self._limit_unconfirmed(due, now_us) if hello.cluster else due[:at_once]
+        if hello.cluster:
+            due = self._limit_unconfirmed(self._limit_outsiders(due, is_outsider, now_us, follows=follows), now_us)
+        else:
+            due = self._search_round(due, now_us) if in_rounds else due[:SEARCH_PROBES_MAX]
         for (host, port), one in due:
             turn.at_once(SendJoinRequest(host, port, hello))
-            one.probed_boot_us = now_us
+            one.probed_boot_us, one.is_silent = now_us, True
             one.next_boot_us = now_us + one.delay_us
             one.delay_us = min(one.pause_max_us(now_us) if hello.cluster else SECOND_US, one.delay_us * 2)
         # Reachable agents are checked periodically. One that goes silent gets join requests from then on.
         soon = now_us + LOOK_US
         coming = (one.next_boot_us for one in self._addresses.values() if one.next_boot_us > now_us)
-        self._probe_boot_us = min([soon, *coming]) if len(due) < at_once or hello.cluster else soon
+        self._probe_boot_us = min([soon, *coming]) if len(due) < SEARCH_PROBES_MAX or hello.cluster else soon
+
+    def _is_crowd(self) -> bool:
+        return len(self._agents) > FEW_AGENTS
+
+    def _waiting_round_us(self) -> int:
+        """Return the time between two rounds of a new agent that waits for admission."""
+        return max(SECOND_US, len(self._agents) * ROUND_PER_AGENT_US)
+
+    def _next_round_boot_us(self, now_us: int) -> int:
+        pause_us = self._waiting_round_us() if now_us < self._wait_until_us else SECOND_US
+        return self._round_boot_us and self._round_boot_us + pause_us
+
+    def _search_round(self, due: list[_Placed], now_us: int) -> list[_Placed]:
+        """Choose the addresses for one round of a new agent in a crowd. `due` has the least recently tried first.
+
+        The most promising address is that of a member that can admit this agent. While no cluster is known, it is that
+        of the agent that is expected to form one. All searching agents choose the same, so that agent sees them all.
+        """
+        if not due:
+            return []
+        self._round_boot_us = now_us
+        if now_us < self._wait_until_us:
+            best = min(due, key=lambda item: (not item[1].has_cluster, not item[1].admits))
+        else:
+            best = min(due, key=lambda item: (item[1].is_silent, not self._may_form(item[1].node_id), item[1].node_id))
+        has_contact = now_us < self._wait_until_us or self._others_forming(now_us)
+        ordered = [best, *(item for item in due if item is not best)]
+        return ordered[: JOINING_PROBES_MAX if has_contact else SEARCH_PROBES_MAX]
+
+    def _may_form(self, node_id: str) -> bool:
+        """Whether another agent could form a cluster. That is assumed until it says otherwise."""
+        return bool(node_id) and self._forming.get(node_id, (0, True))[1]
+
+    def _limit_outsiders(
+        self, due: list[_Placed], is_outsider: Callable[[str], bool], now_us: int, *, follows: bool
+    ) -> list[_Placed]:
+        """Filter the due addresses of a member in a crowd: keep those of members, and only a few others.
+
+        New agents contact the cluster by themselves, and only the leader merges clusters. So followers rarely ask.
+        """
+        if not self._is_crowd():
+            return due
+        kept: list[_Placed] = []
+        outsiders: list[_Placed] = []
+        for place, one in due:
+            (outsiders if one.node_id and not one.joined and is_outsider(one.node_id) else kept).append((place, one))
+        if not outsiders or now_us < self._round_boot_us + (PROBE_MAX_US if follows else SECOND_US):
+            return kept
+        self._round_boot_us = now_us
+        return kept + outsiders[:JOINING_PROBES_MAX]
 
     def _limit_unconfirmed(self, due: list[_Placed], now_us: int) -> list[_Placed]:
         """Filter the due addresses: keep all confirmed ones, and only a few unconfirmed ones."""
@@ -262,6 +346,9 @@ class Admission:
             self._join_answered |= one.joined
             one.node_id, one.confirmed, one.heard_boot_us = profile.node_id, True, turn.now.boot_us
             one.delay_us, one.has_cluster = min(one.delay_us, SECOND_US), bool(cluster)
+            one.admits, one.is_silent = profile.can_vote, False
+            if cluster and profile.can_vote:
+                self._admitting_until_us = turn.now.boot_us + 2 * self._waiting_round_us()
             if profile.node_id != self._node_id:
                 self._addresses[host, port] = one
         self.learn(profile.endpoint.host or host, profile.endpoint.gate_port, profile.node_id, turn.now.boot_us)
@@ -283,7 +370,13 @@ class Admission:
 
     def heard_of_cluster(self, now_boot_us: int) -> None:
         """Postpone forming a cluster, because another agent has reported an existing one."""
-        self._wait_until_us = now_boot_us + WAIT_US
+        self._wait_until_us = now_boot_us + WAIT_US * self._waiting_round_us() // SECOND_US
+
+    def referred(self, gate: Endpoint, now_boot_us: int, *, to_member: bool) -> None:
+        """Add an address from another agent's response. With `to_member`, a member there can admit new agents."""
+        self.learn(gate.host, gate.gate_port, "", now_boot_us)
+        if to_member and (known := self._addresses.get((gate.host, gate.gate_port))):
+            known.has_cluster = known.admits = True
 
     def called(self, profile: Profile, now_boot_us: int) -> None:
         """Handle a join request that a cluster member sent to this agent while this agent has no cluster.
@@ -299,7 +392,7 @@ class Admission:
         self.learn(*place, profile.node_id, now_boot_us)
         if known := self._addresses.get(place):
             soon = max(now_boot_us + PROBE_BACK_US, known.probed_boot_us + PROBE_MIN_US)
-            known.delay_us = PROBE_MIN_US
+            known.delay_us, known.has_cluster, known.admits = PROBE_MIN_US, True, profile.can_vote
             known.next_boot_us = min(known.next_boot_us, soon)
             self._probe_boot_us = min(self._probe_boot_us, known.next_boot_us)
 
@@ -337,6 +430,10 @@ class Admission:
 
     def _ready_boot_us(self) -> int:
         look_us = REJOIN_SEARCH_US if self._remembers() else SEARCH_US
+        if self._is_crowd():
+            look_us += SECOND_US * min(
+                RANK_MAX, sum(one < self._node_id and self._may_form(one) for one in self._agents)
+            )
         return max(self._looking_boot_us + look_us, self._wait_until_us)
 
     def _others_forming(self, now_boot_us: int) -> dict[str, bool]:
@@ -347,12 +444,25 @@ class Admission:
         """Build the response to a join request while this agent has no cluster.
 
         The response lists the other agents that are searching for a cluster, so that they find each other. Without the
-        list, two agents that know only this agent would each form a cluster.
+        list, two agents that know only this agent would each form a cluster. In a crowd, where the other agent may
+        not come across a member in time, the response lists the members that have responded to this agent instead.
         """
+        why = "looking for a cluster too"
+        if self._is_crowd() and (members := self._responding_members(now_boot_us)):
+            return Wait(profile, "", why, gates=members, led=True, remembers=self._remembers())
         others = self._others_forming(now_boot_us).keys() - {asker}
         gates = [Endpoint(*place, 0, 0) for place, one in self._addresses.items() if one.node_id in others]
-        why = "looking for a cluster too"
         return Wait(profile, "", why, gates=tuple(gates[:GATES_MAX]), remembers=self._remembers())
+
+    def _responding_members(self, now_boot_us: int) -> tuple[Endpoint, ...]:
+        """Return the join addresses of the members that can admit agents, if one has just responded to this agent.
+
+        Reports from other new agents do not count, or they would keep each other waiting for a cluster that is gone.
+        """
+        if now_boot_us >= self._admitting_until_us:
+            return ()
+        places = [place for place, one in self._addresses.items() if one.has_cluster and one.admits]
+        return tuple(Endpoint(*place, 0, 0) for place in places[:GATES_MAX])
 
 
 def refusal_text(message: Refused) -> str:

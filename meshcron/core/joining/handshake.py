@@ -12,13 +12,14 @@ from msgspec.structs import replace
 
 from meshcron.core.effects import Alarm, Halt, Send, SendJoinRequest
 from meshcron.core.events import Found, JoinResponded
-from meshcron.core.joining.admission import GATES_MAX, SEARCH_US, Admission, refusal_text
+from meshcron.core.joining.admission import FEW_AGENTS, GATES_MAX, SEARCH_US, Admission, refusal_text
 from meshcron.core.joining.clones import SUSPECTED, Clones, refusal
 from meshcron.core.joining.ledgers import INQUIRY, EtcdJoining
 from meshcron.core.joining.merging import Merging
 from meshcron.core.leader.leadership import Leadership
 from meshcron.core.leader.member_changes import MEMBER_TEXT_MAX
 from meshcron.core.members.places import hosts_of
+from meshcron.core.members.ring import UNHEARD_US
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
 from meshcron.domain.model import SECOND_US, Instant
@@ -75,12 +76,14 @@ class Handshake:
         """True if an older agent is running with a copy of this data directory. This agent must then exit."""
         self.refused = ""
         """Why a member rejected this agent; "" if none did. Also "" while the leader is reachable, because a lagging
-        member rejects agents that it does not know yet."""
+        member of an older release rejects agents that it does not know yet."""
         self._refused_boot_us = 0
         self._led_boot_us = 0
         """When this agent last confirmed that the leader is online and claims leadership."""
         self._echo = ""
         """The nonce to echo in the next join request (`Wait.nonce`)."""
+        self._awaited: dict[str, int] = {}
+        """Since when this agent has been waiting for the first heartbeat of each member of a large cluster."""
 
     def remembered(self) -> str:
         """Return the id of the cluster that this agent is trying to rejoin, or "" if there is none.
@@ -175,6 +178,7 @@ class Handshake:
             token=self._settings.local_token,
             echo=self._echo,
             remembers=self.remembered(),
+            roster_index=self._known.roster_index,
         )
 
     def _probe(self, turn: Turn) -> None:
@@ -188,12 +192,32 @@ class Handshake:
             if unled and len(asked) < QUERIED_MAX:
                 asked.add(node_id)
                 return False
-            return self._known.is_in_touch(node_id, turn.now)
+            return self._known.is_in_touch(node_id, turn.now) or self._is_connecting(node_id, turn.now)
+
+        def is_outsider(node_id: str) -> bool:
+            return bool(self._known.cluster) and self._known.member(node_id) is None
 
         hello = self._build_hello()
         if self._etcd is not None and not hello.cluster:
             hello = replace(hello, cluster=INQUIRY, unused=True)  # admission is requested in `ledger_seen`
-        self._admission.probe(hello, is_reachable, turn)
+        follows = not unled and self._leadership.ours is None
+        self._admission.probe(hello, is_reachable, turn, is_outsider=is_outsider, follows=follows)
+
+    def _is_connecting(self, node_id: str, now: Instant) -> bool:
+        """Whether the first heartbeat of a member of a large cluster is probably on its way.
+
+        Its address is known, so a join request would only slow down the connection. After a restart, the voters need
+        this agent's new address at once, and so does every member if this agent is a replica.
+        """
+        member = self._known.member(node_id)
+        if member is None or member.endpoint is None or self._ring.beat_of(node_id) is not None:
+            return False
+        needs_address = self._settings.incarnation > 1 and (member.voter or self._known.is_replica)
+        if needs_address or len(self._known.roster()) <= FEW_AGENTS:
+            return False
+        if node_id not in self._awaited:
+            self._awaited = {one: since for one, since in self._awaited.items() if self._known.member(one)}
+        return now.boot_us - self._awaited.setdefault(node_id, now.boot_us) < UNHEARD_US
 
     def found(self, event: Found, turn: Turn) -> None:
         self._admission.found(event.host, event.port, event.node_id, turn.now.boot_us, joined=event.joined)
@@ -316,8 +340,9 @@ class Handshake:
         if hello.generation < generation:
             why = "its cluster was recovered without it: start with an empty data directory"
             return Refused(why, cluster=self._known.cluster, generation=generation)
-        if self._known.ledger == "etcd" and self._leadership.ours is None:
-            # After a wipe, the whole member list may be out of date. Only the leader knows who was removed.
+        # After a wipe on etcd, the whole member list may be out of date. Only the leader knows who was removed.
+        may_be_wiped = self._known.ledger == "etcd" and self._leadership.ours is None
+        if may_be_wiped or hello.roster_index > self._known.roster_index:
             why = "this agent does not know it"
             return Wait(self._known.profile(), self._known.cluster, why, unused=False, gates=self._admitting_gates())
         return Refused(REMOVED, expired=hello.profile.node_id in self._state.expired)
@@ -405,6 +430,7 @@ class Handshake:
                 return
         else:
             self._fencing.enter(welcome.cluster, welcome.generation, turn)
+            self._led_boot_us = turn.now.boot_us  # the time of the search says nothing about the leader
         if welcome.generation < self._fencing.fence.generation:
             return
         self.refused = ""
@@ -416,12 +442,12 @@ class Handshake:
 
     def _handle_wait(self, wait: Wait, turn: Turn) -> None:
         for gate in wait.gates[:GATES_MAX]:
-            self._admission.learn(gate.host, gate.gate_port, "", turn.now.boot_us)
+            self._admission.referred(gate, turn.now.boot_us, to_member=bool(wait.cluster) or wait.led)
         if self._known.cluster:
             self._merging.handle_wait(wait, turn)
         elif self._etcd is not None:
             self._etcd.responded(wait, turn.now.boot_us)
-        elif wait.cluster:
+        elif wait.cluster or wait.led:
             self._admission.heard_of_cluster(turn.now.boot_us)
         else:
             self._admission.heard_newcomer(wait.profile, wait.remembers, turn.now.boot_us)

@@ -99,9 +99,9 @@ class Merging:
     def _missed_dissolution(self, wait: Wait, now: Instant) -> bool:
         """Whether this agent's cluster seems to have merged into another one while this agent was disconnected.
 
-        This applies only to an agent that has no copy of the log and never received a run request. No member that is
-        eligible to vote may be online, and `wait` must show that the machine of one such member is now in another
-        cluster.
+        This applies only to an agent that has no copy of the log and never received a run request. Neither the
+        leader nor another replica may be online, and `wait` must show that the machine of a member that is eligible to
+        vote is now in another cluster. Other members without the log do not count: they have missed it too.
         """
         news = self._known.news
         if (
@@ -113,7 +113,8 @@ class Merging:
             return False
         able = [one for one in news.members if one.can_vote]
         moved = any(one.name == wait.profile.name and one.node_id != wait.profile.node_id for one in able)
-        return moved and not any(self._known.is_heard(one.node_id, now) for one in able)
+        witnesses = (self._known.log_holders() | {self._leadership.leader}) - {self._settings.node_id}
+        return moved and not any(self._known.is_heard(one, now) for one in witnesses)
 
     # Dissolution of this cluster
 
