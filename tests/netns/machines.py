@@ -81,6 +81,12 @@ class Machine:
         return self._process is not None and self._process.poll() is None
 
     @property
+    def pid(self) -> int:
+        """The process id of the agent's last start."""
+        assert self._process is not None
+        return self._process.pid
+
+    @property
     def log(self) -> str:
         """The agent's output, over all its starts."""
         return self._log.read_text()

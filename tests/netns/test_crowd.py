@@ -1,0 +1,108 @@
+"""Many unmodified agents start at once on one network, with nothing but a key in common.
+
+MESHCRON_AGENTS sets their number (at most 250), and MESHCRON_SOAK_SECONDS how long they must keep their leader.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from collections import Counter
+from collections.abc import Iterator
+from pathlib import Path
+
+import psutil
+import pytest
+
+from tests.integration.agent.real_agent import wait_for
+from tests.netns.machines import Lan, Machine
+
+pytestmark = [pytest.mark.netns, pytest.mark.named]
+
+FORMED_SECONDS = 120.0
+POLL_SECONDS = 1.0
+"""Frequent polls would take processor time from the agents."""
+
+FALSE_WARNINGS = ("was removed from this cluster", "does not accept this cluster key", "a member refuses this agent")
+
+
+@pytest.fixture
+def crowd(networks_work: None, tmp_path: Path) -> Iterator[Lan]:
+    """The machines, before their agents start."""
+    lan = Lan("crowd", tmp_path, 0, "meshcron")
+    try:
+        lan.start()
+        for number in range(1, int(os.environ.get("MESHCRON_AGENTS", "100")) + 1):
+            lan.add(f"m{number:03}", f"10.77.0.{number}", lan.key)
+        yield lan
+    finally:
+        lan.close()
+
+
+def online(machine: Machine) -> int:
+    """The number of members that an agent reports as online; 0 while it has no leader or does not respond."""
+    assert machine.running, machine.log
+    try:
+        mesh = machine.mesh()
+    except OSError:
+        return 0
+    return int(mesh["alive"]) if mesh["leader"] else 0
+
+
+def cost(lan: Lan) -> str:
+    """What an average agent has used since its start. The kernel counts packets for each namespace."""
+    total: Counter[str] = Counter()
+    cpu = 0.0
+    for machine in lan.machines:
+        cpu += sum(psutil.Process(machine.pid).cpu_times()[:2])
+        lines = [line.split() for line in Path(f"/proc/{machine.pid}/net/snmp").read_text().splitlines()]
+        for names, values in zip(lines[::2], lines[1::2], strict=True):
+            total.update({names[0] + name: int(value) for name, value in zip(names[1:], values[1:], strict=True)})
+    count = len(lan.machines)
+    return (
+        f"{cpu / count:.2f} s of CPU, {total['Tcp:ActiveOpens'] // count} connections opened, "
+        f"{total['Udp:OutDatagrams'] // count} mDNS packets sent and {total['Udp:InDatagrams'] // count} received"
+    )
+
+
+def run_everywhere(lan: Lan, leader: Machine, file: Path) -> None:
+    """Run a job once, and check that each machine starts it once and records its success."""
+    job = {"name": "everywhere", "schedule": "@manually", "command": f'echo "$MESHCRON_AGENT" >> {file}'}
+    assert leader.ask("POST", "/v1/jobs", job).status == 201
+    assert leader.ask("POST", "/v1/jobs/everywhere/run").status in {200, 202}
+    names = [one.name for one in lan.machines]
+
+    def succeeded() -> list[str]:
+        return sorted(one["node_name"] for one in leader.executions("everywhere") if one["success"])
+
+    wait_for(lambda: succeeded() == names, "a successful run on every machine", 60)
+    assert sorted(file.read_text().split()) == names
+
+
+def test_a_hundred_agents_find_each_other(crowd: Lan, tmp_path: Path) -> None:
+    """They form one cluster within two minutes, keep one leader, all run a job, and log no false warning."""
+    machines, began = crowd.machines, time.monotonic()
+    print(f"the logs are in {tmp_path}")
+    for machine in machines:
+        machine.launch()
+    while not all(online(one) == len(machines) for one in machines):
+        if time.monotonic() - began > FORMED_SECONDS:
+            pytest.fail(f"no cluster; agents by members online: {Counter(map(online, machines))}; each: {cost(crowd)}")
+        time.sleep(POLL_SECONDS)
+    took = time.monotonic() - began
+    leader = crowd.leader()
+    term = leader.mesh()["term"]
+    print(f"{len(machines)} agents are one cluster after {took:.1f} s, in term {term}; each: {cost(crowd)}")
+    assert took <= FORMED_SECONDS
+
+    until = time.monotonic() + float(os.environ.get("MESHCRON_SOAK_SECONDS", "300"))
+    while time.monotonic() < until:
+        time.sleep(POLL_SECONDS)
+        mesh = leader.mesh()
+        assert (mesh["leader"], mesh["term"]) == (leader.name, term), leader.log
+    run_everywhere(crowd, leader, tmp_path / "starts")
+    print(f"at the end, each: {cost(crowd)}")
+    assert (crowd.leader(), crowd.term()) == (leader, term)
+    lines = crowd.logs().splitlines()
+    print("warnings:", Counter(line.partition("] ")[2].partition("  ")[0] for line in lines if "[warning" in line))
+    assert [line for line in lines if any(text in line for text in FALSE_WARNINGS)] == []
