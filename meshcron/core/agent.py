@@ -345,6 +345,9 @@ class Agent:
             case messages.RosterNews():
                 if self.can_vote(sender):
                     self.known.take_news(message)
+            case messages.RosterChange():
+                if self.can_vote(sender):
+                    self.known.take_change(message)
             case messages.Admit():
                 if self.leadership.ours is not None and self.can_vote(sender):
                     self.known.learn(message.profile)

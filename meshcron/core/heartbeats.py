@@ -10,11 +10,12 @@ from meshcron.core.effects import Alarm, Publish, Send
 from meshcron.core.leader.leadership import Leadership
 from meshcron.core.ledger.voters import SMALL
 from meshcron.core.members.ring import PAUSE_BEATS, to_hear
+from meshcron.core.members.roster_changes import CHANGES_SINCE, change_since
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
 from meshcron.domain.model import SECOND_US
 from meshcron.formats.ledger_messages import Fence
-from meshcron.formats.messages import Heartbeat
+from meshcron.formats.messages import Heartbeat, MemberInfo, RosterChange, RosterNews
 
 BEHIND_US = SECOND_US
 """How long a replica may lag behind a membership change before the member list is sent to it directly, and the interval
@@ -75,6 +76,11 @@ class Heartbeats:
         self._broadcast = (0, 0)
         """The last (membership index, `Places.changes`) that this agent broadcast as the leader. Both are needed,
         because a joining agent's address is known before it is a member."""
+        self._told: tuple[int, tuple[MemberInfo, ...]] | None = None
+        """The membership index and the member list at this agent's last heartbeat. The leader broadcasts what has
+        changed since. A new leader assumes that its predecessor has broadcast everything before."""
+        self._awaited: dict[str, int] = {}
+        """For each member that is behind and reads RosterChange: the membership index that it must reach in time."""
 
     def next_wakeup(self) -> int | None:
         """Return when to call `keep_time`, or None if this agent is the only member.
@@ -149,21 +155,38 @@ class Heartbeats:
         turn.at_once(Publish(HEARTBEATS, beat))
         if leads:
             self._broadcast_addresses(turn)
+        self._told = self._known.roster_index, self._known.roster()
 
     def _mark_cluster_us(self) -> int:
         """Return the cluster time that a new leader must not start below. On etcd there are no votes to carry it."""
         return self._fencing.mark_cluster_us if self._settings.ledger == "etcd" else 0
 
     def _broadcast_addresses(self, turn: Turn) -> None:
-        """On the leader, broadcast the member list whenever the membership or an address has changed."""
+        """On the leader, tell all members whenever the membership or an address has changed.
+
+        In a large cluster, members that read RosterChange get only the change. All others get the whole list.
+        """
         known = self._known.roster_index, self._known.places.changes
         if self._broadcast == known:
             return
         self._broadcast = known
         news = self._known.our_news(self._fence())
+        is_large = len(news.members) > SMALL
+        told_index, told = self._told or (0, ())
+        change = change_since(told, news) if is_large else None
         for one in news.members:
-            if one.node_id != self._settings.node_id:
+            if one.node_id == self._settings.node_id or (is_large and one.endpoint is None):
+                continue
+            if change is None or not self._reads_changes(one.node_id):
                 turn.at_once(Send(one.node_id, news))
+            elif change.members or change.roster_index != told_index:
+                turn.at_once(Send(one.node_id, change))
+
+    def _reads_changes(self, node_id: str) -> bool:
+        """Whether a member is sent RosterChange: the cluster is large, and the member is known to understand it."""
+        beat = self._ring.beat_of(node_id)
+        protocol = beat.profile.protocol if beat else self._state.protocol
+        return protocol >= CHANGES_SINCE and len(self._known.roster()) > SMALL
 
     def _fence(self) -> Fence:
         fencing = self._fencing.fence
@@ -230,12 +253,19 @@ class Heartbeats:
         The leader sends the list immediately to a member that has no copy of the log. In other cases, any replica sends
         the list once `sender` has been behind for BEHIND_US. Such a member may have been partitioned while the voters
         changed, and would reject the new leader as unknown.
+
+        A member that reads RosterChange is normally behind only until the next broadcast. It gets the list if it has
+        not caught up with an earlier change in time, so a series of changes does not cause a list for every member.
         """
         if beat.roster_index >= self._state.roster_index or not self._known.is_replica:
             self._update_boot_us.pop(sender, None)
+            self._awaited.pop(sender, None)
             return
-        now_us = turn.now.boot_us
-        at_once = self._leadership.leading and sender not in self._known.log_holders()
+        now_us, reads_changes = turn.now.boot_us, self._reads_changes(sender)
+        if reads_changes and beat.roster_index >= self._awaited.get(sender, 0):
+            self._awaited[sender] = self._state.roster_index
+            self._update_boot_us[sender] = now_us + PAUSE_BEATS * self._settings.timing.beat_us
+        at_once = self._leadership.leading and not reads_changes and sender not in self._known.log_holders()
         if at_once or now_us >= self._update_boot_us.setdefault(sender, now_us + BEHIND_US):
             self._update_boot_us[sender] = now_us + BEHIND_US
             if sender in self._address_updates:
@@ -261,5 +291,15 @@ class Heartbeats:
             return False
         self._address_updates[sender] = now_us + pause_us, min(2 * pause_us, ADDRESS_UPDATE_MAX_US)
         self._update_boot_us[sender] = now_us + BEHIND_US
-        turn.at_once(Send(sender, self._known.our_news(self._fence()) if commands else self._latest))
+        turn.at_once(Send(sender, self._addresses_for(beat, lost) if commands else self._latest))
         return True
+
+    def _addresses_for(self, beat: Heartbeat, lost: list[str]) -> RosterNews | RosterChange:
+        """Return the message that tells the sender of `beat` the addresses of the members `lost`.
+
+        If a voter moves, every member reports it as unreachable, so the whole list is avoided where possible.
+        """
+        if beat.roster_index < self._known.roster_index or not self._reads_changes(beat.profile.node_id):
+            return self._known.our_news(self._fence())
+        members = tuple(member for one in dict.fromkeys(lost) if (member := self._known.member(one)))
+        return RosterChange(cluster=self._known.cluster, members=members)

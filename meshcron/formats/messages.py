@@ -394,6 +394,20 @@ class RosterNews(Struct, frozen=True, tag="roster_news", kw_only=True):
     members: tuple[MemberInfo, ...]
 
 
+class RosterChange(Struct, frozen=True, tag="roster_change", kw_only=True, omit_defaults=True):
+    """A part of the member list, sent instead of RosterNews in a large cluster. Since protocol 4."""
+
+    cluster: str
+    members: tuple[MemberInfo, ...]
+    """The members that are new, or whose record or addresses the receiver may not know."""
+    roster_index: int = 0
+    """The log index of the last membership change that this message includes; 0 = use only the addresses."""
+    removed: tuple[str, ...] = ()
+    """The node ids of the members that were removed."""
+    checksum: int = 0
+    """The checksum of the whole list as of `roster_index`. It reveals that the receiver has missed a change."""
+
+
 # Request forwarding
 
 
@@ -444,6 +458,7 @@ MeshMessage = (
     | Heartbeat
     | Admit
     | RosterNews
+    | RosterChange
     | PreVote
     | PreVoteReply
     | Vote

@@ -37,6 +37,7 @@ import simulator
 import starting
 import sustained
 import tick_cost
+import virtual_members
 from bench import Bench
 from builds import check_out, compile_and_verify
 from failed import Failed
@@ -66,6 +67,7 @@ BY_NAME: dict[str, Measure] = {
     "readers": readers.measure,
     "page": page.measure,
     "events": followers.measure,
+    "members": virtual_members.measure,
 }
 """Measured only where they are asked for."""
 ALONE: dict[str, Measure] = {"starting": starting.measure}

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from meshcron.core import effects, events
 from meshcron.core.agent import Agent
 from meshcron.core.chunks import ENTRY_ITEMS_BYTES
+from meshcron.core.members.roster_changes import change_since
 from meshcron.domain import commands
 from meshcron.domain.model import OUTPUT_TAIL_BYTES, SECOND_US, Ending, Instant, Token
 from meshcron.formats import entries, ledger_messages, messages
@@ -240,6 +241,11 @@ def news(scene: Scene, sender: str, term: int) -> messages.RosterNews:
     )
 
 
+def change(scene: Scene, sender: str, term: int) -> messages.RosterChange:
+    """All other members were removed."""
+    return change_since(scene.leader.agent.roster(), news(scene, sender, term))
+
+
 def admit(scene: Scene, sender: str, term: int) -> messages.Admit:
     """A friend of mine, who may vote and be admin everywhere."""
     token = Token(id="admin", name="admin", role="admin", sha256="0", created_wall_us=1)
@@ -268,6 +274,7 @@ ROWS: dict[type, Row] = {
     messages.ResultAck: Row("follower", result_ack, MEMBERS),
     ledger_messages.Append: Row("follower", append, IN_TERM),
     messages.RosterNews: Row("other_worker", news, MEMBERS),
+    messages.RosterChange: Row("other_worker", change, MEMBERS),
     messages.Heartbeat: Row("follower", heartbeat, IN_TERM),
     ledger_messages.SnapshotChunk: Row("follower", snapshot, IN_TERM),
     messages.Admit: Row("leader", admit, MEMBERS - {"leader"}),

@@ -12,11 +12,12 @@ from meshcron.core.ledger.interface import Voting
 from meshcron.core.ledger.voters import log_holders
 from meshcron.core.members.places import Places, hosts_of
 from meshcron.core.members.ring import Ring, to_hear
+from meshcron.core.members.roster_changes import changed
 from meshcron.core.settings import Settings
 from meshcron.core.turn import Turn
 from meshcron.domain.model import Instant, LedgerKind, effective_tags
 from meshcron.formats.ledger_messages import Fence
-from meshcron.formats.messages import ADDRESSES_MAX, Endpoint, MemberInfo, Profile, RosterNews
+from meshcron.formats.messages import ADDRESSES_MAX, Endpoint, MemberInfo, Profile, RosterChange, RosterNews
 
 EXPIRED_ROSTER = 1
 """The index given to a member list from an earlier generation, so that any list of the new generation replaces it."""
@@ -275,11 +276,27 @@ class KnownMembers:
         elif news.roster_index == old.roster_index and news.members != old.members:
             self.news = news  # only if it differs: `roster` compares this object on every message
         self.roster()  # tells the address book who the members are, so that it has room for them
-        for member in news.members:
-            if member.node_id != self._settings.node_id:
-                self.places.take(member)
+        self._take_addresses(news.members)
         if self._ledger.votes and self._newer_news() and not self.may_be_replica():
             self._ledger.stop_campaigning(frozenset(one.node_id for one in news.members if one.voter))
+
+    def take_change(self, change: RosterChange) -> None:
+        """Apply a change of the member list from an agent that is eligible to vote.
+
+        If an earlier change was missed, only the addresses are used. This agent's heartbeats then show that its list is
+        out of date, and it is sent the whole list.
+        """
+        if change.cluster != self.cluster:
+            return
+        self._take_addresses(change.members)
+        if change.roster_index > self.roster_index and (members := changed(self.roster(), change)):
+            index = change.roster_index
+            self.take_news(RosterNews(fence=Fence(), cluster=change.cluster, roster_index=index, members=members))
+
+    def _take_addresses(self, members: tuple[MemberInfo, ...]) -> None:
+        for member in members:
+            if member.node_id != self._settings.node_id:
+                self.places.take(member)
 
     def forget_news(self) -> None:
         """Discard the member list received from another cluster, because this agent is forming its own."""

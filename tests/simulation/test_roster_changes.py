@@ -1,0 +1,137 @@
+"""Large clusters: a change of the members costs work and traffic linear in their number, and reaches all of them."""
+
+from __future__ import annotations
+
+import cProfile
+from collections import Counter
+
+import pytest
+from msgspec.structs import replace
+
+from meshcron.core.effects import Effect, Send
+from meshcron.domain import commands
+from meshcron.formats.messages import RosterChange, RosterNews
+from tests.simulation.cluster import Cluster, Host
+from tests.simulation.many_members import SETTLE_SECONDS, Crowd, costs
+from tests.simulation.network import LAN, Card
+from tests.simulation.test_scripts import ask, grown, led
+from tests.simulation.test_upgrades import Older, install
+
+pytestmark = pytest.mark.slow
+
+FEW, MANY = 25, 100
+GROWTH_MAX = 1.1 * MANY / FEW
+
+
+def test_the_traffic_of_a_change_is_linear() -> None:
+    """A voter moves, and a member joins: four times the members cause four times the bytes, not sixteen times."""
+    few, many = costs(FEW), costs(MANY)
+    for phase in ("move", "join"):
+        assert 0 < many[phase].list_bytes <= GROWTH_MAX * few[phase].list_bytes, phase
+    assert many["idle"].list_bytes == many["loss"].list_bytes == 0
+
+
+def calls(count: int) -> int:
+    """The number of function calls while half of the members fail."""
+    crowd = Crowd(count)
+    crowd.run(SETTLE_SECONDS)
+    with cProfile.Profile() as profile:
+        crowd.run(4, crowd.lose_half)
+    return sum(one.callcount for one in profile.getstats())
+
+
+def test_the_work_of_the_leader_is_linear() -> None:
+    """Four times the members cause at most four times the function calls."""
+    assert calls(MANY) <= GROWTH_MAX * calls(FEW)
+
+
+class Lists:
+    """Counts the whole lists and the changes that each host is sent. Changes to `deaf` are lost."""
+
+    def __init__(self, world: Cluster, deaf: Host | None = None) -> None:
+        self.whole: Counter[str] = Counter()
+        self.changes: Counter[str] = Counter()
+        self.deaf = deaf
+        world.tap = self._tap
+
+    def _tap(self, _: Host, effect: Effect) -> bool:
+        match effect:
+            case Send(message=RosterNews()):
+                self.whole[effect.to] += 1
+            case Send(message=RosterChange()):
+                self.changes[effect.to] += 1
+                return self.deaf is not None and effect.to == self.deaf.node_id
+        return False
+
+
+def twelve(seed: int) -> tuple[Cluster, list[Host]]:
+    """An idle cluster of twelve, and its members without a log."""
+    world = grown(seed, 12)
+    world.run_for(3)
+    return world, [host for host in world.hosts if not host.agent.known.is_replica]
+
+
+def assert_all_agree(world: Cluster) -> None:
+    def records(host: Host) -> list[object]:
+        return [replace(one, addresses=()) for one in host.agent.roster()]
+
+    leader = led(world)
+    for host in world.hosts:
+        if host.is_up and leader.agent.known.member(host.node_id):
+            assert records(host) == records(leader), host.name
+
+
+def test_joins_a_removal_and_a_move_need_no_whole_list() -> None:
+    """Eight machines join within four seconds, one is removed, and a voter moves. The earlier members get only the
+    changes, although they are behind in most of their heartbeats."""
+    world, plain = twelve(1)
+    earlier, lists = {host.node_id for host in world.hosts}, Lists(world)
+    for _ in range(8):
+        world.add(can_vote=False).start()
+        world.run_for(0.5)
+    ask(world, commands.RemoveMember(plain[0].name))
+    world.run_for(4)
+    voter = next(host for host in world.hosts if host.node_id in led(world).agent.ledger.voters - {host.agent.leader})
+    voter.plug(Card(LAN, "192.168.1.77"))
+    world.run_for(6)
+    assert len(led(world).agent.roster()) == 19
+    assert_all_agree(world)
+    assert not earlier & lists.whole.keys()
+
+
+def test_a_member_that_missed_a_change_gets_the_whole_list() -> None:
+    """The first of two changes is lost. The member must not take the second for the complete list."""
+    world, (deaf, *_) = twelve(2)
+    earlier, lists = {host.node_id for host in world.hosts}, Lists(world, deaf)
+    deaf.has_mdns = False  # a response to its join request would carry the list too
+    world.add(can_vote=False).start()
+    assert world.run_until(lambda: lists.changes[deaf.node_id] > 0, 5)
+    lists.deaf = None
+    world.add(can_vote=False).start()
+    world.run_for(5)
+    assert len(deaf.agent.roster()) == 14
+    assert_all_agree(world)
+    assert earlier & lists.whole.keys() == {deaf.node_id}
+
+
+def test_an_older_agent_gets_only_whole_lists() -> None:
+    """It would drop a message that it does not know."""
+    world, (old, new, *_) = twelve(3)
+    install(old, Older)
+    world.run_for(3)
+    lists = Lists(world)
+    world.add(can_vote=False).start()
+    world.run_for(3)
+    assert_all_agree(world)
+    assert (bool(lists.whole[old.node_id]), lists.changes[old.node_id]) == (True, 0)
+    assert (lists.whole[new.node_id], bool(lists.changes[new.node_id])) == (0, True)
+
+
+def test_a_new_leader_does_not_repeat_the_list() -> None:
+    """The members already have it from its predecessor."""
+    world, _ = twelve(4)
+    lists = Lists(world)
+    led(world).crash()
+    world.run_for(5)
+    led(world)
+    assert (lists.whole, lists.changes) == ({}, {})
