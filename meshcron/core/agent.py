@@ -289,7 +289,9 @@ class Agent:
             case events.Woke():
                 self._woke(turn)
             case events.Proposed():
-                self.leadership.propose(WriteRequest(event.call_id, event.command, event.key), turn)
+                self._propose((event,), turn)
+            case events.ProposedBatch():
+                self._propose(event.calls, turn)
             case events.Persisted():
                 self.ledger.persisted(event.n, turn.now.boot_us)
             case _ if isinstance(event, OF_PROCESSES):
@@ -326,6 +328,10 @@ class Agent:
                 self._handshake.moved(turn)
             case _:
                 assert_never(event)
+
+    def _propose(self, calls: Iterable[events.Proposed], turn: Turn) -> None:
+        for call in calls:
+            self.leadership.propose(WriteRequest(call.call_id, call.command, call.key), turn)
 
     # Messages
 

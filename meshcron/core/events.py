@@ -29,6 +29,15 @@ class Proposed(Struct, frozen=True):
     key: str = ""
 
 
+class ProposedBatch(Struct, frozen=True):
+    """Writes that clients requested together. They share one Persist, and one Append for each follower.
+
+    The calls are proposed in order, and each succeeds or fails on its own.
+    """
+
+    calls: tuple[Proposed, ...]
+
+
 class Persisted(Struct, frozen=True):
     """The Persist effect number `n` and all earlier ones are durable on disk."""
 
@@ -227,6 +236,7 @@ EtcdResponse = EtcdRead | EtcdWritten | LeaseRenewed | SnapshotUploaded | EtcdFa
 Event = (
     Woke
     | Proposed
+    | ProposedBatch
     | Persisted
     | MessageReceived
     | HigherGeneration

@@ -31,6 +31,7 @@ from meshcron.core.events import (
     ProcessesChanged,
     ProcessEvent,
     Proposed,
+    ProposedBatch,
     Woke,
 )
 from meshcron.domain.commands import Command
@@ -65,6 +66,9 @@ EVENTS_PER_ITERATION = 64
 
 The limit lets the messages that renew the leader's lease through.
 """
+
+CALLS_PER_ITERATION = 64
+"""Maximum number of write requests per event loop iteration. It bounds the length of a turn, like the limit above."""
 
 FINISH_SECONDS = 5.0
 """How long a stopping agent waits for pending writes, so that it can start the processes that depend on them."""
@@ -158,6 +162,8 @@ class Driver:
         self._inbox: deque[Event] = deque()
         self._changes: deque[ProcessEvent] = deque()
         """Process events that wait for the next event loop iteration."""
+        self._calls: deque[Proposed] = deque()
+        """Write requests that wait for the next event loop iteration. The core has not seen them."""
         self._handling = False
         self._durable = 0
         self._pending_writes: deque[tuple[int, int, Sequence[Row]]] = deque()
@@ -182,10 +188,15 @@ class Driver:
         self._drain()
 
     def close(self) -> None:
-        """Stop handling events. Calls to `propose` that are still waiting return OutcomeUnknown."""
+        """Stop handling events. Calls to `propose` that are still waiting return an error.
+
+        The error is NoLeader if the core has not seen the call, so that it is safe to repeat, and else OutcomeUnknown.
+        """
         self._closed = True
         if self._timer:
             self._timer.cancel()
+        while self._calls:
+            self._answer(effects.Respond(self._calls.popleft().call_id, NoLeader(ENDING)))
         for response in self._proposals.values():
             if not response.done():
                 # The write may be in the log already, and other agents may commit it.
@@ -279,8 +290,17 @@ class Driver:
         call_id = secrets.token_hex(8)
         response: asyncio.Future[object] = self._loop.create_future()
         self._proposals[call_id] = response
-        self.handle(Proposed(call_id, command, key))
+        if not self._calls:
+            self._loop.call_soon(self._flush_calls)
+        self._calls.append(Proposed(call_id, command, key))
         return await asyncio.shield(response)
+
+    def _flush_calls(self) -> None:
+        """Pass the waiting write requests to the core as one event, so that they share a disk write and an Append."""
+        some = [self._calls.popleft() for _ in range(min(len(self._calls), CALLS_PER_ITERATION))]
+        if self._calls:
+            self._loop.call_soon(self._flush_calls)
+        self.handle(ProposedBatch(tuple(some)))
 
     # Event processing
 

@@ -754,6 +754,8 @@ class Cluster:
         """The newest acknowledged revision of each job."""
         self.deletable: set[str] = set()
         """Names of jobs that somebody may have deleted."""
+        self.batches: list[list[tuple[str, str]]] = []
+        """The random batches of writes, as (call id, idempotency key)."""
         self.asked: dict[str, commands.Command] = {}
         """The commands that were requested, by call id."""
         self.pausing = ""
@@ -1025,15 +1027,27 @@ class Cluster:
 
     def ask(self, command: commands.Command, call_id: str = "", key: str = "") -> str:
         """Send a command to the leader, if there is one. Returns the call's id."""
+        call = self._call(command, call_id, key)
+        leader = self.leader()
+        if leader is not None:
+            leader.give(call)
+        return call.call_id
+
+    def ask_together(self, *calls: tuple[commands.Command, str]) -> list[str]:
+        """Send commands, each with its idempotency key, to the leader as one batch. Returns the calls' ids."""
+        batch = tuple(self._call(command, "", key) for command, key in calls)
+        leader = self.leader()
+        if leader is not None:
+            leader.give(events.ProposedBatch(batch))
+        return [call.call_id for call in batch]
+
+    def _call(self, command: commands.Command, call_id: str, key: str) -> events.Proposed:
         self._order += 1
         call_id = call_id or f"call-{self._order}"
         self.asked[call_id] = command
         if isinstance(command, commands.SetPaused):
             self.pausing = call_id
-        leader = self.leader()
-        if leader is not None:
-            leader.give(events.Proposed(call_id, command, key))
-        return call_id
+        return events.Proposed(call_id, command, key)
 
     # invariants
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import random
 from collections.abc import Callable
 from functools import partial
 
@@ -32,6 +33,9 @@ ASKED_US = 10 * SECOND_US
 
 MOVE_CHANCE = 0.04
 """The chance, at each fault, that a machine gets another address."""
+
+BATCH_CHANCE = 0.1
+"""The chance, at each fault, that several clients write in the same event loop iteration."""
 
 LOCK_CHANCE = 0.4
 """The chance that a job uses the seed's shared lock."""
@@ -67,6 +71,7 @@ class Faults:
         self._networks = Networks(world)
         self._moves = own_dice(world.seed, "moves")
         self._locks = own_dice(world.seed, "edited locks")
+        self._batches = own_dice(world.seed, "batches")
         self._asked: dict[str, int] = {}
         """When the removal of each member was requested, by node id."""
         self._lost_us = 0
@@ -108,6 +113,8 @@ class Faults:
         self.replace_leavers()
         if self._moves.random() < MOVE_CHANCE:
             self._networks.move(self._moves.choice(self.world.hosts))
+        if self._batches.random() < BATCH_CHANCE:
+            self.write_together()
         if self.flapping is not None and dice.random() < 0.3:
             (self.crash if self.flapping.is_up else self.start)(self.flapping)
             return
@@ -299,8 +306,11 @@ class Faults:
 
     def edit(self, _host: Host) -> None:
         """A new schedule, another policy, switched off or on."""
-        dice = self.world.random
-        job = Job(
+        job = self._scratch_job(self.world.random)
+        self.world.ask(commands.PutJob(locked(job) if self._locks.random() < LOCK_CHANCE else job))
+
+    def _scratch_job(self, dice: random.Random) -> Job:
+        return Job(
             name=dice.choice(SCRATCH),
             schedule=dice.choice(self.schedules),
             command="true",
@@ -310,7 +320,21 @@ class Faults:
             retries=dice.choice((0, 1)),
             tags=dice.choice(WANTED),
         )
-        self.world.ask(commands.PutJob(locked(job) if self._locks.random() < LOCK_CHANCE else job))
+
+    def write_together(self) -> None:
+        """Send one batch of edits, manual runs and deletes. There are few jobs, so the calls often conflict. Some calls
+        are repeated with their idempotency key."""
+        dice, world = self._batches, self.world
+        calls: list[tuple[commands.Command, str]] = []
+        for _ in range(dice.randrange(2, 6)):
+            edit, run = commands.PutJob(self._scratch_job(dice)), commands.RunJob(dice.choice(POLICIES))
+            (command,) = dice.choices((edit, run, commands.DeleteJob(SCRATCH[0])), (4, 3, 1))
+            if isinstance(command, commands.DeleteJob):
+                world.deletable.add(command.name)
+            key = dice.choice(("", f"key-{dice.getrandbits(64)}"))
+            calls += [(command, key)] * dice.choice((1, 1, 2))
+        dice.shuffle(calls)
+        world.batches.append(list(zip(world.ask_together(*calls), (key for _, key in calls), strict=True)))
 
     def delete(self, _host: Host) -> None:
         self.world.deletable.add(SCRATCH[0])

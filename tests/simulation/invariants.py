@@ -12,6 +12,7 @@ from meshcron.core.catalog.state.state import State
 from meshcron.core.leader.scheduling import intents
 from meshcron.core.ledger.interface import Committed
 from meshcron.core.runner.runner import FORGET_EVERY_US
+from meshcron.domain import commands
 from meshcron.domain.model import Status
 from meshcron.formats import entries
 from tests.simulation.cluster import Cluster, Host, unlike
@@ -31,6 +32,7 @@ def check_all(world: Cluster, leader: Host, settled_us: int, steady: Iterable[st
     check_recorded(leader.disk, world.pruned)
     check_ends(world, leader)
     check_acknowledged(world, leader)
+    check_batches(world)
     check_same_everywhere(world, leader)
     check_logs(world.hosts)
     check_fold(leader)
@@ -115,6 +117,31 @@ def check_acknowledged(world: Cluster, leader: Host) -> None:
             state = leader.agent.state.jobs.get(uid)
             assert state is not None, f"14: job {name} was written and is gone"
             assert state.revision >= revision, f"14: revision {revision} of {name} was written and is gone"
+
+
+def check_batches(world: Cluster) -> None:
+    """14: calls of one batch with the same idempotency key get one response. Any other two edits of a job get different
+    revisions, and any other two manual runs get different ids."""
+    for batch in world.batches:
+        by_key: dict[str, commands.JobResponse] = {}
+        effects: list[object] = []
+        edited: list[str] = []
+        for call, key in batch:
+            answer = world.answers.get(call)
+            if not isinstance(answer, commands.JobResponse):
+                continue
+            if key in by_key:
+                assert answer == by_key[key], f"14: {key} has two responses: {answer}, {by_key[key]}"
+                world.happened["key repeated in a batch"] += 1
+                continue
+            by_key[key or call] = answer
+            if isinstance(world.asked[call], commands.PutJob):
+                effects.append((answer.view.uid, answer.view.revision))
+                edited.append(answer.view.job.name)
+            elif isinstance(world.asked[call], commands.RunJob):
+                effects.append(answer.run_id)
+        assert len(set(effects)) == len(effects), f"14: two writes of a batch had one effect: {effects}"
+        world.happened["job edited twice in a batch"] += len(set(edited)) < len(edited)
 
 
 def check_same_everywhere(world: Cluster, leader: Host) -> None:

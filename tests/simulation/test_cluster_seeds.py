@@ -120,6 +120,8 @@ CONTAINED = (
     "notified",
     "held during a cut",
     "connection timed out",
+    "key repeated in a batch",
+    "job edited twice in a batch",
 )
 """What is to happen in seeds (`Cluster.happened`)."""
 
@@ -127,6 +129,8 @@ CONTAINED_ON_ETCD = (
     "all disks wiped",
     "etcd over its quota",
     "etcd restored",
+    "job edited twice in a batch",
+    "key repeated in a batch",
     "late request to etcd",
     "lease ended early",
     "lost response of etcd",

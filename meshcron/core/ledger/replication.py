@@ -66,8 +66,8 @@ class Progress(Struct):
     """When the last empty Append was sent to the follower. One is sent every `append_us` regardless of other traffic,
     because a response to entries waits for the follower's disk, and the lease must not."""
     sent_commit: int = 0
-    """The last commit index sent to the follower. Updates are sent immediately, because an agent that forwarded a write
-    waits for the commit before it responds to its client."""
+    """The last commit index sent to the follower. An agent that forwarded a write waits for the commit before it
+    responds to its client. So an update is sent with the next entries, or as soon as no Append is in flight."""
     in_flight: list[int] = []
     """The last index of each unacknowledged Append. Every response reports the follower's progress. If an Append is
     lost, the follower rejects the next one."""
@@ -245,7 +245,7 @@ class Replication:
                 rows = raft.log.after(one.next_index - 1, APPEND_BYTES)[: end_index - one.next_index + 1]
                 self._append(node_id, one, rows, turn, cluster_us)
                 one.in_flight.append(one.next_index - 1)
-            if idle or raft.commit_index > one.sent_commit:
+            if idle or (raft.commit_index > one.sent_commit and not one.in_flight):
                 self._append(node_id, one, (), turn, cluster_us)
 
     def _pace_us(self, node_id: str) -> int:

@@ -409,6 +409,7 @@ def test_a_defect_in_the_core_ends_the_agent() -> None:
         world.driver.start()
         waiting = asyncio.ensure_future(world.driver.propose(commands.RunJob("job")))
         await asyncio.sleep(0)
+        await asyncio.sleep(0)  # the call reaches the core one iteration later
 
         def says(event: Event) -> list[Effect]:
             world.driver.handle(events.ProcessLost("x", "gone"))
@@ -422,7 +423,7 @@ def test_a_defect_in_the_core_ends_the_agent() -> None:
         world.driver.handle(events.Woke())
         await asyncio.sleep(0.02)
         assert world.core.heard == heard
-        assert [type(one) for one in heard] == [events.Proposed, events.Woke]
+        assert [type(one) for one in heard] == [events.ProposedBatch, events.Woke]
         assert (world.did, world.written, world.halted) == ([], [1], [LINE])
         assert [(one["log_level"], one["exc_info"]) for one in lines] == [("error", DEFECT)]
         assert isinstance(await waiting, OutcomeUnknown)
@@ -522,6 +523,7 @@ def test_after_close_nothing_happens() -> None:
         world.driver.start()
         waiting = asyncio.ensure_future(world.driver.propose(commands.RunJob("job")))
         await asyncio.sleep(0)
+        await asyncio.sleep(0)  # the call reaches the core one iteration later
         world.driver.close()
         world.driver.persisted(1)
         world.driver.handle(events.Woke())
