@@ -142,6 +142,9 @@ CONTAINED_ON_ETCD = (
 ETCD_SEEDS = 10
 """How many seeds on etcd run in CI."""
 
+ETCD_SEEDS_MAX = 30
+"""More seeds run until each fault of etcd has happened. Any change to the messages changes what a seed contains."""
+
 SCALED = Timing(stable_us=LAN.stable_us // SCALE, lost_us=LAN.lost_us // SCALE)
 
 KEPT_ENTRIES = (20, 200, 10_000)
@@ -433,7 +436,9 @@ def test_a_cluster_keeps_its_promise(first: int) -> None:
 def test_a_cluster_on_etcd_keeps_its_promise() -> None:
     """The same faults and invariants, and those of etcd. Together these seeds contain every fault of etcd."""
     happened = Counter[str]()
-    for seed in range(ETCD_SEEDS):
+    for seed in range(ETCD_SEEDS_MAX):
+        if seed >= ETCD_SEEDS and all(happened[what] for what in CONTAINED_ON_ETCD):
+            break
         with replayed(seed, f"scripts/seeds --ledger etcd 1 {seed}"):
             happened += keeps_its_promise(seed, on_etcd=True).happened
     assert [what for what in CONTAINED_ON_ETCD if not happened[what]] == []
