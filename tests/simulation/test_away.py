@@ -249,7 +249,7 @@ def test_a_run_from_before_a_clock_step_does_not_wait_for_its_old_time() -> None
     for host in world.hosts:
         host.turn_clock(-HOUR_US)
     assert world.run_until(lambda: any(one.awaits_agent for one in runs_of(world, uid)), 200)
-    (old,) = (one for one in runs_of(world, uid) if one.awaits_agent)
-    assert old.scheduled_wall_us > worker.now().wall_us
+    waiting = [one for one in runs_of(world, uid) if one.awaits_agent]  # a tick from after the step may wait too
+    (old,) = (one for one in waiting if one.scheduled_wall_us > worker.now().wall_us + HOUR_US // 2)
     worker.start()
     assert world.run_until(lambda: world.starts[old.id] == 1, 15)
