@@ -8,7 +8,7 @@ from collections import Counter
 import pytest
 from msgspec.structs import replace
 
-from meshcron.core.effects import Effect, Send
+from meshcron.core.effects import Effect, Send, SendJoinRequest
 from meshcron.domain import commands
 from meshcron.formats.messages import RosterChange, RosterNews
 from tests.simulation.cluster import Cluster, Host
@@ -125,6 +125,27 @@ def test_an_older_agent_gets_only_whole_lists() -> None:
     assert_all_agree(world)
     assert (bool(lists.whole[old.node_id]), lists.changes[old.node_id]) == (True, 0)
     assert (lists.whole[new.node_id], bool(lists.changes[new.node_id])) == (0, True)
+
+
+@pytest.mark.parametrize("role", ["leader", "no replica"])
+def test_a_machine_that_moves_tells_only_the_replicas(role: str) -> None:
+    """Each join request is answered with the whole list. The other members learn the address all the same."""
+    world, plain = twelve(5)
+    mover, asked = led(world) if role == "leader" else plain[0], set[str]()
+    replicas = {host.endpoint.host for host in world.hosts if host not in plain and host is not mover}
+    for host in world.hosts:
+        host.has_mdns = False
+
+    def note(host: Host, effect: Effect) -> bool:
+        if host is mover and isinstance(effect, SendJoinRequest):
+            asked.add(effect.host)
+        return False
+
+    world.tap = note
+    mover.plug(Card(LAN, "192.168.1.77"))
+    world.run_for(6)
+    assert asked == replicas
+    assert_all_agree(world)
 
 
 def test_a_new_leader_does_not_repeat_the_list() -> None:

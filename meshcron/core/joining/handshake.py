@@ -18,6 +18,7 @@ from meshcron.core.joining.ledgers import INQUIRY, EtcdJoining
 from meshcron.core.joining.merging import Merging
 from meshcron.core.leader.leadership import Leadership
 from meshcron.core.leader.member_changes import MEMBER_TEXT_MAX
+from meshcron.core.ledger.voters import SMALL
 from meshcron.core.members.places import hosts_of
 from meshcron.core.members.ring import UNHEARD_US
 from meshcron.core.shared import Shared
@@ -227,10 +228,14 @@ class Handshake:
         """Tell all members this agent's new address, by sending each a join request. They would otherwise dial the old
         one.
 
-        Members that are not reached learn the address through mDNS, or from their own join requests.
+        Members that are not reached learn the address through mDNS, or from their own join requests. In a large
+        cluster only the replicas are told, because each response has the whole member list. They tell the others.
         """
-        hello = self._build_hello()
-        for one in self._known.roster() if hello.cluster else ():
+        hello, members = self._build_hello(), self._known.roster()
+        told = self._known.log_holders() | {self._leadership.leader}
+        for one in members if hello.cluster else ():
+            if len(members) > SMALL and one.node_id not in told:
+                continue
             if one.endpoint is not None and one.node_id != self._settings.node_id:
                 for host in reversed(hosts_of(one)):  # the runtime sends the last request first (runtime/peers/mesh.py)
                     turn.at_once(SendJoinRequest(host, one.endpoint.gate_port, hello))
