@@ -114,9 +114,10 @@ class Member:
         self.process, self.frozen = None, False
 
     def freeze(self) -> None:
-        """Send SIGSTOP. The kernel still accepts connections, but nothing responds."""
+        """Send SIGSTOP, and wait until all threads have stopped. The kernel still accepts connections."""
         assert self.process
         self.process.send_signal(signal.SIGSTOP)
+        os.waitid(os.P_PID, self.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
         self.frozen = True
 
     def thaw(self) -> None:
