@@ -72,13 +72,13 @@ def measure(bench: Bench) -> Iterator[Figure]:
     """Measure the limit before and after the burst, because the speed of a shared machine varies."""
     limit_ledger = Ledger(bench.folder / "burst-limit.txt")
     limits = [trampoline_rate(bench.folder / "burst-limit-1", LIMIT_RUNS, limit_ledger.command)]
-    rate, amiss = burst(bench, Ledger(bench.folder / "burst.txt"))
+    rate, problem = burst(bench, Ledger(bench.folder / "burst.txt"))
     limits.append(trampoline_rate(bench.folder / "burst-limit-2", LIMIT_RUNS, limit_ledger.command))
     limit = statistics.mean(limits)
     yield Figure(
         f"{JOBS:,} jobs of `true` due in one second",
-        f"{per_second(rate)} = {rate / limit:.0%}, {amiss or 'none lost or doubled'}",
+        f"{per_second(rate)} = {rate / limit:.0%}, {problem or 'none lost or doubled'}",
         "none lost or doubled",
         f"trampolines at {IN_FLIGHT} in flight {per_second(limit)}",
-        not amiss,
+        not problem,
     )

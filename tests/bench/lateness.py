@@ -36,7 +36,7 @@ JOB: dict[str, object] = {"name": "late-@N@", "schedule": "* * * * * *", "comman
 
 
 def bare_lateness(folder: Path) -> list[float]:
-    """The same starts without an agent."""
+    """Measure the lateness of the same number of starts without an agent."""
     spawner = Spawner()
     try:
         return [

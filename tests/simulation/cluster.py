@@ -1164,7 +1164,8 @@ class Cluster:
         known = self.records.setdefault((agent.state.cluster, told.run_id, told.attempt), {})
         opens = told.id not in known and not told.status.final
         ends = told.status.final and (told.id not in known or not known[told.id].status.final)
-        ends |= told.reason == "recovered"  # a result that only a restored etcd had is lost, and may be rerun
+        if self.etcd is not None and told.reason == "recovered":
+            ends = True  # a result that only etcd had before its restore is lost, and the run may be repeated
         known[told.id] = self.told[told.id] = told
         most_attempts = self.again_max.get(told.uid, (1 << 62, 1 << 62))[told.status is Status.LOST]
         badly = told.status in {Status.FAILED, Status.TIMEOUT, Status.LOST} and told.stop != "kill"

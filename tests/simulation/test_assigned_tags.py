@@ -22,6 +22,7 @@ def assign(world: Cluster, host: Host, **changes: str | None) -> None:
 def test_an_offline_worker_gets_its_tags_and_keeps_them() -> None:
     """Its own report of role=old overwrites nothing, and applies again after the removal."""
     world = grown(301)
+    world.lasts_us = 1000
     worker = world.add({"role": "old", "zone": "a"}, can_vote=False)
     worker.start()
     voters_are(world, 3)
@@ -39,8 +40,7 @@ def test_an_offline_worker_gets_its_tags_and_keeps_them() -> None:
         assert worker.agent.known.effective_tags == {"role": "db", "zone": "a"}
         run_now(world, "backup")
         world.run_for(3)
-    ran = (Status.SUCCESS, Status.FAILED)  # simulated processes fail at random
-    assert [(one.agent, one.status in ran) for one in runs_of(world, uid)] == [(worker.name, True)] * 3
+    assert [(one.agent, one.status) for one in runs_of(world, uid)] == [(worker.name, Status.SUCCESS)] * 3
     view = next(one for one in standing(follower(world)).member_views() if one.name == worker.name)
     assert (view.tags, view.assigned_tags) == ({"role": "db", "zone": "a"}, {"role": "db"})
     assert [one.tags["role"] for one in led(world).agent.state.described.values()].count("old") == 1

@@ -435,7 +435,7 @@ def test_a_cluster_keeps_its_promise(first: int) -> None:
 
 @pytest.mark.slow
 def test_a_cluster_on_etcd_keeps_its_promise() -> None:
-    """The same faults and invariants, and those of etcd. Together these seeds contain every fault of etcd."""
+    """The invariants hold on etcd too. Together these seeds contain every fault of etcd."""
     happened = Counter[str]()
     for seed in range(ETCD_SEEDS_MAX):
         if seed >= ETCD_SEEDS and all(happened[what] for what in CONTAINED_ON_ETCD):

@@ -136,7 +136,7 @@ MUTATIONS = (
         "self._witnessed = self._witnessed.merged(position)",
         "pass",
         scenarios.test_a_restore_is_noticed_through_another_replica_s_heartbeat,
-        "4: entry .* was committed twice|an agent leads on a restored etcd",
+        "an agent leads on a restored etcd",
     ),
     Mutation(
         "only what was known before the read counts",

@@ -11,6 +11,7 @@ from typing import Literal
 from msgspec import Struct
 
 from meshcron.core.effects import SendJoinRequest
+from meshcron.core.ledger.voters import SMALL
 from meshcron.core.members.places import hosts_of
 from meshcron.core.turn import Turn
 from meshcron.domain.model import SECOND_US, Instant
@@ -45,10 +46,6 @@ SEARCH_PROBES_MAX = 8
 """The maximum number of join requests that a new agent sends per second. A handshake costs both ends milliseconds, so
 thirty new agents on one machine could do nothing else. Any member either admits the agent or names a member that
 can."""
-
-FEW_AGENTS = 8
-"""More known agents than this are a crowd. In a crowd, an agent's rate of join requests must not grow with the number
-of agents, because the total would be quadratic."""
 
 JOINING_PROBES_MAX = 2
 """The join requests of one round in a crowd. A new agent sends one to the most promising address, and one to the least
@@ -280,7 +277,8 @@ class Admission:
         self._probe_boot_us = min([soon, *coming]) if len(due) < SEARCH_PROBES_MAX or hello.cluster else soon
 
     def _is_crowd(self) -> bool:
-        return len(self._agents) > FEW_AGENTS
+        """Whether more agents are known than a small cluster has. Contacting them all would be quadratic in total."""
+        return len(self._agents) > SMALL
 
     def _waiting_round_us(self) -> int:
         """Return the time between two rounds of a new agent that waits for admission."""

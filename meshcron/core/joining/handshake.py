@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from meshcron.core.effects import Alarm, Halt, Send, SendJoinRequest
 from meshcron.core.events import Found, JoinResponded
-from meshcron.core.joining.admission import FEW_AGENTS, GATES_MAX, SEARCH_US, Admission, refusal_text
+from meshcron.core.joining.admission import GATES_MAX, SEARCH_US, Admission, refusal_text
 from meshcron.core.joining.clones import SUSPECTED, Clones, refusal
 from meshcron.core.joining.ledgers import INQUIRY, EtcdJoining
 from meshcron.core.joining.merging import Merging
@@ -214,7 +214,7 @@ class Handshake:
         if member is None or member.endpoint is None or self._ring.beat_of(node_id) is not None:
             return False
         needs_address = self._settings.incarnation > 1 and (member.voter or self._known.is_replica)
-        if needs_address or len(self._known.roster()) <= FEW_AGENTS:
+        if needs_address or len(self._known.roster()) <= SMALL:
             return False
         if node_id not in self._awaited:
             self._awaited = {one: since for one, since in self._awaited.items() if self._known.member(one)}
@@ -229,12 +229,13 @@ class Handshake:
         one.
 
         Members that are not reached learn the address through mDNS, or from their own join requests. In a large
-        cluster only the replicas are told, because each response has the whole member list. They tell the others.
+        cluster only the replicas get a request, because each response has the whole member list. The leader then
+        broadcasts the address.
         """
         hello, members = self._build_hello(), self._known.roster()
-        told = self._known.log_holders() | {self._leadership.leader}
+        replicas = self._known.log_holders() | {self._leadership.leader}
         for one in members if hello.cluster else ():
-            if len(members) > SMALL and one.node_id not in told:
+            if len(members) > SMALL and one.node_id not in replicas:
                 continue
             if one.endpoint is not None and one.node_id != self._settings.node_id:
                 for host in reversed(hosts_of(one)):  # the runtime sends the last request first (runtime/peers/mesh.py)

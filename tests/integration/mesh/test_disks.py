@@ -111,7 +111,7 @@ def test_24_a_flipped_bit_on_a_follower(cluster: RealCluster, damage: Callable[[
     assert ("etcd" if cluster.etcd else f"{other.name} leads the cluster") in loud
     there = contents(aside)
     assert {"database", "database-wal", HARD_STATE, "why"} <= there.keys()
-    kept = there.keys() - {"why", "database-shm"}  # SQLite's own, made anew whenever it looks
+    kept = there.keys() - {"why", "database-shm"}  # SQLite's own, recreated whenever it looks
     assert {name: there[name] for name in kept} == {name: damaged[name] for name in kept}
     remove_old(cluster, hurt, old_id)
     assert hurt.jobs() == other.jobs()
@@ -166,8 +166,8 @@ def test_25_a_torn_end_of_the_log(cluster: RealCluster) -> None:
     """The `-wal` of a killed follower is cut at ever less: into nothing, into its half, a hundred frames before its
     end, in its last frame, at its last byte. Each start goes on with all that it has promised, or is refused and
     touches nothing; its vote is never forgotten. From where it can, it follows again. Only the last transaction can
-    be lost unseen. Where the follower had acknowledged it, the leader notices, and the follower joins anew.
-    On etcd the database is only a cache, so the agent joins anew instead of being refused."""
+    be lost unseen. Where the follower had acknowledged it, the leader notices, and the follower rejoins.
+    On etcd the database is only a cache, so the agent rejoins instead of being refused."""
     torn = follower_with_failpoint(cluster)
     old_id = torn.record["node_id"]
     watch = Watch(cluster, "torn", everywhere=False)  # the old member is a target, too
@@ -177,7 +177,7 @@ def test_25_a_torn_end_of_the_log(cluster: RealCluster) -> None:
     wal = torn.folder / "database-wal"
     whole = wal.read_bytes()
     (torn.folder / "agent.json").unlink()  # no start touches anything else
-    (torn.folder / "others").unlink()  # without this note it asks nobody, and does not join anew
+    (torn.folder / "others").unlink()  # without this note it asks nobody, and does not rejoin
     refused = 0
     for size in (0, len(whole) // 2, len(whole) - 100 * FRAME_BYTES, len(whole) - FRAME_BYTES // 2, len(whole) - 1):
         wal.write_bytes(whole[: max(0, size)])

@@ -26,7 +26,7 @@ REACHED_TIMES = 3
 REACHED_SECONDS = 60.0
 
 ARMED_MIN = 2
-"""Of a job with a tick a second, 2.5 s ahead."""
+"""The fewest armed ticks of a job that runs every second. Ticks are armed at least 2.5 s ahead."""
 
 FLAPS = 3
 
