@@ -101,7 +101,10 @@ class Respond(Struct, frozen=True):
 
 
 class StartProcess(Struct, frozen=True):
-    """Start a job's process, once. The runtime reports ProcessStarted and then ProcessEnded, or ProcessNotStarted."""
+    """Start a job's process, once. The runtime reports ProcessStarted and then ProcessEnded, or ProcessNotStarted.
+
+    With a start barrier, it reports ProcessStarted when the command starts, and otherwise ProcessCancelled.
+    """
 
     launch: Launch
     after: int = 0
@@ -122,6 +125,16 @@ class AdoptProcess(Struct, frozen=True):
     """The memory limit of the process, or 0 for no limit."""
     rebooted: bool = False
     """True if the machine has rebooted since the agent accepted the execution."""
+
+
+class CancelProcess(Struct, frozen=True):
+    """Keep a process that waits at a start barrier from starting its command. Any other process is left alone.
+
+    The runtime reports ProcessCancelled, or ProcessStarted if the command started first.
+    """
+
+    execution_id: str
+    after: int = 0
 
 
 class SignalProcess(Struct, frozen=True):
@@ -286,6 +299,7 @@ Effect = (
     | Respond
     | StartProcess
     | AdoptProcess
+    | CancelProcess
     | SignalProcess
     | ForgetProcess
     | Deliver

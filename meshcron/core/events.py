@@ -144,6 +144,17 @@ class ProcessStarted(Struct, frozen=True):
     pid: int
     process_start: int
     started_wall_us: int
+    started_boot_us: int = 0
+    """When the start barrier opened, if the process waited at one; otherwise 0."""
+
+
+class ProcessCancelled(Struct, frozen=True):
+    """An execution that was launched with a start barrier did not start its command, and certainly never will.
+
+    It was cancelled, its barrier broke or opened too late, or its process could not be spawned.
+    """
+
+    execution_id: str
 
 
 class ProcessNotStarted(Struct, frozen=True):
@@ -171,7 +182,7 @@ class ProcessLost(Struct, frozen=True):
     why: str
 
 
-ProcessEvent = ProcessStarted | ProcessNotStarted | ProcessEnded | ProcessLost
+ProcessEvent = ProcessStarted | ProcessCancelled | ProcessNotStarted | ProcessEnded | ProcessLost
 
 
 class ProcessesChanged(Struct, frozen=True):

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from meshcron.core.effects import (
     AdoptProcess,
     Alarm,
+    CancelProcess,
     Connect,
     Deliver,
     Effect,
@@ -33,13 +34,14 @@ from meshcron.core.effects import (
 from meshcron.domain.model import Instant
 from meshcron.formats.rows import Row
 
-Deferrable = Send | Respond | StartProcess | ForgetProcess | StartOver | Deliver | UploadSnapshot
+Deferrable = Send | Respond | StartProcess | CancelProcess | ForgetProcess | StartOver | Deliver | UploadSnapshot
 Immediate = (
     Send
     | Publish
     | SendSnapshot
     | SendJoinRequest
     | Connect
+    | CancelProcess
     | SignalProcess
     | AdoptProcess
     | Alarm

@@ -229,6 +229,13 @@ class Spec(Struct, frozen=True, omit_defaults=True, kw_only=True):
     umask: str = ""
 
 
+class Barrier(Struct, frozen=True):
+    """When a process that is spawned early may start its command, in monotonic time."""
+
+    opens_boot_us: int
+    deadline_boot_us: int
+
+
 class Launch(Struct, frozen=True, kw_only=True):
     """Everything that is needed to start one execution. The runner builds it from a Spec and the leader's order."""
 
@@ -245,6 +252,8 @@ class Launch(Struct, frozen=True, kw_only=True):
     secrets: tuple[SealedSecret, ...] = ()
     executor: str = "shell"
     umask: str = ""
+    barrier: Barrier | None = None
+    """None = the command starts at once."""
 
 
 class Ending(Struct, frozen=True, kw_only=True):

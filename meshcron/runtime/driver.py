@@ -44,7 +44,13 @@ from meshcron.formats.rows import Row
 
 ENDING = "this agent is shutting down; try another one"
 
-PROCESS_EFFECTS = (effects.StartProcess, effects.AdoptProcess, effects.SignalProcess, effects.ForgetProcess)
+PROCESS_EFFECTS = (
+    effects.StartProcess,
+    effects.AdoptProcess,
+    effects.CancelProcess,
+    effects.SignalProcess,
+    effects.ForgetProcess,
+)
 """Effects that concern only one job process. An OSError in them, such as a full disk, does not stop the agent."""
 
 DurableCallback = Callable[[Sequence[Row]], None]
@@ -119,6 +125,7 @@ class ProcessControl(Protocol):
 
     def launch(self, launch: Launch) -> None: ...
     def adopt(self, execution_id: str, pid: int, process_start: int, memory_bytes: int, rebooted: bool) -> None: ...
+    def cancel(self, execution_id: str) -> None: ...
     def signal(self, execution_id: str, force: bool) -> None: ...
     def forget(self, execution_id: str) -> None: ...
 
@@ -375,7 +382,7 @@ class Driver:
 
     def _start_last(self) -> None:
         while self._held and getattr(self._held[0], "after", 0) <= self._durable:
-            if isinstance(effect := self._held.popleft(), effects.StartProcess):
+            if isinstance(effect := self._held.popleft(), effects.StartProcess | effects.CancelProcess):
                 self._do(effect)
 
     def _do(self, effect: Effect) -> None:
@@ -416,6 +423,8 @@ class Driver:
                 self._processes.adopt(
                     effect.execution_id, effect.pid, effect.process_start, effect.memory_bytes, effect.rebooted
                 )
+            case effects.CancelProcess():
+                self._processes.cancel(effect.execution_id)
             case effects.SignalProcess():
                 self._processes.signal(effect.execution_id, effect.force)
             case effects.ForgetProcess():

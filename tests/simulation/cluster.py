@@ -36,7 +36,7 @@ from meshcron.core.members.places import hosts_of, normalized_heartbeat, seen_at
 from meshcron.core.settings import Settings
 from meshcron.core.timing import Timing
 from meshcron.domain import commands, notices
-from meshcron.domain.model import SECOND_US, Ending, Execution, Instant, Member, Status
+from meshcron.domain.model import SECOND_US, Ending, Execution, Instant, Launch, Member, Status
 from meshcron.domain.notices import SendResult
 from meshcron.formats import entries, ledger_messages, messages
 from meshcron.formats.messages import Endpoint, MemberInfo
@@ -50,6 +50,7 @@ from meshcron.formats.rows import (
     SeenRow,
 )
 from tests.fits import assert_fits
+from tests.simulation.barriers import Barriers
 from tests.simulation.etcd import Etcd
 from tests.simulation.etcd_client import Request
 from tests.simulation.network import LAN, Card, address_seen, machine_at
@@ -193,6 +194,13 @@ class Host:
         self.slow_disk = False
         self.hanging_disk = False
         self.processes: dict[str, Process] = {}
+        self.barriers = Barriers(
+            int(self.node_id, 16),
+            self.now,
+            world.later,
+            lambda delay_us, event: self.later(delay_us, lambda: self.give(event)),
+            lambda launch: self.spawn(launch.execution_id, launch.env),
+        )
         self.holding: set[str] = set()
         """Executions that the agent has started or adopted since its start. Each occupies a slot while it runs."""
         self.ended: dict[str, Ending] = {}
@@ -562,7 +570,9 @@ class Host:
                 world.answers[effect.call_id] = effect.outcome
                 world.check_answer(self, effect.call_id, effect.outcome)
             case effects.StartProcess():
-                self.spawn(effect.launch.execution_id, effect.launch.env)
+                self.launch(effect.launch)
+            case effects.CancelProcess():
+                self.barriers.cancel(effect.execution_id)
             case effects.AdoptProcess():
                 self.later(50, lambda: self.adopt(effect.execution_id))
             case effects.SignalProcess():
@@ -624,17 +634,22 @@ class Host:
 
     # processes
 
+    def launch(self, launch: Launch) -> None:
+        assert self.disk.says_of(launch.execution_id) == "starting", "8: a start that was not written down as one"
+        self.holding.add(launch.execution_id)
+        self.barriers.break_chance = 0.05 if self.world.crash_chance else 0.0
+        if not self.barriers.spawn(launch):
+            self.spawn(launch.execution_id, launch.env)
+        busy = len(self.holding & (self.processes.keys() | self.barriers.waiting.keys()))
+        assert busy <= self.slots, f"17: {busy} processes of {self.name} in {self.slots} slots"
+
     def spawn(self, execution_id: str, env: dict[str, str] | None) -> None:
         world = self.world
         world.starts[execution_id] += 1
         assert world.starts[execution_id] == 1, f"6: {execution_id} started twice"
-        assert self.disk.says_of(execution_id) == "starting", "8: a start that was not written down as one"
         world.check_start(self, execution_id, env or {})
         world.pids += 1
         self.processes[execution_id] = Process(world.pids, (env or {}).get("MESHCRON_RUN", ""))
-        self.holding.add(execution_id)
-        busy = len(self.holding & self.processes.keys())
-        assert busy <= self.slots, f"17: {busy} processes of {self.name} in {self.slots} slots"
         pid = world.pids
         self.later(
             300,
@@ -663,6 +678,8 @@ class Host:
         self.later(400, lambda: self.give(events.ProcessEnded(execution_id, ending)))
 
     def adopt(self, execution_id: str) -> None:
+        if self.barriers.adopt(execution_id):
+            return
         if execution_id in self.processes:
             self.holding.add(execution_id)
             pid = self.processes[execution_id].pid

@@ -18,6 +18,7 @@ from meshcron.domain.model import SECOND_US, STATUS_CHANGES, Status
 from meshcron.formats import messages
 from tests.simulation import test_elections as elections
 from tests.simulation import test_scripts as scripts
+from tests.simulation import test_start_barriers as barriers
 from tests.simulation.cluster import Cluster, Host
 from tests.simulation.watching import Change, watched
 
@@ -164,6 +165,7 @@ STORIES: tuple[Callable[[], None], ...] = (
     scripts.test_a_voter_that_wants_no_vote_gives_up_its_seat_first,
     scripts.test_a_process_that_ran_across_a_recovery_is_recorded_as_lost_and_then_as_it_was,
     scripts.test_a_worker_follows_a_recovery,
+    barriers.test_a_broken_barrier_costs_no_run,
     every_ending_story,
     lambda: nothing_starts_story(3),
     lambda: nothing_starts_story(20),

@@ -24,6 +24,7 @@ from meshcron.domain.model import SECOND_US, Ending, Execution, Instant, Job
 from meshcron.formats import rows
 from meshcron.formats.entries import chain
 from meshcron.formats.rows import BallotRow, Loaded, LogRow, MarkRow
+from tests.simulation.barriers import Barriers
 
 START_WALL_US = 1_800_000_000 * SECOND_US
 NODE = "a" * 32
@@ -216,6 +217,14 @@ class World:
         self.crash_chance = 0.0
         self.settled_us = 0
         self._pid = 100
+        self.barriers = Barriers(
+            seed,
+            self.now,
+            self.later,
+            lambda delay_us, event: self.later(delay_us, lambda: self.give(event), self.incarnation),
+            lambda launch: self.spawn(launch.execution_id),
+        )
+        self.barriers.break_chance = 0.05
 
     # time
 
@@ -310,7 +319,7 @@ class World:
             else:
                 self.do(effect)
 
-    def do(self, effect: Effect) -> None:
+    def do(self, effect: Effect) -> None:  # noqa: C901 - one case per effect type
         incarnation = self.incarnation
         match effect:
             case effects.Persist():
@@ -331,7 +340,11 @@ class World:
             case effects.Respond():
                 self.answers[effect.call_id] = effect.outcome
             case effects.StartProcess():
-                self.spawn(effect.launch.execution_id)
+                assert self.disk.says_of(effect.launch.execution_id) == "starting", "8: a spawn that is not on disk"
+                if not self.barriers.spawn(effect.launch):
+                    self.spawn(effect.launch.execution_id)
+            case effects.CancelProcess():
+                self.barriers.cancel(effect.execution_id)
             case effects.AdoptProcess():
                 self.later(50, lambda: self.adopt(effect.execution_id), incarnation)
             case effects.SignalProcess():
@@ -374,6 +387,8 @@ class World:
         self.later(400, lambda: self.give(events.ProcessEnded(execution_id, ending)), self.incarnation)
 
     def adopt(self, execution_id: str) -> None:
+        if self.barriers.adopt(execution_id):
+            return
         if execution_id in self.alive:
             pid = self.alive[execution_id]
             self.give(events.ProcessStarted(execution_id, pid, self.boot_us // 10_000, self.now().wall_us))

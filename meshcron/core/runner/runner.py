@@ -4,7 +4,7 @@ A run request (`Order`) asks for one execution, which is one attempt on one mach
 execution id. Three rules ensure this:
 
 - The id is persisted before the request is acknowledged.
-- The state `starting` is durable before the process starts.
+- The state `starting` is durable before the process starts. It is undone only if the command certainly never runs.
 - An execution's row is deleted only after its result is acknowledged and its start deadline has passed. The deadline is
   persisted with the deletion (`FenceState.mark`), so a duplicate request is still rejected.
 """
@@ -16,8 +16,9 @@ from collections.abc import Callable, Iterator
 from typing import Literal
 
 from meshcron.core.clocks import ClusterClock
-from meshcron.core.effects import AdoptProcess, ForgetProcess, Send, SignalProcess, StartProcess
+from meshcron.core.effects import AdoptProcess, CancelProcess, ForgetProcess, Send, SignalProcess, StartProcess
 from meshcron.core.events import (
+    ProcessCancelled,
     ProcessEnded,
     ProcessesChanged,
     ProcessEvent,
@@ -25,12 +26,13 @@ from meshcron.core.events import (
     ProcessNotStarted,
     ProcessStarted,
 )
+from meshcron.core.runner.early_starts import WAITING_MAX, EarlyStarts
 from meshcron.core.runner.execution import DEAD, SEEN_CHANGES, LocalExecution
 from meshcron.core.runner.outbox import Outbox
 from meshcron.core.runner.slot_queue import SlotQueue
 from meshcron.core.runner.specs import Specs, launch_of, spec_digest
 from meshcron.core.turn import Turn
-from meshcron.domain.model import SECOND_US, Spec
+from meshcron.domain.model import SECOND_US, Barrier, Spec
 from meshcron.formats.ledger_messages import Fence
 from meshcron.formats.messages import (
     Ack,
@@ -81,6 +83,9 @@ class Runner:
         self.leader = ""
         """The node id of the leader, to which results are sent. Updated after each event."""
         self._queue = SlotQueue(self._seen, incarnation)
+        self.early = EarlyStarts(self._seen, clock)
+        self._stops: dict[str, str] = {}
+        """The senders of the stop requests that are not acknowledged until a waiting process starts or is cancelled."""
         self._unconfirmed: set[str] = set()
         """Executions accepted before the last restart. A copy of this data directory may hold them too. So they start
         only if the leader repeats the run request to the restarted agent before their start deadline."""
@@ -107,6 +112,8 @@ class Runner:
         for seen in self._seen.values():
             if seen.state in ("starting", "running"):
                 self._busy += 1
+                if seen.state == "starting":
+                    self.early.adopt(seen.execution_id)
                 memory_bytes = self._specs[seen.order.digest].limits.memory_bytes if seen.order else 0
                 rebooted = seen.incarnation < boot_start
                 turn.at_once(AdoptProcess(seen.execution_id, seen.pid, seen.process_start, memory_bytes, rebooted))
@@ -125,6 +132,8 @@ class Runner:
         wakeups: list[int] = []
         if self._clock.running and (next_us := self._queue.next_cluster_us()) is not None:
             wakeups.append(self._clock.boot_us(next_us))
+        if self._clock.running and (early := self.early.next_wakeup(has_slot=self._has_spare_slot())) is not None:
+            wakeups.append(early)
         if (deadline := self._deadlines.next_wakeup()) is not None:
             wakeups.append(deadline)
         if self.leader and (outcomes := self._outbox.next_wakeup()) is not None:
@@ -184,8 +193,15 @@ class Runner:
             LocalExecution(order.execution_id, "accepted", self._incarnation, order.start_by_cluster_us, order=order),
             turn,
         )
-        self._queue.add(order.due_cluster_us, order.execution_id)
+        self._schedule(order)
         return Ack(execution_id=order.execution_id, state="accepted")
+
+    def _schedule(self, order: Order) -> None:
+        self._queue.add(order.due_cluster_us, order.execution_id)
+        # A process limit is added to what the user runs at the spawn. Processes that are spawned later, to wait for the
+        # same instant, would use it up.
+        if not self._specs[order.digest].limits.processes:
+            self.early.add(order)
 
     def _is_confirmed(self, order: Order) -> bool:
         """Whether the execution of an already accepted run request may start.
@@ -198,7 +214,7 @@ class Runner:
         if order.start_id != self.start_id:
             return False
         self._unconfirmed.discard(order.execution_id)
-        self._queue.add(order.due_cluster_us, order.execution_id)
+        self._schedule(order)
         return True
 
     def _decline(self, order: Order, turn: Turn) -> Ack:
@@ -225,6 +241,9 @@ class Runner:
         if not self._clock.running:
             return
         cluster_us = self._clock.cluster_us(turn.now)
+        self.early.expire(cluster_us)
+        for execution_id in self.early.mistimed():
+            self._cancel(execution_id, turn)
         self._queue.fall_due(cluster_us)
         for seen, why in self._queue.give_up(cluster_us):
             self._finish(seen, ResultItem(execution_id=seen.execution_id, kind="skipped", reason=why), turn)
@@ -236,12 +255,26 @@ class Runner:
             self._start(*waiting, turn)
             started += 1
         self.more = len(self._queue) > 0 and self._busy < self._slots
+        for execution_id in self.early.displaced(len(self._queue) + self._busy - self._slots, cluster_us):
+            self._cancel(execution_id, turn)
+        while self._has_spare_slot() and started < STARTS_PER_TURN and (early := self.early.take(cluster_us)):
+            seen, order, barrier = early
+            self._start(seen, order, turn, barrier)
+            started += 1
 
-    def _start(self, seen: LocalExecution, order: Order, turn: Turn) -> None:
+    def _has_spare_slot(self) -> bool:
+        """Whether an execution that is not due yet may take a slot. It never takes the last one."""
+        return self._busy + 1 < self._slots and not len(self._queue)
+
+    def _cancel(self, execution_id: str, turn: Turn) -> None:
+        turn.at_once(CancelProcess(execution_id))
+        turn.after_writes(CancelProcess(execution_id))  # the spawn may still be waiting for its database write
+
+    def _start(self, seen: LocalExecution, order: Order, turn: Turn, barrier: Barrier | None = None) -> None:
         seen.become("starting")
         self._busy += 1
         turn.write(seen.row())
-        turn.after_writes(StartProcess(launch_of(order, self._specs[order.digest], self._agent)))
+        turn.after_writes(StartProcess(launch_of(order, self._specs[order.digest], self._agent, barrier)))
 
     # Process events
 
@@ -254,6 +287,8 @@ class Runner:
             match change:
                 case ProcessStarted():
                     started += self._process_started(change, turn)
+                case ProcessCancelled():
+                    self._process_cancelled(change, turn)
                 case ProcessNotStarted():
                     self._process_not_started(change, turn)
                 case ProcessEnded():
@@ -277,13 +312,44 @@ class Runner:
         seen.pid, seen.process_start = event.pid, event.process_start
         seen.started_wall_us = seen.started_wall_us or event.started_wall_us
         turn.write(seen.row())
+        self._end_wait(seen.execution_id, "running", turn)
         if seen.ending_as:  # a stop was requested while the process was starting
             self._terminate(seen, seen.ending_as, turn)
         if seen.order and seen.order.timeout_us:
-            started_boot_us = min(turn.now.boot_us, event.process_start * SECOND_US // TICKS_PER_SECOND)
+            spawned_boot_us = event.process_start * SECOND_US // TICKS_PER_SECOND
+            started_boot_us = min(turn.now.boot_us, event.started_boot_us or spawned_boot_us)
             deadline_boot_us = started_boot_us + seen.order.timeout_us
             self._deadlines.add(deadline_boot_us, seen.execution_id, force=False, busy=self._busy)
         return [StartedItem(seen.execution_id, seen.started_wall_us)]
+
+    def _process_cancelled(self, event: ProcessCancelled, turn: Turn) -> None:
+        """Take back the start of an execution whose command certainly never ran.
+
+        Unless it was stopped, it is queued again, and spawned without a barrier when it is due.
+        """
+        execution_id = event.execution_id
+        seen = self._seen.get(execution_id)
+        if seen is None or seen.order is None or execution_id not in self.early:
+            self._process_lost(ProcessLost(execution_id, "its process is gone and left no exit status"), turn)
+            return
+        self._busy -= 1
+        seen.become("accepted")
+        turn.write(seen.row())
+        if execution_id in self._stops:
+            self._mark_stopped(execution_id, seen.start_by_cluster_us, turn)
+        elif self.early.is_adopted(execution_id):
+            self._unconfirmed.add(execution_id)
+            self._queue.add(seen.start_by_cluster_us, execution_id)
+        else:
+            self._queue.add(seen.order.due_cluster_us, execution_id)
+        self._end_wait(execution_id, "not_started", turn)
+        turn.after_writes(ForgetProcess(execution_id))
+
+    def _end_wait(self, execution_id: str, state: Literal["not_started", "running", "ended"], turn: Turn) -> None:
+        """Note that an execution no longer waits at a barrier, and acknowledge a stop request that depended on that."""
+        self.early.remove(execution_id)
+        if sender := self._stops.pop(execution_id, ""):
+            turn.after_writes(Send(sender, StopAck((StopAckItem(execution_id, state),))))
 
     def _process_not_started(self, event: ProcessNotStarted, turn: Turn) -> None:
         """Record the execution as failed, because its process could not be started."""
@@ -320,6 +386,7 @@ class Runner:
             return
         self._busy -= 1
         self._finish(seen, item, turn)
+        self._end_wait(execution_id, "ended", turn)
 
     def _finish(self, seen: LocalExecution, item: ResultItem, turn: Turn) -> None:
         """Persist an execution's result, and queue it to be sent to the leader with the next batch of results."""
@@ -378,17 +445,23 @@ class Runner:
     def stop(self, sender: str, message: Stop, turn: Turn) -> None:
         """Cancel or kill the executions in a stop request from the leader.
 
-        An unknown execution id is persisted as stopped, so that a delayed run request for that id starts nothing.
+        An unknown execution id is persisted as stopped, so that a delayed run request for that id starts nothing. An
+        execution that waits at a start barrier is acknowledged later, when it is certain whether its command started.
         """
         if message.fence < self.fencing.fence:
             return
         self.fencing.obey(message.fence, turn)
         self._clock.hear(turn.now, message.cluster_us)
-        items = tuple(
-            StopAckItem(item.execution_id, self._stop_one(item.execution_id, item.start_by_cluster_us, item.kill, turn))
-            for item in message.items
-        )
-        turn.after_writes(Send(sender, StopAck(items)))
+        items: list[StopAckItem] = []
+        for item in message.items:
+            state = self._stop_one(item.execution_id, item.start_by_cluster_us, item.kill, turn)
+            if item.execution_id in self.early:
+                self._stops[item.execution_id] = sender
+                self._cancel(item.execution_id, turn)
+            else:
+                items.append(StopAckItem(item.execution_id, state))
+        if items:
+            turn.after_writes(Send(sender, StopAck(tuple(items))))
 
     def _stop_one(
         self, execution_id: str, start_by_cluster_us: int, kill: bool, turn: Turn
@@ -396,17 +469,18 @@ class Runner:
         seen = self._seen.get(execution_id)
         if seen is None or seen.state in ("accepted", "stopped", "late"):
             if seen is None or seen.state == "accepted":
-                stopped = LocalExecution(
-                    execution_id, "stopped", self._incarnation, start_by_cluster_us, acknowledged=True
-                )
-                self._remember(stopped, turn)
-                heapq.heappush(self._forgettable, (start_by_cluster_us, execution_id))
+                self._mark_stopped(execution_id, start_by_cluster_us, turn)
             return "not_started"
         if seen.state in DEAD:
             return "ended"
         if kill and not seen.ending_as:
             self._terminate(seen, "killed", turn)
         return "running"
+
+    def _mark_stopped(self, execution_id: str, start_by_cluster_us: int, turn: Turn) -> None:
+        stopped = LocalExecution(execution_id, "stopped", self._incarnation, start_by_cluster_us, acknowledged=True)
+        self._remember(stopped, turn)
+        heapq.heappush(self._forgettable, (start_by_cluster_us, execution_id))
 
     def _terminate(self, seen: LocalExecution, ending_as: Literal["timeout", "killed"], turn: Turn) -> None:
         seen.ending_as = ending_as
@@ -430,8 +504,8 @@ class Runner:
 
     @property
     def running(self) -> int:
-        """The number of executions whose process is starting or running."""
-        return self._busy
+        """The number of executions whose process is starting or running, and does not wait at a start barrier."""
+        return self._busy - len(self.early)
 
     def check(self) -> None:
         """Assert the invariants of the runner."""
@@ -439,6 +513,8 @@ class Runner:
         assert len(active) == self._busy, f"{len(active)} executions hold a slot, {self._busy} are counted"
         ours = sum(seen.incarnation == self._incarnation for seen in active)  # adopted processes may exceed the slots
         assert ours <= self._slots, f"{ours} executions of this start in {self._slots} slots"
+        assert len(self.early) <= WAITING_MAX, f"{len(self.early)} processes wait at a barrier"
+        assert all(one in self.early for one in self._stops), "a stop request will never be acknowledged"
         assert not self._deadlines.too_many(self._busy), f"{len(self._deadlines)} deadlines, {self._busy} executions"
         unacknowledged = sum(seen.result is not None and not seen.acknowledged for seen in self._seen.values())
         assert len(self._outbox) == unacknowledged, f"{unacknowledged} outcomes, {len(self._outbox)} in the outbox"

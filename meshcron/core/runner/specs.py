@@ -10,7 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from meshcron.core.turn import Turn
-from meshcron.domain.model import SECOND_US, Job, Launch, Limits, SealedSecret, Spec
+from meshcron.domain.model import SECOND_US, Barrier, Job, Launch, Limits, SealedSecret, Spec
 from meshcron.formats.messages import Order
 from meshcron.formats.rows import Drop, SpecRow
 from meshcron.text.sizes import size_bytes
@@ -61,7 +61,7 @@ def spec_digest(spec: Spec) -> str:
     return hashlib.sha256(msgspec.json.encode(spec)).hexdigest()[:32]
 
 
-def launch_of(order: Order, spec: Spec, agent: str) -> Launch:
+def launch_of(order: Order, spec: Spec, agent: str, barrier: Barrier | None = None) -> Launch:
     """Build the parameters of the process for a run request, including the MESHCRON_* environment variables.
 
     `agent` is this agent's name.
@@ -90,6 +90,7 @@ def launch_of(order: Order, spec: Spec, agent: str) -> Launch:
         secrets=spec.secrets,
         executor=spec.executor,
         umask=spec.umask,
+        barrier=barrier,
     )
 
 

@@ -12,8 +12,9 @@ import os
 import re
 import ssl
 import string
+import subprocess
 import sys
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from http.client import HTTPException, HTTPResponse, InvalidURL
 from urllib.parse import quote, unquote, urljoin, urlsplit
@@ -229,8 +230,11 @@ def show(response: HTTPResponse) -> str:
         return kept.decode("utf-8", "replace")
 
 
-def why_failed(config: Mapping[str, str]) -> str | None:
-    """Send the request. Returns None on success, or an error message that reveals no URL path and no header."""
+def why_failed(config: Mapping[str, str], wait: Sequence[str] = ()) -> str | None:
+    """Send the request. Returns None on success, or an error message that reveals no URL path and no header.
+
+    `wait` is the command that waits at the start barrier. It runs after the slow preparations.
+    """
     used = " ".join(text for key, text in config.items() if key in {"url", "headers", "body"} or key.endswith("File"))
     for name in sorted(set(VARIABLE.findall(used)) - os.environ.keys()):
         sys.stderr.write(f"${{{name}}} is sent as it is: the job has no such variable or secret\n")
@@ -241,6 +245,8 @@ def why_failed(config: Mapping[str, str]) -> str | None:
     except OSError as error:
         files = ", ".join(value for key, value in config.items() if key.endswith("File") and value)
         return f"Cannot read the certificates in {files}: {error}"
+    if wait and subprocess.call(wait, close_fds=False):
+        return "The request was cancelled"
     try:
         with send(opener, config, codes) as response:
             text = show(response)
@@ -270,6 +276,6 @@ def cause(error: object, config: Mapping[str, str]) -> str:
 
 
 if __name__ == "__main__":
-    wrong = why_failed(json.load(sys.stdin.buffer))
+    wrong = why_failed(json.load(sys.stdin.buffer), sys.argv[1:])
     sys.stdout.flush()
     sys.exit(wrong)

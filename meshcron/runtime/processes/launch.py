@@ -23,6 +23,7 @@ from msgspec import Struct
 
 from meshcron.domain.model import DEFAULT_UMASK, Launch
 from meshcron.errors import InvalidRequest
+from meshcron.runtime.processes.barrier import wait_script
 from meshcron.runtime.processes.host.agent_limits import lowering
 from meshcron.runtime.processes.host.network_mounts import NetworkMounts
 from meshcron.runtime.processes.host.table import ENV_MARK, threads_of
@@ -135,6 +136,8 @@ class Plan(Struct, frozen=True):
     memory_bytes: int = 0
     """The memory limit for all processes of the job together, or 0 for none."""
     secrets: Opened = NONE
+    barrier_fds: dict[int, int] = {}
+    """The descriptors for the start barrier (`Place.descriptors`)."""
 
 
 class Planner:
@@ -172,7 +175,7 @@ class Planner:
         if launch.executor == "http" and launch.secrets:
             secrets = with_encoded_forms(secrets, launch.payload, env)
         directories = self._working_directories(launch.cwd, user.home)
-        arguments = [*self._wrapping(launch, user), *self._command(launch, env, directories[0])]
+        arguments = [*self._wrapping(launch, user), *_waiting(launch, self._command(launch, env, directories[0]))]
         mark = f"{ENV_MARK}={env[ENV_MARK]}" if env.get(ENV_MARK) else ""
         self._check_size([*arguments, *(f"{name}={value}" for name, value in env.items())])
         payload = _bytes("payload", launch.payload)
@@ -332,6 +335,18 @@ class Planner:
         # Leave a quarter of the kernel's limit for the trampoline's own arguments and the pointers.
         if sum(sizes) > self._vector_bytes_max * 3 // 4:
             raise InvalidRequest("command", "command and environment are too long together", "use the payload")
+
+
+def _waiting(launch: Launch, command: list[str]) -> list[str]:
+    """Make `command` wait at the launch's start barrier, if there is one, as late in its startup as possible."""
+    if launch.barrier is None:
+        return command
+    wait = wait_script(launch.barrier)
+    if launch.executor == "http":
+        return [*command, SHELL, "-c", wait]
+    if launch.shell and not _script(launch):
+        return [SHELL, "-c", wait + launch.command]
+    return [SHELL, "-c", wait + 'exec "$@"', SHELL, *command]
 
 
 def _script(launch: Launch) -> str:

@@ -15,9 +15,10 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from meshcron.core.events import Event, ProcessEnded, ProcessLost, ProcessStarted
-from meshcron.domain.model import Launch
+from meshcron.core.events import Event, ProcessCancelled, ProcessEnded, ProcessLost, ProcessStarted
+from meshcron.domain.model import SECOND_US, Launch
 from meshcron.domain.reasons import MACHINE_RESTARTED
+from meshcron.runtime.processes.barrier import boot_us, claim_not_started, opened_boot_us
 from meshcron.runtime.processes.directories import ExecutionDirectories, ExecutionFiles
 from meshcron.runtime.processes.host import syscalls
 from meshcron.runtime.processes.host.agent_limits import raise_priority
@@ -31,8 +32,8 @@ from meshcron.runtime.processes.output import OUTPUT_BYTES_MIN, OutputFile
 from meshcron.runtime.processes.record import Process, ending_of
 from meshcron.runtime.processes.secrets import remove_files
 from meshcron.runtime.processes.spawn import become_subreaper, guard_descriptors
-from meshcron.runtime.processes.starts import Starts
-from meshcron.runtime.processes.trampoline import read_status, shell_reports_deaths
+from meshcron.runtime.processes.starts import TICK_NS, Starts
+from meshcron.runtime.processes.trampoline import NOT_STARTED, STARTED, read_status, shell_reports_deaths
 from meshcron.runtime.tasks import seconds_to_check
 from meshcron.vault import Vault
 
@@ -44,6 +45,12 @@ WATCH_FAST_SECONDS = 0.01
 
 WATCH_FAST_FOR_SECONDS = 1.0
 """How long fast checks continue after an output last exceeded its limit. Such a job usually keeps writing."""
+
+CLAIM_SECONDS = 0.02
+"""How long after its due time a waiting process is first checked. The agent leaves the CPU to the jobs until then."""
+
+STUCK_SECONDS = 2.0
+"""A process that still waits this long after its due time is cancelled, because its timeout has not begun to count."""
 
 ENDS_SECONDS = 0.003
 """The time limit for handling process exits in one event loop iteration. The kernel reports the rest again."""
@@ -66,6 +73,8 @@ MASKED_WITHIN_SECONDS = 2.0
 The wait is limited because a daemon that the job started may keep writing.
 """
 
+_NO_STATUS = "its process is gone and left no exit status"
+
 _SHORT = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOMEM})
 """The errors that indicate a temporary resource shortage, so that the operation is retried.
 
@@ -77,7 +86,7 @@ class Processes:
     """Starts, signals and monitors job processes, and stores their output below `directory`.
 
     `emit` receives the resulting events, either during `adopt` and `signal` or later from the event loop. At most one
-    process is ever started for one execution ID.
+    command is ever started for one execution ID.
 
     This class reaps every child of the agent that is outside the agent's Unix session. So other code that starts
     processes must keep them in that session and wait for them itself (reaper.py).
@@ -121,6 +130,8 @@ class Processes:
         self._shell_reports: bool
         self._adoptions: dict[str, asyncio.TimerHandle] = {}
         """The timers of adoptions that must be retried."""
+        self._cancelled: set[str] = set()
+        """The cancelled executions whose directories remain, as proof, until the cancellation is persisted."""
 
     def start(self) -> None:
         """Create the directories, find the helper programs, and make the agent inherit the orphaned processes of jobs.
@@ -159,13 +170,17 @@ class Processes:
         """Queue the start of a job's process. A second launch with the same execution ID is ignored."""
         if self._is_open(launch.execution_id):
             return
+        self._cancelled.discard(launch.execution_id)
         self._starts.launch(launch)
 
     def _started(self, process: Process, wall_us: int, stop: bool | None) -> None:
         self._children[process.pid] = process
         self._enter(process)
         self._watch_within(WATCH_SECONDS)
-        self._emit(ProcessStarted(process.execution_id, process.pid, process.start, wall_us))
+        if process.wait:
+            self._check_claim(process)
+        else:
+            self._emit(ProcessStarted(process.execution_id, process.pid, process.start, wall_us))
         if stop is not None:
             self.signal(process.execution_id, stop)
 
@@ -175,6 +190,64 @@ class Processes:
             self._loop.add_reader(process.pidfd, self._readable, process)
         if process.memory_bytes:
             self._memory.begin(self._loop)
+
+    # Waiting at a start barrier
+
+    def cancel(self, execution_id: str) -> None:
+        """Keep a process that waits at a start barrier from starting its command, unless it has just done so."""
+        self._starts.cancel(execution_id)
+        if directory := self._starts.waiting_directory(execution_id):
+            claim_not_started(directory, execution_id)  # `_started` acts on the result
+        elif (process := self._running.get(execution_id)) and process.wait:
+            self._on_claim(process, claim_not_started(self._directories.path(execution_id), execution_id))
+
+    def _check_claim(self, process: Process) -> None:
+        """Find out whether a waiting process has started its command or was cancelled."""
+        if process.wait is None:
+            return
+        execution_id, left = process.execution_id, (process.wait.opens_boot_us - boot_us()) / SECOND_US
+        with suppress(OSError):  # out of descriptors: the next check tries again
+            if left < -STUCK_SECONDS:
+                self.cancel(execution_id)
+            else:
+                self._on_claim(
+                    process, read_status(Path(self._directories.path(execution_id), "status"), execution_id).claim
+                )
+        if left > 0:
+            self._watch_within(left + CLAIM_SECONDS)
+
+    def _on_claim(self, process: Process, claim: str) -> None:
+        if claim == STARTED and (wait := process.wait):
+            process.wait = None
+            opened_us = opened_boot_us(self._directories.path(process.execution_id), wait)
+            started_us = max(opened_us, process.start * TICK_NS // 1000)  # a slow spawn may miss the opening
+            wall_us = wait.opens_wall_us + started_us - wait.opens_boot_us
+            self._emit(ProcessStarted(process.execution_id, process.pid, process.start, wall_us, started_us))
+        elif claim == NOT_STARTED and not process.over:
+            with suppress(ProcessLookupError, PermissionError):
+                os.killpg(process.pid, signal.SIGKILL)
+
+    def _conclude_wait(self, process: Process) -> bool:
+        """Decide the claim of a waiting process whose wrapper shell has exited. Returns False if it had started."""
+        execution_id, claim = process.execution_id, ""
+        try:
+            claim = claim_not_started(self._directories.path(execution_id), execution_id)
+        except OSError as error:
+            if error.errno in _SHORT:
+                self._loop.call_later(WATCH_SECONDS, self._conclude, process)
+                return True
+        if claim == STARTED:
+            self._on_claim(process, claim)
+            return False
+        remove_files(execution_id)
+        process.output.close()
+        self._cancelled.add(execution_id)
+        # After a reboot the file proves nothing, because it is not synced.
+        if claim == NOT_STARTED and process.why != MACHINE_RESTARTED:
+            self._emit(ProcessCancelled(execution_id))
+        else:
+            self._emit(ProcessLost(execution_id, process.why or _NO_STATUS))
+        return True
 
     # Adopting
 
@@ -218,12 +291,16 @@ class Processes:
             if rebooted and status.is_interrupted():
                 process.why = MACHINE_RESTARTED
         process.stopped, process.memory_bytes = stopped, memory_bytes
+        process.wait = status.wait
         if process.over and not self._survives(process):
             self._conclude(process, started_wall_us)
             return
         self._enter(process)
         self._watch_within(WATCH_SECONDS)
-        self._emit(ProcessStarted(execution_id, process.pid, process.start, started_wall_us))
+        if process.wait:
+            self._check_claim(process)
+        else:
+            self._emit(ProcessStarted(execution_id, process.pid, process.start, started_wall_us))
         if stopped:  # the agent process that would have sent KILL has exited
             self._loop.call_later(STOP_GRACE_SECONDS, self.signal, execution_id, True)
 
@@ -279,6 +356,9 @@ class Processes:
         process = self._running.get(execution_id) or self._outputs.written(execution_id)
         if process is None:
             return
+        if process.wait:
+            with suppress(OSError):  # the signal below stops it too
+                self.cancel(execution_id)
         try:
             table = self._processes()
         except OSError:  # out of descriptors; the core does not ask again, but the repeats below do
@@ -359,8 +439,10 @@ class Processes:
 
     def _conclude(self, process: Process, started_wall_us: int = 0) -> None:
         """Emit the result of an execution whose wrapper shell has exited, or ProcessLost if the result is unknown."""
+        if process.wait and self._conclude_wait(process):
+            return
         directory = self._directories.path(process.execution_id)
-        why = process.why or "its process is gone and left no exit status"
+        why = process.why or _NO_STATUS
         try:
             ending = ending_of(process, directory, self._wall_clock_us(), self._shell_reports)
         except OSError as error:
@@ -411,6 +493,7 @@ class Processes:
         parent = self._reaper.look()
         written, fast = self._outputs.look()
         for process in list(self._running.values()):
+            self._check_claim(process)
             fast |= process.keep_bounded()
             if process.over and not self._survives(process):
                 self._finish(process)
@@ -451,7 +534,10 @@ class Processes:
 
         Does nothing if the execution is still running.
         """
-        if not self._is_open(execution_id):
+        if execution_id in self._cancelled:
+            self._cancelled.remove(execution_id)
+            self._directories.drop(execution_id)
+        elif not self._is_open(execution_id):
             self._outputs.forget(execution_id)
 
     def remains(self) -> Iterator[ExecutionFiles]:

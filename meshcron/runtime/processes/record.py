@@ -21,7 +21,7 @@ from meshcron.runtime.processes.host.table import (
     signal_process,
 )
 from meshcron.runtime.processes.output import OutputFile
-from meshcron.runtime.processes.trampoline import Exit, StatusFile, exit_of, read_status
+from meshcron.runtime.processes.trampoline import Exit, StatusFile, Wait, exit_of, read_status
 
 KILL_AGAIN_SECONDS = 0.05
 KILLS_MAX = 20
@@ -77,6 +77,8 @@ class Process(Struct):
     """The event loop time until which to wait for the masking process, or 0 while the execution is running."""
     unbounded: bool = False
     """True after enforcing the output size limit has failed, so that the warning is logged only once."""
+    wait: Wait | None = None
+    """The start barrier, until the command is known to have started."""
 
     def signal(self, number: int, table: Table | None) -> None:
         """Send a signal to the execution's process group.

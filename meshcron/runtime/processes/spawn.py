@@ -17,6 +17,7 @@ from contextlib import suppress
 from typing import Self
 
 from meshcron.runtime.processes import mask_output
+from meshcron.runtime.processes.barrier import STATUS_FD
 from meshcron.runtime.processes.host import syscalls
 from meshcron.runtime.processes.launch import Plan
 from meshcron.runtime.processes.mask_output import VALUES_FD
@@ -89,6 +90,10 @@ def spawn(plan: Plan, directory: str) -> int:
             actions.open(2, f"{directory}/status", os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
             if plan.script:
                 actions.dup2(script, JOB_SCRIPT_FD)
+            for number, fd in plan.barrier_fds.items():
+                actions.dup2(fd, number)
+            if plan.barrier_fds:
+                actions.dup2(2, STATUS_FD)
             environment = (f"{name}={value}" for name, value in plan.env.items())
             return _posix_spawn(plan.argv, environment, actions)
     finally:

@@ -4,29 +4,34 @@ from __future__ import annotations
 
 import errno
 import os
+import shutil
 import time
 from asyncio import AbstractEventLoop
 from collections import OrderedDict, deque
 from collections.abc import Callable
 from contextlib import suppress
+from pathlib import Path
 from queue import SimpleQueue
 from threading import Thread
 
 import structlog
 from msgspec import Struct
+from msgspec.structs import replace
 
-from meshcron.core.events import Event, ProcessLost, ProcessNotStarted
+from meshcron.core.events import Event, ProcessCancelled, ProcessLost, ProcessNotStarted
 from meshcron.domain.model import Launch
 from meshcron.errors import InvalidRequest
+from meshcron.runtime.processes.barrier import Barriers, boot_us
 from meshcron.runtime.processes.directories import ExecutionDirectories
 from meshcron.runtime.processes.host import syscalls
 from meshcron.runtime.processes.host.agent_limits import use_job_priority
 from meshcron.runtime.processes.host.table import process_stat
-from meshcron.runtime.processes.launch import Plan, Planner, why_not
+from meshcron.runtime.processes.launch import ROOT_PATH, Plan, Planner, why_not
 from meshcron.runtime.processes.output import OutputFile
 from meshcron.runtime.processes.record import Process
 from meshcron.runtime.processes.secrets import remove_files, write_files
 from meshcron.runtime.processes.spawn import spawn
+from meshcron.runtime.processes.trampoline import NOT_STARTED, Wait, read_status
 
 THREADS = 4
 """The number of concurrent spawns.
@@ -39,7 +44,7 @@ _log = structlog.get_logger(__name__)
 
 _DEFECT = "internal error in meshcron, please report it"
 
-_TICK_NS = 1_000_000_000 // os.sysconf("SC_CLK_TCK")
+TICK_NS = 1_000_000_000 // os.sysconf("SC_CLK_TCK")
 """The unit of a process's start time (proc(5), field 22)."""
 
 
@@ -155,8 +160,8 @@ def _start_ticks(pid: int, before_ns: int, after_ns: int) -> int:
     is the result, which saves a read of /proc that takes as long as the fork. If /proc cannot be read (no free
     descriptor), `before_ns` is used.
     """
-    start = before_ns // _TICK_NS
-    if start == after_ns // _TICK_NS:
+    start = before_ns // TICK_NS
+    if start == after_ns // TICK_NS:
         return start
     stat = process_stat(pid)
     return stat.start if stat else start
@@ -181,6 +186,7 @@ class _PendingSpawn(Struct):
     """The sequence number of this spawn."""
     stop: bool | None = None
     """A stop request that arrived before the PID was known: True for KILL, False for TERM."""
+    wait: Wait | None = None
 
 
 Started = Callable[[Process, int, bool | None], None]
@@ -209,6 +215,7 @@ class Starts:
         self._open_output = open_output
         self._started = started
         self._emit = emit
+        self._wall_clock_us = wall_clock_us
         self._spawner = Spawner(self._spawned, wall_clock_us)
         self._queue: OrderedDict[str, Launch] = OrderedDict()
         self._pending: OrderedDict[str, _PendingSpawn] = OrderedDict()
@@ -218,6 +225,7 @@ class Starts:
         self._closed = False
         self._loop: AbstractEventLoop
         self._planner: Planner
+        self._barriers: Barriers
 
     def __contains__(self, execution_id: str) -> bool:
         return execution_id in self._queue or execution_id in self._pending
@@ -225,6 +233,7 @@ class Starts:
     def start(self, loop: AbstractEventLoop, planner: Planner) -> None:
         """Set the event loop and the planner."""
         self._loop, self._planner = loop, planner
+        self._barriers = Barriers(loop, shutil.which("dd", path=ROOT_PATH) or "/bin/dd", self._wall_clock_us)
         self._spawner.start(loop)
 
     def close(self) -> None:
@@ -234,6 +243,7 @@ class Starts:
         while self._queue:
             self._start(self._queue.popitem(last=False)[1])
         self._spawner.close()
+        self._barriers.close()
 
     def launch(self, launch: Launch) -> None:
         """Queue a launch, to be started in one of the next event loop iterations."""
@@ -242,10 +252,20 @@ class Starts:
 
     def stop(self, execution_id: str, *, force: bool) -> None:
         """Cancel a queued launch. A launch that is being spawned is signalled as soon as it has started."""
-        if self._queue.pop(execution_id, None):
-            self._emit(ProcessNotStarted(execution_id, "stopped before it was started"))
+        if launch := self._queue.pop(execution_id, None):
+            self._not_started(execution_id, "stopped before it was started", early=launch.barrier is not None)
         elif asked := self._pending.get(execution_id):
             asked.stop = force or bool(asked.stop)
+
+    def waiting_directory(self, execution_id: str) -> str:
+        """Return the directory of a process that is being spawned with a start barrier, or "" for any other."""
+        asked = self._pending.get(execution_id)
+        return self._directories.path(execution_id) if asked and asked.wait else ""
+
+    def cancel(self, execution_id: str) -> None:
+        """Cancel a queued launch if it has a start barrier."""
+        if (launch := self._queue.get(execution_id)) and launch.barrier:
+            self.stop(execution_id, force=True)
 
     def may_have_made(self, pid: int) -> bool:
         """Whether an unknown child process may be a job that a worker thread has started but not reported yet.
@@ -282,26 +302,47 @@ class Starts:
             self._emit(ProcessNotStarted(launch.execution_id, _internal(error)))
 
     def _hand_over(self, launch: Launch) -> None:
-        execution_id = launch.execution_id
+        if launch.barrier and launch.barrier.opens_boot_us <= boot_us() < launch.barrier.deadline_boot_us:
+            launch = replace(launch, barrier=None)  # in a large burst it is due by now, and a barrier only costs time
+        execution_id, early = launch.execution_id, launch.barrier is not None
         try:
             directory = self._directories.path(execution_id)
             plan = self._planner.plan(launch, directory)
-            self._directories.take(execution_id, plan.uid)
+            self._take(execution_id, plan.uid)
         except FileExistsError:
             self._emit(ProcessLost(execution_id, "it was started before, and is not started twice"))
             return
         except (InvalidRequest, ValueError, OSError) as error:
-            self._emit(ProcessNotStarted(execution_id, why_not(error)))
+            self._not_started(execution_id, why_not(error), early=early)
             return
         try:
             write_files(plan.secrets.files, plan.uid, plan.gid)
             output = self._output(plan, directory)
         except OSError as error:
-            self._failed(execution_id, error)
+            self._failed(execution_id, error, early=early)
             return
+        wait = None
+        if launch.barrier:
+            try:
+                place = self._barriers.join(execution_id, directory, launch.barrier)
+            except OSError as error:
+                output.close()
+                self._failed(execution_id, error, early=True)
+                return
+            plan, wait = replace(plan, barrier_fds=place.descriptors), place.wait
         self._count += 1
-        self._pending[execution_id] = _PendingSpawn(plan, output, self._count)
+        self._pending[execution_id] = _PendingSpawn(plan, output, self._count, wait=wait)
         self._spawner.spawn(execution_id, plan, directory)
+
+    def _take(self, execution_id: str, uid: int) -> None:
+        """Allocate an execution's directory. An existing one is replaced only if its process was cancelled."""
+        try:
+            self._directories.take(execution_id, uid)
+        except FileExistsError:
+            if read_status(Path(self._directories.path(execution_id), "status"), execution_id).claim != NOT_STARTED:
+                raise
+            self._directories.drop(execution_id)
+            self._directories.take(execution_id, uid)
 
     def _output(self, plan: Plan, directory: str) -> OutputFile:
         output = self._open_output(directory)
@@ -317,19 +358,28 @@ class Starts:
             raise
         return output
 
-    def _failed(self, execution_id: str, error: OSError) -> None:
+    def _failed(self, execution_id: str, error: OSError, *, early: bool) -> None:
         remove_files(execution_id)
-        self._directories.retire(execution_id, empty=True, owner=None)
-        self._emit(ProcessNotStarted(execution_id, why_not(error)))
+        if early:
+            self._directories.drop(execution_id)
+        else:
+            self._directories.retire(execution_id, empty=True, owner=None)
+        self._not_started(execution_id, why_not(error), early=early)
+
+    def _not_started(self, execution_id: str, why: str, *, early: bool) -> None:
+        """Report that no process was spawned. An early launch has not failed yet: it is repeated when it is due."""
+        self._emit(ProcessCancelled(execution_id) if early else ProcessNotStarted(execution_id, why))
 
     def _spawned(self, execution_id: str, outcome: Outcome) -> None:
         asked = self._pending.pop(execution_id)
+        for fd in asked.plan.barrier_fds.values():
+            os.close(fd)
         if self._closed:
             _let_go(asked, outcome)
             return
         if isinstance(outcome, OSError):
             asked.output.close()
-            self._failed(execution_id, outcome)
+            self._failed(execution_id, outcome, early=asked.wait is not None)
         elif isinstance(outcome, Exception):
             asked.output.close()
             remove_files(execution_id)
@@ -337,7 +387,7 @@ class Starts:
         else:
             process = Process(execution_id, outcome.pid, outcome.start, outcome.pidfd, asked.output, child=True)
             process.uid, process.mark = asked.plan.uid, asked.plan.mark
-            process.memory_bytes = asked.plan.memory_bytes
+            process.memory_bytes, process.wait = asked.plan.memory_bytes, asked.wait
             self._stranger = 0, 0  # the unknown child may be this one, and its pid may be reused later
             self._started(process, outcome.wall_us, asked.stop)
         self._start_soon()

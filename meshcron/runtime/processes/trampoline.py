@@ -6,6 +6,8 @@ status file, and its standard output is the job's output.
 
 Executions reuse the directory and its status file (directories.py), so each appends its own section to the file:
 
+- with a start barrier (barrier.py): `waiting <execution ID> <due time, monotonic> <due time, wall>`, and then the
+  claims `started` and `not_started`, of which the first counts
 - any messages of the shell, and `TERM <execution ID>` if the trampoline received that signal
 - a last line `<exit code> <execution ID>`
 """
@@ -25,7 +27,7 @@ from msgspec import Struct
 SHELL = "/bin/sh"
 
 STATUS_READ_BYTES = 4096
-"""How much of the end of a status file is read. An execution's section has one or two lines."""
+"""How much of the end of a status file is read. An execution's section has a few lines."""
 
 _TRAPS = """trap : HUP INT QUIT PIPE ALRM USR1 USR2; trap 'trap - EXIT; echo "TERM ${0##*/}" >&2' TERM"""
 """The shell traps that let the trampoline survive a signal to the whole process group.
@@ -50,6 +52,8 @@ Its argument is the execution's directory; the job itself is the script on descr
 
 JOB_SCRIPT_FD = 3
 
+WAITING, STARTED, NOT_STARTED = "waiting", "started", "not_started"
+
 _AMBIGUOUS = frozenset({signal.SIGINT, signal.SIGPIPE})
 """Signals for which no shell prints a message (see dash's jobs.c).
 
@@ -64,6 +68,13 @@ class Exit(Struct, frozen=True):
     signal: int | None
 
 
+class Wait(Struct, frozen=True):
+    """When the start barrier of a process is set to open."""
+
+    opens_boot_us: int
+    opens_wall_us: int
+
+
 class StatusFile(Struct, frozen=True):
     """What one execution's wrapper shell wrote to the status file.
 
@@ -74,6 +85,10 @@ class StatusFile(Struct, frozen=True):
     messages: str
     """The messages printed by the shell or setpriv: a failure to start, or the name of a fatal signal."""
     got_term: bool = False
+    wait: Wait | None = None
+    """None if the process was spawned without a start barrier."""
+    claim: str = ""
+    """STARTED or NOT_STARTED, once the race at the barrier is decided. Without STARTED, there is no `code`."""
 
     def is_interrupted(self) -> bool:
         """Whether the status suggests a power loss or a system shutdown, which sends TERM and HUP to all processes."""
@@ -131,14 +146,23 @@ def parse_status(data: bytes, execution_id: str) -> StatusFile:
     """Parse the last section of a status file. Its exit code is used only if the final line names `execution_id`."""
     text = data.decode(errors="replace")
     got_term = execution_id in _TERM_LINE.findall(text)
-    parts = _END_LINE.split(_TERM_LINE.sub("", text))
+    wait, claim = None, ""
+    _, found, section = text.rpartition(f"{WAITING} {execution_id} ")
+    if found and (times := _WAIT_TIMES.match(section)):
+        text = section[times.end() :]
+        wait = Wait(int(times[1]), int(times[2]))
+        claim = first[1] if (first := _CLAIM_LINE.search(text)) else ""
+    parts = _END_LINE.split(_BARRIER_LINE.sub("", _TERM_LINE.sub("", text)))
     # parts: text, code, id, text, code, id, ..., text after the last end line
-    if len(parts) >= 4 and parts[-2] == execution_id:
-        return StatusFile(int(parts[-3]), parts[-4].strip(), got_term)
-    return StatusFile(None, parts[-1].strip(), got_term)
+    if len(parts) >= 4 and parts[-2] == execution_id and (wait is None or claim == STARTED):
+        return StatusFile(int(parts[-3]), parts[-4].strip(), got_term, wait, claim)
+    return StatusFile(None, parts[-1].strip(), got_term, wait, claim)
 
 
 _END_LINE = re.compile(r"^([0-9]{1,3}) ([A-Za-z0-9_-]+)\n", re.MULTILINE)
+_WAIT_TIMES = re.compile(r"([0-9]+) (-?[0-9]+)\n")
+_CLAIM_LINE = re.compile(rf"({NOT_STARTED}|^{STARTED})\n", re.MULTILINE)
+_BARRIER_LINE = re.compile(rf"^({NOT_STARTED}|{STARTED}|{WAITING} .*)\n", re.MULTILINE)
 _TERM_LINE = re.compile(r"^TERM ([A-Za-z0-9_-]+)\n", re.MULTILINE)
 
 

@@ -18,16 +18,17 @@ STARTED = {"success", "failed", "timeout", "killed", "lost"}
 class Ticks:
     """The job `tick` of one agent, and the file that its command appends to."""
 
-    def __init__(self, agent: RealAgent, file: Path) -> None:
+    def __init__(self, agent: RealAgent, file: Path, name: str = "tick") -> None:
+        self._name = name
         self._agent = agent
         self._file = file
         self.first = 0
 
-    def begin(self) -> None:
-        """Add the job, and wait for its first start."""
+    def begin(self, prefix: str = "") -> None:
+        """Add the job, and wait for its first start. `prefix` is put before its command."""
         self._file.touch()
-        command = f'echo "$MESHCRON_SCHEDULED_AT" >> {self._file}'
-        self._agent.add("tick", command, "* * * * * *", history={"runs": 1000, "days": 30})
+        command = f'{prefix}echo "$MESHCRON_SCHEDULED_AT" >> {self._file}'
+        self._agent.add(self._name, command, "* * * * * *", history={"runs": 1000, "days": 30})
         self.wait_for_more(1)
         self.first = min(self.starts())
 
@@ -68,7 +69,7 @@ class Ticks:
 
     def _settled(self, before: int) -> list[dict[str, Any]]:
         """All records, or [] while a tick earlier than `before` is open."""
-        found = self._agent.executions("tick")
+        found = self._agent.executions(self._name)
         open_ = [one for one in found if one["status"] in {"armed", "running"}]
         return [] if any(seconds_of(one["scheduled_at"]) < before for one in open_) else found
 

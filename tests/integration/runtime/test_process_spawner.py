@@ -85,7 +85,7 @@ def test_a_start_that_cannot_be_asked_for_is_taken_from_the_clock(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """No descriptor is left for /proc: the moment before the fork does. From 0 on every timeout would have passed."""
-    monkeypatch.setattr(process_spawner, "_TICK_NS", 1)
+    monkeypatch.setattr(process_spawner, "TICK_NS", 1)
     monkeypatch.setattr(process_spawner, "process_stat", lambda _pid: None)
     before = time.clock_gettime_ns(time.CLOCK_BOOTTIME)
     (outcome,) = asyncio.run(outcomes(tmp_path, "true", ["a"])).values()

@@ -48,6 +48,8 @@ class Hand:
     def __init__(self, slots: int = 2) -> None:
         self.disk = Disk()
         self.slots = slots
+        self.lead_us = 0
+        """How early processes are spawned. A change takes effect at the next start."""
         self.boot_us = BOOT_US
         self.incarnation = 0
         self.persists = 0
@@ -90,6 +92,7 @@ class Hand:
         self.incarnation += 1
         self.persists = 0
         self.runner = Runner(NODE, "one", self.incarnation, self.slots, self.disk.load(), ClusterClock())
+        self.runner.early.lead_us = self.lead_us
         self.do(self.runner.resume)
         return self
 

@@ -112,6 +112,7 @@ class Lab:
         self._held.clear()
         self._inbox.clear()
         self.agent = Agent(settings, self.disk.load())
+        self.agent.runner.early.lead_us = 0  # tests/simulation has processes that wait at a start barrier
         self._perform(self.agent.start(self.now()))
         self._drain()
         return self
@@ -195,7 +196,7 @@ class Lab:
                 self._adopt(effect.execution_id)
             case effects.SignalProcess():
                 self.signals.append((effect.execution_id, effect.force))
-            case effects.ForgetProcess():
+            case effects.ForgetProcess() | effects.CancelProcess():
                 self.forgotten.append(effect.execution_id)
             case effects.Deliver():
                 self.notified.append(((self.now().wall_us - START_WALL_US) // SECOND_US, effect.message))

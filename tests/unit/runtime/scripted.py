@@ -78,6 +78,9 @@ class World:
     def adopt(self, execution_id: str, pid: int, process_start: int, memory_bytes: int, rebooted: bool) -> None:
         self.did.append(("adopt", execution_id, pid, process_start, memory_bytes))
 
+    def cancel(self, execution_id: str) -> None:
+        self.did.append(("cancel", execution_id))
+
     def signal(self, execution_id: str, force: bool) -> None:
         self.did.append(("signal", execution_id, force))
 

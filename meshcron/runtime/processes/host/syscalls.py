@@ -6,11 +6,13 @@ from __future__ import annotations
 import ctypes
 import os
 import signal
+import time
 
 _PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434
 """System calls since Linux 5.1 have the same number on all architectures except Alpha and MIPS."""
 
 _MFD_CLOEXEC = 1
+_TFD_TIMER_ABSTIME = 1
 
 _libc = ctypes.CDLL(None, use_errno=True)
 
@@ -35,6 +37,23 @@ def memfd_create(name: str) -> int:
     if hasattr(os, "memfd_create"):
         return os.memfd_create(name, _MFD_CLOEXEC)
     return _checked(_libc.memfd_create(os.fsencode(name), _MFD_CLOEXEC))
+
+
+def microsecond_timer(boot_us: int) -> int:
+    """Create a timer that ticks every microsecond from `boot_us` (CLOCK_BOOTTIME) on. Raises OSError.
+
+    A read waits for the first tick, and returns the number of ticks. The kernel computes that number at the read, so
+    the ticks cost nothing (timerfd_create(2)).
+    """
+    fd = _checked(_libc.timerfd_create(time.CLOCK_BOOTTIME, os.O_CLOEXEC))
+    seconds, microseconds = divmod(boot_us, 1_000_000)
+    setting = (ctypes.c_long * 4)(0, 1000, seconds, microseconds * 1000)
+    try:
+        _checked(_libc.timerfd_settime(fd, _TFD_TIMER_ABSTIME, setting, None))
+    except OSError:
+        os.close(fd)
+        raise
+    return fd
 
 
 def _syscall(*arguments: int) -> int:

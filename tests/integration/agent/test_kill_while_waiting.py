@@ -1,0 +1,63 @@
+"""An agent is killed again and again while the processes of its next runs wait at a start barrier."""
+
+from __future__ import annotations
+
+import re
+import time
+from collections import Counter
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+from tests.integration.agent.real_agent import RealAgent, wait_for
+from tests.integration.agent.ticks import Ticks
+
+KILLS, JOBS = 20, 5
+
+ON_TIME_SECONDS = 0.25
+"""Far less than a restart of the agent takes."""
+
+
+def waiting(root: Path) -> dict[str, float]:
+    """The executions whose process exists and has not claimed its start, with their due times."""
+    found = {}
+    for status in (path / "status" for path in list((root / "executions/open").iterdir())):
+        with suppress(OSError):
+            if line := re.search(rf"waiting {status.parent.name} \d+ (\d+)\n\Z", status.read_text()):
+                found[status.parent.name] = int(line[1]) / 1e6
+    spawned = set()
+    for arguments in Path("/proc").glob("[0-9]*/cmdline"):
+        with suppress(OSError):
+            spawned.update(re.findall(r"/open/([\w-]+)\0", arguments.read_text(errors="replace")))
+    return {execution_id: due for execution_id, due in found.items() if execution_id in spawned}
+
+
+@pytest.mark.named
+def test_twenty_kills_under_five_jobs_a_second(agent: RealAgent, tmp_path: Path) -> None:
+    """No run is doubled, each has one record, and every run that was already waiting starts on time.
+
+    Lateness is measured from the due time on the cluster's clock, which each restart sets back a little.
+    """
+    log = tmp_path / "starts"
+    log.touch()
+    jobs = [Ticks(agent, tmp_path / f"ticks{n}", f"tick{n}") for n in range(JOBS)]
+    for job in jobs:
+        job.begin(f'echo "$MESHCRON_EXECUTION $(date +%s.%N)" >>{log}; ')
+    orphans: dict[str, float] = {}
+    for _ in range(KILLS):
+        wait_for(lambda: waiting(agent.folder), "a waiting process")
+        agent.kill()
+        found = waiting(agent.folder)
+        orphans |= found
+        wait_for(lambda found=found: all(one in log.read_text() for one in found), "starts without an agent")
+        agent.start()
+    time.sleep(2)
+    for job in jobs:
+        job.check()
+    starts = [line.split() for line in log.read_text().splitlines()]
+    assert max(Counter(execution_id for execution_id, _ in starts).values()) == 1
+    late = sorted(float(began) - orphans[execution_id] for execution_id, began in starts if execution_id in orphans)
+    print(f"{len(late)} runs without an agent: {late[0]:.3f} / {late[len(late) // 2]:.3f} / {late[-1]:.3f} s late")
+    assert len(late) >= KILLS
+    assert 0 <= late[0] <= late[-1] < ON_TIME_SECONDS

@@ -1,0 +1,255 @@
+"""Real processes that are spawned early and wait at a start barrier."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import signal
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+from uuid import uuid4
+
+import pytest
+
+from meshcron.core.events import ProcessCancelled, ProcessEnded, ProcessLost, ProcessStarted
+from meshcron.domain.model import Barrier, SealedSecret
+from meshcron.domain.reasons import MACHINE_RESTARTED
+from meshcron.runtime.processes import processes
+from meshcron.runtime.processes.barrier import boot_us
+from meshcron.runtime.processes.host.table import children
+from meshcron.runtime.processes.launch import RunAsPolicy
+from meshcron.runtime.processes.secrets import directory_of, files_root
+from meshcron.vault import Vault
+from tests.integration.runtime.conftest import Play, Stage, wall_us
+
+pytestmark = pytest.mark.slow
+
+
+def barrier(seconds: float, deadline: float = 60) -> Barrier:
+    return Barrier(boot_us() + int(seconds * 1e6), boot_us() + int(deadline * 1e6))
+
+
+def status(stage: Stage, execution_id: str = "a") -> list[str]:
+    return (stage.folder / "open" / execution_id / "status").read_text().splitlines()
+
+
+async def spawned(stage: Stage, execution_id: str = "a") -> None:
+    await stage.until(lambda: execution_id in stage.processes._running)
+
+
+def timers() -> list[int]:
+    found = []
+    for child in children():
+        with suppress(OSError):
+            if "timerfd" in str(Path(f"/proc/{child.pid}/fd/0").readlink()):
+                found.append(child.pid)
+    return found
+
+
+@pytest.fixture(autouse=True)
+def no_timer_is_left():
+    yield
+    for pid in timers():
+        os.kill(pid, signal.SIGKILL)
+        os.waitpid(pid, 0)
+
+
+def restarted(stage: Stage) -> Stage:
+    successor = Stage(stage.folder, RunAsPolicy(), 1 << 20)
+    successor.processes.start()
+    return successor
+
+
+@pytest.mark.parametrize(
+    ("command", "fields"),
+    [
+        ("date +%s%6N; ls /proc/$$/fd; cat", {}),
+        ("sh -c 'date +%s%6N; ls /proc/$$/fd; cat'", {"shell": False, "nice": 3}),
+        ("date +%s%6N; ls /proc/$$/fd; cat", {"run_as_user": "nobody"}),
+        ("#!/bin/sh\nexec sh -c 'date +%s%6N; ls /proc/$$/fd; cat'", {}),
+    ],
+    ids=["shell", "no shell", "another user", "script"],
+)
+def test_a_command_starts_when_the_barrier_opens(play: Play, command: str, fields: dict[str, Any]) -> None:
+    """It gets its payload, and none of the barrier's descriptors."""
+
+    async def story(stage: Stage) -> None:
+        due_us, at = wall_us() + 300_000, barrier(0.3)
+        output = await stage.output(command, uuid := uuid4().hex, barrier=at, payload="payload", **fields)
+        began_us, *rest = output.split()
+        started = await stage.event(ProcessStarted, uuid)
+        assert due_us <= started.started_wall_us <= int(began_us)
+        assert started.started_boot_us > at.opens_boot_us
+        assert rest == ["0", "1", "2", "payload"]
+
+    play(story, RunAsPolicy(("nobody",)))
+
+
+def test_the_start_time_is_measured(play: Play) -> None:
+    """The barrier opens late, because its timer process is suspended."""
+
+    async def story(stage: Stage) -> None:
+        stage.launch("exit 143", barrier=(at := barrier(0.4)))
+        await spawned(stage)
+        [timer] = timers()
+        os.kill(timer, signal.SIGSTOP)
+        await stage.until(lambda: boot_us() > at.opens_boot_us + 100_000)
+        resumed_us = boot_us()
+        os.kill(timer, signal.SIGCONT)
+        assert (await stage.event(ProcessStarted)).started_boot_us >= resumed_us
+        assert (await stage.ended()).exit_code == 143, "the claims must not pass for a message about a signal"
+
+    play(story)
+
+
+def test_a_cancelled_command_never_runs_and_its_secrets_are_removed(play: Play, tmp_path: Path) -> None:
+    vault = Vault(b"k" * 32)
+    key = vault.new_data_key()
+    secret = SealedSecret("TOKEN", "file", vault.seal("TOKEN", "value", *key), *key)
+
+    async def story(stage: Stage) -> None:
+        stage.processes._starts._planner._vault = vault
+        name = stage.launch(f"touch {tmp_path}/ran", uuid4().hex, barrier=barrier(30), secrets=(secret,))
+        await spawned(stage, name)
+        token = Path(directory_of(files_root(), name), "TOKEN")
+        await stage.until(token.exists)
+        stage.processes.cancel(name)
+        await stage.event(ProcessCancelled, name)
+        assert stage.events == [ProcessCancelled(name)]
+        assert "not_started" in status(stage, name)
+        assert not token.parent.exists()
+        assert not (tmp_path / "ran").exists()
+        stage.processes.forget(name)
+        assert not list((stage.folder / "open").iterdir())
+
+    play(story)
+
+
+def test_start_and_cancel_have_one_winner(play: Play, tmp_path: Path) -> None:
+    """Cancellations arrive around the instant at which the barrier opens. Later rounds reuse the directories."""
+
+    async def story(stage: Stage) -> None:
+        names: list[str] = []
+
+        def is_over() -> bool:
+            return sum(not isinstance(one, ProcessStarted) for one in stage.events) == len(names)
+
+        for turn in range(3):
+            at = barrier(0.4)
+            batch = [stage.launch(f"echo {turn}-{n} >>{tmp_path}/ran", f"{turn}-{n}", barrier=at) for n in range(20)]
+            names.extend(batch)
+            await stage.until(lambda at=at: boot_us() > at.opens_boot_us - 10_000)
+            for name in batch[:-1]:
+                stage.processes.cancel(name)
+                await asyncio.sleep(0.0005)
+            await stage.until(is_over)
+            for name in batch:
+                stage.processes.forget(name)
+        ended = [one.execution_id for one in stage.events if isinstance(one, ProcessEnded)]
+        cancelled = [one.execution_id for one in stage.events if isinstance(one, ProcessCancelled)]
+        assert sorted((tmp_path / "ran").read_text().split()) == sorted(ended)
+        assert sorted(ended + cancelled) == sorted(names)
+
+    play(story)
+
+
+def test_a_process_that_has_lost_the_claim_runs_nothing_even_if_it_is_not_killed(play: Play, tmp_path: Path) -> None:
+    async def story(stage: Stage) -> None:
+        stage.launch(f"touch {tmp_path}/ran", barrier=barrier(0.5))
+        await spawned(stage)
+        stage.processes.close()
+        with (stage.folder / "open/a/status").open("a") as file:
+            file.write("not_started\n")
+        await stage.until(lambda: status(stage)[-1].endswith(" a"))
+        successor = restarted(stage)
+        successor.processes.adopt("a", 0, 0)
+        assert successor.events == [ProcessCancelled("a")]
+        assert not (tmp_path / "ran").exists()
+        successor.processes.close()
+
+    play(story)
+
+
+@pytest.mark.parametrize("fault", ["timer killed", "timer stuck", "deadline passed", "wrapper killed"])
+def test_a_broken_barrier_starts_nothing_and_the_launch_can_be_repeated(
+    play: Play, tmp_path: Path, fault: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(processes, "STUCK_SECONDS", 0.1 if fault == "timer stuck" else 60)
+
+    async def story(stage: Stage) -> None:
+        command, at = f"echo once >>{tmp_path}/ran", barrier(0.4, 0.3 if fault == "deadline passed" else 60)
+        stage.launch(command, barrier=at)
+        await spawned(stage)
+        if fault.startswith("timer"):
+            os.kill(timers()[0], signal.SIGKILL if fault == "timer killed" else signal.SIGSTOP)
+        elif fault == "wrapper killed":
+            os.kill(stage.processes._running["a"].pid, signal.SIGKILL)
+        await stage.event(ProcessCancelled)
+        assert stage.events == [ProcessCancelled("a")]
+        await stage.until(lambda: boot_us() > at.opens_boot_us + 50_000)
+        await stage.output(command)
+        assert (tmp_path / "ran").read_text() == "once\n"
+
+    play(story)
+
+
+@pytest.mark.parametrize(("command", "fields"), [("if then", {}), ("true", {"cwd": "/no/such/directory"})])
+def test_an_error_before_the_due_time_is_no_result(play: Play, command: str, fields: dict[str, Any]) -> None:
+    async def story(stage: Stage) -> None:
+        await stage.event(ProcessCancelled, stage.launch(command, barrier=barrier(30), **fields))
+        assert stage.events == [ProcessCancelled("a")]
+
+    play(story)
+
+
+@pytest.mark.parametrize("adopted", ["while it waits", "after it has ended"])
+def test_a_command_starts_without_its_agent(play: Play, adopted: str) -> None:
+    async def story(stage: Stage) -> None:
+        due_us, at = wall_us() + 400_000, barrier(0.4)
+        stage.launch("date +%s%6N", barrier=at)
+        await spawned(stage)
+        stage.processes.close()
+        if adopted == "after it has ended":
+            await stage.until(lambda: status(stage)[-1] == "0 a")
+        successor = restarted(stage)
+        successor.processes.adopt("a", 0, 0)
+        began_us = int((await successor.ended()).output_tail)
+        started = await successor.event(ProcessStarted)
+        assert due_us <= started.started_wall_us <= began_us
+        assert started.started_boot_us > at.opens_boot_us
+        successor.processes.close()
+
+    play(story)
+
+
+def test_after_a_reboot_a_missing_claim_proves_nothing(play: Play) -> None:
+    async def story(stage: Stage) -> None:
+        (stage.folder / "open/a").mkdir()
+        (stage.folder / "open/a/status").write_text("waiting a 1 1\n")
+        stage.processes.adopt("a", 0, 0, rebooted=True)
+        assert stage.events == [ProcessLost("a", MACHINE_RESTARTED)]
+
+    play(story)
+
+
+def test_an_http_job_sends_its_request_when_the_barrier_opens(play: Play) -> None:
+    async def story(stage: Stage) -> None:
+        requests_us: list[int] = []
+
+        async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            requests_us.append(boot_us())
+            await reader.readuntil(b"\r\n\r\n")
+            writer.write(b"HTTP/1.0 200 OK\r\n\r\n")
+            writer.close()
+
+        async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
+            config = json.dumps({"url": f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}/", "method": "GET"})
+            stage.launch("", "late", executor="http", payload=config, barrier=barrier(0.1, 0.05))
+            await stage.event(ProcessCancelled, "late")
+            await stage.output("", executor="http", payload=config, barrier=(at := barrier(0.8)))
+        assert len(requests_us) == 1
+        assert requests_us[0] >= at.opens_boot_us
+
+    play(story)

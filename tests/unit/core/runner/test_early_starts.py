@@ -1,0 +1,129 @@
+"""Executions that are spawned before their due time and wait at a start barrier."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from meshcron.core import events
+from meshcron.core.effects import CancelProcess, Persist, Send
+from meshcron.core.runner.early_starts import LEAD_US, WAITING_MAX
+from meshcron.core.runner.specs import spec_digest
+from meshcron.domain.model import SECOND_US, Limits
+from meshcron.formats.messages import AGENT_WAS_AWAY, StopAck
+from tests.unit.core.hand import SPEC, Hand, order
+
+
+def waiting(*names: str, slots: int = 3, **more) -> Hand:
+    """A runner at second 9.8, with orders that are due at second 10."""
+    hand = Hand(slots)
+    hand.lead_us = LEAD_US
+    hand.start().run(*(order(name, due=10, **more) for name in names))
+    hand.advance_to(9.69)
+    assert hand.starts == []
+    hand.advance_to(9.8)
+    return hand
+
+
+def report(hand: Hand, event: events.ProcessEvent) -> None:
+    hand.do(lambda turn: hand.runner.process(event, turn))
+
+
+def cancels(hand: Hand) -> set[str]:
+    return {one.execution_id for one in hand.effects if isinstance(one, CancelProcess)}
+
+
+def stop_acks(hand: Hand) -> list[Send]:
+    return [one for one in hand.effects if isinstance(one, Send) and isinstance(one.message, StopAck)]
+
+
+@pytest.mark.parametrize("restart", [False, True])
+def test_a_stop_is_acknowledged_when_its_victory_is_durable(restart: bool) -> None:
+    hand = waiting("x")
+    if restart:
+        hand.start()
+    assert hand.stop(kill=False) == ""
+    assert cancels(hand) == {"x"}
+    report(hand, events.ProcessCancelled("x"))
+    [ack], [persist] = stop_acks(hand), [one for one in hand.effects if isinstance(one, Persist)]
+    assert (ack.message.items[0].state, ack.after) == ("not_started", persist.n)
+    hand.advance_to(20)
+    assert (hand.starts, hand.knows(), hand.results) == (["x"], "stopped", [])
+
+
+@pytest.mark.parametrize("kill", [False, True])
+def test_a_stop_that_loses_finds_the_command_running(kill: bool) -> None:
+    hand = waiting("x")
+    hand.stop(kill=kill)
+    hand.started()
+    assert [one.message.items[0].state for one in stop_acks(hand)] == ["running"]
+    assert hand.signals == [("x", False)] * kill
+
+
+@pytest.mark.parametrize("restart", [False, True])
+def test_the_timeout_counts_from_the_opening_of_the_barrier(restart: bool) -> None:
+    hand = waiting("x", timeout_us=5 * SECOND_US)
+    ticks = hand.boot_us * 100 // SECOND_US
+    hand.advance_to(10)
+    event = events.ProcessStarted("x", 7, ticks, hand.now().wall_us, hand.boot_us)
+    hand.advance_to(12)
+    report(hand.start() if restart else hand, event)
+    hand.advance_to(14.99)
+    assert hand.signals == []
+    hand.advance_to(15.01)
+    assert hand.signals == [("x", False)]
+
+
+def test_due_executions_get_the_slots_of_waiting_ones() -> None:
+    hand = waiting("x", "y", "z")
+    assert (hand.starts, hand.runner.running) == (["x", "y"], 0)
+    hand.run(order("now"), order("too"))
+    assert cancels(hand) == {"y"}
+    report(hand, events.ProcessCancelled("y"))
+    assert hand.starts == ["x", "y", "now", "too"]
+    hand.ended("now")
+    hand.ended("too")
+    hand.advance_to(10.1)
+    assert sorted(hand.starts[4:]) == ["y", "z"]
+
+
+def test_the_number_of_waiting_processes_is_limited() -> None:
+    hand = waiting(*(f"x{n}" for n in range(300)), slots=1000)
+    assert len(hand.starts) == WAITING_MAX
+    hand.advance_to(10.1)
+    assert len(set(hand.starts)) == len(hand.starts) == 300
+
+
+@pytest.mark.parametrize(("step_us", "cancelled"), [(-2_000, {"x"}), (-500, set()), (20_000, set()), (10**6, {"x"})])
+def test_a_step_of_cluster_time_cancels_the_waiting_processes(step_us: int, cancelled: set[str]) -> None:
+    hand = waiting("x")
+    hand.runner._clock._lead_us += step_us
+    assert hand.runner.next_wakeup() == 0
+    hand.do(hand.runner.woke)
+    assert cancels(hand) == cancelled
+
+
+def test_a_cancelled_execution_does_not_start_after_its_deadline() -> None:
+    hand = waiting("x", start_by=20, wait_until=20)
+    hand.advance_to(30)
+    report(hand, events.ProcessCancelled("x"))
+    assert (hand.starts, [(one.kind, one.reason) for one in hand.results]) == (["x"], [("skipped", AGENT_WAS_AWAY)])
+
+
+def test_after_a_restart_a_cancelled_execution_needs_a_new_order() -> None:
+    hand = waiting("x").start()
+    report(hand, events.ProcessCancelled("x"))
+    hand.stop("other")  # a message from the leader sets the clock
+    hand.advance_to(11)
+    assert hand.starts == ["x"]
+    hand.run(order(due=10))
+    assert hand.starts == ["x", "x"]
+
+
+def test_a_job_with_a_process_limit_is_spawned_when_it_is_due() -> None:
+    hand, spec = waiting("x"), replace(SPEC, limits=Limits(processes=5))
+    hand.run(replace(order("y", due=10), digest=spec_digest(spec)), specs=(spec,))
+    hand.advance_to(9.999)
+    assert hand.starts == ["x"]
+    hand.advance_to(10.001)
+    assert hand.starts == ["x", "y"]
