@@ -384,6 +384,8 @@ class AgentProcess:
             reachable(show)  # last, so that the start is complete when agent.json appears
         gc.freeze()  # a garbage collection over 5,000 jobs would block the loop for 50 ms
         code = await self._shutdown.code()
+        if code == 0:
+            await parts.driver.hand_back()
         if self._shutdown.failure:
             log.error(self._shutdown.failure)
         return self._start_over(self._shutdown.restart_reason) if code == START_OVER else code

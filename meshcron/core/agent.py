@@ -200,6 +200,10 @@ class Agent:
             return self.leading
         return self.known.is_replica or self.known.is_heard(leader, now)
 
+    def is_handing_back(self, now: Instant) -> bool:
+        """Whether this agent has handed back runs that the leader has not acknowledged yet, but still may."""
+        return not self._over and self.is_led(now) and self.runner.is_handing_back
+
     def answer(self, hello: Hello, now: Instant) -> messages.GateMessage:
         """Return the response to a join request, without changing state. The HelloHeard event makes the changes
         later."""
@@ -322,12 +326,20 @@ class Agent:
             case events.TagsChanged():
                 self.known.tags = event.tags
                 if self.leadership.ours is not None:
-                    self.leadership.ours.tags_changed(turn)
+                    self.leadership.ours.candidate_changed(turn)
+            case events.Stopping():
+                self._stop(turn)
             case events.EndpointChanged():
                 self.known.moved(event.endpoint, event.addresses)
                 self._handshake.moved(turn)
             case _:
                 assert_never(event)
+
+    def _stop(self, turn: Turn) -> None:
+        self.runner.hand_back_all(turn)
+        if self.leadership.ours is not None:
+            self.leadership.ours.candidate_changed(turn)
+        self._heartbeats.announce(turn)
 
     def _propose(self, calls: Iterable[events.Proposed], turn: Turn) -> None:
         for call in calls:

@@ -119,6 +119,10 @@ class Delivered(Struct, frozen=True):
     result: SendResult
 
 
+class Stopping(Struct, frozen=True):
+    """The agent was told to shut down. It hands back the runs that another machine can take."""
+
+
 class TagsChanged(Struct, frozen=True):
     """The operator changed this agent's tags."""
 
@@ -258,6 +262,7 @@ Event = (
     | SnapshotSent
     | SnapshotArrived
     | Delivered
+    | Stopping
     | TagsChanged
     | EndpointChanged
     | ProcessEvent

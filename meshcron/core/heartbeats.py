@@ -120,8 +120,7 @@ class Heartbeats:
         return all(beat is None or beat.profile.protocol >= PAUSE_PROTOCOL for beat in beats)
 
     def announce(self, turn: Turn) -> None:
-        """Send a heartbeat immediately after becoming the leader, so that agents without the log learn of it without
-        delay."""
+        """Send a heartbeat immediately, so that the others learn that this agent leads, or is shutting down."""
         if self.next_wakeup() is not None:
             self.beat(turn)
 
@@ -150,6 +149,7 @@ class Heartbeats:
             pause_us=self._pause_us(),
             may_pause=leads and self._all_read_pauses(),
             outage=self._outages.open,
+            stopping=self._runner.stopping,
         )
         self._latest = beat
         turn.at_once(Publish(HEARTBEATS, beat))
@@ -208,6 +208,8 @@ class Heartbeats:
         ours = self._leadership.ours
         if ours is not None and ours.ready and (silent or restarted):
             ours.heard_again(sender, turn, restarted=restarted)
+        if ours is not None and beat.stopping and not (before and before.stopping):
+            ours.candidate_changed(turn)
         if beat.leader == sender and self._known.can_vote(sender) and beat.fence >= self._fencing.fence:
             self._settings.protocol_schema.refuse_newer(beat.protocol)
             self._leadership.claims_leadership(sender, beat.protocol)

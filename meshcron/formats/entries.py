@@ -243,13 +243,22 @@ class Started(Struct, frozen=True, tag="started"):
     items: tuple[StartedItem, ...]
 
 
-class Results(Struct, frozen=True, tag="results"):
+class Move(Struct, frozen=True, array_like=True):
+    """Replaces an execution that its agent has handed back with a new one on the member `node_id`."""
+
+    execution_id: str
+    node_id: str
+
+
+class Results(Struct, frozen=True, tag="results", omit_defaults=True):
     """Records the final results of executions. Retry delays are measured from `cluster_us`."""
 
     cluster_us: int
     items: tuple[ResultItem, ...]
     sender: str = ""
     """The agent that sent the results. It gets an acknowledgement once this entry is applied."""
+    moves: tuple[Move, ...] = ()
+    """The executions among `items` that move instead of being recorded. Since protocol 4."""
 
 
 class Joined(Struct, frozen=True, array_like=True):

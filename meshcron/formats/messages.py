@@ -49,6 +49,8 @@ class Order(Struct, frozen=True, kw_only=True, omit_defaults=True):
     start_id: str = ""
     """The id of the target agent's latest incarnation known to the sender; "" = unknown. Other incarnations reject the
     order."""
+    movable: bool = False
+    """True if another machine could take the execution, so the agent hands it back when it shuts down."""
 
 
 class Run(Struct, frozen=True, tag="run"):
@@ -242,6 +244,8 @@ class Heartbeat(Struct, frozen=True, tag="heartbeat", kw_only=True):
     """The node ids of members whose publish port the sender cannot reach. They may still send heartbeats directly."""
     outage: Outage | None = None
     """An outage that was reported with `no_quorum`, until its end is in the sender's log."""
+    stopping: bool = False
+    """True if the sender is shutting down."""
 
 
 class Hello(Struct, frozen=True, tag="hello"):

@@ -146,6 +146,7 @@ ENTRY_FIELDS: dict[type[Struct], dict[str, int]] = {
     entries.MemberPut: {"expired": 4},
     entries.Queued: {"named": 3},
     entries.Pause: {"until_wall_us": 3, "tag": 3, "by": 3, "allow_new_jobs": 4},
+    entries.Results: {"moves": 4},
     entries.Skip: {"joins": 3},
     entries.StopEntry: {"reason": 3},
 }

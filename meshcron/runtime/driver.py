@@ -32,6 +32,7 @@ from meshcron.core.events import (
     ProcessEvent,
     Proposed,
     ProposedBatch,
+    Stopping,
     Woke,
 )
 from meshcron.domain.commands import Command
@@ -80,6 +81,12 @@ FINISH_SECONDS = 5.0
 """How long a stopping agent waits for pending writes, so that it can start the processes that depend on them."""
 
 FINISH_POLL_SECONDS = 0.002
+
+HAND_BACK_SECONDS = 2.0
+"""How long a stopping agent waits until the leader has acknowledged the runs that it hands back."""
+
+IN_FLIGHT_SECONDS = 0.05
+"""How long a stopping agent stays for run requests that are in flight, from the leader or, as the leader, to others."""
 
 log = structlog.get_logger("meshcron")
 
@@ -208,6 +215,17 @@ class Driver:
             if not response.done():
                 # The write may be in the log already, and other agents may commit it.
                 response.set_result(OutcomeUnknown("this agent is shutting down; the write may still take effect"))
+
+    async def hand_back(self) -> None:
+        """Announce the shutdown, and wait until other machines have the runs that they can take from this agent."""
+        if self._closed or len(self._agent.roster()) <= 1:
+            return
+        self.handle(Stopping())
+        began = busy = self._loop.time()
+        while self._loop.time() < min(busy + IN_FLIGHT_SECONDS, began + HAND_BACK_SECONDS):
+            await asyncio.sleep(FINISH_POLL_SECONDS)
+            if self._agent.is_handing_back(self._now()):
+                busy = self._loop.time()
 
     async def finish(self) -> None:
         """Stop handling events, and wait until the job processes that are about to be spawned have started.

@@ -41,6 +41,7 @@ from meshcron.domain.notices import SendResult
 from meshcron.formats import entries, ledger_messages, messages
 from meshcron.formats.messages import Endpoint, MemberInfo
 from meshcron.formats.rows import (
+    Drop,
     DropHistory,
     ExecutionRow,
     Loaded,
@@ -49,6 +50,7 @@ from meshcron.formats.rows import (
     Row,
     SeenRow,
 )
+from meshcron.runtime.driver import HAND_BACK_SECONDS, IN_FLIGHT_SECONDS
 from tests.fits import assert_fits
 from tests.simulation.barriers import Barriers
 from tests.simulation.etcd import Etcd
@@ -378,6 +380,19 @@ class Host:
                 delay = self.world.random.randrange(20_000, 60_000)
                 if not silent and other in connected:
                     other.later(delay, lambda o=other: self._seen_gone(o))  # type: ignore[misc]
+
+    def stop(self) -> None:
+        """SIGTERM: the agent hands back runs, and exits when the driver would (`Driver.hand_back`)."""
+        last_us = self.world.now_us + int(HAND_BACK_SECONDS * SECOND_US)
+
+        def exit_when_done() -> None:
+            if self.is_up and self.agent.is_handing_back(self.now()) and self.world.now_us < last_us:
+                self.later(10_000, exit_when_done)
+            else:
+                self.later(int(IN_FLIGHT_SECONDS * SECOND_US), self.crash)
+
+        self.later(0, exit_when_done)
+        self.give(events.Stopping())
 
     def roll_back(self, disk: Disk) -> None:
         """Restart with an older copy of the disk, which the agent takes for current."""
@@ -722,6 +737,8 @@ class Cluster:
         self.events = 0
         self.pids = 100
         self.starts: Counter[str] = Counter()
+        self.handed_back: set[str] = set()
+        """Executions that were replaced by one on another machine."""
         self.answers: dict[str, object] = {}
         self.alarms: Counter[str] = Counter()
         self.clocks_turned = False
@@ -1153,10 +1170,12 @@ class Cluster:
 
     def check_rows(self, agent: Agent, rows: tuple[Row, ...]) -> None:
         """Check the execution records of each entry, on the first agent that applies it."""
-        life, some = self._life_of(agent), []
+        life, some, dropped = self._life_of(agent), [], []
         for row in rows:
             if isinstance(row, ExecutionRow):
                 some.append(row.execution)
+            elif isinstance(row, Drop) and row.table == "executions":
+                dropped += row.keys
             elif isinstance(row, DropHistory):
                 self.pruned.add(row.uid)
             elif isinstance(row, PendingRow):
@@ -1166,7 +1185,18 @@ class Cluster:
                 if index > self.folded.get(life, 0):
                     self.folded[life] = index
                     for execution in found:
+                        self._check_move(agent, execution, dropped)
                         self._check_record(agent, execution)
+                dropped = []
+
+    def _check_move(self, agent: Agent, told: Execution, dropped: list[str]) -> None:
+        """6: an execution that is replaced by another of its run has not started, and never will."""
+        known = self.records.get((agent.state.cluster, told.run_id, told.attempt), {})
+        for old in known.keys() & dropped if dropped and not told.status.final else ():
+            assert not self.starts[old], f"6: {old} has started, and moves to {told.agent}"
+            self.happened["handed back"] += 1
+            self.handed_back.add(old)
+            del known[old]
 
     def _stays(self, agent: Agent, told: Execution) -> bool:
         """Whether an attempt may stay on the agent of the previous attempt despite the job's tags: the job was edited
@@ -1366,6 +1396,7 @@ class Cluster:
     def check_start(self, host: Host, execution_id: str, env: dict[str, str]) -> None:
         """A start needs a committed intent, and no other run that it may not overlap."""
         assert execution_id in self.intended, f"8: {execution_id} starts without a committed intent"
+        assert execution_id not in self.handed_back, f"6: {execution_id} was handed back and starts"
         told = self.record(execution_id)
         assert told is None or told.status is not Status.SKIPPED, f"P2: {execution_id} was {told.reason} and starts"
         if "MESHCRON_SCHEDULED_AT" in env:

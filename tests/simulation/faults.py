@@ -37,6 +37,9 @@ MOVE_CHANCE = 0.04
 BATCH_CHANCE = 0.1
 """The chance, at each fault, that several clients write in the same event loop iteration."""
 
+STOP_CHANCE = 0.4
+"""The chance that an agent is told to stop, instead of being killed."""
+
 LOCK_CHANCE = 0.4
 """The chance that a job uses the seed's shared lock."""
 
@@ -44,6 +47,9 @@ LOCK_WAIT_US = 20 * SECOND_US
 
 GONE_S = 0.6
 """How long until a dead machine cannot become a voter. A member heard within 500 ms still can."""
+
+STOPPED_S = 1.0
+"""How long an agent may take to stop before it is killed. The driver would wait longer, so some die half way."""
 
 REFUSED_S = 10.0
 """How long a copy may run before it must be refused."""
@@ -72,6 +78,7 @@ class Faults:
         self._moves = own_dice(world.seed, "moves")
         self._locks = own_dice(world.seed, "edited locks")
         self._batches = own_dice(world.seed, "batches")
+        self._stops = own_dice(world.seed, "stops")
         self._asked: dict[str, int] = {}
         """When the removal of each member was requested, by node id."""
         self._lost_us = 0
@@ -84,7 +91,7 @@ class Faults:
     def kinds(self) -> dict[Callable[[Host], None], int]:
         """Each kind of fault or repair, with its weight."""
         return {
-            self.crash: 8,
+            self.stop_or_crash: 8,
             self.start: 12,
             self.pause: 4,
             self.one_way_cut: 4,
@@ -130,6 +137,12 @@ class Faults:
     def crash(host: Host) -> None:
         if host.is_up:
             host.crash()
+
+    def stop_or_crash(self, host: Host) -> None:
+        if host.is_up and not host.paused_until_us and self._stops.random() < STOP_CHANCE:
+            host.stop()
+            self.world.run_until(lambda: not host.is_up, STOPPED_S)
+        self.crash(host)
 
     @staticmethod
     def start(host: Host) -> None:

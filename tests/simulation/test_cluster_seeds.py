@@ -117,6 +117,7 @@ CONTAINED = (
     "dead voter replaced",
     "silent death",
     "moved",
+    "handed back",
     "waited for a lock",
     "notified",
     "held during a cut",

@@ -33,6 +33,8 @@ class Applied(Struct):
     opened: list[Execution] = []
     stopping: list[Execution] = []
     closed: list[Execution] = []
+    moved: list[Execution] = []
+    """The executions that were replaced by one in `opened`, because their agent handed them back."""
     touched: set[int] = set()
     """The uids of the jobs whose next scheduled time, unfinished runs or pending runs may have changed."""
     notified: bool = False

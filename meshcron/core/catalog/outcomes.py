@@ -43,6 +43,8 @@ class Outcomes:
     def results(self, entry: entries.Results) -> object:
         """Record the results of open executions, and late results of lost ones. Unknown executions are ignored."""
         states: dict[int, JobState] = {}
+        for move in entry.moves:
+            self._move(move)
         for item in entry.items:
             execution = self._state.open.get(item.execution_id)
             final = finished(execution, item) if execution is not None else None
@@ -74,6 +76,23 @@ class Outcomes:
         for state in states.values():
             self._end_ephemeral(state)
         return None
+
+    def _move(self, move: entries.Move) -> None:
+        """Replace an execution that was handed back. It never started, so it leaves no record and uses no attempt."""
+        old = self._state.open.get(move.execution_id)
+        if old is None or old.stop or old.status is not Status.ARMED:
+            return
+        member = self._state.member_of(move.node_id) or self._state.member_of(old.node_id)
+        if member is None:
+            return
+        id_ = self._fold.next_id(old.run_id, member.node_id, old.attempt, old.id)
+        new = replace(old, id=id_, node_id=member.node_id, agent=member.name)
+        self._state.remove_open(old)
+        self._state.add_open(new)
+        self._fold.rows += [Drop("executions", (old.id,)), ExecutionRow(new)]
+        self._fold.applied.moved.append(old)
+        self._fold.applied.opened.append(new)
+        self._fold.applied.touched.add(new.uid)
 
     def _end_ephemeral(self, state: JobState) -> None:
         """Delete an ephemeral job after it has succeeded, provided that it has no unfinished run and no child jobs."""

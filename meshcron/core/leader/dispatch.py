@@ -128,9 +128,10 @@ class Dispatch:
     An instance lasts for one leader term. The next leader sends everything again.
     """
 
-    def __init__(self, shared: Shared, start_of: Callable[[str], str]) -> None:
+    def __init__(self, shared: Shared, start_of: Callable[[str], str], is_movable: Callable[[Execution], bool]) -> None:
         """`start_of` maps an agent's node id to the id of its latest known start, or to "" if that is unknown."""
         self._start_of = start_of
+        self._is_movable = is_movable
         self._node_id = shared.settings.node_id
         self._lost_us = shared.settings.timing.lost_us
         self._state = shared.state
@@ -271,6 +272,7 @@ class Dispatch:
             timeout_us=job.timeout_us,
             env=execution.env,
             start_id=self._start_of(execution.node_id),
+            movable=self._is_movable(execution),
         )
 
     def _counts_from(self, execution: Execution) -> int:

@@ -23,6 +23,7 @@ from meshcron.core.leader.notifier import Notifier
 from meshcron.core.leader.proposals import Proposals
 from meshcron.core.leader.pruning import Pruning
 from meshcron.core.leader.reports import Reports, bounded
+from meshcron.core.leader.scheduling.hand_backs import HandBacks
 from meshcron.core.leader.scheduling.intents import IntentBuilder
 from meshcron.core.leader.scheduling.reboots import Reboots
 from meshcron.core.leader.scheduling.scheduler import Scheduler
@@ -62,6 +63,7 @@ class LeaderTerm:
         self._ring = shared.ring
         self._known = shared.known
         self._descriptions = shared.descriptions
+        self._runner = shared.runner
         self._fencing = shared.runner.fencing
         self._intents = IntentBuilder(shared.state, shared.clock)
         self._scheduler = Scheduler(shared.state, shared.clock, self._intents, shared.settings.ahead_us)
@@ -71,7 +73,8 @@ class LeaderTerm:
         """The candidate members with only their self-reported tags, without admin-assigned ones."""
         self._member_tags = TagRecorder(shared.state, shared.ledger)
         self._reboots = Reboots(shared)
-        self._dispatch = Dispatch(shared, self._start_of)
+        hand_backs = HandBacks(shared.state, self._intents)
+        self._dispatch = Dispatch(shared, self._start_of, hand_backs.is_movable)
         self.upgrades = Upgrades(shared)
         proposals = Proposals(shared.state, shared.clock, self._scheduler, self._intents)
         self._calls = WriteRequests(shared, proposals, self.upgrades)
@@ -79,7 +82,7 @@ class LeaderTerm:
         self._notifier = Notifier(shared)
         self._machine_watch = MachineWatch(shared)
         self._skew = SkewDetector()
-        self._reports = Reports(shared, self._skew.ahead_us)
+        self._reports = Reports(shared, self._skew.ahead_us, hand_backs)
         self._member_changes = MemberChanges(shared, WATCH_US)
         self.ready = False
         """True once the term's first entry is applied. The state is then up to date, and decisions may be made."""
@@ -189,9 +192,14 @@ class LeaderTerm:
         number, node_id = member.number, member.node_id
         beat = self._ring.beat_of(node_id)
         if node_id == self._settings.node_id:
-            one = Candidate(number, self._known.tags, self._settings.facts, node_id=node_id)
+            one = Candidate(
+                number, self._known.tags, self._settings.facts, node_id=node_id, stopping=self._runner.stopping
+            )
         elif profile := beat.profile if beat else self._member_changes.newcomer(node_id):
-            one = Candidate(number, profile.tags, profile.facts, node_id in self._ring.failed, node_id)
+            stopping = beat is not None and beat.stopping
+            one = Candidate(
+                number, profile.tags, profile.facts, node_id in self._ring.failed, node_id, stopping=stopping
+            )
         else:
             one = self._unheard(member)
         assigned = self._state.assigned.get(member.name)
@@ -207,7 +215,8 @@ class LeaderTerm:
         tags, facts = (known.tags, known.facts) if known else ({}, {})
         return Candidate(member.number, tags, facts, failed=True, node_id=member.node_id, is_heard=False)
 
-    def tags_changed(self, turn: Turn) -> None:
+    def candidate_changed(self, turn: Turn) -> None:
+        """Rebuild the candidates at once, because this agent's tags have changed or a member is shutting down."""
         if self.ready:
             self._update_candidates(turn)
 
@@ -348,7 +357,7 @@ class LeaderTerm:
 
     def applied(self, committed: Committed, applied: Applied, rows: list[Row], turn: Turn) -> None:
         entry = committed.entry
-        self._dispatch.closed(applied.closed)
+        self._dispatch.closed(applied.closed + applied.moved)
         self._dispatch.opened(applied.opened, turn)
         if applied.stopping:
             self._dispatch.stopping(applied.stopping, turn)

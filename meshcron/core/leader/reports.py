@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from meshcron.core.catalog.state.state import State
 from meshcron.core.chunks import ENTRY_ITEMS_BYTES, chunked, json_bytes
+from meshcron.core.leader.scheduling.hand_backs import HandBacks
 from meshcron.core.ledger.interface import Log
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
@@ -25,6 +26,9 @@ REASON_CHARS_MAX = 1000
 ID_CHARS_MAX = 64
 """The maximum length of a reported execution id. Valid ids have 32 characters."""
 
+MOVE_BYTES = 140
+"""The maximum size of a move in an entry: an execution id and a node id."""
+
 STARTED_DELAY_US = 100_000
 """How long a start report is delayed. Most commands finish sooner, and their result makes the start report
 unnecessary."""
@@ -37,9 +41,10 @@ STARTED_ITEMS_MAX = 1000
 class Reports:
     """Buffers the start reports and results of executions until the leader proposes them as log entries."""
 
-    def __init__(self, shared: Shared, ahead_us: Callable[[str], int]) -> None:
+    def __init__(self, shared: Shared, ahead_us: Callable[[str], int], hand_backs: HandBacks) -> None:
         """`ahead_us` returns how far an agent's wall clock is ahead of the cluster's, given its node id."""
         self._ahead_us = ahead_us
+        self._hand_backs = hand_backs
         self._node_id = shared.settings.node_id
         self._state = shared.state
         self._clock = shared.clock
@@ -104,14 +109,20 @@ class Reports:
         size = 0
         while self._results and size < ENTRY_ITEMS_BYTES:
             sender, theirs = next(iter(self._results.items()))
-            some = next(chunked(theirs.values(), json_bytes, ENTRY_ITEMS_BYTES))
-            size += sum(map(json_bytes, some))
+            some = next(chunked(theirs.values(), _entry_bytes, ENTRY_ITEMS_BYTES))
+            size += sum(map(_entry_bytes, some))
             for item in some:
                 del theirs[item.execution_id]
                 self._started.pop(item.execution_id, None)
             if not theirs:
                 del self._results[sender]
-            self._ledger.propose(entries.Results(self._clock.cluster_us(turn.now), tuple(some), sender), turn)
+            cluster_us = self._clock.cluster_us(turn.now)
+            items, moves = self._hand_backs.decide(some, cluster_us)
+            self._ledger.propose(entries.Results(cluster_us, items, sender, moves), turn)
+
+
+def _entry_bytes(item: ResultItem) -> int:
+    return json_bytes(item) + (MOVE_BYTES if item.kind == "skipped" else 0)
 
 
 def owner(state: State, execution_id: str) -> str:

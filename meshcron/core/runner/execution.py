@@ -18,7 +18,7 @@ SEEN_CHANGES: dict[tuple[SeenState | None, SeenState], str] = {
     (None, "stopped"): "a Stop that arrives before the order",
     ("accepted", "starting"): "it is due or almost due, and a slot is free",
     ("accepted", "stopped"): "a Stop",
-    ("accepted", "ended"): "no slot was free in time, or the agent was offline",
+    ("accepted", "ended"): "no slot was free in time, the agent was offline, or it was handed back",
     ("starting", "accepted"): "its waiting process was cancelled",
     ("starting", "running"): "the process has started",
     ("starting", "ended"): "it could not start, exited immediately, or its result is unknown",

@@ -35,6 +35,7 @@ from meshcron.core.turn import Turn
 from meshcron.domain.model import SECOND_US, Barrier, Spec
 from meshcron.formats.ledger_messages import Fence
 from meshcron.formats.messages import (
+    AGENT_WAS_AWAY,
     Ack,
     Order,
     Result,
@@ -95,6 +96,10 @@ class Runner:
         self._forgettable: list[tuple[int, str]] = []
         self._forgot_boot_us = 0
         self.more = False
+        self.stopping = False
+        """True once the agent was told to shut down."""
+        self._handing_back: set[str] = set()
+        """The executions that are being handed back, until they start after all or their result is acknowledged."""
 
     def resume(self, turn: Turn, *, disown: bool = False, boot_start: int = 0) -> None:
         """Resume after a restart: reattach to running processes, and wait for the leader to confirm unstarted
@@ -171,6 +176,8 @@ class Runner:
         ours = [order for order in message.orders if order.node_id == self._node_id]
         if ours:
             acks = tuple(self._accept(order, given, turn) for order in ours)
+            if self.stopping:
+                self._hand_back([order.execution_id for order in ours], turn)
             turn.after_writes(Send(sender, RunAck(self.fencing.fence, acks)))
             self._fire(turn)
             self._send_outcomes(turn)
@@ -309,6 +316,7 @@ class Runner:
         if seen is None or seen.state not in ("starting", "running"):
             return []
         seen.become("running")
+        self._handing_back.discard(seen.execution_id)
         seen.pid, seen.process_start = event.pid, event.process_start
         seen.started_wall_us = seen.started_wall_us or event.started_wall_us
         turn.write(seen.row())
@@ -325,7 +333,7 @@ class Runner:
     def _process_cancelled(self, event: ProcessCancelled, turn: Turn) -> None:
         """Take back the start of an execution whose command certainly never ran.
 
-        Unless it was stopped, it is queued again, and spawned without a barrier when it is due.
+        Unless it was stopped or is handed back, it is queued again, and spawned without a barrier when it is due.
         """
         execution_id = event.execution_id
         seen = self._seen.get(execution_id)
@@ -337,6 +345,8 @@ class Runner:
         turn.write(seen.row())
         if execution_id in self._stops:
             self._mark_stopped(execution_id, seen.start_by_cluster_us, turn)
+        elif execution_id in self._handing_back:
+            self._finish(seen, _handed_back(execution_id), turn)
         elif self.early.is_adopted(execution_id):
             self._unconfirmed.add(execution_id)
             self._queue.add(seen.start_by_cluster_us, execution_id)
@@ -412,6 +422,7 @@ class Runner:
             if seen is None or seen.acknowledged:
                 continue
             self._outbox.acknowledged(execution_id)
+            self._handing_back.discard(execution_id)
             seen.acknowledged = True
             seen.result = None
             seen.order = None
@@ -480,6 +491,7 @@ class Runner:
     def _mark_stopped(self, execution_id: str, start_by_cluster_us: int, turn: Turn) -> None:
         stopped = LocalExecution(execution_id, "stopped", self._incarnation, start_by_cluster_us, acknowledged=True)
         self._remember(stopped, turn)
+        self._handing_back.discard(execution_id)
         heapq.heappush(self._forgettable, (start_by_cluster_us, execution_id))
 
     def _terminate(self, seen: LocalExecution, ending_as: Literal["timeout", "killed"], turn: Turn) -> None:
@@ -500,6 +512,34 @@ class Runner:
             elif not self._seen[execution_id].ending_as:
                 self._terminate(self._seen[execution_id], "timeout", turn)
 
+    # Shutting down
+
+    def hand_back_all(self, turn: Turn) -> None:
+        """Begin to shut down: from now on, hand back each execution that another machine can take."""
+        self.stopping = True
+        self._hand_back(list(self._seen), turn)
+        self._send_outcomes(turn)
+
+    def _hand_back(self, execution_ids: list[str], turn: Turn) -> None:
+        """Cancel the movable executions that have not started, and report them once that is durable.
+
+        Those from before the last restart stay, because a copy of this data directory may have started them.
+        """
+        for execution_id in execution_ids:
+            seen = self._seen.get(execution_id)
+            if seen is None or seen.order is None or not seen.order.movable:
+                continue
+            if seen.state == "accepted" and execution_id not in self._unconfirmed:
+                self._handing_back.add(execution_id)
+                self._finish(seen, _handed_back(execution_id), turn)
+            elif execution_id in self.early and not self.early.is_adopted(execution_id):
+                self._handing_back.add(execution_id)
+                self._cancel(execution_id, turn)
+
+    @property
+    def is_handing_back(self) -> bool:
+        return bool(self._handing_back)
+
     # Status and invariants
 
     @property
@@ -518,6 +558,10 @@ class Runner:
         assert not self._deadlines.too_many(self._busy), f"{len(self._deadlines)} deadlines, {self._busy} executions"
         unacknowledged = sum(seen.result is not None and not seen.acknowledged for seen in self._seen.values())
         assert len(self._outbox) == unacknowledged, f"{unacknowledged} outcomes, {len(self._outbox)} in the outbox"
+
+
+def _handed_back(execution_id: str) -> ResultItem:
+    return ResultItem(execution_id=execution_id, kind="skipped", reason=AGENT_WAS_AWAY)
 
 
 def _why_failed(event: ProcessEnded) -> str:

@@ -59,6 +59,10 @@ class IntentBuilder:
         """
         return self._state.open_on[one.node_id] + self._decided[one.number]
 
+    def least_busy(self, candidates: Iterable[Candidate]) -> Candidate | None:
+        """Return the candidate with the smallest load, or None if there is none."""
+        return min(candidates, key=lambda one: (self._load(one), one.number), default=None)
+
     def entry(self, now: Instant, intents: list[Intent], call: str = "", *, named: bool = False) -> entries.Intents:
         clocks = self._clock.cluster_us(now), now.wall_us, self._clock.offset_us
         return entries.Intents(*clocks, tuple(intents), call, named=named)

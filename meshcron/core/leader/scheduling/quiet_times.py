@@ -149,6 +149,8 @@ class QuietTimes:
                 self._changed |= applied.touched
             case entries.Pause(tag=tag) if tag:
                 self._changed |= applied.touched
+            case entries.Results(moves=moves) if moves:  # a stop in flight names the execution by its old id
+                self._changed |= applied.touched
             case entries.ResourcePut():
                 name = entry.resource.name
                 self._changed |= {uid for uid, job in self._state.jobs.items() if name in job.job.skip}

@@ -6,6 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.core.leader.reports import ID_CHARS_MAX, REASON_CHARS_MAX, Reports, bounded, may_report, owner
+from meshcron.core.leader.scheduling.hand_backs import HandBacks
+from meshcron.core.leader.scheduling.intents import IntentBuilder
 from meshcron.core.turn import Turn
 from meshcron.domain.model import OUTPUT_TAIL_BYTES
 from meshcron.formats.entries import Results
@@ -54,7 +56,7 @@ def test_an_honest_report_stays_as_it_is() -> None:
 def test_outcomes_of_several_agents_become_one_entry_for_each(lab: Lab) -> None:
     """300 outcomes of three agents arrive in turn. Three entries hold them all, also where an agent repeats some."""
     agent = lab.agent
-    reports = Reports(agent.shared, lambda _: 0)
+    reports = Reports(agent.shared, lambda _: 0, HandBacks(agent.state, IntentBuilder(agent.state, agent.clock)))
     agents = ["a", "b", "c"]
     for number in [*range(100), 0, 1]:
         for sender in agents:

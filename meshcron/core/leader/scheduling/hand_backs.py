@@ -1,0 +1,77 @@
+"""Finds another machine for a scheduled run that an agent hands back because it is shutting down.
+
+The agent cancels the execution durably, and reports it as skipped with the reason AGENT_WAS_AWAY. The entry that holds
+this result also names the new machine. So the run stays open and keeps its lock, and a new leader has nothing to redo.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from msgspec.structs import replace
+
+from meshcron.core.catalog.state.state import State
+from meshcron.core.catalog.stops import STOPPED
+from meshcron.core.leader.scheduling.intents import IntentBuilder
+from meshcron.core.leader.scheduling.selector import Candidate, matches
+from meshcron.domain.model import Execution, Status, lowest_count
+from meshcron.formats.entries import Move
+from meshcron.formats.messages import AGENT_WAS_AWAY, ResultItem
+
+SINCE = 4
+"""The first protocol version in which executions move to another machine."""
+
+
+class HandBacks:
+    """Decides which executions an agent may hand back, and where they go."""
+
+    def __init__(self, state: State, intents: IntentBuilder) -> None:
+        self._state = state
+        self._intents = intents
+
+    def is_movable(self, execution: Execution) -> bool:
+        """Whether another machine could take an execution now."""
+        return self._runs_anywhere(execution) and any(self._others(execution))
+
+    def decide(self, items: Iterable[ResultItem], cluster_us: int) -> tuple[tuple[ResultItem, ...], tuple[Move, ...]]:
+        """Return the results to record, and a move for each execution among them that was handed back in time.
+
+        If no other machine is left, the run goes back to its machine, and starts when that agent has restarted.
+        """
+        results: list[ResultItem] = []
+        moves: list[Move] = []
+        for item in items:
+            execution = self._handed_back(item, cluster_us)
+            results.append(replace(item, reason=STOPPED) if execution and execution.stop else item)
+            if execution and not execution.stop:
+                other = self._intents.least_busy(self._others(execution))
+                moves.append(Move(execution.id, other.node_id if other else execution.node_id))
+        return tuple(results), tuple(moves)
+
+    def _handed_back(self, item: ResultItem, cluster_us: int) -> Execution | None:
+        if item.kind != "skipped" or item.reason != AGENT_WAS_AWAY:
+            return None
+        execution = self._state.open.get(item.execution_id)
+        if execution is None or execution.status is not Status.ARMED or execution.start_by_cluster_us <= cluster_us:
+            return None
+        return execution if self._runs_anywhere(execution) else None
+
+    def _runs_anywhere(self, execution: Execution) -> bool:
+        """Whether this is the only execution of a scheduled run, so that no other machine has done that run."""
+        if execution.trigger != "schedule" or self._state.protocol < SINCE:
+            return False
+        return lowest_count(self._tags(execution)) == 1
+
+    def _others(self, execution: Execution) -> Iterator[Candidate]:
+        tags = self._tags(execution)
+        for one in self._intents.candidates:
+            is_available = not (one.failed or one.stopping or one.node_id == execution.node_id)
+            if is_available and matches(tags, one) and not self._is_paused(one, execution):
+                yield one
+
+    def _is_paused(self, one: Candidate, execution: Execution) -> bool:
+        return self._intents.quiet.of_machine(one, execution.scheduled_wall_us) is not None
+
+    def _tags(self, execution: Execution) -> dict[str, str] | None:
+        job = self._state.definition(execution.uid, execution.revision)
+        return job.tags if job else None
