@@ -249,7 +249,7 @@ class Agent:
     def _finish(self, turn: Turn) -> None:
         """Do the work that follows every event: update leadership, apply committed entries, replicate, and check
         alerts."""
-        clocks = self.ledger.won()
+        clocks = self.ledger.won(turn.now.boot_us)
         if clocks is not None:
             self.leadership.elected(clocks, turn)
         if not self.ledger.leads:

@@ -115,7 +115,7 @@ class Bench:
         turn = Turn(Instant(self.now_us, self.now_us))
         ledger.check_lease(turn)
         act(turn)
-        if ledger.won() is not None:
+        if ledger.won(self.now_us) is not None:
             ledger.lead(turn)
             ledger.propose(entries.Noop(ledger.term, 0, 0), turn)
         self.look(node)

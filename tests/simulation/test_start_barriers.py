@@ -87,3 +87,15 @@ def test_a_broken_barrier_costs_no_run():
     at_end(world)
     assert outcome(world, execution) == (Status.SUCCESS, 1)
     assert abs(world.late_us[execution.id]) < 50_000
+
+
+def test_restarts_on_a_slow_disk_do_not_set_the_clock_back():
+    world = grown(6, 1)
+    [host] = world.hosts
+    host.commit_us = (100_000,)
+    for _ in range(5):
+        host.crash()
+        host.start()
+        led(world)
+        world.run_for(1)
+    assert abs(host.agent.clock.wall_us(host.now()) - host.now().wall_us) < 5_000

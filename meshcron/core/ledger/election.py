@@ -44,6 +44,7 @@ class Election:
         self._hand_over = False
         self._marks: dict[str, int] = {}
         self._walls: dict[str, int] = {}
+        """Each voter's wall clock minus this machine's monotonic clock."""
         self.won = False
         """True once a majority has voted for this agent. Reset when the agent starts to lead."""
 
@@ -211,7 +212,7 @@ class Election:
         raft.vote_persist = -1
         self._granted = set()
         self._marks = {raft.node_id: self._mark_cluster_us()}
-        self._walls = {raft.node_id: turn.now.wall_us}
+        self._walls = {raft.node_id: turn.now.wall_us - turn.now.boot_us}
         self._set_timer(turn)
         message = Vote(
             term=raft.term,
@@ -259,7 +260,7 @@ class Election:
         if message.term > raft.term:
             raft.enter_term(message.term, turn)
         elif raft.role == "candidate" and message.term == raft.term and message.granted:
-            self._marks[sender], self._walls[sender] = message.mark_cluster_us, message.wall_us
+            self._marks[sender], self._walls[sender] = message.mark_cluster_us, message.wall_us - turn.now.boot_us
             self._count(sender)
 
     def _count(self, node_id: str) -> None:
@@ -267,9 +268,12 @@ class Election:
         if self._raft.node_id in self._granted and self._raft.is_majority(self._granted):
             self.won = True
 
-    def clocks(self) -> Clocks:
-        """Return the clock readings that the voters sent with their votes in the last election."""
-        return Clocks(dict(self._marks), dict(self._walls))
+    def clocks(self, now_boot_us: int) -> Clocks:
+        """Return the clock readings that the voters sent with their votes, advanced to the present.
+
+        The election has waited for the disk since, and the cluster's time would otherwise be behind by that much.
+        """
+        return Clocks(dict(self._marks), {one: now_boot_us + ahead_us for one, ahead_us in self._walls.items()})
 
     def take_over(self, sender: str, message: TakeOver, turn: Turn) -> None:
         """Start an election immediately, because the leader is transferring leadership to this agent.

@@ -92,11 +92,11 @@ class RaftLedger(BaseLedger):
     def gone(self, node_id: str, turn: Turn) -> None:
         self._election.gone(node_id, turn)
 
-    def won(self) -> Clocks | None:
+    def won(self, now_boot_us: int) -> Clocks | None:
         if not self._election.won:
             return None
         self._election.won = False
-        return self._election.clocks() if self._raft.role == "candidate" else None
+        return self._election.clocks(now_boot_us) if self._raft.role == "candidate" else None
 
     def lead(self, turn: Turn) -> None:
         self._lost_leader = False

@@ -93,7 +93,7 @@ class EtcdLedger(BaseLedger):
 
     # Leadership
 
-    def won(self) -> Clocks | None:
+    def won(self, now_boot_us: int) -> Clocks | None:  # noqa: ARG002 - the clocks were read in this turn
         clocks, self._election.clocks = self._election.clocks, None
         return clocks
 

@@ -18,6 +18,8 @@ KILLS, JOBS = 20, 5
 ON_TIME_SECONDS = 0.25
 """Far less than a restart of the agent takes."""
 
+CLOCK_SECONDS = 0.02
+
 
 def waiting(root: Path) -> dict[str, float]:
     """The executions whose process exists and has not claimed its start, with their due times."""
@@ -35,10 +37,7 @@ def waiting(root: Path) -> dict[str, float]:
 
 @pytest.mark.named
 def test_twenty_kills_under_five_jobs_a_second(agent: RealAgent, tmp_path: Path) -> None:
-    """No run is doubled, each has one record, and every run that was already waiting starts on time.
-
-    Lateness is measured from the due time on the cluster's clock, which each restart sets back a little.
-    """
+    """No run is doubled, each has one record, and every run that was already waiting starts on time."""
     log = tmp_path / "starts"
     log.touch()
     jobs = [Ticks(agent, tmp_path / f"ticks{n}", f"tick{n}") for n in range(JOBS)]
@@ -60,4 +59,5 @@ def test_twenty_kills_under_five_jobs_a_second(agent: RealAgent, tmp_path: Path)
     late = sorted(float(began) - orphans[execution_id] for execution_id, began in starts if execution_id in orphans)
     print(f"{len(late)} runs without an agent: {late[0]:.3f} / {late[len(late) // 2]:.3f} / {late[-1]:.3f} s late")
     assert len(late) >= KILLS
+    assert max(abs(due - round(due)) for due in orphans.values()) < CLOCK_SECONDS, "the restarts have moved the clock"
     assert 0 <= late[0] <= late[-1] < ON_TIME_SECONDS

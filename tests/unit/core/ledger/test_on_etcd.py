@@ -114,7 +114,7 @@ class Node:
             ledger, turn = self.ledger, Turn(Instant(self.now_us, WALL_US))
             ledger.check_lease(turn)
             step(turn)
-            if clocks := ledger.won():
+            if clocks := ledger.won(self.now_us):
                 self.clocks = clocks
                 ledger.lead(turn)
                 ledger.propose(entries.Noop(0, 0, 0), turn)
