@@ -29,6 +29,9 @@ class AgentHost:
     def protocol(self) -> int:
         return self._state.protocol
 
+    def member_count(self) -> int:
+        return len(self._state.members)
+
     def priority_of(self, node_id: str) -> int:
         member = self._state.member_of(node_id)
         return member.priority if member else self._settings.priority

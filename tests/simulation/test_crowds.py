@@ -10,7 +10,7 @@ from meshcron.core import effects
 from meshcron.core.agent import Agent
 from meshcron.formats import messages
 from tests.simulation.cluster import Cluster, Host
-from tests.simulation.test_scripts import grown, led
+from tests.simulation.test_scripts import grown, led, voters_are
 from tests.simulation.test_upgrades import Older, install
 
 SECONDS = 8
@@ -112,6 +112,19 @@ def test_a_crowd_forms_with_few_join_requests_for_each_agent(pause_s: float, vot
     assert ears.knocks < 40 * 39
     assert not world.lost_disks, "a second cluster was formed and dissolved"
     assert not world.alarms
+
+
+@pytest.mark.slow
+def test_the_leader_of_a_crowd_outlasts_a_sudden_stall() -> None:
+    """The lease of a small cluster would expire."""
+    world, _ = crowd(99, 55, 0, 3)
+    voters_are(world, 3)
+    world.run_for(1)
+    leader = led(world)
+    term = leader.agent.ledger.term
+    leader.pause(700_000)
+    world.run_for(3)
+    assert (led(world), leader.agent.ledger.term, world.alarms["stepped_down"]) == (leader, term, 0)
 
 
 @pytest.mark.slow

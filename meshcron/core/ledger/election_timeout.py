@@ -18,6 +18,11 @@ RESPONSE_FACTOR = 4
 ELECTION_TIMEOUT_MAX_US = 6 * SECOND_US
 """The maximum election timeout. It ensures that a dead leader is replaced within ten seconds."""
 
+PER_MEMBER_US = 20_000
+CROWD_TIMEOUT_MAX_US = 2 * SECOND_US
+"""The election timeout is at least PER_MEMBER_US for each member, up to this limit. A job that runs on all members
+loads the leader too suddenly for the timeout to adapt. The limit is below the time for which runs are ordered ahead."""
+
 WINDOW_US = 10 * SECOND_US
 """The length of a measurement window. The slowest response of the current and the previous window counts."""
 
@@ -42,9 +47,9 @@ class ResponseTimes(Struct):
         return max(self.worst_us, self.before_us)
 
 
-def election_timeout_for(answer_us: int, timing: Timing) -> int:
+def election_timeout_for(answer_us: int, timing: Timing, members: int = 1) -> int:
     """Return the election timeout that a leader requests when its voters take `answer_us` to respond."""
-    return bounded(RESPONSE_FACTOR * answer_us, timing)
+    return bounded(max(RESPONSE_FACTOR * answer_us, min(members * PER_MEMBER_US, CROWD_TIMEOUT_MAX_US)), timing)
 
 
 def bounded(patience_us: int, timing: Timing) -> int:

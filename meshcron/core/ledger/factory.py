@@ -24,4 +24,5 @@ def create_ledger(settings: Settings, loaded: Loaded, applied: tuple[int, int, i
         mark_cluster_us=host.mark_cluster_us,
         protocol_schema=settings.protocol_schema,
         protocol=host.protocol,
+        members=host.member_count,
     )

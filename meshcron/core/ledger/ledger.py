@@ -44,11 +44,12 @@ class RaftLedger(BaseLedger):
         mark_cluster_us: Callable[[], int],
         protocol_schema: ProtocolSchema = PROTOCOL_SCHEMA,
         protocol: Callable[[], int] = lambda: FIRST,
+        members: Callable[[], int] = lambda: 1,
     ) -> None:
         """`protocol` returns the cluster's current protocol version. Raises NewerProtocol if the log has unknown
         entries."""
         raft = RaftState(node_id, timing, protocol_schema, loaded.ballot, loaded.log, applied)
-        super().__init__(raft, Replication(raft), loaded, protocol_schema, protocol)
+        super().__init__(raft, Replication(raft, members), loaded, protocol_schema, protocol)
         self._election = Election(raft, priority_of, mark_cluster_us)
 
     # Status queries

@@ -8,6 +8,7 @@ a snapshot.
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable
 
 import msgspec
 from msgspec import Struct
@@ -84,8 +85,10 @@ class Progress(Struct):
 class Replication:
     """Replicates the leader's log to the followers, advances the commit index, and maintains the leader's lease."""
 
-    def __init__(self, raft: RaftState) -> None:
+    def __init__(self, raft: RaftState, members: Callable[[], int] = lambda: 1) -> None:
+        """`members` returns the number of cluster members."""
         self._raft = raft
+        self._members = members
         self._progress: dict[str, Progress] = {}
         self._second = SecondCopy()
         self._led_boot_us = 0
@@ -176,10 +179,10 @@ class Replication:
             if id_ in raft.voters and (took_us := one.slowest.at(now_boot_us))
         )
         needed = len(raft.voters) // 2
-        if 0 < needed <= len(answers) and now_boot_us - self._led_boot_us >= WINDOW_US:
-            raft.patience_us = election_timeout_for(answers[needed - 1], raft.timing)
-        elif 0 < needed <= len(answers):
-            raft.patience_us = max(raft.patience_us, election_timeout_for(answers[needed - 1], raft.timing))
+        if 0 < needed <= len(answers):
+            wanted_us = election_timeout_for(answers[needed - 1], raft.timing, self._members())
+            is_measured = now_boot_us - self._led_boot_us >= WINDOW_US
+            raft.patience_us = wanted_us if is_measured else max(raft.patience_us, wanted_us)
 
     def _needs_others(self) -> bool:
         return self._raft.voters != {self._raft.node_id}
