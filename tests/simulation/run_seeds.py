@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import gc
 import os
 import sys
 import time
@@ -34,6 +35,12 @@ def run_some(first: int, count: int, *, alone: bool, on_etcd: bool, whole: bool)
     return failed, events
 
 
+def collect_rarely() -> None:
+    """A seed keeps most of its objects until it ends, so frequent garbage collections only cost time."""
+    gc.freeze()
+    gc.set_threshold(200_000, 5, 5)
+
+
 def main() -> int:
     """0 when every seed ran clean, else 1."""
     parser = argparse.ArgumentParser(prog="scripts/seeds")
@@ -53,7 +60,7 @@ def main() -> int:
     failed: list[tuple[int, str]] = []
     end = wanted.first + wanted.count
     some = partial(run_some, alone=wanted.alone, on_etcd=on_etcd, whole=wanted.count == 1)
-    with ProcessPoolExecutor(processes) as pool:
+    with ProcessPoolExecutor(processes, initializer=collect_rarely) as pool:
         work = {
             pool.submit(some, first, min(CHUNK, end - first)): min(CHUNK, end - first)
             for first in range(wanted.first, end, CHUNK)
