@@ -33,7 +33,7 @@ def endpoint(host: str, port: int) -> str:
 
 async def resolve(host: str) -> str:
     """Resolve a host to one address, preferring IPv4. Raises OSError or UnicodeError if it has none."""
-    return (await resolve_all(host))[0]
+    return host if is_address(host) else (await resolve_all(host))[0]
 
 
 async def resolve_all(host: str) -> list[str]:

@@ -25,7 +25,7 @@ from meshcron.net.join_connection import JoinConnection, peer_address
 from meshcron.net.keys import GATE, GATE_CLIENT, ClusterKey, CurvePair
 from meshcron.net.sockets.curve import LAN, SocketTimeouts, harden
 from meshcron.net.sockets.listener import Listener
-from meshcron.net.sockets.monitor import HANDSHAKE_FAILED, Monitor
+from meshcron.net.sockets.monitor import HANDSHAKE_FAILED, UNFINISHED, Monitor
 from meshcron.net.sockets.reader import Reader
 from meshcron.net.sockets.zap import Zap
 from meshcron.net.throttled_log import ThrottledLog
@@ -243,7 +243,8 @@ class Gate:
             self._open.discard(descriptor)
         else:
             self.counters.refused += 1
-            self._complaints.say("join requests refused: the key was wrong or missing, or the connection broke")
+            if event != UNFINISHED:
+                self._complaints.say("join requests refused: the key was wrong or missing")
         if len(self._open) > CONNECTIONS_MAX:
             self._open.clear()
             self.counters.shut += 1

@@ -43,6 +43,8 @@ class Peer(Struct, frozen=True):
     """The peer's addresses, the best first. Host names are resolved in runtime/peers/host_names.py."""
     mesh_port: int = 0
     pub_port: int = 0
+    in_crowd: bool = False
+    """True if a new link to the peer uses `SocketTimeouts.in_crowd`."""
 
     @property
     def dialled(self) -> bool:
@@ -72,7 +74,7 @@ class Link:
         self._peer = peer
         self._pair = pair
         self._published = published
-        self._timeouts = timeouts
+        self._timeouts = timeouts.in_crowd() if peer.in_crowd else timeouts
         self._opened = ExitStack()
         self._dealer: zmq.Socket[bytes]
         self._sub: zmq.Socket[bytes]
@@ -122,6 +124,12 @@ class Link:
         self._say.dial([(one, peer.mesh_port) for one in addresses])
         self._hear.dial([(one, peer.pub_port) for one in addresses])
 
+    def hurry(self) -> None:
+        """Retry at once if the peer has rejected this agent, because the peer is connecting to this agent now."""
+        if self._peer.in_crowd:
+            self._say.hurry()
+            self._hear.hurry()
+
     def _connection(self, place: Place | None) -> None:
         if place is not None:
             self.evidence.place = place
@@ -159,7 +167,7 @@ class Link:
         return socket
 
     def _dial(self, socket: zmq.Socket[bytes], changed: Callable[[Place | None], None]) -> Dial:
-        dial = Dial(self._context, socket, changed)
+        dial = Dial(self._context, socket, changed, self._timeouts.redial_ms / 1000)
         self._opened.callback(dial.close)
         dial.start()
         return dial

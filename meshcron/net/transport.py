@@ -24,7 +24,7 @@ from meshcron.net.link import PUBLISHED_MESSAGES_MAX, Link, Peer
 from meshcron.net.sockets.curve import LAN, SocketTimeouts, harden
 from meshcron.net.sockets.dial import resend_soon
 from meshcron.net.sockets.listener import Listener
-from meshcron.net.sockets.monitor import HANDSHAKE_FAILED, Monitor
+from meshcron.net.sockets.monitor import HANDSHAKE_FAILED, UNFINISHED, Monitor
 from meshcron.net.sockets.reader import Reader, attend
 from meshcron.net.sockets.zap import Zap
 from meshcron.net.throttled_log import ThrottledLog
@@ -136,7 +136,7 @@ class Transport:
         """
         self._context = zmq.Context()
         self._context.set(zmq.MAX_SOCKETS, SOCKETS_MAX)
-        self._zap = Zap(self._context, lambda key: key in self._by_key)
+        self._zap = Zap(self._context, self._authenticate)
         self._zap.start()
         self._router = self._server(zmq.ROUTER, zmq.RCVHWM, MESH_MESSAGES_MAX)
         self._pub = self._server(zmq.PUB, zmq.SNDHWM, PUBLISHED_MESSAGES_MAX)
@@ -247,6 +247,12 @@ class Transport:
         self._zap.close()
         self._context.destroy(linger=0)
 
+    def _authenticate(self, key: str) -> bool:
+        peer = self._by_key.get(key)
+        if peer is not None and (link := self._links.get(peer.node_id)):
+            link.hurry()
+        return peer is not None
+
     def _server(self, kind: int, limit: int, messages: int) -> zmq.Socket[bytes]:
         socket = self._context.socket(kind)
         harden(socket, self._pair, timeouts=self._timeouts)
@@ -285,7 +291,9 @@ class Transport:
             resend_soon(value)
             return
         self.counters.refused += 1
-        self._complaints.say_if_often("handshakes failed: the key was wrong or missing, or the connection broke")
+        # The members connect to a new member before it has learned of its admission.
+        if event != UNFINISHED and self._header is not None:
+            self._complaints.say_if_often("handshakes failed: the key was wrong or missing")
 
     def _take(self, parts: list[zmq.Frame]) -> None:
         """Handle a message from the ROUTER socket: libzmq's routing ID followed by the message frames."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import zmq
 from msgspec import Struct
+from msgspec.structs import replace
 
 from meshcron.net.keys import CurvePair
 
@@ -34,6 +35,12 @@ class SocketTimeouts(Struct, frozen=True):
 
     Otherwise old messages would arrive up to 13 s late after a network partition.
     """
+    redial_ms: int = 100
+    """The first delay after a rejected handshake. It doubles up to ten times this value."""
+
+    def in_crowd(self) -> SocketTimeouts:
+        """Return the timeouts for most connections of a large cluster, in which pings and retries add up."""
+        return replace(self, ping_ms=max(self.ping_ms, SLOW.ping_ms), redial_ms=1000)
 
 
 LAN = SocketTimeouts()

@@ -37,8 +37,8 @@ as ours stays in it. Every kernel has Reno, and lets every user select it.
 """
 
 REDIAL_SECONDS = 0.1
-REDIAL_SECONDS_MAX = 1.0
-"""The retry delay after a rejected handshake doubles up to this limit. The peer may learn our key at any moment."""
+REDIAL_GROWTH_MAX = 10
+"""The retry delay after a rejected handshake doubles up to this multiple. The peer may learn our key at any moment."""
 
 ELSEWHERE_SECONDS_MAX = 5.0
 """The maximum retry delay for an address whose server has another key, if there are other addresses to try.
@@ -74,7 +74,9 @@ class Dial:
         context: zmq.Context[zmq.Socket[bytes]],
         socket: zmq.Socket[bytes],
         changed: Callable[[Place | None], None],
+        redial_seconds: float = REDIAL_SECONDS,
     ) -> None:
+        self._redial_seconds = redial_seconds
         self.connected: Place | None = None
         """The address of the established connection, or None before the handshake and after a loss."""
         self._socket = socket
@@ -102,6 +104,12 @@ class Dial:
             for place in set(self._tried.values()) - set(places):
                 self._leave(place)
             self._try_next()
+
+    def hurry(self) -> None:
+        """Retry rejected handshakes now, because the peer has shown that it knows our key."""
+        for place, timer in list(self._redials.items()):
+            timer.cancel()
+            self._connect(place)
 
     def close(self) -> None:
         """Stop connecting. The owner of the socket closes it."""
@@ -178,8 +186,9 @@ class Dial:
     def _refused(self, place: Place, event: int) -> None:
         self._leave(place)
         known_there = event == zmq.EVENT_HANDSHAKE_FAILED_AUTH or len(self._places) == 1
-        delay = self._delays.get(place, REDIAL_SECONDS)
-        self._delays[place] = min(2 * delay, REDIAL_SECONDS_MAX if known_there else ELSEWHERE_SECONDS_MAX)
+        delay = self._delays.get(place, self._redial_seconds)
+        most = max(REDIAL_GROWTH_MAX * self._redial_seconds, 0 if known_there else ELSEWHERE_SECONDS_MAX)
+        self._delays[place] = min(2 * delay, most)
         self._redials[place] = asyncio.get_running_loop().call_later(delay, self._connect, place)
         if place == self.connected:
             self.connected = None

@@ -19,6 +19,9 @@ The peer rejects us, uses another protocol or key, or disconnects or times out. 
 side notices first.
 """
 
+UNFINISHED = zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL
+"""On a server, this event means that the client disconnected or timed out. It says nothing about the client's key."""
+
 _EVENT = struct.Struct("=HI")
 _numbers = itertools.count()
 

@@ -68,6 +68,9 @@ JOIN_REQUESTS_MAX = 8
 Each needs three file descriptors, and takes two seconds for a dead address.
 """
 
+CROWD_MEMBERS = 16
+"""In a cluster with more members, most connections are pinged and retried less often."""
+
 REMIND_SECONDS = 900.0
 """How often the mDNS addresses are reported to the core again.
 
@@ -168,6 +171,7 @@ class Mesh:
         self._generation = 0
         self._tags: dict[str, str] = {}
         self._connected: Connect | None = None
+        self._is_voter = False
         self._unreached_since: dict[str, float] = {}
         """The monotonic time at which each member's mesh port was first found to be disconnected."""
         self._names = Names()
@@ -335,6 +339,7 @@ class Mesh:
         self._generation = effect.generation
         self._transport.enter(effect.cluster, effect.generation)
         self._connected = effect
+        self._is_voter = any(one.voter and one.node_id == self._node_id for one in effect.members)
         self.listen_to(self._tags)
         self._dial()
         self._gate.set_members(one.public_key for one in effect.members)
@@ -362,7 +367,14 @@ class Mesh:
         # lead back to this agent.
         own = self._addresses.announced if endpoint.mesh_port == self._transport.mesh_port else []
         hosts = tuple(host for host in self._names.addresses(hosts_of(member)) if host not in own)
-        return Peer(member.node_id, member.public_key, hosts, endpoint.mesh_port, endpoint.pub_port)
+        return Peer(
+            member.node_id, member.public_key, hosts, endpoint.mesh_port, endpoint.pub_port, self._in_crowd(member)
+        )
+
+    def _in_crowd(self, member: MemberInfo) -> bool:
+        """Whether the connections to a member are among the many of a large cluster. Those between voters are not."""
+        is_large = self._connected is not None and len(self._connected.members) > CROWD_MEMBERS
+        return is_large and not (member.voter and self._is_voter)
 
     def led_by(self, node_id: str) -> None:
         """Notify the pending RPCs that the leader has changed."""
