@@ -111,7 +111,7 @@ class Heartbeats:
         interval, because the others wait for its heartbeats.
         """
         beat_us = self._settings.timing.beat_us
-        rare = self._may_pause and len(self._known.roster()) > SMALL and not self._leadership.leading
+        rare = self._may_pause and self._known.is_large and not self._leadership.leading
         return PAUSE_BEATS * beat_us if rare else beat_us
 
     def _all_read_pauses(self) -> bool:
@@ -186,7 +186,7 @@ class Heartbeats:
         """Whether a member is sent RosterChange: the cluster is large, and the member is known to understand it."""
         beat = self._ring.beat_of(node_id)
         protocol = beat.profile.protocol if beat else self._state.protocol
-        return protocol >= CHANGES_SINCE and len(self._known.roster()) > SMALL
+        return protocol >= CHANGES_SINCE and self._known.is_large
 
     def _fence(self) -> Fence:
         fencing = self._fencing.fence
@@ -214,7 +214,7 @@ class Heartbeats:
             self._settings.protocol_schema.refuse_newer(beat.protocol)
             self._leadership.claims_leadership(sender, beat.protocol)
             if ours is None:
-                self._ring.adopt_failed(beat.failed)
+                self._ring.adopt_failed(beat.failed, turn.now.boot_us)
                 self._digest.asked_index = beat.digest_index
                 self._clock.see_term(turn.now, (beat.fence.generation, beat.fence.term))
                 self._clock.hear(turn.now, beat.cluster_us)

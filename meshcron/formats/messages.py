@@ -267,6 +267,8 @@ class Hello(Struct, frozen=True, tag="hello"):
     roster_index: int = 0
     """The log index of the last membership change that the sender knows; 0 = not sent. A receiver that knows less
     cannot tell whether the sender was removed."""
+    size: int = 0
+    """The number of members of `cluster`; 0 = not sent."""
 
 
 class MemberInfo(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -320,6 +322,8 @@ class Wait(Struct, frozen=True, tag="wait"):
     """A challenge that the requester sends back in `Hello.echo`, to prove that its request is fresh."""
     remembers: str = ""
     """The responder's former cluster, as in `Hello.remembers`, if the responder is also looking for a cluster."""
+    size: int = 0
+    """The number of members of `cluster`, if the requester belongs to another one; 0 = not sent."""
 
 
 REMOVED = "it was removed from this cluster; start with an empty data directory"

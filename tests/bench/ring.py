@@ -156,7 +156,7 @@ class Ring:
         peer.ring.discount_own_pause(self.now_us)
         peer.ring.heartbeat(beat, self.now_us)
         if beat.profile.node_id == self.leader and peer.info.node_id != self.leader:
-            peer.ring.adopt_failed(beat.failed)
+            peer.ring.adopt_failed(beat.failed, self.now_us)
             self._keep_time(peer)
 
     def _told(self, peer: Peer, gone: str) -> None:

@@ -6,6 +6,7 @@ MESHCRON_AGENTS sets their number (at most 250), and MESHCRON_SOAK_SECONDS how l
 from __future__ import annotations
 
 import os
+import re
 import time
 from collections import Counter
 from collections.abc import Iterator
@@ -23,7 +24,8 @@ FORMED_SECONDS = 120.0
 POLL_SECONDS = 1.0
 """Frequent polls would take processor time from the agents."""
 
-FALSE_WARNINGS = ("was removed from this cluster", "does not accept this cluster key", "a member refuses this agent")
+TRUE_WARNING = "its cluster was dissolved"
+"""The first agents may form several clusters before they discover each other. Nothing else deserves a warning."""
 
 
 @pytest.fixture
@@ -87,7 +89,8 @@ def test_a_hundred_agents_find_each_other(crowd: Lan, tmp_path: Path) -> None:
         machine.launch()
     while not all(online(one) == len(machines) for one in machines):
         if time.monotonic() - began > FORMED_SECONDS:
-            pytest.fail(f"no cluster; agents by members online: {Counter(map(online, machines))}; each: {cost(crowd)}")
+            ready = sum("ready at" in one.log for one in machines)  # an overloaded agent may not respond to a request
+            pytest.fail(f"no cluster; {ready} agents are ready; each: {cost(crowd)}")
         time.sleep(POLL_SECONDS)
     took = time.monotonic() - began
     leader = crowd.leader()
@@ -105,4 +108,4 @@ def test_a_hundred_agents_find_each_other(crowd: Lan, tmp_path: Path) -> None:
     assert (crowd.leader(), crowd.term()) == (leader, term)
     lines = crowd.logs().splitlines()
     print("warnings:", Counter(line.partition("] ")[2].partition("  ")[0] for line in lines if "[warning" in line))
-    assert [line for line in lines if any(text in line for text in FALSE_WARNINGS)] == []
+    assert [line for line in lines if re.search(r"\[(warning|error)", line) and TRUE_WARNING not in line] == []

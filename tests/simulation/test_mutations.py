@@ -668,7 +668,7 @@ MUTATIONS = (
         Handshake,
         "heard",
         "self.found(Found(host, profile.endpoint.gate_port, profile.node_id), turn)",
-        "self._merging.met(hello.cluster, turn, unused=hello.unused)",
+        "self._merging.met(Party(hello.cluster, hello.unused, 0), turn)",
         partial(senders.test_a_member_s_word_makes_no_other_cluster, "", silent=False),
         "an unused cluster dissolves",
     ),

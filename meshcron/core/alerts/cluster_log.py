@@ -7,6 +7,9 @@ from meshcron.core.members.ring import UNHEARD_US
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
 
+CONNECTING_US = 25_000_000
+"""How long a new member of a large cluster may take to connect, while many others are joining too."""
+
 
 class ClusterLog:
     """Logs elections and membership changes, and remembers which ones it has already logged."""
@@ -51,7 +54,8 @@ class ClusterLog:
         self._offline &= names.keys()
         waiting = {node_id: due_us for node_id, due_us in self._due_boot_us.items() if due_us > turn.now.boot_us}
         new = joined if before else names.keys()  # to an agent that has just joined, every member is new
-        self._due_boot_us = waiting | dict.fromkeys(new, turn.now.boot_us + UNHEARD_US)
+        grace_us = CONNECTING_US if self._known.is_large else UNHEARD_US
+        self._due_boot_us = waiting | dict.fromkeys(new, turn.now.boot_us + grace_us)
         if self._known.is_replica:  # only replicas receive the heartbeats of every member
             self._watch_failures(leader, turn)
 
@@ -60,7 +64,9 @@ class ClusterLog:
         for node_id in sorted((failed & self._names.keys()) | self._offline):
             is_heard = self._known.is_heard(node_id, turn.now)
             is_connecting = node_id in self._due_boot_us and self._ring.beat_of(node_id) is None
-            if node_id not in self._offline and not is_heard and not is_connecting:
+            # A replica of a large cluster may be behind with reading heartbeats, so it waits for a longer silence.
+            is_late = self._known.is_large and not self._ring.is_missing(node_id, turn.now.boot_us)
+            if node_id not in self._offline and not (is_heard or is_connecting or is_late):
                 self._offline.add(node_id)
                 turn.at_once(LogLine("machine is offline", self._names[node_id], is_warning=True))
             elif node_id in self._offline and is_heard:

@@ -6,7 +6,7 @@ Addresses are only hints about where to send join requests. Membership is define
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Literal
+from typing import Literal, NamedTuple
 
 from msgspec import Struct
 
@@ -58,6 +58,13 @@ ROUND_PER_AGENT_US = SECOND_US // 32
 RANK_MAX = 10
 """In a crowd, a new agent searches one more second for each announced agent with a lower node id, up to this many. It
 cannot contact them all, and one of them probably forms the cluster."""
+
+CROWD_WAIT_US = 25 * SECOND_US
+"""How long a new agent in a crowd refrains from forming a cluster after it learns of one, or while most of its join
+requests time out. The others are then probably overloaded, and a second cluster would add to their load."""
+
+STALL_US = 2 * PROBE_MIN_US
+"""A searching agent wakes up every PROBE_MIN_US. Time beyond this limit is a stall, and does not count as search."""
 
 ADDRESSES_MAX = 1000
 """The maximum number of stored peer addresses. A new address evicts an unconfirmed one. No mDNS network needs more."""
@@ -147,7 +154,7 @@ class Admission:
         self._node_id = node_id
         self._form_at_once = form_at_once
         self._expect = expect
-        self._can_vote = can_vote
+        self.can_form = can_vote
         self._addresses: dict[tuple[str, int], GateAddress] = {}
         self._forming: dict[str, tuple[int, bool]] = {}
         """The other agents that are searching for a cluster, by node id: (time of last contact, whether it could form
@@ -155,6 +162,7 @@ class Admission:
         self._join_answered = False
         """True once an address configured with --join has responded, even if it is this agent's own."""
         self._looking_boot_us = 0
+        self._awake_boot_us = 0
         self._wait_until_us = 0
         self._admitting_until_us = 0
         """Until when the last response of a member that can admit agents counts as recent."""
@@ -163,9 +171,22 @@ class Admission:
         """The node ids at the known addresses, as of the last `probe`."""
         self._round_boot_us = 0
         """When the last round of join requests in a crowd began; 0 = never."""
+        self._spent_boot_us = 0
+        """When the rate limit of a member in a crowd allows a whole burst again."""
+        self._is_hurried = False
+        """True once this agent has shortened a round, to learn of its admission."""
 
     def start(self, now_boot_us: int) -> None:
-        self._looking_boot_us = now_boot_us
+        self._looking_boot_us = self._awake_boot_us = now_boot_us
+
+    def discount_stall(self, now_boot_us: int) -> None:
+        """Extend the search for a cluster by the time in which this agent could not listen, as on a busy machine."""
+        stall_us = now_boot_us - self._awake_boot_us - STALL_US
+        if stall_us > 0:
+            self._looking_boot_us += stall_us
+            if self._wait_until_us > self._awake_boot_us:
+                self._wait_until_us += stall_us
+        self._awake_boot_us = now_boot_us
 
     # Addresses
 
@@ -220,9 +241,10 @@ class Admission:
     def next_wakeup(self, now: Instant, *, member: bool) -> int | None:
         """Return the monotonic time of the next join request, or of the decision to form a cluster."""
         wakeups = [self._probe_boot_us] if self._addresses else []
-        if not member and self._can_vote:
+        if not member and self.can_form:
             ready = self._ready_boot_us()
-            wakeups.append(ready if ready > now.boot_us else now.boot_us + PROBE_MIN_US)
+            wakeups += [ready] if ready > now.boot_us else []
+            wakeups.append(self._awake_boot_us + PROBE_MIN_US)
         return min(wakeups, default=None)
 
     def probe(
@@ -233,12 +255,15 @@ class Admission:
         *,
         is_outsider: Callable[[str], bool] = lambda _node_id: False,
         follows: bool = False,
+        members: int = 0,
+        is_replica: bool = False,
     ) -> None:
         """Send the join requests that are due, skipping agents that are already reachable.
 
         `is_in_touch(node_id, since)` returns whether an agent is reachable. `since` is the time at which the address
         was discovered, or 0 if the address has already been tried. `is_outsider(node_id)` returns whether an agent is
-        outside this member's cluster. `follows` is true if another member is the leader.
+        outside this member's cluster. `follows` is true if another member is the leader. `members` is the size of the
+        cluster.
         """
         now_us = turn.now.boot_us
         if now_us < self._probe_boot_us:
@@ -264,6 +289,8 @@ class Admission:
         due.sort(key=lambda item: item[1].probed_boot_us)
         if hello.cluster:
             due = self._limit_unconfirmed(self._limit_outsiders(due, is_outsider, now_us, follows=follows), now_us)
+            if members > SMALL:
+                due = self._limit_members(due, is_outsider, now_us, members, is_replica=is_replica)
         else:
             due = self._search_round(due, now_us) if in_rounds else due[:SEARCH_PROBES_MAX]
         for (host, port), one in due:
@@ -282,7 +309,7 @@ class Admission:
 
     def _waiting_round_us(self) -> int:
         """Return the time between two rounds of a new agent that waits for admission."""
-        return max(SECOND_US, len(self._agents) * ROUND_PER_AGENT_US)
+        return _round_us(len(self._agents))
 
     def _next_round_boot_us(self, now_us: int) -> int:
         pause_us = self._waiting_round_us() if now_us < self._wait_until_us else SECOND_US
@@ -327,6 +354,21 @@ class Admission:
         self._round_boot_us = now_us
         return kept + outsiders[:JOINING_PROBES_MAX]
 
+    def _limit_members(
+        self, due: list[_Placed], is_outsider: Callable[[str], bool], now_us: int, members: int, *, is_replica: bool
+    ) -> list[_Placed]:
+        """In a large cluster, allow one request per round to other members, after a burst for all that are monitored.
+
+        If the members are silent because they are overloaded, more requests would keep them so.
+        """
+        round_us, burst = _round_us(members), members if is_replica else SEARCH_PROBES_MAX
+        self._spent_boot_us = max(self._spent_boot_us, now_us)
+        outsiders = [item for item in due if is_outsider(item[1].node_id)]
+        ours = [item for item in due if not is_outsider(item[1].node_id)]
+        del ours[max(0, burst - (self._spent_boot_us - now_us) // round_us) :]
+        self._spent_boot_us += round_us * len(ours)
+        return ours + outsiders
+
     def _limit_unconfirmed(self, due: list[_Placed], now_us: int) -> list[_Placed]:
         """Filter the due addresses: keep all confirmed ones, and only a few unconfirmed ones."""
         under_way = sum(
@@ -368,7 +410,17 @@ class Admission:
 
     def heard_of_cluster(self, now_boot_us: int) -> None:
         """Postpone forming a cluster, because another agent has reported an existing one."""
-        self._wait_until_us = now_boot_us + WAIT_US * self._waiting_round_us() // SECOND_US
+        self._wait_until_us = now_boot_us + (CROWD_WAIT_US if self._is_crowd() else WAIT_US)
+
+    def being_admitted(self, host: str, port: int, now_boot_us: int) -> None:
+        """In a crowd, ask the member that is admitting this agent again soon, but only the first time.
+
+        The members connect to a new member at once, and it rejects them until it has learned of its admission.
+        """
+        if self._is_crowd() and not self._is_hurried and (known := self._addresses.get((host, port))):
+            self._is_hurried = True
+            known.next_boot_us = self._probe_boot_us = now_boot_us + PROBE_MIN_US
+            self._round_boot_us = 0
 
     def referred(self, gate: Endpoint, now_boot_us: int, *, to_member: bool) -> None:
         """Add an address from another agent's response. With `to_member`, a member there can admit new agents."""
@@ -405,7 +457,7 @@ class Admission:
     def should_form(self, now_boot_us: int) -> bool:
         """Whether this agent should form a cluster now: none was found, and it has the lowest node id of the agents
         searching."""
-        if not self._can_vote:
+        if not self.can_form:
             return False
         if self._form_at_once:
             return True
@@ -413,10 +465,19 @@ class Admission:
             return False
         if now_boot_us < self._ready_boot_us():
             return False
+        if self._is_unanswered() and now_boot_us < self._looking_boot_us + CROWD_WAIT_US:
+            return False
         forming = self._others_forming(now_boot_us)
         if len(forming) + 1 < self._expect:
             return False
         return all(self._node_id < other for other, able in forming.items() if able)
+
+    def _is_unanswered(self) -> bool:
+        """Whether this agent is in a crowd, and too few have responded to tell that the crowd has no cluster."""
+        if not self._is_crowd():
+            return False
+        silent = {one.node_id for one in self._addresses.values() if one.is_silent} - self._forming.keys()
+        return len(self._forming) <= max(len(silent), JOINING_PROBES_MAX)
 
     def _waits_for_join(self) -> bool:
         """Whether this agent must keep waiting for the cluster configured with --join, instead of forming its own.
@@ -463,6 +524,10 @@ class Admission:
         return tuple(Endpoint(*place, 0, 0) for place in places[:GATES_MAX])
 
 
+def _round_us(agents: int) -> int:
+    return max(SECOND_US, agents * ROUND_PER_AGENT_US)
+
+
 def refusal_text(message: Refused) -> str:
     """Format the message for the operator when a member has rejected this agent's join request."""
     if message.why == REMOVED:  # also the normal result of `meshcron leave`
@@ -470,15 +535,27 @@ def refusal_text(message: Refused) -> str:
     return f"a member refuses this agent: {message.why}"
 
 
-def meets(ours: str, ours_unused: bool, theirs: str, theirs_unused: bool) -> Literal["stay", "dissolve", "alarm"]:
+class Party(NamedTuple):
+    """One of two clusters with the same key that have discovered each other."""
+
+    cluster: str
+    unused: bool
+    size: int
+    """The number of members; 0 = unknown, because the agents are of an older release."""
+
+
+def meets(ours: Party, theirs: Party) -> Literal["stay", "dissolve", "alarm"]:
     """Decide what this agent's cluster does when it discovers another cluster with the same key.
 
     To dissolve means that the members leave and join the other cluster. An unused cluster dissolves if the other one is
-    in use. Of two unused clusters, the one with the larger id dissolves. Two clusters in use never merge automatically,
-    so the result is "alarm".
+    in use. Of two unused clusters, a small one gives way to a large one, and otherwise the one with the larger id
+    dissolves. Exact sizes are not compared, because both change meanwhile. Two clusters in use never merge
+    automatically, so the result is "alarm".
     """
-    if not ours_unused:
-        return "stay" if theirs_unused else "alarm"
-    if not theirs_unused or ours > theirs:
+    if not ours.unused:
+        return "stay" if theirs.unused else "alarm"
+    if not theirs.unused:
         return "dissolve"
-    return "stay"
+    if theirs.size and (ours.size > SMALL) != (theirs.size > SMALL):
+        return "stay" if ours.size > SMALL else "dissolve"
+    return "dissolve" if ours.cluster > theirs.cluster else "stay"

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from meshcron.core.effects import Alarm, Halt, Send, SendJoinRequest
 from meshcron.core.events import Found, JoinResponded
-from meshcron.core.joining.admission import GATES_MAX, SEARCH_US, Admission, refusal_text
+from meshcron.core.joining.admission import GATES_MAX, SEARCH_US, Admission, Party, refusal_text
 from meshcron.core.joining.clones import SUSPECTED, Clones, refusal
 from meshcron.core.joining.ledgers import INQUIRY, EtcdJoining
 from meshcron.core.joining.merging import Merging
@@ -45,6 +45,8 @@ REFUSED_EVERY_US = 600 * SECOND_US
 NO_LEADER_US = 6 * SECOND_US
 """After this long without a leader, an agent requests the member list with join requests. It may not know the new
 leader, or may have been removed. The time is longer than an election takes, even with `timing = slow`."""
+
+BEING_ADMITTED = "it is being admitted"
 
 QUERIED_MAX = 3
 """How many members are queried at a time. Any one of them knows the member list, and more would add load."""
@@ -104,6 +106,8 @@ class Handshake:
         self._consider_forming(turn)
 
     def woke(self, turn: Turn) -> None:
+        if not self._known.cluster and self._admission.can_form:
+            self._admission.discount_stall(turn.now.boot_us)
         if self._hears_leader(turn.now):
             self._led_boot_us = turn.now.boot_us
             self.refused = ""
@@ -180,6 +184,7 @@ class Handshake:
             echo=self._echo,
             remembers=self.remembered(),
             roster_index=self._known.roster_index,
+            size=len(self._known.roster()),
         )
 
     def _probe(self, turn: Turn) -> None:
@@ -202,7 +207,15 @@ class Handshake:
         if self._etcd is not None and not hello.cluster:
             hello = replace(hello, cluster=INQUIRY, unused=True)  # admission is requested in `ledger_seen`
         follows = not unled and self._leadership.ours is None
-        self._admission.probe(hello, is_reachable, turn, is_outsider=is_outsider, follows=follows)
+        self._admission.probe(
+            hello,
+            is_reachable,
+            turn,
+            is_outsider=is_outsider,
+            follows=follows,
+            members=len(self._known.roster()),
+            is_replica=self._known.is_replica,
+        )
 
     def _is_connecting(self, node_id: str, now: Instant) -> bool:
         """Whether the first heartbeat of a member of a large cluster is probably on its way.
@@ -214,7 +227,7 @@ class Handshake:
         if member is None or member.endpoint is None or self._ring.beat_of(node_id) is not None:
             return False
         needs_address = self._settings.incarnation > 1 and (member.voter or self._known.is_replica)
-        if needs_address or len(self._known.roster()) <= SMALL:
+        if needs_address or not self._known.is_large:
             return False
         if node_id not in self._awaited:
             self._awaited = {one: since for one, since in self._awaited.items() if self._known.member(one)}
@@ -266,13 +279,14 @@ class Handshake:
             return self._reject_former_member(hello)
         if theirs:
             why = "this is another cluster of the same key"
-            return Wait(profile, ours, why, self._state.unused, led=bool(self._leadership.leader))
+            led, size = bool(self._leadership.leader), len(self._known.roster())
+            return Wait(profile, ours, why, self._state.unused, led=led, size=size)
         holder = next((one for one in self._known.roster() if one.name == hello.profile.name), None)
         if holder is not None and self._known.is_heard(holder.node_id, now):
             return Refused(f"a member named {holder.name!r} is alive; choose another name with --name")
         if not self._settings.can_vote:
             return Wait(profile, ours, "another member must admit it", self._state.unused, self._admitting_gates())
-        return Wait(profile, ours, "it is being admitted", self._state.unused)
+        return Wait(profile, ours, BEING_ADMITTED, self._state.unused)
 
     def _claimed(self, hello: Hello) -> str:
         """Return the id of the cluster that the sender of a join request claims to belong to, or "" if it claims none.
@@ -387,7 +401,7 @@ class Handshake:
                 messages.Admit(profile, hello.token, self._known.roster_index, gate_key=hello.gate_key), turn
             )
         elif theirs != cluster:
-            self._merging.met(theirs, turn, unused=hello.unused)
+            self._merging.met(Party(theirs, hello.unused, hello.size), turn)
 
     def _forward_admit(self, request: messages.Admit, turn: Turn) -> None:
         """Forward an admission request to the leader, or handle it directly if this agent is the leader."""
@@ -419,6 +433,8 @@ class Handshake:
                     return
                 self._admission.answered(event.host, event.port, wait.profile, turn, cluster=wait.cluster)
                 self._handle_wait(wait, turn)
+                if wait.why == BEING_ADMITTED and not self._known.cluster:
+                    self._admission.being_admitted(event.host, event.port, turn.now.boot_us)
             case Refused() as no:
                 self._refused(no, turn)
             case _:

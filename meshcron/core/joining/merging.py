@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from meshcron.core.effects import Alarm
-from meshcron.core.joining.admission import meets
+from meshcron.core.joining.admission import Party, meets
 from meshcron.core.leader.leadership import Leadership
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
@@ -45,12 +45,13 @@ class Merging:
 
     # Another cluster with the same key
 
-    def met(self, other: str, turn: Turn, *, unused: bool) -> None:
+    def met(self, theirs: Party, turn: Turn) -> None:
         """On the leader, handle the discovery of another cluster with the same key: dissolve this one, warn, or do
         nothing."""
         if not self._leadership.leading or self._state.dissolved:
             return
-        what = meets(self._known.cluster, self._state.unused, other, unused)
+        other = theirs.cluster
+        what = meets(Party(self._known.cluster, self._state.unused, len(self._known.roster())), theirs)
         if what == "dissolve" and self._ledger.can_propose(turn.now.boot_us):
             self._ledger.propose(entries.Dissolve(other), turn)
         elif what == "alarm" and other not in self._met_clusters:
@@ -72,7 +73,7 @@ class Merging:
             self._start_over("its cluster was dissolved while this agent was disconnected", turn)
         elif self._known.cluster and wait.cluster not in ("", self._known.cluster):
             self._nearby_until_boot_us = turn.now.boot_us + NEARBY_US
-            self.met(wait.cluster, turn, unused=wait.unused)
+            self.met(Party(wait.cluster, wait.unused, wait.size), turn)
             if wait.led:
                 self._switch_cluster(wait, turn)
 
@@ -86,7 +87,8 @@ class Merging:
         leader = self._leadership.leader
         if not self._state.cluster or (leader and self._known.is_heard(leader, turn.now)):
             return
-        what = meets(self._known.cluster, self._is_unused(), wait.cluster, wait.unused)
+        ours = Party(self._known.cluster, self._is_unused(), len(self._known.roster()))
+        what = meets(ours, Party(wait.cluster, wait.unused, wait.size))
         if what == "dissolve" and turn.now.boot_us - self._leadership.led_boot_us >= LEADERLESS_US:
             self._start_over(f"its unused cluster has no leader any more, and {wait.cluster} has one", turn)
 

@@ -105,7 +105,7 @@ class Upgrades:
         These are online members with an older version, and offline replicas, whose version is unknown.
         """
         members = sorted(self._state.members.values(), key=lambda member: member.name)
-        holders = log_holders(members, self._ledger.voters, self._ring.failed)
+        holders = log_holders(members, self._ledger.voters, self._ring.long_failed)
         found: dict[str, bool] = {}
         for member in members:
             if member.node_id == self._settings.node_id:

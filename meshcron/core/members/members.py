@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from meshcron.core.catalog.state.state import State
 from meshcron.core.effects import Connect
 from meshcron.core.ledger.interface import Voting
-from meshcron.core.ledger.voters import log_holders
+from meshcron.core.ledger.voters import SMALL, log_holders
 from meshcron.core.members.places import Places, hosts_of
 from meshcron.core.members.ring import Ring, to_hear
 from meshcron.core.members.roster_changes import changed
@@ -108,6 +108,11 @@ class KnownMembers:
                 self._roster = tuple(self._infos.values())
         return self._roster
 
+    @property
+    def is_large(self) -> bool:
+        """Whether the cluster is too large for every member to monitor all others."""
+        return len(self.roster()) > SMALL
+
     def _newer_news(self) -> RosterNews | None:
         """Return the member list received from a replica if it is newer than this agent's own log; otherwise None."""
         return self.news if self.news and self.news.roster_index > self._state.roster_index else None
@@ -162,12 +167,12 @@ class KnownMembers:
         """
         news = self.news and self._newer_news()
         leads = news is not None and self._ledger.leads
-        key = self._state.roster_index, self._ledger.voters, leads, news, self._ring.failed
+        key = self._state.roster_index, self._ledger.voters, leads, news, self._ring.long_failed
         if self._holders[0] != key:
             members = self._state.members.values() if news is None else news.members
             reported = frozenset() if news is None else frozenset(one.node_id for one in news.members if one.voter)
             voters = self._ledger.voters | reported if news is None or leads else reported
-            self._holders = key, log_holders(members, voters, self._ring.failed)
+            self._holders = key, log_holders(members, voters, self._ring.long_failed)
         return self._holders[1]
 
     @property

@@ -44,6 +44,14 @@ CUT_OFF_BEATS = 20
 silent for a second or two, and a lost connection is retried within a second."""
 
 
+OVERLOADED_BEATS = 12
+"""For this many heartbeat intervals after a late check, the leader counts itself as overloaded (3 s)."""
+
+LONG_FAILED_US = 20_000_000
+"""How long a learner must have been failed before another member replaces it. The new learner connects to every member
+and loads a snapshot, which would prolong an overload that made the old one seem failed."""
+
+
 class LastHeartbeat(Struct):
     """The last heartbeat of one member, and when it arrived."""
 
@@ -67,11 +75,16 @@ class Ring:
         """Since when this agent has been waiting for the first heartbeat of each monitored member."""
         self._gone: set[str] = set()
         self._failed: frozenset[str] = frozenset()
+        self._failed_boot_us: dict[str, int] = {}
+        self.long_failed: frozenset[str] = frozenset()
+        """The members that have been in `failed` for LONG_FAILED_US, as far as this agent has seen."""
         self.cut_off_us = CUT_OFF_BEATS * timing.beat_us
         self.was_reached = False
         """Whether, since it started, this agent has been the leader or a leader has confirmed a connection to it."""
         self.started_boot_us = 0
         self._woke_boot_us = 0
+        self._judged_boot_us = 0
+        self._overloaded_until_boot_us = 0
 
     def start(self, now_boot_us: int) -> None:
         self.started_boot_us = self._woke_boot_us = now_boot_us
@@ -193,8 +206,19 @@ class Ring:
         """The node ids of the members that the leader has declared failed."""
         return self._failed
 
-    def adopt_failed(self, failed: Iterable[str]) -> None:
-        self._failed = frozenset(failed)
+    def adopt_failed(self, failed: Iterable[str], now_boot_us: int) -> bool:
+        """Set the failed members. Returns True if they have changed."""
+        failed = frozenset(failed)
+        if not failed and not self._failed_boot_us:
+            return False
+        self._failed_boot_us = {one: self._failed_boot_us.get(one, now_boot_us) for one in failed}
+        long_failed = {one for one, since in self._failed_boot_us.items() if now_boot_us - since >= LONG_FAILED_US}
+        if long_failed != self.long_failed:  # otherwise keep the old objects: caches compare them on every message
+            self.long_failed = frozenset(long_failed)
+        if failed == self._failed:
+            return False
+        self._failed = failed
+        return True
 
     def forget_others(self, node_ids: frozenset[str]) -> None:
         for node_id in self._heard.keys() - node_ids:
@@ -208,17 +232,18 @@ class Ring:
 
     def judge(self, node_ids: frozenset[str], led_boot_us: int, now_boot_us: int) -> bool:
         """Recompute the set of failed members, on the leader. Returns True if the set changed."""
+        beat_us, judged_us = self._timing.beat_us, max(self._judged_boot_us, led_boot_us)
+        if len(node_ids) > SMALL and now_boot_us - judged_us > 2 * beat_us:
+            self._overloaded_until_boot_us = now_boot_us + OVERLOADED_BEATS * beat_us
+        self._judged_boot_us = now_boot_us
         others = node_ids - {self._node_id}
         online = {one for one in others if self.is_heard(one, now_boot_us)}
         for node_id in online.intersection(self._suspected_boot_us):
             del self._suspected_boot_us[node_id]
         silent = others - online
         confirmed = self._confirmed(silent, [self._heard[one].beat for one in online]) if silent else silent
-        failed = frozenset(one for one in silent if self._has_failed(one, confirmed, led_boot_us, now_boot_us))
-        if failed == self._failed:
-            return False  # keep the old object: caches compare it on every message
-        self._failed = failed
-        return True
+        failed = (one for one in silent if self._has_failed(one, confirmed, led_boot_us, now_boot_us))
+        return self.adopt_failed(failed, now_boot_us)
 
     def _confirmed(self, silent: frozenset[str], watchers: list[Heartbeat]) -> frozenset[str]:
         """Return the `silent` members whose silence is confirmed by `watchers`, the heartbeats of the online members.
@@ -240,6 +265,8 @@ class Ring:
             return now_boot_us - max(led_boot_us, self.started_boot_us) > UNHEARD_US
         if node_id not in confirmed:
             return False
+        if now_boot_us < self._overloaded_until_boot_us and node_id not in self._failed:
+            return self.is_missing(node_id, now_boot_us)  # its heartbeats may be waiting in this agent's own sockets
         since = self._suspected_boot_us.setdefault(node_id, now_boot_us)
         return now_boot_us - since >= REFUTE_BEATS * self._timing.beat_us
 

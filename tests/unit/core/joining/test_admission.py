@@ -19,6 +19,8 @@ from meshcron.core.joining.admission import (
     UNCONFIRMED_PROBES_MAX,
     UNCONFIRMED_TTL_US,
     Admission,
+    Party,
+    meets,
 )
 from meshcron.core.turn import Turn
 from meshcron.domain.model import SECOND_US, Instant
@@ -27,17 +29,18 @@ from meshcron.formats.messages import Endpoint, Hello, Profile
 GATES = 30
 
 
-def knocks(admission: Admission, cluster: str, at_us: int, in_touch: frozenset[str] = frozenset()) -> list[int]:
+def knocks(admission: Admission, cluster: str, at_us: int, in_touch: frozenset[str] = frozenset(), **more) -> list[int]:
     """The gates, by their ports, that are knocked at in a turn."""
     profile = Profile(
         node_id="a", name="one", public_key="", endpoint=Endpoint("", 1, 2, 3), tags={}, facts={}, incarnation=1
     )
     turn = Turn(Instant(at_us, at_us))
-    admission.probe(Hello(profile, cluster, 0), lambda node_id, _untried_since: node_id in in_touch, turn)
+    hello = Hello(profile, cluster, 0)
+    admission.probe(hello, lambda node_id, _untried_since: node_id in in_touch, turn, **more)
     return [effect.port for effect in turn.close(0)[1] if isinstance(effect, SendJoinRequest)]
 
 
-def knocked_for(seconds: int, cluster: str) -> list[list[int]]:
+def knocked_for(seconds: int, cluster: str, **more) -> list[list[int]]:
     """At which gates of thirty, each time that the agent wakes up for it."""
     admission = Admission("a", form_at_once=False, expect=1, can_vote=False, remembers=str)
     admission.start(0)
@@ -45,7 +48,7 @@ def knocked_for(seconds: int, cluster: str) -> list[list[int]]:
         admission.learn("192.0.2.1", port, f"node {port}", 0)
     found, now_us = [], 0
     while now_us < seconds * SECOND_US:
-        found.append(knocks(admission, cluster, now_us))
+        found.append(knocks(admission, cluster, now_us, **more))
         next_us = admission.next_wakeup(Instant(now_us, now_us), member=bool(cluster))
         assert next_us is not None
         assert next_us > now_us
@@ -283,3 +286,50 @@ def test_two_that_were_told_to_join_a_third_form_a_cluster() -> None:
     admission.found("192.0.2.9", 1, "", 0, joined=True)
     admission.heard_newcomer(caller(7002), "", 3 * SECOND_US)
     assert admission.should_form(3 * SECOND_US)
+
+
+@pytest.mark.parametrize(("is_replica", "burst"), [(True, GATES), (False, SEARCH_PROBES_MAX)])
+def test_a_member_of_a_silent_crowd_sends_one_request_a_second_after_a_burst(is_replica, burst):
+    found = knocked_for(60, "c", members=GATES, is_replica=is_replica)
+    assert len(found[0]) == burst
+    assert sum(map(len, found)) <= burst + 60
+    assert {port for ports in found for port in ports} == set(range(1, GATES + 1))
+
+
+def test_a_stall_does_not_count_as_search():
+    admission = Admission("a", form_at_once=False, expect=1, can_vote=True, remembers=str)
+    admission.start(0)
+    formed_us = None
+    for now_us in range(5 * SECOND_US, 10 * SECOND_US, PROBE_MIN_US):
+        admission.discount_stall(now_us)
+        formed_us = formed_us or (now_us if admission.should_form(now_us) else None)
+    assert formed_us == 6_500_000
+
+
+def test_the_lowest_node_id_forms_no_cluster_while_the_crowd_does_not_respond():
+    admission = Admission("a", form_at_once=False, expect=1, can_vote=True, remembers=str)
+    admission.start(0)
+    for port in range(1, GATES + 1):
+        admission.learn("192.0.2.1", port, f"node {port}", 0)
+    knocks(admission, "", 0)
+    assert [admission.should_form(seconds * SECOND_US) for seconds in (2, 20, 30)] == [False, False, True]
+
+
+@pytest.mark.parametrize(
+    ("one", "other", "dissolves"),
+    [
+        (Party("a", True, 1), Party("b", True, 40), "a"),
+        (Party("a", True, 1), Party("b", True, 8), "b"),
+        (Party("a", True, 9), Party("b", True, 40), "b"),
+        (Party("a", False, 1), Party("b", True, 40), "b"),
+    ],
+)
+def test_exactly_one_of_two_clusters_dissolves(one, other, dissolves):
+    assert [ours.cluster for ours, theirs in ((one, other), (other, one)) if meets(ours, theirs) == "dissolve"] == [
+        dissolves
+    ]
+
+
+def test_a_large_cluster_gives_way_to_an_older_release_by_its_id():
+    """That release compares only the ids, and would not dissolve."""
+    assert meets(Party("b", True, 40), Party("a", True, 0)) == "dissolve"

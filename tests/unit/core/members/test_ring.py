@@ -72,3 +72,28 @@ def test_a_failed_member_stays_failed_when_a_new_member_has_not_heard_it_either(
     ring.heartbeat(replace(beat(0), profile=replace(beat(0).profile, node_id="c"), unheard=unheard), 3000 * MS)
     ring.judge(members, 0, 3100 * MS)
     assert ring.failed == failed
+
+
+def failed_after_ms(members: int, check_ms: int) -> int:
+    """When a leader that checks so often declares the only other member that it has heard as failed."""
+    ring, node_ids = Ring("a", LAN), frozenset({"a", "b", *map(str, range(members - 2))})
+    ring.start(0)
+    ring.heartbeat(beat(0), 0)
+    for now_ms in range(0, 60_000, check_ms):
+        ring.judge(node_ids, 0, now_ms * MS)
+        if "b" in ring.failed:
+            return now_ms
+    raise AssertionError
+
+
+def test_an_overloaded_leader_of_many_waits_ten_seconds_for_a_heartbeat():
+    assert [failed_after_ms(20, 250), failed_after_ms(20, 1000), failed_after_ms(3, 1000)] == [1750, 11_000, 3000]
+
+
+def test_a_member_is_long_failed_only_after_an_unbroken_failure():
+    ring = Ring("a", LAN)
+    for seconds, failed in ((0, "bc"), (10, "b"), (15, "bc"), (20, "bc")):
+        ring.adopt_failed(failed, seconds * 1000 * MS)
+    assert (ring.failed, ring.long_failed) == ({"b", "c"}, {"b"})
+    ring.adopt_failed("", 21_000 * MS)
+    assert not ring.long_failed
