@@ -111,7 +111,7 @@ def test_all_agents_are_wiped_together(finds_by: str) -> None:
     assert set(world.starts.values()) == {1}
     assert succeeded < {one.id for uid in uids for one in runs_of(world, uid) if one.status is Status.SUCCESS}
     for uid in uids:
-        recent = [one for one in runs_of(world, uid) if 0 < one.scheduled_wall_us - decided_us < SECOND_US]
+        recent = [one for one in runs_of(world, uid) if 0 < one.scheduled_wall_us - decided_us <= SECOND_US]
         assert [one.status not in (Status.SKIPPED, Status.LOST) for one in recent] == [True]
     assert not [one for one in runs_of(world, uids[-1]) if "matches" in one.reason]
 

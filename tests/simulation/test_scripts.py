@@ -1390,7 +1390,7 @@ def test_a_snapshot_that_takes_too_long_is_followed_by_another() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [4, 15, 17])
+@pytest.mark.parametrize("seed", [4, 16, 17])
 def test_seeds_whose_followers_lack_too_much_of_a_short_log(seed: int) -> None:
     """Two such were stuck for ever, and so would these be if what a follower says to a snapshot did not count."""
     with changed("tests.simulation.test_cluster_seeds.uses_tcp", lambda _seed: False):  # they need lost messages
