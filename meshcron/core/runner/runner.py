@@ -15,6 +15,8 @@ import heapq
 from collections.abc import Callable, Iterator
 from typing import Literal
 
+from msgspec.structs import replace
+
 from meshcron.core.clocks import ClusterClock
 from meshcron.core.effects import AdoptProcess, CancelProcess, ForgetProcess, Send, SignalProcess, StartProcess
 from meshcron.core.events import (
@@ -380,7 +382,8 @@ class Runner:
             reason="" if seen.ending_as or success else event.why or _why_failed(event),
             started_wall_us=seen.started_wall_us,
             success=success and not seen.ending_as,
-            ending=event.ending,
+            # A file's time is too coarse for a short run that ended without an agent.
+            ending=replace(event.ending, finished_wall_us=max(event.ending.finished_wall_us, seen.started_wall_us)),
         )
         self._ended(event.execution_id, item, turn)
 

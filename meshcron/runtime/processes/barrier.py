@@ -35,6 +35,11 @@ _FREE_FD = 10
 GRID_US = 500
 """Due times are rounded up to a multiple of this, so that executions that are due together share a barrier."""
 
+WAIT_VARIABLE = "MESHCRON_WAIT"
+"""The environment variable that holds `wait_script`, so that `ps` shows little more than the job's command."""
+
+WAIT_COMMAND = f'eval "${WAIT_VARIABLE}"; '
+
 _UPTIME = "/proc/uptime"
 """The only clock that a shell can read without a fork. It counts hundredths of a second, also during a suspend."""
 
@@ -47,12 +52,13 @@ def boot_us() -> int:
 def wait_script(barrier: Barrier) -> str:
     """Return the shell commands that wait at a barrier, and exit unless they win the claim. Raises OSError.
 
-    They are builtins on one line, so the job's command can follow in the same shell and keeps its line numbers.
+    They are builtins, so the job's command can follow in the same shell. They enter the working directory again,
+    because a deployment may have replaced it during the wait.
     """
     # A container may have its own uptime, so the deadline is converted by the time that is left.
     uptime = int(Path(_UPTIME).read_bytes().split()[0].replace(b".", b""))
     deadline = uptime + (barrier.deadline_boot_us - boot_us()) // 10_000
-    word = "meshcron_word"
+    word = WAIT_VARIABLE
     return (
         f"read -r {word} <&{PIPE_FD}; "
         f"[ -s /proc/self/fd/{OPENED_FD} ] && read -r {word} <{_UPTIME} && {word}=${{{word}%% *}} && "
@@ -60,7 +66,8 @@ def wait_script(barrier: Barrier) -> str:
         f"{{ echo {NOT_STARTED} >&{STATUS_FD}; exit 1; }}; "
         f"while read -r {word} <&{CLAIMS_FD} || exit 1; do "
         f"case ${word} in {STARTED}) break;; *{NOT_STARTED}) exit 1;; esac; done; "
-        f"unset {word}; exec {PIPE_FD}<&- {CLAIMS_FD}<&- {OPENED_FD}<&- {STATUS_FD}>&-; "
+        f"exec {PIPE_FD}<&- {CLAIMS_FD}<&- {OPENED_FD}<&- {STATUS_FD}>&-; "
+        f'cd -- "$PWD" || exit 126; unset {word} OLDPWD'
     )
 
 

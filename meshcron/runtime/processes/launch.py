@@ -23,7 +23,7 @@ from msgspec import Struct
 
 from meshcron.domain.model import DEFAULT_UMASK, Launch
 from meshcron.errors import InvalidRequest
-from meshcron.runtime.processes.barrier import wait_script
+from meshcron.runtime.processes.barrier import WAIT_COMMAND, WAIT_VARIABLE, wait_script
 from meshcron.runtime.processes.host.agent_limits import lowering
 from meshcron.runtime.processes.host.network_mounts import NetworkMounts
 from meshcron.runtime.processes.host.table import ENV_MARK, threads_of
@@ -176,6 +176,8 @@ class Planner:
             secrets = with_encoded_forms(secrets, launch.payload, env)
         directories = self._working_directories(launch.cwd, user.home)
         arguments = [*self._wrapping(launch, user), *_waiting(launch, self._command(launch, env, directories[0]))]
+        if launch.barrier:
+            env[WAIT_VARIABLE] = wait_script(launch.barrier)
         mark = f"{ENV_MARK}={env[ENV_MARK]}" if env.get(ENV_MARK) else ""
         self._check_size([*arguments, *(f"{name}={value}" for name, value in env.items())])
         payload = _bytes("payload", launch.payload)
@@ -341,12 +343,11 @@ def _waiting(launch: Launch, command: list[str]) -> list[str]:
     """Make `command` wait at the launch's start barrier, if there is one, as late in its startup as possible."""
     if launch.barrier is None:
         return command
-    wait = wait_script(launch.barrier)
     if launch.executor == "http":
-        return [*command, SHELL, "-c", wait]
+        return [*command, SHELL, "-c", WAIT_COMMAND]
     if launch.shell and not _script(launch):
-        return [SHELL, "-c", wait + launch.command]
-    return [SHELL, "-c", wait + 'exec "$@"', SHELL, *command]
+        return [SHELL, "-c", WAIT_COMMAND + launch.command]
+    return [SHELL, "-c", WAIT_COMMAND + 'exec "$@"', SHELL, *command]
 
 
 def _script(launch: Launch) -> str:

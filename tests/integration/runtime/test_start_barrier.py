@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 from uuid import uuid4
 
+import psutil
 import pytest
 
 from meshcron.core.events import ProcessCancelled, ProcessEnded, ProcessLost, ProcessStarted
@@ -251,5 +252,35 @@ def test_an_http_job_sends_its_request_when_the_barrier_opens(play: Play) -> Non
             await stage.output("", executor="http", payload=config, barrier=(at := barrier(0.8)))
         assert len(requests_us) == 1
         assert requests_us[0] >= at.opens_boot_us
+
+    play(story)
+
+
+@pytest.mark.parametrize("fields", [{}, {"shell": False}], ids=["shell", "no shell"])
+def test_a_command_starts_in_a_directory_that_was_replaced_during_the_wait(play: Play, tmp_path: Path, fields) -> None:
+    for name in ("old", "new"):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "release").write_text(name)
+    (current := tmp_path / "current").symlink_to("old")
+
+    async def story(stage: Stage) -> None:
+        stage.launch("cat release", barrier=barrier(30), cwd=str(current), **fields)
+        await spawned(stage)
+        await stage.until(lambda: len(psutil.Process(stage.processes._running["a"].pid).children()) == 1)
+        [shell] = psutil.Process(stage.processes._running["a"].pid).children()
+        await stage.until(lambda: shell.cmdline()[2].startswith("eval") and shell.status() == psutil.STATUS_SLEEPING)
+        current.unlink()
+        current.symlink_to("new")
+        (stage.folder / "open/a/opened").write_bytes(bytes(8))
+        os.kill(timers()[0], signal.SIGKILL)  # with a measurement in the file, this opens the barrier
+        assert (await stage.ended()).output_tail == "new"
+
+    play(story)
+
+
+def test_the_wait_leaves_no_variable_behind(play: Play) -> None:
+    async def story(stage: Stage) -> None:
+        command = 'echo "$? $# $0"; env | cut -d= -f1 | sort'
+        assert await stage.output(command, "a", barrier=barrier(0.2)) == await stage.output(command, "b")
 
     play(story)

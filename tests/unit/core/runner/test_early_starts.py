@@ -9,7 +9,7 @@ from meshcron.core import events
 from meshcron.core.effects import CancelProcess, Persist, Send
 from meshcron.core.runner.early_starts import LEAD_US, WAITING_MAX
 from meshcron.core.runner.specs import spec_digest
-from meshcron.domain.model import SECOND_US, Limits
+from meshcron.domain.model import SECOND_US, Ending, Limits
 from meshcron.formats.messages import AGENT_WAS_AWAY, StopAck
 from tests.unit.core.hand import SPEC, Hand, order
 
@@ -127,3 +127,13 @@ def test_a_job_with_a_process_limit_is_spawned_when_it_is_due() -> None:
     assert hand.starts == ["x"]
     hand.advance_to(10.001)
     assert hand.starts == ["x", "y"]
+
+
+def test_a_run_never_ends_before_it_started() -> None:
+    hand = waiting("x")
+    report(hand, events.ProcessStarted("x", 1, 1, 10_000_000))
+    ending = Ending(
+        exit_code=0, signal=None, finished_wall_us=9_996_000, output_tail="", output_bytes=0, output_truncated=False
+    )
+    report(hand, events.ProcessEnded("x", ending))
+    assert hand.runner._seen["x"].result.ending.finished_wall_us == 10_000_000
