@@ -40,7 +40,7 @@ from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.members.members import KnownMembers
 from meshcron.core.members.ring import Ring
 from meshcron.core.runner import outbox, runner
-from meshcron.core.runner.runner import FenceState
+from meshcron.core.runner.fencing import FenceState
 from meshcron.core.runner.slot_queue import SlotQueue
 from tests.next_build import TOO_OLD
 from tests.simulation import test_addresses as addresses

@@ -6,7 +6,6 @@ Addresses are only hints about where to send join requests. Membership is define
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Literal, NamedTuple
 
 from msgspec import Struct
 
@@ -533,29 +532,3 @@ def refusal_text(message: Refused) -> str:
     if message.why == REMOVED:  # also the normal result of `meshcron leave`
         return f"this agent is no longer a member: {REMOVED}"
     return f"a member refuses this agent: {message.why}"
-
-
-class Party(NamedTuple):
-    """One of two clusters with the same key that have discovered each other."""
-
-    cluster: str
-    unused: bool
-    size: int
-    """The number of members; 0 = unknown, because the agents are of an older release."""
-
-
-def meets(ours: Party, theirs: Party) -> Literal["stay", "dissolve", "alarm"]:
-    """Decide what this agent's cluster does when it discovers another cluster with the same key.
-
-    To dissolve means that the members leave and join the other cluster. An unused cluster dissolves if the other one is
-    in use. Of two unused clusters, a small one gives way to a large one, and otherwise the one with the larger id
-    dissolves. Exact sizes are not compared, because both change meanwhile. Two clusters in use never merge
-    automatically, so the result is "alarm".
-    """
-    if not ours.unused:
-        return "stay" if theirs.unused else "alarm"
-    if not theirs.unused:
-        return "dissolve"
-    if theirs.size and (ours.size > SMALL) != (theirs.size > SMALL):
-        return "stay" if ours.size > SMALL else "dissolve"
-    return "dissolve" if ours.cluster > theirs.cluster else "stay"

@@ -12,10 +12,10 @@ from msgspec.structs import replace
 
 from meshcron.core.effects import Alarm, Halt, Send, SendJoinRequest
 from meshcron.core.events import Found, JoinResponded
-from meshcron.core.joining.admission import GATES_MAX, SEARCH_US, Admission, Party, refusal_text
+from meshcron.core.joining.admission import GATES_MAX, SEARCH_US, Admission, refusal_text
 from meshcron.core.joining.clones import SUSPECTED, Clones, refusal
 from meshcron.core.joining.ledgers import INQUIRY, EtcdJoining
-from meshcron.core.joining.merging import Merging
+from meshcron.core.joining.merging import Merging, Party
 from meshcron.core.leader.leadership import Leadership
 from meshcron.core.leader.member_changes import MEMBER_TEXT_MAX
 from meshcron.core.ledger.voters import SMALL

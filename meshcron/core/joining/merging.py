@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from typing import Literal, NamedTuple
+
 from meshcron.core.effects import Alarm
-from meshcron.core.joining.admission import Party, meets
 from meshcron.core.leader.leadership import Leadership
+from meshcron.core.ledger.voters import SMALL
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
 from meshcron.domain.model import SECOND_US, Instant
@@ -26,6 +28,32 @@ OTHER_PREFIX = (
     "machines. Where it is wrong, correct it, and start the agent with an empty data directory, after saving any new "
     'jobs with "meshcron export". If you want two clusters, give each its own key'
 )
+
+
+class Party(NamedTuple):
+    """One of two clusters with the same key that have discovered each other."""
+
+    cluster: str
+    unused: bool
+    size: int
+    """The number of members; 0 = unknown, because the agents are of an older release."""
+
+
+def meets(ours: Party, theirs: Party) -> Literal["stay", "dissolve", "alarm"]:
+    """Decide what this agent's cluster does when it discovers another cluster with the same key.
+
+    To dissolve means that the members leave and join the other cluster. An unused cluster dissolves if the other one is
+    in use. Of two unused clusters, a small one gives way to a large one, and otherwise the one with the larger id
+    dissolves. Exact sizes are not compared, because both change meanwhile. Two clusters in use never merge
+    automatically, so the result is "alarm".
+    """
+    if not ours.unused:
+        return "stay" if theirs.unused else "alarm"
+    if not theirs.unused:
+        return "dissolve"
+    if theirs.size and (ours.size > SMALL) != (theirs.size > SMALL):
+        return "stay" if ours.size > SMALL else "dissolve"
+    return "dissolve" if ours.cluster > theirs.cluster else "stay"
 
 
 class Merging:

@@ -12,7 +12,6 @@ execution id. Three rules ensure this:
 from __future__ import annotations
 
 import heapq
-from collections.abc import Callable, Iterator
 from typing import Literal
 
 from msgspec.structs import replace
@@ -28,14 +27,15 @@ from meshcron.core.events import (
     ProcessNotStarted,
     ProcessStarted,
 )
+from meshcron.core.runner.deadlines import Deadlines
 from meshcron.core.runner.early_starts import WAITING_MAX, EarlyStarts
 from meshcron.core.runner.execution import DEAD, SEEN_CHANGES, LocalExecution
+from meshcron.core.runner.fencing import FenceState
 from meshcron.core.runner.outbox import Outbox
 from meshcron.core.runner.slot_queue import SlotQueue
 from meshcron.core.runner.specs import Specs, launch_of, spec_digest
 from meshcron.core.turn import Turn
 from meshcron.domain.model import SECOND_US, Barrier, Spec
-from meshcron.formats.ledger_messages import Fence
 from meshcron.formats.messages import (
     AGENT_WAS_AWAY,
     Ack,
@@ -51,7 +51,7 @@ from meshcron.formats.messages import (
     StopAck,
     StopAckItem,
 )
-from meshcron.formats.rows import Drop, Loaded, MarkRow
+from meshcron.formats.rows import Drop, Loaded
 
 GRACE_US = 10 * SECOND_US
 """How long a process may take to exit after SIGTERM, before it gets SIGKILL."""
@@ -571,97 +571,3 @@ def _why_failed(event: ProcessEnded) -> str:
     if event.ending.signal is not None:
         return f"killed by signal {event.ending.signal}"
     return f"exit code {event.ending.exit_code}"
-
-
-class FenceState:
-    """The persistent state with which this agent rejects outdated run requests.
-
-    It holds the cluster id and two limits. `fence` is the newest (generation, Raft term) that this agent has accepted,
-    and rejects requests from former leaders. `mark_cluster_us` is a time that has passed, and rejects requests that had
-    to start by then.
-    """
-
-    def __init__(self, mark: MarkRow) -> None:
-        self.cluster = mark.cluster
-        """The cluster whose run requests this agent accepts, or accepted before its restart. It is "" if there is none
-        yet."""
-        self.fence = Fence(mark.generation, mark.term)
-        """The highest (generation, Raft term) that this agent has accepted. It serves as a fencing token."""
-        self.mark_cluster_us = mark.cluster_us
-        """A persisted cluster time that is known to have passed. Run requests that had to start by then are
-        rejected."""
-
-    def enter(self, cluster: str, generation: int, turn: Turn) -> None:
-        """Accept run requests only from `cluster`, in `generation` or a later one. The setting survives restarts.
-
-        When the cluster changes, the stored term and time limit are reset. Delayed requests from the old cluster are
-        still rejected, but only because they are addressed to an earlier start of this agent.
-        """
-        if cluster not in ("", self.cluster):
-            if self.cluster:
-                self.fence, self.mark_cluster_us = Fence(), 0
-            self.cluster = cluster
-            self._write(turn)
-        self.obey(Fence(generation, 0), turn)
-
-    def obey(self, fence: Fence, turn: Turn) -> None:
-        """Record a leader's (generation, Raft term) if it is the highest so far. Requests from older leaders are then
-        rejected."""
-        if fence > self.fence:
-            self.fence = fence
-            self._write(turn)
-
-    def mark(self, cluster_us: int, turn: Turn) -> None:
-        """Record that the time `cluster_us` has passed. Run requests that had to start by then are rejected from now
-        on."""
-        self.mark_cluster_us = max(self.mark_cluster_us, cluster_us)
-        self._write(turn)
-
-    def _write(self, turn: Turn) -> None:
-        turn.write(MarkRow(self.mark_cluster_us, self.fence.generation, self.fence.term, self.cluster))
-
-
-DEAD_DEADLINES_MAX = 64
-"""Deadlines of finished executions are pruned when the queue exceeds this size plus four per running execution. A
-running execution has at most two live deadlines."""
-
-
-class Deadlines:
-    """A priority queue of the monotonic times at which running processes must be sent SIGTERM or SIGKILL."""
-
-    def __init__(self, runs: Callable[[str], bool]) -> None:
-        """`runs` returns whether the process of an execution is running."""
-        self._runs = runs
-        self._heap: list[tuple[int, str, bool]] = []
-
-    def __len__(self) -> int:
-        return len(self._heap)
-
-    def next_wakeup(self) -> int | None:
-        return self._heap[0][0] if self._heap else None
-
-    def add(self, boot_us: int, execution_id: str, *, force: bool, busy: int) -> None:
-        """Schedule SIGTERM, or SIGKILL with `force`, for an execution. `busy` is the number of running executions."""
-        heapq.heappush(self._heap, (boot_us, execution_id, force))
-        self.prune(busy)
-
-    def passed(self, now_boot_us: int) -> Iterator[tuple[str, bool]]:
-        """Pop the expired deadlines of running executions. Yields (execution id, whether to send SIGKILL)."""
-        while self._heap and self._heap[0][0] <= now_boot_us:
-            _, execution_id, force = heapq.heappop(self._heap)
-            if self._runs(execution_id):
-                yield execution_id, force
-
-    def prune(self, busy: int) -> None:
-        """Drop the deadlines of finished executions if the queue is too long for `busy` running executions.
-
-        Otherwise a job that runs every second with a timeout of a day would leave 86,400 deadlines. The amortized cost
-        is low, because each pass removes at least half of the queue.
-        """
-        if self.too_many(busy):
-            self._heap = [one for one in self._heap if self._runs(one[1])]
-            heapq.heapify(self._heap)
-
-    def too_many(self, busy: int) -> bool:
-        """Whether the queue holds more deadlines than `busy` running executions can need."""
-        return len(self._heap) > DEAD_DEADLINES_MAX + 4 * busy

@@ -19,9 +19,8 @@ from meshcron.core.joining.admission import (
     UNCONFIRMED_PROBES_MAX,
     UNCONFIRMED_TTL_US,
     Admission,
-    Party,
-    meets,
 )
+from meshcron.core.joining.merging import Party, meets
 from meshcron.core.turn import Turn
 from meshcron.domain.model import SECOND_US, Instant
 from meshcron.formats.messages import Endpoint, Hello, Profile
