@@ -67,8 +67,6 @@ class Heartbeats:
         self._beat_boot_us = 0
         self._looked_boot_us = 0
         """When this agent last checked whether a heartbeat is due."""
-        self._may_pause = False
-        """Whether the leader reports that all members support the longer heartbeat interval."""
         self._update_boot_us: dict[str, int] = {}
         """When to send the member list to each member whose list is out of date."""
         self._address_updates: dict[str, tuple[int, int]] = {}
@@ -111,7 +109,7 @@ class Heartbeats:
         interval, because the others wait for its heartbeats.
         """
         beat_us = self._settings.timing.beat_us
-        rare = self._may_pause and self._known.is_large and not self._leadership.leading
+        rare = self._ring.may_pause and self._known.is_large and not self._leadership.leading
         return PAUSE_BEATS * beat_us if rare else beat_us
 
     def _all_read_pauses(self) -> bool:
@@ -129,6 +127,7 @@ class Heartbeats:
         leads, leader = self._leadership.leading, self._leadership.leader
         self._ring.was_reached |= leads
         if leads:
+            self._ring.may_pause = self._all_read_pauses()
             self._digest.pick_index(turn.now.boot_us)
         others = to_hear(self._settings.node_id, self._known.roster(), leader)
         beat = Heartbeat(
@@ -147,7 +146,7 @@ class Heartbeats:
             failed=tuple(sorted(self._ring.failed)) if leads else (),
             unheard=self._known.unheard(turn.now),
             pause_us=self._pause_us(),
-            may_pause=leads and self._all_read_pauses(),
+            may_pause=leads and self._ring.may_pause,
             outage=self._outages.open,
             stopping=self._runner.stopping,
         )
@@ -218,7 +217,7 @@ class Heartbeats:
                 self._digest.asked_index = beat.digest_index
                 self._clock.see_term(turn.now, (beat.fence.generation, beat.fence.term))
                 self._clock.hear(turn.now, beat.cluster_us)
-                self._may_pause = beat.may_pause
+                self._ring.may_pause = beat.may_pause
                 self.keep_time(turn)
         if self._digest.differs_from(beat):
             self._compare(turn)

@@ -304,6 +304,8 @@ class Welcome(Struct, frozen=True, tag="welcome", kw_only=True):
     """The last index of the responder's log; 0 = no log. `meshcron recover` uses it and `last_term` to find the newest
     log."""
     last_term: int = 0
+    may_pause: bool = False
+    """The leader's last `Heartbeat.may_pause`, so that a new member need not wait for that heartbeat."""
 
 
 class Wait(Struct, frozen=True, tag="wait"):

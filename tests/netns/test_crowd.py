@@ -77,6 +77,8 @@ def run_everywhere(lan: Lan, leader: Machine, file: Path) -> None:
     def succeeded() -> list[str]:
         return sorted(one["node_name"] for one in leader.executions("everywhere") if one["success"])
 
+    wait_for(lambda: file.exists() and len(file.read_text().split()) >= len(names), "a start on every machine", 60)
+    time.sleep(POLL_SECONDS)  # each poll below makes the leader encode all records
     wait_for(lambda: succeeded() == names, "a successful run on every machine", 60)
     assert sorted(file.read_text().split()) == names
 

@@ -55,6 +55,18 @@ def test_only_the_leader_of_many_sends_heartbeats_often(build: type[Agent], rare
     assert not led(world).agent.ring.failed
 
 
+def test_a_new_member_of_many_is_quiet_before_it_hears_the_leader() -> None:
+    """An overloaded leader is slow to connect, and more heartbeats would keep it overloaded."""
+    world = grown(90, 12)
+    new = world.add()
+    world.hold = lambda _source, target, _message: target is new
+    new.start()
+    assert world.run_until(lambda: len(new.known) == 13, 5)
+    ears = Ears(world)
+    world.run_for(SECONDS)
+    assert a_second(ears, [new]) == {1}
+
+
 def test_a_member_that_sends_heartbeats_rarely_fails_soon_after_its_machine_dies() -> None:
     """Its power goes, and no connection closes."""
     world = grown(92, 12)

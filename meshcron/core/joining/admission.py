@@ -253,7 +253,7 @@ class Admission:
         turn: Turn,
         *,
         is_outsider: Callable[[str], bool] = lambda _node_id: False,
-        follows: bool = False,
+        outsider_pause_us: int = SECOND_US,
         members: int = 0,
         is_replica: bool = False,
     ) -> None:
@@ -261,8 +261,8 @@ class Admission:
 
         `is_in_touch(node_id, since)` returns whether an agent is reachable. `since` is the time at which the address
         was discovered, or 0 if the address has already been tried. `is_outsider(node_id)` returns whether an agent is
-        outside this member's cluster. `follows` is true if another member is the leader. `members` is the size of the
-        cluster.
+        outside this member's cluster. In a crowd, such agents are contacted every `outsider_pause_us`. `members` is the
+        size of the cluster.
         """
         now_us = turn.now.boot_us
         if now_us < self._probe_boot_us:
@@ -287,7 +287,7 @@ class Admission:
         # Untried addresses come first.
         due.sort(key=lambda item: item[1].probed_boot_us)
         if hello.cluster:
-            due = self._limit_unconfirmed(self._limit_outsiders(due, is_outsider, now_us, follows=follows), now_us)
+            due = self._limit_unconfirmed(self._limit_outsiders(due, is_outsider, now_us, outsider_pause_us), now_us)
             if members > SMALL:
                 due = self._limit_members(due, is_outsider, now_us, members, is_replica=is_replica)
         else:
@@ -336,19 +336,16 @@ class Admission:
         return bool(node_id) and self._forming.get(node_id, (0, True))[1]
 
     def _limit_outsiders(
-        self, due: list[_Placed], is_outsider: Callable[[str], bool], now_us: int, *, follows: bool
+        self, due: list[_Placed], is_outsider: Callable[[str], bool], now_us: int, pause_us: int
     ) -> list[_Placed]:
-        """Filter the due addresses of a member in a crowd: keep those of members, and only a few others.
-
-        New agents contact the cluster by themselves, and only the leader merges clusters. So followers rarely ask.
-        """
+        """Filter the due addresses of a member in a crowd: keep those of members, and only a few others."""
         if not self._is_crowd():
             return due
         kept: list[_Placed] = []
         outsiders: list[_Placed] = []
         for place, one in due:
             (outsiders if one.node_id and not one.joined and is_outsider(one.node_id) else kept).append((place, one))
-        if not outsiders or now_us < self._round_boot_us + (PROBE_MAX_US if follows else SECOND_US):
+        if not outsiders or now_us < self._round_boot_us + pause_us:
             return kept
         self._round_boot_us = now_us
         return kept + outsiders[:JOINING_PROBES_MAX]
@@ -521,6 +518,15 @@ class Admission:
             return ()
         places = [place for place, one in self._addresses.items() if one.has_cluster and one.admits]
         return tuple(Endpoint(*place, 0, 0) for place in places[:GATES_MAX])
+
+
+def outsider_pause_us(members: int, *, is_led: bool) -> int:
+    """Return how often a member other than the leader contacts agents outside its cluster, in a crowd.
+
+    New agents contact the cluster by themselves, and only the leader merges clusters. So the members together send only
+    a few requests per second. Without a leader they send more, because their cluster may have dissolved.
+    """
+    return max(PROBE_MAX_US, members * SECOND_US) if is_led else max(SECOND_US, members // SMALL * SECOND_US)
 
 
 def _round_us(agents: int) -> int:

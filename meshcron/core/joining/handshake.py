@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from meshcron.core.effects import Alarm, Halt, Send, SendJoinRequest
 from meshcron.core.events import Found, JoinResponded
-from meshcron.core.joining.admission import GATES_MAX, SEARCH_US, Admission, refusal_text
+from meshcron.core.joining.admission import GATES_MAX, SEARCH_US, Admission, outsider_pause_us, refusal_text
 from meshcron.core.joining.clones import SUSPECTED, Clones, refusal
 from meshcron.core.joining.ledgers import INQUIRY, EtcdJoining
 from meshcron.core.joining.merging import Merging, Party
@@ -206,14 +206,15 @@ class Handshake:
         hello = self._build_hello()
         if self._etcd is not None and not hello.cluster:
             hello = replace(hello, cluster=INQUIRY, unused=True)  # admission is requested in `ledger_seen`
-        follows = not unled and self._leadership.ours is None
+        members = len(self._known.roster())
+        pause_us = SECOND_US if self._leadership.ours is not None else outsider_pause_us(members, is_led=not unled)
         self._admission.probe(
             hello,
             is_reachable,
             turn,
             is_outsider=is_outsider,
-            follows=follows,
-            members=len(self._known.roster()),
+            outsider_pause_us=pause_us,
+            members=members,
             is_replica=self._known.is_replica,
         )
 
@@ -340,6 +341,7 @@ class Handshake:
             leader=leader,
             last_index=self._ledger.last_index,
             last_term=self._ledger.last_term,
+            may_pause=self._ring.may_pause,
         )
 
     def _admitting_gates(self) -> tuple[Endpoint, ...]:
@@ -453,6 +455,7 @@ class Handshake:
         else:
             self._fencing.enter(welcome.cluster, welcome.generation, turn)
             self._led_boot_us = turn.now.boot_us  # the time of the search says nothing about the leader
+            self._ring.may_pause = welcome.may_pause
         if welcome.generation < self._fencing.fence.generation:
             return
         self.refused = ""

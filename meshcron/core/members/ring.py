@@ -79,6 +79,8 @@ class Ring:
         self.long_failed: frozenset[str] = frozenset()
         """The members that have been in `failed` for LONG_FAILED_US, as far as this agent has seen."""
         self.cut_off_us = CUT_OFF_BEATS * timing.beat_us
+        self.may_pause = False
+        """Whether the leader has found that all members support the longer heartbeat interval."""
         self.was_reached = False
         """Whether, since it started, this agent has been the leader or a leader has confirmed a connection to it."""
         self.started_boot_us = 0
