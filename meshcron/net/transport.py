@@ -49,6 +49,12 @@ Each takes about 1 ms, and an iteration may take 20 ms.
 DIAL_AGAIN_SECONDS = 1.0
 """The delay before connecting again after a local failure, such as a lack of file descriptors."""
 
+OVERTAKE_SECONDS = 0.02
+"""While broadcasts are being read, direct messages and handshakes overtake them at this interval.
+
+A replica reads a socket for each member. In a large, busy cluster, the leader's lease would expire meanwhile.
+"""
+
 TOPIC_END = b"\0"
 """Terminates a topic. Subscriptions match by prefix, so without it "role=web" would also receive "role=webmaster"."""
 
@@ -79,7 +85,7 @@ class Transport:
     - `on_join_request(hello, address)` returns the response to a join request. A peer sends one here if this agent's
       join port rejects the peer's cluster key.
 
-    `clock` returns seconds, for rate-limiting log lines.
+    `clock` returns monotonic seconds.
     """
 
     def __init__(
@@ -102,6 +108,8 @@ class Transport:
         self._gone = gone
         self._on_join_request = on_join_request
         self._kinds = MESH | JOIN_REQUESTS if on_join_request else MESH
+        self._clock = clock
+        self._overtaken = 0.0
         self._complaints = ThrottledLog(clock)
         self._header: Header | None = None
         self._topics: frozenset[bytes] = frozenset()
@@ -309,6 +317,11 @@ class Transport:
 
     def _take_published(self, peer: Peer, frames: list[bytes]) -> None:
         self._take_from(peer, frames, PUBLISHED)
+        now = self._clock()
+        if now - self._overtaken >= OVERTAKE_SECONDS:
+            self._overtaken = now
+            self._zap.respond_now()
+            self._reader.read_now()
 
     def _take_from(self, peer: Peer, frames: Sequence[bytes], known: dict[str, Kind]) -> Hello | None:
         """Decode a peer's message and pass it to the `heard` callback, if it comes from this cluster.

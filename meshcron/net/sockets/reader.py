@@ -65,6 +65,11 @@ class Reader:
         if self._open and self._booked is None:
             self._booked = asyncio.get_running_loop().call_soon(self._booked_turn)
 
+    def read_now(self) -> None:
+        """Read the waiting messages at once, ahead of the other work of this event loop iteration."""
+        if self._open:
+            self._turn()
+
     def close(self) -> None:
         """Stop reading. Call this before closing the socket, because its descriptor may be reused at once."""
         if not self._open:

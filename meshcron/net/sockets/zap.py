@@ -35,6 +35,10 @@ class Zap:
         self._socket.bind(ADDRESS)
         self._reader.start()
 
+    def respond_now(self) -> None:
+        """Handle the waiting requests at once."""
+        self._reader.read_now()
+
     def close(self) -> None:
         """Stop the handler. All later handshakes are rejected."""
         self._reader.close()

@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 import errno
 import select
-from itertools import pairwise
+import time
+from functools import partial
+from itertools import count, pairwise
 from typing import Any
 
 import pytest
@@ -450,3 +452,21 @@ async def test_close_is_quick_and_final(stalls: Stalls) -> None:
         c.transport.set_peers([a.peer, b.peer, Peer("x", Station("x").pair.public.decode(), (HOST,), 1, 1)])
         with stalls.at_most(1.0, "closing"):
             await c.transport.close()
+
+
+@pytest.mark.slow
+async def test_a_direct_message_overtakes_the_broadcasts_of_a_busy_receiver() -> None:
+    """Each broadcast takes the receiver longer than the interval. The direct message arrives after all of them."""
+    async with stations("abcd") as (receiver, *senders):
+        for one in senders:
+            await subscribed(receiver, one)
+        await asyncio.sleep(0.2)  # for the broadcasts that `subscribed` has left in transit
+        receiver.heard.clear()
+        receiver.transport._clock = partial(next, count(time.monotonic()))
+        for one in senders:
+            one.transport.publish("t", run())
+        time.sleep(0.2)  # noqa: ASYNC251 - the receiver is busy
+        senders[0].transport.send("a", TakeOver(1))
+        time.sleep(0.2)  # noqa: ASYNC251
+        await until(lambda: len(receiver.heard) == 4)
+        assert [message for _, _, message in receiver.heard].index(TakeOver(1)) <= 1
