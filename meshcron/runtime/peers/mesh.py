@@ -57,6 +57,7 @@ from meshcron.runtime.peers.host_names import Names
 from meshcron.runtime.peers.own_addresses import OwnAddresses
 from meshcron.runtime.peers.rpc import RemoteCalls, Serve
 from meshcron.runtime.peers.snapshots import Snapshots
+from meshcron.runtime.processes.host.agent_limits import STEPS, VOTER_STEPS, raise_priority
 from meshcron.runtime.tasks import Tasks
 from meshcron.store.log import LogBase
 from meshcron.store.snapshot import Chunk
@@ -69,7 +70,7 @@ Each needs three file descriptors, and takes two seconds for a dead address.
 """
 
 CROWD_MEMBERS = 16
-"""In a cluster with more members, most connections are pinged and retried less often."""
+"""In a cluster with more members, most connections are pinged and retried less often, and voters get more CPU time."""
 
 REMIND_SECONDS = 900.0
 """How often the mDNS addresses are reported to the core again.
@@ -172,6 +173,7 @@ class Mesh:
         self._tags: dict[str, str] = {}
         self._connected: Connect | None = None
         self._is_voter = False
+        self._priority_steps = STEPS
         self._unreached_since: dict[str, float] = {}
         """The monotonic time at which each member's mesh port was first found to be disconnected."""
         self._names = Names()
@@ -340,6 +342,10 @@ class Mesh:
         self._transport.enter(effect.cluster, effect.generation)
         self._connected = effect
         self._is_voter = any(one.voter and one.node_id == self._node_id for one in effect.members)
+        steps = VOTER_STEPS if self._is_voter and len(effect.members) > CROWD_MEMBERS else STEPS
+        if steps != self._priority_steps:
+            self._priority_steps = steps
+            raise_priority(steps)
         self.listen_to(self._tags)
         self._dial()
         self._gate.set_members(one.public_key for one in effect.members)

@@ -28,10 +28,18 @@ STANDARD_FD_MAX = 2
 STEPS = 5
 """How far the agent's niceness is below that of its jobs. This gives it three times the CPU share of one job."""
 
+VOTER_STEPS = 15
+"""The same for a voter of a large cluster, which must read every member's heartbeats in time to keep its leader."""
+
 NICE_MIN = -20
 
 _JOB_NICE = os.getpriority(os.PRIO_PROCESS, 0)
 """The niceness that the agent was started with."""
+
+_job_threads: set[int] = set()
+"""The threads that start jobs. They keep _JOB_NICE."""
+
+_job_threads_lock = threading.Lock()
 
 
 def raise_limit(wanted: int = OPEN_FILES_WANTED) -> int:
@@ -68,12 +76,13 @@ def lowering(soft: int) -> str:
     return f"ulimit -S -n {'unlimited' if soft == resource.RLIM_INFINITY else soft}; "
 
 
-def raise_priority() -> None:
-    """Raise the CPU priority of all threads of the agent. Later threads inherit it."""
-    nice = max(NICE_MIN, _JOB_NICE - STEPS)
-    with suppress(OSError):  # not permitted: keep the current priority
-        for thread in os.listdir("/proc/self/task"):  # noqa: PTH208 - names only
-            os.setpriority(os.PRIO_PROCESS, int(thread), nice)
+def raise_priority(steps: int = STEPS) -> None:
+    """Put the niceness of the agent's threads `steps` below that of its jobs. Later threads inherit it."""
+    nice = max(NICE_MIN, _JOB_NICE - steps)
+    with _job_threads_lock, suppress(OSError):  # not permitted: keep the current priority
+        for thread in set(map(int, os.listdir("/proc/self/task"))) - _job_threads:  # noqa: PTH208 - names only
+            with suppress(ProcessLookupError):
+                os.setpriority(os.PRIO_PROCESS, thread, nice)
         if os.getsid(0) == os.getpid():  # only for a service; a terminal's session is shared
             Path("/proc/self/autogroup").write_text(str(nice))
 
@@ -81,5 +90,6 @@ def raise_priority() -> None:
 def use_job_priority() -> None:
     """Give the calling thread the niceness that jobs should have. The processes that it starts inherit that
     niceness."""
-    with suppress(OSError):  # the agent was reniced; its jobs inherit that niceness
+    with _job_threads_lock, suppress(OSError):  # the agent was reniced; its jobs inherit that niceness
+        _job_threads.add(threading.get_native_id())
         os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), _JOB_NICE)
