@@ -24,8 +24,8 @@ FORMED_SECONDS = 120.0
 POLL_SECONDS = 1.0
 """Frequent polls would take processor time from the agents."""
 
-TRUE_WARNING = "its cluster was dissolved"
-"""The first agents may form several clusters before they discover each other. Nothing else deserves a warning."""
+TRUE_WARNINGS = re.compile("its cluster was dissolved|no longer leader of term")
+"""While the agents start, they may form several clusters, or change their leader. Nothing else deserves a warning."""
 
 
 @pytest.fixture
@@ -110,4 +110,4 @@ def test_a_hundred_agents_find_each_other(crowd: Lan, tmp_path: Path) -> None:
     assert (crowd.leader(), crowd.term()) == (leader, term)
     lines = crowd.logs().splitlines()
     print("warnings:", Counter(line.partition("] ")[2].partition("  ")[0] for line in lines if "[warning" in line))
-    assert [line for line in lines if re.search(r"\[(warning|error)", line) and TRUE_WARNING not in line] == []
+    assert [line for line in lines if re.search(r"\[(warning|error)", line) and not TRUE_WARNINGS.search(line)] == []

@@ -105,6 +105,7 @@ UNSCALED_US = {
     "meshcron.core.ledger.etcd_election.INSTALL_US": "it is for a disk that never finishes; a simulated one takes 5 s",
     "meshcron.core.catalog.pauses.FAR_WALL_US": "means never",
     "meshcron.core.leader.dispatch.LAST_US": "means after all others",
+    "meshcron.core.alerts.cluster_log.CROWD_SILENCE_US": "it only decides when a line is logged",
     "meshcron.core.joining.merging.NEARBY_US": "it only decides how long a warning is shown",
     "meshcron.core.joining.admission.REJOIN_SEARCH_US": (
         "whom it misses comes back in a seed; if not, that is for directed stories"

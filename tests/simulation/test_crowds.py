@@ -78,6 +78,24 @@ def test_a_member_that_sends_heartbeats_rarely_fails_soon_after_its_machine_dies
 
 
 @pytest.mark.slow
+def test_a_member_of_many_is_logged_as_offline_when_it_exits_or_stays_silent() -> None:
+    world = grown(89, 12)
+    leader = led(world)
+    killed, slow, dead = [host for host in world.hosts if host.node_id not in leader.agent.known.log_holders()][:3]
+
+    def offline() -> list[str]:
+        return [line.split()[-1] for line in leader.log if line.startswith("machine is offline")]
+
+    killed.crash()
+    slow.pause(20_000_000)
+    world.split([dead])
+    world.run_for(25)
+    assert offline() == [killed.name]
+    world.run_for(25)
+    assert offline() == [killed.name, dead.name]
+
+
+@pytest.mark.slow
 def test_a_busy_machine_keeps_its_leader() -> None:
     """Twelve agents on a machine that something else loads: every message takes up to a second. There are a few
     elections until the voters wait for long enough, then none."""

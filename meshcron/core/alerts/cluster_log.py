@@ -7,8 +7,9 @@ from meshcron.core.members.ring import UNHEARD_US
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
 
-CONNECTING_US = 25_000_000
-"""How long a new member of a large cluster may take to connect, while many others are joining too."""
+CROWD_SILENCE_US = 45_000_000
+"""How long a member of a large cluster must be silent before it is logged as offline, unless its process has exited.
+While many agents start on busy machines, connections to healthy members take tens of seconds."""
 
 
 class ClusterLog:
@@ -22,6 +23,7 @@ class ClusterLog:
         self._elected = "", 0
         self._names: dict[str, str] = {}
         """The member names by node id. Empty until this agent is a member."""
+        self._is_replica = False
         self._offline: set[str] = set()
         self._due_boot_us: dict[str, int] = {}
         """The end of each new member's grace period for connecting."""
@@ -53,22 +55,27 @@ class ClusterLog:
             turn.at_once(LogLine("machine left the cluster", before[node_id]))
         self._offline &= names.keys()
         waiting = {node_id: due_us for node_id, due_us in self._due_boot_us.items() if due_us > turn.now.boot_us}
-        new = joined if before else names.keys()  # to an agent that has just joined, every member is new
-        grace_us = CONNECTING_US if self._known.is_large else UNHEARD_US
-        self._due_boot_us = waiting | dict.fromkeys(new, turn.now.boot_us + grace_us)
-        if self._known.is_replica:  # only replicas receive the heartbeats of every member
+        was_replica, self._is_replica = self._is_replica, self._known.is_replica
+        # An agent that has just joined, or has just become a replica, has yet to connect to the members.
+        new = joined if before and (was_replica or not self._known.is_large) else names.keys()
+        grace_us = CROWD_SILENCE_US if self._known.is_large else UNHEARD_US
+        if self._is_replica:  # only replicas receive the heartbeats of every member
+            self._due_boot_us = waiting | dict.fromkeys(new, turn.now.boot_us + grace_us)
             self._watch_failures(leader, turn)
 
     def _watch_failures(self, leader: str, turn: Turn) -> None:
         failed = self._ring.failed if leader else self._known.missing(turn.now)
         for node_id in sorted((failed & self._names.keys()) | self._offline):
             is_heard = self._known.is_heard(node_id, turn.now)
-            is_connecting = node_id in self._due_boot_us and self._ring.beat_of(node_id) is None
-            # A replica of a large cluster may be behind with reading heartbeats, so it waits for a longer silence.
-            is_late = self._known.is_large and not self._ring.is_missing(node_id, turn.now.boot_us)
-            if node_id not in self._offline and not (is_heard or is_connecting or is_late):
+            if node_id not in self._offline and not is_heard and not self._may_be_connecting(node_id, turn):
                 self._offline.add(node_id)
                 turn.at_once(LogLine("machine is offline", self._names[node_id], is_warning=True))
             elif node_id in self._offline and is_heard:
                 self._offline.remove(node_id)
                 turn.at_once(LogLine("machine is back online", self._names[node_id]))
+
+    def _may_be_connecting(self, node_id: str, turn: Turn) -> bool:
+        if not self._known.is_large:
+            return node_id in self._due_boot_us and self._ring.beat_of(node_id) is None
+        is_recent = node_id in self._due_boot_us or self._ring.silent_us(node_id, turn.now.boot_us) < CROWD_SILENCE_US
+        return is_recent and not self._ring.has_exited(node_id)

@@ -151,7 +151,8 @@ class LeaderTerm:
         self._member_changes.woke(turn)
         if turn.now.boot_us >= self._watched_boot_us + WATCH_US:
             self._watched_boot_us = turn.now.boot_us
-            self._watch_clocks(turn)
+            if not self._ring.is_overloaded(turn.now.boot_us):  # an old heartbeat would pass for a slow clock
+                self._watch_clocks(turn)
             self._member_changes.watch(turn)
             self._member_changes.expire(self._reported, turn)
             self._member_tags.watch(self._reported, turn)

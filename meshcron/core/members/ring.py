@@ -196,6 +196,10 @@ class Ring:
             return not self.is_heard(node_id, now_boot_us)
         return now_boot_us - self._awaited_boot_us.setdefault(node_id, now_boot_us) > UNHEARD_US
 
+    def has_exited(self, node_id: str) -> bool:
+        """Whether a member's process is known to have exited since its last heartbeat."""
+        return node_id in self._gone
+
     def is_missing(self, node_id: str, now_boot_us: int) -> bool:
         """Whether a monitored member is down, judged only by this agent's own observations."""
         if node_id in self._gone:
@@ -247,6 +251,10 @@ class Ring:
         failed = (one for one in silent if self._has_failed(one, confirmed, led_boot_us, now_boot_us))
         return self.adopt_failed(failed, now_boot_us)
 
+    def is_overloaded(self, now_boot_us: int) -> bool:
+        """Whether this agent leads a large cluster and was recently late, so that heartbeats may be old."""
+        return now_boot_us < self._overloaded_until_boot_us
+
     def _confirmed(self, silent: frozenset[str], watchers: list[Heartbeat]) -> frozenset[str]:
         """Return the `silent` members whose silence is confirmed by `watchers`, the heartbeats of the online members.
 
@@ -267,7 +275,7 @@ class Ring:
             return now_boot_us - max(led_boot_us, self.started_boot_us) > UNHEARD_US
         if node_id not in confirmed:
             return False
-        if now_boot_us < self._overloaded_until_boot_us and node_id not in self._failed:
+        if self.is_overloaded(now_boot_us) and node_id not in self._failed:
             return self.is_missing(node_id, now_boot_us)  # its heartbeats may be waiting in this agent's own sockets
         since = self._suspected_boot_us.setdefault(node_id, now_boot_us)
         return now_boot_us - since >= REFUTE_BEATS * self._timing.beat_us
