@@ -120,7 +120,7 @@ class Delivered(Struct, frozen=True):
 
 
 class Stopping(Struct, frozen=True):
-    """The agent was told to shut down. It hands back the runs that another machine can take."""
+    """The agent is shutting down. It hands back the runs that another machine can take."""
 
 
 class TagsChanged(Struct, frozen=True):

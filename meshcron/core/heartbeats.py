@@ -8,7 +8,6 @@ from __future__ import annotations
 from meshcron.core.catalog.state.digest import Digest
 from meshcron.core.effects import Alarm, Publish, Send
 from meshcron.core.leader.leadership import Leadership
-from meshcron.core.ledger.voters import SMALL
 from meshcron.core.members.ring import PAUSE_BEATS, to_hear
 from meshcron.core.members.roster_changes import CHANGES_SINCE, change_since
 from meshcron.core.shared import Shared
@@ -170,7 +169,7 @@ class Heartbeats:
             return
         self._broadcast = known
         news = self._known.our_news(self._fence())
-        is_large = len(news.members) > SMALL
+        is_large = self._known.is_large
         told_index, told = self._told or (0, ())
         change = change_since(told, news) if is_large else None
         for one in news.members:

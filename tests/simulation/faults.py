@@ -38,7 +38,7 @@ BATCH_CHANCE = 0.1
 """The chance, at each fault, that several clients write in the same event loop iteration."""
 
 STOP_CHANCE = 0.4
-"""The chance that an agent is told to stop, instead of being killed."""
+"""The chance that an agent shuts down gracefully, instead of being killed."""
 
 LOCK_CHANCE = 0.4
 """The chance that a job uses the seed's shared lock."""

@@ -1,4 +1,4 @@
-"""An agent that is told to stop hands its next runs to another machine."""
+"""An agent that shuts down hands its next runs to another machine."""
 
 from __future__ import annotations
 

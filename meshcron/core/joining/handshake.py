@@ -18,7 +18,6 @@ from meshcron.core.joining.ledgers import INQUIRY, EtcdJoining
 from meshcron.core.joining.merging import Merging, Party
 from meshcron.core.leader.leadership import Leadership
 from meshcron.core.leader.member_changes import MEMBER_TEXT_MAX
-from meshcron.core.ledger.voters import SMALL
 from meshcron.core.members.places import hosts_of
 from meshcron.core.members.ring import UNHEARD_US
 from meshcron.core.shared import Shared
@@ -249,7 +248,7 @@ class Handshake:
         hello, members = self._build_hello(), self._known.roster()
         replicas = self._known.log_holders() | {self._leadership.leader}
         for one in members if hello.cluster else ():
-            if len(members) > SMALL and one.node_id not in replicas:
+            if self._known.is_large and one.node_id not in replicas:
                 continue
             if one.endpoint is not None and one.node_id != self._settings.node_id:
                 for host in reversed(hosts_of(one)):  # the runtime sends the last request first (runtime/peers/mesh.py)

@@ -99,7 +99,7 @@ class Runner:
         self._forgot_boot_us = 0
         self.more = False
         self.stopping = False
-        """True once the agent was told to shut down."""
+        """True once the agent is shutting down."""
         self._handing_back: set[str] = set()
         """The executions that are being handed back, until they start after all or their result is acknowledged."""
 

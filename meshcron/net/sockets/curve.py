@@ -36,7 +36,7 @@ class SocketTimeouts(Struct, frozen=True):
     Otherwise old messages would arrive up to 13 s late after a network partition.
     """
     redial_ms: int = 100
-    """The first delay after a rejected handshake. It doubles up to ten times this value."""
+    """The first delay after a rejected handshake. It then grows (dial.py)."""
 
     def in_crowd(self) -> SocketTimeouts:
         """Return the timeouts for most connections of a large cluster, in which pings and retries add up."""

@@ -36,7 +36,6 @@ after the initial slow start has ended. With Reno a loss ends slow start; with B
 as ours stays in it. Every kernel has Reno, and lets every user select it.
 """
 
-REDIAL_SECONDS = 0.1
 REDIAL_GROWTH_MAX = 10
 """The retry delay after a rejected handshake doubles up to this multiple. The peer may learn our key at any moment."""
 
@@ -74,7 +73,7 @@ class Dial:
         context: zmq.Context[zmq.Socket[bytes]],
         socket: zmq.Socket[bytes],
         changed: Callable[[Place | None], None],
-        redial_seconds: float = REDIAL_SECONDS,
+        redial_seconds: float,
     ) -> None:
         self._redial_seconds = redial_seconds
         self.connected: Place | None = None

@@ -342,7 +342,7 @@ class Mesh:
         self._transport.enter(effect.cluster, effect.generation)
         self._connected = effect
         self._is_voter = any(one.voter and one.node_id == self._node_id for one in effect.members)
-        steps = VOTER_STEPS if self._is_voter and len(effect.members) > CROWD_MEMBERS else STEPS
+        steps = VOTER_STEPS if self._is_voter and self._is_crowd else STEPS
         if steps != self._priority_steps:
             self._priority_steps = steps
             raise_priority(steps)
@@ -379,8 +379,11 @@ class Mesh:
 
     def _in_crowd(self, member: MemberInfo) -> bool:
         """Whether the connections to a member are among the many of a large cluster. Those between voters are not."""
-        is_large = self._connected is not None and len(self._connected.members) > CROWD_MEMBERS
-        return is_large and not (member.voter and self._is_voter)
+        return self._is_crowd and not (member.voter and self._is_voter)
+
+    @property
+    def _is_crowd(self) -> bool:
+        return self._connected is not None and len(self._connected.members) > CROWD_MEMBERS
 
     def led_by(self, node_id: str) -> None:
         """Notify the pending RPCs that the leader has changed."""

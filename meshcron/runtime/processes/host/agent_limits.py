@@ -29,7 +29,7 @@ STEPS = 5
 """How far the agent's niceness is below that of its jobs. This gives it three times the CPU share of one job."""
 
 VOTER_STEPS = 15
-"""The same for a voter of a large cluster, which must read every member's heartbeats in time to keep its leader."""
+"""How far the niceness of a large cluster's voter is below that of its jobs. It reads every member's heartbeats."""
 
 NICE_MIN = -20
 
