@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import http.client
 import json
 import os
 import pwd
-import ssl
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -15,10 +13,15 @@ from urllib.parse import quote, urlencode, urlsplit
 
 from meshcron.cli.base import failures, local
 from meshcron.cli.base.failures import NO_AGENT, ApiFailure, Failure
+from meshcron.cli.base.imports import deferred
 from meshcron.cli.base.local import ApiAccess
 from meshcron.formats.api_constants import OFFSET, OVER, UNIX_USER
 from meshcron.systemd import HOW_TO_START
 from meshcron.version import RELEASE
+
+with deferred("ssl"):  # http.client imports it, which takes a tenth of a command's time; only https needs it
+    import http.client
+    import ssl
 
 RESPONSE_SECONDS = 30.0
 """The timeout for a response. A write takes at most 5 s."""

@@ -8,16 +8,18 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial, wraps
 from pathlib import Path
-from typing import Any, Concatenate, ParamSpec
+from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec
 
 import click
-from click.shell_completion import CompletionItem
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import USAGE, ApiFailure, Failure
 from meshcron.cli.base.local import ConnectionOptions, find, find_again, local_agent
 from meshcron.cli.base.screen import Screen, clean
 from meshcron.errors import MeshcronError
+
+if TYPE_CHECKING:
+    from click.shell_completion import CompletionItem
 
 P = ParamSpec("P")
 
@@ -127,6 +129,8 @@ def machine_names(ctx: click.Context, _param: click.Parameter, incomplete: str) 
 
 def _complete(ctx: click.Context, incomplete: str, path: str, name: str, description: str) -> list[CompletionItem]:
     """The matching items of a list in the API. Empty if the agent or the leader is unavailable."""
+    from click.shell_completion import CompletionItem  # noqa: PLC0415 - only completion needs it
+
     given = ConnectionOptions(
         ctx.params.get("url"), ctx.params.get("token_file"), ctx.params.get("data_dir"), os.environ
     )

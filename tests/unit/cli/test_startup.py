@@ -20,7 +20,7 @@ LS_MODULES = set(
     meshcron.cli meshcron.cli.root meshcron.cli.jobs meshcron.cli.jobs.jobs
     meshcron.cli.base meshcron.cli.base.client meshcron.cli.base.failures meshcron.cli.base.groups
     meshcron.cli.base.local meshcron.cli.base.options meshcron.cli.base.screen meshcron.cli.base.tables
-    meshcron.cli.base.times
+    meshcron.cli.base.imports meshcron.cli.base.times
     meshcron.domain meshcron.domain.constants meshcron.domain.reasons meshcron.domain.results
     meshcron.formats meshcron.formats.api_constants
     meshcron.text meshcron.text.durations meshcron.text.times
@@ -39,7 +39,7 @@ RUN_MODULES = {f"meshcron.cli.runs{name}" for name in ("", ".executions", ".run"
     "meshcron.domain.excerpts"
 }
 
-SLOW_STANDARD_MODULES = {"asyncio", "logging", "sqlite3", "subprocess", "zoneinfo"}
+SLOW_STANDARD_MODULES = {"asyncio", "logging", "sqlite3", "ssl", "subprocess", "zoneinfo"}
 
 IMPORTS = """
 import atexit, sys
