@@ -11,6 +11,7 @@ from tests.released.upgraded import upgraded
 pytestmark = pytest.mark.slow
 
 SAMPLE = replace(R_8034C91, commit="0eb5832", protocol=4, restart_at="2026-12-26T08:37:20Z")
+WAITING_SAMPLE = replace(SAMPLE, commit="ad6d9dc", restart_at="2026-12-27T00:28:30Z", needs_namespace=False)
 
 
 def test_the_data_of_protocol_4_opens_whole(tmp_path):
@@ -29,3 +30,31 @@ def test_the_data_of_protocol_4_opens_whole(tmp_path):
         agent.call("POST", "/v1/jobs/private/run")
         wait_for(lambda: [one["status"] for one in agent.executions("private")] == ["success"] * 2, "a second run")
         assert [one["output"] for one in agent.executions("private")] == ["0027\n7\n"] * 2, "umask, length of secret"
+
+
+def test_monitors_job_tokens_and_waiting_runs_open_whole(tmp_path):
+    """The monitor has one finished run and one that has started. The job of the token was renamed."""
+    with upgraded(WAITING_SAMPLE, tmp_path) as agent:
+
+        def job(name):
+            return agent.call("GET", f"/v1/jobs/{name}")
+
+        def statuses(name):
+            return [one["status"] for one in agent.executions(name)]
+
+        assert statuses("router") == ["success", "running"]
+        assert agent.executions("router")[0]["output"] == "copied"
+        assert agent.client("GET", (tmp_path / "ping.path").read_text().strip()).status == 200
+        assert statuses("router") == ["success", "success"]
+
+        renamed = job("renamed")
+        assert (renamed["next"], renamed["max_parallel"], renamed["keep_going"]) == ("2026-12-27T04:07:54Z", 1, True)
+        hook = agent.client_with("hook.token")
+        assert (hook("POST", "/v1/jobs/renamed/run").status, hook("POST", "/v1/jobs/flaky/run").status) == (200, 403)
+        wait_for(lambda: statuses("renamed") == ["success"] * 2, "a second run")
+
+        assert (job("flaky")["paused_by"], job("flaky")["fail_on_output"]) == ("meshcron after 1 failed run", "ERROR")
+        assert job("needy")["wait_reason"].startswith("waiting for nas")
+        assert job("checked")["wait_reason"] == "waiting for only_if (exit code 1)"
+        agent.call("PATCH", "/v1/jobs/needy", {"needs": []})
+        wait_for(lambda: statuses("needy") == ["success"], "the run that waited")
