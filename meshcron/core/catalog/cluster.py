@@ -195,6 +195,5 @@ class Cluster:
         if backward:
             self._state.stepped_us = entry.from_offset_us - entry.to_offset_us
             self._fold.rows.append(MetaRow("stepped", str(self._state.stepped_us)))
-        if backward:
-            self._pauses.clock_stepped(entry.cluster_us + entry.to_offset_us)
+            self._pauses.clock_stepped(entry.cluster_us + entry.from_offset_us, entry.cluster_us + entry.to_offset_us)
         return None

@@ -29,6 +29,9 @@ PROTOCOL = 3
 """The first protocol version that records the user and the expiry of a pause. Before it, the rows match older
 agents'."""
 
+DROPS_ENDED_SINCE = 4
+"""The first protocol version in which a backward step of the clock drops the ended pauses of tags."""
+
 
 class Pauses:
     """Applies the log entries that pause or resume scheduling.
@@ -101,11 +104,13 @@ class Pauses:
             since = old.since_wall_us if old else entry.wall_us
             self._write_part(Paused(entry.tag, since, entry.until_wall_us, entry.by))
 
-    def clock_stepped(self, now_wall_us: int) -> None:
+    def clock_stepped(self, before_wall_us: int, now_wall_us: int) -> None:
         """Adjust the pauses after the clock stepped back, so that a pause that has ended does not apply a second
         time."""
         for part in list(self._state.paused_parts.values()):
-            if part.since_wall_us > now_wall_us:
+            if part.tag and 0 < part.until_wall_us <= before_wall_us and self._state.protocol >= DROPS_ENDED_SINCE:
+                self._drop_part(part.tag)
+            elif part.since_wall_us > now_wall_us:
                 self._write_part(replace(part, since_wall_us=now_wall_us))
         if self._state.pauses:
             since = min(self._state.pauses[-1][0], now_wall_us)

@@ -47,7 +47,7 @@ class WriteRequests:
         """The proposed requests, by the index of the entry whose result is the response."""
         self._again: list[WriteRequest] = []
         self.stepping = False
-        """True while a ClockStep entry is uncommitted. A job stored meanwhile would be scheduled from the old time."""
+        """True while a ClockStep entry is uncommitted. Requests wait, or their entries would carry the old time."""
 
     def end(self, turn: Turn) -> None:
         """Fail all outstanding requests when the term ends. Those already in the log may or may not take effect."""
@@ -70,8 +70,7 @@ class WriteRequests:
         if once is not None and (known := cached_response(self._state, once)):
             self._respond(call, outcome_of(known), turn)
             return
-        stepping = self.stepping and isinstance(call.command, commands.PutJob)
-        if stepping or self._proposals.undecided_tick(call.command, turn.now):
+        if self.stepping or self._proposals.undecided_tick(call.command, turn.now):
             self._defer(call, turn)
             return
         try:

@@ -1,0 +1,56 @@
+"""A pause that has ended does not apply again when the clocks are set back."""
+
+import pytest
+
+from meshcron.domain import commands
+from meshcron.domain.model import HOUR_US, Status
+from tests.simulation.test_scripts import ask, at_end, grown, led, put, runs_of
+
+
+def paused_cluster(tag):
+    world = grown(43)
+    uid = put(world, "tick", tags={"role": "web:1"}, pause_after=100)  # this field raises the protocol to 4
+    ask(world, commands.SetPaused(paused=True, tag=tag))
+    world.run_for(3)
+    return world, uid
+
+
+def set_clocks_back(world):
+    """Returns after the leader has proposed the step, and before the entry is committed."""
+    for host in world.hosts:
+        host.turn_clock(-HOUR_US)
+    ends_us = world.now_us + 10_000_000
+    while not world.alarms["clock_step"]:
+        assert world.now_us < ends_us, "the leader does not notice the step"
+        world.run_for(0.0001)
+    assert led(world).agent.state.epoch == 0
+
+
+def runs_again(world, uid):
+    world.run_for(10)
+    return any(one.run_id.startswith(f"{uid}-1-") and one.status is Status.SUCCESS for one in runs_of(world, uid))
+
+
+@pytest.mark.parametrize("tag", ["", "role=web"])
+def test_a_resume_while_the_step_is_not_committed(tag):
+    world, uid = paused_cluster(tag)
+    set_clocks_back(world)
+    ask(world, commands.SetPaused(paused=False, tag=tag))
+    assert runs_again(world, uid)
+    at_end(world)
+
+
+@pytest.mark.parametrize("tag", ["", "role=web"])
+def test_a_resume_before_the_step(tag):
+    world, uid = paused_cluster(tag)
+    ask(world, commands.SetPaused(paused=False, tag=tag))
+    set_clocks_back(world)
+    assert runs_again(world, uid)
+    at_end(world)
+
+
+@pytest.mark.parametrize("tag", ["", "role=web"])
+def test_a_pause_that_has_not_ended_continues(tag):
+    world, uid = paused_cluster(tag)
+    set_clocks_back(world)
+    assert not runs_again(world, uid)
