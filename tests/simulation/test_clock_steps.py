@@ -1,10 +1,10 @@
-"""A pause that has ended does not apply again when the clocks are set back."""
+"""Pauses and rollouts when the clocks are set back."""
 
 import pytest
 
 from meshcron.domain import commands
-from meshcron.domain.model import HOUR_US, Status
-from tests.simulation.test_scripts import ask, at_end, grown, led, put, runs_of
+from meshcron.domain.model import HOUR_US, SECOND_US, Status
+from tests.simulation.test_scripts import ask, at_end, grown, led, put, run_now, runs_of
 
 
 def paused_cluster(tag):
@@ -54,3 +54,17 @@ def test_a_pause_that_has_not_ended_continues(tag):
     world, uid = paused_cluster(tag)
     set_clocks_back(world)
     assert not runs_again(world, uid)
+
+
+def test_a_later_rollout_does_not_overtake_one_from_before_the_step():
+    world = grown(43)
+    world.lasts_us = 8 * SECOND_US
+    uid = put(world, "rolls", "@manually", max_parallel=1, concurrency="allow")
+    run_now(world, "rolls")
+    set_clocks_back(world)
+    run_now(world, "rolls")
+    world.run_for(60)
+    runs = sorted(runs_of(world, uid), key=lambda one: one.due_cluster_us)
+    assert [one.status for one in runs] == [Status.SUCCESS] * 6
+    first, second = runs[0].run_id, runs[-1].run_id
+    assert [one.run_id for one in runs] == [first] * 3 + [second] * 3

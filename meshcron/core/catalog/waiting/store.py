@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from meshcron.core.catalog.children import Children
 from meshcron.core.catalog.fold import Fold, waiting_execution
-from meshcron.core.catalog.state.state import JobState
+from meshcron.core.catalog.state.state import JobState, State
 from meshcron.domain.model import (
     AWAITS_AGENT,
     CATCH_UP_TRIGGERS,
@@ -52,6 +52,11 @@ TOO_MANY_TICKS = f"agent down, and {TICKS_MAX} later runs wait for it"
 def runs_anywhere(job: Job) -> bool:
     """Whether any one of the matching machines may run a job."""
     return lowest_count(job.tags) == 1 and not job.on_parent
+
+
+def predates_step(state: State, scheduled_wall_us: int, due_cluster_us: int) -> bool:
+    """Whether the clock has stepped back since a run was scheduled."""
+    return state.protocol >= STEP_SINCE and scheduled_wall_us - state.clock[2] > due_cluster_us + AHEAD_MAX_US
 
 
 def may_move(state: JobState, row: PendingRow) -> bool:
@@ -146,7 +151,7 @@ class WaitingStore:
         is also used if the clock has stepped back since the tick, because the run would wait until its time came again.
         """
         scheduled_us = scheduled_wall_us - self._state.clock[2]
-        stepped_back = self._state.protocol >= STEP_SINCE and scheduled_us > due_cluster_us + AHEAD_MAX_US
+        stepped_back = predates_step(self._state, scheduled_wall_us, due_cluster_us)
         return due_cluster_us if trigger in ("parent", "retry") or stepped_back else scheduled_us
 
     def put(self, state: JobState, row: PendingRow) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Container
 
 from meshcron.core.catalog.state.state import JobState, State
+from meshcron.core.catalog.waiting.store import predates_step
 from meshcron.core.leader.scheduling.availability import Availability
 from meshcron.domain.model import Instant
 from meshcron.domain.reasons import WAITING_FOR_TURN
@@ -19,8 +20,10 @@ class Rollouts:
     def __init__(self, state: State, availability: Availability) -> None:
         self._state = state
         self._availability = availability
-        self._queues: dict[int, dict[str, tuple[int, str, bool, bool, str]]] = {}
+        self._queues: dict[int, dict[str, tuple[bool, int, str, bool, bool, str]]] = {}
         """The sort key of each queued execution, by job uid and row key."""
+        self._epoch = state.epoch
+        """The clock epoch in which the sort keys were computed."""
         self._ordered: dict[str, int] = {}
         """The machines that got their turn in an entry that is not applied yet, with the uid of the job."""
 
@@ -28,7 +31,9 @@ class Rollouts:
         """Queue an execution on the machine with this name. Older runs go first; in a run, the voters go last, and the
         leader last of all."""
         is_leader, is_voter = row.node_id == self._availability.leader, self._availability.is_voter(row.node_id)
-        self._queues.setdefault(row.uid, {})[row.key] = row.scheduled_wall_us, row.run_id, is_leader, is_voter, machine
+        is_recent = not predates_step(self._state, row.scheduled_wall_us, row.due_cluster_us)
+        sort_key = is_recent, row.scheduled_wall_us, row.run_id, is_leader, is_voter, machine
+        self._queues.setdefault(row.uid, {})[row.key] = sort_key
 
     def remove(self, key: str) -> None:
         for uid in [uid for uid, queue in self._queues.items() if queue.pop(key, None) and not queue]:
@@ -42,6 +47,10 @@ class Rollouts:
         return [self._state.jobs[uid] for uid in sorted(self._queues) if uid not in undecided]
 
     def first(self, uid: int) -> PendingRow | None:
+        if self._epoch != self._state.epoch:
+            self._epoch = self._state.epoch
+            for key, (*_, machine) in [item for queue in self._queues.values() for item in queue.items()]:
+                self.add(self._state.owed[key], machine)
         queue = self._queues.get(uid)
         return self._state.owed[min(queue, key=queue.__getitem__)] if queue else None
 
