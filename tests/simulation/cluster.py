@@ -28,7 +28,7 @@ from meshcron.core.catalog.waiting import store
 from meshcron.core.effects import Effect
 from meshcron.core.events import Event
 from meshcron.core.heartbeats import HEARTBEATS
-from meshcron.core.joining.admission import PROBE_TIMEOUT_US
+from meshcron.core.joining.addresses import PROBE_TIMEOUT_US
 from meshcron.core.leader.dispatch import ALL, tag_topic
 from meshcron.core.ledger.interface import Committed
 from meshcron.core.ledger.raft_state import RaftState

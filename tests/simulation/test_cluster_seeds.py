@@ -21,7 +21,7 @@ from msgspec.structs import replace
 
 import meshcron.core
 from meshcron.core.catalog.state.state import State
-from meshcron.core.joining.admission import PROBE_MAX_US
+from meshcron.core.joining.addresses import PROBE_MAX_US
 from meshcron.core.timing import LAN, SLOW, Timing
 from meshcron.domain import commands
 from meshcron.domain.model import SECOND_US, Resource
@@ -82,8 +82,8 @@ LONG_TIMES_US = {
     "meshcron.core.runner.specs.SPEC_KEPT_US": 3600 * SECOND_US,
     "meshcron.core.runner.specs.SPEC_CHECK_US": 60 * SECOND_US,
     "meshcron.core.joining.handshake.REFUSED_EVERY_US": 600 * SECOND_US,
-    "meshcron.core.joining.admission.UNCONFIRMED_TTL_US": 75 * 60 * SECOND_US,
-    "meshcron.core.joining.admission.CONFIRMED_TTL_US": 24 * 3600 * SECOND_US,
+    "meshcron.core.joining.addresses.UNCONFIRMED_TTL_US": 75 * 60 * SECOND_US,
+    "meshcron.core.joining.addresses.CONFIRMED_TTL_US": 24 * 3600 * SECOND_US,
     "meshcron.core.leader.pruning.PRUNE_EVERY_US": 6 * 3600 * SECOND_US,
     "meshcron.core.catalog.state.digest.COMPARE_US": 60 * SECOND_US,
     "meshcron.core.catalog.members.HOLD_DOWN_US": 300 * SECOND_US,

@@ -7,9 +7,16 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from msgspec import Struct
-
 from meshcron.core.effects import SendJoinRequest
+from meshcron.core.joining.addresses import (
+    ADDRESSES_PER_AGENT_MAX,
+    PROBE_MAX_US,
+    PROBE_MIN_US,
+    PROBE_TIMEOUT_US,
+    Addresses,
+    GateAddress,
+    make_room,
+)
 from meshcron.core.ledger.voters import SMALL
 from meshcron.core.members.places import hosts_of
 from meshcron.core.turn import Turn
@@ -24,16 +31,11 @@ REJOIN_SEARCH_US = 600 * SECOND_US
 be the first machine back. If it formed a cluster, it would lose its node id and its runs when the others return. The
 value is longer than machines and switches take to boot."""
 
-PROBE_MIN_US = SECOND_US // 4
 LOOK_US = SECOND_US
 """The interval at which this agent checks that the agents at known addresses are reachable."""
 
 PROBE_BACK_US = SECOND_US // 50
 """How soon a new agent sends a join request back to a member that contacted it, at most once per PROBE_MIN_US."""
-
-PROBE_MAX_US = 15 * SECOND_US
-"""The maximum backoff between join requests to an unresponsive address. mDNS announces dead agents for 75 minutes, so
-for an unconfirmed address the backoff grows further, to an eighth of the time since it was last announced."""
 
 FORMING_US = 3 * SECOND_US // 2
 """How long after its last join request a new agent counts as still searching for a cluster."""
@@ -65,20 +67,6 @@ requests time out. The others are then probably overloaded, and a second cluster
 STALL_US = 2 * PROBE_MIN_US
 """A searching agent wakes up every PROBE_MIN_US. Time beyond this limit is a stall, and does not count as search."""
 
-ADDRESSES_MAX = 1000
-"""The maximum number of stored peer addresses. A new address evicts an unconfirmed one. No mDNS network needs more."""
-
-ADDRESSES_PER_AGENT_MAX = 8
-"""The maximum number of stored addresses per agent, which is as many as one announcement can hold. Older addresses
-belong to earlier incarnations, on other ports."""
-
-UNCONFIRMED_TTL_US = 75 * 60 * SECOND_US
-"""How long to keep an unconfirmed address after its last mDNS announcement. mDNS announces dead agents for this
-long."""
-
-CONFIRMED_TTL_US = 24 * 3600 * SECOND_US
-"""How long to keep a confirmed address, so that an overnight network partition heals automatically."""
-
 UNCONFIRMED_PROBES_MAX = 6
 """The maximum number of concurrent join requests from a member to unconfirmed addresses. The rest of the runtime's
 limit on concurrent join requests (runtime/peers/mesh.py) is reserved for known agents."""
@@ -86,55 +74,6 @@ limit on concurrent join requests (runtime/peers/mesh.py) is reserved for known 
 GATES_MAX = 16
 """The maximum number of join addresses sent to a new agent: three for each of five voters. The first release reads only
 the first five."""
-
-PROBE_TIMEOUT_US = 2 * SECOND_US
-"""The timeout of a join request (net/sockets/curve.py, handshake_ms)."""
-
-
-class GateAddress(Struct):
-    """The probing state of one address at which another agent may accept join requests."""
-
-    node_id: str = ""
-    next_boot_us: int = 0
-    heard_boot_us: int = 0
-    """When this address was last announced or reported, or its agent was last known to be online."""
-    delay_us: int = PROBE_MIN_US
-    probed_boot_us: int = -PROBE_TIMEOUT_US
-    named_boot_us: int = 0
-    """When this address was first discovered."""
-    confirmed: bool = False
-    """True if an agent with the cluster key has responded at this address or reported it."""
-    joined: bool = False
-    """True if the operator configured this address with --join. It never expires."""
-    has_cluster: bool = False
-    """True if the last response came from a member of a cluster, or another agent has reported a member here."""
-    admits: bool = False
-    """True if the agent at this address is eligible to vote, so that it can admit agents once it is a member."""
-    is_silent: bool = False
-    """True while the last join request has had no response."""
-
-    @property
-    def untried_since_boot_us(self) -> int:
-        """When this address was discovered, if no join request has been sent to it yet; otherwise 0."""
-        return self.named_boot_us if self.probed_boot_us < 0 else 0
-
-    @property
-    def is_unconfirmed(self) -> bool:
-        """Whether the address is unconfirmed: it comes only from mDNS, where any host on the network could have forged
-        it."""
-        return not self.confirmed and not self.joined
-
-    def pause_max_us(self, now_boot_us: int) -> int:
-        """Return the longest wait between join requests to this address, once this agent is a cluster member.
-
-        For an unconfirmed address, the limit grows with the time since the address was last announced.
-        """
-        return max(PROBE_MAX_US, (now_boot_us - self.heard_boot_us) // 8 if self.is_unconfirmed else 0)
-
-    def is_expired(self, now_boot_us: int) -> bool:
-        kept_us = UNCONFIRMED_TTL_US if self.is_unconfirmed else CONFIRMED_TTL_US
-        return not self.joined and now_boot_us - self.heard_boot_us > kept_us
-
 
 _Placed = tuple[tuple[str, int], GateAddress]
 
@@ -154,7 +93,7 @@ class Admission:
         self._form_at_once = form_at_once
         self._expect = expect
         self.can_form = can_vote
-        self._addresses: dict[tuple[str, int], GateAddress] = {}
+        self._addresses: Addresses = {}
         self._forming: dict[str, tuple[int, bool]] = {}
         """The other agents that are searching for a cluster, by node id: (time of last contact, whether it could form
         one)."""
@@ -210,7 +149,7 @@ class Admission:
             return
         known = self._addresses.get((host, port))
         if known is None:
-            if not self._make_room(node_id, confirmed=confirmed):
+            if not make_room(self._addresses, node_id, confirmed=confirmed):
                 return
             known = self._addresses[host, port] = GateAddress(node_id, now_boot_us, named_boot_us=now_boot_us)
             known.probed_boot_us = self._looped.get((host, port), known.probed_boot_us)
@@ -218,28 +157,6 @@ class Admission:
         known.node_id = node_id or known.node_id
         known.heard_boot_us = now_boot_us
         known.confirmed |= confirmed
-
-    def _make_room(self, node_id: str, *, confirmed: bool) -> bool:
-        """Evict an address if a limit is reached: an older one of the same agent, or else the oldest unconfirmed one.
-
-        Returns False if there is no room for the new address.
-        """
-        places = [place for place, one in self._addresses.items() if not one.joined]
-        same = [place for place in places if node_id and self._addresses[place].node_id == node_id]
-        if len(same) >= ADDRESSES_PER_AGENT_MAX:
-            del self._addresses[min(same, key=self._eviction_key)]
-        elif len(self._addresses) >= ADDRESSES_MAX:
-            less = [place for place in places if confirmed or self._addresses[place].is_unconfirmed]
-            if not less:
-                return False
-            del self._addresses[min(less, key=self._eviction_key)]
-        return True
-
-    def _eviction_key(self, place: tuple[str, int]) -> tuple[bool, int]:
-        """Return the eviction key of an address. Unconfirmed addresses are evicted first, then the least recently
-        seen."""
-        one = self._addresses[place]
-        return one.confirmed, one.heard_boot_us
 
     def next_wakeup(self, now: Instant, *, member: bool) -> int | None:
         """Return the monotonic time of the next join request, or of the decision to form a cluster."""

@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from meshcron.core.effects import SendJoinRequest
-from meshcron.core.joining.admission import GATES_MAX, PROBE_MIN_US
+from meshcron.core.joining.addresses import PROBE_MIN_US
+from meshcron.core.joining.admission import GATES_MAX
 from meshcron.core.joining.clones import SUSPECTED
 from meshcron.core.turn import Turn
 from meshcron.domain.model import SECOND_US

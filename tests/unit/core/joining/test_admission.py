@@ -7,17 +7,19 @@ import itertools
 import pytest
 
 from meshcron.core.effects import SendJoinRequest
-from meshcron.core.joining.admission import (
+from meshcron.core.joining.addresses import (
     ADDRESSES_MAX,
     ADDRESSES_PER_AGENT_MAX,
     CONFIRMED_TTL_US,
-    JOINING_PROBES_MAX,
-    PROBE_BACK_US,
     PROBE_MIN_US,
     PROBE_TIMEOUT_US,
+    UNCONFIRMED_TTL_US,
+)
+from meshcron.core.joining.admission import (
+    JOINING_PROBES_MAX,
+    PROBE_BACK_US,
     SEARCH_PROBES_MAX,
     UNCONFIRMED_PROBES_MAX,
-    UNCONFIRMED_TTL_US,
     Admission,
 )
 from meshcron.core.joining.merging import Party, meets
