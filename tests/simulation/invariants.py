@@ -9,7 +9,7 @@ from itertools import pairwise
 
 from meshcron.core.catalog.catalog import Catalog
 from meshcron.core.catalog.state.state import State
-from meshcron.core.leader.scheduling import intents
+from meshcron.core.leader.scheduling import intents, waiting_runs
 from meshcron.core.ledger.interface import Committed
 from meshcron.core.runner.runner import FORGET_EVERY_US
 from meshcron.domain import commands
@@ -93,6 +93,20 @@ def awaits_the_dead(leader: Host, cluster_us: int) -> set[str]:
         and row.node_id in failed
         and cluster_us < row.due_cluster_us + state.jobs[row.uid].job.start_deadline_us
     }
+
+
+def is_rollout_stalled(world: Cluster) -> bool:
+    """Whether a rollout from before the repair waits for a failed machine, which it may do for STALL_US."""
+    if (leader := world.leader()) is None:
+        return False
+    state, cluster_us = leader.agent.state, leader.agent.clock.cluster_us(leader.now())
+    return any(
+        row.kind == "turn"
+        and row.node_id in leader.agent.ring.failed
+        and row.due_cluster_us <= cluster_us - (world.now_us - world.healed_us)
+        and cluster_us < state.active_us(row.run_id) + waiting_runs.STALL_US
+        for row in state.owed.values()
+    )
 
 
 def check_ends(world: Cluster, leader: Host) -> None:

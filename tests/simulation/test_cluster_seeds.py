@@ -30,7 +30,7 @@ from meshcron.formats.rows import BOOKKEEPING_KINDS, PendingRow
 from tests.simulation.cluster import Cluster, Weather, applied_on, own_dice
 from tests.simulation.etcd_faults import EtcdFaults
 from tests.simulation.faults import POLICIES, ROLES, Faults, some_jobs
-from tests.simulation.invariants import awaits_the_dead, check_all
+from tests.simulation.invariants import awaits_the_dead, check_all, is_rollout_stalled
 from tests.simulation.networks import Networks
 from tests.simulation.replay import replayed
 
@@ -378,7 +378,7 @@ def _quiet(world: Cluster, faults: Faults) -> None:
         return True
 
     world.run_for(6)
-    _wait(world, calm, DRAINED_S, "11: what was due before the quiet is not over")
+    _wait(world, calm, DRAINED_S, "11: what was due before the quiet is not over", is_rollout_stalled)
 
 
 def _is_overtaken(state: State, owed: PendingRow) -> bool:
@@ -394,10 +394,13 @@ def _told(world: Cluster, command: commands.Command) -> bool:
     return not isinstance(world.answers.get(call, KeyError()), Exception)
 
 
-def _wait(world: Cluster, condition: Callable[[], bool], seconds: float, what: str) -> None:
+def _wait(world: Cluster, condition: Callable[[], bool], seconds: float, what: str, is_excused=None) -> None:
+    """Run until the condition holds. The time limit does not count while `is_excused(world)`."""
     until = world.now_us + int(seconds * SECOND_US)
     while not condition():
         assert world.now_us < until, f"{what}\n{world.describe()}"
+        if is_excused and is_excused(world):
+            until += SECOND_US // 2
         world.run_for(0.5)
 
 
