@@ -124,6 +124,28 @@ def outcomes(runs: list[Execution]) -> list[tuple[int, Status, str]]:
     return [(one.attempt, one.status, one.reason) for one in runs]
 
 
+@pytest.mark.parametrize("restarted", [False, True])
+def test_a_machine_without_power_stays_offline_under_a_new_leader(restarted):
+    """The laptop closed no connection. Its run keeps waiting, even if the next leader has never heard the laptop."""
+    world, laptop = raised(2)
+    world.silent_chance = 1
+    laptop.crash()
+    world.run_for(3)
+    uid = put(world, "daily", "20 0 8 * * *", tags={"role": "laptop"})
+    assert world.run_until(lambda: bool(runs_of(world, uid)), 20)
+    old = led(world)
+    others = [host for host in world.hosts if host not in (old, laptop)]
+    for host in others if restarted else ():
+        host.crash()
+        host.start()
+        world.run_for(2)
+    old.crash()
+    assert not world.run_until(lambda: any(laptop.node_id not in host.agent.ring.failed for host in others), 12)
+    laptop.start()
+    world.run_for(10)
+    assert outcomes(runs_of(world, uid)) == [(1, Status.SUCCESS, "")]
+
+
 @pytest.mark.slow
 def test_an_order_that_was_taken_and_never_started_is_made_up_for() -> None:
     """The laptop has taken the order, and is switched off before it is due. It is back after start_by: its next attempt

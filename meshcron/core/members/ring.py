@@ -271,11 +271,13 @@ class Ring:
         """Whether a silent member has failed."""
         if node_id in self._gone:
             return True
+        if node_id in self._failed and (node_id in confirmed or node_id not in self._heard):
+            return True  # no second grace period after an election or a stall, or its waiting runs would be ordered
         if node_id not in self._heard:
             return now_boot_us - max(led_boot_us, self.started_boot_us) > UNHEARD_US
         if node_id not in confirmed:
             return False
-        if self.is_overloaded(now_boot_us) and node_id not in self._failed:
+        if self.is_overloaded(now_boot_us):
             return self.is_missing(node_id, now_boot_us)  # its heartbeats may be waiting in this agent's own sockets
         since = self._suspected_boot_us.setdefault(node_id, now_boot_us)
         return now_boot_us - since >= REFUTE_BEATS * self._timing.beat_us
