@@ -11,6 +11,7 @@ import msgspec
 
 from meshcron.domain import commands
 from meshcron.domain.model import SECOND_US, Concurrency, Job
+from meshcron.errors import Conflict
 from tests.simulation.cluster import Cluster, Host, Weather, own_dice
 from tests.simulation.networks import Networks
 
@@ -431,6 +432,21 @@ def some_jobs(world: Cluster, schedules: tuple[str, ...], deadlines_s: tuple[int
             start_deadline_us=dice.choice(deadlines_s) * SECOND_US,
             history=msgspec.structs.replace(Job(name="x", schedule="x").history, runs=100_000),
         )
-        call = world.ask(commands.PutJob(locked(job) if locks.random() < lock_chance else job))
-        assert world.run_until(partial(world.answers.__contains__, call), 5), "no answer to a write"
+        _put(world, locked(job) if locks.random() < lock_chance else job)
+
+
+def _put(world: Cluster, job: Job) -> None:
+    """Store a job. One with a lock is refused until a first heartbeat has told the leader each replica's version."""
+    leader = world.leader()
+
+    def knows_versions() -> bool:
+        return all(host is leader or leader.agent.ring.beat_of(host.node_id) for host in world.hosts)
+
+    may_be_refused = job.lock and not knows_versions()
+    call = world.ask(commands.PutJob(job))
+    assert world.run_until(partial(world.answers.__contains__, call), 5), "no answer to a write"
+    if may_be_refused and isinstance(world.answers[call], Conflict):
+        assert world.run_until(knows_versions, 5), "a new member sends no heartbeat"
+        _put(world, job)
+    else:
         assert isinstance(world.answers[call], commands.JobResponse), world.answers[call]
