@@ -37,6 +37,7 @@ from meshcron.api.base.context import Context
 from meshcron.api.base.handler import AuthResult, Handler, NoSuchPathHandler
 from meshcron.api.base.local import HOST, LocalConnection
 from meshcron.api.base.router import RouteMatch, Router
+from meshcron.api.base.streams import ApiStream
 from meshcron.domain.model import JOB_BYTES_MAX, OUTPUT_TAIL_BYTES, SECOND_US
 from meshcron.errors import InvalidRequest, MeshcronError, TooLarge
 from meshcron.formats.api_constants import without_ping_secret
@@ -117,6 +118,9 @@ class RequestGuard(HTTPMessageDelegate):
             self._reject(early, close="Expect" in headers or _declared_bytes(headers) > DRAIN_BYTES_MAX)
             return
         self._keep_body = auth_result.error is None
+        if self._has_whole_body():
+            # A timeout costs a task, a timer and three loop iterations.
+            self._connection.set_body_timeout(None)  # type: ignore[arg-type] # None is Tornado's default
         self._handler = self._api.get_handler_delegate(
             request,
             handler,
@@ -149,6 +153,13 @@ class RequestGuard(HTTPMessageDelegate):
         """Handles a client that disconnects before its request is complete."""
         if self._handler is not None:
             self._handler.on_connection_close()
+
+    def _has_whole_body(self) -> bool:
+        """Whether the body has arrived together with the headers, so that reading it cannot block."""
+        stream = getattr(self._connection, "stream", None)
+        if not isinstance(stream, ApiStream) or "Transfer-Encoding" in self._headers:
+            return False
+        return 0 < _declared_bytes(self._headers) <= stream.unread_bytes
 
     def _admit(self, request: HTTPServerRequest, handler: type[Handler]) -> AuthResult:
         context = self._api.context

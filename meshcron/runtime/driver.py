@@ -319,7 +319,7 @@ class Driver:
         if not self._calls:
             self._loop.call_soon(self._flush_calls)
         self._calls.append(Proposed(call_id, command, key))
-        return await asyncio.shield(response)
+        return await response  # if the caller is cancelled, the write proceeds and `_answer` drops its outcome
 
     def _flush_calls(self) -> None:
         """Pass the waiting write requests to the core as one event, so that they share a disk write and an Append."""

@@ -44,6 +44,15 @@ class ApiStream(IOStream):
         self._refusal = refusal
         self._fresh = True
         """Nothing has been received yet."""
+        super().set_nodelay(True)
+
+    def set_nodelay(self, value: bool) -> None:
+        """Keeps TCP_NODELAY on. Tornado would turn it on and off again for each response."""
+
+    @property
+    def unread_bytes(self) -> int:
+        """How many bytes have arrived and are buffered."""
+        return self._read_buffer_size
 
     @property
     def unsent_bytes(self) -> int:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import http.client
 import inspect
 import select
 import socket
@@ -87,6 +88,22 @@ class TestSlowClients:
         with socket.create_connection(("127.0.0.1", admin.port), timeout=20) as slow:
             slow.sendall(request.encode() + b"{")
             assert admin("GET", "/v1/jobs").status == 200
+            assert is_idle(slow)
+            loop.advance(server_module.BODY_SECONDS)
+            assert slow.recv(100) == b""
+
+    @pytest.mark.parametrize("rest", ["Content-Length: 2\r\n\r\n{", "Transfer-Encoding: chunked\r\n\r\n2\r\n{}\r\n"])
+    def test_slow_body_after_a_complete_one(self, admin, loop, rest):
+        """A body that arrives with its headers needs no timeout. The next one on that connection has it again."""
+        head = "POST /v1/jobs HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Type: application/json\r\n"
+        head += f"Authorization: Bearer {admin.token}\r\n"
+        job = '{"name": "a", "schedule": "@daily", "command": "true"}'
+        with socket.create_connection(("127.0.0.1", admin.port), timeout=20) as slow:
+            slow.sendall(f"{head}Content-Length: {len(job)}\r\n\r\n{job}{head}{rest}".encode())
+            with http.client.HTTPResponse(slow) as response:
+                response.begin()
+                response.read()
+            assert (response.status, admin("GET", "/v1/jobs").status) == (201, 200)
             assert is_idle(slow)
             loop.advance(server_module.BODY_SECONDS)
             assert slow.recv(100) == b""
