@@ -19,7 +19,8 @@ from meshcron.formats.api_constants import OFFSET, OVER, UNIX_USER
 from meshcron.systemd import HOW_TO_START
 from meshcron.version import RELEASE
 
-with deferred("ssl"):  # http.client imports it, which takes a tenth of a command's time; only https needs it
+# http.client imports both, which takes over a tenth of a command's time. Only https needs ssl.
+with deferred("ssl"), deferred("random"):
     import http.client
     import ssl
 

@@ -39,7 +39,7 @@ RUN_MODULES = {f"meshcron.cli.runs{name}" for name in ("", ".executions", ".run"
     "meshcron.domain.excerpts"
 }
 
-SLOW_STANDARD_MODULES = {"asyncio", "logging", "sqlite3", "ssl", "subprocess", "zoneinfo"}
+SLOW_STANDARD_MODULES = {"asyncio", "logging", "random", "sqlite3", "ssl", "subprocess", "zoneinfo"}
 
 IMPORTS = """
 import atexit, sys
