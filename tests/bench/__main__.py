@@ -176,7 +176,7 @@ def against(chosen: argparse.Namespace, folder: Path) -> int:
         builds = Builds(benches(name, goals), goals.ratios if judged else Ratios(), chosen.turns or TURNS)
         rows = [row for one in wanted for row in compared(one, builds)]
         missed |= any(row.met is False for row in rows)
-        headings = goals.column, chosen.against, "this checkout", "ratio", "middle half", "goal", "met"
+        headings = goals.column, chosen.against, "this checkout", "ratio", "middle half", "goal", "limit", "met"
         print(f"{goals.column}: {description()}")
         print(f"machine before: {before}; after: {how_quiet()}; took {time.perf_counter() - began:.0f} s\n")
         print(aligned([headings, *(row.cells for row in rows)]), end="\n\n", flush=True)

@@ -2,7 +2,7 @@
 
 The speed of a shared machine can change by half within a minute, so two tables in a row cannot be compared. Here the
 agents of both builds run at the same time and get their load in short, alternating turns. Each row shows the median of
-the ratios of these pairs.
+the ratios of these pairs. A row with a goal also shows its limit: the same work on this machine without an agent.
 """
 
 from __future__ import annotations
@@ -21,6 +21,8 @@ import http_post
 import instant
 import lateness
 from agents import Agent, Cluster, environment, wait_until
+from bare_http import bare_tornado
+from bench import Bench
 from burst import post
 from failed import Failed
 from load import CONNECTIONS, Order, generate
@@ -28,6 +30,7 @@ from machine import cpu_ns, rss_bytes
 from pairs import Builds, Pair, Row, in_turns, row
 from starting import one_start
 from table import quantile
+from trampolines import trampoline_rate, waiting_shells
 
 GETS, POSTS = 500, 1000
 """The requests of one turn."""
@@ -72,10 +75,12 @@ def starts(builds: Builds) -> Iterator[Row]:
             used.append([(used_us(one) - before[one]) / lateness.JOBS for one in clusters])
         late = [[late_ms(clusters[side], files[side], tick + 2 * side) for side in (0, 1)] for tick in ticks]
     name = f"{lateness.JOBS} jobs due at one instant: lateness"
-    yield row(f"{name}, p50 in ms", [[quantile(one, 0.5) for one in pair] for pair in late], builds.goals.lateness_p50)
+    bare = [seconds * 1e3 for _ in range(builds.turns) for seconds in waiting_shells(lateness.JOBS)]
+    medians = [[quantile(one, 0.5) for one in pair] for pair in late]
+    yield row(f"{name}, p50 in ms", medians, builds.goals.lateness_p50, limit=quantile(bare, 0.5))
     # One instant has too few starts for a p99, so all turns are pooled.
     pooled = [quantile((each for pair in late for each in pair[side]), 0.99) for side in (0, 1)]
-    yield row(f"{name}, p99 in ms", [pooled], builds.goals.lateness_p99)
+    yield row(f"{name}, p99 in ms", [pooled], builds.goals.lateness_p99, limit=quantile(bare, 0.99))
     yield row("- the last start of each instant, ms", [[max(one) for one in pair] for pair in late])
     yield row("a recorded run, CPU us", used)
 
@@ -111,9 +116,20 @@ def posts(builds: Builds) -> Iterator[Row]:
 
     with builds.running("post") as clusters:
         pairs = in_turns(turn, builds.turns)
+        length = len(json.dumps(leader(clusters[1]).call("GET", "/v1/jobs/post-0"), separators=(",", ":")))
+    bare_rate, bare_us = bare_posts(body, length, builds.long_turns * POSTS)
     rates, costs = ([[one[at] for one in pair] for pair in pairs] for at in (0, 1))
-    yield row(f"POST of a job, {CONNECTIONS} connections, per second", rates, builds.goals.posts_per_s, rate=True)
-    yield row("POST of a job, CPU us", costs, builds.goals.post_cpu)
+    name = f"POST of a job, {CONNECTIONS} connections, per second"
+    yield row(name, rates, builds.goals.posts_per_s, rate=True, limit=bare_rate)
+    yield row("POST of a job, CPU us", costs, builds.goals.post_cpu, limit=bare_us)
+
+
+def bare_posts(body: str, length: int, count: int) -> tuple[float, float]:
+    """The rate of a bare Tornado handler that responds with `length` bytes, and its CPU us for each request."""
+    with bare_tornado(length) as (port, pid):
+        before = cpu_ns(pid)
+        report = generate(Order(port, "", "POST", "/v1/jobs", body, count=count))
+        return report.per_second, (cpu_ns(pid) - before) / 1e3 / count
 
 
 def at_once(builds: Builds) -> Iterator[Row]:
@@ -126,7 +142,8 @@ def at_once(builds: Builds) -> Iterator[Row]:
 
     with builds.running("instant") as clusters:
         pairs = in_turns(turn, builds.long_turns)
-    yield row(f"{instant.JOBS:,} jobs due at one instant: all recorded, ms", pairs, builds.goals.instant)
+    bare_ms = instant.JOBS / trampoline_rate(builds.both[1].folder / "instant-limit", instant.JOBS, "true") * 1e3
+    yield row(f"{instant.JOBS:,} jobs due at one instant: all recorded, ms", pairs, builds.goals.instant, limit=bare_ms)
 
 
 def listing(builds: Builds) -> Iterator[Row]:
@@ -146,7 +163,15 @@ def listing(builds: Builds) -> Iterator[Row]:
         for one in clusters:
             post(one.entrance, http_post.JOB | {"name": "listed-@N@"}, LISTED_JOBS)
         pairs = in_turns(turn, builds.turns)
-    yield row(f"`meshcron ls` of {LISTED_JOBS} jobs, ms", pairs, builds.goals.ls)
+    bare_ms = quantile((python_start_ms(builds.both[1]) for _ in range(builds.turns)), 0.5)
+    yield row(f"`meshcron ls` of {LISTED_JOBS} jobs, ms", pairs, builds.goals.ls, limit=bare_ms)
+
+
+def python_start_ms(bench: Bench) -> float:
+    """The wall time of a Python process that does nothing."""
+    variables, began = environment(bench.bytecode, bench.source), time.perf_counter()
+    subprocess.run([sys.executable, "-c", ""], env=variables, check=True)
+    return (time.perf_counter() - began) * 1e3
 
 
 def starting(builds: Builds) -> Iterator[Row]:

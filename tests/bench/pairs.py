@@ -64,22 +64,26 @@ class Row:
     spread: str = ""
     goal: str = ""
     met: bool | None = None
+    limit: str = ""
 
     @property
     def cells(self) -> tuple[str, ...]:
-        return self.name, self.theirs, self.ours, self.ratio, self.spread, self.goal, MET[self.met]
+        return self.name, self.theirs, self.ours, self.ratio, self.spread, self.goal, self.limit, MET[self.met]
 
 
-def row(name: str, pairs: Sequence[Pair], goal: float | None = None, *, rate: bool = False) -> Row:
+def row(
+    name: str, pairs: Sequence[Pair], goal: float | None = None, *, rate: bool = False, limit: float | None = None
+) -> Row:
     """Both medians, the median ratio, and the quartiles of the ratios. `goal` is the highest ratio allowed, or the
-    lowest for a `rate`."""
+    lowest for a `rate`. `limit` is the same figure without an agent."""
     theirs, ours = (f"{statistics.median(side):,.1f}" for side in zip(*pairs, strict=True))
     ratios = [new / old for old, new in pairs]
     ratio, spread = statistics.median(ratios), ""
     if len(ratios) > 1:
         low, _, high = statistics.quantiles(ratios, method="inclusive")
         spread = f"{low:.2f} to {high:.2f}"
+    bare = "" if limit is None else f"{limit:,.1f}"
     if goal is None:
-        return Row(name, theirs, ours, f"{ratio:.3f}", spread)
+        return Row(name, theirs, ours, f"{ratio:.3f}", spread, limit=bare)
     sign, met = (">=", ratio >= goal) if rate else ("<=", ratio <= goal)
-    return Row(name, theirs, ours, f"{ratio:.3f}", spread, f"{sign} {goal:.3f}", met)
+    return Row(name, theirs, ours, f"{ratio:.3f}", spread, f"{sign} {goal:.3f}", met, bare)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import subprocess
 import time
 from collections.abc import Sequence
 from pathlib import Path
@@ -66,3 +67,17 @@ def trampoline_rate(folder: Path, count: int, command: str) -> float:
         return spawner.rate(trampolines(folder, count, command))
     finally:
         spawner.close()
+
+
+def waiting_shells(count: int) -> list[float]:
+    """Spawn `count` shells that wait on one pipe, and close it. Returns the seconds until each has run `date`."""
+    waits, opens = os.pipe()
+    command = ["/bin/sh", "-c", "echo; read -r _; date +%s.%N"]
+    shells = [subprocess.Popen(command, stdin=waits, stdout=subprocess.PIPE, bufsize=0) for _ in range(count)]
+    os.close(waits)
+    for shell in shells:
+        assert shell.stdout is not None
+        shell.stdout.readline()
+    began = time.time()
+    os.close(opens)
+    return [float(shell.communicate()[0]) - began for shell in shells]
