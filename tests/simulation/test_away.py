@@ -107,7 +107,7 @@ def test_a_laptop_that_was_off_makes_its_backup_in_the_morning(leader_changes: b
 
 
 def raised(seed: int) -> tuple[Cluster, Host]:
-    """The same office at its usual speed, soon after the last upgrade."""
+    """Start three servers and a laptop with LAN timing, and wait for the automatic protocol upgrade."""
     world = Cluster(seed, replace(SHORT, agreed_us=3 * SECOND_US))
     world.lasts_us = SECOND_US // 2
     for _ in range(3):

@@ -190,6 +190,9 @@ DRAINED_S = 150
 """Within so much quiet everything that was due during the trouble is over. The longest is a queue's backlog, and
 `on_lost: rerun` where the only agent that matches is gone: ten attempts, each given START_WINDOW_US."""
 
+POLL_US = SECOND_US // 2
+"""How often a seed checks a condition that it waits for."""
+
 SHORT_RUN_US = SECOND_US // 10
 """Runs of this length leave every job idle between two ticks."""
 
@@ -400,8 +403,8 @@ def _wait(world: Cluster, condition: Callable[[], bool], seconds: float, what: s
     while not condition():
         assert world.now_us < until, f"{what}\n{world.describe()}"
         if is_excused and is_excused(world):
-            until += SECOND_US // 2
-        world.run_for(0.5)
+            until += POLL_US
+        world.run_for(POLL_US / SECOND_US)
 
 
 def check(world: Cluster) -> None:

@@ -27,14 +27,14 @@ from tests.unit.virtual_time import AdvanceableLoop
 
 
 def test_port_zero_is_any_free_one(port: int) -> None:
-    """And it is told which."""
+    """The server reports the port that it was given."""
     assert port > 0
 
 
 def test_address_in_use(
     cluster: FakeCluster, settings: ApiSettings, port: int, loop: asyncio.AbstractEventLoop
 ) -> None:
-    """Said at once, by the system's own error."""
+    """Listening on a port that is in use raises the system's error."""
 
     async def again() -> None:
         app = make_app(cluster.service(), settings, wall_clock_us=lambda: 0, monotonic=lambda: 0.0)

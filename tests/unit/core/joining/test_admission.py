@@ -105,7 +105,7 @@ def test_a_member_looks_at_all_that_it_hears_in_the_same_moment() -> None:
 
 
 def caller(port: int) -> Profile:
-    """Of a member that knocks at ours."""
+    """The profile of a member that sends this agent a join request."""
     return Profile(
         node_id="m",
         name="m",
@@ -174,7 +174,7 @@ def ports(admission: Admission) -> list[int]:
 
 
 def knock_times(admission: Admission, until_us: int, in_touch: frozenset[str] = frozenset()) -> list[tuple[int, int]]:
-    """Of a member that is woken when it asked to be: when, at which port."""
+    """The time and port of each join request that a member sends until `until_us`."""
     found, now_us = [], 0
     while now_us <= until_us:
         found += [(now_us, port) for port in knocks(admission, "c", now_us, in_touch)]
@@ -226,7 +226,7 @@ def test_one_that_is_announced_again_is_not_forgotten() -> None:
 
 @pytest.mark.parametrize(("in_touch", "kept"), [(True, [1]), (False, [])])
 def test_one_that_has_answered_stays_as_long_as_it_is_heard(in_touch: bool, kept: list[int]) -> None:
-    """And a day after that."""
+    """A confirmed address expires a day after its agent was last online."""
     admission = member()
     admission.found("192.0.2.9", 1, "m", 0)
     answer(admission, 1, "m", SECOND_US)
@@ -238,7 +238,7 @@ def test_one_that_has_answered_stays_as_long_as_it_is_heard(in_touch: bool, kept
 
 
 def test_a_new_address_takes_the_place_of_the_oldest_invented_one() -> None:
-    """Of those that the operator named or that have answered none goes for it."""
+    """An unconfirmed address never evicts a confirmed address, or one given with --join."""
     admission = member()
     admission.found("192.0.2.9", 1, "", 0, joined=True)
     admission.found("192.0.2.9", 2, "m", 0)
