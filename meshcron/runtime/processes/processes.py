@@ -8,20 +8,19 @@ classify a result are made in core/runner/runner.py.
 from __future__ import annotations
 
 import asyncio
-import errno
 import os
 import signal
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from meshcron.core.events import Event, ProcessCancelled, ProcessEnded, ProcessLost, ProcessStarted
-from meshcron.domain.model import SECOND_US, Launch
+from meshcron.core.events import Event, ProcessEnded, ProcessLost, ProcessStarted
+from meshcron.domain.model import Launch
 from meshcron.domain.reasons import MACHINE_RESTARTED
-from meshcron.runtime.processes.barrier import boot_us, claim_not_started, opened_boot_us
+from meshcron.runtime.processes.barrier import claim_not_started
 from meshcron.runtime.processes.directories import ExecutionDirectories, ExecutionFiles
 from meshcron.runtime.processes.host import syscalls
-from meshcron.runtime.processes.host.agent_limits import raise_priority
+from meshcron.runtime.processes.host.agent_limits import SHORTAGE_ERRORS, raise_priority
 from meshcron.runtime.processes.host.disk import DataDisk
 from meshcron.runtime.processes.host.memory import Excess, Limited, MemoryWatch
 from meshcron.runtime.processes.host.reaper import Reaper
@@ -29,12 +28,13 @@ from meshcron.runtime.processes.host.table import Table, is_trampoline, process_
 from meshcron.runtime.processes.kept_outputs import KeptOutputs
 from meshcron.runtime.processes.launch import Planner, RunAsPolicy, Tools, User
 from meshcron.runtime.processes.output import OUTPUT_BYTES_MIN, OutputFile
-from meshcron.runtime.processes.record import Process, ending_of
+from meshcron.runtime.processes.record import NO_STATUS, Process, ending_of
 from meshcron.runtime.processes.search import verdict
 from meshcron.runtime.processes.secrets import remove_files
 from meshcron.runtime.processes.spawn import become_subreaper, guard_descriptors
-from meshcron.runtime.processes.starts import TICK_NS, Starts
-from meshcron.runtime.processes.trampoline import NOT_STARTED, STARTED, read_status, shell_reports_deaths
+from meshcron.runtime.processes.starts import Starts
+from meshcron.runtime.processes.trampoline import read_status, shell_reports_deaths
+from meshcron.runtime.processes.waiting import WaitingProcesses
 from meshcron.runtime.tasks import seconds_to_check
 from meshcron.vault import Vault
 
@@ -46,12 +46,6 @@ WATCH_FAST_SECONDS = 0.01
 
 WATCH_FAST_FOR_SECONDS = 1.0
 """How long fast checks continue after an output last exceeded its limit. Such a job usually keeps writing."""
-
-CLAIM_SECONDS = 0.02
-"""How long after its due time a waiting process is first checked. The agent leaves the CPU to the jobs until then."""
-
-STUCK_SECONDS = 2.0
-"""A process that still waits this long after its due time is cancelled, because its timeout has not begun to count."""
 
 ENDS_SECONDS = 0.003
 """The time limit for handling process exits in one event loop iteration. The kernel reports the rest again."""
@@ -76,14 +70,6 @@ The wait is limited because a daemon that the job started may keep writing.
 
 SEARCHED_WITHIN_SECONDS = 60.0
 """How much longer to wait for the verdict of `fail_on_output`. Without a verdict, the execution fails."""
-
-_NO_STATUS = "its process is gone and left no exit status"
-
-_SHORT = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOMEM})
-"""The errors that indicate a temporary resource shortage, so that the operation is retried.
-
-Other errors are permanent.
-"""
 
 
 class Processes:
@@ -121,6 +107,7 @@ class Processes:
         self._outputs = KeptOutputs(self._directories, self._output_bytes_max)
         self._wall_clock_us = wall_clock_us
         self._starts = Starts(self._directories, self._open_output, self._started, emit, wall_clock_us)
+        self._waiting = WaitingProcesses(self._directories, emit, self._watch_within)
         self._running: dict[str, Process] = {}
         self._memory = MemoryWatch(self._limited, self._exceeded)
         self._children: dict[int, Process] = {}
@@ -134,8 +121,6 @@ class Processes:
         self._shell_reports: bool
         self._adoptions: dict[str, asyncio.TimerHandle] = {}
         """The timers of adoptions that must be retried."""
-        self._cancelled: set[str] = set()
-        """The cancelled executions whose directories remain, as proof, until the cancellation is persisted."""
 
     def start(self) -> None:
         """Create the directories, find the helper programs, and make the agent inherit the orphaned processes of jobs.
@@ -174,7 +159,7 @@ class Processes:
         """Queue the start of a job's process. A second launch with the same execution ID is ignored."""
         if self._is_open(launch.execution_id):
             return
-        self._cancelled.discard(launch.execution_id)
+        self._waiting.cancelled.discard(launch.execution_id)
         self._starts.launch(launch)
 
     def _started(self, process: Process, wall_us: int, stop: bool | None) -> None:
@@ -182,7 +167,7 @@ class Processes:
         self._enter(process)
         self._watch_within(WATCH_SECONDS)
         if process.wait:
-            self._check_claim(process)
+            self._waiting.check(process)
         else:
             self._emit(ProcessStarted(process.execution_id, process.pid, process.start, wall_us))
         if stop is not None:
@@ -195,63 +180,13 @@ class Processes:
         if process.memory_bytes:
             self._memory.begin(self._loop)
 
-    # Waiting at a start barrier
-
     def cancel(self, execution_id: str) -> None:
         """Keep a process that waits at a start barrier from starting its command, unless it has just done so."""
         self._starts.cancel(execution_id)
         if directory := self._starts.waiting_directory(execution_id):
             claim_not_started(directory, execution_id)  # `_started` acts on the result
         elif (process := self._running.get(execution_id)) and process.wait:
-            self._on_claim(process, claim_not_started(self._directories.path(execution_id), execution_id))
-
-    def _check_claim(self, process: Process) -> None:
-        """Find out whether a waiting process has started its command or was cancelled."""
-        if process.wait is None:
-            return
-        execution_id, left = process.execution_id, (process.wait.opens_boot_us - boot_us()) / SECOND_US
-        with suppress(OSError):  # out of descriptors: the next check tries again
-            if left < -STUCK_SECONDS:
-                self.cancel(execution_id)
-            else:
-                self._on_claim(
-                    process, read_status(Path(self._directories.path(execution_id), "status"), execution_id).claim
-                )
-        if left > 0:
-            self._watch_within(left + CLAIM_SECONDS)
-
-    def _on_claim(self, process: Process, claim: str) -> None:
-        if claim == STARTED and (wait := process.wait):
-            process.wait = None
-            opened_us = opened_boot_us(self._directories.path(process.execution_id), wait)
-            started_us = max(opened_us, process.start * TICK_NS // 1000)  # a slow spawn may miss the opening
-            wall_us = wait.opens_wall_us + started_us - wait.opens_boot_us
-            self._emit(ProcessStarted(process.execution_id, process.pid, process.start, wall_us, started_us))
-        elif claim == NOT_STARTED and not process.over:
-            with suppress(ProcessLookupError, PermissionError):
-                os.killpg(process.pid, signal.SIGKILL)
-
-    def _conclude_wait(self, process: Process) -> bool:
-        """Decide the claim of a waiting process whose wrapper shell has exited. Returns False if it had started."""
-        execution_id, claim = process.execution_id, ""
-        try:
-            claim = claim_not_started(self._directories.path(execution_id), execution_id)
-        except OSError as error:
-            if error.errno in _SHORT:
-                self._loop.call_later(WATCH_SECONDS, self._conclude, process)
-                return True
-        if claim == STARTED:
-            self._on_claim(process, claim)
-            return False
-        remove_files(execution_id)
-        process.output.close()
-        self._cancelled.add(execution_id)
-        # After a reboot the file proves nothing, because it is not synced.
-        if claim == NOT_STARTED and process.why != MACHINE_RESTARTED:
-            self._emit(ProcessCancelled(execution_id))
-        else:
-            self._emit(ProcessLost(execution_id, process.why or _NO_STATUS))
-        return True
+            self._waiting.cancel(process)
 
     # Adopting
 
@@ -264,7 +199,7 @@ class Processes:
         try:
             self._adopt(execution_id, pid, process_start, memory_bytes, rebooted)
         except OSError as error:
-            if error.errno not in _SHORT:
+            if error.errno not in SHORTAGE_ERRORS:
                 self._emit(ProcessLost(execution_id, f"what is left of it cannot be read: {error.strerror}"))
                 return
             # Retry later, because the core does not ask again.
@@ -302,7 +237,7 @@ class Processes:
         self._enter(process)
         self._watch_within(WATCH_SECONDS)
         if process.wait:
-            self._check_claim(process)
+            self._waiting.check(process)
         else:
             self._emit(ProcessStarted(execution_id, process.pid, process.start, started_wall_us))
         if stopped:  # the agent process that would have sent KILL has exited
@@ -442,7 +377,7 @@ class Processes:
         try:
             return verdict.is_pending(self._directories.path(process.execution_id))
         except OSError as error:
-            return error.errno in _SHORT
+            return error.errno in SHORTAGE_ERRORS
 
     def _let_go(self, process: Process) -> None:
         """Stop watching a job's wrapper shell, and close its pidfd."""
@@ -454,15 +389,15 @@ class Processes:
 
     def _conclude(self, process: Process, started_wall_us: int = 0) -> None:
         """Emit the result of an execution whose wrapper shell has exited, or ProcessLost if the result is unknown."""
-        if process.wait and self._conclude_wait(process):
-            return
         directory = self._directories.path(process.execution_id)
-        why = process.why or _NO_STATUS
+        why = process.why or NO_STATUS
         try:
+            if process.wait and self._waiting.conclude(process):
+                return
             ending = ending_of(process, directory, self._wall_clock_us(), self._shell_reports)
             problem = verdict.problem(directory) if process.is_searched else None
         except OSError as error:
-            if error.errno in _SHORT:
+            if error.errno in SHORTAGE_ERRORS:
                 self._loop.call_later(WATCH_SECONDS, self._conclude, process, started_wall_us)
                 return
             ending, problem, why = (
@@ -513,7 +448,7 @@ class Processes:
         parent = self._reaper.look()
         written, fast = self._outputs.look()
         for process in list(self._running.values()):
-            self._check_claim(process)
+            self._waiting.check(process)
             fast |= process.keep_bounded()
             if process.over and not self._survives(process):
                 self._finish(process)
@@ -554,8 +489,8 @@ class Processes:
 
         Does nothing if the execution is still running.
         """
-        if execution_id in self._cancelled:
-            self._cancelled.remove(execution_id)
+        if execution_id in self._waiting.cancelled:
+            self._waiting.cancelled.remove(execution_id)
             self._directories.drop(execution_id)
         elif not self._is_open(execution_id):
             self._outputs.forget(execution_id)

@@ -17,7 +17,6 @@ import pytest
 from meshcron.core.events import ProcessCancelled, ProcessEnded, ProcessLost, ProcessStarted
 from meshcron.domain.model import Barrier, SealedSecret
 from meshcron.domain.reasons import MACHINE_RESTARTED
-from meshcron.runtime.processes import processes
 from meshcron.runtime.processes.barrier import boot_us
 from meshcron.runtime.processes.host.table import children
 from meshcron.runtime.processes.launch import RunAsPolicy
@@ -177,7 +176,7 @@ def test_a_process_that_has_lost_the_claim_runs_nothing_even_if_it_is_not_killed
 def test_a_broken_barrier_starts_nothing_and_the_launch_can_be_repeated(
     play: Play, tmp_path: Path, fault: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(processes, "STUCK_SECONDS", 0.1 if fault == "timer stuck" else 60)
+    monkeypatch.setattr("meshcron.runtime.processes.waiting.STUCK_SECONDS", 0.1 if fault == "timer stuck" else 60)
 
     async def story(stage: Stage) -> None:
         command, at = f"echo once >>{tmp_path}/ran", barrier(0.4, 0.3 if fault == "deadline passed" else 60)

@@ -12,6 +12,7 @@ threads, if it is permitted to: as root, or with LimitNICE.
 
 from __future__ import annotations
 
+import errno
 import os
 import resource
 import threading
@@ -21,6 +22,9 @@ from pathlib import Path
 OPEN_FILES_WANTED = 65_536
 """The agent's target limit on open files: enough for 10,000 job processes, their outputs, and twice as many
 connections."""
+
+SHORTAGE_ERRORS = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOMEM})
+"""The errors of a temporary resource shortage, after which an operation is retried. Other errors are permanent."""
 
 STANDARD_FD_MAX = 2
 """The highest standard file descriptor, that of standard error."""
