@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 import socket
 from collections.abc import Sequence
@@ -64,6 +65,17 @@ class AddressMonitor:
                 pass
             came = True
         return came
+
+    async def wait(self) -> None:
+        """Wait until `came` would return True."""
+        if self._socket is None:
+            return
+        loop, fd, readable = asyncio.get_running_loop(), self._socket.fileno(), asyncio.Event()
+        loop.add_reader(fd, readable.set)
+        try:
+            await readable.wait()
+        finally:
+            loop.remove_reader(fd)
 
     def close(self) -> None:
         """Close the netlink socket."""

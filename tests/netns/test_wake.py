@@ -1,4 +1,4 @@
-"""Magic packets on a machine with several networks."""
+"""Wake-on-LAN on real interfaces: where magic packets go, and which interfaces an agent reports."""
 
 import subprocess
 import sys
@@ -18,6 +18,33 @@ for bind in ("127.0.0.1", "::"):
     WakeOnLan(bind).report(print)
     WakeOnLan(bind).send(WakeUp("nas", sys.argv[1]))
 """
+
+WATCHER = """
+import asyncio, subprocess, sys
+from meshcron.runtime.peers import wake_on_lan
+wake_on_lan.LOOK_SECONDS = 0.01
+async def main():
+    reports = asyncio.Queue()
+    watching = asyncio.create_task(wake_on_lan.WakeOnLan("::").watch(reports.put_nowait))
+    await reports.get()
+    for mac in sys.argv[1:]:
+        await asyncio.sleep(0.05)
+        subprocess.run(["ip", "link", "set", "eth0", "address", mac], check=True)
+        print(await reports.get())
+asyncio.run(main())
+"""
+
+
+def test_each_change_of_an_interface_is_reported():
+    network, macs = Network("watch"), ["02:00:00:00:00:01", "02:00:00:00:00:02"]
+    try:
+        network.start()
+        network.add("nas", "10.77.0.1")
+        command = [*network.inside("nas"), sys.executable, "-c", WATCHER, *macs]
+        done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
+    finally:
+        network.close()
+    assert (done.stdout.split(), done.stderr) == ([f"{mac}@10.77.0.0/24" for mac in macs], "")
 
 
 def test_the_packet_leaves_only_through_the_interface_on_the_network_of_the_target():

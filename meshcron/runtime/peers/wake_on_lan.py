@@ -70,7 +70,9 @@ class WakeOnLan:
         monitor, is_known = AddressMonitor(), False
         try:
             while True:
-                await next_check(LOOK_SECONDS)
+                if is_known:
+                    await monitor.wait()
+                await next_check(LOOK_SECONDS)  # limits the rate during a burst of changes
                 if monitor.came() or not is_known:
                     is_known = self.report(changed)
         finally:
