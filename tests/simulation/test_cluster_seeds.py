@@ -373,6 +373,9 @@ def _quiet(world: Cluster, faults: Faults) -> None:
         waits = [one for one in owed if one.scheduled_wall_us <= wall_us or 0 < one.due_cluster_us <= cluster_us]
         if behind or any(one.due_cluster_us <= cluster_us for one in state.open.values()):
             return False
+        # If its machine rejects it as late again, such an attempt becomes pending with the due time of its tick.
+        if any(one.trigger == "catch_up" and one.attempt > 1 for one in state.open.values()):
+            return False
         if waits:
             if ago_us > DRAINED_S * SECOND_US // 2 and all(_is_overtaken(state, one) for one in waits):
                 world.lasts_us = SHORT_RUN_US
