@@ -5,7 +5,6 @@ The receiver requests one chunk at a time.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -83,8 +82,6 @@ class Snapshots:
         self._arriving: Arriving | None = None
         self._whole: Arriving | None = None
         """The completely received snapshot, until `take` is called."""
-        self._active = asyncio.Event()
-        """Set while a transfer needs the periodic check."""
 
     def start(self, handle: Callable[[Event], None]) -> None:
         """Set the callback for events."""
@@ -100,7 +97,6 @@ class Snapshots:
 
     def send(self, to: str, term: int) -> None:
         """Start sending a snapshot. The core later gets a SnapshotSent event with the result."""
-        self._active.set()
         self._end(to)
         self._failed.discard(to)
         snapshot = Snapshot(self._database)
@@ -147,7 +143,6 @@ class Snapshots:
     async def watch(self) -> None:
         """Periodically resend unacknowledged chunks, abort stalled transfers and discard abandoned snapshots."""
         while True:
-            await self._active.wait()
             await next_check(REPEAT_SECONDS)
             self._look()
 
@@ -166,8 +161,6 @@ class Snapshots:
             self._arriving = None
         if self._is_old(self._whole):
             self._whole = None
-        if not (self._sending or self._failed or self._arriving or self._whole):
-            self._active.clear()
 
     def _is_old(self, one: Arriving | None) -> bool:
         return one is not None and self._now() - one.heard_at > ABANDONED_SECONDS
@@ -207,7 +200,6 @@ class Snapshots:
             if message.number:
                 return
             arriving = self._arriving = Arriving(*which, [])
-            self._active.set()
         arriving.heard_at = self._now()
         number, rows = message.number, message.payload[0]
         if not 0 <= number <= len(arriving.chunks):

@@ -3,7 +3,6 @@ count."""
 
 from __future__ import annotations
 
-import asyncio
 import sqlite3
 from collections import deque
 from collections.abc import Callable, Iterator
@@ -85,11 +84,10 @@ class Wire:
         return self.wire.popleft()[1]
 
     def wait(self, seconds: float) -> None:
-        """Advance the time, and run the periodic check of each agent that has asked for it."""
+        """So much time goes by; both look at what they wait for."""
         self.now += seconds
-        for agent in (self.leader, self.follower):
-            if agent._active.is_set():
-                agent._look()
+        self.leader._look()
+        self.follower._look()
 
     def holds_open(self) -> int:
         """How many snapshots the leader still reads from."""
@@ -154,30 +152,6 @@ def test_any_message_may_be_lost(wire: Wire, at: int) -> None:
     wire.run()
     assert [type(one) for one in wire.told["follower"]] == [SnapshotArrived]
     assert wire.told["leader"] == [SnapshotSent("follower", arrived=False)]
-
-
-def test_the_periodic_check_runs_only_during_a_transfer(wire, monkeypatch):
-    async def next_check(seconds):
-        await asyncio.sleep(0)
-        wire.now += seconds
-
-    async def checked_seconds():
-        began = wire.now
-        for _ in range(100):
-            await asyncio.sleep(0)
-        return wire.now - began
-
-    async def scenario():
-        watching = asyncio.create_task(wire.leader.watch())
-        for _ in range(2):
-            assert await checked_seconds() == 0
-            wire.leader.send("follower", TERM)
-            assert await checked_seconds() == STALLED_SECONDS + REPEAT_SECONDS
-        watching.cancel()
-
-    monkeypatch.setattr("meshcron.runtime.peers.snapshots.next_check", next_check)
-    asyncio.run(scenario())
-    assert wire.told["leader"] == [FAILED, FAILED]
 
 
 def test_any_message_may_come_twice(wire: Wire) -> None:
