@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from enum import Enum, auto
 
+NO_EXIT_STATUS = "its process is gone and left no exit status"
 MACHINE_RESTARTED = "the machine restarted"
 """The stored reason of an execution that was ended by a shutdown or a power loss."""
 
@@ -73,7 +74,7 @@ _PREFIXES = {
     "its agent is gone": Reason.AGENT_SILENT,
     "its agent": Reason.AGENT_GONE,
     MACHINE_RESTARTED: Reason.MACHINE_RESTARTED,
-    "its process is gone and left no exit status": Reason.NO_EXIT_STATUS,
+    NO_EXIT_STATUS: Reason.NO_EXIT_STATUS,
     "no agent matches its tags": Reason.NO_MATCHING_AGENT,
     "missed: nobody could run it in time": Reason.MISSED,
     "missed": Reason.MISSED_SUPERSEDED,

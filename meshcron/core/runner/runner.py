@@ -38,6 +38,7 @@ from meshcron.core.runner.slot_queue import SlotQueue
 from meshcron.core.runner.specs import Specs, launch_of, spec_digest
 from meshcron.core.turn import Turn
 from meshcron.domain.model import SECOND_US, Barrier, Spec
+from meshcron.domain.reasons import NO_EXIT_STATUS
 from meshcron.formats.messages import (
     AGENT_WAS_AWAY,
     Ack,
@@ -350,7 +351,7 @@ class Runner:
         execution_id = event.execution_id
         seen = self._seen.get(execution_id)
         if seen is None or seen.order is None or execution_id not in self.early:
-            self._process_lost(ProcessLost(execution_id, "its process is gone and left no exit status"), turn)
+            self._process_lost(ProcessLost(execution_id, NO_EXIT_STATUS), turn)
             return
         self._busy -= 1
         seen.become("accepted")

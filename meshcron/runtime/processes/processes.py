@@ -16,7 +16,7 @@ from pathlib import Path
 
 from meshcron.core.events import Event, ProcessEnded, ProcessLost, ProcessStarted
 from meshcron.domain.model import Launch
-from meshcron.domain.reasons import MACHINE_RESTARTED
+from meshcron.domain.reasons import MACHINE_RESTARTED, NO_EXIT_STATUS
 from meshcron.runtime.processes.barrier import claim_not_started
 from meshcron.runtime.processes.directories import ExecutionDirectories, ExecutionFiles
 from meshcron.runtime.processes.host import syscalls
@@ -28,7 +28,7 @@ from meshcron.runtime.processes.host.table import Table, is_trampoline, process_
 from meshcron.runtime.processes.kept_outputs import KeptOutputs
 from meshcron.runtime.processes.launch import Planner, RunAsPolicy, Tools, User
 from meshcron.runtime.processes.output import OUTPUT_BYTES_MIN, OutputFile
-from meshcron.runtime.processes.record import NO_STATUS, Process, ending_of
+from meshcron.runtime.processes.record import Process, ending_of
 from meshcron.runtime.processes.search import verdict
 from meshcron.runtime.processes.secrets import remove_files
 from meshcron.runtime.processes.spawn import become_subreaper, guard_descriptors
@@ -390,7 +390,7 @@ class Processes:
     def _conclude(self, process: Process, started_wall_us: int = 0) -> None:
         """Emit the result of an execution whose wrapper shell has exited, or ProcessLost if the result is unknown."""
         directory = self._directories.path(process.execution_id)
-        why = process.why or NO_STATUS
+        why = process.why or NO_EXIT_STATUS
         try:
             if process.wait and self._waiting.conclude(process):
                 return

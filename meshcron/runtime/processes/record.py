@@ -38,8 +38,6 @@ TERM_CHECKS_MAX = 100
 They add up to 2 s; the usual wait is a millisecond.
 """
 
-NO_STATUS = "its process is gone and left no exit status"
-
 _log = structlog.get_logger(__name__)
 
 

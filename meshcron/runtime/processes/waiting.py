@@ -10,11 +10,11 @@ from pathlib import Path
 
 from meshcron.core.events import Event, ProcessCancelled, ProcessLost, ProcessStarted
 from meshcron.domain.model import SECOND_US
-from meshcron.domain.reasons import MACHINE_RESTARTED
+from meshcron.domain.reasons import MACHINE_RESTARTED, NO_EXIT_STATUS
 from meshcron.runtime.processes.barrier import boot_us, claim_not_started, opened_boot_us
 from meshcron.runtime.processes.directories import ExecutionDirectories
 from meshcron.runtime.processes.host.agent_limits import SHORTAGE_ERRORS
-from meshcron.runtime.processes.record import NO_STATUS, Process
+from meshcron.runtime.processes.record import Process
 from meshcron.runtime.processes.secrets import remove_files
 from meshcron.runtime.processes.starts import TICK_NS
 from meshcron.runtime.processes.trampoline import NOT_STARTED, STARTED, read_status
@@ -78,7 +78,7 @@ class WaitingProcesses:
         if claim == NOT_STARTED and process.why != MACHINE_RESTARTED:
             self._emit(ProcessCancelled(execution_id))
         else:
-            self._emit(ProcessLost(execution_id, process.why or NO_STATUS))
+            self._emit(ProcessLost(execution_id, process.why or NO_EXIT_STATUS))
         return True
 
     def _on_claim(self, process: Process, claim: str) -> None:

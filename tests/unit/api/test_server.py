@@ -82,7 +82,7 @@ class TestSlowClients:
             assert slow.recv(100) == b""
 
     def test_slow_body(self, admin: Client, loop: AdvanceableLoop) -> None:
-        """The same for a body that never ends."""
+        """An incomplete body blocks no other client, and its connection is closed after the timeout."""
         token = f"Authorization: Bearer {admin.token}"
         request = f"POST /v1/jobs HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: 99\r\n{token}\r\n\r\n"
         with socket.create_connection(("127.0.0.1", admin.port), timeout=20) as slow:

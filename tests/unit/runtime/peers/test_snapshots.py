@@ -286,7 +286,7 @@ def test_one_that_cannot_be_read_to_its_end_is_told(wire: Wire) -> None:
 
 @pytest.mark.parametrize("asker", ["stranger", "worker", "removed", "other"])
 def test_nobody_else_is_sent_a_chunk(wire: Wire, asker: str) -> None:
-    """Whoever asks, and whatever for: chunks go to whom a snapshot was sent, and to no one else."""
+    """Only the recipient of a snapshot can request its chunks."""
     wire.leader.send("follower", TERM)
     wire.wire.clear()
     for number in range(5):
