@@ -33,7 +33,7 @@ BYTE_ORDER_MARK = "\ufeff"
 _SETTING = re.compile(r"""("[^"=]*"|'[^'=]*'|[^\s='"][^\s=]*)\s*=\s*(.*)""", re.ASCII)
 _VALUE = re.compile(r""""[^"]*"|'[^']*'|[^'"].*""")
 _BLANKS = re.compile(r"[ \t]+")
-_COMMAND = re.compile(r"((?:[^\\%]|\\.?)*+)%?(.*)")
+_COMMAND = re.compile(r"((?>[^\\%]|\\.?)*+)%?(.*)")
 _BUSYBOX_SETTING = re.compile(r"(MAILTO|SHELL|PATH)=([^ \t#]*)")
 _ANACRON_JOB = re.compile(r"(?:@[a-z]+[ \t]+\d+[ \t]+[^\s/*]+|\d+[ \t]+\d+[ \t]+[A-Za-z_][^\s/]*)[ \t]+[^\s\d*?]")
 """Matches an anacrontab line: period, delay, name and command."""

@@ -14,8 +14,8 @@ DEPTH_MAX = 32
 
 TOO_DEEP = "the values are nested too deeply"
 
-_PART = r"""[ \t]*+(?:[\w-]++|"(?:[^"\\\n]|\\.)*+"|'[^'\n]*+')[ \t]*+"""
-_LONG_KEY = re.compile(rf"(?:^|[\[{{,])(?:{_PART}\.){{{DEPTH_MAX},}}+{_PART}[=\]]", re.MULTILINE)
+_PART = r"""[ \t]*+(?:[\w-]++|"(?>[^"\\\n]|\\.)*+"|'[^'\n]*+')[ \t]*+"""
+_LONG_KEY = re.compile(rf"(?:^|[\[{{,])(?>{_PART}\.){{{DEPTH_MAX},}}+{_PART}[=\]]", re.MULTILINE)
 """Matches a dotted key with too many parts.
 
 It is checked before parsing, because tomllib needs quadratic memory for such a key.

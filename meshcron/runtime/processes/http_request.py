@@ -43,8 +43,11 @@ VARIABLE = re.compile(r"\$\{(\w+)\}")
 ENCODED = re.compile(r"%[0-9A-Fa-f]{2}")
 PATH_AND_QUERY = re.compile(r"[^?#]*\?[\w.-]+=[^#]*")
 FORM_BODY = re.compile(r"[\w.%\[\]-]+=\S*\n?")
-OUTSIDE_STRING = re.compile(r'(?:[^"]|"(?:[^"\\]|\\.)*+")*+', re.DOTALL)
-"""Matches a prefix of a JSON text if that prefix does not end inside a string."""
+OUTSIDE_STRING = re.compile(r'(?>[^"]|"(?>[^"\\]|\\.)*+")*+', re.DOTALL)
+"""Matches a prefix of a JSON text if that prefix does not end inside a string.
+
+The groups are atomic because early releases of Python 3.11 repeat other groups wrongly.
+"""
 
 Escape = Callable[[str, str, str], str]
 """A function that escapes a value for its context. It takes the value, the text before it and the template after it."""
@@ -107,7 +110,7 @@ def in_json(value: str, before: str, _after: str) -> str:
     The value is left unchanged if it is outside a JSON string, or is already valid string content.
     """
     if OUTSIDE_STRING.fullmatch(before) or re.fullmatch(
-        r'(?:[^"\\\x00-\x1f]|\\["\\/bfnrt]|\\u[0-9A-Fa-f]{4})*+', value
+        r'(?>[^"\\\x00-\x1f]|\\["\\/bfnrt]|\\u[0-9A-Fa-f]{4})*+', value
     ):
         return value
     return json.dumps(value, ensure_ascii=False)[1:-1]

@@ -23,7 +23,7 @@ codes)."""
 DIGITS_MAX = 400
 """The most characters of a number. No field needs over 20, and conversion takes more than linear time."""
 
-_STRINGS = re.compile(r'"[^"\\]*+(?:\\.[^"\\]*+)*+"?', re.DOTALL)
+_STRINGS = re.compile(r'"[^"\\]*+(?>\\.[^"\\]*+)*+"?', re.DOTALL)
 _NOT_BRACKETS = re.compile(r"[^\[\]{}]+")
 _HALF_A_PAIR = re.compile("[\ud800-\udfff]")
 

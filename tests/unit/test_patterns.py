@@ -1,0 +1,58 @@
+"""Regular expressions match alike on every supported Python.
+
+In early releases of Python 3.11, such as Debian 12's, a possessive repetition of a group keeps the text that its last,
+failed attempt has consumed. An atomic group gives that text back, so `(?>ab)*+` is correct where `(?:ab)*+` is not.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from itertools import product
+from pathlib import Path
+
+import pytest
+
+from meshcron.runtime.processes.http_request import filled, in_json
+from meshcron.text import toml_text
+
+PACKAGE = Path(__file__).parents[2] / "meshcron"
+
+TOKEN = re.compile(r"\\.|\((?:\?>)?|\)(?:(?:[*+?]|\{[\w{},]+\})\+)?")
+"""An escaped character, the start of a group, or the end of a group with its possessive quantifier."""
+
+
+def repeats_plain_group(line: str) -> bool:
+    """Whether a line of source has a possessive quantifier after a group that is not atomic."""
+    opened = []
+    for token in TOKEN.findall(line):
+        if token.startswith("("):
+            opened.append(token)
+        elif token.startswith(")"):
+            start = opened.pop() if opened else "("
+            if token != ")" and start != "(?>":
+                return True
+    return False
+
+
+def test_only_atomic_groups_are_repeated_possessively() -> None:
+    """No source file has the construct, and the search finds it in samples."""
+    samples = ["(?:ab)*+", "(a(?>b))++", "(?:a){{{MAX},}}+", r"(?>a(?:b)\))*+", "[ab]*+", "(?:ab)*"]
+    assert list(map(repeats_plain_group, samples)) == [True, True, True, False, False, False]
+    lines = (line for file in PACKAGE.rglob("*.py") for line in file.read_text().splitlines())
+    assert list(filter(repeats_plain_group, lines)) == []
+
+
+def test_no_value_leaves_its_json_string() -> None:
+    """Every short value of quotes, backslashes and separators stays inside the string that holds its variable."""
+    for length in range(6):
+        for value in map("".join, product('"\\,:u\n', repeat=length)):
+            body = json.loads(filled(r'{"a": "\"", "text": "x${V}", "z": 1}', in_json, {"V": value}))
+            assert {**body, "text": body["text"][0]} == {"a": '"', "text": "x", "z": 1}
+
+
+@pytest.mark.parametrize("last", ["a", '"a"', r'"a\"b"', "'a'", " a "])
+def test_a_long_toml_key_is_refused_before_parsing(last: str) -> None:
+    """Only the check before parsing knows the line. The parser would need quadratic memory for such a key."""
+    with pytest.raises(ValueError, match="nested too deeply at line 2"):
+        toml_text.read("x = 1\n" + "a." * 100 + f"{last} = 1")
