@@ -34,11 +34,10 @@ from meshcron.core.shared import Shared
 from meshcron.core.timing import earliest
 from meshcron.core.turn import Turn
 from meshcron.domain.model import SECOND_US, Instant
-from meshcron.domain.notices import ENCRYPTED_SINCE
 from meshcron.errors import NewerProtocol
 from meshcron.formats import entries, ledger_messages, messages
 from meshcron.formats.messages import Endpoint, Hello, MemberInfo
-from meshcron.formats.protocol import ProtocolSchema, protocol_of
+from meshcron.formats.protocol import Change, ProtocolSchema, protocol_of
 from meshcron.formats.rows import Loaded, LogRow
 from meshcron.formats.wake import MAC_TAG
 
@@ -543,7 +542,11 @@ class Erasure:
     def advance(self, turn: Turn) -> None:
         """Compact the log once all receivers are encrypted. A follower that still needs those entries gets a
         snapshot."""
-        if self._is_pending and self._state.protocol >= ENCRYPTED_SINCE and not self._state.has_plain_receivers:
+        if (
+            self._is_pending
+            and self._state.protocol >= Change.ENCRYPTED_RECEIVERS
+            and not self._state.has_plain_receivers
+        ):
             self._is_pending = False
             self._erase(self._last_index, turn)
 

@@ -9,12 +9,13 @@ from meshcron.core.catalog.state.digest import Digest
 from meshcron.core.effects import Alarm, Publish, Send
 from meshcron.core.leader.leadership import Leadership
 from meshcron.core.members.ring import PAUSE_BEATS, to_hear
-from meshcron.core.members.roster_changes import CHANGES_SINCE, change_since
+from meshcron.core.members.roster_changes import change_since
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
 from meshcron.domain.model import SECOND_US
 from meshcron.formats.ledger_messages import Fence
 from meshcron.formats.messages import Heartbeat, MemberInfo, RosterChange, RosterNews
+from meshcron.formats.protocol import Change
 
 BEHIND_US = SECOND_US
 """How long a replica may lag behind a membership change before the member list is sent to it directly, and the interval
@@ -28,10 +29,6 @@ BEHIND_US and doubles, because a firewall may block the member permanently."""
 NEW_BEATS = 24
 """For this many heartbeats after it starts (6 s), an agent other than the leader sends no address updates. It may be
 running on a copied data directory, and would displace the original until it is rejected (joining/clones.py)."""
-
-PAUSE_PROTOCOL = 2
-"""The first protocol version that reads `Heartbeat.pause_us`. Older agents suspect any member after a second of
-silence."""
 
 HEARTBEATS = "heartbeat"
 """The publish/subscribe topic for heartbeats."""
@@ -114,7 +111,7 @@ class Heartbeats:
     def _all_read_pauses(self) -> bool:
         """Whether every member that has sent a heartbeat supports the longer heartbeat interval."""
         beats = (self._ring.beat_of(one.node_id) for one in self._known.roster())
-        return all(beat is None or beat.profile.protocol >= PAUSE_PROTOCOL for beat in beats)
+        return all(beat is None or beat.profile.protocol >= Change.SLOW_HEARTBEATS for beat in beats)
 
     def announce(self, turn: Turn) -> None:
         """Send a heartbeat immediately, so that the others learn that this agent leads, or is shutting down."""
@@ -185,7 +182,7 @@ class Heartbeats:
         """Whether a member is sent RosterChange: the cluster is large, and the member is known to understand it."""
         beat = self._ring.beat_of(node_id)
         protocol = beat.profile.protocol if beat else self._state.protocol
-        return protocol >= CHANGES_SINCE and self._known.is_large
+        return protocol >= Change.ROSTER_CHANGES and self._known.is_large
 
     def _fence(self) -> Fence:
         fencing = self._fencing.fence

@@ -12,9 +12,6 @@ KEY = "audit "
 VIA = " via "
 """Separates the client's address from the name of the agent that received the request, in `Note.actor`."""
 
-REPLACED_SINCE = 4
-"""The protocol that added `Record.replaced`."""
-
 
 class Note(Struct, frozen=True, array_like=True):
     """Audit information attached to a log entry: the user who requested a change, and what the change was."""
@@ -37,7 +34,7 @@ class Record(Struct, frozen=True, omit_defaults=True):
     new: Job | None = None
     """The job before (`old`) and after (`new`) the change. Unchanged fields are left at their defaults."""
     replaced: int = 0
-    """The revision of the job that an edit replaced; `index` is its new revision. 0 before REPLACED_SINCE."""
+    """The revision of the job that an edit replaced; `index` is its new revision. 0 before protocol 4."""
     revised: dict[int, int] = {}
     """The jobs that got the revision `index` without an edit: by uid, the revision that each had before."""
 

@@ -23,9 +23,6 @@ MACHINE_EVENTS: tuple[EventType, ...] = get_args(MachineEvent)
 RECEIVER_EVENTS = JOB_EVENTS + MACHINE_EVENTS
 """The events that a receiver can subscribe to."""
 
-MACHINE_EVENTS_SINCE = 4
-"""The first protocol version with machine events. Older agents cannot read a receiver that subscribes to one."""
-
 DEFAULT_EVENTS: tuple[EventType, ...] = ("failure", "recovery", "missed")
 """The default events of a receiver. Stored receivers omit this value, so it must not change."""
 
@@ -44,9 +41,6 @@ SOMETIMES_OFFLINE = "meshcron.sometimes_offline"
 
 FORMATS = ("json", "discord", "gotify", "mattermost", "ntfy", "slack", "teams", "telegram")
 """The supported webhook payload formats: meshcron's own JSON, or the format of a specific service."""
-
-ENCRYPTED_SINCE = 4
-"""The first protocol version that stores the credentials of receivers encrypted."""
 
 HIDDEN = "..."
 """The placeholder for a redacted credential, such as the secret part of a URL."""

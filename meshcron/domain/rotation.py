@@ -15,9 +15,6 @@ KIND: ResourceKind = "cluster_key"
 NAME = "current"
 """The kind and name of the resource that holds the `Rotation`."""
 
-ROTATION_SINCE = 4
-"""The first protocol version that supports the `cluster_key` resource."""
-
 NEEDS_FILE = (
     "on etcd, meshcron does not generate the new key, because it would be lost with the agents' disks",
     'run "meshcron key new --file FILE", then "meshcron key rotate --file FILE"',

@@ -16,9 +16,8 @@ from msgspec import MsgspecError, Struct, json, structs
 
 from meshcron.domain.job_fields import FIELDS
 from meshcron.domain.model import Job, Token
-from meshcron.domain.notices import MACHINE_EVENTS, MACHINE_EVENTS_SINCE, Receiver
+from meshcron.domain.notices import MACHINE_EVENTS, Receiver
 from meshcron.domain.rotation import KIND as CLUSTER_KEY
-from meshcron.domain.rotation import ROTATION_SINCE
 from meshcron.errors import NewerProtocol
 from meshcron.formats import entries
 from meshcron.formats.entries import Entry, JobPut, ProtocolVersion
@@ -27,7 +26,70 @@ from meshcron.formats.rows import Loaded
 FIRST = 1
 """The protocol of a cluster before its first `ProtocolVersion` entry."""
 
+PROTOCOL = 5
+"""The highest protocol that this build supports."""
+
 REMEDY = "upgrade meshcron on this machine; nothing was changed here"
+
+
+class Change:
+    """What each protocol changed. The value is the first protocol with the change: `protocol >= Change.MONITORS`.
+
+    New entry kinds and fields are in KINDS and the field tables below, which `ProtocolSchema.needs` checks.
+    """
+
+    SLOW_HEARTBEATS = 2
+    """Agents read `Heartbeat.pause_us`. Older agents suspect any member after a second of silence."""
+
+    NOTIFICATIONS = 3
+    """The catalog queues notifications."""
+    PARENT_VARIABLES = 3
+    """Child jobs get the MESHCRON_PARENT* variables."""
+    PAUSE_DETAILS = 3
+    """A pause records its user and its expiry, and can select jobs by tag."""
+    WAITING_RUNS = 3
+    """Runs wait for offline machines. Earlier protocols skip them immediately."""
+
+    BACKUPS = 4
+    """The resource kind `backup`."""
+    DRILLS = 4
+    """The row that marks a cluster as restored for a test."""
+    ENCRYPTED_RECEIVERS = 4
+    """The credentials of receivers are stored encrypted."""
+    EXACT_REASONS = 4
+    """The pause of a tag is never misclassified as another reason."""
+    HAND_BACKS = 4
+    """The executions of an agent that shuts down move to another machine."""
+    JOB_TOKENS = 4
+    """A token can be limited to certain jobs."""
+    KEY_ROTATION = 4
+    """The resource kind `cluster_key`."""
+    MACHINE_EVENTS = 4
+    """Receivers can subscribe to machine events. Older agents cannot read such a receiver."""
+    MARKED_KILLS = 4
+    """An open execution that a user kills gets the reason STOPPED."""
+    MONITORS = 4
+    """The executor `monitor`."""
+    PAUSES_AFTER_STEPS = 4
+    """A backward step of the clock drops the ended pauses of tags."""
+    REMINDERS = 4
+    """A missed run is reported only once it is due, and NO_MACHINE reasons only once a day."""
+    RENAMES = 4
+    """Jobs can be renamed, so the catalog checks again that the parents of a job exist."""
+    REPLACED_REVISIONS = 4
+    """An audit record names the revision of the job that an edit replaced."""
+    RESTART_REASONS = 4
+    """A late report of a machine restart updates the reason of a lost execution."""
+    ROSTER_CHANGES = 4
+    """Agents read `RosterChange`."""
+    UNIQUE_IDS = 4
+    """The executions of one entry get distinct numbers, and so distinct public ids."""
+    WAITS_AFTER_STEPS = 4
+    """A backward step of the clock does not delay a waiting run."""
+    WAKE = 4
+    """Machines can be woken with Wake-on-LAN."""
+    WHOLE_RUNS = 4
+    """Pings, successes, recoveries and summaries use the result of the whole run."""
 
 
 class ProtocolSchema(Struct, frozen=True):
@@ -62,20 +124,20 @@ class ProtocolSchema(Struct, frozen=True):
         """The lowest protocol that has the entry's kind and all the fields and event types that it uses."""
         fields = self._fields_need(entry)
         if isinstance(entry, JobPut):
-            fields = max(fields, self._fields_need(entry.job), MONITORS_SINCE if entry.job.is_monitor else FIRST)
+            fields = max(fields, self._fields_need(entry.job), Change.MONITORS if entry.job.is_monitor else FIRST)
         if isinstance(entry, entries.TokenPut):
             fields = max(fields, self._fields_need(entry.token))
         if isinstance(entry, entries.ResourcePut) and entry.resource.kind == "backup":
-            fields = max(fields, BACKUP_SINCE)
+            fields = max(fields, Change.BACKUPS)
         if isinstance(entry, entries.ResourcePut) and entry.resource.kind == "receiver":
             with suppress(MsgspecError):
                 receiver = json.decode(entry.resource.body, type=Receiver)
-                events = (MACHINE_EVENTS_SINCE for event in receiver.on if event in MACHINE_EVENTS)
+                events = (Change.MACHINE_EVENTS for event in receiver.on if event in MACHINE_EVENTS)
                 fields = max(fields, self._fields_need(receiver), *events)
         if _resource_kind(entry) == "invitation":
             fields = max(fields, self.kinds.get(entries.InvitationUse, FIRST))
         if _resource_kind(entry) == CLUSTER_KEY:
-            fields = max(fields, ROTATION_SINCE)
+            fields = max(fields, Change.KEY_ROTATION)
         return max(self.kinds.get(type(entry), FIRST), fields)
 
     def _fields_need(self, value: Struct) -> int:
@@ -117,12 +179,6 @@ def protocol_of(meta: Mapping[str, str]) -> int:
     return int(meta.get("protocol", FIRST))
 
 
-PROTOCOL = 4
-"""The highest protocol that this build supports."""
-
-MONITORS_SINCE = 4
-"""The protocol that added the executor `monitor`."""
-
 KINDS: dict[type[Struct], int] = {
     entries.MemberTags: 2,
     entries.ResourcePut: 3,
@@ -131,15 +187,15 @@ KINDS: dict[type[Struct], int] = {
     entries.SummaryDue: 3,
     entries.NoticeTry: 3,
     entries.NoticeOutcome: 3,
-    entries.MachineStates: MACHINE_EVENTS_SINCE,
+    entries.MachineStates: Change.MACHINE_EVENTS,
     entries.InvitationUse: 4,
-    entries.PingUrlSet: MONITORS_SINCE,
-    entries.Pinged: MONITORS_SINCE,
-    entries.PingsMissed: MONITORS_SINCE,
+    entries.PingUrlSet: Change.MONITORS,
+    entries.Pinged: Change.MONITORS,
+    entries.PingsMissed: Change.MONITORS,
     entries.TagsAssigned: 4,
     entries.LedgerSet: 4,
-    entries.JobRename: 4,
-    entries.MachinesWake: 4,
+    entries.JobRename: Change.RENAMES,
+    entries.MachinesWake: Change.WAKE,
 }
 """Entry kinds added after the first protocol, each with the protocol that added it."""
 
@@ -165,14 +221,11 @@ ENTRY_FIELDS: dict[type[Struct], dict[str, int]] = {
 RECEIVER_FIELDS: dict[str, int] = dict.fromkeys(("format", "headers", "ca", "sealed", "data_key"), 4)
 """Fields added to the body of a receiver, each with the protocol that added it."""
 
-TOKEN_FIELDS: dict[str, int] = {"jobs": 4}
+TOKEN_FIELDS: dict[str, int] = {"jobs": Change.JOB_TOKENS}
 """Fields added to a token, each with the protocol that added it. The API uses the same names."""
 
-BACKUP_SINCE = 4
-"""The protocol that added the resource kind `backup`."""
-
-UNASKED = 4
-"""Protocols 3 and 4 change what the catalog computes from existing entries, such as catch-up runs and notifications."""
+UNASKED = 5
+"""Protocols 3 to 5 change what the catalog computes from existing entries, such as catch-up runs and notifications."""
 
 PROTOCOL_SCHEMA = ProtocolSchema(
     PROTOCOL,

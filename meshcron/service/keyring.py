@@ -11,9 +11,10 @@ from msgspec.structs import replace
 
 from meshcron.domain.commands import PutResource
 from meshcron.domain.model import Resource
-from meshcron.domain.notices import ENCRYPTED_SINCE, Receiver, masked
+from meshcron.domain.notices import Receiver, masked
 from meshcron.domain.rotation import EtcdKeys, MachineKey
 from meshcron.errors import Conflict
+from meshcron.formats.protocol import Change
 from meshcron.service.service import Service
 from meshcron.vault import DATA_KEY, Locked, Vault
 
@@ -116,7 +117,7 @@ class Keyring:
         changes a receiver at the same time.
         """
         plain = self.plain_receivers()
-        if not plain or self._service.cluster.agent_view().protocol < ENCRYPTED_SINCE:
+        if not plain or self._service.cluster.agent_view().protocol < Change.ENCRYPTED_RECEIVERS:
             return []
         for old, receiver in plain:
             new = resource_of(old.name, await self.encrypted(old.name, receiver))

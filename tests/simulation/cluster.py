@@ -24,7 +24,6 @@ from meshcron.core.catalog.catalog import Catalog
 from meshcron.core.catalog.members import HOLD_DOWN_MAX_US
 from meshcron.core.catalog.outcomes import RERUNS_MAX
 from meshcron.core.catalog.state.state import State
-from meshcron.core.catalog.waiting import store
 from meshcron.core.effects import Effect
 from meshcron.core.events import Event
 from meshcron.core.heartbeats import HEARTBEATS
@@ -41,6 +40,7 @@ from meshcron.domain.model import SECOND_US, Ending, Execution, Instant, Launch,
 from meshcron.domain.notices import SendResult
 from meshcron.formats import entries, ledger_messages, messages
 from meshcron.formats.messages import Endpoint, MemberInfo
+from meshcron.formats.protocol import Change
 from meshcron.formats.rows import (
     Drop,
     DropHistory,
@@ -1259,7 +1259,7 @@ class Cluster:
         if ends and badly and told.attempt <= most_attempts:
             self.followed[agent.state.cluster, told.run_id, told.attempt].add(told.id)
         never_started = told.status is Status.SKIPPED and told.reason.startswith("late")
-        if never_started and agent.state.protocol >= store.SINCE:  # its machine runs it later
+        if never_started and agent.state.protocol >= Change.WAITING_RUNS:  # its machine runs it later
             self.followed[agent.state.cluster, told.run_id, told.attempt].add(told.id)
         if not opens:
             return

@@ -76,7 +76,7 @@ def test_a_replacement_waits_for_the_timeout_until_a_user_kills_the_run():
     worker = world.add({"role": "db"}, can_vote=False)
     worker.start()
     voters_are(world, 1)
-    assert world.run_until(lambda: led(world).agent.protocol == 4, 30)
+    assert world.run_until(lambda: led(world).agent.protocol >= 4, 30)
     job = put(world, "backup", "@manually", tags={"role": "db"}, concurrency="replace", timeout_us=6 * HOUR_US)
     world.lasts_us = HOUR_US
     run_id = run_now(world, "backup")

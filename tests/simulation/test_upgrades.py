@@ -16,7 +16,7 @@ from meshcron.domain.pauses import Paused
 from meshcron.errors import Conflict, NewerProtocol
 from meshcron.formats import entries
 from meshcron.formats.entries import JobPut
-from meshcron.formats.protocol import FIRST, PROTOCOL_SCHEMA, ProtocolSchema
+from meshcron.formats.protocol import FIRST, PROTOCOL, PROTOCOL_SCHEMA, ProtocolSchema
 from meshcron.formats.rows import Loaded
 from tests.next_build import NEXT, TOO_OLD, NextAgent
 from tests.simulation.cluster import SHORT, Cluster, Host
@@ -413,10 +413,10 @@ def test_a_pause_locks_no_older_agent_out(build: type[Agent], is_up: bool) -> No
 
 
 @pytest.mark.parametrize(
-    ("build", "is_online", "protocol"), [(Agent, True, 4), (Previous, True, 3), (Previous, False, 3)]
+    ("build", "is_online", "protocol"), [(Agent, True, PROTOCOL), (Previous, True, 3), (Previous, False, 3)]
 )
 def test_storing_a_receiver_locks_out_no_worker(build: type[Agent], is_online: bool, protocol: int) -> None:
-    """It raises the cluster to protocol 4 at once, but only if every member is known to speak it."""
+    """It raises the cluster to the newest protocol at once, but only if every member is known to speak it."""
     world = grown(18, hosts=1)
     worker = world.add({}, can_vote=False)
     worker.build = build

@@ -15,6 +15,7 @@ from meshcron.api.base.operation import Section, operation
 from meshcron.domain.diagnosis import Diagnosis, EtcdHealth
 from meshcron.errors import NoLeader
 from meshcron.formats.api_constants import MEMBER_STATUS
+from meshcron.formats.protocol import PROTOCOL
 from meshcron.service.cluster_views import AgentView, MemberView
 from meshcron.service.forwarder import Forwarder
 from meshcron.service.schema.json_types import Texts, Time, about
@@ -55,6 +56,7 @@ class Mesh(TypedDict):
 class AgentJson(TypedDict):
     name: str
     version: str
+    protocol: Annotated[int, about("The highest protocol version that this agent supports.")]
 
 
 class StatusJson(TypedDict):
@@ -145,7 +147,7 @@ def status_json(agent: AgentView, members: Sequence[MemberView]) -> StatusJson:
     """The status of an agent: typed in `mesh`, and as strings in `serf`."""
     mesh = _mesh(agent, members)
     return {
-        "agent": {"name": agent.name, "version": agent.version},
+        "agent": {"name": agent.name, "version": agent.version, "protocol": PROTOCOL},
         "serf": {
             key: str(value).lower() if isinstance(value, bool) else str(value)
             for key, value in mesh.items()

@@ -18,6 +18,9 @@ from meshcron.cli.base.local import ConnectionOptions, find, find_again, local_a
 from meshcron.cli.base.screen import Screen, clean
 from meshcron.errors import MeshcronError
 
+OLDEST_KNOWN_PROTOCOL = 3
+"""The protocol that is assumed for an agent whose status shows no sign of a later one."""
+
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
@@ -183,24 +186,28 @@ def needs_newer_leader(what: str) -> Iterator[None]:
 
 
 @contextmanager
-def needs_protocol_4_route(client: Client, what: str) -> Iterator[None]:
+def needs_route(client: Client, what: str, protocol: int) -> Iterator[None]:
     """Name the machine to upgrade if a route does not exist: the agent, or else the leader that it has asked."""
     try:
         yield
     except ApiFailure as error:
         if error.code != "no_such_path":
             raise
-        require_protocol_4(client, what)
+        require_protocol(client, what, protocol)
         raise needs_upgrade(what, client.get(url_path(""))["mesh"]["leader"]) from None
 
 
-def require_protocol_4(client: Client, what: str) -> None:
-    """Raise Failure if the agent is older than protocol 4, because it might ignore `what` instead of refusing it.
+def require_protocol(client: Client, what: str, protocol: int) -> None:
+    """Raise Failure if the agent does not support `protocol`, because it might ignore `what` instead of refusing it.
 
-    The status of such an agent names no ledger. A newer agent checks the other machines itself.
+    An agent that supports it checks the other machines itself. Agents before protocol 5 do not report theirs: the
+    status of protocol 4 names a ledger, and the earlier ones cannot be told apart.
     """
+    if protocol <= OLDEST_KNOWN_PROTOCOL:
+        return
     status = client.get(url_path(""))
-    if "ledger" not in status.get("mesh", {}):
+    unreported = OLDEST_KNOWN_PROTOCOL + ("ledger" in status.get("mesh", {}))
+    if status["agent"].get("protocol", unreported) < protocol:
         raise needs_upgrade(what, status["agent"]["name"])
 
 

@@ -12,7 +12,7 @@ import click
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NO_AGENT, USAGE, Failure
 from meshcron.cli.base.inputs import STDIN, read_input, too_large
-from meshcron.cli.base.options import machine_names, pair, require_protocol_4, secret_forms
+from meshcron.cli.base.options import machine_names, pair, require_protocol, secret_forms
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.base.times import instant, local_zone
 from meshcron.cli.jobs.jobs import WITHOUT_ZONE
@@ -131,8 +131,8 @@ def given_fields(fields: Mapping[str, Any], screen: Screen) -> dict[str, Any]:
 def check_agent_supports(client: Client, given: Mapping[str, Any]) -> None:
     """Raises Failure for an option that an agent of an earlier release would drop, while it saves the other fields."""
     for field in FIELDS:
-        if field.protocol >= 4 and given.get(field.key):
-            require_protocol_4(client, field.flags[0])
+        if given.get(field.key):
+            require_protocol(client, field.flags[0] if field.flags else field.key, field.protocol)
 
 
 def default_zone(schedule: str, environment: Mapping[str, str]) -> str:

@@ -12,7 +12,7 @@ import click
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NOT_FOUND, ApiFailure, Failure, nearest
-from meshcron.cli.base.options import WIDE, filled, job_names, pair, require_protocol_4, with_client, with_screen
+from meshcron.cli.base.options import WIDE, filled, job_names, pair, require_protocol, with_client, with_screen
 from meshcron.cli.base.screen import Screen, pairs, reason_text, terminal_width
 from meshcron.cli.base.tables import EMPTY, Layout
 from meshcron.cli.base.times import read
@@ -320,7 +320,9 @@ def rename(client: Client, screen: Screen, old: str, new: str) -> None:
     Its active and waiting runs continue, and its child jobs and job tokens follow it. A job that "meshcron apply"
     created cannot be renamed.
     """
-    require_protocol_4(client, "rename")
+    from meshcron.formats.protocol import Change  # noqa: PLC0415 - `ls` is in this module, and must start quickly
+
+    require_protocol(client, "rename", Change.RENAMES)
     try:
         job: Job = client.call("POST", url_path("jobs", old, "rename"), body={"new_name": new}).value
     except ApiFailure as error:

@@ -16,7 +16,7 @@ from meshcron.cli.base.groups import Group
 from meshcron.cli.base.options import (
     NAME,
     filled,
-    needs_protocol_4_route,
+    needs_route,
     with_client,
     with_screen,
 )
@@ -30,6 +30,7 @@ from meshcron.cli.jobs.typed_schedule import day_rule, is_schedule, reject_infor
 from meshcron.domain.job_fields import FIELDS, MONITOR_KEYS
 from meshcron.domain.model import MONITOR
 from meshcron.formats.api_constants import ENABLE_PINGS, NO_PING_URL
+from meshcron.formats.protocol import Change
 from meshcron.text.times import NEVER
 
 EXAMPLES = """\b
@@ -103,7 +104,7 @@ def _schedule(name: str, words: tuple[str, ...]) -> str:
 
 def _list(client: Client, query: dict[str, str]) -> list[dict[str, Any]]:
     """Fetches the monitors. If the agent is too old for that, raises Failure with the machine to upgrade."""
-    with needs_protocol_4_route(client, "a monitor"):
+    with needs_route(client, "a monitor", Change.MONITORS):
         found: list[dict[str, Any]] = client.get(url_path("monitors"), query)
     return found
 

@@ -16,7 +16,7 @@ from meshcron.core.catalog.jobs import Jobs
 from meshcron.core.catalog.members import Members
 from meshcron.core.catalog.monitors import Monitors
 from meshcron.core.catalog.notifications import Notifications
-from meshcron.core.catalog.notify.rules import EXACT_REASONS, problem_of
+from meshcron.core.catalog.notify.rules import problem_of
 from meshcron.core.catalog.outcomes import LostExecutions, Outcomes
 from meshcron.core.catalog.pauses import Pauses
 from meshcron.core.catalog.state.idempotency import cache_response, cached_response, outcome_of
@@ -31,6 +31,7 @@ from meshcron.domain.model import Status
 from meshcron.domain.reasons import Reason, reason_of
 from meshcron.errors import MeshcronError
 from meshcron.formats import entries
+from meshcron.formats.protocol import Change
 from meshcron.formats.rows import MetaRow, Row
 
 
@@ -227,7 +228,7 @@ def count_runs(counts: dict[int, RunCounts], fold: Fold, entry: entries.Entry) -
             own.skipped[label] = own.skipped.get(label, 0) + ticks
         else:
             own.ended[final.status] = own.ended.get(final.status, 0) + ticks
-        if problem_of(final, EXACT_REASONS) == "missed":
+        if problem_of(final, Change.EXACT_REASONS) == "missed":
             own.missed_wall_us = max(final.scheduled_wall_us, final.until_wall_us, fold.state.clock[1])
         if final.started_wall_us and final.finished_wall_us:
             own.timed += 1

@@ -16,10 +16,8 @@ from meshcron.core.catalog.state.pending import progress_key
 from meshcron.core.catalog.state.state import JobState, json_text
 from meshcron.domain.model import Execution, Job, Status
 from meshcron.domain.reasons import Reason, reason_of
+from meshcron.formats.protocol import Change
 from meshcron.formats.rows import ExecutionRow, PendingRow
-
-PARENT_ENV_SINCE = 3
-"""The first protocol version that passes the MESHCRON_PARENT* variables to child jobs."""
 
 
 class Progress(Struct, kw_only=True):
@@ -145,7 +143,11 @@ class Children:
         node_ids = " ".join(dict.fromkeys(run.node_ids or [final.node_id])) if child.job.on_parent else ""
         digest = hashlib.sha256(f"{final.run_id}|{self._fold.index}".encode()).hexdigest()[:16]
         run_id, at = f"{child.uid}-{'p' if node_ids else 'c'}{digest}", final.finished_wall_us
-        env = json.dumps(_parent_env(parent, final, failed=failed)) if self._state.protocol >= PARENT_ENV_SINCE else ""
+        env = (
+            json.dumps(_parent_env(parent, final, failed=failed))
+            if self._state.protocol >= Change.PARENT_VARIABLES
+            else ""
+        )
         self._fold.rows += self._state.wakes.inherit(final.run_id, run_id)
         self._fold.add_pending(
             PendingRow(f"child|{run_id}", child.uid, "child", run_id, 1, "parent", at, run.active_us, node_ids, env)

@@ -11,10 +11,8 @@ from meshcron.core.catalog.state.state import JobState, State, description_key, 
 from meshcron.domain.model import Execution, Status, execution_id
 from meshcron.errors import MeshcronError
 from meshcron.formats.entries import Described
+from meshcron.formats.protocol import Change
 from meshcron.formats.rows import WAITING_KINDS, Drop, ExecutionRow, MetaRow, PendingRow, Row, Waiting
-
-OWN_NUMBERS = 4
-"""The first protocol version in which the executions of one entry get distinct numbers, and so distinct public ids."""
 
 
 class DecideAgain(MeshcronError):
@@ -97,7 +95,7 @@ class Fold:
 
     def execution_number(self) -> int:
         """Allocate the sequence number (`index`) of a new execution, which sorts after those of earlier log entries."""
-        if self.state.protocol < OWN_NUMBERS:
+        if self.state.protocol < Change.UNIQUE_IDS:
             return self.index
         self.state.last_execution = max(self.state.last_execution + 1, self.index)
         return self.state.last_execution

@@ -13,7 +13,7 @@ from meshcron.core.catalog.stops import Stops
 from meshcron.domain.commands import JobResponse
 from meshcron.errors import Conflict, InvalidRequest, UnknownJob
 from meshcron.formats import entries
-from meshcron.formats.protocol import KINDS
+from meshcron.formats.protocol import Change
 from meshcron.formats.rows import Drop, DropHistory
 
 OPEN_NAMED_MAX = 1000
@@ -36,7 +36,7 @@ class Jobs:
             raise DecideAgain("the job changed meanwhile")
         if old and old.cursor_wall_us != entry.seen_cursor_wall_us:
             raise DecideAgain("a tick was decided meanwhile")
-        if self._state.protocol >= KINDS[entries.JobRename] and not all(map(self._state.named, entry.job.parent_jobs)):
+        if self._state.protocol >= Change.RENAMES and not all(map(self._state.named, entry.job.parent_jobs)):
             raise DecideAgain("a parent was renamed or deleted meanwhile")
         check_stored(entry.job, self._state.resources)
         for name in entry.job.skip:

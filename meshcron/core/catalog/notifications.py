@@ -23,16 +23,8 @@ from meshcron.domain.notices import EventType, Notice
 from meshcron.domain.pauses import pausing_failures
 from meshcron.domain.reasons import Reason, reason_of
 from meshcron.formats import entries
+from meshcron.formats.protocol import Change
 from meshcron.formats.rows import Drop, MetaRow, Row
-
-SINCE = 3
-"""The first protocol version with notifications."""
-
-WHOLE_RUNS = 4
-"""The first protocol version in which pings, successes, recoveries and summaries use the result of the whole run."""
-
-REMINDERS = 4
-"""The first protocol version that reports a missed run only once it is due, and NO_MACHINE reasons only once a day."""
 
 NO_MACHINE = frozenset({Reason.NO_MATCHING_AGENT, Reason.NOT_A_MEMBER})
 """The skip reasons that persist until the job or the cluster is changed."""
@@ -61,7 +53,7 @@ def _ping_of(decisive: Execution, track: Track, job: Job) -> EventType | None:
     """
     if decisive.status is Status.SUCCESS:
         return "success"
-    if problem_of(decisive, WHOLE_RUNS) == "missed":
+    if problem_of(decisive, Change.WHOLE_RUNS) == "missed":
         return "missed"
     return "failure" if kind_of(decisive) == Status.FAILED and max(1, track.failures) >= _failures_needed(job) else None
 
@@ -80,7 +72,7 @@ class Notifications:
         """Queue the notifications that result from an entry that was just applied."""
         if isinstance(entry, entries.ResourcePut | entries.ResourceDelete):
             self._receiver_changed(entry)
-        if self._state.protocol < SINCE:
+        if self._state.protocol < Change.NOTIFICATIONS:
             return
         if self._state.down and self._state.roster_index == self._fold.index:
             self._machines.forget_removed()
@@ -89,7 +81,7 @@ class Notifications:
         may_pause = any(one.job.job.pause_after for one in self._fold.ended)
         if self._state.receivers or self._state.run_results.runs or may_pause:
             now_us = self._now_us(entry)
-            results = self._runs.results() if self._state.protocol >= WHOLE_RUNS else {}
+            results = self._runs.results() if self._state.protocol >= Change.WHOLE_RUNS else {}
             self._streaks.count(results.values())
             # Failures first: a run on several machines has not succeeded if it failed on any of them.
             for one in sorted(self._fold.ended, key=lambda one: one.final.status is Status.SUCCESS):
@@ -147,7 +139,9 @@ class Notifications:
 
     def _by_execution(self, subscriptions: list[Subscription]) -> list[Subscription]:
         """Return the subscriptions that are notified of each execution, and not only of the result of the whole run."""
-        return [one for one in subscriptions if self._state.protocol < WHOLE_RUNS or not is_unbatched(one.receiver)]
+        return [
+            one for one in subscriptions if self._state.protocol < Change.WHOLE_RUNS or not is_unbatched(one.receiver)
+        ]
 
     # Individual executions
 
@@ -158,7 +152,7 @@ class Notifications:
         if not subscriptions or (ended.is_late and ended.final.status is Status.SKIPPED):  # already reported as lost
             return
         final, track = ended.final, self._track(ended.job)
-        is_counted = self._state.protocol < WHOLE_RUNS or final.status is Status.SKIPPED
+        is_counted = self._state.protocol < Change.WHOLE_RUNS or final.status is Status.SKIPPED
         for one in subscriptions:
             if one.receiver.digest and is_counted and not ended.is_late:
                 self._fold.rows += self._state.summaries.count(one.name, ended.job.uid, ended.job.job.name, final)
@@ -183,7 +177,7 @@ class Notifications:
         problem = problem_of(final, self._state.protocol)
         if problem == "missed":
             track = replace(track, missed=track.missed + max(1, final.count))
-            if self._state.protocol < REMINDERS or reason_of(final.reason) not in NO_MACHINE:
+            if self._state.protocol < Change.REMINDERS or reason_of(final.reason) not in NO_MACHINE:
                 event_types.append("missed")
             elif any("missed" in one.on for one in subscriptions) and track.is_reminder_due(
                 job.revision, final.scheduled_wall_us, job.next_wall_us
@@ -208,7 +202,7 @@ class Notifications:
         """Handle a successful execution. Returns the job's new notification state and the events to report."""
         final = ended.final
         output: list[EventType] = ["output"] if final.output_bytes else []
-        if self._state.protocol >= WHOLE_RUNS:
+        if self._state.protocol >= Change.WHOLE_RUNS:
             is_decisive = result is not None and result.about is ended
             return _succeeded(track, [*output, "success"], now_us) if is_decisive else (track, output)
         is_open = self._state.is_open(final.run_id)
@@ -243,7 +237,9 @@ class Notifications:
     def _notice(self, ended: Ended, occasion: EventType, track: Track, now_us: int) -> Notice:
         final = ended.final
         at_us = final.scheduled_wall_us if occasion == "missed" else final.finished_wall_us
-        tick_us = at_us - self._state.clock[2] if occasion == "missed" and self._state.protocol >= REMINDERS else 0
+        tick_us = (
+            at_us - self._state.clock[2] if occasion == "missed" and self._state.protocol >= Change.REMINDERS else 0
+        )
         return Notice(
             occasion=occasion,
             job=ended.job.job.name,

@@ -17,6 +17,7 @@ from meshcron.domain.model import SECOND_US, STATUS_CHANGES, Execution, Job, Sta
 from meshcron.domain.reasons import WAS_LOST, Reason, reason_of
 from meshcron.formats import entries
 from meshcron.formats.messages import ResultItem
+from meshcron.formats.protocol import Change
 from meshcron.formats.rows import Drop, ExecutionRow, PendingRow
 
 
@@ -119,9 +120,6 @@ class Outcomes:
 LATE_MAX = 1000
 """The maximum number of lost executions that can still receive a late result. Older ones stay `lost`."""
 
-RESTART_EXPLAINS = 4
-"""The first protocol version in which a late report of a machine restart updates the reason of a lost execution."""
-
 _execution_encoder = msgspec.json.Encoder()
 _execution_decoder = msgspec.json.Decoder(Execution)
 
@@ -187,7 +185,7 @@ class LostExecutions:
     def _explain(self, row: PendingRow, lost: Execution, item: ResultItem) -> None:
         """Update the reason of a lost execution if its machine reports that a restart ended it. The status stays
         `lost`."""
-        if self._state.protocol < RESTART_EXPLAINS or reason_of(item.reason) is not Reason.MACHINE_RESTARTED:
+        if self._state.protocol < Change.RESTART_REASONS or reason_of(item.reason) is not Reason.MACHINE_RESTARTED:
             return
         self._fold.drop_pending(row.key)
         if state := self._state.jobs.get(row.uid):

@@ -11,6 +11,7 @@ from meshcron.domain.model import HOUR_US, Status
 from meshcron.domain.pauses import Paused
 from meshcron.errors import Conflict
 from meshcron.formats import entries
+from meshcron.formats.protocol import Change
 from meshcron.formats.rows import Drop, MetaRow
 
 PAUSES_MAX = 100
@@ -24,13 +25,6 @@ REMEMBERED_US = HOUR_US
 
 FAR_WALL_US = 1 << 62
 """A time later than any scheduled time."""
-
-PROTOCOL = 3
-"""The first protocol version that records the user and the expiry of a pause. Before it, the rows match older
-agents'."""
-
-DROPS_ENDED_SINCE = 4
-"""The first protocol version in which a backward step of the clock drops the ended pauses of tags."""
 
 
 class Pauses:
@@ -62,7 +56,7 @@ class Pauses:
         if begins:
             self._state.paused = True
             self._state.pauses = (*self._undecided_pauses(), (entry.wall_us, 0))
-        if self._state.protocol >= PROTOCOL:
+        if self._state.protocol >= Change.PAUSE_DETAILS:
             since_us = self._state.pauses[-1][0]
             self._write_part(Paused("", since_us, entry.until_wall_us, entry.by, entry.allow_new_jobs))
         part = self._state.paused_parts.get("")
@@ -108,7 +102,11 @@ class Pauses:
         """Adjust the pauses after the clock stepped back, so that a pause that has ended does not apply a second
         time."""
         for part in list(self._state.paused_parts.values()):
-            if part.tag and 0 < part.until_wall_us <= before_wall_us and self._state.protocol >= DROPS_ENDED_SINCE:
+            if (
+                part.tag
+                and 0 < part.until_wall_us <= before_wall_us
+                and self._state.protocol >= Change.PAUSES_AFTER_STEPS
+            ):
                 self._drop_part(part.tag)
             elif part.since_wall_us > now_wall_us:
                 self._write_part(replace(part, since_wall_us=now_wall_us))

@@ -8,14 +8,12 @@ from meshcron.domain.commands import StopResponse
 from meshcron.domain.model import Status
 from meshcron.errors import UnknownExecution
 from meshcron.formats import entries
+from meshcron.formats.protocol import Change
 from meshcron.formats.rows import BOOKKEEPING_KINDS, WAITING_KINDS, Drop, PendingRow
 
 STOPPED = "stopped"
 """The stored reason of a run stopped by a user. On an open execution it distinguishes a manual kill from a
 replacement."""
-
-MARKS_KILLS = 4
-"""The first protocol version in which an open execution gets the reason STOPPED."""
 
 
 class Stops:
@@ -67,7 +65,7 @@ class Stops:
         )
         if entry.call and not found and not owed:
             raise UnknownExecution(" ".join(entry.run_ids or entry.execution_ids))
-        is_manual_kill = entry.kill and entry.call and self._state.protocol >= MARKS_KILLS
+        is_manual_kill = entry.kill and entry.call and self._state.protocol >= Change.MARKED_KILLS
         for execution in found:
             self._fold.ask_stop(execution, kill=entry.kill, reason=STOPPED if is_manual_kill else entry.reason)
         for row in owed:

@@ -17,7 +17,6 @@ from msgspec.structs import replace
 from meshcron.core.catalog.outcomes import LATE_MAX
 from meshcron.core.catalog.secrets import sealed_for
 from meshcron.core.catalog.stops import STOPPED
-from meshcron.core.catalog.waiting import store
 from meshcron.core.chunks import MESSAGE_ITEMS_BYTES, chunked, json_bytes
 from meshcron.core.effects import Publish, Send
 from meshcron.core.leader.scheduling.selector import tag_value
@@ -52,6 +51,7 @@ from meshcron.formats.messages import (
     StopAck,
     StopItem,
 )
+from meshcron.formats.protocol import Change
 
 RESEND_MIN_US = 50_000
 """The minimum delay before an order is retransmitted, and between retransmissions."""
@@ -483,7 +483,7 @@ class Dispatch:
         Their run requests may never have arrived. The question is sent as a Stop message without `kill`. That keeps the
         executions from starting later, and leaves running processes alone.
         """
-        if self._state.protocol < store.SINCE:
+        if self._state.protocol < Change.WAITING_RUNS:
             return
         keys = [key for _, key in self._state.late if self._state.owed[key].node_id == node_id]
         lost = [_lost_execution.decode(self._state.owed[key].env) for key in keys]

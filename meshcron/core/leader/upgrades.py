@@ -10,7 +10,6 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from meshcron.core.catalog.children import PARENT_ENV_SINCE
 from meshcron.core.ledger.interface import Ledger
 from meshcron.core.ledger.voters import log_holders
 from meshcron.core.shared import Shared
@@ -19,6 +18,7 @@ from meshcron.domain.model import Instant
 from meshcron.errors import Conflict
 from meshcron.formats import entries
 from meshcron.formats.entries import Entry
+from meshcron.formats.protocol import Change
 
 
 class Upgrades:
@@ -36,8 +36,8 @@ class Upgrades:
         Raises Conflict, which lists the machines to upgrade, if the cluster cannot use that protocol yet.
         """
         needed = max(self._settings.protocol_schema.needs(entry) for entry in wanted)
-        if self._has_parents(wanted) and not self._too_old(PARENT_ENV_SINCE, now):
-            needed = max(needed, PARENT_ENV_SINCE)
+        if self._has_parents(wanted) and not self._too_old(Change.PARENT_VARIABLES, now):
+            needed = max(needed, Change.PARENT_VARIABLES)
         if any(isinstance(entry, entries.ResourcePut) and entry.resource.kind == "receiver" for entry in wanted):
             needed = max(needed, self._common(now.boot_us, 0))  # later protocols notify more accurately
         if needed <= self._state.protocol:
@@ -65,7 +65,10 @@ class Upgrades:
 
         Such a job also works without these variables, so the protocol is upgraded only if all members support it.
         """
-        if self._settings.protocol_schema.protocol < PARENT_ENV_SINCE or self._state.protocol >= PARENT_ENV_SINCE:
+        if (
+            self._settings.protocol_schema.protocol < Change.PARENT_VARIABLES
+            or self._state.protocol >= Change.PARENT_VARIABLES
+        ):
             return False
         return any(isinstance(entry, entries.JobPut) and entry.job.parent_jobs for entry in wanted)
 

@@ -9,9 +9,6 @@ from msgspec import json
 
 from meshcron.formats.messages import MemberInfo, RosterChange, RosterNews
 
-CHANGES_SINCE = 4
-"""The first protocol version that reads `RosterChange`."""
-
 
 def change_since(before: Sequence[MemberInfo], news: RosterNews) -> RosterChange:
     """Return the message that turns the member list `before` into the list in `news`."""

@@ -19,9 +19,8 @@ from meshcron.core.agent import Agent
 from meshcron.domain.model import MONITOR, Execution
 from meshcron.errors import Conflict, NoLeader, OutcomeUnknown, RefusedByMembers
 from meshcron.formats.api_constants import without_ping_secret
-from meshcron.formats.entries import JobRename
 from meshcron.formats.messages import Call
-from meshcron.formats.protocol import JOB_KEYS, KINDS, PROTOCOL, TOKEN_FIELDS
+from meshcron.formats.protocol import JOB_KEYS, PROTOCOL, TOKEN_FIELDS, Change
 from meshcron.runtime.peers.rpc import OUTPUT, READS, RemoteCalls, RpcResponse, unavailable
 from meshcron.runtime.processes.processes import Processes
 from meshcron.service.forwarder import USER_HEADER, VIA_HEADER, ForwardedResponse
@@ -48,8 +47,8 @@ A leader is ready once it has committed an entry of its own.
 REQUEST_SECONDS = 6.0
 """Timeout for serving a forwarded request: slightly longer than the API itself waits for a commit."""
 
-_JOB_KEYS = JOB_KEYS | {"new_name": KINDS[JobRename]}
-_PAUSE_KEYS = dict.fromkeys(("tag", "jobs", "until", "for"), 3)
+_JOB_KEYS = JOB_KEYS | {"new_name": Change.RENAMES}
+_PAUSE_KEYS = dict.fromkeys(("tag", "jobs", "until", "for"), Change.PAUSE_DETAILS)
 
 LATER_FIELDS: Mapping[str, Mapping[str, int]] = {
     **dict.fromkeys(("/v1/jobs", "/v1/exec", "/v1/apply", "/v1/restore", "/ui/jobs/", "/ui/new"), _JOB_KEYS),

@@ -15,15 +15,12 @@ from meshcron.domain.backups import last_backup_resource
 from meshcron.domain.model import Member, Resource
 from meshcron.domain.pauses import Paused
 from meshcron.formats.backup import BadBackup, Manifest
-from meshcron.formats.protocol import PROTOCOL
+from meshcron.formats.protocol import PROTOCOL, Change
 from meshcron.formats.rows import CallRow, Drop, JobRow, KeyedRow, MemberRow, MetaRow, Row, TokenRow
 from meshcron.store.log import LogBase
 from meshcron.store.shapes import catalog_columns
 from meshcron.store.snapshot import rows_of
 from meshcron.vault import DATA_KEY, Vault
-
-DRILL_PROTOCOL = 4
-"""The first protocol version whose agents know the DRILL row, which marks a cluster restored as a test."""
 
 SKIPPED_ENTRIES_MIN = 100_000
 ENTRY_US = 1000
@@ -136,7 +133,7 @@ def as_new_cluster(contents: Contents, cluster: str, old: Vault, new: Vault, wal
     return [
         Drop("meta", (*unsent, *foreign)),
         MetaRow("cluster", cluster),
-        MetaRow("protocol", str(max(DRILL_PROTOCOL, int(contents.meta.get("protocol", "0"))))),
+        MetaRow("protocol", str(max(Change.DRILLS, int(contents.meta.get("protocol", "0"))))),
         MetaRow("lived_in", "1"),
         MetaRow(DRILL, "1"),
         MetaRow("pause", f"1 {wall_us} 0"),

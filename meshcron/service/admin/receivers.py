@@ -8,8 +8,6 @@ import msgspec
 
 from meshcron.domain.model import Resource
 from meshcron.domain.notices import (
-    ENCRYPTED_SINCE,
-    MACHINE_EVENTS_SINCE,
     Delivery,
     Message,
     Notice,
@@ -18,7 +16,7 @@ from meshcron.domain.notices import (
 )
 from meshcron.errors import Conflict, InvalidRequest
 from meshcron.formats.entries import ResourcePut
-from meshcron.formats.protocol import PROTOCOL_SCHEMA
+from meshcron.formats.protocol import PROTOCOL_SCHEMA, Change
 from meshcron.service.admin.credentials import new_id
 from meshcron.service.admin.resources import Dependencies, Resources
 from meshcron.service.caller import Caller
@@ -58,8 +56,8 @@ class Receivers(Resources):
     async def put(self, caller: Caller, name: str, variants: Sequence[Receiver], key: str = "") -> Receiver:
         """Stores the first variant that all agents support, and returns its stored form."""
         name = self.valid_name(name)
-        is_supported = self._service.cluster.agent_view().protocol >= MACHINE_EVENTS_SINCE or self._all_speak(
-            MACHINE_EVENTS_SINCE
+        is_supported = self._service.cluster.agent_view().protocol >= Change.MACHINE_EVENTS or self._all_speak(
+            Change.MACHINE_EVENTS
         )
         if len(variants) > 1 and is_supported:
             try:
@@ -108,8 +106,8 @@ class Receivers(Resources):
         protocol = max(
             self._service.cluster.agent_view().protocol, PROTOCOL_SCHEMA.needs(ResourcePut(resource_of(name, receiver)))
         )
-        is_optional = protocol < ENCRYPTED_SINCE
-        if not receiver.is_plain or (is_optional and not self._all_speak(ENCRYPTED_SINCE)):
+        is_optional = protocol < Change.ENCRYPTED_RECEIVERS
+        if not receiver.is_plain or (is_optional and not self._all_speak(Change.ENCRYPTED_RECEIVERS)):
             return await put(receiver)
         try:
             return await put(await self._keyring.encrypted(name, receiver))

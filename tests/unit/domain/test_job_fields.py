@@ -37,6 +37,8 @@ def test_a_new_field_needs_the_newest_protocol() -> None:
         **dict.fromkeys(("crontab_days", "parameters"), 2),
         **dict.fromkeys("listed lock secrets notify paused_until paused_by blackout skip weeks jitter".split(), 3),
         "executor": 3,
+        **dict.fromkeys("umask fail_on_output pause_after needs wake only_if max_parallel keep_going".split(), 4),
+        **dict.fromkeys(("reboots", "on_parent", "grace_us", "schedule_seed"), 4),
     }
     later = set(Job.__struct_fields__) - set(FIRST_RELEASE)
     assert {name: released.get(name, PROTOCOL) for name in later} == JOB_FIELDS

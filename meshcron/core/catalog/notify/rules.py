@@ -11,6 +11,7 @@ from meshcron.core.catalog.state.state import State
 from meshcron.domain.model import Execution, Job, Status
 from meshcron.domain.notices import EventType, Receiver
 from meshcron.domain.reasons import Reason, prefix_reason_of, reason_of
+from meshcron.formats.protocol import Change
 
 UNINTENDED = frozenset(
     {
@@ -25,9 +26,6 @@ UNINTENDED = frozenset(
     }
 )
 """The skip reasons that cause a notification. All other skips are the intended effect of a setting or a request."""
-
-EXACT_REASONS = 4
-"""The first protocol version in which the pause of a tag is never misclassified as another reason."""
 
 
 class Subscription(Struct, frozen=True):
@@ -67,7 +65,7 @@ def problem_of(final: Execution, protocol: int) -> Literal["failure", "missed", 
         return "failure"
     if final.status is Status.LOST:
         return "failure" if final.started_wall_us else "missed"
-    classify = reason_of if protocol >= EXACT_REASONS else prefix_reason_of
+    classify = reason_of if protocol >= Change.EXACT_REASONS else prefix_reason_of
     if final.status is Status.SKIPPED and classify(final.reason) in UNINTENDED:
         return "failure" if final.trigger == "retry" else "missed"  # a retry implies an earlier failure
     return ""

@@ -19,10 +19,11 @@ from meshcron.core.catalog.state.idempotency import cached_response
 from meshcron.core.catalog.state.state import State, json_text
 from meshcron.core.ledger.interface import Committed
 from meshcron.domain import commands
-from meshcron.domain.audit import KEY, REPLACED_SINCE, VIA, Note, Record, key_of
+from meshcron.domain.audit import KEY, VIA, Note, Record, key_of
 from meshcron.domain.model import SECOND_US, Job
 from meshcron.domain.pauses import pausing_failures
 from meshcron.formats import entries
+from meshcron.formats.protocol import Change
 from meshcron.formats.rows import Drop, MetaRow, Row
 from meshcron.text.durations import spaced
 
@@ -116,7 +117,7 @@ def record_of(committed: Committed, state: State) -> Record | None:
     old, new = stored.job if stored else None, entry.job if isinstance(entry, entries.JobPut) else None
     if old is None or new is None:
         return Record(committed.index, entry.note, old, new)
-    replaced = stored.revision if stored and state.protocol >= REPLACED_SINCE else 0
+    replaced = stored.revision if stored and state.protocol >= Change.REPLACED_REVISIONS else 0
     return (
         Record(committed.index, entry.note, _changed_fields(old, new), _changed_fields(new, old), replaced)
         if old != new

@@ -12,8 +12,9 @@ from meshcron.core.catalog.state.notice_queues import receivers_of
 from meshcron.core.catalog.state.state import State
 from meshcron.domain.commands import JobResponse, StopResponse, WakeResponse
 from meshcron.domain.model import SECOND_US, Member, Resource, Token
-from meshcron.domain.notices import ENCRYPTED_SINCE, masked
+from meshcron.domain.notices import masked
 from meshcron.formats.entries import Once
+from meshcron.formats.protocol import Change
 from meshcron.formats.rows import CallRow, Drop, Row
 
 REPEAT_US = 600 * SECOND_US
@@ -78,7 +79,7 @@ def mask_responses(state: State) -> list[Row]:
 def _without_credentials(state: State, row: CallRow) -> CallRow:
     """Redact a receiver's credentials in a cached response. Clients see no difference, since responses never show
     them."""
-    if row.kind != "resource" or state.protocol < ENCRYPTED_SINCE:
+    if row.kind != "resource" or state.protocol < Change.ENCRYPTED_RECEIVERS:
         return row
     resource = msgspec.json.decode(row.answer, type=Resource)
     receiver = receivers_of([resource]).get(resource.name)

@@ -25,14 +25,9 @@ from meshcron.domain.model import (
 from meshcron.domain.reasons import GAVE_UP, SUPERSEDED, WAITING_FOR_CHECK, WAITING_FOR_TURN, WAITING_TO_START
 from meshcron.formats.entries import Intent
 from meshcron.formats.messages import AGENT_WAS_AWAY, ORDER_TOO_LATE, ResultItem
+from meshcron.formats.protocol import Change
 from meshcron.formats.rows import Drop, ExecutionRow, PendingRow, Waiting
 from meshcron.text.durations import spaced
-
-SINCE = 3
-"""The first protocol version in which runs wait for offline machines. Earlier versions skip them immediately."""
-
-STEP_SINCE = 4
-"""The first protocol version in which a waiting run is not delayed by a backward step of the clock."""
 
 AHEAD_MAX_US = 10 * SECOND_US
 """A run whose scheduled time is further after its due time than this was scheduled before a clock step."""
@@ -56,7 +51,10 @@ def runs_anywhere(job: Job) -> bool:
 
 def predates_step(state: State, scheduled_wall_us: int, due_cluster_us: int) -> bool:
     """Whether the clock has stepped back since a run was scheduled."""
-    return state.protocol >= STEP_SINCE and scheduled_wall_us - state.clock[2] > due_cluster_us + AHEAD_MAX_US
+    return (
+        state.protocol >= Change.WAITS_AFTER_STEPS
+        and scheduled_wall_us - state.clock[2] > due_cluster_us + AHEAD_MAX_US
+    )
 
 
 def may_move(state: JobState, row: PendingRow) -> bool:
@@ -106,7 +104,11 @@ class WaitingStore:
 
     def waits(self, state: JobState, trigger: Trigger) -> bool:
         """Whether a run of this job and trigger waits for an offline machine, instead of being skipped."""
-        return self._state.protocol >= SINCE and trigger in CATCH_UP_TRIGGERS and state.job.catch_up != "skip"
+        return (
+            self._state.protocol >= Change.WAITING_RUNS
+            and trigger in CATCH_UP_TRIGGERS
+            and state.job.catch_up != "skip"
+        )
 
     def wait(self, state: JobState, item: Intent, run_id: str, number: int) -> None:
         """Create a pending run for the offline member with this member number."""

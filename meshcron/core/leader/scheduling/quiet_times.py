@@ -11,7 +11,6 @@ from collections.abc import Iterable
 from msgspec import Struct
 
 from meshcron.core.catalog.fold import Applied
-from meshcron.core.catalog.pauses import PROTOCOL
 from meshcron.core.catalog.state.state import JobState, State
 from meshcron.core.leader.scheduling.overlap import STOPS_MAX
 from meshcron.core.leader.scheduling.selector import Candidate
@@ -23,6 +22,7 @@ from meshcron.domain.constants import INDEFINITE_US
 from meshcron.domain.model import Execution, Job, Status
 from meshcron.domain.pauses import Paused
 from meshcron.formats import entries
+from meshcron.formats.protocol import Change
 
 
 class Quiet(Struct, frozen=True):
@@ -93,7 +93,7 @@ class QuietTimes:
         Otherwise each run skipped during the pause would get its own history record, because older agents cannot extend
         an existing one. Those records would push the real runs out of the history.
         """
-        return self._state.paused and self._state.protocol < PROTOCOL
+        return self._state.paused and self._state.protocol < Change.PAUSE_DETAILS
 
     @property
     def ends_wall_us(self) -> int:

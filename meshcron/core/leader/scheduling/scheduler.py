@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import heapq
 
-from meshcron.core.catalog.pauses import PROTOCOL
 from meshcron.core.catalog.state.state import JobState, State
 from meshcron.core.chunks import ENTRY_ITEMS_BYTES, chunked, json_bytes
 from meshcron.core.clocks import ClusterClock
@@ -25,6 +24,7 @@ from meshcron.core.schedule.schedule import Schedule
 from meshcron.domain.model import SECOND_US, Instant, Job, Trigger
 from meshcron.formats import entries
 from meshcron.formats.entries import Entry, Intent
+from meshcron.formats.protocol import Change
 from meshcron.text.durations import spaced
 
 RECENT_US = 10 * SECOND_US
@@ -297,7 +297,7 @@ class Scheduler:
         If possible, the entry extends the job's previous record of skipped runs instead of adding a new one.
         """
         until_us = min(wall_us, quiet.until_wall_us - 1)
-        if self._state.protocol < PROTOCOL:
+        if self._state.protocol < Change.PAUSE_DETAILS:
             return self._skip(state, tick, until_us, quiet.reason)
         count, last = 1, tick
         after = next_tick(self.schedule_of(state), state.job, last)

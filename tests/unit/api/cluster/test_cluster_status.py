@@ -5,6 +5,7 @@ from __future__ import annotations
 from prometheus_client.parser import text_string_to_metric_families
 
 from meshcron.domain.diagnosis import EtcdEndpoint, EtcdHealth
+from meshcron.formats.protocol import PROTOCOL
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import FakeCluster
 
@@ -12,7 +13,7 @@ from tests.unit.api.api_fake import FakeCluster
 def test_status_page(admin: Client) -> None:
     """What the reference shows, and more."""
     page = admin("GET", "/v1/").json
-    assert page["agent"] == {"name": "agent1", "version": "0.1.0"}
+    assert page["agent"] == {"name": "agent1", "version": "0.1.0", "protocol": PROTOCOL}
     assert (page["serf"]["members"], page["mesh"]["members"]) == ("2", 2)
 
 
