@@ -18,15 +18,15 @@ from meshcron.text import toml_text
 
 PACKAGE = Path(__file__).parents[2] / "meshcron"
 
-TOKEN = re.compile(r"\\.|\((?:\?>)?|\)(?:(?:[*+?]|\{[\w{},]+\})\+)?")
-"""An escaped character, the start of a group, or the end of a group with its possessive quantifier."""
+TOKEN = re.compile(r"\\.|\(\)|\((?:\?>)?|\)(?:(?:[*+?]|\{[\w{},]+\})\+)?")
+"""An escaped character, empty parentheses, the start of a group, or the end of a group with its quantifier."""
 
 
 def repeats_plain_group(line: str) -> bool:
     """Whether a line of source has a possessive quantifier after a group that is not atomic."""
     opened = []
     for token in TOKEN.findall(line):
-        if token.startswith("("):
+        if token in {"(", "(?>"}:
             opened.append(token)
         elif token.startswith(")"):
             start = opened.pop() if opened else "("
