@@ -36,16 +36,30 @@ class Release:
         return RELEASED / f"interface-{self.commit}.json"
 
     @property
+    def backup(self) -> Path:
+        return RELEASED / f"backup-{self.commit}.bin"
+
+    @property
     def responses(self) -> dict[str, Any]:
         """What the API of the release returns for its data directory."""
         found: dict[str, Any] = json.loads((RELEASED / f"responses-{self.commit}.json").read_text(encoding="utf-8"))
         return found
 
+    @property
+    def unit(self) -> str:
+        """The systemd unit of the release."""
+        with tarfile.open(RELEASED / f"packaging-{self.commit}.tar.xz") as archive:
+            file = archive.extractfile("conf/meshcron.service")
+            assert file is not None
+            return file.read().decode()
+
     def unpack_data(self, directory: Path) -> None:
         _unpack(f"data-{self.commit}.tar.xz", directory)
 
     def unpack_sources(self, directory: Path) -> dict[str, str]:
-        """Returns the environment variables that make `python -m meshcron` run the release."""
+        """Unpack a source tree that pip can install. Returns the environment variables that make `python -m meshcron`
+        run the release."""
+        _unpack(f"packaging-{self.commit}.tar.xz", directory)
         _unpack(f"meshcron-{self.commit}.tar.xz", directory)
         # Without PYTHONSAFEPATH, Python imports the checkout in the working directory.
         variables = {"PYTHONPATH": str(directory), "PYTHONSAFEPATH": "1"}
@@ -70,7 +84,15 @@ R_8034C91 = Release(
     needs_namespace=True,
 )
 
-RELEASES = (R_480D0A9, R_8034C91)
+R_AF03D821 = Release(
+    commit="af03d821",
+    protocol=4,
+    catalog_modules=("meshcron.formats.entries", "meshcron.core.catalog.catalog", "meshcron.core.catalog.state.state"),
+    restart_at="2026-12-27T11:47:45Z",
+    needs_namespace=True,
+)
+
+RELEASES = (R_480D0A9, R_8034C91, R_AF03D821)
 
 
 class OldAgent(MeshAgent):
@@ -87,4 +109,5 @@ class OldAgent(MeshAgent):
 
 def _unpack(name: str, directory: Path) -> None:
     with tarfile.open(RELEASED / name) as archive:
-        archive.extractall(directory, filter="data")
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Python 3.11.4 added the filters
+        archive.extractall(directory)

@@ -10,7 +10,8 @@ import pytest
 from tests.etcd import Etcd
 from tests.integration.agent.real_agent import RealAgent, meshcron
 from tests.integration.mesh.real_cluster import RealCluster
-from tests.released.releases import OldAgent, Release
+from tests.released.releases import R_480D0A9, R_8034C91, R_AF03D821, OldAgent, Release
+from tests.released.upgraded import known_part, upgraded
 from tests.unit.api.api_client import Client
 
 pytestmark = pytest.mark.slow
@@ -48,7 +49,24 @@ def restore_format_1(tmp_path: Path, **variables: str) -> None:
         agent.kill()
 
 
+def test_the_backup_of_af03d821(tmp_path: Path) -> None:
+    """Jobs, resources and tokens are as in the release, and a secret from before the key rotation still decrypts."""
+    with upgraded(R_AF03D821, tmp_path, from_backup=True) as agent:
+        assert agent.call("GET", "/v1/export") == json.loads((tmp_path / "jobs.json").read_bytes())
+        recorded = {name: R_AF03D821.responses[name] for name in ("calendars", "notify", "pause", "secrets")}
+        assert known_part({name: agent.call("GET", f"/v1/{name}") for name in recorded}, recorded) == recorded
+        assert [agent.client_with(f"{name}.token")("GET", "/v1/jobs").status for name in ("reader", "revoked")] == [
+            200,
+            401,
+        ]
+        [before] = [one for one in R_AF03D821.responses["executions"] if one["job_name"] == "secret"]
+        agent.call("POST", "/v1/jobs/secret/run?wait=20")
+        after = agent.executions("secret")[-1]
+        assert (after["id"] != before["id"], after["output"]) == (True, before["output"])
+
+
 @pytest.mark.named
+@pytest.mark.parametrize("release", [R_480D0A9, R_8034C91], indirect=True, ids=str)
 def test_a_backup_beside_an_old_agent(tmp_path: Path, release: Release, old_build: dict[str, str]) -> None:
     """The new agent takes the backup, but the log cannot record it. The old agent asks for an upgrade."""
     real = RealCluster(tmp_path / "new", ["one"])

@@ -16,7 +16,7 @@ from meshcron.domain.model import SECOND_US
 from meshcron.formats.protocol import JOB_FIELDS
 from tests.integration.agent.real_agent import meshcron, wait_for
 from tests.integration.mesh.real_cluster import FORM_SECONDS, RealCluster, Watch
-from tests.released.releases import RELEASES, OldAgent, Release
+from tests.released.releases import R_8034C91, R_AF03D821, OldAgent, Release
 
 SOAK_SECONDS = int(os.environ.get("MESHCRON_SOAK_SECONDS", "600"))
 
@@ -48,8 +48,8 @@ def mixed(tmp_path: Path, old_build: dict[str, str]) -> Iterator[RealCluster]:
 def write_through_each_agent(cluster: RealCluster, release: Release, label: str) -> None:
     """Create a job through each agent, and wait until all agents return all of these jobs."""
     settings = {"schedule": "@manually", "command": "true"}
-    if release.protocol >= JOB_FIELDS["lock"]:
-        settings["lock"] = "db"  # raises the protocol of the cluster
+    newest = {"lock": "db", "umask": "027"}  # these raise the protocol of the cluster
+    settings |= {field: value for field, value in newest.items() if release.protocol >= JOB_FIELDS[field]}
     jobs = {f"{label}-{agent.name}": agent for agent in cluster.agents}
     for name, agent in jobs.items():
         # The key lets the agent forward the write to the next leader, if the leader changes.
@@ -62,7 +62,7 @@ def write_through_each_agent(cluster: RealCluster, release: Release, label: str)
 
 
 def pause_through_each_agent(cluster: RealCluster, release: Release) -> None:
-    """The request of `meshcron pause` pauses the cluster, although the old agent cannot store `allow_new_jobs`."""
+    """The request of `meshcron pause` pauses the cluster, even if the old agent cannot store `allow_new_jobs`."""
     for agent in cluster.agents:
         if release.protocol == 1 and "old" in {agent.name, cluster.leader.name}:
             continue  # 480d0a9 obeys a pause, but has no route for it
@@ -70,7 +70,7 @@ def pause_through_each_agent(cluster: RealCluster, release: Release) -> None:
             key = {"Idempotency-Key": f"{cluster.leader.name}-{agent.name}-{paused}"}
             response = agent.client("POST", path, {"allow_new_jobs": True}, key)
             assert (response.status, response.json["paused"]) == (200, paused), response
-            assert not (paused and response.json.get("allow_new_jobs"))
+            assert not paused or bool(response.json.get("allow_new_jobs")) == (release.protocol >= R_AF03D821.protocol)
             wait_for(lambda paused=paused: {one.mesh["paused"] for one in cluster.agents} == {paused}, path)
         assert agent.mesh["protocol"] == release.protocol, agent.name
 
@@ -86,6 +86,17 @@ def check_key_rotation_is_refused(cluster: RealCluster) -> None:
     done = meshcron("key", "rotate", "--yes", "--data-dir", cluster["two"].folder)
     assert (done.returncode, "upgrade" in done.stderr) == (2, True), done
     assert cluster["two"].mesh["fingerprint"] == cluster.key.fingerprint
+
+
+def check_requests_of_protocol_4(cluster: RealCluster, release: Release, label: str) -> None:
+    """Older releases cause a refusal. Later ones apply an assigned tag."""
+    if release.protocol < R_AF03D821.protocol:
+        check_tagging_is_refused(cluster)
+        check_key_rotation_is_refused(cluster)
+        return
+    done = meshcron("tag", "old", f"zone={label}", "--data-dir", cluster["two"].folder)
+    assert done.returncode == 0, done
+    wait_for(lambda: cluster["old"].call("GET", "/v1/")["tags"].get("zone") == label, "the tag on the old agent")
 
 
 def restart(cluster: RealCluster, watch: Watch, name: str) -> None:
@@ -110,21 +121,19 @@ def test_old_and_new_agents_are_one_cluster(mixed: RealCluster, release: Release
     No run is missing or doubled, and all agents return the same history."""
     write_through_each_agent(mixed, release, "old-leader")
     pause_through_each_agent(mixed, release)
-    check_tagging_is_refused(mixed)
-    check_key_rotation_is_refused(mixed)
+    check_requests_of_protocol_4(mixed, release, "old-leader")
     watch = Watch(mixed, "mixed")
     watch.begin()
     restart(mixed, watch, "old")
     write_through_each_agent(mixed, release, "new-leader")
     watch.end()
     pause_through_each_agent(mixed, release)
-    check_tagging_is_refused(mixed)
-    check_key_rotation_is_refused(mixed)
+    check_requests_of_protocol_4(mixed, release, "new-leader")
     check_no_replica_diverged(mixed)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("release", [RELEASES[-1]], ids=str, indirect=True)
+@pytest.mark.parametrize("release", [R_8034C91], ids=str, indirect=True)
 def test_a_crontab_is_imported_during_an_upgrade(mixed: RealCluster, tmp_path: Path) -> None:
     """An old leader cannot give jobs cron's umask, and the plan warns. A new leader puts it into the command, which the
     old agent can run. The line is still recognized afterwards. Under both leaders, an invitation is refused."""
@@ -166,7 +175,7 @@ def assert_ready_without_a_gap(cluster: RealCluster) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("release", [RELEASES[-1]], ids=str, indirect=True)
+@pytest.mark.parametrize("release", [R_8034C91], ids=str, indirect=True)
 def test_agents_stay_ready_beside_an_old_agent(mixed: RealCluster) -> None:
     """The old agent does not report its missing connections. It leads first, then it follows.
 

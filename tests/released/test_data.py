@@ -10,10 +10,12 @@ from urllib.parse import quote
 import pytest
 
 from tests.integration.agent.real_agent import wait_for
-from tests.released.releases import R_8034C91, Release
-from tests.released.upgraded import UpgradedAgent, upgraded
+from tests.released.releases import R_8034C91, R_AF03D821, Release
+from tests.released.upgraded import UpgradedAgent, known_part, upgraded
 
 only_8034c91 = pytest.mark.parametrize("release", [R_8034C91], indirect=True, ids=str)
+only_af03d821 = pytest.mark.parametrize("release", [R_AF03D821], indirect=True, ids=str)
+since_8034c91 = pytest.mark.parametrize("release", [R_8034C91, R_AF03D821], indirect=True, ids=str)
 
 
 @pytest.fixture(scope="module")
@@ -21,15 +23,6 @@ def agent(release: Release, tmp_path_factory: pytest.TempPathFactory) -> Iterato
     """Shared by the tests that only read."""
     with upgraded(release, tmp_path_factory.mktemp("released")) as started:
         yield started
-
-
-def known_part(current: Any, recorded: Any) -> Any:
-    """`current` without the keys that `recorded` lacks, because later builds may add fields to a response."""
-    if isinstance(current, dict) and isinstance(recorded, dict) and recorded:
-        return {key: known_part(current[key], value) for key, value in recorded.items() if key in current}
-    if isinstance(current, list) and isinstance(recorded, list) and len(current) == len(recorded):
-        return [known_part(*pair) for pair in zip(current, recorded, strict=True)]
-    return current
 
 
 def output_of(agent: UpgradedAgent, execution: dict[str, Any]) -> str:
@@ -78,7 +71,7 @@ def test_tokens_keep_their_permissions(agent: UpgradedAgent, token: str, read: i
     assert (client("GET", "/v1/jobs").status, client("POST", "/v1/apply", change).status) == (read, write)
 
 
-@only_8034c91
+@since_8034c91
 @pytest.mark.parametrize("resource", ["calendars", "notify", "pause", "secrets"])
 def test_resources_are_kept(agent: UpgradedAgent, release: Release, resource: str) -> None:
     """Each receiver also keeps its password and its pending notification."""
@@ -86,16 +79,17 @@ def test_resources_are_kept(agent: UpgradedAgent, release: Release, resource: st
     assert known_part(agent.call("GET", f"/v1/{resource}"), recorded) == recorded
 
 
-@only_8034c91
-def test_the_export_is_unchanged(agent: UpgradedAgent) -> None:
+@since_8034c91
+def test_the_export_is_unchanged(agent: UpgradedAgent, release: Release) -> None:
     """Job files in version control show no difference after the upgrade, and jobs keep their source."""
     assert agent.call("GET", "/v1/export") == json.loads((agent.unpacked / "jobs.json").read_bytes())
-    assert [job["name"] for job in agent.call("GET", "/v1/export?source=git")] == ["applied", "applied-too"]
+    applied = ["applied", "applied-too"] if release == R_8034C91 else ["applied"]
+    assert [job["name"] for job in agent.call("GET", "/v1/export?source=git")] == applied
 
 
-@only_8034c91
+@since_8034c91
 def test_the_audit_log_is_kept(agent: UpgradedAgent) -> None:
-    """All 35 entries keep their actor, their time, and their old and new values."""
+    """All entries keep their actor, their time, and their old and new values."""
     recorded = json.loads((agent.unpacked / "audit.json").read_bytes())
     assert known_part(agent.call("GET", "/v1/audit"), recorded) == recorded
 
@@ -112,7 +106,7 @@ def test_the_run_that_waited_for_a_lock_starts(agent: UpgradedAgent) -> None:
     assert (execution["status"], output_of(agent, execution)) == ("success", "backup at level 9\n")
 
 
-@only_8034c91
+@since_8034c91
 def test_secrets_still_decrypt(release: Release, tmp_path_factory: pytest.TempPathFactory) -> None:
     """The job `secret` prints the SHA-256 of both secrets. A new run prints the same as the run of the release."""
     [recorded] = [one for one in release.responses["executions"] if one["job_name"] == "secret"]
@@ -124,3 +118,41 @@ def test_secrets_still_decrypt(release: Release, tmp_path_factory: pytest.TempPa
 
         [execution] = wait_for(succeeded, "a new successful run")
         assert output_of(agent, execution) == recorded["output"]
+
+
+@only_af03d821
+def test_the_cluster_keeps_its_members_and_its_rotated_key(agent: UpgradedAgent, release: Release) -> None:
+    """The worker `two` is offline. It joined by an invitation that has one use left."""
+    members = [(one["Name"], one["voter"], one["assigned_tags"]) for one in agent.call("GET", "/v1/members")]
+    assert members == [("one", True, {"rack": "7", "zone": "a"}), ("two", False, {"role": "nas"})]
+    recorded = release.responses["invitations"]
+    assert known_part(agent.call("GET", "/v1/invitations"), recorded) == recorded
+    mesh = agent.call("GET", "/v1/")["mesh"]
+    assert (mesh["protocol"], mesh["fingerprint"]) == (4, "6151940a974bc16e")
+    assert mesh["last_backup"] == "2026-12-27T11:47:31.663613Z"
+
+
+@pytest.mark.slow
+@only_af03d821
+def test_waiting_runs_monitors_and_job_tokens_continue(
+    release: Release, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    """Two runs were waiting, the monitor had an open start ping, and the job of the token `ci` was renamed."""
+    with upgraded(release, tmp_path_factory.mktemp("continued")) as agent:
+
+        def statuses(name: str) -> list[str]:
+            return [one["status"] for one in agent.executions(name)]
+
+        assert agent.call("GET", "/v1/jobs/backup")["next"] == "2027-01-01T02:10:04Z", "the seed of H and of the jitter"
+        assert (statuses("copy"), statuses("guarded")) == (["waiting"], ["waiting"])
+        agent.call("PATCH", "/v1/jobs/copy", {"needs": [], "wake": False})
+
+        assert statuses("router") == ["success", "failed", "running"]
+        assert agent.client("GET", (agent.unpacked / "router.ping").read_text().strip()).status == 200
+        assert statuses("router") == ["success", "failed", "success"]
+
+        runs = [("ci", "backup"), ("ci", "secret"), ("reader", "backup"), ("revoked", "backup")]
+        responses = [agent.client_with(f"{token}.token")("POST", f"/v1/jobs/{job}/run") for token, job in runs]
+        assert [response.status for response in responses] == [200, 403, 403, 401]
+        wait_for(lambda: statuses("report") == ["success"] * 2, "a second run of the child")
+        wait_for(lambda: statuses("copy") == ["success"], "the run that no longer needs a machine", 40)

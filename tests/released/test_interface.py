@@ -10,6 +10,7 @@ from pathlib import Path
 import click
 import pytest
 
+from meshcron.cli.base.groups import COMMON_OPTIONS
 from meshcron.cli.root import root
 from tests.released.releases import RELEASED, RELEASES, Release
 
@@ -37,6 +38,8 @@ def test_every_command_has_its_options(release: Release) -> None:
     for words, options in json.loads(release.interface.read_text())["commands"].items():
         known = command(words)
         today = {name for option in known.params for name in [*option.opts, *option.secondary_opts]}
+        if known is root:
+            today |= COMMON_OPTIONS.keys()  # these may come before the command
         assert set(options) - {"--help", "--version"} <= today, f"meshcron {words}"
 
 

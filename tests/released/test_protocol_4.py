@@ -1,4 +1,4 @@
-"""The current build opens data of protocol 4, which no release has yet."""
+"""The current build opens data of protocol 4, from builds before its release."""
 
 from dataclasses import replace
 

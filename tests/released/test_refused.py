@@ -12,7 +12,7 @@ from meshcron.formats.protocol import UNASKED
 from tests.integration.agent.real_agent import wait_for
 from tests.integration.mesh.real_cluster import FORM_SECONDS, RealCluster
 from tests.ledgers import ETCD
-from tests.released.releases import RELEASES, OldAgent, Release
+from tests.released.releases import R_8034C91, OldAgent, Release
 
 
 @pytest.mark.slow
@@ -33,7 +33,7 @@ def test_an_old_agent_is_told_to_upgrade(tmp_path: Path, release: Release, old_b
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("release", [RELEASES[-1]], ids=str, indirect=True)
+@pytest.mark.parametrize("release", [R_8034C91], ids=str, indirect=True)
 def test_an_old_agent_and_an_agent_on_etcd_do_not_join_each_other(tmp_path: Path, old_build: dict[str, str]) -> None:
     """The old agent knows nothing of ledgers, and would admit the other one or be admitted as a voter."""
     real = RealCluster(tmp_path / "new", ["one"], ledger=ETCD)

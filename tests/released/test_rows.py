@@ -33,9 +33,9 @@ STEPS = 40
 PROGRAM = Path(__file__).with_name("old_rows.py")
 
 
-def released_name(row: object) -> str:
-    """The name of a row's class in the releases. Class names are not stored, so they may change."""
-    return {"PendingRow": "OwedRow"}.get(name := type(row).__name__, name)
+def current_rows(released: list[list[str]]) -> list[list[str]]:
+    """The rows of a release with today's class names. Class names are not stored, so they may change."""
+    return sorted([{"OwedRow": "PendingRow"}.get(name, name), row] for name, row in released)
 
 
 class OldBook(Book):
@@ -58,7 +58,7 @@ class OldBook(Book):
         applied = super().apply(entry)
         self.down += isinstance(entry, entries.Intents) and any(item.down for item in entry.items)
         self.bodies.append(entries.encode(entry).decode())
-        self.produced.append(sorted([released_name(row), msgspec.json.encode(row).decode()] for row in self.rows))
+        self.produced.append(sorted([type(row).__name__, msgspec.json.encode(row).decode()] for row in self.rows))
         return applied
 
 
@@ -97,5 +97,5 @@ def test_each_entry_produces_the_same_rows(release: Release, old_build: dict[str
     assert done.returncode == 0, done.stderr
     for book, line in zip(books, done.stdout.splitlines(), strict=True):
         for body, ours, theirs in zip(book.bodies, book.produced, json.loads(line), strict=True):
-            assert ours == theirs, f"{body} produces different rows"
+            assert ours == current_rows(theirs), f"{body} produces different rows"
     assert sum(book.down for book in books) > LOGS / 10, "hardly any machine is offline in these logs"

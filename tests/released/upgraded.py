@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
+import sys
 import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -17,7 +18,7 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.store.files.directory import DataDirectory, machine_id
-from tests.integration.agent.real_agent import ROOT, RealAgent, wait_for
+from tests.integration.agent.real_agent import ROOT, RealAgent, environment, wait_for
 from tests.netns.network import Network, enter
 from tests.released.releases import Release
 from tests.unit.api.api_client import Client, Respond
@@ -65,9 +66,19 @@ class UpgradedAgent(RealAgent):
         client.token = (self.unpacked / token_file).read_text().strip()
         return client
 
+    def restore(self, release: Release, **variables: str) -> None:
+        """Replace the data directory with the backup of the release. The passphrase opens its cluster key."""
+        shutil.rmtree(self.folder)
+        passphrase = self.unpacked / "passphrase"
+        passphrase.touch(mode=0o600)
+        passphrase.write_bytes(release.backup.with_suffix(".passphrase").read_bytes())
+        words = [release.backup, "--passphrase-file", passphrase, "--data-dir", self.folder]
+        command = [*self._before, sys.executable, "-m", "meshcron", "restore", *words, "--no-mdns", "--yes"]
+        subprocess.run(command, env=environment(**variables), check=True)
+
 
 @contextmanager
-def upgraded(release: Release, directory: Path) -> Iterator[UpgradedAgent]:
+def upgraded(release: Release, directory: Path, *, from_backup: bool = False) -> Iterator[UpgradedAgent]:
     """The agent's clock starts at `release.restart_at`, so nothing in the data expires, whatever today's date is."""
     release.unpack_data(directory)
     _claim(directory / "data")
@@ -77,12 +88,23 @@ def upgraded(release: Release, directory: Path) -> Iterator[UpgradedAgent]:
         namespace = stack.enter_context(_namespace(directory.name)) if release.needs_namespace else ""
         agent = UpgradedAgent(directory, namespace)
         try:
+            if from_backup:
+                agent.restore(release, PYTHONPATH=f"{directory}:{ROOT}")
             agent.start(PYTHONPATH=f"{directory}:{ROOT}")
             wait_for(lambda: agent.client("GET", "/ready").status == 200, "a ready agent")
             yield agent
         finally:
             if agent.running:
                 agent.kill()
+
+
+def known_part(current: Any, recorded: Any) -> Any:
+    """`current` without the keys that `recorded` lacks, because later builds may add fields to a response."""
+    if isinstance(current, dict) and isinstance(recorded, dict) and recorded:
+        return {key: known_part(current[key], value) for key, value in recorded.items() if key in current}
+    if isinstance(current, list) and isinstance(recorded, list) and len(current) == len(recorded):
+        return [known_part(*pair) for pair in zip(current, recorded, strict=True)]
+    return current
 
 
 @contextmanager

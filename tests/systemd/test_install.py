@@ -1,12 +1,11 @@
 """`meshcron install` and its unit under a real systemd."""
 
 import json
-import subprocess
 
 import pytest
 
 from tests.integration.agent.real_agent import wait_for
-from tests.systemd.layers import CHECKOUT
+from tests.released.releases import R_8034C91
 
 pytestmark = [pytest.mark.systemd, pytest.mark.named]
 
@@ -16,10 +15,6 @@ UNIT = "/etc/systemd/system/meshcron.service"
 
 def service(machine, *properties):
     return [machine.run(f"systemctl show --value -p {name} meshcron").strip() for name in properties]
-
-
-def released_unit():
-    return subprocess.check_output(["git", "show", "8034c91:conf/meshcron.service"], cwd=CHECKOUT, text=True)
 
 
 def test_status_works_at_once_after_install_and_restart(machines):
@@ -37,7 +32,7 @@ def test_status_works_at_once_after_install_and_restart(machines):
 
 def test_an_installation_of_8034c91_is_upgraded_and_an_edited_unit_is_kept(machines):
     machine = machines.add_with_package()
-    old = released_unit().replace("meshcron up\n", 'meshcron up --data-dir "/srv/my data" --tag role=web\n')
+    old = R_8034C91.unit.replace("meshcron up\n", 'meshcron up --data-dir "/srv/my data" --tag role=web\n')
     machine.run("ln -s /opt/meshcron/bin/meshcron /usr/local/bin/")
     machine.run(f"cat >{UNIT} && systemctl enable --now meshcron", stdin=old)
     meshcron = "meshcron --data-dir '/srv/my data'"
@@ -148,9 +143,7 @@ def test_a_program_in_a_home_directory(machines):
 
 
 def test_the_script_upgrades_a_real_installation_of_8034c91(machines, tmp_path):
-    (tmp_path / "layer/old").mkdir(parents=True)
-    archive = subprocess.check_output(["git", "archive", "8034c91", "--", ":!tests"], cwd=CHECKOUT)
-    subprocess.run(["tar", "-x", "-C", tmp_path / "layer/old"], input=archive, check=True)
+    R_8034C91.unpack_sources(tmp_path / "layer/old")
     machine = machines.add(tmp_path / "layer")
     readme = machine.run("sed -n '/^python3 -m venv/,/^systemctl/p' /old/README.md")
     machine.run(f"set -e; cd /old\n{readme}", timeout=600)

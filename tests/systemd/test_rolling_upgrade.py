@@ -2,7 +2,6 @@
 
 import json
 import re
-import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -11,7 +10,6 @@ import pytest
 from tests import checker
 from tests.integration.agent.real_agent import wait_for
 from tests.released.releases import R_8034C91
-from tests.systemd.layers import CHECKOUT
 
 pytestmark = [pytest.mark.systemd, pytest.mark.named]
 
@@ -48,9 +46,6 @@ ARMED_US = 4 * checker.SECOND_US
 
 def released_layer(root):
     R_8034C91.unpack_sources(root / "released")
-    for name in ("pyproject.toml", "setup.py", "README.md"):
-        shown = subprocess.check_output(["git", "show", f"{R_8034C91.commit}:{name}"], cwd=CHECKOUT)
-        (root / "released" / name).write_bytes(shown)
     return root
 
 

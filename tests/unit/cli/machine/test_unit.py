@@ -1,21 +1,19 @@
 """Which units count as edited, and what an upgrade keeps."""
 
 import random
-import subprocess
-from pathlib import Path
 
 import pytest
 
 from meshcron.cli.cluster import shipped
 from meshcron.cli.machine import unit
+from tests.released.releases import RELEASES
 
 CURRENT = shipped.unit_for(["/opt/meshcron/bin/meshcron"], "")
 
 
-@pytest.mark.parametrize("commit", ["480d0a9", "8034c91"])
-def test_the_unit_of_a_release_is_upgraded(commit):
-    show = ["git", "show", f"{commit}:conf/meshcron.service"]
-    released = subprocess.check_output(show, cwd=Path(__file__).parent, text=True)
+@pytest.mark.parametrize("release", RELEASES, ids=str)
+def test_the_unit_of_a_release_is_upgraded(release):
+    released = release.unit
     assert (unit.is_edited(released), unit.upgraded(released, ["/opt/meshcron/bin/meshcron"])) == (False, CURRENT)
 
 
