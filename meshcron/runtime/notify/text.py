@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping
 from datetime import UTC, datetime, tzinfo
 from types import MappingProxyType
@@ -11,6 +11,7 @@ from urllib.parse import quote
 from zoneinfo import ZoneInfo
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from meshcron.domain.excerpts import excerpt_of
 from meshcron.domain.model import SECOND_US, Status
@@ -218,14 +219,22 @@ class Formatter:
 
 def title(notices: tuple[Notice, ...]) -> str:
     """Build a one-line title for all notices, such as `backup failed on db1` or `3 jobs failed, 2 jobs recovered`."""
-    if len(notices) == 1:
-        return headline(notices[0])
-    counted = Counter(notice.occasion for notice in notices)
-    alone = {notice.occasion: notice for notice in notices}
-    return ", ".join(
-        f"{count} {PLURAL_HEADLINES[occasion]}" if count > 1 else headline(alone[occasion])
-        for occasion, count in counted.items()
-    )
+    by_event: defaultdict[EventType, list[Notice]] = defaultdict(list)
+    for notice in notices:
+        by_event[notice.occasion].append(notice)
+    return ", ".join(map(_shared_headline, by_event.values()))
+
+
+def _shared_headline(notices: list[Notice]) -> str:
+    """Format one headline for notices of the same event type. A job or machine with several notices counts once."""
+    last = notices[-1]
+    subjects, machines = {one.job or one.agent for one in notices}, {one.agent for one in notices if one.agent}
+    if len(subjects) > 1:
+        return f"{len(subjects)} {PLURAL_HEADLINES[last.occasion]}"
+    if len(machines) > 1:
+        status = last.status if all(one.status == last.status for one in notices) else ""
+        return headline(replace(last, agent=counted(len(machines), "machine"), status=status))
+    return headline(last)
 
 
 def _machine_lines(notice: Notice, zone: tzinfo) -> Iterator[str]:

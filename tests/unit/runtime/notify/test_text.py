@@ -135,3 +135,16 @@ def test_the_error_line_is_named_even_if_the_output_is_shortened(count, bytes_ma
     notices = (replace(FAILED, reason="killed by signal 9", output_tail=output),) * count
     text = Formatter(lambda: "").render(Message(id="m", receiver="ops", notices=notices), "", bytes_max).text
     assert "Reason: killed by signal 9 (out of memory?)\nError: tar: write: No space left on device\n" in text
+
+
+def test_a_title_counts_jobs_and_not_their_machines() -> None:
+    missed = replace(FAILED, occasion="missed")
+    everywhere = [replace(missed, agent=agent) for agent in ("n1", "n2", "n3")]
+    others = [replace(missed, job=job) for job in ("a", "b", "c")]
+    down = [Notice(occasion="machine_down", job="", at_wall_us=NOW_US, agent=agent) for agent in ("n1", "n2")]
+    assert rendered(*everywhere, *others, *down)[0] == "4 jobs did not run, 2 machines are offline"
+    assert rendered(*everywhere)[0] == "backup did not run on 3 machines"
+    assert rendered(FAILED, replace(FAILED, agent="db2", status="timeout"))[0] == "backup failed on 2 machines"
+    assert rendered(*[replace(FAILED, occasion="success")] * 2)[0] == "backup succeeded on db1"
+    assert rendered(*[replace(FAILED, occasion="recovery", agent=one) for one in "ab"])[0] == "backup recovered"
+    assert rendered(down[0], down[0])[0] == "n1 is offline"
