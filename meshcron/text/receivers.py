@@ -8,6 +8,7 @@ import ssl
 import sys
 from collections.abc import Mapping
 from importlib.util import find_spec
+from typing import Literal
 from urllib.parse import unquote, urlsplit
 
 from msgspec import Struct
@@ -41,6 +42,19 @@ _RECIPIENT = re.compile(r'(?:"[^"]*"|[^,])+')
 _NAMED = re.compile(r'("[^"]*"|[^<>"]*?)\s*<([^<>]*)>')
 _USER = re.compile(r"[a-z_][a-z0-9_-]*")
 _CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----[A-Za-z0-9+/=\s]+-----END CERTIFICATE-----", re.ASCII)
+
+PingService = Literal["Healthchecks", "Uptime Kuma", "Cronitor"]
+
+_PING_URLS: Mapping[PingService, str] = {
+    "Healthchecks": r"((hc-ping\.com|hchk\.io)|.+/ping)/([0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}|[\w-]{22}/[\w-]+)",
+    "Uptime Kuma": r".+/api/push/[^/]+",
+    "Cronitor": r"([^/]+\.)?cronitor\.link/(p/[^/]+/)?[^/]+",
+}
+"""The `HOST/PATH` of each service's ping URLs. These services take any plain request to such a URL for a success."""
+
+_REPORTS_FAILURE = re.compile(r"[?&](status=down|state=fail)(&|$)")
+
+_GOOD_NEWS = frozenset({"success", "recovery", "machine_up"})
 
 MAIL_ADDRESS = re.compile(r"[^\s@,;<>]+@[^\s@,;<>]+")
 
@@ -136,12 +150,35 @@ def headers(value: object) -> tuple[tuple[str, str], ...]:
     return tuple((name, text.strip()) for name, text in value.items())
 
 
+def ping_service(url: str) -> PingService | None:
+    """Return the monitoring service that has ping URLs of this form, or None."""
+    try:
+        parts = urlsplit(url)
+    except ValueError:
+        return None
+    place = f"{parts.hostname}{parts.path.rstrip('/')}"
+    return next((name for name, form in _PING_URLS.items() if re.fullmatch(form, place, re.IGNORECASE)), None)
+
+
 def kind_of(to: str) -> str:
-    """Infer the receiver type from its address: `mail`, `webhook`, or `apprise` for any other URL scheme."""
+    """Infer the receiver type from its address: `mail`, `ping`, `webhook`, or `apprise` for any other URL scheme.
+
+    A URL that always reports a failure to its monitoring service is a webhook.
+    """
     scheme, separator, _ = to.partition("://")
     if not separator:
         return "mail"
-    return "webhook" if scheme.lower() in WEB_SCHEMES else "apprise"
+    if scheme.lower() not in WEB_SCHEMES:
+        return "apprise"
+    return "ping" if ping_service(to) and not _REPORTS_FAILURE.search(to) else "webhook"
+
+
+def kind_warnings(name: str, receiver: Receiver) -> list[str]:
+    """Return a warning if a webhook sends problems to a ping URL. The receiver must be decrypted."""
+    if receiver.kind != "webhook" or kind_of(receiver.to) != "ping" or _GOOD_NEWS.issuperset(receiver.on):
+        return []
+    remedy = f"meshcron notify add {name} URL --kind ping --replace{'' if receiver.every_job else ' --only-named'}"
+    return [f"it is a webhook, so {ping_service(receiver.to)} takes each failure for a success. Try: {remedy}"]
 
 
 def warnings(receiver: Receiver) -> list[str]:

@@ -81,8 +81,8 @@ def add(
 ) -> None:
     """Add a receiver of notifications.
 
-    TO is an email address, a webhook URL, or an Apprise URL. With --kind mail and without TO, the owner of each job is
-    notified (owner_email).
+    TO is an email address, a webhook URL, a ping URL, or an Apprise URL. With --kind mail and without TO, the owner of
+    each job is notified (owner_email).
     """
     body: Receiver = {"name": name, "to": to, "every_job": not only_named, "on": list(on) or None, **more}
     body["machine_alerts"] = None if on or more["kind"] == "ping" else True
@@ -94,7 +94,7 @@ def add(
     path = url_path("notify", name) if replace else url_path("notify")
     created: Receiver = client.call("PUT" if replace else "POST", path, body=sent).value
     print_warnings(screen, created)
-    if body["machine_alerts"] and not set(MACHINE_EVENTS) <= set(created["on"]):
+    if body["machine_alerts"] and created["kind"] != "ping" and not set(MACHINE_EVENTS) <= set(created["on"]):
         screen.warning(f"{name}: {NO_MACHINE_ALERTS}. Try: repeat this command with --replace when they do")
     events = ", ".join(created["on"]) or "daily summary only"
     screen.result(created, f'{"Saved" if replace else "Added"} receiver "{name}". Events: {events}.')

@@ -1,4 +1,4 @@
-"""Posts a body to a user's URL, follows redirects, and decides whether the server has accepted it."""
+"""Sends a request to a user's URL, follows redirects, and decides whether the server has accepted it."""
 
 from __future__ import annotations
 
@@ -56,18 +56,23 @@ class HttpClient:
         self._resolver = connections.CheckedResolver(listed=listed)
         self._wall_clock_us = wall_clock_us
 
-    async def post(self, receiver: Receiver, url: str, headers: Mapping[str, str], body: bytes) -> bytes:
-        """Send a body to a URL of the receiver, and return the start of the response. Raises Undelivered."""
+    async def send(self, receiver: Receiver, url: str, headers: Mapping[str, str], body: bytes | None) -> bytes:
+        """POST a body to a URL of the receiver, or GET the URL if `body` is None.
+
+        Returns the start of the response. Raises Undelivered.
+        """
         parts = urlsplit(url)
         try:
             async with asyncio.timeout(SECONDS_MAX):
-                return await self._post(receiver, parts, headers, body)
+                return await self._follow(receiver, parts, headers, body)
         except TimeoutError:
             proxy = connections.proxy_for(parts)
             route = f" through the proxy {place(proxy)}" if proxy else ""
             raise Undelivered(f"the request to {place(parts)}{route} timed out after {SECONDS_MAX:g} s") from None
 
-    async def _post(self, receiver: Receiver, url: SplitResult, headers: Mapping[str, str], body: bytes) -> bytes:
+    async def _follow(
+        self, receiver: Receiver, url: SplitResult, headers: Mapping[str, str], body: bytes | None
+    ) -> bytes:
         secrets, first = secrets_of(receiver), url
         for _ in range(REDIRECTS_MAX + 1):
             login = credentials(url, "Authorization")
@@ -88,12 +93,12 @@ class HttpClient:
             )
         return response.body
 
-    async def _request(self, url: SplitResult, headers: Mapping[str, str], body: bytes, ca: str) -> _Response:
+    async def _request(self, url: SplitResult, headers: Mapping[str, str], body: bytes | None, ca: str) -> _Response:
         """Send one request without following redirects. Errors after the response's headers are ignored."""
         proxy, response = connections.proxy_for(url), _Response()
         target = (url.path or "/") + (f"?{url.query}" if url.query else "")
         all_headers = HTTPHeaders({"Host": place(url), "User-Agent": f"meshcron/{RELEASE}", "Connection": "close"})
-        all_headers.update({**headers, "Content-Length": str(len(body))})
+        all_headers.update(headers if body is None else {**headers, "Content-Length": str(len(body))})
         if proxy and url.scheme == "http":
             target = f"http://{place(url)}{target}"
             all_headers.update(credentials(proxy, "Proxy-Authorization"))
@@ -110,10 +115,12 @@ class HttpClient:
         return response
 
 
-async def _exchange(stream: IOStream, target: str, headers: HTTPHeaders, body: bytes, response: _Response) -> None:
+async def _exchange(
+    stream: IOStream, target: str, headers: HTTPHeaders, body: bytes | None, response: _Response
+) -> None:
     limits = HTTP1ConnectionParameters(no_keep_alive=True, max_body_size=RESPONSE_BYTES_MAX)
     connection = HTTP1Connection(stream, is_client=True, params=limits)
-    connection.write_headers(RequestStartLine("POST", target, "HTTP/1.1"), headers, body)
+    connection.write_headers(RequestStartLine("GET" if body is None else "POST", target, "HTTP/1.1"), headers, body)
     connection.finish()
     await connection.read_response(response)
 

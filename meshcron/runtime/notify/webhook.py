@@ -1,4 +1,4 @@
-"""Sends notifications over HTTP: webhooks with a JSON body, and Healthchecks-style pings."""
+"""Sends notifications over HTTP: webhooks with a JSON body, and pings to monitoring services."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import json
 from collections.abc import Iterable
 from contextlib import suppress
 from datetime import UTC, datetime
-from urllib.parse import urlencode, urlsplit
+from urllib.parse import parse_qsl, urlencode, urlsplit
 
 from meshcron.domain.model import SECOND_US, Status
 from meshcron.domain.notices import MACHINE_EVENTS, Notice, Receiver
@@ -20,7 +20,7 @@ from meshcron.runtime.notify.draft import TITLE_BYTES_MAX, Draft
 from meshcron.runtime.notify.http_client import HttpClient
 from meshcron.runtime.notify.services import confirming_url, service_of
 from meshcron.runtime.notify.text import last_part, shortened, size
-from meshcron.text.receivers import fill
+from meshcron.text.receivers import fill, ping_service
 
 VALUE_BYTES_MIN = 100
 """Template values are never shortened below this size."""
@@ -39,7 +39,7 @@ async def send_webhook(http: HttpClient, receiver: Receiver, draft: Draft, wall_
     headers = {"Content-Type": content_type, "webhook-id": message.id, "webhook-timestamp": seconds}
     if receiver.password:
         headers["webhook-signature"] = signature(receiver.password, message.id, seconds, body)
-    await http.post(receiver, url, headers, body)
+    await http.send(receiver, url, headers, body)
 
 
 def _request(receiver: Receiver, draft: Draft) -> tuple[str, str, str]:
@@ -70,14 +70,28 @@ def signature(key: str, message_id: str, seconds: str, body: bytes) -> str:
 
 
 async def send_ping(http: HttpClient, receiver: Receiver, draft: Draft) -> None:
-    """Report a message to a Healthchecks-style monitor by posting its text. Raises Undelivered.
+    """Report a message to a monitoring service. An unknown URL is taken for Healthchecks. Raises Undelivered."""
+    notice, title = draft.message.notices[-1], shortened(draft.render().title, TITLE_BYTES_MAX)
+    is_up = notice.occasion == "test" or not _endpoint(notice)  # only Healthchecks has a ping that changes nothing
+    match ping_service(receiver.to):
+        case "Uptime Kuma":
+            query = {"status": "up" if is_up else "down", "msg": title}
+        case "Cronitor":
+            query = {"state": "complete" if is_up else "fail", "message": title}
+        case _:
+            await _ping_healthchecks(http, receiver, draft)
+            return
+    url = urlsplit(receiver.to)
+    own = dict(parse_qsl(url.query))
+    await http.send(receiver, url._replace(query=urlencode(own | query)).geturl(), {}, None)  # Kuma 1 has no POST
 
-    A success goes to the ping URL itself, and other events to its `/fail` or `/log` endpoint.
-    """
+
+async def _ping_healthchecks(http: HttpClient, receiver: Receiver, draft: Draft) -> None:
+    """Post the text of a success to the ping URL itself, and that of other events to its `/fail` or `/log` endpoint."""
     url, body = urlsplit(receiver.to), draft.render().text.encode("utf-8", "replace")
     if endpoint := _endpoint(draft.message.notices[-1]):
         url = url._replace(path=f"{url.path.rstrip('/')}/{endpoint}")
-    response = (await http.post(receiver, url.geturl(), {"Content-Type": PLAIN_TEXT}, body)).strip()
+    response = (await http.send(receiver, url.geturl(), {"Content-Type": PLAIN_TEXT}, body)).strip()
     if response == b"OK (not found)":
         raise Undelivered(f"{place(url)} has no such check; copy its ping URL again", is_final=True)
     if response == b"OK (rate limited)":

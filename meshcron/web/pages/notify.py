@@ -38,7 +38,11 @@ EVENTS: Mapping[EventType, str] = MappingProxyType(
 """The label of each event type."""
 
 KINDS = MappingProxyType(
-    {"": "Detect from the address", "ping": "Ping (Healthchecks)", "mail": "Mail to each job's owner"}
+    {
+        "": "Detect from the address",
+        "ping": "Ping (Healthchecks, Uptime Kuma, Cronitor)",
+        "mail": "Mail to each job's owner",
+    }
 )
 """Kinds of receivers that the form offers."""
 

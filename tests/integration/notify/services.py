@@ -111,3 +111,21 @@ class Healthchecks:
         self.events.append(found[1] or "success")
         self.status = {"success": "up", "fail": "down"}.get(self.events[-1], self.status)
         return 200, {"Ping-Body-Limit": "100000"}, b"OK"
+
+
+class UptimeKuma:
+    """One push monitor, as in server/routers/api-router.js of louislam/uptime-kuma. Version 1 accepts only GET. The
+    monitor is up if the query has no `status`, or exactly one that is `up`."""
+
+    PATH = "/api/push/JSHs372KL8"
+
+    def __init__(self) -> None:
+        self.beats: list[tuple[bool, str]] = []
+        """Whether each ping reported the monitor as up, and its message."""
+
+    def __call__(self, request: Request) -> Response:
+        if (request.method, urlsplit(request.path).path) != ("GET", self.PATH):
+            return 404, {}, b'{"ok":false,"msg":"Monitor not found or not active."}'
+        query = _query(request)
+        self.beats.append((query.get("status", ["up"]) == ["up"], ",".join(query.get("msg", ["OK"]))))
+        return 200, {}, b'{"ok":true}'

@@ -1,14 +1,17 @@
-"""Pings to a test double of Healthchecks."""
+"""Pings to test doubles of Healthchecks, Uptime Kuma and Cronitor."""
 
 from __future__ import annotations
+
+from unittest.mock import AsyncMock
 
 import pytest
 from msgspec.structs import replace
 
 from meshcron.domain.notices import Notice, Receiver
+from meshcron.runtime.notify.connections import CheckedResolver
 from tests.integration.notify.loopback import Hook
 from tests.integration.notify.messages import FAILED, NOW_US, attempt, send
-from tests.integration.notify.services import Healthchecks
+from tests.integration.notify.services import Healthchecks, UptimeKuma
 
 TEST = Notice(occasion="test", job="", at_wall_us=NOW_US, agent="db1")
 
@@ -41,3 +44,29 @@ def test_an_ignored_ping_is_an_error(body: bytes, error: str, is_final: bool) ->
     with Hook(check) as hook:
         result = attempt(Receiver(kind="ping", to=hook.url + check.UUID))
     assert (error in result.error, result.is_final) == (True, is_final)
+
+
+@pytest.mark.parametrize("query", ["", "?status=up&msg=OK&ping="])
+def test_uptime_kuma_gets_the_status_in_the_query(query: str) -> None:
+    """The URL that Uptime Kuma offers for copying already has a status and a message."""
+    monitor = UptimeKuma()
+    with Hook(monitor) as hook:
+        receiver = Receiver(kind="ping", to=hook.url + monitor.PATH + query)
+        for notice in (FAILED, replace(FAILED, occasion="success", status="success"), TEST):
+            assert send(receiver, notices=(notice,)) == ""
+        assert "Monitor not found" in send(Receiver(kind="ping", to=f"{hook.url}/api/push/other"))
+    assert monitor.beats == [
+        (False, "backup failed on db1"),
+        (True, "backup succeeded on db1"),
+        (True, "Test from db1"),
+    ]
+
+
+def test_cronitor_gets_the_state_in_the_query(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Source: cronitor.io/docs/telemetry-api. Its host name identifies the service, so the double acts as the proxy."""
+    monkeypatch.setattr(CheckedResolver, "check_all", AsyncMock())  # no DNS query leaves this machine
+    with Hook() as proxy:
+        monkeypatch.setenv("http_proxy", proxy.url)
+        assert send(Receiver(kind="ping", to="http://cronitor.link/p/key/backup?env=home&state=complete")) == ""
+    query = "env=home&state=fail&message=backup+failed+on+db1"
+    assert [(one.method, one.path) for one in proxy.requests] == [("GET", f"http://cronitor.link/p/key/backup?{query}")]

@@ -14,6 +14,7 @@ from meshcron.text.receivers import (
     check_web_url,
     fill,
     kind_of,
+    kind_warnings,
     mail_server,
     redacted_address,
 )
@@ -89,3 +90,39 @@ def test_a_wrong_template_is_refused(template: str, said: str) -> None:
     with pytest.raises(InvalidRequest, match=r"^template: ") as refused:
         check_template(template)
     assert refused.value.why.startswith(said)
+
+
+CHECK = "0b5f7c1e-3a52-4d0c-9a41-6e2f8d7b1c90"
+
+
+@pytest.mark.parametrize(
+    ("to", "kind"),
+    [
+        (f"https://hc-ping.com/{CHECK}", "ping"),
+        (f"HTTPS://HC-PING.COM:443/{CHECK.upper()}/", "ping"),
+        ("https://hc-ping.com/fqOOd6-F4MMNuCEnzTU01w/db-backup?create=1", "ping"),
+        (f"http://me:secret@nas:8000/healthchecks/ping/{CHECK}", "ping"),
+        ("http://nas:8000/ping/fqOOd6-F4MMNuCEnzTU01w/db-backup", "ping"),
+        ("http://nas:3001/api/push/JSHs372KL8?status=up&msg=OK&ping=", "ping"),
+        ("https://cronitor.link/p/key/backup", "ping"),
+        (f"https://hc-ping.com/{CHECK}/fail", "webhook"),
+        ("http://nas:3001/api/push/JSHs372KL8?status=down", "webhook"),
+        ("https://cronitor.link/p/key/backup?state=fail", "webhook"),
+        (f"https://webhook.example.org/{CHECK}", "webhook"),
+        ("https://ntfy.example.org/ping", "webhook"),
+        ("http://[broken/ping/", "webhook"),
+    ],
+)
+def test_a_url_that_takes_any_request_for_a_success_is_a_ping(to: str, kind: str) -> None:
+    assert kind_of(to) == kind
+
+
+def test_a_webhook_that_sends_failures_to_a_ping_url_has_a_warning() -> None:
+    to = f"https://hc-ping.com/{CHECK}"
+    [warning] = kind_warnings("check", Receiver(kind="webhook", to=to, every_job=False))
+    assert warning == (
+        "it is a webhook, so Healthchecks takes each failure for a success. "
+        "Try: meshcron notify add check URL --kind ping --replace --only-named"
+    )
+    for harmless in (Receiver(kind="ping", to=to), Receiver(kind="webhook", to=to, on=("success",))):
+        assert kind_warnings("check", harmless) == []
