@@ -24,6 +24,7 @@ from msgspec import Struct
 
 from meshcron.domain.model import SECOND_US, Barrier
 from meshcron.runtime.processes.host import syscalls
+from meshcron.runtime.processes.host.libc_spawn import FileActions, posix_spawn
 from meshcron.runtime.processes.trampoline import NOT_STARTED, STARTED, WAITING, Wait, read_status
 
 PIPE_FD, CLAIMS_FD, OPENED_FD, STATUS_FD = 4, 5, 6, 7
@@ -165,14 +166,14 @@ class Barriers:
             stack.callback(os.close, timer)
             reading, writing = os.pipe2(os.O_CLOEXEC)
             stack.callback(os.close, writing)
-            actions = [
-                (os.POSIX_SPAWN_DUP2, timer, 0),
-                (os.POSIX_SPAWN_DUP2, writing, 3),
-                (os.POSIX_SPAWN_OPEN, 1, opened, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600),
-                (os.POSIX_SPAWN_OPEN, 2, os.devnull, os.O_WRONLY, 0),
-            ]
-            try:  # in its own session, so that it outlives the agent and the Reaper collects it
-                os.posix_spawn(self._dd, ["dd", "bs=8", "count=1"], {}, file_actions=actions, setsid=True)
+            try:
+                with FileActions() as actions:
+                    actions.dup2(timer, 0)
+                    actions.dup2(writing, 3)
+                    actions.open(1, opened, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+                    actions.open(2, os.devnull, os.O_WRONLY, 0)
+                    # Its own session lets it outlive the agent, and makes the Reaper collect it.
+                    posix_spawn([self._dd, "bs=8", "count=1"], (), actions)
             except OSError:
                 os.close(reading)
                 raise

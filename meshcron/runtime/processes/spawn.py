@@ -1,48 +1,23 @@
-"""Starts a job's process with a single posix_spawn, without forking the agent.
-
-libc's posix_spawn is called directly, to release the GIL. The call waits until the child reaches its exec, which takes
-milliseconds on a busy machine. os.posix_spawn would block all other threads meanwhile. Popen with a user or a preexec
-function falls back to fork, measured at 4 to 13 ms.
-"""
+"""Starts a job's process with a single posix_spawn, without forking the agent."""
 
 from __future__ import annotations
 
 import ctypes
 import fcntl
 import os
-import signal
 import sys
-from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from typing import Self
 
 from meshcron.runtime.processes import mask_output
 from meshcron.runtime.processes.barrier import STATUS_FD
 from meshcron.runtime.processes.host import syscalls
+from meshcron.runtime.processes.host.libc_spawn import FileActions, posix_spawn
 from meshcron.runtime.processes.launch import Plan
 from meshcron.runtime.processes.mask_output import VALUES_FD
 from meshcron.runtime.processes.search import verdict
 from meshcron.runtime.processes.trampoline import JOB_SCRIPT_FD
 
 _PR_SET_CHILD_SUBREAPER = 36
-
-_SETSIGDEF, _SETSIGMASK, _SETSID = 0x04, 0x08, 0x80
-"""Flags of posix_spawnattr_setflags (spawn.h of glibc and of musl)."""
-
-_OPAQUE_BYTES = 1024
-"""The buffer size for libc's opaque structures. The largest, glibc's posix_spawnattr_t, has 336 bytes."""
-
-_DEFAULTS = [number for number in signal.Signals if number not in (signal.SIGKILL, signal.SIGSTOP)]
-"""The signals to reset to their default action.
-
-Python ignores SIGPIPE and SIGXFSZ, nohup ignores SIGHUP, and a shell cannot undo that.
-"""
-
-_waiting = ctypes.CDLL(None)
-"""libc for blocking calls: the GIL is released."""
-
-_libc = ctypes.PyDLL(None)
-"""libc for quick calls: the GIL is kept, because releasing it would cost more than the call."""
 
 
 def become_subreaper() -> None:
@@ -79,7 +54,7 @@ def spawn(plan: Plan, directory: str) -> int:
     try:
         masked = _masked(plan, directory) if plan.secrets.masked or plan.fail_on_output else -1
         script = _memory_file("job", plan.script) if plan.script else -1
-        with _FileActions() as actions:
+        with FileActions() as actions:
             if plan.payload:
                 actions.dup2(payload, 0)
             else:
@@ -96,7 +71,7 @@ def spawn(plan: Plan, directory: str) -> int:
             if plan.barrier_fds:
                 actions.dup2(2, STATUS_FD)
             environment = (f"{name}={value}" for name, value in plan.env.items())
-            return _posix_spawn(plan.argv, environment, actions)
+            return posix_spawn(plan.argv, environment, actions)
     finally:
         for fd in (payload, script, masked):
             if fd >= 0:
@@ -121,12 +96,12 @@ def _masked(plan: Plan, directory: str) -> int:
             argv, result = verdict.command(directory, plan.fail_on_output), verdict.create(directory)
         else:
             argv, result = [sys.executable, "-I", "-S", mask_output.__file__], os.open(os.devnull, os.O_WRONLY)
-        with _FileActions() as actions:
+        with FileActions() as actions:
             actions.dup2(reading, 0)
             actions.dup2(file, 1)
             actions.dup2(result, 2)
             actions.dup2(values, VALUES_FD)
-            _posix_spawn(argv, (), actions)
+            posix_spawn(argv, (), actions)
     except OSError:
         os.close(writing)
         raise
@@ -135,67 +110,6 @@ def _masked(plan: Plan, directory: str) -> int:
             if fd >= 0:
                 os.close(fd)
     return writing
-
-
-def _posix_spawn(argv: Sequence[str], environment: Iterable[str], actions: _FileActions) -> int:
-    pid = ctypes.c_int()
-    arguments, variables = _vector(argv), _vector(environment)
-    path = os.fsencode(argv[0])
-    _check(_waiting.posix_spawn(ctypes.byref(pid), path, actions.pointer, _ATTRIBUTES, arguments, variables))
-    return pid.value
-
-
-def _vector(texts: Iterable[str]) -> ctypes.Array[ctypes.c_char_p]:
-    """Build a NULL-terminated array of C strings. launch.py has already rejected strings that contain a NUL."""
-    encoded = [os.fsencode(text) for text in texts]
-    return (ctypes.c_char_p * (len(encoded) + 1))(*encoded, None)
-
-
-def _check(code: int) -> None:
-    """Raise OSError if `code` is not 0. The posix_spawn functions return their error number instead of setting
-    errno."""
-    if code:
-        raise OSError(code, os.strerror(code))
-
-
-class _FileActions:
-    """The ordered list of descriptor operations for a spawned child; see posix_spawn_file_actions_init(3)."""
-
-    def __init__(self) -> None:
-        self.pointer = ctypes.create_string_buffer(_OPAQUE_BYTES)
-
-    def __enter__(self) -> Self:
-        _check(_libc.posix_spawn_file_actions_init(self.pointer))
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        _libc.posix_spawn_file_actions_destroy(self.pointer)
-
-    def open(self, fd: int, path: str, flags: int, mode: int) -> None:
-        """Make the child open a file as descriptor `fd`."""
-        _check(_libc.posix_spawn_file_actions_addopen(self.pointer, fd, os.fsencode(path), flags, mode))
-
-    def dup2(self, ours: int, fd: int) -> None:
-        """Make the child inherit the agent's descriptor `ours` as `fd`."""
-        _check(_libc.posix_spawn_file_actions_adddup2(self.pointer, ours, fd))
-
-
-def _attributes() -> ctypes.Array[ctypes.c_char]:
-    """Build the spawn attributes that all jobs share: a new session, no blocked signals, and default signal actions."""
-    attributes = ctypes.create_string_buffer(_OPAQUE_BYTES)
-    none, defaults = ctypes.create_string_buffer(_OPAQUE_BYTES), ctypes.create_string_buffer(_OPAQUE_BYTES)
-    _libc.sigemptyset(none)
-    _libc.sigemptyset(defaults)
-    for number in _DEFAULTS:
-        _libc.sigaddset(defaults, int(number))
-    _check(_libc.posix_spawnattr_init(attributes))
-    _check(_libc.posix_spawnattr_setsigmask(attributes, none))
-    _check(_libc.posix_spawnattr_setsigdefault(attributes, defaults))
-    _check(_libc.posix_spawnattr_setflags(attributes, ctypes.c_short(_SETSID | _SETSIGDEF | _SETSIGMASK)))
-    return attributes
-
-
-_ATTRIBUTES = _attributes()
 
 
 def _memory_file(name: str, data: bytes) -> int:

@@ -21,7 +21,7 @@ from msgspec.structs import replace
 from meshcron.core.events import Event, ProcessCancelled, ProcessLost, ProcessNotStarted
 from meshcron.domain.model import Launch
 from meshcron.errors import InvalidRequest
-from meshcron.runtime.processes.barrier import Barriers, boot_us
+from meshcron.runtime.processes.barrier import Barriers, boot_us, claim_not_started
 from meshcron.runtime.processes.directories import ExecutionDirectories
 from meshcron.runtime.processes.host import syscalls
 from meshcron.runtime.processes.host.agent_limits import use_job_priority
@@ -299,7 +299,7 @@ class Starts:
         except Exception as error:  # noqa: BLE001 - this execution and the queued ones would never start
             _log.exception(_DEFECT, execution=launch.execution_id)
             remove_files(launch.execution_id)
-            self._emit(ProcessNotStarted(launch.execution_id, _internal(error)))
+            self._not_started(launch.execution_id, _internal(error), early=launch.barrier is not None)
 
     def _hand_over(self, launch: Launch) -> None:
         if launch.barrier and launch.barrier.opens_boot_us <= boot_us() < launch.barrier.deadline_boot_us:
@@ -325,7 +325,9 @@ class Starts:
         if launch.barrier:
             try:
                 place = self._barriers.join(execution_id, directory, launch.barrier)
-            except OSError as error:
+            except Exception as error:  # noqa: BLE001 - the ordinary start needs no barrier
+                if not isinstance(error, OSError):
+                    _log.exception(_DEFECT, execution=execution_id)
                 output.close()
                 self._failed(execution_id, error, early=True)
                 return
@@ -358,7 +360,7 @@ class Starts:
             raise
         return output
 
-    def _failed(self, execution_id: str, error: OSError, *, early: bool) -> None:
+    def _failed(self, execution_id: str, error: Exception, *, early: bool) -> None:
         remove_files(execution_id)
         if early:
             self._directories.drop(execution_id)
@@ -377,13 +379,13 @@ class Starts:
         if self._closed:
             _let_go(asked, outcome)
             return
-        if isinstance(outcome, OSError):
+        if isinstance(outcome, Exception):
             asked.output.close()
-            self._failed(execution_id, outcome, early=asked.wait is not None)
-        elif isinstance(outcome, Exception):
-            asked.output.close()
-            remove_files(execution_id)
-            self._emit(ProcessLost(execution_id, _internal(outcome)))
+            if isinstance(outcome, OSError) or (asked.wait and self._prevent_start(execution_id)):
+                self._failed(execution_id, outcome, early=asked.wait is not None)
+            else:
+                remove_files(execution_id)
+                self._emit(ProcessLost(execution_id, _internal(outcome)))
         else:
             process = Process(execution_id, outcome.pid, outcome.start, outcome.pidfd, asked.output, child=True)
             process.uid, process.mark = asked.plan.uid, asked.plan.mark
@@ -392,6 +394,13 @@ class Starts:
             self._stranger = 0, 0  # the unknown child may be this one, and its pid may be reused later
             self._started(process, outcome.wall_us, asked.stop)
         self._start_soon()
+
+    def _prevent_start(self, execution_id: str) -> bool:
+        """Take the claim from a process that may be waiting at a barrier. Returns True if its command never runs."""
+        try:
+            return claim_not_started(self._directories.path(execution_id), execution_id) == NOT_STARTED
+        except OSError:
+            return False
 
 
 def _internal(error: Exception) -> str:

@@ -1,15 +1,18 @@
-"""Builds of Python that lack functions for recent system calls, and errors in the threads that start processes."""
+"""Builds of Python and kernels that lack recent system calls, and errors in the code that starts processes."""
 
 from __future__ import annotations
 
+import errno
 import os
 import signal
 
 import pytest
 
-from meshcron.core.events import ProcessLost
-from meshcron.runtime.processes import starts
+from meshcron.core.events import ProcessCancelled, ProcessLost
+from meshcron.runtime.processes import barrier, starts
+from meshcron.runtime.processes.host import syscalls
 from tests.integration.runtime.test_process_signals import alive, written
+from tests.integration.runtime.test_start_barrier import barrier as due_in
 
 
 @pytest.fixture
@@ -17,18 +20,44 @@ def old_glibc(monkeypatch):
     """Remove what the builds of conda-forge and uv lack."""
     for module, name in ((os, "pidfd_open"), (os, "memfd_create"), (os, "MFD_CLOEXEC"), (signal, "pidfd_send_signal")):
         monkeypatch.delattr(module, name, raising=False)
+    monkeypatch.delattr(os, "posix_spawn")  # it exists, but refuses setsid
 
 
-def test_jobs_run_and_are_killed(play, old_glibc, tmp_path):
-    """The payload needs memfd_create. Only pidfd_send_signal reaches a process that has left the group."""
+@pytest.mark.parametrize("refused", ["", "pidfd_open", "pidfd_send_signal"])
+def test_jobs_run_and_are_killed(play, old_glibc, tmp_path, monkeypatch, refused):
+    """The payload needs memfd_create. A process that has left the group is signalled individually.
+
+    The seccomp profile of an old container runtime refuses the calls that it does not know.
+    """
+
+    def refuse(*_):
+        raise OSError(errno.EPERM, os.strerror(errno.EPERM))
+
+    if refused:
+        monkeypatch.setattr(syscalls, refused, refuse)
 
     async def story(stage):
-        assert await stage.output("cat", payload="hello") == "hello"
+        assert await stage.output("cat", payload="hello", barrier=due_in(0.2)) == "hello"
         await stage.started(f"setsid sh -c 'echo $$ >> {tmp_path}/pids; exec sleep 60' & wait", "b")
         [escaped] = await written(stage, tmp_path / "pids")
         stage.processes.signal("b", force=True)
         await stage.ended("b")
         await stage.until(lambda: not alive(escaped))
+
+    play(story)
+
+
+@pytest.mark.parametrize(("owner", "name"), [(barrier.Barriers, "join"), (starts.Planner, "plan"), (starts, "spawn")])
+def test_any_error_of_an_early_spawn_leaves_the_ordinary_start(play, monkeypatch, tmp_path, owner, name):
+    async def story(stage):
+        command = f"echo once >>{tmp_path}/ran"
+        with monkeypatch.context() as patched:
+            patched.setattr(owner, name, lambda *_: 1 / 0)
+            stage.launch(command, barrier=due_in(1))
+            await stage.until(lambda: stage.events)
+        assert stage.events == [ProcessCancelled("a")]
+        await stage.output(command)
+        assert (tmp_path / "ran").read_text() == "once\n"
 
     play(story)
 
