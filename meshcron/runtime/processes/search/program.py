@@ -2,7 +2,7 @@
 
 It takes the place of mask_output.py, and masks secrets first. It sees every byte, also those that the size limit later
 removes from the file. It outlives the agent, and a slow pattern blocks only this process. It writes one line to
-standard error, the verdict (verdict.py). It uses only the standard library, so that it starts fast.
+standard error, the verdict (verdict.py). It needs no third-party library, so that it starts fast.
 """
 
 import codecs
@@ -13,6 +13,7 @@ import signal
 import sys
 import time
 
+from meshcron.domain.excerpts import CONTROL_SEQUENCE
 from meshcron.runtime.processes.mask_output import VALUES_FD, Masker, write
 
 CLEAR, MATCH, SLOW, INVALID = "clear", "match", "slow", "invalid"
@@ -37,12 +38,30 @@ LINGER_SECONDS = 1.0
 STATUS_BYTES = 4096
 """How much of the end of the status file (trampoline.py) is searched for the exit code."""
 
+_CONTROL = re.compile(r"[\x00-\x08\x0b-\x1f\x7f]")
+_TO_FIRST_COLUMN = re.compile(r"\x1b\[[01]?G")
+
+
+def as_shown(line: str) -> str:
+    """Return a line as a terminal shows it: without control sequences, and without text that was overwritten."""
+    for version in reversed(_TO_FIRST_COLUMN.split(line)):
+        shown: list[str] = []
+        for part in version.split("\b"):
+            del shown[-1:]
+            shown += CONTROL_SEQUENCE.sub("", part)
+        if shown:
+            return "".join(shown)
+    return ""
+
 
 class Search:
-    """Searches a stream for a pattern, line by line. The result does not depend on the sizes of the chunks."""
+    """Searches a stream for a pattern, line by line. The result does not depend on the sizes of the chunks.
+
+    A line with control characters is searched twice: as it was written, and as a terminal shows it.
+    """
 
     def __init__(self, pattern: str) -> None:
-        self._search = re.compile(pattern).search
+        self._pattern = re.compile(pattern)
         self._decoder = codecs.getincrementaldecoder("utf-8")("replace")
         self._line = ""
         """The incomplete last line."""
@@ -55,15 +74,21 @@ class Search:
         text = self._decoder.decode(chunk, is_last)
         if text:
             text, self._after_return = text.removeprefix("\n" if self._after_return else ""), text.endswith("\r")
-        *lines, rest = (self._line + text).replace("\r\n", "\n").replace("\r", "\n").split("\n")
+        text = (self._line + text).replace("\r\n", "\n").replace("\r", "\n")
+        *lines, rest = text.split("\n")
         if is_last and rest:
             lines, rest = [*lines, rest], ""
         if self._start or max(map(len, lines), default=0) > PART_CHARS:
             found = next(filter(None, (self._in_parts(line, is_whole=True) for line in lines)), None)
         else:
-            found = next(filter(None, map(self._search, lines)), None)
+            search = self._search if _CONTROL.search(text) else self._pattern.search
+            found = next(filter(None, map(search, lines)), None)
         found = found or self._in_parts(rest, is_whole=False)
         return found and found.string[max(0, found.start() - SHOWN_CHARS) : found.start() + SHOWN_CHARS]
+
+    def _search(self, line: str, start: int = 0) -> re.Match[str] | None:
+        found = self._pattern.search(line, start)
+        return self._pattern.search(as_shown(line), start) if not found and _CONTROL.search(line) else found
 
     def _in_parts(self, line: str, *, is_whole: bool) -> re.Match[str] | None:
         """Search a line of any length. The last part of an incomplete line is kept for the next chunk."""

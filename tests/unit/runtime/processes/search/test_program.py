@@ -29,6 +29,13 @@ def found(pattern, data, cuts=()):
         ("(?i)ärger", "ÄRGER\n".encode(), "ÄRGER"),
         ("ERROR", b"\xff\x00ERROR\xc3", "\ufffd\x00ERROR\ufffd"),
         ("", b"", None),
+        ("(?i)^error:", b"\x1b[31merror:\x1b[0m disk full\n", "error: disk full"),
+        ("^error: x$", b"\x1b[1;31merror\x1b(B\x1b[m\x0f: x\x1b[K\x07\r\n", "error: x"),
+        ("^see log$", b"see \x1b]8;;file:///log\x1b\\log\x1b]8;;\x1b\\", "see log"),
+        ("^error", b"50%\x1b[2K\x1b[1Gerror\x1b[G\n", "error"),
+        ("^error", b"\b|\b/\be\berror\n", "error"),
+        (r"\x1b\[31m", b"\x1b[31mred\n", "\x1b[31mred"),
+        ("^error", b"no \x1b[31merror\n", None),
     ],
 )
 def test_a_line_matches_wherever_the_stream_is_cut(pattern, data, line):
@@ -43,6 +50,12 @@ def test_a_long_line(at, cuts):
     assert (found("^ERROR", data, cuts) is not None) == (at == 0)
     assert found("^y", data, cuts) is None
     assert found("^ERRATIC", data, cuts) == "ERRATIC"
+
+
+@pytest.mark.parametrize("cuts", [(), range(0, 4 * PART_CHARS, 5000)])
+def test_a_long_line_with_colors(cuts):
+    data = b"\x1b[1mA" + b"\x1b[32my" * (PART_CHARS // 2) + b"\x1b[31mE\x1b[0m:"
+    assert [found(pattern, data, cuts) is not None for pattern in ("^Ay", "yE:$", "^y")] == [True, True, False]
 
 
 def test_it_agrees_with_a_search_of_the_whole_text():
