@@ -1,9 +1,10 @@
-"""Decides whether a process that has exited was successful."""
+"""Decides whether a process that has exited was successful, and words the reason."""
 
 from __future__ import annotations
 
 from meshcron.core.events import ProcessEnded
 from meshcron.domain.model import Spec
+from meshcron.text.durations import spaced
 
 NOT_SEARCHED = "the search for fail_on_output did not finish (was it killed, or is the disk full?)"
 
@@ -16,3 +17,11 @@ def why_failed(spec: Spec, event: ProcessEnded) -> str:
     if not spec.fail_on_output or event.output_problem == "":
         return ""
     return f"exit code {code}, but {event.output_problem or NOT_SEARCHED}"
+
+
+def with_overrun(failure: str, event: ProcessEnded, started_wall_us: int, timeout_us: int) -> str:
+    """Add to the reason that a process ran past its timeout and ended, all while no agent could stop it."""
+    if not event.started_wall_us or not 0 < timeout_us < event.ending.finished_wall_us - started_wall_us:
+        return failure
+    overrun = f"it exceeded its timeout of {spaced(timeout_us)} while the agent was down"
+    return f"{failure}; {overrun}" if failure else overrun

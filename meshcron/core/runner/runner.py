@@ -30,7 +30,7 @@ from meshcron.core.events import (
 from meshcron.core.runner.deadlines import Deadlines
 from meshcron.core.runner.early_starts import WAITING_MAX, EarlyStarts
 from meshcron.core.runner.execution import DEAD, SEEN_CHANGES, LocalExecution
-from meshcron.core.runner.failures import why_failed
+from meshcron.core.runner.failures import why_failed, with_overrun
 from meshcron.core.runner.fencing import FenceState
 from meshcron.core.runner.outbox import Outbox
 from meshcron.core.runner.reboots import HELD, RebootWaits
@@ -386,10 +386,11 @@ class Runner:
             return
         seen.started_wall_us = seen.started_wall_us or event.started_wall_us
         failure = why_failed(self._specs[seen.order.digest], event)
+        reason = with_overrun(failure, event, seen.started_wall_us, seen.order.timeout_us)
         item = ResultItem(
             execution_id=event.execution_id,
             kind=seen.ending_as or "ended",
-            reason="" if seen.ending_as else failure,
+            reason="" if seen.ending_as else reason,
             started_wall_us=seen.started_wall_us,
             success=not failure and not seen.ending_as,
             # A file's time is too coarse for a short run that ended without an agent.

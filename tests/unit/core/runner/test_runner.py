@@ -14,7 +14,7 @@ from meshcron.domain.model import OUTPUT_TAIL_BYTES, SECOND_US, Limits
 from meshcron.formats.ledger_messages import Fence
 from meshcron.formats.messages import Result, RunAck, StartedReport
 from meshcron.formats.rows import SeenRow
-from tests.unit.core.disk import second
+from tests.unit.core.disk import ending, second
 from tests.unit.core.hand import SPEC, Hand, order
 
 
@@ -372,6 +372,27 @@ def test_a_timeout_is_term_then_kill(hand: Hand) -> None:
     assert hand.signals == [("x", False), ("x", True)]
     hand.ended(code=0)
     assert [(item.kind, item.success) for item in hand.results] == [("timeout", False)]
+
+
+@pytest.mark.parametrize(
+    ("timeout_s", "seconds", "code", "reason"),
+    [
+        (30, 31, 0, "it exceeded its timeout of 30 s while the agent was down"),
+        (30, 31, 3, "exit code 3; it exceeded its timeout of 30 s while the agent was down"),
+        (30, 29, 0, ""),
+        (0, 31, 0, ""),
+    ],
+)
+def test_a_timeout_that_no_agent_enforced_is_in_the_reason(
+    hand: Hand, timeout_s: int, seconds: int, code: int, reason: str
+) -> None:
+    """The process has ended when it is adopted. Its exit code decides the status."""
+    hand.run(order(timeout_us=timeout_s * SECOND_US))
+    hand.started()
+    started_us = hand.now().wall_us
+    how = ending(code, finished_wall_us=started_us + seconds * SECOND_US)
+    hand.do(lambda turn: hand.runner.process(events.ProcessEnded("x", how, started_us), turn))
+    assert [(item.kind, item.success, item.reason) for item in hand.results] == [("ended", code == 0, reason)]
 
 
 def test_who_ends_in_time_is_not_signalled(hand: Hand) -> None:
