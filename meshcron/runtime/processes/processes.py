@@ -246,28 +246,18 @@ class Processes:
     def _find(self, execution_id: str, directory: str, pid: int, process_start: int) -> Process | None:
         """Return the running wrapper shell of an execution, or None if it is gone.
 
-        The result holds a pidfd, which guards against PID reuse.
+        The result holds a pidfd if the kernel provides one. Otherwise `_look` polls the process.
         """
         pid = pid or self._processes().trampolines(self._directories.prefix).get(directory, 0)
-        try:
-            pidfd = syscalls.pidfd_open(pid) if pid else -1
-        except OSError:
-            return None
         stat = process_stat(pid) if pid else None
         late = stat.start - process_start if stat and process_start else 0
         # Also check the directory in its arguments: after a reboot another process may have the same PID and start
         # time.
         if stat is None or not 0 <= late <= START_LATE_TICKS or not is_trampoline(pid, directory):
-            if pidfd >= 0:
-                os.close(pidfd)
             return None
-        try:
-            output = self._open_output(directory)
-        except OSError:
-            if pidfd >= 0:
-                os.close(pidfd)
-            raise
-        return Process(execution_id, pid, stat.start, pidfd, output)
+        output = self._open_output(directory)
+        # The pidfd is opened last. It is optional, and must not take a descriptor that the checks above need.
+        return Process(execution_id, pid, stat.start, syscalls.try_pidfd_open(pid), output)
 
     def _processes(self) -> Table:
         """Return the machine's process table, which is read at most once per event loop iteration."""
@@ -452,6 +442,8 @@ class Processes:
             fast |= process.keep_bounded()
             if process.over and not self._survives(process):
                 self._finish(process)
+            elif process.has_exited_unnoticed():
+                self._exited(process)
         if fast:
             self._fast_until = self._loop.time() + WATCH_FAST_FOR_SECONDS
         if self._loop.time() < self._fast_until:

@@ -18,6 +18,7 @@ from meshcron.runtime.processes.host.table import (
     ProcessStat,
     Table,
     has_default_action,
+    has_exited,
     signal_process,
 )
 from meshcron.runtime.processes.output import OutputFile
@@ -95,14 +96,19 @@ class Process(Struct):
             self.known = table.family(self.criteria(), self.known)
         if number == signal.SIGKILL or not table or not table.job(self.pid):
             self.fatal = number
-        if not self.over:
+        is_over = self.over or self.has_exited_unnoticed()
+        if not is_over:
             with suppress(ProcessLookupError, PermissionError):  # already gone, or a setuid program
                 os.killpg(self.pid, number)
                 if number == signal.SIGTERM:
                     os.killpg(self.pid, signal.SIGCONT)
-        if number == signal.SIGKILL or self.over:
+        if number == signal.SIGKILL or is_over:
             for stat in self.known:
                 signal_process(stat, number)
+
+    def has_exited_unnoticed(self) -> bool:
+        """Whether the wrapper shell has exited, although no pidfd and no waitid will report that."""
+        return not self.over and not self.child and self.pidfd < 0 and has_exited(self.pid, self.start)
 
     def has_survivors(self, table: Table) -> bool:
         """Whether any of the job's processes still run after its wrapper shell has exited.

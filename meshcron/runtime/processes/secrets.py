@@ -17,6 +17,7 @@ from pathlib import Path
 from meshcron.domain.model import Launch
 from meshcron.errors import InvalidRequest
 from meshcron.runtime.processes.host.network_mounts import mount_types
+from meshcron.runtime.processes.host.syscalls import SHARED_MEMORY
 from meshcron.vault import Locked, Vault
 
 RUN = "/run/meshcron-jobs"
@@ -24,10 +25,6 @@ RUN = "/run/meshcron-jobs"
 
 It is not systemd's RuntimeDirectory, which is deleted when the agent stops.
 """
-
-SHARED_MEMORY = "/dev/shm"  # noqa: S108 - each execution creates a new directory there, mode 0700
-"""The fallback directory, which every user can write to. logind deletes a user's files there after the last logout
-(RemoveIPC)."""
 
 LINE_BYTES_MIN = 8
 """Each line of a secret that is at least this long is also masked on its own, because programs print values line by

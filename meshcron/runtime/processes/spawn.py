@@ -117,7 +117,7 @@ def _memory_file(name: str, data: bytes) -> int:
 
     The data may be secret, so no disk is used.
     """
-    fd = syscalls.memfd_create(name)
+    fd = syscalls.memory_file(name)
     try:
         with os.fdopen(fd, "wb", closefd=False) as file:
             file.write(data)

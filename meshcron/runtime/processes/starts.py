@@ -59,7 +59,7 @@ class Spawned(Struct, frozen=True):
     the process began.
     """
     pidfd: int
-    """The process's pidfd, or -1 if no descriptor was available. The recipient of this object must close it."""
+    """The process's pidfd, or -1 if it could not be opened. The recipient of this object must close it."""
     wall_us: int
     """The wall-clock time just after the spawn."""
 
@@ -141,10 +141,8 @@ class Spawner:
         except OSError as error:
             return error
         after_ns = time.clock_gettime_ns(time.CLOCK_BOOTTIME)
-        wall_us, start, pidfd = self._wall_clock_us(), _start_ticks(pid, before_ns, after_ns), -1
-        with suppress(OSError):  # no descriptor left: it runs all the same, and the watch will see its end
-            pidfd = syscalls.pidfd_open(pid)
-        return Spawned(pid, start, pidfd, wall_us)
+        wall_us, start = self._wall_clock_us(), _start_ticks(pid, before_ns, after_ns)
+        return Spawned(pid, start, syscalls.try_pidfd_open(pid), wall_us)
 
     def _deliver(self) -> None:
         # Clear the flag first, so that each new outcome is either delivered here or triggers another call.

@@ -19,6 +19,9 @@ from meshcron.runtime.processes.host.table import PROC, ProcessCriteria, Process
 LOOK_SECONDS = 1.0
 """The time between two checks."""
 
+_MAPPINGS = "smaps_rollup" if (PROC / "self" / "smaps_rollup").exists() else "smaps"
+"""The file with a process's proportional set size. Linux before 4.14 has only the slower one, with each mapping."""
+
 _PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 
 _log = structlog.get_logger(__name__)
@@ -121,7 +124,7 @@ def _resident_bytes(pid: int) -> int:
 def _share_bytes(pid: int) -> int:
     """Return the proportional set size (PSS) of a process, which divides each shared page among its users."""
     try:
-        lines = (PROC / str(pid) / "smaps_rollup").read_bytes().splitlines()
-    except OSError:  # it belongs to another user, or the kernel is older than 4.14
+        lines = (PROC / str(pid) / _MAPPINGS).read_bytes().splitlines()
+    except OSError:  # it belongs to another user
         return _resident_bytes(pid)
-    return next((int(line.split()[1]) * 1024 for line in lines if line.startswith(b"Pss:")), 0)
+    return sum(int(line.split()[1]) * 1024 for line in lines if line.startswith(b"Pss:"))

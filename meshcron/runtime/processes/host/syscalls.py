@@ -1,20 +1,37 @@
-"""Wrappers for system calls that some Python builds omit, such as those of conda-forge and uv, which target an old
-glibc."""
+"""Wrappers for system calls that an old kernel or a Python build may lack.
+
+The builds of conda-forge and uv target an old glibc. A NAS may run Linux 3.10, and a container may refuse newer calls.
+"""
 
 from __future__ import annotations
 
 import ctypes
 import os
 import signal
+import tempfile
 import time
+from contextlib import suppress
+from pathlib import Path
 
 _PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434
 """System calls since Linux 5.1 have the same number on all architectures except Alpha and MIPS."""
+
+SHARED_MEMORY = "/dev/shm"  # noqa: S108 - only new files and directories with a private mode are created there
+"""A directory in memory that every user can write to. logind deletes a user's files there after the last logout
+(RemoveIPC)."""
 
 _MFD_CLOEXEC = 1
 _TFD_TIMER_ABSTIME = 1
 
 _libc = ctypes.CDLL(None, use_errno=True)
+
+
+def try_pidfd_open(pid: int) -> int:
+    """Open a pidfd, or return -1: the process is gone, no descriptor is free, or the kernel is older than 5.3."""
+    try:
+        return pidfd_open(pid)
+    except OSError:
+        return -1
 
 
 def pidfd_open(pid: int) -> int:
@@ -32,11 +49,18 @@ def pidfd_send_signal(pidfd: int, number: int) -> None:
         _syscall(_PIDFD_SEND_SIGNAL, pidfd, number, 0, 0)
 
 
-def memfd_create(name: str) -> int:
+def memory_file(name: str) -> int:
     """Create an anonymous in-memory file, and return its close-on-exec descriptor. Raises OSError."""
-    if hasattr(os, "memfd_create"):
-        return os.memfd_create(name, _MFD_CLOEXEC)
-    return _checked(_libc.memfd_create(os.fsencode(name), _MFD_CLOEXEC))
+    with suppress(AttributeError, OSError):  # it needs glibc 2.27 and Linux 3.17
+        return _checked(_libc.memfd_create(os.fsencode(name), _MFD_CLOEXEC))
+    fd, path = tempfile.mkstemp(dir=SHARED_MEMORY)
+    try:
+        Path(path).unlink()
+        os.fchmod(fd, 0o644)  # a job of another user opens it again through /proc/self/fd
+    except OSError:
+        os.close(fd)
+        raise
+    return fd
 
 
 def microsecond_timer(boot_us: int) -> int:

@@ -83,20 +83,32 @@ def children() -> list[ProcessStat]:
 def signal_process(stat: ProcessStat, number: int) -> None:
     """Send a signal to the process that `stat` describes, and never to a later process with the same PID.
 
-    Does nothing if the process is gone or permission is denied.
+    Does nothing if the process is gone or permission is denied. Without a pidfd, the PID could be reused only in the
+    microseconds between the check and the signal.
     """
-    try:
-        pidfd = syscalls.pidfd_open(stat.pid)
-    except OSError:
-        return
+    pidfd = syscalls.try_pidfd_open(stat.pid)
     try:
         now = process_stat(stat.pid)
         if now and now.start == stat.start:
-            syscalls.pidfd_send_signal(pidfd, number)
-    except (ProcessLookupError, PermissionError):
-        return
+            try:
+                syscalls.pidfd_send_signal(pidfd, number)
+            except ProcessLookupError:
+                return
+            except OSError:  # there is no pidfd, or the call is refused
+                with suppress(ProcessLookupError, PermissionError):
+                    os.kill(stat.pid, number)
     finally:
-        os.close(pidfd)
+        if pidfd >= 0:
+            os.close(pidfd)
+
+
+def has_exited(pid: int, start: int) -> bool:
+    """Whether the process with this PID and start time has certainly exited. False if /proc cannot be read now."""
+    try:
+        stat = parse_stat((PROC / str(pid) / "stat").read_bytes())
+    except OSError as error:
+        return isinstance(error, FileNotFoundError | ProcessLookupError)
+    return stat.start != start or stat.state == "Z"
 
 
 def is_trampoline(pid: int, directory: str) -> bool:

@@ -1,0 +1,61 @@
+"""A real agent on a kernel without pidfd_open, memfd_create and other recent system calls, as on a NAS."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.integration.agent import old_kernel
+from tests.integration.agent.real_agent import RealAgent, meshcron, until_there, wait_for
+
+pytestmark = pytest.mark.slow
+
+OLD_KERNEL = (sys.executable, "-I", old_kernel.__file__)
+
+
+@pytest.fixture
+def agent(tmp_path: Path) -> Iterator[RealAgent]:
+    """An agent under the filter."""
+    probe = [*OLD_KERNEL, sys.executable, "-c", "import ctypes; print(ctypes.CDLL(None).syscall(434, 1, 0))"]
+    assert subprocess.check_output(probe) == b"-1\n", "pidfd_open still works"
+    real = RealAgent(tmp_path / "data", before=OLD_KERNEL)
+    real.start()
+    yield real
+    (tmp_path / "go").touch()
+    if real.running:
+        real.stop()
+
+
+def statuses(agent: RealAgent, name: str) -> list[str]:
+    return [one["status"] for one in agent.executions(name)]
+
+
+def test_runs_are_adopted_and_signalled(agent: RealAgent, tmp_path: Path) -> None:
+    """After a restart, a run still blocks a second copy, and its end is seen. A kill ends another run."""
+    wait = until_there(tmp_path / "go")
+    agent.add("long", f"echo once >>{tmp_path}/ran; {wait}", concurrency="forbid")
+    agent.add("wild", wait)
+    for name in ("long", "wild"):
+        agent.call("POST", f"/v1/jobs/{name}/run")
+    wait_for(lambda: statuses(agent, "long") == statuses(agent, "wild") == ["running"], "the starts")
+    agent.kill()
+    agent.start()
+
+    assert agent.client("POST", "/v1/jobs/long/run").status == 409
+    assert meshcron("kill", "wild", MESHCRON_DATA_DIR=str(agent.folder)).returncode == 0
+    wait_for(lambda: statuses(agent, "wild") == ["killed"], "the kill")
+    (tmp_path / "go").touch()
+    wait_for(lambda: statuses(agent, "long") == ["success"], "the end")
+    assert (tmp_path / "ran").read_text() == "once\n"
+
+
+def test_a_scheduled_job_gets_its_payload(agent: RealAgent) -> None:
+    """The payload and the values to mask are in files without a name."""
+    agent.add("cat", "cat", "@every 1s", payload="hello", fail_on_output="ERROR")
+    ended = wait_for(lambda: [one for one in agent.executions("cat") if one["status"] in {"success", "failed"}])
+    assert (ended[0]["status"], ended[0]["output"]) == ("success", "hello")
+    assert "Traceback" not in agent.log
