@@ -23,6 +23,13 @@ def waits_for_start() -> bool:
     return bool(os.environ.get("NOTIFY_SOCKET"))
 
 
+def how_to_add(key: str, value: str) -> str:
+    """The commands that add a value to a list in the configuration of this agent, for use in its messages."""
+    if not waits_for_start():
+        return f"meshcron up --{key.replace('_', '-')} {value}"
+    return f'"meshcron config set {key} {value}" (append its current values), then "systemctl restart meshcron"'
+
+
 def notify_started() -> None:
     """Send READY=1 to systemd if the unit has `Type=notify`. Raises OSError."""
     if not waits_for_start():

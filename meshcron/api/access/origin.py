@@ -15,6 +15,7 @@ from tornado.httputil import HTTPHeaders, HTTPServerRequest
 
 from meshcron.api.access.settings import ApiSettings
 from meshcron.errors import Forbidden, Unsupported
+from meshcron.systemd import how_to_add
 from meshcron.text import values
 
 OWN_SITES = frozenset({"same-origin", "none"})
@@ -29,7 +30,7 @@ def check_origin(request: HTTPServerRequest, settings: ApiSettings) -> None:
     named = request.host.lower() in hosts or request.host_name.rstrip(".") in hosts
     if not named and not _host_is_local_address(request):
         name = request.host_name or "NAME"
-        raise Forbidden(f"{name!r} is not a name or address of this agent. Try: meshcron up --api-names {name}")
+        raise Forbidden(f"{name!r} is not a name or address of this agent. Try: {how_to_add('api_names', name)}")
     headers = request.headers
     origin = headers.get("Origin")
     if origin is not None and not _is_own(origin, request) and not _is_public(origin, settings):

@@ -16,6 +16,7 @@ from meshcron.api.access.settings import ProxySettings
 from meshcron.domain.model import RANKS, Role
 from meshcron.errors import Forbidden
 from meshcron.service.schema.bodies import printable
+from meshcron.systemd import how_to_add
 
 NAME_CHARS_MAX = 128
 """The maximum length of a user name in the audit log."""
@@ -59,9 +60,8 @@ class Proxies:
         groups = map(str.strip, _GROUP_SEPARATOR.split(_only(headers, self._settings.groups_header)))
         roles = [self._settings.roles[group] for group in groups if group in self._settings.roles]
         if not roles:
-            raise Forbidden(
-                f"{printable(name)} is in no group that has a role here. Try: meshcron up --proxy-role GROUP=viewer"
-            )
+            remedy = how_to_add("proxy_role", "GROUP=viewer")
+            raise Forbidden(f"{printable(name)} is in no group that has a role here. Try: {remedy}")
         return ProxyUser(printable(name, NAME_CHARS_MAX), max(roles, key=RANKS.index))
 
 

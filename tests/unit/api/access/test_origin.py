@@ -134,3 +134,21 @@ def test_refused_media_types(auth_on: bool, headers: dict[str, str]) -> None:
     """What a simple request of a foreign page could carry, and packed bodies."""
     with pytest.raises(Unsupported):
         check_media_type(HTTPHeaders(headers), auth_on=auth_on)
+
+
+@pytest.mark.parametrize(
+    ("notify_socket", "remedy"),
+    [
+        ("", "meshcron up --api-names nas.lan"),
+        (
+            "/run/systemd/notify",
+            '"meshcron config set api_names nas.lan" (append its current values), then "systemctl restart meshcron"',
+        ),
+    ],
+    ids=["foreground", "service"],
+)
+def test_the_remedy_fits_the_installation(monkeypatch: pytest.MonkeyPatch, notify_socket: str, remedy: str) -> None:
+    monkeypatch.setenv("NOTIFY_SOCKET", notify_socket)
+    with pytest.raises(Forbidden) as refusal:
+        check_origin(request(Host="nas.lan:8080"), SETTINGS)
+    assert str(refusal.value).partition("Try: ")[2] == remedy
