@@ -53,6 +53,11 @@ That takes tens of milliseconds.
 WAITING_US = SECOND_US
 """An execution counts as waiting only when it is this late. Before that, its start may just not be written yet."""
 
+DISMISSED = (
+    "this machine is leaving its cluster, and has no contact with the leader; "
+    'stop its agent when "meshcron members" on another machine no longer lists it'
+)
+
 
 class AgentInfo(Struct, frozen=True, kw_only=True):
     """Static information about this agent.
@@ -224,7 +229,7 @@ class AgentStatus:
             return ""
         return (
             f"this agent cannot be called {wanted!r}: another member has that name. "
-            f"Try: meshcron members rm {wanted}, if that machine is gone, or choose another --name"
+            f"Try: meshcron members rm {wanted}, if that machine is gone, or give this agent another name"
         )
 
     def _calendars_running_out(self) -> Iterator[str]:
@@ -256,6 +261,7 @@ class AgentStatus:
         own = member.node_id == info.node_id
         beat = agent.ring.beat_of(member.node_id)
         profile = agent.known.profile() if own else beat.profile if beat else None
+        described = profile or agent.shared.descriptions.of(member.node_id)  # offline since this agent started
         endpoint = member.endpoint
         unheard = beat is None and agent.is_replica  # non-replicas receive few heartbeats and trust the leader
         failed = member.node_id in agent.ring.failed or unheard
@@ -266,9 +272,9 @@ class AgentStatus:
             name=member.name,
             address=agent.endpoint.host if own else endpoint.host if endpoint else "",
             port=agent.endpoint.mesh_port if own else endpoint.mesh_port if endpoint else 0,
-            tags=effective_tags(profile.tags if profile else {}, member.assigned_tags),
+            tags=effective_tags(described.tags if described else {}, member.assigned_tags),
             assigned_tags=dict(member.assigned_tags),
-            facts=agent.known.facts | info.machine if own else beat.profile.facts if beat else {},
+            facts=agent.known.facts | info.machine if own else described.facts if described else {},
             status=FAILED if failed and not own else LEAVING if member.leaving else ALIVE,
             voter=member.voter,
             can_vote=member.can_vote,
@@ -308,6 +314,8 @@ class AgentStatus:
             return f"{blocked}; a firewall may block the connection. {TRY_DOCTOR}"
         if agent.is_led(now):
             return None if agent.ring.was_reached else "this agent is connecting to the leader"
+        if agent.known.is_dismissed:
+            return DISMISSED
         if etcd:
             return "no leader at the moment" if agent.cluster else "this agent is looking for its cluster in etcd"
         if agent.known.ledger == "etcd":

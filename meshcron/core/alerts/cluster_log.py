@@ -1,4 +1,4 @@
-"""Logs one line for each election, and for each machine that joins, leaves, fails or returns."""
+"""Logs one line for each election, and for each machine that joins, leaves, stops, fails or returns."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ class ClusterLog:
         # An agent that has just joined, or has just become a replica, has yet to connect to the members.
         new = joined if before and (was_replica or not self._known.is_large) else names.keys()
         grace_us = CROWD_SILENCE_US if self._known.is_large else UNHEARD_US
-        if self._is_replica:  # only replicas receive the heartbeats of every member
+        if self._is_replica and not self._known.is_dismissed:  # only replicas receive the heartbeats of every member
             self._due_boot_us = waiting | dict.fromkeys(new, turn.now.boot_us + grace_us)
             self._watch_failures(leader, turn)
 
@@ -69,7 +69,11 @@ class ClusterLog:
             is_heard = self._known.is_heard(node_id, turn.now)
             if node_id not in self._offline and not is_heard and not self._may_be_connecting(node_id, turn):
                 self._offline.add(node_id)
-                turn.at_once(LogLine("machine is offline", self._names[node_id], is_warning=True))
+                beat = self._ring.beat_of(node_id)
+                if beat is not None and beat.stopping:
+                    turn.at_once(LogLine("agent was stopped", self._names[node_id]))
+                else:
+                    turn.at_once(LogLine("machine is offline", self._names[node_id], is_warning=True))
             elif node_id in self._offline and is_heard:
                 self._offline.remove(node_id)
                 turn.at_once(LogLine("machine is back online", self._names[node_id]))

@@ -221,6 +221,13 @@ class KnownMembers:
         dial = self._connected.dial if self._connected is not None else frozenset[str]()
         return tuple(sorted(one for one in dial if not self.is_heard(one, now)))
 
+    @property
+    def is_dismissed(self) -> bool:
+        """Whether this agent is leaving and has no vote. Its removal may be complete: the members then disconnect it
+        without notice, so their silence does not mean that they are offline."""
+        own = self.member(self._settings.node_id)
+        return own is not None and own.leaving and not own.voter
+
     def missing(self, now: Instant) -> frozenset[str]:
         """Return the members monitored by this agent that have been silent for about ten seconds.
 
