@@ -31,6 +31,9 @@ ROLES = RANKS[1:]
 JOB_ROLE = "job"
 """What the API and the pages show as the role of a token that is limited to certain jobs."""
 
+DEFAULT_START_DEADLINE_US = HOUR_US
+"""How late a run may start, unless its job sets another deadline. Stored jobs omit this value, so it cannot change."""
+
 REBOOT_TIMEOUT_US = 15 * MINUTE_US
 """How long a machine may take to reboot, if the job has no timeout."""
 

@@ -16,11 +16,11 @@ from typing import Literal
 from msgspec import UNSET, Struct, UnsetType, field
 
 from meshcron.domain.constants import DAY_US as DAY_US  # noqa: PLC0414 - an export
+from meshcron.domain.constants import DEFAULT_START_DEADLINE_US, REBOOT_TIMEOUT_US
 from meshcron.domain.constants import HOUR_US as HOUR_US  # noqa: PLC0414 - an export
 from meshcron.domain.constants import MINUTE_US as MINUTE_US  # noqa: PLC0414 - an export
 from meshcron.domain.constants import OUTPUT_TAIL_BYTES as OUTPUT_TAIL_BYTES  # noqa: PLC0414 - an export
 from meshcron.domain.constants import RANKS as RANKS  # noqa: PLC0414 - an export
-from meshcron.domain.constants import REBOOT_TIMEOUT_US
 from meshcron.domain.constants import ROLES as ROLES  # noqa: PLC0414 - an export
 from meshcron.domain.constants import SECOND_US as SECOND_US  # noqa: PLC0414 - an export
 from meshcron.domain.constants import Role as Role  # noqa: PLC0414 - an export
@@ -165,7 +165,7 @@ class Job(Struct, frozen=True, omit_defaults=True, kw_only=True):
     nice: int = 0
     limits: Limits = Limits()
     catch_up: CatchUp = "latest"
-    start_deadline_us: int = 3600 * SECOND_US
+    start_deadline_us: int = DEFAULT_START_DEADLINE_US
     parent_jobs: tuple[str, ...] = ()
     when: When = "success"
     starts_at_wall_us: int = 0
@@ -519,6 +519,11 @@ def tag_and_count(text: str) -> tuple[str, int]:
     if colon and count.isascii() and count.isdigit() and int(count) > 0:
         return value, int(count)
     return text, 0
+
+
+def named_machines(tags: Mapping[str, str] | None, needs: Iterable[str]) -> set[str]:
+    """The machines that a job with these tags and `needs` refers to by name."""
+    return {without_counts(tags).get(HOST_TAG, ""), *needs} - {""}
 
 
 def lowest_count(tags: Mapping[str, str] | None) -> int:

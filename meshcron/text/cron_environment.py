@@ -19,7 +19,7 @@ from systemd. BusyBox reads none.
 """
 
 UNLIKE_CRON = (
-    "a run that was missed while the machine was off starts when it is back",
+    "a run that was missed while the machine was off still starts, if it is at most 1 hour late (--start-deadline)",
     "without a PATH in the crontab, PATH has /usr/local before /usr/bin and /bin",
     "USER is always set",
     "if the home directory is missing, the command starts in /",

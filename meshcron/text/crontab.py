@@ -108,7 +108,7 @@ def is_anacrontab(text: str) -> bool:
 def refuse_anacrontab(text: str) -> None:
     """Raise InvalidRequest if the text is an anacrontab, whose jobs have periods instead of times."""
     if is_anacrontab(text):
-        hint = "meshcron add with @daily, @weekly or @monthly for each of its jobs"
+        hint = "meshcron add NAME @daily --start-deadline 24h for each of its jobs, with the period as the deadline"
         raise InvalidRequest("crontab", "is an anacrontab, which cannot be imported", hint)
 
 

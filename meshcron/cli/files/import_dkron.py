@@ -121,7 +121,10 @@ def _warn_of_differences(client: Client, screen: Screen, bodies: Sequence[Job], 
     for difference, names in affected.items():
         screen.warning(f"{listed(names, NAMES_SHOWN_MAX)}: {difference}")
     if bodies:
-        screen.note("Unlike Dkron, meshcron catches up on a missed run. To skip it: meshcron set JOB --catch-up skip")
+        screen.note(
+            "Unlike Dkron, meshcron catches up on a missed run, if it is at most 1 hour late (--start-deadline). "
+            "To skip it: meshcron set JOB --catch-up skip"
+        )
 
 
 def _differences(body: Job, members: Sequence[Mapping[str, Any]]) -> Iterator[str]:

@@ -11,6 +11,7 @@ from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import nearest
 from meshcron.cli.base.screen import Screen, pairs
 from meshcron.cli.base.times import local_zone
+from meshcron.cli.jobs.deadlines import better_deadline_us, short_deadline
 from meshcron.cli.jobs.jobs import EVERY_AGENT, LEFT, Job, is_monitor, when_it_runs, where
 from meshcron.cli.jobs.typed_schedule import parse_job, spoken, zone_matters
 from meshcron.core.schedule.schedule import DEFAULT_TIMEZONE
@@ -80,6 +81,10 @@ def grace(job: Job) -> str:
 
 
 def _machines(job: Job) -> str:
+    if job.get("on_parent") and job["schedule"] == MANUALLY:
+        return f"the machines {where(job)}"
+    if job.get("on_parent"):
+        return f"{_machines(job | {'on_parent': False})} by its schedule, and after its parent {where(job)}"
     count, tags = lowest_count(job["tags"]), without_counts(job["tags"])
     if not count:
         return f"machines with {where(job)}" if tags else "all machines"
@@ -108,7 +113,10 @@ def warn(client: Client, screen: Screen, job: Job, typed: Job, command: Sequence
     _warn_of_operators(screen, job, command)
     if user := typed.get("run_as_user"):
         screen.note(run_as_note(user))
-    members = client.get(url_path("members")) if job["tags"] or typed.get("parent_jobs") else []
+    needs_members = job["tags"] or typed.get("parent_jobs") or better_deadline_us(job, screen.now_us)
+    members = client.get(url_path("members")) if needs_members else []
+    if found := short_deadline(job, members, screen.now_us):
+        screen.warning(". Try: ".join(found))
     for advice in (*likely_mistakes(job, typed, members), *unmatched_tags(job, members)):
         screen.warning(advice.text + (f". Try: {advice.command}" if advice.command else ""))
 

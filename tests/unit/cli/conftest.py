@@ -36,6 +36,7 @@ def make_job(name: str, **more: Any) -> dict[str, Any]:
         "next": NEVER,
         "expires_at": NEVER,
         "retries": 0,
+        "start_deadline": "1h0m0s",
         "retry_delay": "0s",
         "retry_backoff": 1.0,
         "success_count": 0,

@@ -408,7 +408,7 @@ def test_payload_from_a_file_and_from_stdin(cli: Any, agent: Any, tmp_path: Path
 def test_run_now_and_json(cli: Any, agent: Any) -> None:
     """--run-now is the API's runoncreate; --json prints the stored job."""
     result = cli("add", "hello", "@daily", "--run-now", "--json", "--", "true")
-    assert agent.requests[-1].query == {"runoncreate": ["true"]}
+    assert [one.query for one in agent.requests if one.method == "POST"] == [{"runoncreate": ["true"]}]
     assert json.loads(result.stdout) == agent.jobs["hello"]
 
 
@@ -569,3 +569,18 @@ def test_the_suggested_command_has_valid_options(cli: Any, agent: Any, options: 
     """The job exists, and the error suggests `set` with options whose syntax is not K=V."""
     agent.jobs["a"] = make_job("a", schedule="@daily", command="true")
     assert f"meshcron set a {options} (" in cli("add", "a", "@daily", *options.split(), "--", "true").stderr
+
+
+@pytest.mark.parametrize(
+    ("options", "place"),
+    [
+        ((), "the machines where rtp ran"),
+        (("--tag", "role=db:2"), "the machines where rtp ran"),
+        (("@daily", "--tag", "role=db"), "machines with role=db by its schedule, and after its parent where rtp ran"),
+        (("@daily", "--one"), "one machine by its schedule, and after its parent where rtp ran"),
+    ],
+)
+def test_the_machines_of_a_job_that_follows_its_parent(cli: Any, agent: Any, options: Any, place: str) -> None:
+    agent.mesh["ledger"] = "embedded"
+    result = cli("add", "upload", *options, "--parent", "rtp", "--on-parent", "--", "true")
+    assert result.stdout.splitlines()[1].partition(", next ")[0] == f"Runs on {place}"

@@ -301,7 +301,7 @@ def test_names_or_all(cli: Any, agent: Any, words: list[str]) -> None:
     assert "specify one or more jobs, or --all" in result.stderr
 
 
-@pytest.mark.parametrize(("schedule", "shown"), [("0 3 * * *", "timezone       UTC\n"), ("@every 10s", "")])
+@pytest.mark.parametrize(("schedule", "shown"), [("0 3 * * *", "timezone        UTC\n"), ("@every 10s", "")])
 def test_show_names_the_zone(cli: Any, agent: Any, schedule: str, shown: str) -> None:
     """Also where nobody chose it, and only where it matters."""
     agent.jobs["a"] = make_job("a", schedule=schedule)
