@@ -15,6 +15,7 @@ from meshcron.cli.base.groups import Group
 from meshcron.cli.base.options import WIDE, filled, machine_names, with_client, with_optional_client, with_screen
 from meshcron.cli.base.screen import NAMES_SHOWN, Screen, listed, pairs, terminal_width
 from meshcron.cli.base.tables import Layout
+from meshcron.cli.cluster.reassign import reassign
 from meshcron.cli.jobs.pauses import paused_members, paused_parts
 from meshcron.domain.diagnosis import EtcdHealth
 from meshcron.domain.model import DEFAULT_UMASK
@@ -211,6 +212,9 @@ def remove(client: Client, screen: Screen, name: str) -> None:
     _left(screen, response.value)
     screen.line("The machine still has the cluster key, and can use it to join again.")
     _warn_of_stranded(client, screen)
+
+
+members.add_command(reassign)
 
 
 def _with_nearest(client: Client, name: str, error: ApiFailure) -> Failure:

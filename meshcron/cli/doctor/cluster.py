@@ -1,4 +1,4 @@
-"""The checks of the cluster: clocks, versions, ledger, quorum, receivers, jobs and backup."""
+"""The checks of the cluster: clocks, versions, ledger, quorum, receivers and backup."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from meshcron.cli.base import times
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.screen import listed
-from meshcron.cli.cluster.cluster import count_stranded, two_machines_warning
+from meshcron.cli.cluster.cluster import two_machines_warning
 from meshcron.cli.doctor.findings import Finding, counted, from_warnings, without_own_name
 from meshcron.cli.doctor.network import others
 from meshcron.domain.backups import BACKUP_AGE_US_MAX
@@ -139,19 +139,6 @@ def check_receivers(report: Diagnosis, client: Client) -> Iterator[Finding]:
             yield Finding("receivers", "ok", f"{one['name']} accepted its last notification")
         elif not failing:  # a non-replica has no warnings about receivers
             yield Finding("receivers", "problem", f"notifications to {one['name']} fail: {last['error']}", test)
-
-
-def check_jobs(report: Diagnosis, client: Client) -> Iterator[Finding]:
-    """Whether an online machine has the tags of each enabled job."""
-    yield from from_warnings(report, "jobs", "warning", "meshcron calendar set NAME FILE")
-    count, names = count_stranded(client)
-    if count:
-        more = f" and {count - len(names)} more" if count > len(names) else ""
-        message = f"no online machine has the tags of {counted(count, 'job')}: {', '.join(names)}{more}"
-        remedy = 'start or tag a machine for them, or change their tags; "meshcron ls --no-agent" lists them'
-        yield Finding("jobs", "problem", message, remedy)
-    else:
-        yield Finding("jobs", "ok", "every enabled job has an online machine")
 
 
 def check_backup(client: Client, now_us: int) -> Iterator[Finding]:

@@ -16,7 +16,7 @@ from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import JOB_FAILED, NO_AGENT, NOT_ALLOWED, ApiFailure, Failure
 from meshcron.cli.base.options import with_optional_client, with_screen
 from meshcron.cli.base.screen import Screen, progress
-from meshcron.cli.doctor import cluster, machine, network
+from meshcron.cli.doctor import cluster, jobs, machine, network
 from meshcron.cli.doctor.findings import CHECKS, Finding, from_warnings, show
 from meshcron.cli.machine import service
 from meshcron.config import ROOT_DATA_DIR
@@ -173,7 +173,7 @@ class Examination:
         yield from cluster.check_quorum(report, has_other_problem=has_other_problem)
         checks = {
             "receivers": cluster.check_receivers(report, client),
-            "jobs": cluster.check_jobs(report, client),
+            "jobs": jobs.check_jobs(report, client, self._now_us),
             "backup": cluster.check_backup(client, self._now_us),
         }
         for name, check in checks.items():

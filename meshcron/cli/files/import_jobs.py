@@ -24,6 +24,7 @@ from meshcron.cli.files.crontabs import (
     write_back,
 )
 from meshcron.cli.files.import_dkron import dkron
+from meshcron.domain.model import named_machines
 from meshcron.text.cron_environment import UNLIKE_CRON
 from meshcron.text.crontab import BYTE_ORDER_MARK, DIALECTS, TAKEN_OVER, is_anacrontab
 
@@ -281,6 +282,7 @@ def _jobs_of(client: Client, found: Sequence[Crontab], numbers: Sequence[Sequenc
     the others, because the import may have used one of them."""
     jobs = [dict.fromkeys(lines, "") for lines in numbers]
     used: list[str] = []
+    unmatched: list[tuple[dict[int, str], dict[str, Any]]] = []
     for dialect in ("", *DIALECTS):
         for one, names in zip(found, jobs, strict=True):
             if all(names.values()) or dialect == one.cron or is_anacrontab(one.text):
@@ -291,7 +293,26 @@ def _jobs_of(client: Client, found: Sequence[Crontab], numbers: Sequence[Sequenc
                     used.append(line["job"]["name"])
                     if names.get(line["line"]) == "":
                         names[line["line"]] = used[-1]
+                elif line["job"]:
+                    unmatched.append((names, line))
+    unmatched = [(names, line) for names, line in unmatched if names.get(line["line"]) == ""]
+    orphans = _without_machine(client) if unmatched else []
+    for names, line in unmatched:
+        alike = (job for job in orphans if all(job[key] == line["job"][key] for key in ("schedule", "command")))
+        if not names[line["line"]] and (orphan := next(alike, None)):
+            orphans.remove(orphan)
+            names[line["line"]] = orphan["name"]
     return jobs
+
+
+def _without_machine(client: Client) -> list[dict[str, Any]]:
+    """The jobs that are bound to a name that no machine has. That may be an earlier name of this machine.
+
+    Left enabled, such a job would run beside cron as soon as it is reassigned.
+    """
+    known = {member["Name"] for member in client.get(url_path("members"))}
+    stranded = client.get(url_path("jobs"), {"no_agent": "true"})
+    return [job for job in stranded if named_machines(job["tags"], ()) - known]
 
 
 def _taken_lines(one: Crontab) -> list[int]:

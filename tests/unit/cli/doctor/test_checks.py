@@ -151,6 +151,7 @@ def doctor(cli, agent, tmp_path):
     def run(report=ALONE, receivers=()):
         agent.scripted.setdefault(("GET", "/v1/diagnosis"), [Reply(200, msgspec.to_builtins(report))])
         agent.will_answer("GET", "/v1/notify", Reply(200, list(receivers)))
+        agent.scripted.setdefault(("GET", "/v1/pause"), [Reply(200, {"tags": []})])
         done = cli("doctor", "--json", "--data-dir", str(tmp_path))
         findings = json.loads(done.stdout)["findings"]
         assert {one["check"] for one in findings} == set(CHECKS)
@@ -203,3 +204,35 @@ def test_without_a_report_nothing_passes(doctor, agent, reply, code):
     agent.will_answer("GET", "/v1/diagnosis", reply)
     exit_code, findings = doctor()
     assert (exit_code, [check for check, (status, *_) in findings.items() if status == "ok"]) == (code, [])
+
+
+RENAMED = "if it was renamed or replaced: meshcron members reassign nas NEW_NAME"
+
+
+@pytest.mark.parametrize(
+    ("settings", "stranded"),
+    [
+        ({"tags": {"meshcron.host": "nas"}}, {"a"}),
+        ({"tags": {"meshcron.host": "nas:1"}}, {"a"}),
+        ({"needs": ["nas"]}, ()),
+    ],
+)
+def test_a_job_names_a_machine_that_was_renamed(doctor, agent, settings, stranded):
+    agent.jobs["a"], agent.stranded = make_job("a", skip_reason="", **settings), frozenset(stranded)
+    agent.jobs["off"] = make_job("off", skip_reason="", disabled=True, **settings)
+    code, findings = doctor()
+    assert (code, findings["jobs"]) == (1, ("problem", "no machine is named nas, so 1 job cannot run: a", RENAMED))
+
+
+def test_a_pause_names_a_machine_that_was_renamed(doctor, agent):
+    tags = [{"tag": tag} for tag in ("meshcron.host=nas", "meshcron.host=one", "role=web")]
+    agent.will_answer("GET", "/v1/pause", Reply(200, {"tags": tags}))
+    remedy = f"{RENAMED}; otherwise: meshcron resume --agent nas"
+    assert doctor()[1]["jobs"] == ("warning", "no machine is named nas, so its pause has no effect", remedy)
+
+
+def test_a_daily_job_on_a_laptop(doctor, agent):
+    agent.members[0]["facts"]["meshcron.sometimes_offline"] = "true"
+    agent.jobs["tidy"] = make_job("tidy", schedule="@daily", skip_reason="")
+    status, _, remedy = doctor()[1]["jobs"]
+    assert (status, remedy) == ("warning", "meshcron set tidy --start-deadline 24h")

@@ -1,0 +1,60 @@
+"""The check of the jobs: whether the machines that they depend on exist, and are online when they are needed."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator, Sequence
+
+from meshcron.cli.base.client import Client, url_path
+from meshcron.cli.base.screen import NAMES_SHOWN, listed
+from meshcron.cli.cluster.cluster import Member, count_stranded
+from meshcron.cli.cluster.reassign import machines_of, paused_machines
+from meshcron.cli.doctor.findings import Finding, counted, from_warnings
+from meshcron.cli.jobs.deadlines import short_deadline
+from meshcron.cli.jobs.jobs import Job
+from meshcron.domain.diagnosis import Diagnosis
+from meshcron.domain.model import named_machines
+
+
+def check_jobs(report: Diagnosis, client: Client, now_us: int) -> Iterator[Finding]:
+    """Whether each enabled job can run."""
+    yield from from_warnings(report, "jobs", "warning", "meshcron calendar set NAME FILE")
+    count, names = count_stranded(client)
+    members: list[Member] = client.get(url_path("members"), wait_for_leader=False)
+    jobs: list[Job] = client.get(url_path("jobs"), {"disabled": "false"}, wait_for_leader=False)
+    known = {one["Name"] for one in members}
+    unknown = list(_unknown_names(jobs, set(paused_machines(client)), known))
+    yield from unknown
+    if count > sum(bool(named_machines(job["tags"], ()) - known) for job in jobs):  # those are reported above
+        more = f" and {count - len(names)} more" if count > len(names) else ""
+        message = f"no online machine has the tags of {counted(count, 'job')}: {', '.join(names)}{more}"
+        remedy = 'start or tag a machine for them, or change their tags; "meshcron ls --no-agent" lists them'
+        yield Finding("jobs", "problem", message, remedy)
+    elif not unknown:
+        yield Finding("jobs", "ok", "every enabled job has an online machine")
+    yield from _short_deadlines(jobs, members, now_us)
+
+
+def _unknown_names(jobs: Sequence[Job], paused: set[str], known: set[str]) -> Iterator[Finding]:
+    """One finding for each name that jobs or a pause refer to, but that no machine has."""
+    users: dict[str, list[str]] = {name: [] for name in paused - known}
+    for job in jobs:
+        for name in machines_of(job) - known:
+            users.setdefault(name, []).append(job["name"])
+    for name, theirs in sorted(users.items()):
+        remedy = f"if it was renamed or replaced: meshcron members reassign {shlex.quote(name)} NEW_NAME"
+        if theirs:
+            message = f"no machine is named {name}, so {counted(len(theirs), 'job')} cannot run: {listed(theirs)}"
+            yield Finding("jobs", "problem", message, remedy)
+        else:
+            remedy += f"; otherwise: meshcron resume --agent {shlex.quote(name)}"
+            yield Finding("jobs", "warning", f"no machine is named {name}, so its pause has no effect", remedy)
+
+
+def _short_deadlines(jobs: Sequence[Job], members: Sequence[Member], now_us: int) -> Iterator[Finding]:
+    found = [(job["name"], warning) for job in jobs if (warning := short_deadline(job, members, now_us))]
+    for _, (message, remedy) in found[:NAMES_SHOWN]:
+        yield Finding("jobs", "warning", message, remedy)
+    if rest := [name for name, _ in found[NAMES_SHOWN:]]:
+        message = f"the start deadline is also too short for {listed(rest)}"
+        yield Finding("jobs", "warning", message, "meshcron set JOB --start-deadline TIME")

@@ -1,0 +1,76 @@
+"""A machine restarts under another name, and `members reassign` repairs what referred to the old one."""
+
+from __future__ import annotations
+
+import getpass
+import json
+
+import pytest
+from click.testing import CliRunner
+
+from meshcron.cli.root import root
+from tests.integration.agent.conftest import agent
+from tests.integration.agent.real_agent import wait_for
+
+__all__ = ["agent"]
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def cli(agent):
+    def run(*args, code=0):
+        done = CliRunner().invoke(root, args, env={"MESHCRON_DATA_DIR": str(agent.folder)}, prog_name="meshcron")
+        assert done.exit_code == code, done.output
+        return done
+
+    return run
+
+
+def rename(agent, name):
+    agent.stop()
+    agent.start("--name", name)
+    wait_for(lambda: [one["Name"] for one in agent.call("GET", "/v1/members")] == [name], "the new name")
+
+
+def test_every_reference_moves(agent, cli):
+    agent.add("bound", tags={"meshcron.host": "one:1", "role": "db"}, disabled=True)
+    agent.add("needy", "echo one", tags={"meshcron.host": "one"}, needs=["one", "tank"])
+    agent.add("other", "echo someone", tags={"role": "one"}, disabled=True)
+    cli("tag", "one", "role=db")
+    cli("pause", "--agent", "one", "--for", "2h")
+    [pause] = agent.call("GET", "/v1/pause")["tags"]
+    assert "one is still a machine" in cli("members", "reassign", "one", "tank", code=2).stderr
+    rename(agent, "tank")
+    assert "meshcron members reassign one NEW_NAME" in cli("doctor", code=1).stdout
+    cli("members", "reassign", "one", "tnak", code=3)
+
+    done = cli("members", "reassign", "one", "tank", "--json")
+
+    assert json.loads(done.stdout) == {"jobs": ["bound", "needy"], "pause": True}
+    assert done.stderr == 'warning: "one" still occurs in a command, URL or variable. Check these jobs: needy\n'
+    assert [(job["tags"], job["needs"], job["disabled"]) for job in agent.call("GET", "/v1/jobs")] == [
+        ({"meshcron.host": "tank:1", "role": "db"}, [], True),
+        ({"meshcron.host": "tank"}, ["tank"], False),
+        ({"role": "one"}, [], True),
+    ]
+    [moved] = agent.call("GET", "/v1/pause")["tags"]
+    assert (moved["tag"], moved["until"]) == ("meshcron.host=tank", pause["until"])
+    assert cli("members", "reassign", "one", "tank").stdout == "No job or pause refers to one.\n"
+    cli("resume", "--agent", "tank")
+    cli("run", "bound", "--wait")
+    cli("run", "needy", "--wait")
+
+
+@pytest.mark.parametrize("is_reassigned", [True, False])
+def test_give_back_finds_its_jobs(agent, cli, tmp_path, is_reassigned):
+    """A job that stayed enabled would run beside cron."""
+    crontab, text = tmp_path / "crontab", "0 3 * * * tidy\n"
+    crontab.write_text(text)
+    command = ("import", "crontab", str(crontab), "--user", getpass.getuser(), "--tz", "UTC", "--yes")
+    cli(*command, "--take-over")
+    rename(agent, "tank")
+    if is_reassigned:
+        cli("members", "reassign", "one", "tank")
+    assert "no job matches" not in cli(*command, "--give-back").stderr
+    assert (crontab.read_text(), [job["disabled"] for job in agent.call("GET", "/v1/jobs")]) == (text, [True])
