@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import Any, Self
 
 from tests.integration.mesh.relay import HERE, free_ports
+from tests.programs import required
 
 PREFIX = "/meshcron"
 USER = "meshcron"
@@ -155,7 +156,7 @@ class Etcd:
         host: str = HERE,
         before: Sequence[str] = (),
     ) -> None:
-        assert shutil.which("etcd"), "etcd is missing: install etcd-server and etcd-client"
+        required("etcd")
         directory.mkdir(parents=True, exist_ok=True)
         self.directory, self.host, self.before = directory, host, before
         self.certificates = Certificates(directory / "tls") if tls else None

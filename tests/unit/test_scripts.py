@@ -17,10 +17,12 @@ from urllib.parse import unquote
 
 import pytest
 
+from tests.programs import needs
+
 SCRIPTS = Path(__file__).parents[2] / "scripts"
 TOKEN = "local-token-of-this-agent"
 
-needs_curl = pytest.mark.skipif(shutil.which("curl") is None, reason="curl is not installed")
+needs_curl = needs("curl")
 
 SCRIPT_PROGRAMS = "bash cat dirname grep mkdir sed seq sleep stat tail tr wc".split()
 """What the scripts call that every Linux has."""

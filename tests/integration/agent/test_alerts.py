@@ -4,17 +4,17 @@ from __future__ import annotations
 
 import json
 import re
-import shutil
 import subprocess
 import time
 
 import pytest
 
 from tests.integration.agent.real_agent import ROOT, wait_for
+from tests.programs import needs
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.skipif(not shutil.which("promtool"), reason="needs promtool: apt-get install prometheus"),
+    needs("promtool"),
 ]
 
 

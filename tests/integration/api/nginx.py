@@ -11,6 +11,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from tests.programs import required
+
 CONFIG = """
 daemon off;
 user {user};
@@ -55,7 +57,7 @@ class Nginx:
         config = self._directory / "nginx.conf"
         user = f"{pwd.getpwuid(os.getuid()).pw_name} {grp.getgrgid(os.getgid()).gr_name}"
         config.write_text(CONFIG.format(user=user, port=self.port, location=location))
-        command = ["nginx", "-p", str(self._directory), "-c", str(config), "-e", "stderr"]
+        command = [required("nginx"), "-p", str(self._directory), "-c", str(config), "-e", "stderr"]
         subprocess.run([*command, "-t", "-q"], check=True)
         descriptor = self._listener.fileno()
         self._listener.setblocking(False)

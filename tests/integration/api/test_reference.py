@@ -6,7 +6,6 @@ from __future__ import annotations
 
 import json
 import re
-import shutil
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -16,6 +15,7 @@ import pytest
 import requests
 
 from tests.integration.api.agent_under_test import Agent
+from tests.programs import needs
 
 DOCUMENT = Path(__file__).parents[3] / "docs" / "reference" / "rest-api.md"
 HOST_SHOWN = "dkron-node:8080"
@@ -26,7 +26,7 @@ RAN = "reference_job"
 """Names the variables $JOB_NAME and $EXECUTION_JOB_NAME stand for."""
 
 
-needs_curl = pytest.mark.skipif(shutil.which("curl") is None, reason="curl is not installed")
+needs_curl = needs("curl")
 
 
 class Example(NamedTuple):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import random
-import shutil
 import subprocess
 from datetime import UTC, date, datetime, timedelta
 from pathlib import Path
@@ -16,8 +15,8 @@ from meshcron.core.schedule.schedule import parse
 from meshcron.domain.model import SECOND_US
 from meshcron.text.crontab import read
 from meshcron.text.crontab_schedules import FIELDS, Range
+from tests.programs import required
 
-BUSYBOX = shutil.which("busybox") or "busybox"
 SCHEDULES = ["0 22-2 * * *", "0 3 */2 * *", "0 3 1-31 * mon", "0 3 0-31 * mon", "0 3 */40 * *", "50-10/7 3 25-5/2 * *"]
 DAYS = [date(2027, 12, 1) + timedelta(days=count) for count in range(62)]
 
@@ -25,7 +24,7 @@ DAYS = [date(2027, 12, 1) + timedelta(days=count) for count in range(62)]
 def parsed_by_crond(directory: Path, schedules: list[str]) -> list[list[set[int]]]:
     """The five tables of each schedule, from the debug log."""
     (directory / "root").write_text("".join(f"{one} true\n" for one in schedules))
-    words = [BUSYBOX, "crond", "-f", "-l", "0", "-L", "/dev/stderr", "-c", str(directory)]
+    words = [required("busybox"), "crond", "-f", "-l", "0", "-L", "/dev/stderr", "-c", str(directory)]
     tables: list[set[int]] = []
     # In its own mount namespace, because crond writes /var/run/crond.pid and /var/run/crond.reboot.
     private = ["unshare", "--map-root-user", "--mount", "sh", "-c", 'mount -t tmpfs none /run && exec "$@"', "sh"]
@@ -96,9 +95,11 @@ def test_the_cron_of_the_machine_is_detected(
 ) -> None:
     for name, content in programs.items():
         if content == "link":
-            (tmp_path / name).symlink_to(BUSYBOX)
+            (tmp_path / name).symlink_to(required("busybox"))
         else:
-            (tmp_path / name).write_bytes(Path(BUSYBOX).read_bytes() if content == "copy" else content.encode())
+            (tmp_path / name).write_bytes(
+                Path(required("busybox")).read_bytes() if content == "copy" else content.encode()
+            )
     monkeypatch.setattr(crontabs, "CRON_PROGRAMS", f"{tmp_path}/cron {tmp_path}/crond")
     (tmp_path / "tab").touch()
     [found] = crontabs.on_this_machine(str(tmp_path / "tab"), None, system=False, agent="one", zone="UTC")

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.agent.real_agent import RealAgent, meshcron
+from tests.programs import required
 
 
 @pytest.mark.slow
@@ -19,7 +20,7 @@ def test_curl_signs_in_under_every_name_of_the_agent(tmp_path: Path) -> None:
     try:
         netrc, port = tmp_path / "netrc", agent.client.port
         netrc.write_text(meshcron("token", "netrc", "--data-dir", agent.folder).stdout)
-        curl = ["curl", "-q", "-s", "-o", "/dev/null", "-w", "%{http_code}", "--noproxy", "*"]
+        curl = [required("curl"), "-q", "-s", "-o", "/dev/null", "-w", "%{http_code}", "--noproxy", "*"]
         curl += ["--netrc-file", str(netrc), "--connect-to", f"::127.0.0.1:{port}"]
         names = ("127.0.0.1", "localhost", "[::1]", "one", "one.local", socket.gethostname(), "api.example.org")
         statuses = {

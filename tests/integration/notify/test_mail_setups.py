@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 import socket
 import time
 from pathlib import Path
@@ -17,6 +16,7 @@ from meshcron.runtime.notify import sendmail
 from meshcron.text import receivers
 from tests.integration.notify.loopback import Hook, Mailbox, certified, free_port
 from tests.integration.notify.messages import attempt, send
+from tests.programs import required
 
 OPS = "ops@example.org"
 
@@ -74,9 +74,7 @@ def test_a_user_at_a_relay_gets_the_domain_of_the_machine(monkeypatch: pytest.Mo
 @pytest.fixture
 def programs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """The only place for `sendmail` on a machine without a mail server. It is also the agent's home."""
-    msmtp = shutil.which("msmtp")
-    assert msmtp, "install msmtp"
-    (tmp_path / "sendmail").symlink_to(msmtp)
+    (tmp_path / "sendmail").symlink_to(required("msmtp"))
     monkeypatch.setitem(receivers.MAIL_PORTS, "smtp", free_port())
     monkeypatch.setattr(sendmail, "DIRECTORIES", ())
     for name in ("PATH", "HOME"):

@@ -13,6 +13,7 @@ import pytest
 from meshcron.domain.notices import Receiver
 from tests.integration.notify.loopback import Hook, certified, free_port, wait_until
 from tests.integration.notify.messages import attempt, send
+from tests.programs import required
 
 
 @pytest.fixture(scope="module")
@@ -25,7 +26,7 @@ def proxy(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
         with socket.socket() as probe:
             return probe.connect_ex(("127.0.0.1", port)) == 0
 
-    with subprocess.Popen(["tinyproxy", "-d", "-c", config], stdout=subprocess.DEVNULL) as process:
+    with subprocess.Popen([required("tinyproxy"), "-d", "-c", config], stdout=subprocess.DEVNULL) as process:
         try:
             wait_until(is_listening)
             yield f"127.0.0.1:{port}"

@@ -1,0 +1,30 @@
+"""Programs that a visitor may not have. A test that needs one is skipped, and `.ci/run` runs it with the program."""
+
+from __future__ import annotations
+
+import shutil
+
+import pytest
+
+PACKAGES = {
+    "busybox": "busybox-static",
+    "etcd": "etcd-server etcd-client",
+    "nginx": "nginx-light",
+    "promtool": "prometheus",
+    "tinyproxy": "tinyproxy-bin",
+}
+"""The Debian packages whose name differs from that of their program."""
+
+
+def needs(program: str) -> pytest.MarkDecorator:
+    """The mark of a test that runs this program."""
+    return pytest.mark.skipif(shutil.which(program) is None, reason=_remedy(program))
+
+
+def required(program: str) -> str:
+    """The path of a program, for a fixture. Skips the test if it is missing."""
+    return shutil.which(program) or pytest.skip(_remedy(program))
+
+
+def _remedy(program: str) -> str:
+    return f"needs {program}: apt-get install {PACKAGES.get(program, program)}"
