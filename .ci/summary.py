@@ -2,20 +2,46 @@
 
 The first argument is a directory with JUnit reports and the file `steps`, whose lines are
 `LANE NAME EXIT_CODE SECONDS`. The others name the reports that must be there, each with at least one test.
+A skipped test is a failure unless it ran in another report.
+
+`--skipped DIRECTORY` prints the skipped test functions instead, as arguments for pytest.
 """
 
 from __future__ import annotations
 
+import re
 import sys
 from collections import Counter
+from collections.abc import Iterator
 from pathlib import Path
 from xml.etree import ElementTree as ET
 
 SLOWEST = 15
 
+BACKGROUND = "meanwhile"
+"""The lane of the steps that run alongside another lane."""
+
 TIMEOUT_EXIT_CODE = "124"
 
 BAD_OUTCOMES = {"failure": "failed", "error": "error in", "skipped": "skipped"}
+
+
+def cases(out: Path) -> Iterator[tuple[str, str, ET.Element]]:
+    """Each test of each report: the name of the report, the name of the test, and its element."""
+    for report in sorted(out.glob("*.xml")):
+        for case in ET.parse(report).iter("testcase"):  # noqa: S314 - pytest has just written it
+            yield report.stem, f"{case.get('classname')}::{case.get('name')}", case
+
+
+def skipped_functions(out: Path) -> list[str]:
+    """The functions that have a skipped test. A report may escape the id of a parameter, so the ids are left out."""
+    found = set()
+    for _, test, case in cases(out):
+        parts = re.fullmatch(r"(?P<module>[a-z0-9_.]+)(?P<classes>(?:\.Test\w*)*)::(?P<function>\w+).*", test)
+        if parts and case.find("skipped") is not None:
+            file, classes = parts["module"].replace(".", "/"), parts["classes"].replace(".", "::")
+            found.add(f"{file}.py{classes}::{parts['function']}")
+    return sorted(found)
 
 
 def main(out: Path, expected: list[str]) -> int:
@@ -30,25 +56,28 @@ def main(out: Path, expected: list[str]) -> int:
 
     counts: Counter[str] = Counter()
     durations: list[tuple[float, str]] = []
-    for report in sorted(out.glob("*.xml")):
-        for case in ET.parse(report).iter("testcase"):  # noqa: S314 - pytest has just written it
-            test = f"{case.get('classname')}::{case.get('name')}"
-            counts[report.stem] += 1
-            durations.append((float(case.get("time", 0)), test))
-            for outcome in case:
-                if outcome.tag in BAD_OUTCOMES:
-                    message = outcome.get("message", "").partition("\n")[0][:200]
-                    failures.append(f"{BAD_OUTCOMES[outcome.tag]} {test}: {message}")
+    ran = {test for _, test, case in cases(out) if case.find("skipped") is None}
+    for report, test, case in cases(out):
+        counts[report] += 1
+        durations.append((float(case.get("time", 0)), test))
+        for outcome in case:
+            if outcome.tag in BAD_OUTCOMES and not (outcome.tag == "skipped" and test in ran):
+                message = outcome.get("message", "").partition("\n")[0][:200]
+                failures.append(f"{BAD_OUTCOMES[outcome.tag]} {test}: {message}")
     failures += [f"suite {name}: no test has run" for name in expected if not counts[name]]
 
     print("== slowest tests")
     for duration, test in sorted(durations, reverse=True)[:SLOWEST]:
         print(f"{duration:6.1f} s  {test}")
     print("== tests:", ", ".join(f"{name} {count}" for name, count in counts.items()))
-    print("== seconds:", ", ".join(f"{lane} {took}" for lane, took in lanes.items()), f"(total {lanes.total()})")
+    total = lanes.total() - lanes[BACKGROUND]
+    print("== seconds:", ", ".join(f"{lane} {took}" for lane, took in lanes.items()), f"(total {total})")
     print(f"== failures: {len(failures)}" if failures else "== passed", *failures, sep="\n")
     return 1 if failures else 0
 
 
 if __name__ == "__main__":
-    sys.exit(main(Path(sys.argv[1]), sys.argv[2:]))
+    if sys.argv[1] == "--skipped":
+        sys.stdout.writelines(f"{function}\n" for function in skipped_functions(Path(sys.argv[2])))
+    else:
+        sys.exit(main(Path(sys.argv[1]), sys.argv[2:]))

@@ -20,6 +20,18 @@ def test_left_out(): pytest.skip("no root")
 def test_broken(missing): pass
 """
 
+ROOT_TESTS = """
+import os, pytest
+as_root = pytest.mark.skipif("ROOT" not in os.environ, reason="needs root")
+def test_good(): pass
+@as_root
+@pytest.mark.parametrize("user", ["nobody", "a::b [c.d]"])
+def test_users(user): pass
+class TestMounts:
+    @as_root
+    def test_tmpfs(self): pass
+"""
+
 
 def summary(out, steps, *selection):
     (out / "steps").write_text(steps)
@@ -57,3 +69,21 @@ def test_every_failure_is_listed(tmp_path):
         "failed test_it::test_bad: assert 1 == 2",
         "error in test_it::test_broken",
     ]
+
+
+def test_a_skipped_test_may_run_in_another_suite(tmp_path):
+    """Its function is listed for a second run. Until every skipped parameter has run there, the test is a failure."""
+    (tmp_path / "steps").write_text("quick user 0 7\nmeanwhile check 0 5\n")
+    (tmp_path / "tests").mkdir()
+    (tmp_path / "tests/test_root.py").write_text(ROOT_TESTS)
+
+    def run(report, *selection, **variables):
+        command = [sys.executable, "-m", "pytest", "--disable-plugin-autoload", f"--junitxml={report}.xml", *selection]
+        subprocess.run(command, cwd=tmp_path, env=variables, capture_output=True, check=True)
+        return subprocess.run([sys.executable, SUMMARY, tmp_path], capture_output=True, text=True, check=False).stdout
+
+    assert "== failures: 3\n" in run("user")
+    skipped = subprocess.check_output([sys.executable, SUMMARY, "--skipped", tmp_path], text=True).splitlines()
+    assert skipped == ["tests/test_root.py::TestMounts::test_tmpfs", "tests/test_root.py::test_users"]
+    assert "== failures: 1\n" in run("root", *skipped, "-k", "not nobody", ROOT="yes")
+    assert run("root", *skipped, ROOT="yes").endswith("== seconds: quick 7, meanwhile 5 (total 7)\n== passed\n")
