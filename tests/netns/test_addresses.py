@@ -192,6 +192,7 @@ def test_a_network_adapter_is_unplugged_and_plugged_in_again(lan: Lan, stalls: S
     wait_until_back(lan, stalls)
 
 
+@pytest.mark.named
 def test_a_cable_is_pulled_and_put_back(lan: Lan, stalls: Stalls) -> None:
     """The card stays, and keeps its address."""
     default(lan)
@@ -204,6 +205,7 @@ def test_a_cable_is_pulled_and_put_back(lan: Lan, stalls: Stalls) -> None:
     wait_until_back(lan, stalls)
 
 
+@pytest.mark.named
 def test_every_machine_gets_a_new_address_by_dhcp(lan: Lan, stalls: Stalls) -> None:
     """The router was replaced: one after the other loses its address and gets one of another network."""
     default(lan)

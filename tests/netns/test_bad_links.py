@@ -70,6 +70,7 @@ def flapping(lan: Lan, ticks: Everywhere, stalls: Stalls, seconds: float) -> Non
     assert set(ticks.check().states([leader])) <= {"success", "skipped"}
 
 
+@pytest.mark.named
 def test_15_a_fifth_of_all_packets_is_lost(trio: Lan, ticks: Everywhere, stalls: Stalls) -> None:
     """Too short for a rate of elections; the long run checks that."""
     lossy(trio, ticks, stalls, 40)

@@ -63,6 +63,7 @@ def test_8_a_leader_in_the_minority_stops_and_the_majority_goes_on(
     assert set(told.states([old])) <= {"success", "skipped"}
 
 
+@pytest.mark.named
 def test_8_a_follower_in_the_minority_is_missed_by_nobody(trio: Lan, ticks: Everywhere, stalls: Stalls) -> None:
     """A follower alone on its side: there 503; leader and term stay, also when it comes back."""
     before, leader = trio.term(), trio.leader()

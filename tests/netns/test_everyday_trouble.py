@@ -54,6 +54,7 @@ def back(lan: Lan, ticks: Everywhere, *machines: Machine) -> None:
     ticks.back(*machines)
 
 
+@pytest.mark.named
 def test_a_rolling_restart(five: Lan, ticks: Everywhere) -> None:
     """One agent after the other ends and starts, as in an upgrade, the leader among them."""
     for machine in five.machines:
@@ -86,6 +87,7 @@ def test_a_new_router_gives_new_addresses(five: Lan, ticks: Everywhere) -> None:
     ticks.check()
 
 
+@pytest.mark.named
 def test_a_power_cut(five: Lan, ticks: Everywhere) -> None:
     """All machines stop at the same moment, and start again."""
     ticks.away(*five.machines)

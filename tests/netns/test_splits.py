@@ -61,6 +61,7 @@ def splits(lan: Lan, ticks: Everywhere, stalls: Stalls, count: int) -> None:
         assert told.states(many, ran) == {"success": len(ran) * len(many)}
 
 
+@pytest.mark.named
 def test_12_five_split_three_times(five: Lan, tmp_path: Path, stalls: Stalls) -> None:
     """A short dose."""
     splits(five, Everywhere(five, "tick", tmp_path / "starts"), stalls, 3)

@@ -10,6 +10,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from tests.integration.agent.real_agent import environment
 from tests.integration.mesh.real_cluster import MeshAgent
 
@@ -93,6 +95,14 @@ R_AF03D821 = Release(
 )
 
 RELEASES = (R_480D0A9, R_8034C91, R_AF03D821)
+
+last_release_in_ci = pytest.mark.parametrize(
+    "release",
+    [*(pytest.param(one, marks=pytest.mark.named) for one in RELEASES[:-1]), RELEASES[-1]],
+    indirect=True,
+    ids=str,
+)
+"""Marks a long test that runs with the earlier releases only by name."""
 
 
 class OldAgent(MeshAgent):

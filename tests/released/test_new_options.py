@@ -88,7 +88,7 @@ def forms():
     yield "/ui/settings", {"do": "make", "name": "hook", "role": "operator", "jobs": "base"}
 
 
-@pytest.fixture(params=["new", OLD])
+@pytest.fixture(params=[pytest.param("new", marks=pytest.mark.named), OLD])
 def cluster(request, tmp_path, old_build):
     """A current agent and an old one. The parameter names the leader, which is the only voter."""
     real = RealCluster(tmp_path / "mixed", [OLD, "new"])

@@ -8,7 +8,7 @@ from tests.integration.agent.real_agent import wait_for
 from tests.released.releases import R_8034C91
 from tests.released.upgraded import upgraded
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.named
 
 SAMPLE = replace(R_8034C91, commit="0eb5832", protocol=4, restart_at="2026-12-26T08:37:20Z")
 WAITING_SAMPLE = replace(SAMPLE, commit="ad6d9dc", restart_at="2026-12-27T00:28:30Z", needs_namespace=False)

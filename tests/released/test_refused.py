@@ -12,10 +12,11 @@ from meshcron.formats.protocol import UNASKED
 from tests.integration.agent.real_agent import wait_for
 from tests.integration.mesh.real_cluster import FORM_SECONDS, RealCluster
 from tests.ledgers import ETCD
-from tests.released.releases import R_8034C91, OldAgent, Release
+from tests.released.releases import R_8034C91, OldAgent, Release, last_release_in_ci
 
 
 @pytest.mark.slow
+@last_release_in_ci
 def test_an_old_agent_is_told_to_upgrade(tmp_path: Path, release: Release, old_build: dict[str, str]) -> None:
     """The log of the old agent says what to do, and the agent does not become a member."""
     real = RealCluster(tmp_path / "new", ["one"])

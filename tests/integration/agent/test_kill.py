@@ -61,6 +61,7 @@ def burst(agent: RealAgent) -> list[int]:
     return ticks
 
 
+@pytest.mark.named
 def test_five_kills_and_a_long_outage(agent: RealAgent, tmp_path: Path) -> None:
     """Once it is away for 18 s: of its ticks in that time those run, late, that were armed or are no
     older than 10 s, and the rest are one range, recorded as skipped. A job whose ticks are all older is caught up with

@@ -68,7 +68,7 @@ def test_a_laptop_that_was_off_makes_its_backup(office: RealCluster) -> None:
     assert outcomes(office, "strict") == late
 
 
-@pytest.mark.slow
+@pytest.mark.named
 def test_each_tick_of_a_machine_that_was_away_is_on_record(office: RealCluster) -> None:
     """A job of every second on all machines. The laptop is off for a while, and no tick is missing or doubled."""
     watch = Watch(office, "away")

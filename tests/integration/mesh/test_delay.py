@@ -71,7 +71,7 @@ def test_16_delay_jitter_and_reorder(far: RealCluster, relay: Relay) -> None:
     assert max(relay.drawn) - min(relay.drawn) > OVERTAKES_SECONDS
 
 
-@pytest.mark.slow
+@pytest.mark.named
 def test_16_a_leader_dies_and_comes_back_over_such_links(far: RealCluster, relay: Relay) -> None:
     """The others agree on another one, and the dead one finds its way back: a handshake of six ways is waited for."""
     relay.set_delay(FAR)

@@ -67,7 +67,7 @@ def end(cluster: RealCluster, watch: Watch) -> None:
     watch.end()
 
 
-@pytest.mark.slow
+@pytest.mark.named
 def test_etcd_members_are_killed_in_turn(cluster: RealCluster, etcd: Etcd, watch: Watch) -> None:
     """One of them is etcd's leader, and one serves our leader. Writes work without each, and every tick runs."""
     first = etcd.leader()

@@ -104,7 +104,7 @@ def test_1_to_5_the_leader_is_killed(cluster: RealCluster, watch: Watch) -> None
     kill_leaders(cluster, watch, kills=1, seed=1)
 
 
-@pytest.mark.slow
+@pytest.mark.named
 def test_1_to_5_the_leader_is_killed_five_times(cluster: RealCluster, watch: Watch) -> None:
     """At random instants, so in each step of a launch now and then. test_times.py bounds the lateness."""
     kill_leaders(cluster, watch, kills=5, seed=2)
@@ -171,7 +171,7 @@ def test_7_an_agent_stands_still(cluster: RealCluster, watch: Watch) -> None:
         leader.call("DELETE", f"/v1/jobs/{name}")
 
 
-@pytest.mark.slow
+@pytest.mark.named
 def test_14_the_agent_of_top_priority_flaps(folder: Path, ledger: str) -> None:
     """It joins last, and takes over once it is stable. Then it dies and returns repeatedly, which causes one election.
     Within the hold-down of five minutes it does not take over again, however long it is stable."""
@@ -260,7 +260,7 @@ def test_35_a_slow_subscriber(cluster: RealCluster, watch: Watch) -> None:
     watch.end()
 
 
-@pytest.mark.slow
+@pytest.mark.named
 def test_36_random_bytes_on_every_port(cluster: RealCluster, watch: Watch) -> None:
     """Three seconds of noise, with and without a right beginning of the protocol: no agent ends, loses its lead, grows
     or fills its log, and no tick is disturbed."""
@@ -324,7 +324,7 @@ def mix_story(cluster: RealCluster, watch: Watch, seconds: float, seed: int) -> 
     watch.end()
 
 
-@pytest.mark.slow
+@pytest.mark.named
 def test_50_a_mix_of_faults_briefly(cluster: RealCluster, watch: Watch) -> None:
     """A short dose."""
     mix_story(cluster, watch, seconds=20, seed=50)

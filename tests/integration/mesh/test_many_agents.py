@@ -71,6 +71,7 @@ def many_story(folder: Path, count: int, seconds: int, stalls: Stalls, ledger: s
         cluster.close()
 
 
+@pytest.mark.named
 def test_fifteen_agents(folder: Path, stalls: Stalls, ledger: str) -> None:
     """More than eight members, so that a worker hears only its neighbours in the ring and the voters."""
     many_story(folder, 15, 10, stalls, ledger)
