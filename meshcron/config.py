@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import dataclasses
 import os
+import re
 import socket
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -81,6 +82,14 @@ OTHER_VARIABLES = frozenset(
     )
 )
 """Environment variables that start with `MESHCRON_` but are not configuration keys."""
+
+SERVICE_LINK = re.compile(
+    r"\w+_SERVICE_(HOST|PORT\w*)=.*|\w+_PORT_\d+_(TCP|UDP|SCTP)\w*=.*|\w+_PORT=(tcp|udp|sctp)://.*"
+)
+"""Matches `NAME=value` for the variables that Kubernetes sets for each Service, such as `meshcron` or `meshcron-mesh`.
+
+The latter gives `MESHCRON_MESH_PORT=tcp://...`, which only its value distinguishes from our key.
+"""
 
 
 RELOADED = frozenset({"tag"})
@@ -587,6 +596,8 @@ def _from_env(env: Mapping[str, str]) -> Iterator[tuple[str, Setting]]:
     names = {key.variable: key.name for key in KEYS.values()}
     for variable, value in env.items():
         if not variable.startswith("MESHCRON_") or variable in OTHER_VARIABLES:
+            continue
+        if SERVICE_LINK.fullmatch(f"{variable}={value}"):
             continue
         _refuse_unknown(variable, names, variable)
         name = names[variable]

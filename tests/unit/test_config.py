@@ -115,6 +115,19 @@ def test_other_variables_of_ours_are_no_keys() -> None:
     assert not OTHER_VARIABLES & {key.variable for key in KEYS.values()}
 
 
+@pytest.mark.parametrize("service", ["MESHCRON", "MESHCRON_UI", "MESHCRON_MESH", "MESHCRON_GATE"])
+def test_the_variables_of_a_kubernetes_service_are_ignored(service: str) -> None:
+    """Even those that have the name of a key. A port number still sets that key, and a typo is still refused."""
+    links = {"SERVICE_HOST": "192.0.2.9", "SERVICE_PORT": "8080", "SERVICE_PORT_WEB_UI": "8080"}
+    links |= {"PORT": "tcp://192.0.2.9:8080", "PORT_8080_TCP": "tcp://[2001:db8::9]:8080", "PORT_9_UDP_PROTO": "udp"}
+    links |= {"PORT_8080_TCP_PORT": "8080", "PORT_8080_TCP_ADDR": "192.0.2.9"}
+    env = {f"{service}_{name}": value for name, value in links.items()}
+    assert load({}, env, [], MACHINE) == load({}, {}, [], MACHINE)
+    assert load({}, env | {"MESHCRON_MESH_PORT": "9000"}, [], MACHINE).mesh_port == 9000
+    with pytest.raises(InvalidRequest, match="no such key"):
+        load({}, env | {"MESHCRON_PORT": "9000"}, [], MACHINE)
+
+
 def test_table_and_fields_name_the_same() -> None:
     """A key's field is its name, with the unit where there is one."""
     assert [*(key.attribute for key in KEYS.values()), "settings"] == [
