@@ -16,6 +16,8 @@ COPY meshcron /src/meshcron
 # EXTRAS=notify includes Apprise.
 ARG EXTRAS=
 RUN python3 -m venv /opt/meshcron && /opt/meshcron/bin/pip install --no-cache-dir "/src${EXTRAS:+[$EXTRAS]}"
+# With this file, messages advise a new image instead of pip.
+RUN touch /opt/meshcron/container-image
 
 FROM python
 COPY --from=build /opt/meshcron /opt/meshcron
@@ -23,7 +25,8 @@ RUN ln -s /opt/meshcron/bin/meshcron /usr/local/bin/ && install -d -m 700 /var/l
 ENV LANG=C.UTF-8
 VOLUME /var/lib/meshcron /etc/meshcron
 EXPOSE 8946 8947 8948
-HEALTHCHECK --timeout=20s --start-period=30s CMD meshcron status || exit 1
+# Asks /health, which does not depend on the rest of the cluster. A restart would only end running jobs.
+HEALTHCHECK --timeout=20s --start-period=30s CMD ["/opt/meshcron/bin/python", "-m", "meshcron.cli.health"]
 # tini reaps the processes that jobs leave behind.
 ENTRYPOINT ["tini", "--", "meshcron"]
 CMD ["up"]

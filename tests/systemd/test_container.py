@@ -80,6 +80,8 @@ def test_a_container_joins_a_cluster_runs_jobs_and_keeps_its_identity(machines):
     service.run("meshcron add first @yearly --tag meshcron.host=m2 -- 'cat /proc/1/comm'")
     assert "tini" in service.run("meshcron run first --wait && meshcron output first")
 
+    host.run("podman exec meshcron /opt/meshcron/bin/python -m meshcron.cli.health")
+
     host.run(f"{COMPOSE} down && {COMPOSE} up -d")
     status(host)
     assert {one["Name"]: one["id"] for one in host.json(f"{MESHCRON} members --json")} == members
