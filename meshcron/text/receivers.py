@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
 import ssl
 import sys
 from collections.abc import Mapping
 from importlib.util import find_spec
+from pathlib import Path
 from typing import Literal
 from urllib.parse import unquote, urlsplit
 
@@ -35,7 +37,25 @@ RESERVED_HEADERS = frozenset({"connection", "content-length", "expect", "host", 
 
 CA_CHARS_MAX = 16 * 1024
 
-NO_APPRISE = f"Apprise is not installed on this machine. Try: {sys.executable} -m pip install apprise"
+
+def how_to_add_apprise(environment: Path, python: str, *, has_pip: bool) -> str:
+    """Return the way to add Apprise to the kind of installation that has this virtual environment."""
+    if (environment / "container-image").exists():
+        return "build the image with --build-arg EXTRAS=notify"
+    if (environment / "pipx_metadata.json").exists():
+        return f"PIPX_HOME={shlex.quote(str(environment.parent.parent))} pipx inject {environment.name} apprise"
+    if (environment / "uv-receipt.toml").exists():
+        return 'repeat "uv tool install" with the option --with apprise, and restart the agent'
+    if has_pip:
+        return f"{shlex.quote(python)} -m pip install apprise"
+    if environment == Path("/opt/meshcron"):  # only the Debian package removes pip there
+        return 'build the package with "scripts/deb --notify", and install it with "apt-get install --reinstall"'
+    return f"uv pip install --python {shlex.quote(python)} apprise"
+
+
+NO_APPRISE = "Apprise is not installed on this machine. Try: " + how_to_add_apprise(
+    Path(sys.prefix), sys.executable, has_pip=find_spec("pip") is not None
+)
 
 _PLACEHOLDER = re.compile(r"\{([a-z_]+)\}")
 _RECIPIENT = re.compile(r'(?:"[^"]*"|[^,])+')

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import stat
 from collections.abc import Sequence
@@ -75,8 +76,18 @@ def _set_up(screen: Screen, program: Sequence[str], *, replace_unit: bool) -> No
             layout.write_completions(click.get_current_context().find_root().command)
             if not layout.link(program):
                 screen.warning(f"{layout.LINK} is another program, and was kept. This one is {program[0]}")
+            _check_sudo_path(screen)
     if service.has_systemd():
         service.systemctl("daemon-reload")
+
+
+def _check_sudo_path(screen: Screen) -> None:
+    """Warn if this command runs under a sudo that will not find the link, as on RHEL."""
+    if "SUDO_USER" in os.environ and layout.LINK.exists() and not shutil.which(layout.LINK.name):
+        screen.warning(
+            f'sudo does not search {layout.LINK.parent} on this machine. Use "sudo {layout.LINK}", '
+            'or add that directory to secure_path with "visudo"'
+        )
 
 
 def _write_unit(screen: Screen, program: Sequence[str], *, replace_unit: bool) -> None:

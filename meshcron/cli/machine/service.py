@@ -30,6 +30,11 @@ READY_SECONDS = 60.0
 
 SEE_LOG = '"journalctl -u meshcron" shows the log'
 
+SELINUX_ENFORCE = Path("/sys/fs/selinux/enforce")
+
+EXIT_EXEC = "203"
+"""The exit status of a service whose program could not be executed (systemd.exec(5))."""
+
 
 def has_systemd() -> bool:
     """Whether systemd runs this machine (sd_booted(3))."""
@@ -165,9 +170,23 @@ def _launch(verb: str) -> None:
     try:
         systemctl(verb, NAME)
     except Failure as failure:
+        if show("ExecMainStatus") == EXIT_EXEC and _selinux_enforces():
+            environment = shlex.quote(sys.prefix)
+            message = (
+                "systemd could not execute the program. SELinux forbids that in home directories, and for files that "
+                f'were moved from there. Install it below /opt; if it is there, run "restorecon -R {environment}"'
+            )
+            raise Failure(message, JOB_FAILED) from None
         if line := last_log_line(began):
             raise Failure(f"the agent did not start: {line}; {SEE_LOG}", JOB_FAILED) from None
         raise failure from None
+
+
+def _selinux_enforces() -> bool:
+    try:
+        return SELINUX_ENFORCE.read_bytes().strip() == b"1"
+    except OSError:
+        return False
 
 
 def last_log_line(since: float = 0.0) -> str:

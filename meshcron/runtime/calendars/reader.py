@@ -92,5 +92,5 @@ async def _ask_child(request: Request) -> Reply:
     if b"MemoryError" in errors:
         return Reply(why=f"needs more than {request.memory_bytes >> 20} MiB of memory", hint=SIMPLIFY)
     cause = errors.decode(errors="replace").strip().rpartition("\n")[2][:200] or f"exit code {process.returncode}"
-    hint = "install meshcron again with pip" if b"ModuleNotFoundError" in errors else SIMPLIFY
+    hint = "install meshcron again" if b"ModuleNotFoundError" in errors else SIMPLIFY
     return Reply(why=f"the process that reads calendars failed: {cause}", hint=hint)

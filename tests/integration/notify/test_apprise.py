@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import sys
+from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
@@ -12,7 +13,7 @@ from meshcron.domain.model import SECOND_US
 from meshcron.domain.notices import EventType, Receiver
 from meshcron.runtime.notify import through_apprise
 from meshcron.runtime.notify.draft import Draft
-from meshcron.text.receivers import NO_APPRISE
+from meshcron.text.receivers import NO_APPRISE, how_to_add_apprise
 from tests.integration.notify.loopback import Hook, Mailbox, free_port
 from tests.integration.notify.messages import FAILED, MESSAGE, attempt, send
 
@@ -39,7 +40,26 @@ def test_without_apprise_it_says_what_to_install(monkeypatch: pytest.MonkeyPatch
     """It is an extra, which most people do not need."""
     monkeypatch.setitem(sys.modules, "apprise", None)
     assert through_apprise._send("json://localhost", Draft(MESSAGE, "", "")).error == NO_APPRISE
-    assert NO_APPRISE.endswith("-m pip install apprise")
+
+
+@pytest.mark.parametrize(
+    ("marker", "has_pip", "advice"),
+    [
+        ("pyvenv.cfg", True, "'/a b/python' -m pip install apprise"),
+        ("pyvenv.cfg", False, "uv pip install --python '/a b/python' apprise"),
+        ("uv-receipt.toml", False, "--with apprise"),
+        ("pipx_metadata.json", True, "pipx inject meshcron apprise"),
+        ("container-image", True, "EXTRAS=notify"),
+        ("", False, "scripts/deb --notify"),
+    ],
+)
+def test_the_advice_suits_the_installation(tmp_path: Path, marker: str, has_pip: bool, advice: str) -> None:
+    """Most kinds of installation have no pip, or lose what it adds."""
+    environment = tmp_path / "meshcron" if marker else Path("/opt/meshcron")
+    if marker:
+        environment.mkdir()
+        (environment / marker).touch()
+    assert advice in how_to_add_apprise(environment, "/a b/python", has_pip=has_pip)
 
 
 @pytest.mark.slow

@@ -1,8 +1,10 @@
-"""What `install` refuses before it changes anything. tests/systemd has the installations themselves."""
+"""What `install` refuses, and what it advises. tests/systemd has the installations themselves."""
 
 import os
+import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -67,3 +69,31 @@ def test_a_program_in_a_cache(cli, monkeypatch, tmp_path):
     (tmp_path / "CACHEDIR.TAG").touch()
     done = cli("install")
     assert (done.exit_code, f"in the cache {tmp_path}," in done.stderr) == (2, True)
+
+
+@pytest.mark.parametrize(("sudo", "is_searched", "warnings"), [(True, False, 1), (True, True, 0), (False, False, 0)])
+def test_a_sudo_that_does_not_find_the_command(monkeypatch, tmp_path, sudo, is_searched, warnings):
+    """The secure_path of RHEL lacks /usr/local/bin."""
+    monkeypatch.setattr(layout, "LINK", tmp_path / "meshcron")
+    layout.LINK.touch(0o755)
+    monkeypatch.setattr(
+        os, "environ", {"PATH": str(tmp_path) if is_searched else "/none"} | ({"SUDO_USER": "ann"} if sudo else {})
+    )
+    shown = []
+    install._check_sudo_path(SimpleNamespace(warning=shown.append))
+    assert [f'"sudo {layout.LINK}"' in text for text in shown] == [True] * warnings
+
+
+@pytest.mark.parametrize(
+    ("enforce", "status", "said"), [("1", "203", "restorecon"), ("0", "203", "the log"), ("1", "78", "the log")]
+)
+def test_selinux_is_named_if_the_program_cannot_be_executed(monkeypatch, tmp_path, enforce, status, said):
+    def run(*command):
+        output = status if "--property=ExecMainStatus" in command else "a line"
+        return subprocess.CompletedProcess(command, int("restart" in command), output, "")
+
+    monkeypatch.setattr(service, "_run", run)
+    monkeypatch.setattr(service, "SELINUX_ENFORCE", tmp_path / "enforce")
+    service.SELINUX_ENFORCE.write_text(enforce)
+    with pytest.raises(Failure, match=said):
+        service.restart()

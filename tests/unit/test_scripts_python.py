@@ -1,0 +1,33 @@
+"""scripts/python finds a Python, or names the cause and the remedy."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+SCRIPT = Path(__file__).parents[2] / "scripts/python"
+
+
+@pytest.mark.parametrize(
+    ("programs", "code", "said"),
+    [
+        ({}, 1, "no Python is in the PATH"),
+        ({"python3": "3.10"}, 1, "python3 is Python 3.10.\nIf your distribution has none, install meshcron with uv"),
+        ({"python3": "3.9", "dnf": ""}, 1, "dnf install python3.12"),
+        ({"python3": "3.10", "python3.12": "3.12 without venv"}, 1, "apt-get install python3.12-venv"),
+        ({"python3": "3.11 without venv", "python3.13": "3.13"}, 0, "/python3.13\n"),
+    ],
+)
+def test_the_advice_names_what_is_missing(tmp_path: Path, programs: dict[str, str], code: int, said: str) -> None:
+    """Each program is a stand-in that reports a version, and has or lacks ensurepip."""
+    for name, kind in programs.items():
+        version, _, lacks = kind.partition(" ")
+        (tmp_path / name).write_text(f"#!/bin/sh\ncase $2 in *ensurepip) exit {len(lacks)};; esac; echo {version}\n")
+        (tmp_path / name).chmod(0o755)
+    command = [shutil.which("bash") or "bash", str(SCRIPT)]
+    done = subprocess.run(command, env={"PATH": str(tmp_path)}, capture_output=True, text=True, check=False)
+    assert done.returncode == code
+    assert said in (done.stderr if code else done.stdout)
