@@ -210,11 +210,12 @@ def test_a_crontab_moves_in(cli: Cli, tmp_path: Path) -> None:
     """First the jobs, disabled, and the crontab stays; then its lines are commented out, and the jobs run."""
     crontab = tmp_path / "crontab"
     crontab.write_bytes(b"\xef\xbb\xbfSHELL=/bin/sh\r\n0 3 * * * /usr/bin/tidy --all\r\n")
-    told = cli("import", "crontab", str(crontab), "--agent", "agent1", "--tz", "Europe/Berlin", "--yes")
+    import_ = ("import", "crontab", str(crontab), "--agent", "agent1", "--user", "root")  # the user of that agent
+    told = cli(*import_, "--tz", "Europe/Berlin", "--yes")
     assert "tidy-agent1" in told.stdout
     assert "--take-over" in told.stderr
     assert "disabled" in cli("ls", "tidy-agent1").stdout
-    cli("import", "crontab", str(crontab), "--agent", "agent1", "--take-over", "--yes")
+    cli(*import_, "--take-over", "--yes")
     assert crontab.read_text() == "\ufeffSHELL=/bin/sh\n# taken over by meshcron: 0 3 * * * /usr/bin/tidy --all\n"
     assert "disabled" not in cli("ls", "tidy-agent1").stdout
     cli("rm", "tidy-agent1")

@@ -96,7 +96,10 @@ def test_ls_finds_the_local_agent_with_few_imports(agent: Any, tmp_path: Path) -
     (tmp_path / AGENT_FILE).write_text(json.dumps({"url": agent.url, "pid": os.getpid()}))
     (tmp_path / LOCAL_FILE).write_text(agent.token)
     (tmp_path / "meshcron.toml").write_text(f'data_dir = "{tmp_path}"\n')
-    assert _imports("ls", MESHCRON_CONFIG=str(tmp_path / "meshcron.toml")) - CONFIG_MODULES == LS_MODULES
+    imported = _imports("ls", MESHCRON_CONFIG=str(tmp_path / "meshcron.toml"))
+    if "platformdirs" in imported:  # only for an ordinary user; the library imports tempfile, and so random
+        imported.discard("random")
+    assert imported - CONFIG_MODULES == LS_MODULES
 
 
 @pytest.mark.parametrize("words", ["output nightly -f", "--utc run nightly", "token list"])
