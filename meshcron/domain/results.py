@@ -7,10 +7,26 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable
-from typing import NamedTuple, TypeVar
+from typing import Literal, NamedTuple, Protocol, TypeVar
+
+from meshcron.domain.reasons import Reason, reason_of
 
 FAILURES = frozenset({"failed", "timeout", "lost"})
 """The outcomes that count as failures. A retry may follow them."""
+
+UNINTENDED = frozenset(
+    {
+        Reason.AGENT_DOWN,
+        Reason.NO_MATCHING_AGENT,
+        Reason.NOT_A_MEMBER,
+        Reason.MISSED,
+        Reason.CLUSTER_RECOVERED,
+        Reason.LATE,
+        Reason.LOCK,
+        Reason.CONDITION,
+    }
+)
+"""The skip reasons that are a problem. All other skips are the intended effect of a setting or a request."""
 
 _WORST_FIRST = ("running", "waiting", "armed", "failed", "timeout", "lost", "killed", "success", "skipped")
 """Statuses in order of precedence. A run with an unfinished execution has no result yet, and a run is skipped only if
@@ -25,6 +41,31 @@ class Attempt(NamedTuple):
     number: int
     machine: str
     status: str
+
+
+class Finished(Protocol):
+    """The fields of an execution that determine whether it is a problem."""
+
+    @property
+    def status(self) -> str: ...
+    @property
+    def reason(self) -> str: ...
+    @property
+    def trigger(self) -> str: ...
+    @property
+    def started_wall_us(self) -> int: ...
+
+
+def problem_of(final: Finished, classify: Callable[[str], Reason] = reason_of) -> Literal["failure", "missed", ""]:
+    """Return the kind of problem that a finished execution represents. Notifications and pages share this rule.
+
+    Returns an empty string if the execution succeeded, or was stopped or skipped on purpose.
+    """
+    if final.status in FAILURES:
+        return "missed" if final.status == "lost" and not final.started_wall_us else "failure"
+    if final.status == "skipped" and classify(final.reason) in UNINTENDED:
+        return "failure" if final.trigger == "retry" else "missed"  # a retry implies an earlier failure
+    return ""
 
 
 def decisive(executions: Iterable[Item], attempt_of: Callable[[Item], Attempt]) -> list[Item]:

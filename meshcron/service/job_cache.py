@@ -6,7 +6,7 @@ A page refreshes every few seconds, and most jobs do not change in that time.
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -17,7 +17,8 @@ from meshcron.domain.results import FAILURES
 from meshcron.errors import MeshcronError, UnknownExecution
 from meshcron.pacing import paced
 from meshcron.service.last_run import LastRuns
-from meshcron.service.seen import seen_of
+from meshcron.service.missed_run import MissedRun
+from meshcron.service.seen import seen_missed, seen_of
 from meshcron.service.service import Service
 from meshcron.service.sources import Explained, JobAttributes
 from meshcron.service.timeline import CLOSE_US, RunSummary, runs_of
@@ -77,12 +78,20 @@ class Older(Struct, frozen=True):
     """How far back they reach."""
 
 
+class _Scan(Struct, frozen=True):
+    jobs: Sequence[JobAttributes]
+    failing: Sequence[JobAttributes]
+    missing: Sequence[JobAttributes]
+    missed: Mapping[int, MissedRun]
+
+
 class JobCache:
     """Cached views of the jobs, shared by the web pages and the API."""
 
     def __init__(self, service: Service, last_runs: LastRuns) -> None:
         self.service = service
         self.last_runs = last_runs
+        self.missed_runs = last_runs.missed
         self._runs: Cache[str, list[RunSummary]] = Cache(JOBS_MAX)
         self._ahead: Cache[str, ComingTicks] = Cache(JOBS_MAX)
         self.older: Cache[str, Older] = Cache(LONG_PASTS_MAX)
@@ -91,25 +100,38 @@ class JobCache:
         self._frequent: Cache[tuple[str, str], bool] = Cache(SCHEDULES_MAX)
         self.has_results = False
         """Whether `load_results` has completed once."""
-        self._jobs: Cache[None, tuple[Sequence[JobAttributes], Sequence[JobAttributes]]] = Cache(1)
+        self._jobs: Cache[None, _Scan] = Cache(1)
 
     def jobs(self) -> Sequence[JobAttributes]:
         """Every job, by name."""
-        return self._scan()[0]
+        return self._scan().jobs
 
-    def needing_attention(self) -> Sequence[JobAttributes]:
-        """The jobs that need attention, the latest failure first."""
-        return self._scan()[1]
+    def failing(self) -> Sequence[JobAttributes]:
+        """The jobs that need attention because of a failure, the latest failure first."""
+        return self._scan().failing
 
-    def _scan(self) -> tuple[Sequence[JobAttributes], Sequence[JobAttributes]]:
-        """All jobs, and the jobs that need attention. Scans the jobs again only when the log index has changed."""
+    def missing(self) -> Sequence[JobAttributes]:
+        """The other jobs that need attention: they have missed a run. The latest missed run comes first."""
+        return self._scan().missing
+
+    def missed(self) -> Mapping[int, MissedRun]:
+        """The missed run of each enabled job that has one, by uid. It may be acknowledged."""
+        return self._scan().missed
+
+    def _scan(self) -> _Scan:
+        """Scans the jobs again only when the log index has changed."""
         index = self.service.index(), self.service.tables.applied_index()
         if (known := self._jobs.get(None, index)) is None:
             found = self.service.all_job_attributes()
-            needing_attention = [attrs for attrs in found if self.needs_attention(attrs)]
-            known = self._jobs.put(
-                None, index, (found, sorted(needing_attention, key=lambda attrs: -attrs.last_error_wall_us))
-            )
+            failing = sorted(filter(self.is_failing, found), key=lambda attrs: -attrs.last_error_wall_us)
+            missed = {one.uid: run for one in found if not one.job.disabled and (run := self.missed_runs.of(one))}
+            missing = [
+                one
+                for one in found
+                if one.uid in missed and not seen_missed(one.job, missed[one.uid].due_us) and not self.is_failing(one)
+            ]
+            missing.sort(key=lambda attrs: -missed[attrs.uid].due_us)
+            known = self._jobs.put(None, index, _Scan(found, failing, missing, missed))
         return known
 
     def state(self, attrs: JobAttributes) -> str:
@@ -127,17 +149,17 @@ class JobCache:
         status = self.last_runs.of(attrs).status
         return attrs.last_status if attrs.last_status == "skipped" and status not in FAILURES else status
 
-    def needs_attention(self, attrs: JobAttributes) -> bool:
+    def is_failing(self, attrs: JobAttributes) -> bool:
         """Whether a job is enabled, its last run failed, and nobody has acknowledged the failure."""
         return not attrs.job.disabled and self.result(attrs) in FAILURES and seen_of(attrs) is None
 
     async def load_results(self) -> None:
-        """Loads the results that `needing_attention` uses, without blocking the event loop."""
-        async for attrs in paced(
-            [one for one in self.service.all_job_attributes() if not self.last_runs.is_known(one)]
-        ):
+        """Loads the results that `failing` and `missing` use, without blocking the event loop."""
+        jobs, last_runs, missed_runs = self.service.all_job_attributes(), self.last_runs, self.missed_runs
+        async for attrs in paced([one for one in jobs if not (last_runs.is_known(one) and missed_runs.is_known(one))]):
             if self.service.catalog.named(attrs.job.name) is not None:
-                self.last_runs.of(attrs)
+                last_runs.of(attrs)
+                missed_runs.of(attrs)
         self.has_results = True
 
     def runs(self, attrs: JobAttributes, now_us: int) -> list[RunSummary]:

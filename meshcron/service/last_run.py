@@ -11,6 +11,7 @@ from meshcron.cache import Cache
 from meshcron.domain.model import Execution, Status
 from meshcron.domain.results import Attempt, decisive, worst
 from meshcron.errors import UnknownExecution
+from meshcron.service.missed_run import KNOWN_MAX, MissedRuns
 from meshcron.service.service import Service
 from meshcron.service.sources import JobAttributes
 
@@ -19,9 +20,6 @@ PAGE_ROWS = 20
 
 PAGES_MAX = 5
 """The search stops after this many pages. An older run says little about the state of the job."""
-
-KNOWN_MAX = 100_000
-"""How many results are cached. Each takes about 300 bytes."""
 
 
 class LastRun(Struct, frozen=True):
@@ -38,6 +36,8 @@ class LastRuns:
     def __init__(self, service: Service) -> None:
         self._service = service
         self._known: Cache[int, tuple[LastRun, int]] = Cache(KNOWN_MAX)
+        self.missed = MissedRuns(service)
+        """A missed run has no result, so the other methods ignore it."""
 
     def of(self, attrs: JobAttributes) -> LastRun:
         """The last run of a job. The result is cached until the job's counters change, as they do after every run."""

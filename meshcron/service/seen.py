@@ -1,6 +1,6 @@
-"""Records that a user has acknowledged the last failure of a job. The job then needs no attention until it fails again.
+"""Records that a user has acknowledged the last failure or missed run of a job, which then needs no attention.
 
-The record is a mark in the job's metadata (job_metadata.py). Responses show it as `seen`.
+The record is a mark in the job's metadata (job_metadata.py). Responses show it as `seen` and `missed.acknowledged`.
 """
 
 from __future__ import annotations
@@ -13,9 +13,12 @@ from msgspec.structs import replace
 from meshcron.domain.model import Job
 from meshcron.service.job_metadata import SEEN
 
+NO_FAILURE = -1
+"""The `failed_us` of a mark that covers only a missed run. Zero would match a job that has never failed."""
 
-class Acknowledgment(msgspec.Struct, frozen=True):
-    """Who acknowledged which failure."""
+
+class Acknowledgment(msgspec.Struct, frozen=True, omit_defaults=True):
+    """Who acknowledged which failure and which missed run."""
 
     run_id: str
     by: str
@@ -24,6 +27,8 @@ class Acknowledgment(msgspec.Struct, frozen=True):
     """The time of the acknowledged failure. A different time means a new failure."""
     succeeded_us: int = 0
     """The job's last success at that time. It is after `failed_us` if the run failed on only some machines."""
+    missed_us: int = 0
+    """The scheduled time of the acknowledged missed run; 0 = none."""
 
 
 class FailedJob(Protocol):
@@ -39,15 +44,25 @@ class FailedJob(Protocol):
 
 def seen_of(attrs: FailedJob) -> Acknowledgment | None:
     """The mark for the last failure of a job; None if there is no mark, or the job has succeeded since."""
-    text = (attrs.job.metadata or {}).get(SEEN)
-    if text is None:
-        return None
-    try:
-        found = msgspec.json.decode(text, type=Acknowledgment)
-    except msgspec.MsgspecError:  # a user wrote this key through an older agent
+    found = _mark(attrs.job)
+    if found is None:
         return None
     has_succeeded = attrs.last_success_wall_us > max(found.failed_us, found.succeeded_us)
     return found if found.failed_us == attrs.last_error_wall_us and not has_succeeded else None
+
+
+def seen_missed(job: Job, due_us: int) -> Acknowledgment | None:
+    """The mark for the missed run with this scheduled time, or None."""
+    found = _mark(job)
+    return found if found and found.missed_us == due_us else None
+
+
+def _mark(job: Job) -> Acknowledgment | None:
+    text = (job.metadata or {}).get(SEEN)
+    try:
+        return None if text is None else msgspec.json.decode(text, type=Acknowledgment)
+    except msgspec.MsgspecError:  # a user wrote this key through an older agent
+        return None
 
 
 def with_seen(job: Job, seen: Acknowledgment) -> Job:

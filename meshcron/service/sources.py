@@ -73,6 +73,10 @@ class JobAttributes(Protocol):
         """The status of the execution that ended last. last_run.py has the result of the run."""
 
     @property
+    def recorded(self) -> int:
+        """The number of its finished executions in the history, including skipped ones."""
+
+    @property
     def open_ids(self) -> Collection[str]:
         """Its open executions."""
 

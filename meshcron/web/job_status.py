@@ -14,6 +14,7 @@ from meshcron.domain.results import FAILURES
 from meshcron.pacing import paced
 from meshcron.service.cluster_views import MemberView
 from meshcron.service.job_cache import JobCache
+from meshcron.service.seen import seen_missed
 from meshcron.service.sources import JobAttributes
 from meshcron.service.timeline import is_late
 from meshcron.web.widgets import where
@@ -23,6 +24,7 @@ from meshcron.web.widgets.text import span
 GROUPS = MappingProxyType(
     {
         "failed": "Failing",
+        "missed": "Missed",
         "unrunnable": "Cannot run",
         "late": "Waiting",
         "running": "Running",
@@ -39,8 +41,8 @@ GROUPS = MappingProxyType(
 
 RANKS = MappingProxyType({group: rank for rank, group in enumerate(GROUPS)})
 
-MISSED_MAX = 1000
-"""How many missed executions are read for each offline machine."""
+AWAITED_MAX = 1000
+"""How many due executions are read for each offline machine."""
 
 SLICE = 100
 
@@ -57,6 +59,10 @@ class JobStatus(NamedTuple):
     note: str = ""
     """What keeps the job from running, or that a failing job is running again."""
     is_running: bool = False
+
+    @property
+    def needs_attention(self) -> bool:
+        return self.group in {"failed", "missed"}
 
     def is_in(self, group: str) -> bool:
         """A failing job that runs again is in both lists."""
@@ -88,6 +94,7 @@ class Statuses:
         """The offline machines, by node id."""
         self.stalled_runs: set[str] = set()
         """The runs that are running only on offline machines, so their state is unknown. Set by `of_all`."""
+        self._missed = job_cache.missed()
         self._running: set[int] = set()
         self._late: dict[int, Execution] = {}
         self._stalled: defaultdict[int, set[str]] = defaultdict(set)
@@ -107,9 +114,9 @@ class Statuses:
                 self._late.setdefault(one.uid, one)
         self.stalled_runs -= live_runs
         async for member in paced(self.offline.values()):
-            for uid in self._missed_by(member):
+            for uid in self._awaited_on(member):
                 self._awaited[uid].add(member.name)
-        busy = {*self._running, *self._late, *self._stalled, *self._awaited}
+        busy = {*self._running, *self._late, *self._stalled, *self._awaited, *self._missed}
         statuses: dict[int, JobStatus] = {}
         async for some in in_slices(jobs):
             for attrs in some:
@@ -125,9 +132,12 @@ class Statuses:
         job, is_running = attributes.job, attributes.uid in self._running
         result, blocked = self._job_cache.result(attributes) or "new", self._blocked(attributes)
         note = blocked.note if blocked else ""
-        if result in FAILURES and self._job_cache.needs_attention(attributes):
+        if result in FAILURES and self._job_cache.is_failing(attributes):
             note = "paused" if pausing_failures(job) else note
             return JobStatus("failed", result, "running again" if is_running else note, is_running)
+        missed = self._missed.get(attributes.uid)
+        if missed and not seen_missed(job, missed.due_us):
+            return JobStatus("missed", "missed", "running again" if is_running else note, is_running)
         if is_running:
             return JobStatus("running", "running", note, is_running)
         if blocked:
@@ -136,6 +146,8 @@ class Statuses:
             return JobStatus("disabled", "disabled")
         if (pause := of_job(job)) and pause.covers(self._now_us):
             return JobStatus("paused", "paused")
+        if missed and result not in FAILURES:
+            return JobStatus("acknowledged", "missed")
         return JobStatus("acknowledged" if result in FAILURES else "ok" if result == "success" else result, result)
 
     def _blocked(self, attributes: JobAttributes) -> JobStatus | None:
@@ -164,12 +176,14 @@ class Statuses:
         wanted = without_counts(job.tags)
         return [one.name for one in self.offline.values() if has_tags(wanted, one.tags, one.facts)]
 
-    def _missed_by(self, member: MemberView) -> set[int]:
+    def _awaited_on(self, member: MemberView) -> set[int]:
         """The uids of the jobs that were due on an offline machine. Editing a job outdates its skipped runs."""
         service, due = self._service, {"agent": member.name, "until_wall_us": self._now_us}
         since_us = 0 if member.silent_us is None else self._now_us - member.silent_us
-        armed = service.history(filters=due | {"status": Status.ARMED}, limit=MISSED_MAX)
-        skipped = service.history(filters=due | {"status": Status.SKIPPED, "since_wall_us": since_us}, limit=MISSED_MAX)
+        armed = service.history(filters=due | {"status": Status.ARMED}, limit=AWAITED_MAX)
+        skipped = service.history(
+            filters=due | {"status": Status.SKIPPED, "since_wall_us": since_us}, limit=AWAITED_MAX
+        )
         missed = {(one.uid, one.revision) for one in skipped if reason_of(one.reason) in OFFLINE_REASONS}
         return {one.uid for one in armed} | {
             uid

@@ -84,13 +84,14 @@ class Alert(NamedTuple):
     url: str
 
 
-def _alerts(agent: AgentView, members: Sequence[MemberView], failing: int) -> list[Alert]:
+def _alerts(agent: AgentView, members: Sequence[MemberView], failing: int, missing: int) -> list[Alert]:
     """What is wrong. Otherwise only the number of machines, because finding jobs that cannot run is too slow here."""
     machines_url = links.page_url("machines")
     offline = sum(member.status == FAILED for member in members)
     possible = (
         (not agent.leader, Alert("failed", "No leader", machines_url)),
         (failing, Alert("failed", f"{failing:,} failing", links.page_url("jobs", status="failed"))),
+        (missing, Alert("missed", f"{missing:,} missed", links.page_url("jobs", status="missed"))),
         (offline, Alert("offline", f"{text.plural(offline, 'machine')} offline", machines_url)),
         (agent.paused, Alert("waiting", "Schedules paused", links.HOME)),
     )
@@ -202,7 +203,7 @@ class Page(Handler):
     def _frame(self, title: str) -> dict[str, object]:
         """The template variables of the common frame."""
         signed_in = self.may("local")  # the error page for a job token must not describe the cluster
-        needing_attention = self.job_cache.needing_attention() if signed_in else []
+        failing, missing = (len(self.job_cache.failing()), len(self.job_cache.missing())) if signed_in else (0, 0)
         agent, members = (
             self.context.service.cluster.agent_view(),
             self.context.service.cluster.member_views() if signed_in else (),
@@ -211,14 +212,14 @@ class Page(Handler):
             "title": title,
             "here": self.HERE,
             "menu": [entry for entry in MENU if self.may(entry.need)],
-            "need_count": len(needing_attention),
+            "need_count": failing + missing,
             "agent": agent if signed_in else None,
             "has_cookie": signed_in and bool(self.get_cookie(self.context.authenticator.tickets.cookie)),
             "others": self._others(members),
             "request": self.request,
             "page_state": (self.made_of or self._state()) if signed_in else "",
             "has_events": signed_in and not self.auth_result.via,  # a worker has no event stream
-            "alerts": _alerts(agent, members, len(needing_attention)),
+            "alerts": _alerts(agent, members, failing, missing),
             # Without a leader nobody can write, so the buttons that write are hidden.
             "may": {role: self.may(role) and (bool(agent.leader) or role in READING) for role in RANKS},
             "form_key": tag("input", type="hidden", name=FORM_KEY, value=self._form_key()),

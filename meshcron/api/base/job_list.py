@@ -126,6 +126,7 @@ class JobLists:
             self._armed_us(view),
             self._service.wait_reason(view.uid),
             self._service.catalog.waits_for(view.uid),
+            self._last_runs.missed.of(attrs) if attrs and last_run else None,
         )
 
     def _armed_us(self, view: JobView) -> int | None:

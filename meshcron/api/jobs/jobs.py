@@ -54,7 +54,7 @@ save_operation = operation(
 
 
 class SeenInput(TypedDict, total=False):
-    run_id: Annotated[str, about("The failed run to acknowledge. The response is 409 if a newer run has failed.")]
+    run_id: Annotated[str, about("The failed or missed run. The response is 409 if there is a newer one.")]
 
 
 class RenameInput(TypedDict):

@@ -27,6 +27,7 @@ class JobCountsJson(TypedDict):
     total: int
     disabled: int
     failed: int
+    missed: int
 
 
 class MemberCountsJson(TypedDict):
@@ -71,7 +72,8 @@ class StatsHandler(Handler):
             "jobs": {
                 "total": len(jobs),
                 "disabled": sum(attrs.job.disabled for attrs in jobs),
-                "failed": len(context.job_cache.needing_attention()),
+                "failed": len(context.job_cache.failing()),
+                "missed": len(context.job_cache.missing()),
             },
             "running": sum(one.status is Status.RUNNING for one in service.open_executions()),
             "today": await self._today(now_us),

@@ -60,6 +60,9 @@ def _details(screen: Screen, job: Job) -> list[tuple[str, object]]:
             continue
         if key in TIMES:
             rows.append((key, screen.when(value)))
+        elif key == "missed":
+            machines = f" on {', '.join(value['agents'])}" if value["agents"] else ""
+            rows.append((key, f"{screen.when(value['scheduled_at'])}{machines}"))
         elif isinstance(value, dict):
             rows.append((key, pairs(value)))
         elif isinstance(value, list):

@@ -15,7 +15,7 @@ from meshcron.errors import Conflict, PreconditionFailed, UnknownJob
 from meshcron.service.caller import ANONYMOUS, LOCAL, Caller, split_local
 from meshcron.service.job_cache import JobCache
 from meshcron.service.job_metadata import is_managed
-from meshcron.service.seen import Acknowledgment, with_seen
+from meshcron.service.seen import NO_FAILURE, Acknowledgment, with_seen
 from meshcron.service.service import Service
 
 NO_JOB = 0
@@ -117,20 +117,24 @@ async def acknowledge(
     precondition: Precondition | None = None,
     key: str = "",
 ) -> JobResponse:
-    """Acknowledges the last failure of a job. `run_id` is the run that the caller saw; "" = whichever failed last.
+    """Acknowledges the last failure and the missed run of a job. `run_id` is the run that the caller saw; "" = any.
 
-    Raises UnknownJob, and Conflict if the last run did not fail or a newer run has failed.
+    Raises UnknownJob, and Conflict if the job has neither, or if `run_id` is an older run.
     """
     service = job_cache.service
     attrs = service.catalog.named(name)
     if attrs is None:
         raise UnknownJob(name)
     failed = next((run for run in job_cache.runs(attrs, now_us) if run.status in FAILURES), None)
-    if job_cache.result(attrs) not in FAILURES or failed is None:
+    failed, missed = failed if job_cache.result(attrs) in FAILURES else None, job_cache.missed_runs.of(attrs)
+    run_ids = [run.run_id for run in (failed, missed) if run]
+    if not run_ids:
         raise Conflict("name", f"the last run of {name!r} did not fail", "there is no failure to acknowledge")
-    if run_id not in {"", failed.run_id}:
-        raise Conflict("run_id", "another run has failed since", f"check the run {failed.run_id} first")
-    seen = Acknowledgment(failed.run_id, caller.actor, now_us, attrs.last_error_wall_us, attrs.last_success_wall_us)
+    if run_id not in {"", *run_ids}:
+        what = "has failed" if failed else "was missed"
+        raise Conflict("run_id", f"another run {what} since", f"check the run {run_ids[0]} first")
+    failed_us, missed_us = attrs.last_error_wall_us if failed else NO_FAILURE, missed.due_us if missed else 0
+    seen = Acknowledgment(run_ids[0], caller.actor, now_us, failed_us, attrs.last_success_wall_us, missed_us)
     return await edit_job(service, caller, name, lambda job: with_seen(job, seen), precondition=precondition, key=key)
 
 

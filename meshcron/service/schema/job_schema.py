@@ -89,6 +89,16 @@ class LastRunJson(TypedDict):
     others: Annotated[int, about("The number of machines on which the run had a better result.")]
 
 
+class MissedJson(TypedDict):
+    """The newest run that unexpectedly did not start, until a later run takes its place."""
+
+    run_id: str
+    scheduled_at: Time
+    agents: Annotated[Sequence[str], about("The machines that missed it. Empty if it was never assigned.")]
+    reason: str
+    acknowledged: bool
+
+
 class SeenJson(TypedDict):
     """The acknowledgement of the last failure."""
 
@@ -117,6 +127,7 @@ class JobStateJson(TypedDict):
     last_run: LastRunJson
     next: Time
     dependent_jobs: Sequence[str]
+    missed: NotRequired[MissedJson]
     seen: NotRequired[SeenJson]
     warnings: NotRequired[Annotated[Sequence[str], about("Likely mistakes in the request, which still succeeded.")]]
     words: NotRequired[Annotated[str, about("With ?recent: the schedule in words.")]]

@@ -15,10 +15,11 @@ from meshcron.domain.job_fields import BLANK_JOB, FIELDS
 from meshcron.domain.model import Job
 from meshcron.service.job_metadata import own_metadata
 from meshcron.service.last_run import LastRun
+from meshcron.service.missed_run import MissedRun
 from meshcron.service.schema import job_json
 from meshcron.service.schema.bodies import JsonObject
 from meshcron.service.schema.job_schema import JobJson, JobStateJson
-from meshcron.service.seen import seen_of
+from meshcron.service.seen import seen_missed, seen_of
 from meshcron.text.durations import go_format
 from meshcron.text.times import NEVER, instant_text
 
@@ -56,6 +57,7 @@ def job(
     armed_wall_us: int | None = None,
     wait_reason: str = "",
     waits_for: Sequence[str] = (),
+    missed: MissedRun | None = None,
 ) -> JobJson:
     """A job as GET returns it: its definition and its state. A client can send the result back unchanged.
 
@@ -77,6 +79,14 @@ def job(
         "next": NEVER if next_wall_us is None else instant_text(next_wall_us),
         "dependent_jobs": view.dependents,
     }
+    if missed:
+        state["missed"] = {
+            "run_id": missed.run_id,
+            "scheduled_at": instant_text(missed.due_us),
+            "agents": missed.agents,
+            "reason": missed.reason,
+            "acknowledged": seen_missed(view.job, missed.due_us) is not None,
+        }
     if seen := seen_of(view):
         state["seen"] = {"run_id": seen.run_id, "by": seen.by, "at": instant_text(seen.at_us)}
     shown = definition(view.job)

@@ -27,7 +27,7 @@ VERBS = {
     "run": "ran",
     "kill": "killed",
     "ping_url": "created a ping URL for",
-    "seen": "acknowledged a failure of",
+    "seen": "acknowledged a failure or missed run of",
     "clear_history": "cleared the history of",
     "pause": "paused",
     "resume": "resumed",

@@ -18,7 +18,7 @@ from meshcron.service.actions.runs import allowed_machines, run_job
 from meshcron.service.job_metadata import is_managed
 from meshcron.service.reads.chains import chain_of
 from meshcron.service.schema import fields, forms
-from meshcron.service.seen import seen_of
+from meshcron.service.seen import seen_missed, seen_of
 from meshcron.service.sources import JobAttributes
 from meshcron.service.timeline import usual_us
 from meshcron.web.job_status import Statuses
@@ -46,7 +46,7 @@ class JobPage(Page):
         job, view = attributes.job, service.job(attributes.job.name)
         runs = job_cache.runs(attributes, times.now_us)
         last = next((run for run in runs if run.finished_us or run.status in FAILURES), None)
-        paused, usual = of_job(job), usual_us(runs)
+        paused, usual, missed = of_job(job), usual_us(runs), job_cache.missed_runs.of(attributes)
         self.show_page(
             "job.html",
             job.name,
@@ -66,6 +66,10 @@ class JobPage(Page):
             place=where.found(job, service.cluster.member_views()),
             machines=allowed_machines(service, self.caller, job),
             seen=seen_of(attributes),
+            missed=missed,
+            seen_missed=missed and seen_missed(job, missed.due_us),
+            where=where,
+            reworded=reworded,
             receivers=notified_receivers(job, service.receivers()),
             paused=paused if paused and paused.covers(times.now_us) else None,
             skipped=reworded(service.skip_reason(view)),
@@ -140,7 +144,7 @@ class JobPage(Page):
         for one in jobs:
             state, ended_us = statuses[one.uid].state, max(one.last_success_wall_us, one.last_error_wall_us)
             when = tag("small", times.when(ended_us)) if ended_us and (state == "success" or state in FAILURES) else ""
-            result = join(states.status(state, resolved=seen_of(one) is not None), " ", when)
+            result = join(states.status(state, resolved=not statuses[one.uid].needs_attention), " ", when)
             nodes[one.job.name] = chain.Node(result, links.job_url(one.job.name))
         return chain.graph(found, nodes)
 

@@ -10,7 +10,7 @@ from msgspec import Struct, structs
 from meshcron.domain.constants import INDEFINITE_US
 from meshcron.domain.model import DAY_US, Execution, Job, Status
 from meshcron.domain.pauses import pausing_failures
-from meshcron.domain.reasons import waiting_text
+from meshcron.domain.reasons import reworded, waiting_text
 from meshcron.domain.results import FAILURES
 from meshcron.errors import InvalidRequest
 from meshcron.pacing import paced
@@ -18,6 +18,7 @@ from meshcron.service.actions.pauses import pause_schedules, resume_schedules
 from meshcron.service.cluster_views import ALIVE, FAILED
 from meshcron.service.job_cache import JobCache
 from meshcron.service.last_success import LastSuccess, last_success
+from meshcron.service.missed_run import MissedRun
 from meshcron.service.reads.upcoming import Tick, next_ticks
 from meshcron.service.sources import JobAttributes
 from meshcron.service.timeline import RunSummary, run_of, usual_us
@@ -29,7 +30,7 @@ from meshcron.web.widgets.markup import Markup
 from meshcron.web.widgets.text import end_of_pause
 
 FAILING_MAX = 10
-"""How many failing jobs are shown in detail. A link leads to the others."""
+"""How many failing jobs, and how many that missed a run, are shown in detail. A link leads to the others."""
 
 LISTED_MAX = 5
 """The length of the other lists: jobs that cannot run, that wait, that are running and that are upcoming."""
@@ -45,6 +46,7 @@ class Failing(Struct, frozen=True):
     run: RunSummary | None
     last_success: LastSuccess | None
     """On the machine where that run failed."""
+    missed: MissedRun | None
 
     @property
     def paused_after(self) -> str:
@@ -79,6 +81,8 @@ class JobsSummary(Struct, frozen=True, kw_only=True):
     counts: Mapping[str, int]
     """The number of jobs in each of GROUPS."""
     failing: Sequence[Failing]
+    missing: Sequence[tuple[JobAttributes, MissedRun, int]]
+    """The jobs that need attention only because of a missed run, each with the time of its last success."""
     blocked: Mapping[str, Sequence[Blocked]]
     recovered: Sequence[str]
     running: Sequence[Running]
@@ -121,6 +125,7 @@ class OverviewPage(Page):
             why_not=service.cluster.why_not_ready(),
             paused=[one for one in [whole, *tags] if one and one.covers(self.context.wall_clock_us())],
             where=where,
+            reworded=reworded,
             **structs.asdict(summary),
         )
 
@@ -143,7 +148,9 @@ class OverviewPage(Page):
         service, job_cache, times = self.context.service, self.job_cache, self.times()
         state, now_us, jobs = self.made_of, times.now_us, job_cache.jobs()
         statuses = Statuses(job_cache, now_us)
-        failing = [self._failing(one, now_us) for one in job_cache.needing_attention()[:FAILING_MAX]]
+        failing = [self._failing(one, now_us) for one in job_cache.failing()[:FAILING_MAX]]
+        missed, succeeded_us = job_cache.missed(), job_cache.last_runs.succeeded_us
+        missing = [(one, missed[one.uid], succeeded_us(one)) for one in job_cache.missing()[:FAILING_MAX]]
         running = [one for one in service.open_executions() if one.status is Status.RUNNING]
         running.sort(key=lambda one: (one.node_id not in statuses.offline, one.started_wall_us))
         shown = [self._running(one, statuses, now_us) for one in running[:LISTED_MAX]]
@@ -165,6 +172,7 @@ class OverviewPage(Page):
             job_count=len(jobs),
             counts=counts,
             failing=failing,
+            missing=missing,
             blocked=blocked,
             recovered=sorted(recovered),
             running=shown,
@@ -177,10 +185,11 @@ class OverviewPage(Page):
     def _failing(self, attributes: JobAttributes, now_us: int) -> Failing:
         """Finds the last failed run. Another run may have started since."""
         run = next((run for run in self.job_cache.runs(attributes, now_us) if run.status in FAILURES), None)
+        missed = self.job_cache.missed().get(attributes.uid)
         if run is None:
-            return Failing(attributes, None, None)
+            return Failing(attributes, None, None, missed)
         found = last_success(self.context.service, attributes, run.decisive_part.agent, run.run_id, run.due_us)
-        return Failing(attributes, run, found)
+        return Failing(attributes, run, found, missed)
 
     def _blocked(self, attributes: JobAttributes, status: JobStatus, now_us: int) -> Blocked:
         service = self.context.service
@@ -207,6 +216,7 @@ class OverviewPage(Page):
                     continue
                 if (
                     job_cache.result(found) == "success"
+                    and found.uid not in job_cache.missed()
                     and run_of(job_cache.whole_run([one]), now_us).status in FAILURES
                 ):
                     names.add(found.job.name)

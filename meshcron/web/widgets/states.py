@@ -19,6 +19,7 @@ WORDS = MappingProxyType(
         "failed": "failed",
         "timeout": "timed out",
         "lost": "lost",
+        "missed": "missed",
         "running": "running",
         "armed": "starting",
         "waiting": "waiting",
@@ -63,8 +64,8 @@ _SHAPES = MappingProxyType(
 
 
 def tone(state: str, *, resolved: bool = False) -> str:
-    """The CSS class that gives a state its colour. `resolved`: the failure no longer needs attention."""
-    if state in FAILURES:
+    """The CSS class that gives a state its colour. `resolved`: the problem no longer needs attention."""
+    if state in FAILURES or state == "missed":
         return "warn" if resolved else "act"
     return _TONES.get(state, "ok")
 

@@ -10,6 +10,7 @@ import json
 import os
 import random
 import re
+import signal
 from collections import Counter
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
@@ -366,3 +367,95 @@ def test_all_interfaces_agree_on_the_results(tmp_path, ledger):
             wrong += [f"round {number}, {line}" for line in Report(agent, runs).differences()]
             wrong += [*wrong_pings(hook, runs), *wrong_notices(hook, runs)]
     assert not wrong, "\n".join([f"seed {SEED}", *wrong, *map(str, runs)])
+
+
+ABSENT = {"job00": "success", "job01": "lost", "job02": "missed", "job03": "missed"}
+"""The state of each job after a machine has lost power. It ran job01, and was to run job02 alone and job03 with the
+others."""
+
+
+def lose_power(cluster, victim, pid_file):
+    """Kill a follower and its run, and start the follower again after the deadline of two scheduled runs."""
+    leader, only = cluster.leader, {"meshcron.host": victim.name}
+    leader.call("PATCH", "/v1/jobs/job01", {"command": f"echo $$ > {pid_file}; exec sleep 120", "tags": only})
+    leader.call("POST", "/v1/jobs/job01/run")
+    group = os.getpgid(int(wait_for(lambda: pid_file.exists() and pid_file.read_text(), "the run")))
+    wait_for(lambda: leader.executions("job01")[-1]["status"] == "running", "the start of job01")
+    victim.kill()
+    os.killpg(group, signal.SIGKILL)
+    wait_for(lambda: leader.mesh["failed"], "the machine to be offline", WAIT_SECONDS)
+    for job, tags in (("job02", only), ("job03", {})):
+        due = datetime.now(UTC) + timedelta(seconds=3)
+        leader.call("PATCH", f"/v1/jobs/{job}", {"schedule": f"@at {due:%FT%TZ}", "tags": tags, "start_deadline": "3s"})
+    for job in ("job02", "job03"):
+        wait_for(lambda job=job: "skipped" in {one["status"] for one in leader.executions(job)}, job, WAIT_SECONDS)
+    victim.start()
+    cluster.heal()
+
+
+def absence(report, victim, *, is_acknowledged):
+    """Yields (what, shown, expected), like the methods of Report."""
+    agent, missed = report.agent, ["job02", "job03"]
+    needing = {} if is_acknowledged else {"job01": "was lost", **dict.fromkeys(missed, "missed a run")}
+    jobs = {job["name"]: job for job in agent.call("GET", "/v1/jobs")}
+    shown = {
+        name: (job["missed"]["agents"], job["missed"]["acknowledged"]) for name, job in jobs.items() if "missed" in job
+    }
+    yield "api missed", shown, dict.fromkeys(missed, ([victim], is_acknowledged))
+    yield "api lost", (jobs["job01"]["last_run"]["status"], "seen" in jobs["job01"]), ("lost", is_acknowledged)
+    counts = agent.call("GET", "/v1/stats")["jobs"]
+    yield "stats", (counts["failed"], counts["missed"]), (0, 0) if is_acknowledged else (1, 2)
+    for status, job in (("lost", "job01"), ("skipped", "job02")):
+        yield f"ls {status}", [row[0] for row in report.cli("ls", "--status", status)], [job]
+    yield "show", [job for job in jobs if any(row[0] == "missed" for row in report.cli("show", job))], missed
+    overview = page(report.browser, "/ui/")
+    needs = re.sub(r"<[^>]*>", "", overview.partition('<ul class="needs">')[2].partition("</ul>")[0])
+    yield "overview", dict(re.findall(r"(job\d+)\s+(was lost|missed a run)", needs)), needing
+    yield "headline", "Nothing needs attention" in overview, is_acknowledged
+    tiles = {key: int(n) for key, n in re.findall(r'status=(\w+)">\s*<b>(\d+)</b>', overview) if int(n)}
+    yield "counts", tiles, {"ok": 1} | ({"acknowledged": 3} if is_acknowledged else {"failed": 1, "missed": 2})
+    shown = {re.search(r"job\d+", row)[0]: re.search(STATUS, row)[1] for row in report.rows("/ui/jobs")}
+    yield "jobs page", shown, {job: WORDS[state] for job, state in ABSENT.items()}
+    for job, state in ABSENT.items():
+        html = page(report.browser, f"/ui/jobs/{job}")
+        banner = [
+            word for word in ("missed", "lost") if word in html.partition('class="need alone"')[2].partition("</p>")[0]
+        ]
+        yield f"{job} page", banner, [] if state == "success" else [state]
+
+
+@pytest.mark.named
+def test_all_interfaces_agree_on_lost_and_missed_runs(tmp_path, ledger):
+    """Every job has succeeded before. All agents are asked, including the one that was off."""
+    with Hook() as hook, three_voters(tmp_path, "--notify-local", "127.0.0.1", ledger=ledger) as cluster:
+        leader, victim = cluster.leader, cluster.followers[0]
+        for job in ABSENT:
+            add_job(leader, hook, job)
+            leader.call("POST", f"/v1/jobs/{job}/run?wait=30")
+        assert "Nothing needs attention" in page(Report(leader, []).browser, "/ui/")
+        lose_power(cluster, victim, tmp_path / "pid")
+
+        def wrong(*, is_acknowledged):
+            index = leader.mesh["commit_index"]
+            wait_for(lambda: all(one.mesh["applied_index"] >= index for one in cluster.agents), "all agents")
+            return [
+                f"{agent.name} {what}: shows {shown}, expected {expected}"
+                for agent in cluster.agents
+                for what, shown, expected in absence(Report(agent, []), victim.name, is_acknowledged=is_acknowledged)
+                if shown != expected
+            ]
+
+        def notices():
+            bodies = [json.loads(one.body) for one in hook.requests if "/webhook/" in one.path]
+            return sorted((one["job"], one["occasion"]) for body in bodies for one in body["notices"])
+
+        wait_for(lambda: len(notices()) >= 3, "the notifications", WAIT_SECONDS)
+        assert wrong(is_acknowledged=False) == []
+        families = text_string_to_metric_families(leader.client("GET", "/metrics").body.decode())
+        samples = [(one.name, one.labels.get("job_name")) for family in families for one in family.samples if one.value]
+        assert [job for name, job in samples if name == "meshcron_job_failed"] == ["job01"]
+        assert [job for name, job in samples if "last_missed" in name] == ["job02", "job03"]
+        for job in ("job01", "job02", "job03"):
+            victim.call("POST", f"/v1/jobs/{job}/seen")
+        assert wrong(is_acknowledged=True) == []
+        assert notices() == [("job01", "failure"), ("job02", "missed"), ("job03", "missed")]

@@ -79,12 +79,16 @@ NODE_ID = "node-1"
 class AgentInfo:
     """The facts about a job from which the core builds a JobView."""
 
-    def __init__(self, view: JobView) -> None:
-        self.uid = view.uid
+    def __init__(self, view: JobView, rows: Sequence[Execution] = ()) -> None:
+        self.uid, self._rows = view.uid, rows
         self.open_ids: tuple[str, ...] = ()
         self.job, self.last_status, self.next_wall_us = view.job, view.last_status, view.next_wall_us
         self.success_count, self.error_count = view.success_count, view.error_count
         self.last_success_wall_us, self.last_error_wall_us = view.last_success_wall_us, view.last_error_wall_us
+
+    @property
+    def recorded(self) -> int:
+        return sum(row.uid == self.uid and row.status.final for row in self._rows)
 
 
 class FakeCluster(FakeNotifications):
@@ -236,7 +240,7 @@ class FakeCluster(FakeNotifications):
         return {name: view.uid for name, view in self.views.items()}
 
     def named(self, name: str) -> AgentInfo | None:
-        return AgentInfo(self.views[name]) if name in self.views else None
+        return AgentInfo(self.views[name], self.rows) if name in self.views else None
 
     def job_name(self, uid: int) -> str | None:
         return next((view.job.name for view in self.views.values() if view.uid == uid), None)

@@ -11,8 +11,8 @@ from tests.unit.api.api_fake import NOW_US
 from tests.unit.api.test_last_run import run
 from tests.unit.web.test_pages import page, words
 
-MISSED = [(Status.ARMED, AWAITS_AGENT), (Status.SKIPPED, "agent down"), (Status.ARMED, "")]
-"""A run that will catch up, a run that will not, and a run that was ordered before the machine failed."""
+MISSED = [(Status.ARMED, AWAITS_AGENT), (Status.SKIPPED, "agent down: a later run makes up for it"), (Status.ARMED, "")]
+"""A run that will catch up, a run that a later one replaces, and a run that was ordered before the machine failed."""
 
 
 def miss(cluster, status, reason):
@@ -53,7 +53,7 @@ def test_a_failure_stays_visible(admin, cluster):
     assert last_cell(admin, "?status=failed") == "failed waiting for nas 1 h ago"
 
 
-@pytest.mark.parametrize("reason", ["paused", "overlap: the last run is still open", "no agent matches its tags"])
+@pytest.mark.parametrize("reason", ["paused", "overlap: the last run is still open", "blackout"])
 def test_a_skipped_tick_is_not_the_time_of_the_last_success(admin, cluster, reason):
     cluster.add_job("backup")
     run(cluster, "backup", "r1", one=Status.SUCCESS)

@@ -8,24 +8,11 @@ from typing import Literal
 from msgspec import Struct
 
 from meshcron.core.catalog.state.state import State
-from meshcron.domain.model import Execution, Job, Status
+from meshcron.domain import results
+from meshcron.domain.model import Execution, Job
 from meshcron.domain.notices import EventType, Receiver
-from meshcron.domain.reasons import Reason, prefix_reason_of, reason_of
+from meshcron.domain.reasons import prefix_reason_of, reason_of
 from meshcron.formats.protocol import Change
-
-UNINTENDED = frozenset(
-    {
-        Reason.AGENT_DOWN,
-        Reason.NO_MATCHING_AGENT,
-        Reason.NOT_A_MEMBER,
-        Reason.MISSED,
-        Reason.CLUSTER_RECOVERED,
-        Reason.LATE,
-        Reason.LOCK,
-        Reason.CONDITION,
-    }
-)
-"""The skip reasons that cause a notification. All other skips are the intended effect of a setting or a request."""
 
 
 class Subscription(Struct, frozen=True):
@@ -57,18 +44,8 @@ def subscriptions_of(receivers: Mapping[str, Receiver], job: Job) -> Iterator[Su
 
 
 def problem_of(final: Execution, protocol: int) -> Literal["failure", "missed", ""]:
-    """Return the kind of problem that a finished execution represents: `failure` or `missed`.
-
-    Returns an empty string if the execution succeeded, or was stopped or skipped on purpose.
-    """
-    if final.status in {Status.FAILED, Status.TIMEOUT}:
-        return "failure"
-    if final.status is Status.LOST:
-        return "failure" if final.started_wall_us else "missed"
-    classify = reason_of if protocol >= Change.EXACT_REASONS else prefix_reason_of
-    if final.status is Status.SKIPPED and classify(final.reason) in UNINTENDED:
-        return "failure" if final.trigger == "retry" else "missed"  # a retry implies an earlier failure
-    return ""
+    """Return the kind of problem that a finished execution represents, as this protocol version reads its reason."""
+    return results.problem_of(final, reason_of if protocol >= Change.EXACT_REASONS else prefix_reason_of)
 
 
 def wants(state: State, job: Job, occasion: EventType) -> bool:

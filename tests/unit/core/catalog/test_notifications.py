@@ -8,11 +8,11 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from meshcron.core.catalog.notify.rules import UNINTENDED
 from meshcron.core.leader.scheduling.intents import NO_MATCH, NO_MEMBER
 from meshcron.domain.model import Execution, Resource
 from meshcron.domain.notices import Notice, NotifyRule, Receiver
 from meshcron.domain.reasons import reason_of
+from meshcron.domain.results import UNINTENDED
 from meshcron.formats import entries
 from meshcron.formats.messages import AGENT_WAS_AWAY as AWAY
 from meshcron.formats.messages import ResultItem

@@ -1,0 +1,150 @@
+"""Which run a job has missed, found in the records that the real catalog writes."""
+
+from __future__ import annotations
+
+import pytest
+
+from meshcron.domain.commands import RunCounts
+from meshcron.domain.model import SECOND_US
+from meshcron.formats import entries
+from meshcron.formats.messages import AGENT_WAS_AWAY
+from meshcron.service.missed_run import MissedRuns
+from meshcron.service.service import Service
+from tests.unit.api.api_fake import FakeCluster
+from tests.unit.core.book import Book
+from tests.unit.core.disk import second
+
+
+class Reader(FakeCluster):
+    """The tables and metrics of a Book with two machines and one job."""
+
+    def __init__(self, **fields):
+        super().__init__()
+        self.book = book = Book(members=2)
+        book.apply(entries.ProtocolVersion(4))
+        book.put(**{"start_deadline_us": 60 * SECOND_US, "catch_up": "skip", **fields})
+        self.queries, self.has_metrics = 0, True
+        service = Service(
+            propose=self.propose, catalog=book.state, tables=self, cluster=self, read_output=self.read_output
+        )
+        self.missed_runs = MissedRuns(service)
+
+    def history(self, **query):
+        self.queries += 1
+        if not self.disk_lags:
+            self.rows = sorted(self.book.disk.executions(), key=lambda one: one.index)
+        return super().history(**query)
+
+    def applied_index(self):
+        return self.book.index - self.disk_lags
+
+    def run_counts(self, uid):
+        catalog = self.book._catalog
+        return catalog.run_counts.get(uid, RunCounts()) if self.has_metrics else RunCounts()
+
+    def run(self, tick, kind="ended", **how):
+        """Launch a tick, and end it on its online machines."""
+        for one in self.book.launch(tick, **how).opened:
+            self.book.end(one, kind, at=tick + 1)
+
+    def missed(self):
+        """The second of the missed run, and its machines."""
+        found = self.missed_runs.of(self.book.state.named("job"))
+        return found and ((found.due_us - second(0)) // SECOND_US, found.agents)
+
+
+@pytest.mark.parametrize("kind", ["ended", "failed", "killed"])
+def test_a_missed_run_stays_until_a_later_run_ends(kind):
+    """Neither an intended skip nor a run that has only started takes its place."""
+    reader = Reader()
+    reader.run(1)
+    assert reader.missed() is None
+    reader.run(2, targets=(), down=(2,))
+    assert reader.missed() == (2, ("agent2",))
+    reader.run(3, targets=(), reason="paused")
+    (later,) = reader.book.launch(4).opened
+    assert reader.missed() == (2, ("agent2",))
+    reader.book.end(later, kind)
+    assert reader.missed() is None
+
+
+def test_a_success_on_other_machines_does_not_hide_a_missed_run():
+    """It stays while later runs wait for that machine, and ends when the job no longer includes the machine."""
+    reader = Reader()
+    reader.run(1, down=(2,))
+    assert reader.missed() == (1, ("agent2",))
+    reader.book.put(cursor=1)
+    reader.run(2, down=(2,))
+    reader.run(3, down=(2,))
+    assert reader.missed() == (1, ("agent2",))
+    reader.run(4)
+    assert reader.missed() is None
+
+
+def test_a_range_of_missed_runs_has_the_time_of_the_last():
+    reader = Reader()
+    reason = "missed: nobody could run it in time"
+    reader.book.apply(
+        entries.Skip(
+            uid=reader.book.uid(),
+            revision=reader.book.state.named("job").revision,
+            epoch=0,
+            from_wall_us=second(1),
+            to_wall_us=second(9),
+            count=9,
+            reason=reason,
+            next_wall_us=second(10),
+        )
+    )
+    assert reader.missed() == (9, ())
+
+
+@pytest.mark.parametrize("targets", [(2,), (1, 2)])
+@pytest.mark.parametrize(("at", "expected"), [(50, None), (62, (1, ("agent2",)))])
+def test_an_order_that_never_started_is_missed_only_past_its_deadline(targets, at, expected):
+    """Before the deadline it is recorded as late, but gets another attempt, and nobody is notified."""
+    reader = Reader(catch_up="latest")
+    *_, order = reader.book.launch(1, targets=targets).opened
+    reader.book.end(order, "skipped", at=at, reason=AGENT_WAS_AWAY)
+    assert reader.missed() == expected
+    assert bool(reader.run_counts(order.uid).missed_wall_us) == bool(expected)
+
+
+def test_a_lost_order_turns_out_to_be_missed():
+    """The correction removes the failure, so the job would otherwise need no attention."""
+    reader = Reader()
+    (order,) = reader.book.launch(1, targets=(2,)).opened
+    reader.book.end(order, "lost", reason="its agent is gone")
+    assert reader.missed() is None
+    reader.book.end(order, "skipped", reason=AGENT_WAS_AWAY)
+    assert reader.missed() == (1, ("agent2",))
+
+
+def test_runs_that_succeed_cause_no_disk_reads():
+    reader = Reader()
+    for tick in range(1, 6):
+        reader.run(tick)
+        assert reader.missed() is None
+    assert reader.queries == 1
+
+
+def test_a_missed_run_that_reaches_the_disk_later():
+    reader = Reader()
+    reader.run(1)
+    assert reader.missed() is None
+    reader.disk_lags = 1
+    reader.run(2, targets=(), down=(2,))
+    assert reader.missed() is None
+    reader.disk_lags = 0
+    assert reader.missed() == (2, ("agent2",))
+
+
+def test_a_missed_run_that_arrives_in_a_snapshot():
+    """This agent has not applied the entry, so its metrics do not count the run."""
+    reader = Reader()
+    reader.has_metrics = False
+    reader.run(1)
+    assert reader.missed() is None
+    reader.run(2, targets=(), down=(2,))
+    reader.book.restart()
+    assert reader.missed() == (2, ("agent2",))
