@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import logging
 import re
-from collections.abc import Mapping
+from collections.abc import Awaitable, Mapping
 from functools import partial
 from http import HTTPStatus
 from types import MappingProxyType
@@ -36,10 +36,12 @@ from meshcron.api.access.settings import HEADER_BYTES_MAX
 from meshcron.api.base.context import Context
 from meshcron.api.base.handler import AuthResult, Handler, NoSuchPathHandler
 from meshcron.api.base.local import HOST, LocalConnection
+from meshcron.api.base.ping_body import PingBody
 from meshcron.api.base.router import RouteMatch, Router
 from meshcron.api.base.streams import ApiStream
-from meshcron.domain.model import JOB_BYTES_MAX, OUTPUT_TAIL_BYTES, SECOND_US
-from meshcron.errors import InvalidRequest, MeshcronError, TooLarge
+from meshcron.api.runs.pings import UNAVAILABLE
+from meshcron.domain.model import JOB_BYTES_MAX, SECOND_US
+from meshcron.errors import InvalidRequest, MeshcronError, OutcomeUnknown, TooLarge
 from meshcron.formats.api_constants import without_ping_secret
 from meshcron.service.admin.resources import KINDS
 from meshcron.service.forwarder import VIA_HEADER, ForwardedResponse
@@ -54,7 +56,9 @@ SIZE_HINTS = {
 """The hint for a body that is too large, by the resource that it was sent to."""
 
 PING_BYTES_MAX = 10 * 1024 * 1024
-"""The largest body of a ping. It is generous, because a rejected ping causes an alert, and only the end is buffered."""
+"""The largest body of a ping. Only its end is buffered. A ping with a larger body is recorded without it."""
+
+BODY_DROPPED = f"[the body was not stored, because it is larger than {PING_BYTES_MAX} bytes]".encode()
 
 DRAIN_BYTES_MAX = 1024**3
 """How much of a rejected body is read and discarded. This uses no memory. A longer body closes the connection."""
@@ -77,15 +81,16 @@ class RequestGuard(HTTPMessageDelegate):
         self._responded = False
         self._received_bytes = 0
         self._bytes_max = api.context.settings.body_bytes_max
-        self._tail: bytes | None = None
-        """The end of a ping's body, with one more byte to show that it was cut. None for other requests."""
+        self._ping: PingBody | None = None
+        """The body of a ping. None for other requests."""
+        self._request: HTTPServerRequest
         self._resource = ""
         """The first part of the path after /v1/."""
         self._head = False
         """True for HEAD, whose response has no body."""
         self._headers = HTTPHeaders()
 
-    def headers_received(self, start_line: object, headers: HTTPHeaders) -> None:
+    def headers_received(self, start_line: object, headers: HTTPHeaders) -> Awaitable[None] | None:
         """Checks the caller, origin and size of the request. Some errors are sent before the body arrives."""
         assert isinstance(start_line, RequestStartLine)  # this is the server side
         self._head = start_line.method == "HEAD"
@@ -94,7 +99,7 @@ class RequestGuard(HTTPMessageDelegate):
         if self._api.prefix:
             start_line = start_line._replace(path=without_prefix(start_line.path, self._api.prefix))
         try:
-            request = HTTPServerRequest(
+            request = self._request = HTTPServerRequest(
                 connection=self._connection,
                 server_connection=self._server_connection,
                 start_line=start_line,
@@ -102,12 +107,12 @@ class RequestGuard(HTTPMessageDelegate):
             )
         except HTTPInputError as error:
             self._reject(InvalidRequest("request", str(error)), close=True)
-            return
+            return None
         self._resource = request.path.removeprefix("/v1/").partition("/")[0]
         found = self._api.router.find(request.path)
         handler = found.handler if found else NoSuchPathHandler
         if handler.TAKES_PINGS:
-            self._tail, self._bytes_max = b"", PING_BYTES_MAX
+            self._ping, self._bytes_max = PingBody(headers), PING_BYTES_MAX
         auth_result = self._admit(request, handler)
         # Only the content of a body counts. With a form type, Tornado would reject other content.
         if "Content-Type" in headers:
@@ -115,8 +120,7 @@ class RequestGuard(HTTPMessageDelegate):
         early = self._early_error(request, headers, auth_result) or _encoding_error(found, auth_result)
         if early is not None:
             # Close if the client waits for "100 Continue" (no body follows), or if the body is far too large.
-            self._reject(early, close="Expect" in headers or _declared_bytes(headers) > DRAIN_BYTES_MAX)
-            return
+            return self._refuse(early, close="Expect" in headers or _declared_bytes(headers) > DRAIN_BYTES_MAX)
         self._keep_body = auth_result.error is None
         if self._has_whole_body():
             # A timeout costs a task, a timer and three loop iterations.
@@ -127,26 +131,28 @@ class RequestGuard(HTTPMessageDelegate):
             {"context": self._api.context, "auth_result": auth_result},
             path_args=found.arguments if found else [],
         )
+        return None
 
-    def data_received(self, chunk: bytes) -> None:
+    def data_received(self, chunk: bytes) -> Awaitable[None] | None:
         """Buffers a chunk of the body, or discards it if no handler will read it."""
         if self._responded:
-            return
+            return None
         self._received_bytes += len(chunk)
         if self._received_bytes > self._bytes_max:
-            self._reject(self._too_large())
-        elif self._tail is not None:
-            self._tail = (self._tail + chunk)[-OUTPUT_TAIL_BYTES - 1 :]
+            return self._refuse(self._too_large())
+        if self._ping is not None:
+            self._ping.add(chunk)
         elif self._keep_body and self._handler is not None:
             self._handler.data_received(chunk)
+        return None
 
     def finish(self) -> None:
         """Runs the handler once the body is complete."""
         if self._responded:
             self._connection.finish()
         elif self._handler is not None:
-            if self._tail:
-                self._handler.data_received(self._tail)
+            if self._ping is not None:
+                self._handler.data_received(self._ping.as_utf8())
             self._handler.finish()
 
     def on_connection_close(self) -> None:
@@ -201,6 +207,20 @@ class RequestGuard(HTTPMessageDelegate):
     def _too_large(self) -> TooLarge:
         most = self._bytes_max
         return TooLarge("body", f"is larger than {most} bytes", SIZE_HINTS.get(self._resource, f"at most {most}"))
+
+    def _refuse(self, error: Exception, *, close: bool = False) -> Awaitable[None] | None:
+        """Like `_reject`, but first records a ping whose body is too large. It may report a failure."""
+        if self._ping is not None and isinstance(error, TooLarge):
+            return self._record_and_reject(error, close=close)
+        self._reject(error, close=close)
+        return None
+
+    async def _record_and_reject(self, error: TooLarge, *, close: bool) -> None:
+        method, uri = self._request.method or "", self._request.uri or ""
+        response = await ask_inside(self._api, method, uri, {}, BODY_DROPPED, most=self._bytes_max)
+        status = response.status if response else HTTPStatus.SERVICE_UNAVAILABLE
+        must_retry = status == HTTPStatus.TOO_MANY_REQUESTS or status >= HTTPStatus.INTERNAL_SERVER_ERROR
+        self._reject(OutcomeUnknown(UNAVAILABLE) if must_retry else error, close=close)
 
     def _reject(self, error: Exception, *, close: bool = False) -> None:
         """Sends an error without a handler, and drops the rest of the body. `close` closes the connection instead."""

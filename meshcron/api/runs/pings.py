@@ -1,11 +1,14 @@
 """Receives the pings of monitors, as the pinging API of Healthchecks does (healthchecks.io/docs/http_api).
 
+The query parameters of Uptime Kuma and Cronitor count too, so that their clients never report a failure as a success.
+
 The secret in the path is the only credential. A response therefore names no job and no machine, and a wrong secret gets
 the same response as a path that does not exist.
 """
 
 from __future__ import annotations
 
+import hashlib
 import re
 from collections.abc import Callable
 from http import HTTPStatus
@@ -20,14 +23,21 @@ from meshcron.api.base.parameters import Parameter
 from meshcron.domain.commands import Ping
 from meshcron.domain.excerpts import tail_text
 from meshcron.domain.model import OUTPUT_TAIL_BYTES
-from meshcron.errors import InvalidRequest, NoLeader, NotFound, OutcomeUnknown, TooManyPings
+from meshcron.errors import NoLeader, NotFound, OutcomeUnknown, TooManyPings
+from meshcron.formats.api_constants import PING_PATH
 from meshcron.service.actions.monitors import record_ping, secret_hash
 from meshcron.service.forwarder import ForwardedResponse
 from meshcron.service.schema.json_types import about
 
-SIGNALS = {"start": Ping("start"), "log": Ping("log"), "fail": Ping("fail")}
+SIGNALS = {
+    **dict.fromkeys(("up", "ok", "success", "complete", "tick"), Ping("end")),
+    **dict.fromkeys(("start", "run"), Ping("start")),
+    **dict.fromkeys(("fail", "down"), Ping("fail")),
+    "log": Ping("log"),
+}
+"""The words with which the clients of Healthchecks, Uptime Kuma and Cronitor report a run."""
 
-EXIT_CODE_MAX = 255
+SIGNAL_PARAMETERS = ("status", "state", "status_code")
 
 BODY_LIMIT = "Ping-Body-Limit"
 """The response header that tells a client how much of a body is stored."""
@@ -35,15 +45,29 @@ BODY_LIMIT = "Ping-Body-Limit"
 UNAVAILABLE = "the ping may not have been stored; try again"
 
 _SECRET = re.compile(r"[0-9a-fA-F-]{36}")
-_EXIT_CODE = re.compile(r"[0-9]{1,20}")
+_EXIT_CODE = re.compile(r"-?[0-9]{1,20}")
 _RID = re.compile(r"[0-9A-Za-z_-]{0,64}")
 
-RID = Parameter("rid", Annotated[str, about("An id, such as a UUID, that the pings of one run share.")])
+EXIT_CODES = range(-(2**31), 2**32)
+"""The exit codes of Windows have 32 bits, and are printed with or without a sign."""
+
+QUERY = tuple(
+    Parameter(name, Annotated[str, about(text)])
+    for name, text in {
+        "rid": "An id, such as a UUID, that the pings of one run share.",
+        "series": "The same as rid.",
+        "status": "A signal, such as up or down, or an exit code. An unknown word means failure.",
+        "state": "The same as status.",
+        "status_code": "The same as status.",
+        "msg": "Text for the output of the run.",
+        "message": "The same as msg.",
+    }.items()
+)
 
 
 def _ping_operation(summary: str, *, body: object = None) -> Callable[[Callable[..., Any]], Method]:
     limit = Parameter(BODY_LIMIT, Annotated[int, about("How many bytes of a body are stored.")], "response")
-    return operation(Section.RUNS, "open", summary, RID, limit, optional_body=body, produces={TEXT: str})
+    return operation(Section.RUNS, "open", summary, *QUERY, limit, optional_body=body, produces={TEXT: str})
 
 
 class PingHandler(Handler):
@@ -60,16 +84,23 @@ class PingHandler(Handler):
     async def post(self, secret: str) -> None:
         await self._receive(secret, Ping("end"))
 
-    async def _receive(self, secret: str, ping: Ping) -> None:
-        rid = self.query.text("rid") or ""
-        if not _RID.fullmatch(rid):
-            raise InvalidRequest("rid", "is not an id", "a UUID, or up to 64 letters, digits and hyphens")
+    put = patch = post
+
+    async def _receive(self, secret: str, in_path: Ping) -> None:
         if not _SECRET.fullmatch(secret):
             raise HTTPError(HTTPStatus.NOT_FOUND)
-        body = self.request.body
-        output = tail_text(body[-OUTPUT_TAIL_BYTES:], cut=len(body) > OUTPUT_TAIL_BYTES)
+        in_query = (_ping_of(word) or Ping("fail") for word in self._values(*SIGNAL_PARAMETERS))
+        rid = "".join(self._values("rid", "series")[:1])
+        body = b"\n".join(filter(None, (self.request.body, *map(str.encode, self._values("msg", "message")))))
+        body = body[-OUTPUT_TAIL_BYTES - 1 :]  # one more byte shows that it was cut
+        ping = replace(
+            max([in_path, *in_query], key=_precedence),
+            rid=rid if _RID.fullmatch(rid) else hashlib.sha256(rid.encode()).hexdigest(),
+            output=tail_text(body[-OUTPUT_TAIL_BYTES:], cut=len(body) > OUTPUT_TAIL_BYTES),
+            output_bytes=len(body),
+        )
         try:
-            await self._store(secret_hash(secret), replace(ping, rid=rid, output=output, output_bytes=len(body)))
+            await self._store(secret_hash(secret), ping, _forwarded_uri(secret, ping), body)
         except NotFound:
             raise HTTPError(HTTPStatus.NOT_FOUND) from None
         except NoLeader:  # its text may name machines
@@ -77,7 +108,12 @@ class PingHandler(Handler):
         except OutcomeUnknown:
             raise OutcomeUnknown(UNAVAILABLE) from None
 
-    async def _store(self, sha256: str, ping: Ping) -> None:
+    def _values(self, *names: str) -> list[str]:
+        """The values of these query parameters that are not empty. Unlike `query`, this rejects no encoding."""
+        values = (value for name in names for value in self.request.query_arguments.get(name, ()))
+        return [value.decode(errors="replace") for value in values if value.strip()]
+
+    async def _store(self, sha256: str, ping: Ping, uri: str, body: bytes) -> None:
         """Commits the ping, or forwards it to the leader. Only the leader knows for certain that a secret is wrong."""
         context, forwarder = self.context, self.context.forwarder
         to = forwarder.where() if forwarder else ""
@@ -86,7 +122,6 @@ class PingHandler(Handler):
         if context.service.catalog.has_ping_url(sha256):
             context.ping_limits.remember(sha256)
         context.ping_limits.admit(sha256)
-        uri, body = f"{self.request.path}?rid={ping.rid}", self.request.body
         response = await forwarder.ask(to, "POST", uri, {}, body) if forwarder and to else None
         if response is None:
             await record_ping(context.service, sha256, ping)
@@ -118,18 +153,37 @@ class SignalHandler(PingHandler):
 
     @_ping_operation("Report start, log, fail or an exit code for a monitor")
     async def get(self, secret: str, signal: str) -> None:
-        await self._receive(secret, _ping_of(signal))
+        await self._receive(secret, _in_path(signal))
 
     @_ping_operation("Report start, log, fail or an exit code for a monitor, with output", body={TEXT: str})
     async def post(self, secret: str, signal: str) -> None:
-        await self._receive(secret, _ping_of(signal))
+        await self._receive(secret, _in_path(signal))
+
+    put = patch = post
 
 
-def _ping_of(signal: str) -> Ping:
-    if signal in SIGNALS:
-        return SIGNALS[signal]
-    if not _EXIT_CODE.fullmatch(signal):
-        raise HTTPError(HTTPStatus.NOT_FOUND)
-    if int(signal) > EXIT_CODE_MAX:
-        raise InvalidRequest("signal", f"is an exit code above {EXIT_CODE_MAX}", "use /fail")
-    return Ping("end", int(signal))
+def _ping_of(signal: str) -> Ping | None:
+    """The meaning of a word or an exit code; None for an unknown word."""
+    word = signal.strip().lower()
+    if not _EXIT_CODE.fullmatch(word):
+        return SIGNALS.get(word)
+    return Ping("end", int(word)) if int(word) in EXIT_CODES else Ping("fail")
+
+
+def _in_path(signal: str) -> Ping:
+    if ping := _ping_of(signal):
+        return ping
+    raise HTTPError(HTTPStatus.NOT_FOUND)
+
+
+def _precedence(ping: Ping) -> tuple[bool, ...]:
+    """Ranks the signals of one request. A success counts only if nothing contradicts it."""
+    return bool(ping.exit_code), ping.signal == "fail", ping.signal != "end", ping.exit_code is not None
+
+
+def _forwarded_uri(secret: str, ping: Ping) -> str:
+    """The URI of a ping for the leader. An older leader reads only `rid`, and a path with an exit code up to 255."""
+    path, code = f"{PING_PATH}{secret}", ping.exit_code
+    if code is None:
+        return f"{path}{'' if ping.signal == 'end' else f'/{ping.signal}'}?rid={ping.rid}"
+    return f"{path}/{code if code in range(256) else 'fail'}?rid={ping.rid}&status_code={code}"

@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import gzip
+import http.client
 import logging
 import uuid
+import zlib
+from contextlib import closing
 
 import pytest
 from msgspec.structs import replace
 
 from meshcron.api.access.ping_limits import BURST
-from meshcron.api.application import PING_BYTES_MAX
+from meshcron.api.application import BODY_DROPPED, PING_BYTES_MAX
+from meshcron.api.base.ping_body import INFLATED_BYTES_MAX, NOT_INFLATED
 from meshcron.domain.commands import Ping, RecordPing
 from meshcron.errors import NoLeader, OutcomeUnknown
 from tests.unit.api.api_client import Client
@@ -63,7 +68,7 @@ def test_a_monitor_can_be_sent_back_unchanged(admin, path):
     assert admin("PUT", "/v1/jobs/router", admin("GET", "/v1/jobs/router").json).status == 201
 
 
-@pytest.mark.parametrize("method", ["HEAD", "GET", "POST"])
+@pytest.mark.parametrize("method", ["HEAD", "GET", "POST", "PUT", "PATCH"])
 def test_each_signal(stranger, cluster, path, method):
     signals = {
         "": Ping("end"),
@@ -79,6 +84,46 @@ def test_each_signal(stranger, cluster, path, method):
         assert (response.status, response.body) == (200, b"" if method == "HEAD" else b"OK")
         assert response.headers["Ping-Body-Limit"] == "4096"
     assert pings(cluster) == list(signals.values())
+
+
+REPORTS = {
+    "?status=up&msg=OK&ping=": Ping("end", output="OK", output_bytes=2),
+    "?status=down&msg=no+space%FC": Ping("fail", output="no space\ufffd", output_bytes=11),
+    "?status=up&status=down": Ping("fail"),
+    "?status=error": Ping("fail"),
+    "?status=": Ping("end"),
+    "/fail?status=up": Ping("fail"),
+    "/start?status=up": Ping("start"),
+    "/0?status=down": Ping("fail"),
+    "?state=run&series=a1&stamp=1.5": Ping("start", rid="a1"),
+    "?state=complete&status_code=0": Ping("end", 0),
+    "?state=fail&message=oh": Ping("fail", output="oh", output_bytes=2),
+    "?state=fail&status_code=2": Ping("end", 2),
+    "/run": Ping("start"),
+    "/FAIL": Ping("fail"),
+    "/-1": Ping("end", -1),
+    "/1603%0D": Ping("end", 1603),
+    "/3221225477": Ping("end", 3221225477),
+    "/" + "9" * 20: Ping("fail"),
+}
+"""As the clients of Uptime Kuma and Cronitor, and scripts on Windows, report a run."""
+
+
+def test_the_reports_of_other_clients(stranger, cluster, path):
+    assert {stranger("GET", path + suffix).status for suffix in REPORTS} == {200}
+    assert dict(zip(REPORTS, pings(cluster), strict=True)) == REPORTS
+
+
+def test_a_preflight_request_is_no_ping(stranger, cluster, path):
+    assert (stranger("OPTIONS", path).status, pings(cluster)) == (405, [])
+
+
+def test_any_text_identifies_a_run(stranger, cluster, path):
+    """Cronitor's Python client sends the start time, and Windows prints a GUID in braces."""
+    for query in ("series=1893456000.25", "series=1893456000.25", "rid=%7Ba-1%7D", "rid=" + "a" * 65):
+        assert stranger("GET", f"{path}/fail?{query}").status == 200
+    rids = [ping.rid for ping in pings(cluster)]
+    assert ([rids.index(rid) for rid in rids], {len(rid) for rid in rids}) == ([0, 0, 2, 3], {64})
 
 
 def test_a_ping_needs_only_its_secret(stranger, path):
@@ -102,9 +147,44 @@ def test_the_end_of_the_body_is_the_output(stranger, cluster, path, body, output
     assert pings(cluster) == [Ping("end", output=output, output_bytes=min(len(body), 4097))]
 
 
-def test_a_body_has_a_limit(stranger, cluster, path):
-    headers = {"Content-Length": str(PING_BYTES_MAX + 1), "Expect": "100-continue"}
-    assert (stranger("POST", path, headers=headers).status, pings(cluster)) == (413, [])
+GZIP = {"Content-Encoding": "gzip"}
+
+
+@pytest.mark.parametrize(
+    ("headers", "body", "output"),
+    [
+        ({}, "\ufeffcafé".encode(), "café"),
+        ({}, "café".encode("utf-16"), "café"),
+        ({}, ("\ufeff" + "x" * 100_000 + "é").encode("utf-16be"), "x" * 4094 + "é"),
+        ({"Content-Type": "text/plain; charset=UTF-16LE"}, "café".encode("utf-16le"), "café"),
+        ({"Content-Type": 'text/plain; charset="windows-1252"'}, b"caf\xe9 \x80", "café €"),
+        ({"Content-Type": "text/plain; charset=ISO-8859-1"}, "café".encode(), "café"),
+        ({"Content-Type": "text/plain; charset=iso-8859-99"}, b"caf\xe9", "caf\ufffd"),
+        (GZIP, gzip.compress("café".encode("utf-16")), "café"),
+        ({"Content-Encoding": "deflate"}, zlib.compress(b"done"), "done"),
+        (GZIP, b"plain", NOT_INFLATED.decode()),
+        (GZIP, gzip.compress(b"x" * 3 * INFLATED_BYTES_MAX), NOT_INFLATED.decode().rjust(4096, "x")),
+    ],
+    ids=range(11),
+)
+def test_a_body_is_decoded(stranger, cluster, path, headers, body, output):
+    assert stranger("POST", path + "/fail", raw=body, headers=headers).status == 200
+    assert [(ping.signal, ping.output) for ping in pings(cluster)] == [("fail", output)]
+
+
+def test_a_ping_with_too_large_a_body_is_recorded_without_it(stranger, cluster, path):
+    """The client announces the body and waits, sends it at once, or sends it in chunks."""
+    waits = {"Content-Length": str(PING_BYTES_MAX + 1), "Expect": "100-continue"}
+    body = b"x" * (PING_BYTES_MAX + 100_000)
+    assert stranger("POST", path + "/fail", headers=waits).status == 413
+    assert stranger("PUT", path + "?status=down", raw=body).status == 413
+    with closing(http.client.HTTPConnection("127.0.0.1", stranger.port, timeout=10)) as connection:
+        connection.request("POST", path + "/fail", iter([body]))
+        assert connection.getresponse().status == 413
+    assert pings(cluster) == [Ping("fail", output=BODY_DROPPED.decode(), output_bytes=len(BODY_DROPPED))] * 3
+    assert stranger("POST", WRONG, headers=waits).status == 413
+    cluster.fails = NoLeader("no leader")
+    assert stranger("POST", path + "/fail", headers=waits).status == 503
 
 
 def test_a_wrong_url_is_like_any_path_that_does_not_exist(stranger, path):
@@ -112,11 +192,8 @@ def test_a_wrong_url_is_like_any_path_that_does_not_exist(stranger, path):
         response = stranger("GET", target)
         return response.status, sorted(set(response.headers) - {"Date"}), response.body
 
-    for wrong in (WRONG, WRONG + "/start", path[:-1], "/ping/router", path + "/begin", path + "/-1", path + "/0/0"):
+    for wrong in (WRONG, WRONG + "/start", path[:-1], "/ping/router", path + "/begin", path + "/1.5", path + "/0/0"):
         assert seen(wrong) == seen("/nothing"), wrong
-    for suffix in ("/256", "?rid=a%20b", "?rid=" + "a" * 65):
-        assert seen(path + suffix) == seen(WRONG + suffix)
-        assert seen(path + suffix)[0] == 400
 
 
 @pytest.mark.parametrize("error", [NoLeader, OutcomeUnknown])
