@@ -91,7 +91,7 @@ class Receivers(Resources):
         """The problems of a stored receiver."""
         found = receivers.warnings(stored) + ([NOT_ENCRYPTED] if stored.is_plain else [])
         try:
-            self._keyring.decrypted(name, stored)
+            found += receivers.kind_warnings(name, self._keyring.decrypted(name, stored))
         except LockedReceiver as error:
             found.append(f"{error.why}. Try: {error.hint}")
         return found

@@ -226,3 +226,13 @@ def test_machine_events_are_checked(admin: Client) -> None:
     assert admin("POST", "/v1/notify", HOOK | {"machine_alerts": "yes"}).error["field"] == "machine_alerts"
     job = {"name": "a", "schedule": "@daily", "executor": "shell", "executor_config": {"command": "true"}}
     assert admin("POST", "/v1/jobs", job | {"notify": {"on": ["machine_down"]}}).error["field"].startswith("notify.on")
+
+
+def test_a_ping_url_is_detected_and_a_webhook_to_it_has_a_warning(admin: Client) -> None:
+    """The warning needs the path of the URL, which is stored encrypted."""
+    check = {"to": "https://hc.example.org/ping/0b5f7c1e-3a52-4d0c-9a41-6e2f8d7b1c90", "machine_alerts": True}
+    made = admin("POST", "/v1/notify", {"name": "new", **check}).json
+    assert (made["kind"], made["on"], made.get("warnings")) == ("ping", ["success", "failure", "missed"], None)
+    admin("POST", "/v1/notify", {"name": "old", "kind": "webhook", **check})
+    [warning] = admin("GET", "/v1/notify/old").json["warnings"]
+    assert warning.endswith("for a success. Try: meshcron notify add old URL --kind ping --replace")
