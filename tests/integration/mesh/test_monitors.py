@@ -8,6 +8,7 @@ import subprocess
 import pytest
 from healthchecks_decorator import healthcheck
 
+from meshcron.api.application import BODY_DROPPED
 from tests.integration.agent.real_agent import RealAgent, refusal, wait_for
 from tests.integration.mesh.real_cluster import RealCluster
 from tests.integration.mesh.test_tags import cli
@@ -68,6 +69,19 @@ def test_clients_of_healthchecks_report_through_every_agent(trio, monkeypatch, t
         ("failed", 7, "disk full"),
         ("success", None, "share=0.25"),
         ("failed", None, ""),
+    ]
+
+    worker, large = f"http://127.0.0.1:{port}{path}", tmp_path / "large.log"
+    large.write_bytes(bytes(12_000_000))
+    curl(f"{worker}?status=down&msg=no+space&ping=")
+    curl(f"{worker}/-1", "-X", "PUT")
+    with pytest.raises(subprocess.CalledProcessError) as too_large:
+        curl(f"{worker}/fail", "--data-binary", f"@{large}")
+    assert "413" in too_large.value.stderr
+    assert [(one["status"], one["exit_code"], one["output"]) for one in leader.executions("router")[6:]] == [
+        ("failed", None, "no space"),
+        ("failed", -1, ""),
+        ("failed", None, BODY_DROPPED.decode()),
     ]
 
     listener = Client(port, leader.token)
