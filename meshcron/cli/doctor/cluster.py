@@ -124,7 +124,7 @@ def check_quorum(report: Diagnosis, *, has_other_problem: bool) -> Iterator[Find
 
 
 def check_receivers(report: Diagnosis, client: Client) -> Iterator[Finding]:
-    """Whether the last notification to each receiver arrived. This sends nothing."""
+    """Whether each receiver is set up correctly, and whether its last notification arrived. This sends nothing."""
     failing = list(from_warnings(report, "receivers", "problem", "meshcron notify ls"))
     yield from failing
     receivers = client.get(url_path("notify"), wait_for_leader=False)
@@ -139,6 +139,9 @@ def check_receivers(report: Diagnosis, client: Client) -> Iterator[Finding]:
             yield Finding("receivers", "ok", f"{one['name']} accepted its last notification")
         elif not failing:  # a non-replica has no warnings about receivers
             yield Finding("receivers", "problem", f"notifications to {one['name']} fail: {last['error']}", test)
+        for warning in one.get("warnings", ()):
+            problem, _, remedy = warning.partition(". Try: ")
+            yield Finding("receivers", "warning", f"{one['name']}: {problem}", remedy or "meshcron members")
 
 
 def check_backup(client: Client, now_us: int) -> Iterator[Finding]:

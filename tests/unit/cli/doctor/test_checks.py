@@ -13,7 +13,9 @@ from meshcron.cli.doctor import cluster, network
 from meshcron.cli.doctor.findings import CHECKS
 from meshcron.domain.diagnosis import AgentWarning, Diagnosis, EtcdEndpoint, EtcdHealth, MachineReport, PortResult
 from meshcron.domain.model import DAY_US
+from meshcron.domain.notices import Receiver
 from meshcron.runtime.doctor.survey import Neighbor, Survey
+from meshcron.text.receivers import kind_warnings
 from tests.unit.cli.conftest import Reply, make_job, refused
 
 
@@ -183,6 +185,16 @@ def test_an_unused_receiver_gets_no_advice_that_leaves_the_finding(doctor):
     status, message, remedy = doctor(ALONE, [{"name": "me", "last": None}])[1]["receivers"]
     assert (status, remedy) == ("not_checked", "")
     assert "tests do not count" in message
+
+
+def test_the_warning_of_a_receiver_is_a_finding(doctor):
+    check = Receiver(kind="webhook", to="https://hc-ping.com/0b5f7c1e-3a52-4d0c-9a41-6e2f8d7b1c90")
+    stored = {"name": "check", "last": {"error": ""}, "warnings": kind_warnings("check", check)}
+    assert doctor(ALONE, [stored])[1]["receivers"] == (
+        "warning",
+        "check: it is a webhook, so Healthchecks takes each failure for a success",
+        "meshcron notify add check URL --kind ping --replace",
+    )
 
 
 def test_a_check_whose_request_fails_is_not_checked(doctor, agent):
