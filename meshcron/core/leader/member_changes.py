@@ -6,7 +6,7 @@ Changes requested meanwhile are reconsidered once that entry is applied.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from msgspec.structs import replace
 
@@ -15,11 +15,12 @@ from meshcron.core.catalog.members import NAME_TAKEN
 from meshcron.core.leader.etcd_voters import etcd_voters
 from meshcron.core.leader.scheduling.selector import Candidate
 from meshcron.core.ledger.interface import VoterHealth
-from meshcron.core.ledger.voters import next_voters
+from meshcron.core.ledger.voters import barred_from_voting, is_ready, next_voters
 from meshcron.core.settings import Settings
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
 from meshcron.domain.model import FORGET_AFTER_TAG, SECOND_US, Member, Role, Token
+from meshcron.domain.notices import is_sometimes_offline
 from meshcron.domain.rotation import rotation_of
 from meshcron.formats import entries
 from meshcron.formats.entries import Entry
@@ -62,6 +63,7 @@ class MemberChanges:
         self._clock = shared.clock
         self._ledger = shared.ledger
         self._ring = shared.ring
+        self._descriptions = shared.descriptions
         self._watch_us = watch_us
         self.roster_due_boot_us = 0
         """When to check the voter set ahead of the next periodic check, or 0 if no early check is needed."""
@@ -175,7 +177,7 @@ class MemberChanges:
         if self._proposing or not self._ledger.roster_may_change() or not self._ledger.can_propose(turn.now.boot_us):
             return
         health = self._health(turn)
-        members = {number: self._as_reported(member) for number, member in self._state.members.items()}
+        members = self._possible_voters(health)
         timing = self._settings.timing
         voters = self._next_voters(members, health)
         if voters is not None:
@@ -200,6 +202,23 @@ class MemberChanges:
             self._proposing = True
             self._ledger.propose(entries.HandOver(better, self._clock.cluster_us(turn.now)), turn)
 
+    def _possible_voters(self, health: dict[str, VoterHealth]) -> dict[int, Member]:
+        """Return the members by number, with `can_vote` cleared for those that must not have a vote now."""
+        members = [self._as_reported(member) for member in self._state.members.values()]
+        sometimes_offline = {one.node_id for one in members if is_sometimes_offline(self._facts(one))}
+        ready = {node_id for node_id, one in health.items() if is_ready(one, self._settings.timing)}
+        barred = barred_from_voting(members, sometimes_offline, self._ledger.voters | ready)
+        return {one.number: replace(one, can_vote=False) if one.node_id in barred else one for one in members}
+
+    def _facts(self, member: Member) -> Mapping[str, str]:
+        """Return the host attributes that a member last reported."""
+        if member.node_id == self._settings.node_id:
+            return self._settings.facts
+        if beat := self._ring.beat_of(member.node_id):
+            return beat.profile.facts
+        known = self._state.described.get(member.number) or self._descriptions.of(member.node_id)
+        return known.facts if known else {}
+
     def _next_voters(self, members: dict[int, Member], health: dict[str, VoterHealth]) -> frozenset[str] | None:
         """Return the next voter set, or None if no change is needed.
 
@@ -216,7 +235,7 @@ class MemberChanges:
     def _advance_removals(self, members: dict[int, Member], health: dict[str, VoterHealth], turn: Turn) -> bool:
         """Take the next step in removing the members that are leaving. Returns True if a step was taken.
 
-        If the leader itself is leaving or opts out of voting, it transfers leadership to a remaining member. A leaving
+        If the leader itself is leaving or must not vote, it transfers leadership to a remaining member. A leaving
         non-voter is removed once its executions have finished.
         """
         for number, member in sorted(members.items()):

@@ -48,6 +48,18 @@ def log_holders(
     return voters | {one.node_id for one in spare[:LEARNERS]}
 
 
+def barred_from_voting(
+    members: Collection[Member], sometimes_offline: Collection[str], available: Collection[str]
+) -> frozenset[str]:
+    """Return the members with `sometimes_offline`, if a member that is always on can vote instead.
+
+    `available` holds the voters and the replicas that are ready to become voters. Any other member could not take over
+    the votes yet, and removing voters for its sake would only weaken the cluster.
+    """
+    always_on = (one for one in members if one.can_vote and not one.leaving and one.node_id not in sometimes_offline)
+    return frozenset(sometimes_offline if any(one.node_id in available for one in always_on) else ())
+
+
 def next_voters(
     leader: str,
     voters: frozenset[str],
@@ -67,11 +79,13 @@ def next_voters(
         (one for id_, one in can_vote.items() if id_ not in voters and is_ready(health.get(id_), timing)),
         key=lambda one: (-one.priority, one.number),
     )
+    if ready and voters.isdisjoint(can_vote):  # the leader needs a successor among the voters
+        return voters | {ready[0].node_id}
     if smaller:
         carried = (some for some in smaller if _has_live_majority(leader, some, health, timing))
         return next(carried, voters | {ready[0].node_id} if ready else None)
     if leader not in can_vote:
-        return _add_successor(voters, ready)
+        return None
     if len(voters) % 2 == 0:
         return _make_odd(leader, voters, [*away, *dead], ready)
     if dead and ready:
@@ -81,11 +95,6 @@ def next_voters(
     if len(voters) < target and len(ready) >= 2:
         return voters | {ready[0].node_id}
     return None
-
-
-def _add_successor(voters: frozenset[str], ready: list[Member]) -> frozenset[str] | None:
-    """Return the next voter set when the leader is leaving. A sole voter must first add another voter to take over."""
-    return voters | {ready[0].node_id} if len(voters) == 1 and ready else None
 
 
 def _make_odd(leader: str, voters: frozenset[str], dead: list[str], ready: list[Member]) -> frozenset[str] | None:

@@ -1,0 +1,112 @@
+"""Machines with `sometimes_offline` have no vote while another machine can vote."""
+
+from __future__ import annotations
+
+import pytest
+
+from meshcron.domain.notices import SOMETIMES_OFFLINE
+from tests.simulation.cluster import Cluster
+from tests.simulation.test_scripts import at_end, grown, led, put
+
+SLEEPS = {SOMETIMES_OFFLINE: "true"}
+
+
+@pytest.fixture(autouse=True)
+def forced_transfers(monkeypatch):
+    """A leader that sleeps must step down, so its transfer needs no log entry."""
+    monkeypatch.setattr(Cluster, "_check_hand_over", lambda *_: None)
+
+
+def home(seed, *, sleeping, hosts=3, on_etcd=False):
+    """A cluster whose machines are installed one after the other, so that the first one forms it."""
+    world = Cluster(seed, on_etcd=on_etcd)
+    for at in range(hosts):
+        host = world.add()
+        host.facts = SLEEPS if at in sleeping else {}
+        host.start()
+        world.run_for(5)
+    world.run_for(30)
+    return world
+
+
+def voters(world):
+    ids = led(world).agent.ledger.voters
+    return [at for at, host in enumerate(world.hosts) if host.node_id in ids]
+
+
+def configure(world, host, facts):
+    host.crash()
+    host.facts = facts
+    host.start()
+    world.run_for(3)
+
+
+@pytest.mark.parametrize("on_etcd", [False, True])
+@pytest.mark.parametrize("server", [0, 1, 2])
+def test_the_server_runs_its_jobs_while_the_others_sleep(server, on_etcd):
+    """It gets the only vote, whichever machine was installed first."""
+    world = home(server, sleeping={0, 1, 2} - {server}, on_etcd=on_etcd)
+    assert voters(world) == [server]
+    for host in world.hosts:
+        if host is not world.hosts[server]:
+            host.crash()
+    put(world, "tick", concurrency="allow")
+    world.run_for(20)
+    assert len(world.late_us) >= 18
+    at_end(world)
+
+
+@pytest.mark.parametrize(
+    ("hosts", "sleeping", "expected"),
+    [(3, {0, 1, 2}, [0, 1, 2]), (3, {2}, [0]), (5, {1, 3}, [0, 2, 4]), (4, {0, 1, 2}, [3]), (6, {0, 1, 2, 3, 4}, [5])],
+)
+def test_who_votes(hosts, sleeping, expected):
+    """Machines that sleep vote only if there is no other. Two servers have one vote, as without a laptop."""
+    assert voters(home(1, sleeping=sleeping, hosts=hosts)) == expected
+
+
+@pytest.mark.parametrize("leader_sleeps", [False, True])
+def test_an_existing_cluster_moves_its_votes_without_missing_a_tick(leader_sleeps):
+    world = grown(2)
+    put(world, "tick", concurrency="allow")
+    server = next(host for host in world.hosts if (host is led(world)) != leader_sleeps)
+    for host in world.hosts:
+        if host is not server:
+            configure(world, host, SLEEPS)
+    world.run_for(20)
+    assert voters(world) == [world.hosts.index(server)]
+    at_end(world)
+
+
+def test_the_votes_stay_while_the_server_is_off():
+    """Two voters that sleep are the majority. They give up their votes when the server is back."""
+    world = grown(3)
+    put(world, "tick", concurrency="allow")
+    server, *others = world.hosts
+    server.crash()
+    for host in others:
+        configure(world, host, SLEEPS)
+    world.run_for(30)
+    assert voters(world) == [0, 1, 2]
+    server.start()
+    world.run_for(20)
+    assert voters(world) == [0]
+    at_end(world)
+
+
+def test_a_server_that_joins_and_goes_off_takes_no_votes():
+    world = home(4, sleeping={0, 1, 2})
+    server = world.add()
+    server.start()
+    assert world.run_until(lambda: led(world).agent.state.member_of(server.node_id) is not None, 10)
+    server.crash()
+    world.run_for(30)
+    assert voters(world) == [0, 1, 2]
+
+
+def test_a_machine_that_stops_sleeping_votes_again():
+    world = home(5, sleeping={1, 2})
+    for host in world.hosts[1:]:
+        configure(world, host, {})
+    world.run_for(20)
+    assert voters(world) == [0, 1, 2]
