@@ -81,7 +81,7 @@ class Agent:
         )
         """The running checksum of the rows that this agent has derived from the log."""
         self.known = KnownMembers(settings, self.state, self.ledger, self.ring, lambda: self.runner.fencing.cluster)
-        self._descriptions = Descriptions(loaded.meta)
+        self._descriptions = Descriptions(loaded.meta, settings.timing.agreed_us)
         self.shared = Shared(
             settings=settings,
             state=self.state,

@@ -190,6 +190,8 @@ class Heartbeats:
 
     def heard(self, sender: str, beat: Heartbeat, turn: Turn) -> None:
         before, silent = self._ring.beat_of(sender), not self._ring.is_heard(sender, turn.now.boot_us)
+        is_on_trial = not silent and beat.profile.protocol > self._state.protocol
+        run_us = self._ring.silent_us(sender, turn.now.boot_us) if is_on_trial else 0
         if beat.profile.node_id != sender or not self._ring.heartbeat(beat, turn.now.boot_us):
             return
         self._known.learn(beat.profile)
@@ -197,7 +199,7 @@ class Heartbeats:
         if not self._ledger.leads:
             self._leadership.end(turn)
         if self._known.is_replica:
-            self._descriptions.heard(beat.profile, turn)
+            self._descriptions.heard(beat.profile, run_us, turn)
             if beat.outage is not None and self._known.can_vote(sender):
                 self._outages.add(beat.outage, turn)
         restarted = before is None or before.profile.incarnation != beat.profile.incarnation

@@ -35,7 +35,7 @@ class Timing(Struct, frozen=True):
     stable_us: int = 10_000 * MS
     """How long a member must be continuously online before it may become a voter."""
     agreed_us: int = 600_000 * MS
-    """How long all members must be continuously online before the leader raises the protocol version automatically."""
+    """How long each member must have run a new version before the leader raises the protocol automatically."""
     lost_us: int = 60_000 * MS
     """How long an agent must be unreachable before its unfinished executions are recorded as `lost` (result
     unknown)."""

@@ -30,7 +30,7 @@ def shared(
 ) -> Iterator[SharedCluster[Lan]]:
     ledger = selected_ledger(request.config)
     with SharedCluster(
-        request.session, lambda: formed("five", tmp_path_factory.mktemp("five"), VOTERS, "tests.soon_raised", ledger)
+        request.session, lambda: formed("five", tmp_path_factory.mktemp("five"), VOTERS, ledger=ledger)
     ) as made:
         yield made
 

@@ -20,11 +20,11 @@ from tests.released.releases import R_8034C91, OldAgent, Release, last_release_i
 def test_an_old_agent_is_told_to_upgrade(tmp_path: Path, release: Release, old_build: dict[str, str]) -> None:
     """The log of the old agent says what to do, and the agent does not become a member."""
     real = RealCluster(tmp_path / "new", ["one"])
-    real.agents[0].module = "tests.soon_raised"
     old = OldAgent(tmp_path / "old", real.key_file, old_build)
     try:
         real.start(voters=1)
-        wait_for(lambda: real.leader.mesh["protocol"] == UNASKED, "the raised protocol", FORM_SECONDS)
+        real.leader.add("first")
+        assert real.leader.mesh["protocol"] == UNASKED
         old.spawn()
         wait_for(lambda: f"this agent only {release.protocol}; upgrade meshcron on its machine" in old.log, "a refusal")
         assert [one["Name"] for one in real.leader.members] == ["one"]

@@ -6,12 +6,10 @@ from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
 
 import pytest
-from msgspec.structs import replace
 
 from meshcron.core.timing import LAN, Timing
 from meshcron.domain.model import HOUR_US, SECOND_US, Execution, Status
 from meshcron.formats import messages
-from meshcron.formats.protocol import UNASKED
 from tests.simulation.cluster import SHORT, Cluster, Host
 from tests.simulation.test_scripts import armed_at, at_end, changed, grown, led, put, runs_of, voters_are
 
@@ -35,14 +33,14 @@ def calm() -> Iterator[None]:
 
 
 def office(seed: int) -> tuple[Cluster, Host]:
-    """Three servers and a laptop, which have spoken the protocol for a while."""
+    """Three servers and a laptop. The first job brings the newest protocol."""
     world = Cluster(seed, CALM)
     world.lasts_us = SECOND_US
     for _ in range(3):
         world.add({"role": "server"}).start()
     laptop = world.add({"role": "laptop"}, can_vote=False)
     laptop.start()
-    wait(world, lambda: all(host.is_up and host.agent.protocol == UNASKED for host in world.hosts))
+    wait(world, lambda: (leader := world.leader()) is not None and len(leader.agent.ledger.voters) == 3)
     return world, laptop
 
 
@@ -106,16 +104,15 @@ def test_a_laptop_that_was_off_makes_its_backup_in_the_morning(leader_changes: b
     assert sum(world.starts.values()) == 1
 
 
-def raised(seed: int) -> tuple[Cluster, Host]:
-    """Start three servers and a laptop with LAN timing, and wait for the automatic protocol upgrade."""
-    world = Cluster(seed, replace(SHORT, agreed_us=3 * SECOND_US))
+def lan_office(seed: int) -> tuple[Cluster, Host]:
+    """Start three servers and a laptop with LAN timing."""
+    world = Cluster(seed)
     world.lasts_us = SECOND_US // 2
     for _ in range(3):
         world.add({"role": "server"}).start()
     laptop = world.add({"role": "laptop"}, can_vote=False)
     laptop.start()
     voters_are(world, 3)
-    assert world.run_until(lambda: led(world).agent.protocol == UNASKED, 20)
     return world, laptop
 
 
@@ -127,7 +124,7 @@ def outcomes(runs: list[Execution]) -> list[tuple[int, Status, str]]:
 @pytest.mark.parametrize("restarted", [False, True])
 def test_a_machine_without_power_stays_offline_under_a_new_leader(restarted):
     """The laptop closed no connection. Its run keeps waiting, even if the next leader has never heard the laptop."""
-    world, laptop = raised(2)
+    world, laptop = lan_office(2)
     world.silent_chance = 1
     laptop.crash()
     world.run_for(3)
@@ -150,7 +147,7 @@ def test_a_machine_without_power_stays_offline_under_a_new_leader(restarted):
 def test_an_order_that_was_taken_and_never_started_is_made_up_for() -> None:
     """The laptop has taken the order, and is switched off before it is due. It is back after start_by: its next attempt
     runs, once."""
-    world, laptop = raised(2)
+    world, laptop = lan_office(2)
     uid = put(world, "daily", "1 8 * * *", tags={"role": "laptop"})
     assert world.run_until(lambda: bool(armed_at(laptop)), 300)
     laptop.crash()
@@ -166,7 +163,7 @@ def test_an_order_that_was_taken_and_never_started_is_made_up_for() -> None:
 @pytest.mark.slow
 def test_a_run_that_a_reboot_interrupted_stays_lost() -> None:
     """The agent reports the loss and forgets it. After its next restart, the run must not count as never started."""
-    world, laptop = raised(2)
+    world, laptop = lan_office(2)
     uid = put(world, "daily", "1 8 * * *", tags={"role": "laptop"}, start_deadline_us=20 * SECOND_US)
     world.lasts_us = HOUR_US
     assert world.run_until(lambda: bool(laptop.processes), 300)
@@ -182,7 +179,7 @@ def test_a_run_that_a_reboot_interrupted_stays_lost() -> None:
 def test_an_order_that_never_arrived_is_made_up_for() -> None:
     """The laptop is switched off in the moment in which its order is sent. Nobody knows that it never started, until
     the laptop is back and is asked."""
-    world, laptop = raised(5)
+    world, laptop = lan_office(5)
     uid = put(world, "daily", "1 8 * * *", tags={"role": "laptop"})
     world.hold = lambda _source, to, message: to is laptop and isinstance(message, messages.Run)
     assert world.run_until(lambda: bool(runs_of(world, uid)), 300)
@@ -201,7 +198,7 @@ def test_an_order_that_never_arrived_is_made_up_for() -> None:
 def test_only_the_latest_tick_waits() -> None:
     """A job of every second, on all machines. The laptop is off for a while: each tick has its record, and one of those
     that were missed runs. The others never wait for it, though the job forbids overlap."""
-    world, laptop = raised(3)
+    world, laptop = lan_office(3)
     uid = put(world, "often", "*/5 * * * * *", concurrency="forbid")
     world.run_for(10)
     laptop.crash()
@@ -218,7 +215,7 @@ def test_only_the_latest_tick_waits() -> None:
 @pytest.mark.slow
 def test_with_catch_up_all_each_tick_runs() -> None:
     """They start one after the other."""
-    world, laptop = raised(4)
+    world, laptop = lan_office(4)
     uid = put(world, "each", "*/5 * * * * *", tags={"role": "laptop"}, catch_up="all")
     world.run_for(7)
     laptop.crash()

@@ -12,7 +12,6 @@ from meshcron.core.alerts.no_quorum import ON_ETCD
 from meshcron.domain import commands
 from meshcron.domain.model import FORGET_AFTER_TAG, SECOND_US, Member, Resource, Status, Token
 from meshcron.formats.messages import REMOVED, other_ledger
-from meshcron.formats.protocol import PROTOCOL
 from meshcron.runtime.notify.text import _machine_lines
 from tests.checker import horizon_seconds
 from tests.simulation.cluster import Cluster, Host
@@ -75,7 +74,7 @@ def test_agents_form_one_cluster_without_mdns(hosts: int) -> None:
     world.run_for(2)
     for host in world.hosts:
         state = host.agent.state
-        assert (state.protocol, state.ledger, state.unused, len(state.described)) == (PROTOCOL, "etcd", False, hosts)
+        assert (state.protocol, state.ledger, state.unused, len(state.described)) == (4, "etcd", False, hosts)
     assert not world.alarms
 
 

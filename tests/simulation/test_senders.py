@@ -25,6 +25,7 @@ from meshcron.formats import entries, ledger_messages, messages
 from meshcron.formats.entries import ENTRY_BYTES_MAX
 from meshcron.formats.ledger_messages import Fence
 from meshcron.formats.messages import Endpoint, MeshMessage, Profile
+from meshcron.formats.protocol import PROTOCOL
 from meshcron.net import codec
 from tests.fits import assert_fits
 from tests.simulation.cluster import Cluster, Host
@@ -180,6 +181,7 @@ def profile(node_id: str, incarnation: int = 1, tags: dict[str, str] | None = No
         tags=tags or {},
         facts={},
         incarnation=incarnation,
+        protocol=PROTOCOL,
     )
 
 

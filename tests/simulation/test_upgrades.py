@@ -16,7 +16,7 @@ from meshcron.domain.pauses import Paused
 from meshcron.errors import Conflict, NewerProtocol
 from meshcron.formats import entries
 from meshcron.formats.entries import JobPut
-from meshcron.formats.protocol import FIRST, PROTOCOL, PROTOCOL_SCHEMA, ProtocolSchema
+from meshcron.formats.protocol import FIRST, PROTOCOL_SCHEMA, ProtocolSchema, protocol_of
 from meshcron.formats.rows import Loaded
 from tests.next_build import NEXT, TOO_OLD, NextAgent
 from tests.simulation.cluster import SHORT, Cluster, Host
@@ -32,7 +32,8 @@ NEWS = {"protocol", "remark", "signed"}
 
 def news_on(host: Host) -> set[str]:
     """What of it has come to its disk."""
-    return NEWS & set(host.disk.load().meta)
+    meta = host.disk.load().meta
+    return NEWS & meta.keys() - ({"protocol"} if protocol_of(meta) < NEXT.protocol else set())
 
 
 def bodies_on(host: Host) -> bytes:
@@ -56,7 +57,7 @@ def upgraded(world: Cluster, *hosts: Host) -> None:
 
 def anything_new(world: Cluster) -> bool:
     """Whether anything of the new protocol lies on any disk."""
-    words = (b'"config"', b'"remark"', b'"signed"')
+    words = (entries.encode(entries.ProtocolVersion(NEXT.protocol)), b'"remark"', b'"signed"')
     return any(news_on(host) or any(word in bodies_on(host) for word in words) for host in world.hosts)
 
 
@@ -76,7 +77,7 @@ def test_nothing_new_is_written_until_the_last_is_upgraded() -> None:
                 host.start()
         world.run_for(4)
         assert not anything_new(world)
-        assert {host.agent.protocol for host in world.hosts} == {1}
+        assert {host.agent.protocol for host in world.hosts} == {PROTOCOL_SCHEMA.protocol}
     upgraded(world, last)
     assert [news_on(host) for host in world.hosts] == [NEWS] * 3
     assert {host.agent.protocol for host in world.hosts} == {NEXT.protocol}
@@ -344,12 +345,62 @@ def soon(seed: int, *builds: type[Agent]) -> Cluster:
     return world
 
 
-def test_the_leader_raises_the_protocol_by_itself() -> None:
-    """Once all members have spoken it for a while: nobody would ever ask for what changes only the older entries."""
-    world = soon(15, Agent, Agent, Agent)
-    assert {host.agent.protocol for host in world.hosts} == {FIRST}, "it rises before all are known to be steady"
-    world.run_for(10)
-    assert {host.agent.protocol for host in world.hosts} == {PROTOCOL_SCHEMA.unasked}
+def protocols(world: Cluster) -> set[int]:
+    return {host.agent.protocol for host in world.hosts if host.is_up}
+
+
+@pytest.mark.parametrize("is_online", [True, False])
+@pytest.mark.parametrize("on_etcd", [False, True])
+def test_a_new_cluster_adopts_the_newest_protocol_with_its_first_job(on_etcd: bool, is_online: bool) -> None:
+    """Until then an agent of the last release can join. A worker that is stopped counts with its last version."""
+    world = Cluster(15, replace(SHORT, agreed_us=5 * SECOND_US), on_etcd=on_etcd)
+    server, worker = world.add({}), world.add({}, can_vote=False)
+    for host in world.hosts:
+        host.start()
+    world.run_for(20)
+    assert protocols(world) == {4 if on_etcd else FIRST}
+    if not is_online:
+        worker.crash()
+        install(server, Agent)
+        led(world, 20)
+        world.run_for(1)
+    put(world, "tick")
+    assert server.agent.protocol == PROTOCOL_SCHEMA.unasked
+    at_end(world)
+
+
+def test_a_member_that_has_just_joined_delays_the_protocol_only_until_its_first_heartbeat() -> None:
+    world = grown(15, hosts=1)
+    leader, worker = world.hosts[0], world.add({}, can_vote=False)
+    worker.start()
+    assert world.run_until(lambda: leader.agent.state.member_of(worker.node_id) is not None, 20)
+    assert leader.agent.ring.beat_of(worker.node_id) is None
+    put(world, "tick")
+    world.run_for(3)
+    assert protocols(world) == {PROTOCOL_SCHEMA.unasked}
+
+
+def test_members_that_are_never_online_together_raise_the_protocol() -> None:
+    """Two workers take turns, each for less than the trial at a time. The leader restarts in between."""
+    world = Cluster(15, replace(SHORT, agreed_us=20 * SECOND_US))
+    server, nas, laptop = world.add({}), world.add({}, can_vote=False), world.add({}, can_vote=False)
+    for host in world.hosts:
+        host.build = Previous
+        host.start()
+    voters_are(world, 1)
+    world.run_for(2)
+    put(world, "tick")
+    for host in (nas, laptop):
+        host.crash()
+        host.build = Agent
+    for host in (nas, laptop, nas, laptop):
+        assert protocols(world) == {3}
+        install(server, Agent)
+        world.run_for(20)
+        host.start()
+        world.run_for(15)
+        host.crash()
+    assert protocols(world) == {PROTOCOL_SCHEMA.unasked}
     at_end(world)
 
 
@@ -359,6 +410,7 @@ def test_a_cluster_with_an_older_agent_is_left_alone(is_heard: bool) -> None:
     Once it is upgraded, the protocol rises."""
     world = soon(16, Agent, Agent, Older)
     old = world.hosts[2]
+    put(world, "tick")
     if not is_heard:
         old.crash()
     world.run_for(60)
@@ -384,6 +436,7 @@ def test_a_mixed_cluster_rises_to_the_highest_common_protocol() -> None:
     world = soon(15, Previous, Agent, Agent)
     old = world.hosts[0]
     assert led(world) is not old
+    put(world, "tick")
     world.run_for(15)
     assert {host.agent.protocol for host in world.hosts} == {3}
     install(old, Agent)
@@ -413,10 +466,10 @@ def test_a_pause_locks_no_older_agent_out(build: type[Agent], is_up: bool) -> No
 
 
 @pytest.mark.parametrize(
-    ("build", "is_online", "protocol"), [(Agent, True, PROTOCOL), (Previous, True, 3), (Previous, False, 3)]
+    ("build", "is_online", "protocol"), [(Agent, True, 4), (Previous, True, 3), (Previous, False, 3)]
 )
 def test_storing_a_receiver_locks_out_no_worker(build: type[Agent], is_online: bool, protocol: int) -> None:
-    """It raises the cluster to the newest protocol at once, but only if every member is known to speak it."""
+    """It raises the cluster to protocol 4 at once, but only if every member is known to speak it."""
     world = grown(18, hosts=1)
     worker = world.add({}, can_vote=False)
     worker.build = build
@@ -431,13 +484,18 @@ def test_storing_a_receiver_locks_out_no_worker(build: type[Agent], is_online: b
 
 
 def test_a_machine_that_is_off_is_waited_for() -> None:
-    """It spoke the protocol when it was last heard. Nobody knows with which version it will start."""
-    world = soon(17, Agent, Agent, Agent)
+    """It had the old version when it was last online, and could not return to a raised cluster."""
+    world = soon(17, Previous, Previous, Previous)
+    put(world, "tick")
     off = follower(world)
     off.crash()
+    for host in world.hosts:
+        if host is not off:
+            install(host, Agent)
     world.run_for(60)
-    assert {host.agent.protocol for host in world.hosts if host.is_up} == {FIRST}
+    assert protocols(world) == {3}
+    off.build = Agent
     off.start()
     world.run_for(15)
-    assert {host.agent.protocol for host in world.hosts} == {PROTOCOL_SCHEMA.unasked}
+    assert protocols(world) == {PROTOCOL_SCHEMA.unasked}
     at_end(world)

@@ -23,9 +23,9 @@ def ledger_entries(settings: Settings, state: State, waiting: Iterable[Entry]) -
     named = [state.ledger, *(one.ledger for one in waiting if isinstance(one, entries.LedgerSet))]
     if named[-1] == settings.ledger:
         return []
-    newest = settings.protocol_schema.protocol
-    upgrade: list[Entry] = [entries.ProtocolVersion(newest)] if state.protocol < newest else []
-    return [*upgrade, entries.LedgerSet(settings.ledger)]
+    entry = entries.LedgerSet(settings.ledger)
+    needed = settings.protocol_schema.needs(entry)
+    return [entries.ProtocolVersion(needed), entry] if state.protocol < needed else [entry]
 
 
 def self_admission(member: Member, settings: Settings, state: State, cluster_us: int) -> list[Entry]:

@@ -1,7 +1,7 @@
-"""Raises the cluster's protocol version: when a request needs it, or when all members have supported it for a while.
+"""Raises the cluster's protocol version: when a request needs it, with the first job, or after an upgrade.
 
-The second, automatic way is only for versions that change the effect of existing log entries. No request needs such a
-version, so it would otherwise never be used.
+The last two ways are for versions that change the effect of existing log entries. No request needs such a version, so
+it would otherwise never be used.
 """
 
 from __future__ import annotations
@@ -29,6 +29,11 @@ class Upgrades:
         self._state = shared.state
         self._ledger: Ledger = shared.ledger
         self._ring = shared.ring
+        self._descriptions = shared.descriptions
+        self._is_new = False
+        """True if the first job was stored while a member's version was unknown. The cluster then needs no trial."""
+        self._proposed = 0
+        """The protocol that was proposed with the first job. The other jobs of its batch follow it in the log."""
 
     def prepare(self, wanted: Sequence[Entry], now: Instant) -> list[Entry]:
         """Return the entries to propose, preceded by a ProtocolVersion entry if they need a newer protocol.
@@ -38,8 +43,19 @@ class Upgrades:
         needed = max(self._settings.protocol_schema.needs(entry) for entry in wanted)
         if self._has_parents(wanted) and not self._too_old(Change.PARENT_VARIABLES, now):
             needed = max(needed, Change.PARENT_VARIABLES)
-        if any(isinstance(entry, entries.ResourcePut) and entry.resource.kind == "receiver" for entry in wanted):
-            needed = max(needed, self._common(now.boot_us, 0))  # later protocols notify more accurately
+        stores_receiver = any(
+            isinstance(one, entries.ResourcePut) and one.resource.kind == "receiver" for one in wanted
+        )
+        if stores_receiver and self._hears_all(now):
+            needed = max(needed, min(self._supported(), Change.WHOLE_RUNS))  # that protocol notifies more accurately
+        if not self._state.jobs and any(isinstance(entry, entries.JobPut) for entry in wanted):
+            supported = self._supported()
+            self._is_new = not supported
+            if needed <= self._proposed:
+                return list(wanted)
+            if supported >= needed and supported > self._state.protocol:
+                self._proposed = supported
+                return [entries.ProtocolVersion(supported), *wanted]
         if needed <= self._state.protocol:
             return list(wanted)
         too_old = self._too_old(needed, now)
@@ -57,8 +73,7 @@ class Upgrades:
     def _hears_all(self, now: Instant) -> bool:
         """Whether all members are online. An offline member may run an older version, and could not rejoin after an
         upgrade."""
-        others = (one.node_id for one in self._state.members.values() if one.node_id != self._settings.node_id)
-        return all(self._ring.is_heard(node_id, now.boot_us) for node_id in others)
+        return all(self._ring.is_heard(node_id, now.boot_us) for node_id in self._others())
 
     def _has_parents(self, wanted: Sequence[Entry]) -> bool:
         """Whether the log entries `wanted` store a job with a parent that needs an upgrade for MESHCRON_PARENT*.
@@ -73,33 +88,41 @@ class Upgrades:
         return any(isinstance(entry, entries.JobPut) and entry.job.parent_jobs for entry in wanted)
 
     def watch(self, turn: Turn) -> None:
-        """Raise the cluster to the highest protocol that all members support, once all have been online for long
-        enough.
+        """Raise the cluster to the highest protocol that every member has run for long enough.
 
-        An older agent cannot rejoin afterwards, so the leader waits for members that are offline.
+        The members need not be online, or ever have been online together. An older agent cannot join afterwards, so a
+        cluster without jobs is left alone.
         """
-        now_us, agreed_us = turn.now.boot_us, self._settings.timing.agreed_us
-        if self._state.protocol >= self._settings.protocol_schema.unasked or not self._ledger.can_propose(now_us):
+        now_us, protocol = turn.now.boot_us, self._state.protocol
+        if protocol >= self._settings.protocol_schema.unasked or not self._state.jobs:
             return
-        if now_us - self._ring.started_boot_us >= agreed_us:
-            common = self._common(now_us, agreed_us)
-            if common > self._state.protocol:
-                self._ledger.propose(entries.ProtocolVersion(common), turn)
+        if not self._ledger.can_propose(now_us):
+            return
+        supported = self._supported()
+        if self._is_new and supported:
+            self._is_new = False
+        elif now_us - self._ring.started_boot_us >= self._settings.timing.agreed_us:
+            supported = min([supported, *map(self._descriptions.tried_protocol, self._others())])
+        else:
+            return
+        if supported > protocol:
+            self._ledger.propose(entries.ProtocolVersion(supported), turn)
 
-    def _common(self, now_boot_us: int, heard_us: int) -> int:
-        """Return the highest protocol version that all members support and that may be enabled automatically.
+    def _others(self) -> list[str]:
+        """The node ids of the other members, including those whose admission is not applied yet."""
+        admitted = (one.member for one in self._ledger.waiting_entries() if isinstance(one, entries.MemberPut))
+        members = (*self._state.members.values(), *admitted)
+        return [one.node_id for one in members if one.node_id != self._settings.node_id]
 
-        Returns 0 if a member is offline, or has been online for less than `heard_us`.
-        """
-        common = self._settings.protocol_schema.unasked
-        for member in self._state.members.values():
-            if member.node_id != self._settings.node_id:
-                beat = self._ring.beat_of(member.node_id)
-                is_heard = self._ring.is_heard(member.node_id, now_boot_us)
-                if beat is None or not is_heard or self._ring.stable_us(member.node_id, now_boot_us) < heard_us:
-                    return 0
-                common = min(common, beat.profile.protocol)
-        return common
+    def _supported(self) -> int:
+        """Return the highest protocol that may be enabled automatically, and that each member supported when it was
+        last online. Returns 0 if a member's version is unknown."""
+        supported = self._settings.protocol_schema.unasked
+        for node_id in self._others():
+            beat = self._ring.beat_of(node_id)
+            reported = beat.profile if beat else self._descriptions.of(node_id)
+            supported = min(supported, reported.protocol if reported else 0)
+        return supported
 
     def _too_old(self, needed: int, now: Instant) -> dict[str, bool]:
         """Return the members that block an upgrade to protocol `needed`, as a mapping from name to whether it is

@@ -10,9 +10,8 @@ from typing import Any
 
 import pytest
 
-from meshcron.formats.protocol import UNASKED
 from tests.integration.agent.real_agent import wait_for
-from tests.integration.mesh.real_cluster import FORM_SECONDS, RealCluster, Watch
+from tests.integration.mesh.real_cluster import RealCluster, Watch
 
 AHEAD_SECONDS = 9
 """From the moment at which the laptop is switched off until its jobs are due: longer than anybody is taken for alive,
@@ -24,14 +23,11 @@ AWAY_SECONDS = 20
 
 @pytest.fixture
 def office(folder: Path, ledger: str) -> Iterator[RealCluster]:
-    """Three servers and a laptop, which have run this version for a while."""
+    """Three servers and a laptop, in a new cluster."""
     real = RealCluster(folder, ["one", "two", "three", "laptop"], ledger=ledger)
     real["laptop"].flags += ("--voter", "never")
-    for agent in real.agents:
-        agent.module = "tests.soon_raised"
     try:
         real.start(voters=3)
-        wait_for(lambda: real.leader.mesh["protocol"] == UNASKED, "the raised protocol", FORM_SECONDS)
         yield real
     finally:
         real.close()

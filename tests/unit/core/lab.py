@@ -9,6 +9,8 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any
 
+from msgspec.structs import replace
+
 from meshcron.core import effects, events
 from meshcron.core.agent import Agent
 from meshcron.core.effects import Effect
@@ -19,6 +21,7 @@ from meshcron.domain.model import SECOND_US, Ending, Execution, Instant, Job, La
 from meshcron.formats import rows
 from meshcron.formats.ledger_messages import next_generation
 from meshcron.formats.messages import Message
+from meshcron.formats.protocol import PROTOCOL_SCHEMA, UNASKED
 from tests.fits import assert_fits
 from tests.unit.core.disk import BOOT_US, CLUSTER, NODE, START_WALL_US, TOKEN, Disk, ending, second, shown
 
@@ -32,7 +35,11 @@ TURN_US = 20
 class Lab:
     """One agent: its disk answers at once and its processes run until told to end, unless the story says otherwise."""
 
-    def __init__(self, *, slots: int = 64, tags: dict[str, str] | None = None, disk: Disk | None = None) -> None:
+    def __init__(
+        self, *, slots: int = 64, tags: dict[str, str] | None = None, disk: Disk | None = None, unasked: int = UNASKED
+    ) -> None:
+        """`unasked` is the protocol that the first job brings. Lower ones stand for a cluster from an old release."""
+        self.schema = replace(PROTOCOL_SCHEMA, unasked=unasked)
         self.disk = disk or Disk()
         self.slots = slots
         self.tags = tags or {"role": "web"}
@@ -106,6 +113,7 @@ class Lab:
             cluster=CLUSTER,
             tokens=(TOKEN,),
             generation=generation,
+            protocol_schema=self.schema,
         )
         self._durable = 0
         self._unsynced.clear()

@@ -5,7 +5,6 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from meshcron.core.leader.upgrades import Upgrades
 from meshcron.domain.commands import DeleteResource, PutResource
 from meshcron.domain.model import Resource
 from meshcron.domain.notices import Receiver, masked
@@ -26,13 +25,12 @@ def is_on_disk(lab: Lab) -> bool:
 
 
 @pytest.fixture
-def lab(monkeypatch: pytest.MonkeyPatch) -> Lab:
+def lab() -> Lab:
     """An agent that speaks protocol 3, and has stored a receiver and the answer to that call.
 
     As in a cluster with an offline member, only an entry that needs protocol 4 raises the protocol.
     """
-    monkeypatch.setattr(Upgrades, "_common", lambda *_: 3)
-    lab = Lab().start()
+    lab = Lab(unasked=3).start()
     lab.ask(PutResource(resource(PLAIN)), "first")
     assert (lab.agent.protocol, is_on_disk(lab)) == (3, True)
     return lab

@@ -114,7 +114,7 @@ def test_the_view_follows_the_state() -> None:
 
 def test_an_agent_without_the_log_tells_of_none(monkeypatch: pytest.MonkeyPatch) -> None:
     """It may have held it once: what is left of that is old. The term is the leader's own word."""
-    lab = Lab().start()
+    lab = Lab(unasked=1).start()
     lab.put(schedule="@manually")
     lab.run()
     beat = heartbeat(lab, Fence(1, 7))

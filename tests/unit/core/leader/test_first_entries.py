@@ -13,7 +13,7 @@ from meshcron.core.ledger.interface import Committed
 from meshcron.core.settings import Settings
 from meshcron.domain.model import Member
 from meshcron.formats import entries
-from meshcron.formats.protocol import PROTOCOL, PROTOCOL_SCHEMA
+from meshcron.formats.protocol import PROTOCOL_SCHEMA
 from tests.unit.core.disk import CLUSTER, TOKEN, Disk
 
 ON_ETCD = Settings(
@@ -48,7 +48,7 @@ def test_the_ledger_is_recorded_only_when_it_changes() -> None:
     """A cluster on etcd counts as in use, and cannot be read by agents that know nothing of ledgers."""
     assert ledger_entries(EMBEDDED, State(), []) == []
     first = ledger_entries(ON_ETCD, State(), [])
-    assert first == [entries.ProtocolVersion(PROTOCOL), entries.LedgerSet("etcd")]
+    assert first == [entries.ProtocolVersion(4), entries.LedgerSet("etcd")]
     assert PROTOCOL_SCHEMA.needs(first[1]) == 4
     assert ledger_entries(ON_ETCD, State(), first) == []
     state = state_after(*first, FORMED)

@@ -11,7 +11,6 @@ from meshcron.domain.commands import DeleteResource, PutJob, PutResource
 from meshcron.domain.model import MINUTE_US, SECOND_US, Job, Resource
 from meshcron.domain.notices import Message, NotifyRule, Receiver, SendResult
 from meshcron.errors import Conflict, InvalidRequest
-from meshcron.formats.protocol import PROTOCOL
 from tests.unit.core.disk import second
 from tests.unit.core.lab import Lab
 
@@ -342,9 +341,9 @@ def test_a_job_names_only_receivers_that_exist(lab: Lab) -> None:
     assert isinstance(lab.ask(DeleteResource("receiver", "dba")), Resource)
 
 
-def test_the_first_receiver_raises_a_new_cluster_to_the_newest_protocol(lab: Lab) -> None:
+def test_the_first_receiver_raises_a_new_cluster_to_protocol_4(lab: Lab) -> None:
     """Otherwise the rules of protocol 3 would apply for the first ten minutes."""
-    assert lab.agent.state.protocol == PROTOCOL
+    assert lab.agent.state.protocol == 4
 
 
 @pytest.mark.parametrize("kind", ["webhook", "ping"])

@@ -84,8 +84,9 @@ def test_a_schedule_that_is_wrong_is_refused(lab: Lab) -> None:
     assert lab.agent.state.uids == {}
 
 
-def test_the_crontab_rule_is_kept_where_it_matters(lab: Lab) -> None:
+def test_the_crontab_rule_is_kept_where_it_matters() -> None:
     """A program sends `crontab_days` with every job: only a schedule that needs it asks for a newer protocol."""
+    lab = Lab(unasked=1).start()
     assert isinstance(put(lab, "plain", schedule="0 3 * * *", crontab_days=True), commands.JobResponse)
     assert not lab.view("plain").job.crontab_days
     assert lab.agent.state.protocol == 1
@@ -94,16 +95,18 @@ def test_the_crontab_rule_is_kept_where_it_matters(lab: Lab) -> None:
     assert lab.agent.state.protocol == 2
 
 
-def test_parameters_ask_for_a_newer_protocol(lab: Lab) -> None:
+def test_parameters_ask_for_a_newer_protocol() -> None:
     """Also an empty list: it says that an operator may set nothing."""
+    lab = Lab(unasked=1).start()
     put(lab, "a")
     assert lab.agent.state.protocol == 1
     put(lab, "a", parameters=())
     assert (lab.view("a").job.parameters, lab.agent.state.protocol) == ((), 2)
 
 
-def test_a_job_with_a_parent_learns_of_it(lab: Lab) -> None:
+def test_a_job_with_a_parent_learns_of_it() -> None:
     """The cluster speaks the protocol for this as soon as all members can, also where the child has to wait."""
+    lab = Lab(unasked=1).start()
     put(lab)
     assert lab.agent.state.protocol == 1
     put(lab, "child", parent_jobs=("job",), concurrency="queue")

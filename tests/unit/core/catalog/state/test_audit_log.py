@@ -25,7 +25,7 @@ def records(lab):
 
 def test_only_what_took_effect_is_recorded():
     """The same job again, a repeated call and a refused delete leave nothing. The protocol stays as it is."""
-    lab = Lab().start()
+    lab = Lab(unasked=1).start()
     put(lab)
     put(lab)
     for _ in range(2):
@@ -66,7 +66,7 @@ def test_a_large_job_keeps_small_changes():
 
 def test_an_edit_names_the_revision_that_it_replaced():
     """Only from protocol 4 on, which the field `umask` needs. Saving the same job again leaves a gap."""
-    lab = Lab().start()
+    lab = Lab(unasked=1).start()
     put(lab)
     put(lab, command="before protocol 4")
     revisions = [put(lab, command=command, umask="022").view.revision for command in "abbc"]

@@ -220,7 +220,7 @@ def test_an_agent_that_waits_for_a_lock_sleeps(lab: Lab) -> None:
 
 def test_locks_ask_for_a_newer_protocol() -> None:
     """An older agent would let the runs overlap."""
-    lab = Lab().start()
+    lab = Lab(unasked=1).start()
     lab.put("plain")
     assert lab.agent.state.protocol == 1
     lab.put("locked", lock="db")

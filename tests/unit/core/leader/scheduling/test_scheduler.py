@@ -93,12 +93,11 @@ def test_many_jobs_of_one_second_are_decided_in_slices(lab: Lab) -> None:
     for n in range(350):
         lab.put(f"job{n:03}", schedule="@at 2027-01-15T08:00:10Z")
     lab.loses = lambda message: isinstance(message, Run)
-    written = len(lab.disk.log)
     lab.advance_to(7.9)
-    armed = Counter(one.index for one in lab.disk.executions())
-    assert armed.total() == 350
-    assert max(armed.values()) <= 200
-    assert len(lab.disk.log) - written == len(armed)
+    logged = (entries.decode(row.body) for row in lab.disk.log.values())
+    slices = [len(entry.items) for entry in logged if isinstance(entry, entries.Intents)]
+    assert sum(slices) == len(lab.disk.executions()) == 350
+    assert max(slices) <= 200
 
 
 def test_pending_runs_of_one_moment_are_cut_into_entries(lab: Lab) -> None:
@@ -165,8 +164,9 @@ def test_what_is_owed_survives_a_restart(lab: Lab) -> None:
 # ---- pause, disable, delete
 
 
-def test_a_pause_leaves_one_record_for_its_ticks(lab: Lab) -> None:
+def test_a_pause_leaves_one_record_for_its_ticks() -> None:
     """What was armed is stopped, what would have come is one range; afterwards the schedule goes on."""
+    lab = Lab(unasked=1).start()
     lab.put()
     lab.advance_to(10.5)
     lab.end_all()
@@ -187,9 +187,11 @@ def test_a_pause_leaves_one_record_for_its_ticks(lab: Lab) -> None:
     assert (the_range.until_wall_us, the_range.count) == (second(30), 17)
 
 
-def test_a_second_pause_right_after_the_first_keeps_both_in_mind(lab: Lab) -> None:
+@pytest.mark.parametrize(("protocol", "counts"), [(1, [3, 2, 1]), (5, [5, 1])])
+def test_a_second_pause_right_after_the_first_keeps_both_in_mind(protocol: int, counts: list[int]) -> None:
     """Resumed and paused again in one instant, before a tick was decided: each tick is recorded as paused, not as
     missed, and what fell due between later pauses is judged by itself."""
+    lab = Lab(unasked=protocol).start()
     lab.put(schedule="*/10 * * * * *", catch_up="skip")
     lab.ask(commands.SetPaused(True))
     lab.advance_to(35)
@@ -202,7 +204,7 @@ def test_a_second_pause_right_after_the_first_keeps_both_in_mind(lab: Lab) -> No
     lab.ask(commands.SetPaused(False))
     lab.advance_to(65)
     assert {reason for _, status, reason in lab.records() if status == "skipped"} == {"paused"}
-    assert [one.count for one in lab.executions()] == [3, 2, 1]
+    assert [one.count for one in lab.executions()] == counts
 
 
 def test_a_paused_cluster_stays_paused_over_a_restart(lab: Lab) -> None:
@@ -467,7 +469,9 @@ def test_a_decision_on_its_way_is_not_taken_twice(lab: Lab) -> None:
     lab.disk_answers = False
     lab.advance_to(5)
     decoded = [entries.decode(row.body) for row in lab.unsynced_rows if isinstance(row, LogRow)]
-    decided = [(item.uid, item.tick_wall_us) for entry in decoded for item in getattr(entry, "items", ())]
+    decided = [
+        (item.uid, item.tick_wall_us) for one in decoded if isinstance(one, entries.Intents) for item in one.items
+    ]
     assert len(decided) == len(set(decided)) == 2
 
 
