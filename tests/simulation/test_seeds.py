@@ -64,6 +64,8 @@ def live_through(seed: int) -> World:
     world.settled_us = world.now().wall_us - 15 * SECOND_US
     world.ask("pause", commands.SetPaused(True))
     world.run_for(15)
+    while world.disk_free_us > world.boot_us:  # the leader records paused ticks now and then
+        world.run_for(0.1)
     return world
 
 
