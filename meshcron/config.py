@@ -302,7 +302,7 @@ class Config:
         "TIME",
     )
     sometimes_offline: bool = _key(
-        values.switch, False, "Send no alert when this machine is offline, for example a laptop."
+        values.switch, False, "This machine is often offline, like a laptop: no alert, and no vote if another can vote."
     )
     priority: int = _key(
         values.integer(0, PRIORITY_MAX),
