@@ -74,8 +74,13 @@ class Part(Struct, frozen=True, kw_only=True):
         return "" if self.exit_code is None else f"exit code {self.exit_code}"
 
     def took_us(self, now_us: int) -> int:
-        """How long it ran, or has been running."""
-        return max(0, (self.finished_us or now_us) - self.started_us) if self.started_us else 0
+        """How long it ran, or has been running. 0 unless `has_duration`."""
+        return max(0, (self.finished_us or now_us) - self.started_us) if self.has_duration else 0
+
+    @property
+    def has_duration(self) -> bool:
+        """False if it never started, or was lost, so that its end is unknown."""
+        return bool(self.started_us and (self.finished_us or self.status in OPEN))
 
 
 class RunSummary(Struct, frozen=True, kw_only=True):
@@ -97,8 +102,13 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     """When its last process ended, or 0 while one is running."""
 
     def took_us(self, now_us: int) -> int:
-        """From its first start to its last end, or to now."""
-        return max(0, (self.finished_us or now_us) - self.started_us) if self.started_us else 0
+        """From its first start to its last end, or to now. 0 unless `has_duration`."""
+        return max(0, (self.finished_us or now_us) - self.started_us) if self.has_duration else 0
+
+    @property
+    def has_duration(self) -> bool:
+        """False if it never started, or was lost on all its machines."""
+        return bool(self.started_us and (self.finished_us or self.status in OPEN))
 
     @property
     def decisive_part(self) -> Part:
@@ -213,8 +223,8 @@ def within(runs: Iterable[RunSummary], window: Window, now_us: int) -> list[RunS
 
 
 def _end_us(run: RunSummary, now_us: int) -> int:
-    """When a run ended: now if it is still open, or its due time if it never began."""
-    return now_us if run.status in OPEN else run.finished_us or run.due_us
+    """When a run ended: now if it is still open, its start if it was lost, or its due time if it never began."""
+    return now_us if run.status in OPEN else run.finished_us or run.started_us or run.due_us
 
 
 class Mark(NamedTuple):
@@ -236,7 +246,8 @@ def marks(runs: Sequence[RunSummary], now_us: int, close_us: int = CLOSE_US) -> 
     for run in reversed(runs):
         from_us = run.started_us or run.due_us
         to_us = from_us + run.took_us(now_us)
-        is_late = run.status != "skipped" and (run.started_us or now_us) - run.due_us > DELAY_SHOWN_US
+        waited_until_us = run.started_us or (now_us if run.status in OPEN else run.due_us)
+        is_late = run.status != "skipped" and waited_until_us - run.due_us > DELAY_SHOWN_US
         if run.status != "success" or is_late:
             band = None
             found.append(Mark(from_us, to_us, 1, run, run.due_us if is_late else 0))

@@ -174,7 +174,7 @@ class RunPage(Page):
         for name, related in (await related_runs(service, found, executions)).items():
             run = self.job_cache.resolved(run_of(related, times.now_us), name)
             state = states.status(states.of_run(run.status, run.parts, service.offline()), resolved=run.resolved)
-            duration = tag("small", took(run.took_us(times.now_us))) if run.started_us else ""
+            duration = tag("small", took(run.took_us(times.now_us))) if run.has_duration else ""
             nodes[name] = chain.Node(join(state, " ", duration), links.run_url(run.run_id))
         return chain.graph(found, nodes)
 

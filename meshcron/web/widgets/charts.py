@@ -60,7 +60,7 @@ def bars(runs: Sequence[RunSummary], now_us: int, stalled: Container[str] = ()) 
 
 def durations(runs: Sequence[RunSummary], usual_us: int, timeout_us: int, times: Times) -> Markup:
     """A bar for the duration of each run, with the usual duration and the timeout. `runs`: newest first."""
-    shown = [run for run in runs[:CHART_RUNS] if run.started_us][::-1]
+    shown = [run for run in runs[:CHART_RUNS] if run.has_duration][::-1]
     if len(shown) < CHART_RUNS_MIN:
         return Markup("")
     now_us = times.now_us

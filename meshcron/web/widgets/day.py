@@ -134,7 +134,8 @@ def _mark(mark: Mark, window: Window, times: Times, stalled: Container[str]) -> 
     if not run.started_us and run.status in {"waiting", "armed"}:
         return waited
     state = "offline" if run.run_id in stalled else run.status
-    title = f"{times.clock(run.due_us)} {WORDS.get(state, state)}, {took(run.took_us(times.now_us))}"
+    duration = f", {took(run.took_us(times.now_us))}" if run.has_duration else ""
+    title = f"{times.clock(run.due_us)} {WORDS.get(state, state)}{duration}"
     kind = "stalled" if state == "offline" else tone(state, resolved=run.resolved)
     from_percent = max(0.0, window.at(mark.from_us))
     shape = rect(kind, from_percent, y - 5, window.at(mark.to_us) - from_percent, 10)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from meshcron.domain.model import HOUR_US, MINUTE_US, SECOND_US, Execution, Status
 from meshcron.service.timeline import bands, marks, runs_of, usual_us
 
@@ -102,6 +104,21 @@ def test_delayed_run_shows_when_it_was_due() -> None:
     late = execution(1, ago_us=2 * HOUR_US, started_wall_us=NOW_US - HOUR_US, finished_wall_us=NOW_US)
     (mark,) = marks(runs_of([late], NOW_US), NOW_US)
     assert (mark.late_from_us, mark.from_us) == (NOW_US - 2 * HOUR_US, NOW_US - HOUR_US)
+
+
+@pytest.mark.parametrize("ended", ["failed", "lost", "killed", "skipped"])
+def test_a_run_that_ended_without_a_start_is_not_delayed(ended: str) -> None:
+    """Only a run that still waits has a line to the present."""
+    never = {"started_wall_us": 0, "finished_wall_us": 0}
+    found = marks(runs_of([execution(2, "armed", **never), execution(1, ended, **never)], NOW_US), NOW_US)
+    assert [mark.late_from_us for mark in found] == [0, NOW_US - HOUR_US]
+
+
+def test_a_lost_run_does_not_grow() -> None:
+    """It has a start but no end, like a run in progress."""
+    running, lost = runs_of([execution(2, "running"), execution(1, "lost", finished_wall_us=0)], NOW_US)
+    assert [mark.to_us - mark.from_us for mark in marks([running, lost], NOW_US)] == [0, HOUR_US]
+    assert [run.parts[0].took_us(NOW_US) for run in (lost, running)] == [0, HOUR_US]
 
 
 def test_bands_of_ticks() -> None:
