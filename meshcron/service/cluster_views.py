@@ -15,6 +15,8 @@ LEFT = 3
 FAILED = 4
 """The status of a member that runs jobs, that has left permanently, or that is offline. The numbers are Serf's."""
 
+ROLES = ("leader", "voter", "standby", "worker")
+
 
 class MemberView(Struct, frozen=True, kw_only=True):
     """A member as the API shows it: its committed attributes, and its health as this agent sees it."""
@@ -22,6 +24,7 @@ class MemberView(Struct, frozen=True, kw_only=True):
     node_id: str
     name: str
     address: str
+    """The address at which this agent is connected to it, or else the first that it advertises."""
     port: int
     tags: dict[str, str]
     facts: dict[str, str]
@@ -48,6 +51,11 @@ class MemberView(Struct, frozen=True, kw_only=True):
     """Those of `tags` that admins have assigned."""
     can_vote: bool = True
     """False for a worker, which can never become a voter or the leader."""
+
+    @property
+    def role(self) -> str:
+        """One of ROLES. A standby does not vote at the moment, but is trusted like a voter."""
+        return "leader" if self.leader else "voter" if self.voter else "standby" if self.can_vote else "worker"
 
 
 def fitting(tags: Mapping[str, str] | None, members: Iterable[MemberView]) -> list[MemberView]:

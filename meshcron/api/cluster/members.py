@@ -11,7 +11,7 @@ from meshcron.api.base.parameters import IDEMPOTENCY_KEY, PAGE
 from meshcron.domain.model import Member
 from meshcron.errors import NotFound
 from meshcron.formats.api_constants import MEMBER_STATUS
-from meshcron.service.cluster_views import MemberView
+from meshcron.service.cluster_views import ROLES, MemberView
 from meshcron.service.schema import fields
 from meshcron.service.schema.json_types import Named, Texts, Time, about, one_of
 from meshcron.text.times import instant_text
@@ -35,6 +35,7 @@ class MemberJson(TypedDict):
     statusText: Annotated[str, one_of(*MEMBER_STATUS.values(), "unknown")]
     voter: bool
     leader: bool
+    role: Annotated[str, one_of(*ROLES)]
     version: str
     url: Annotated[str, about("Empty if its API is only reachable locally.")]
     facts: Annotated[Texts, about("Host attributes, which the agent sets itself.")]
@@ -145,6 +146,7 @@ def member_json(member: MemberView) -> MemberJson:
         "statusText": MEMBER_STATUS.get(member.status, "unknown"),
         "voter": member.voter,
         "leader": member.leader,
+        "role": member.role,
         "version": member.version,
         "clock_skew_ms": member.clock_skew_ms,
         "running": member.running,

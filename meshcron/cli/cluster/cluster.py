@@ -28,7 +28,7 @@ Member = dict[str, Any]
 
 LAYOUT = Layout(optional=("CLOCK", "RUNNING", "VERSION", "ADDRESS"))
 
-TERMS = {"alive": "online", "failed": "offline", "agent": "worker"}
+TERMS = {"alive": "online", "failed": "offline"}
 
 SKEW_MS_SHOWN = 50
 """The smallest clock difference that is shown. Smaller differences are normal in a LAN."""
@@ -286,13 +286,14 @@ def _state(member: Member) -> str:
 
 
 def _role(member: Member) -> str:
-    if member.get("leader"):
-        return "leader"
-    return "voter" if member.get("voter") else _term("agent")
+    """Piped output does not distinguish a standby from a worker, and neither does an older agent."""
+    if terminal_width() and "role" in member:
+        return str(member["role"])
+    return "leader" if member.get("leader") else "voter" if member.get("voter") else "agent"
 
 
 def _term(word: str) -> str:
-    """A state or role in the words of the web UI on a terminal. Piped output keeps the word that scripts may match."""
+    """A state in the words of the web UI on a terminal. Piped output keeps the word that scripts may match."""
     return TERMS.get(word, word) if terminal_width() else word
 
 

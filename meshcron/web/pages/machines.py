@@ -151,13 +151,12 @@ def summary(members: Sequence[MemberView], problem: str | None, *, on_etcd: bool
 
 
 def machine_states(service: Service, now_us: int) -> dict[str, object]:
-    """The variables of machine_state.html, and the function `role`."""
+    """The variables of machine_state.html."""
     members = service.cluster.member_views()
     return {
         "offline": {one.name for one in members if one.status == FAILED},
         "leaving": {one.name for one in members if one.status not in {ALIVE, FAILED}},
         "paused": {one.name for one in members if pauses_of(service, one, now_us)},
-        "role": role,
     }
 
 
@@ -172,13 +171,8 @@ def pauses_of(service: Service, member: MemberView, now_us: int) -> list[Paused]
     return [one for one in service.pauses()[1] if one.covers(now_us) and one.selects(member.tags, attributes)]
 
 
-def role(member: MemberView) -> str:
-    """`leader`, `voter` or `worker`."""
-    return "leader" if member.leader else "voter" if member.voter else "worker"
-
-
 def ring(members: Sequence[MemberView]) -> Markup:
-    """Draws each machine as an arc of a ring, with the leader on top. Voters have a wider arc than workers."""
+    """Draws each machine as an arc of a ring, with the leader on top. Voters have a wider arc than the others."""
     ordered = sorted(members, key=lambda one: (not one.leader, not one.voter))
     has_labels = len(members) <= LABELS_MAX and all(len(one.name) <= LABEL_CHARS_MAX for one in members)
     online = f"{sum(one.status != FAILED for one in members)} of {len(members)}"
@@ -194,8 +188,8 @@ def _arc(member: MemberView, at: int, count: int, *, has_label: bool) -> Markup:
     (x1, y1), (x2, y2) = _point(angle - half, RADIUS), _point(angle + half, RADIUS)
     path = f"M{x1:.1f} {y1:.1f}A{RADIUS} {RADIUS} 0 {int(half > pi / 2)} 1 {x2:.1f} {y2:.1f}"
     is_offline = member.status == FAILED
-    state = "offline" if is_offline else role(member)
-    kind = ("voter" if member.voter else "worker") + (" offline" if is_offline else "")
+    state = "offline" if is_offline else member.role
+    kind = ("voter" if member.voter else "other") + (" offline" if is_offline else "")
     arc = tag("path", tag("title", f"{member.name}: {state}"), class_=kind, d=path)
     if not has_label:
         return arc

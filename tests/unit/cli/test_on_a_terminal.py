@@ -37,10 +37,12 @@ def test_status_gives_each_pause_its_own_lines(terminal, cli, agent):
     assert cli("status").stdout.count("by somebody on nas; paused on") == 4
 
 
-def test_members_are_online_offline_and_workers(terminal, cli, agent):
-    agent.members = [make_member("a", leader=True), make_member("b", Status=4, voter=False)]
+@pytest.mark.parametrize("role", [{"role": "standby"}, {"role": "worker"}, {}])
+def test_the_state_and_role_of_members(terminal, cli, agent, role):
+    """An older agent sends no role, so nothing shows that a machine is a worker."""
+    agent.members = [make_member("a", leader=True), make_member("b", Status=4, voter=False, **role)]
     for shown, words in (
-        (terminal("members"), [["online", "leader"], ["offline", "worker"]]),
+        (terminal("members"), [["online", "leader"], ["offline", role.get("role", "agent")]]),
         (cli("members").stdout, [["alive", "leader"], ["failed", "agent"]]),
     ):
         assert [line.split()[1:3] for line in shown.splitlines()[1:3]] == words
