@@ -2,21 +2,20 @@
 
 from __future__ import annotations
 
-import re
 from contextlib import suppress
-from datetime import datetime, timedelta
 from http import HTTPStatus
 from typing import Any
 
 import click
 
 from meshcron.cli.base.client import Client, url_path
-from meshcron.cli.base.failures import NOT_FOUND, USAGE, ApiFailure, Failure
+from meshcron.cli.base.failures import NOT_FOUND, ApiFailure, Failure
 from meshcron.cli.base.options import ID, NAME, WIDE, filled, job_names, machine_names, with_client, with_screen
 from meshcron.cli.base.screen import Screen, reason_text, terminal_width
 from meshcron.cli.base.tables import EMPTY, Cell, Layout
 from meshcron.cli.base.times import instant, read, short
-from meshcron.cli.jobs.jobs import MACHINE_OFFLINE, SKIPPED, Job, find_job, get_job, offline_machines, with_nearest
+from meshcron.cli.jobs.jobs import MACHINE_OFFLINE, SKIPPED, Job, get_job, offline_machines, with_nearest
+from meshcron.cli.runs.ids import is_id_alone, job_of_open, named_run
 from meshcron.domain import results
 from meshcron.domain.excerpts import excerpt_of
 from meshcron.domain.reasons import waiting_text
@@ -49,9 +48,6 @@ SHOWN = 20
 
 SHOWN_MAX = 1000
 
-
-EXECUTION_ID = re.compile(r"\d{10,21}-.+")
-"""The form of an execution's id: its second, its number and its agent."""
 
 PAGE_SIZE = 100
 """How many executions are read at once to find the last one that started. It is usually among the first few."""
@@ -200,9 +196,16 @@ def last_execution(client: Client, screen: Screen, name: str, *, follow: bool = 
     raise Failure(f'"{name}" has not run yet. {_before_first_run(get_job(client, name), name)}', NOT_FOUND)
 
 
-def is_id_alone(client: Client, name: str, execution_id: str | None) -> bool:
-    """Whether the only argument is the ID of an execution instead of the name of a job."""
-    return not execution_id and bool(EXECUTION_ID.fullmatch(name)) and find_job(client, name) is None
+def execution_of_run(client: Client, screen: Screen, run: list[Execution], *, follow: bool) -> str:
+    """The id of the execution to show for a run that has executions."""
+    started = [each for each in last_attempts(run) if _has_output(each)] or [*filter(_has_output, run)]
+    if started:
+        return _of_run(client, screen, started[-1], follow=follow)
+    return str(next((each for each in run if each["status"] in OPEN), run[-1])["id"])
+
+
+def _has_output(execution: Execution) -> bool:
+    return execution["status"] not in NOT_STARTED and not _lost_before_start(execution)
 
 
 def _lost_before_start(execution: Execution) -> bool:
@@ -218,9 +221,7 @@ def _of_run(client: Client, screen: Screen, newest: Execution, *, follow: bool) 
         run: list[Execution] = client.get(url_path("runs", newest["run_id"]), {"output_size_limit": 0})
     except ApiFailure:  # its record was just removed
         run = []
-    started = [
-        each for each in last_attempts(run) if each["status"] not in NOT_STARTED and not _lost_before_start(each)
-    ]
+    started = [each for each in last_attempts(run) if _has_output(each)]
     if len(started) < 2:
         return str(newest["id"])
     wanted = OPEN if follow else PROBLEMS
@@ -255,12 +256,16 @@ def executions(client: Client, name: str, query: dict[str, str | int]) -> list[E
 def kill(client: Client, screen: Screen, name: str, execution_id: str | None) -> None:
     """Kill the active runs of a job.
 
-    Also cancels queued runs and pending retries. With an ID, kills only that execution and cancels its retry. The
-    process group gets SIGTERM, then SIGKILL after 10 seconds. An ID alone is enough, even if its job was removed.
+    Also cancels queued runs and pending retries. With an ID, kills only that run or execution and cancels its retry.
+    The process group gets SIGTERM, then SIGKILL after 10 seconds. An ID alone is enough, even if its job was removed.
     """
-    if is_id_alone(client, name, execution_id):
-        name, execution_id = _job_of(client, name), name
-    responses = [_kill_one(client, name, execution_id)] if execution_id else _kill_runs(client, name)
+    if (run := named_run(client, name, execution_id)) is not None:
+        responses = [_kill_run(client, execution_id or name)]
+        name, execution_id = run[0]["job_name"] if run else name, None
+    else:
+        if is_id_alone(client, name, execution_id):
+            name, execution_id = job_of_open(client, name), name
+        responses = [_kill_one(client, name, execution_id)] if execution_id else _kill_runs(client, name)
     screen.result(responses)
     for response in responses:
         for line in kill_lines(response, name):
@@ -291,30 +296,6 @@ def kill_lines(response: Killed, name: str) -> list[str]:
     ]
 
 
-def _job_of(client: Client, execution_id: str) -> str:
-    """The name of the job whose execution runs under an id. Raises Failure unless exactly one job has it."""
-    running: list[Execution] = client.get(url_path("busy"), {"output_size_limit": 0})
-    if not any(each["id"] == execution_id for each in running):  # the list lacks the executions that wait
-        running = client.get(url_path("history"), {"status": "waiting", "_end": SHOWN_MAX, "output_size_limit": 0})
-    names = {str(each["job_name"]) for each in running if each["id"] == execution_id}
-    if names:  # jobs that were due together share the id, and the one that was meant may have ended
-        due = next(each["scheduled_at"] for each in running if each["id"] == execution_id)
-        query = {"since": due, "until": _second_after(due), "_end": SHOWN_MAX, "output_size_limit": 0}
-        names |= {
-            str(each["job_name"]) for each in client.get(url_path("history"), query) if each["id"] == execution_id
-        }
-    if len(names) > 1:
-        message = f"the jobs {', '.join(sorted(names))} each have an execution {execution_id}; nothing was killed"
-        raise Failure(f"{message}. Try: meshcron kill JOB {execution_id}", USAGE)
-    if names:
-        return names.pop()
-    raise Failure(f'no execution {execution_id} is running; "meshcron history" lists past runs', NOT_FOUND)
-
-
-def _second_after(time_text: str) -> str:
-    return (datetime.fromisoformat(time_text) + timedelta(seconds=1)).isoformat()
-
-
 def _kill_one(client: Client, name: str, execution_id: str) -> Killed:
     """Kill one execution. Raises Failure if it has ended and no retry waits."""
     try:
@@ -325,6 +306,17 @@ def _kill_one(client: Client, name: str, execution_id: str) -> Killed:
         if error.status != HTTPStatus.CONFLICT:
             raise
         raise Failure(f'{error.reason}; "meshcron history {name}" shows the result', NOT_FOUND) from None
+    return killed
+
+
+def _kill_run(client: Client, run_id: str) -> Killed:
+    """Kill one run. Raises Failure if it has ended."""
+    try:
+        killed: Killed = client.call("POST", url_path("runs", run_id, "kill")).value
+    except ApiFailure as error:
+        if error.status not in {HTTPStatus.CONFLICT, HTTPStatus.NOT_FOUND}:
+            raise
+        raise Failure(f'the run {run_id} has ended; "meshcron history" shows the result', NOT_FOUND) from None
     return killed
 
 

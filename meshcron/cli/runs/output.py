@@ -11,7 +11,15 @@ from meshcron.cli.base.failures import NOT_FOUND, Failure
 from meshcron.cli.base.options import ID, NAME, RAW, with_client, with_screen
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.jobs.jobs import get_job
-from meshcron.cli.runs.executions import OPEN, PAGE_SIZE, Execution, executions, is_id_alone, last_execution
+from meshcron.cli.runs.executions import (
+    OPEN,
+    PAGE_SIZE,
+    Execution,
+    execution_of_run,
+    executions,
+    last_execution,
+)
+from meshcron.cli.runs.ids import is_id_alone, job_of_any, named_run
 from meshcron.cli.runs.run import awaits_condition
 from meshcron.cli.runs.run import follow as follow_run
 from meshcron.cli.runs.terminal import Cleaner
@@ -27,12 +35,17 @@ from meshcron.cli.runs.terminal import Cleaner
 def output(client: Client, screen: Screen, name: str, execution_id: str | None, follow: bool, raw: bool) -> None:
     """Print the output of a run.
 
-    Prints the last run of the job NAME, or the execution with this ID from "meshcron history". If the run used several
-    machines, a failed one is preferred. --json prints the execution with its output; with --follow, it first waits
-    until the execution has finished. A run that waits for a condition, or a rollout, is followed on all its machines.
+    Prints the last run of the job NAME, or the run or execution with this ID. An ID alone is enough. If the run used
+    several machines, a failed one is preferred. --json prints the execution with its output; with --follow, it first
+    waits until the execution has finished. A run that waits for a condition, or a rollout, is followed on all its
+    machines.
     """
-    if is_id_alone(client, name, execution_id):
-        raise Failure(f"{name} is the ID of an execution, not a job. Try: meshcron output JOB {name}", NOT_FOUND)
+    if (run := named_run(client, name, execution_id)) is not None:
+        if not run:
+            raise Failure(f"the run {execution_id or name} is queued, and has no output yet", NOT_FOUND)
+        name, execution_id = run[0]["job_name"], execution_of_run(client, screen, run, follow=follow)
+    elif is_id_alone(client, name, execution_id):
+        name, execution_id = job_of_any(client, name), name
     if follow and not execution_id and not screen.as_json and (run_id := _waiting_run(client, name)):
         follow_run(client, screen, get_job(client, name), run_id, raw=raw)
         return

@@ -359,10 +359,45 @@ def test_history_has_no_duration_for_a_lost_execution(cli: Any, agent: Any) -> N
 
 
 def test_output_of_an_id_without_its_job(cli: Any, agent: Any) -> None:
-    """`kill` takes an ID alone, so people try that here. A job may have a name of the same form."""
+    """A job may have a name of the same form."""
     ident = "1798270585000000021-two"
     result = cli("output", ident)
     assert result.exit_code == 3
     assert f"Try: meshcron output JOB {ident}" in result.stderr
+    agent.executions, agent.outputs = [execution(ident)], {ident: b"found\n"}
+    assert cli("output", ident).stdout == "found\n"
+    agent.executions.append(execution(ident, job_name="other"))
+    assert "the jobs hello, other each have" in cli("output", ident).stderr
     agent.jobs[ident] = {"name": ident, "status": ""}
     assert "has not run yet" in cli("output", ident).stderr
+
+
+@pytest.mark.parametrize("run_id", ["178-m179", "178-n179", "178-0-1798270585"])
+@pytest.mark.parametrize("job", [(), ("hello",)])
+def test_output_and_kill_take_the_id_of_a_run(cli: Any, agent: Any, run_id: str, job: tuple[str, ...]) -> None:
+    """The web UI and webhooks show this ID. A newer run of the job is left alone."""
+    agent.executions = [
+        execution("newer", status="running"),
+        execution("bad", run_id=run_id, status="failed"),
+        execution("open", run_id=run_id, status="running", node_name="two"),
+    ]
+    agent.outputs = {"bad": b"no space\n"}
+    assert cli("output", *job, run_id).stdout == "no space\n"
+    assert cli("kill", *job, run_id).stdout == SENT.format("open")
+    assert [each["status"] for each in agent.executions] == ["running", "failed", "killed"]
+    again = cli("kill", *job, run_id)
+    assert (again.exit_code, f"the run {run_id} has ended" in again.stderr) == (3, True)
+
+
+@pytest.mark.parametrize("command", ["output", "kill"])
+def test_the_id_of_a_run_of_another_job(cli: Any, agent: Any, command: str) -> None:
+    agent.executions = [execution("open", run_id="7-m9", job_name="other", status="running")]
+    result = cli(command, "hello", "7-m9")
+    assert (result.exit_code, agent.executions[0]["status"]) == (3, "running")
+    assert '7-m9 is not a run of "hello"' in result.stderr
+
+
+def test_the_id_of_a_queued_run(cli: Any, agent: Any) -> None:
+    agent.goes_on, agent.waiting = True, ["7-m9"]
+    assert "7-m9 is queued, and has no output yet" in cli("output", "7-m9").stderr
+    assert cli("kill", "hello", "7-m9").stdout == "Canceled waiting run 7-m9.\n"
