@@ -113,6 +113,8 @@ class MachineReport(Struct, frozen=True, kw_only=True):
     """False for a worker, which can never become a voter or the leader."""
     leader: bool = False
     version: str = ""
+    protocol: int = 0
+    """The highest protocol version that it supports; 0 = unknown."""
     addresses: tuple[str, ...] = ()
     clock_ahead_ms: int | None = None
     """How far the member's clock is ahead of the reporting agent's clock; None = the member is unreachable."""

@@ -53,8 +53,11 @@ def check_versions(report: Diagnosis, installed: str | None) -> Iterator[Finding
     if installed not in {None, report.version}:
         message = f"meshcron {installed} is installed, but the agent still runs {report.version}"
         yield Finding("versions", "warning", message, "restart the agent")
-    if len(names) > 1:
-        versions = "; ".join(f"{version} on {listed(who)}" for version, who in sorted(names.items()))
+    versions = "; ".join(f"{version} on {listed(who)}" for version, who in sorted(names.items()))
+    protocols = {one.protocol for one in report.machines if one.version}  # an older agent reports 0 for all
+    if len(names) > 1 and len(protocols) == 1 and all(protocols):
+        yield Finding("versions", "ok", f"the version numbers differ, but the protocol is the same: {versions}")
+    elif len(names) > 1:
         remedy = "upgrade the older machines; new features are unavailable until then"
         yield Finding("versions", "warning", f"the machines run different versions: {versions}", remedy)
     elif installed in {None, report.version}:

@@ -95,6 +95,7 @@ class Reporter:
                 can_vote=one.can_vote,
                 leader=one.leader,
                 version=one.version,
+                protocol=one.protocol,
                 addresses=addresses[one.node_id],
                 clock_ahead_ms=one.clock_skew_ms if one.node_id in ahead_us else None,
                 clock_error_ms=wrong_ms.get(one.node_id, 0),

@@ -159,6 +159,7 @@ class SettingsPage(Page):
             "settings": self.context.settings,
             "members": members,
             "versions": {member.version for member in members if member.version},
+            "protocols": {member.protocol for member in members if member.protocol},
             **notify.form_values(),
             **overrides,
         }

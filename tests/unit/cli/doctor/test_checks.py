@@ -119,6 +119,14 @@ def test_versions():
     assert results(cluster.check_versions(ALONE, "3")) == [("warning", expected)]
 
 
+@pytest.mark.parametrize(("protocol", "status"), [(5, "ok"), (4, "warning")])
+def test_features_depend_on_the_protocol(protocol, status):
+    """One commit has different version numbers in a wheel and in a copy without git history."""
+    machines = replace(OWN, protocol=5), replace(PEER, version="0.1.0+d1a2b3c4", protocol=protocol)
+    [finding] = cluster.check_versions(replace(ALONE, machines=machines), "2")
+    assert (finding.status, "unavailable" in finding.remedy) == (status, status == "warning")
+
+
 def test_quorum_warns_when_no_other_voter_may_fail():
     voters = (OWN, replace(PEER, voter=True), replace(PEER, name="three", voter=True, online=False))
     [finding] = cluster.check_quorum(replace(ALONE, machines=voters), has_other_problem=False)

@@ -83,7 +83,10 @@ def test_agent_that_was_never_heard(admin: Browser, cluster: FakeCluster) -> Non
     assert "All machines that have reported run the same version." in said
     assert "agent2 unknown" in said
     cluster.versions = {"agent2": "0.2.0"}
-    assert "The machines run different versions." in words(page(admin, PATH))
+    said = words(page(admin, PATH))
+    assert ("support the same protocol" in said, "unavailable" in said) == (True, False)
+    cluster.versions, cluster.protocols = {}, {"agent2": 3}
+    assert "new features are unavailable" in words(page(admin, PATH))
 
 
 def test_only_an_admin_sees_it(visit: Visit) -> None:
