@@ -14,6 +14,7 @@ from meshcron.api.cluster.members import member_json
 from meshcron.api.cluster.status import status_json
 from meshcron.api.cluster.tokens import token_json
 from meshcron.domain.model import SECOND_US, Execution, Status, Token
+from meshcron.formats.protocol import PROTOCOL
 from meshcron.service.schema import views
 from meshcron.service.schema.execution_json import execution_json, last_bytes
 from meshcron.text.times import NEVER
@@ -145,7 +146,7 @@ def test_status_page() -> None:
     """`serf` holds only strings, as Dkron's does; `mesh` the same with types."""
     cluster = FakeCluster()
     shown = status_json(cluster.agent_view(), list(cluster.member_views()))
-    assert shown["agent"] == {"name": "agent1", "version": "0.1.0"}
+    assert shown["agent"] == {"name": "agent1", "version": "0.1.0", "protocol": PROTOCOL}
     assert shown["tags"] == {"role": "web"}
     serf, mesh = shown["serf"], shown["mesh"]
     assert isinstance(serf, dict)

@@ -65,8 +65,18 @@ def test_the_members_of_etcd(admin, cluster):
 @pytest.mark.parametrize("kinds", ["v", "vvVwW", "vvv" + "w" * 200])
 def test_ring_has_an_arc_for_every_machine(kinds):
     classes = re.findall(r'<path class="([\w ]+)"', ring(members(kinds)))
-    names = {"v": "voter", "V": "voter offline", "w": "worker", "W": "worker offline"}
+    names = {"v": "voter", "V": "voter offline", "w": "other", "W": "other offline"}
     assert classes == [names[kind] for kind in kinds]
+
+
+@pytest.mark.parametrize(("can_vote", "role"), [(True, "standby"), (False, "worker")])
+def test_only_a_machine_that_never_votes_is_a_worker(admin, cluster, monkeypatch, can_vote, role):
+    """A standby is trusted like a voter, so the name of the restricted role would mislead."""
+    leader, second = cluster.member_views()
+    monkeypatch.setattr(cluster, "member_views", lambda: [leader, replace(second, voter=False, can_vote=can_vote)])
+    for path in ("/ui/machines", "/ui/machines/agent2"):
+        assert set(re.findall("standby|worker", words(page(admin, path)))) == {role}
+    assert [one["role"] for one in admin.get("/v1/members").json] == ["leader", role]
 
 
 def test_without_a_majority(admin, cluster):
