@@ -11,7 +11,7 @@ from meshcron.cache import Cache
 from meshcron.domain.model import Execution, Status
 from meshcron.domain.results import Attempt, decisive, worst
 from meshcron.errors import UnknownExecution
-from meshcron.service.missed_run import KNOWN_MAX, MissedRuns
+from meshcron.service.missed_run import MissedRuns
 from meshcron.service.service import Service
 from meshcron.service.sources import JobAttributes
 
@@ -20,6 +20,9 @@ PAGE_ROWS = 20
 
 PAGES_MAX = 5
 """The search stops after this many pages. An older run says little about the state of the job."""
+
+KNOWN_MAX = 100_000
+"""How many results are cached. Each takes about 300 bytes."""
 
 
 class LastRun(Struct, frozen=True):

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import NamedTuple
 
 from msgspec import Struct
 
-from meshcron.cache import Cache
 from meshcron.domain.model import Execution, Status
 from meshcron.domain.results import problem_of
 from meshcron.service.service import Service
@@ -15,9 +13,6 @@ from meshcron.service.sources import JobAttributes
 
 READ_MAX = 500
 """How many executions of a job are searched: the 100 runs that a job keeps by default, on five machines."""
-
-KNOWN_MAX = 100_000
-"""How many results are cached. Each takes about 300 bytes."""
 
 
 class MissedRun(Struct, frozen=True):
@@ -32,10 +27,17 @@ class MissedRun(Struct, frozen=True):
     """The stored reason."""
 
 
-class _Known(NamedTuple):
-    attrs: JobAttributes
-    recorded: int
+class _Known(Struct, frozen=True):
+    """A cached result, and the values whose change outdates it."""
+
     run: MissedRun | None
+    attrs: JobAttributes
+    """The metrics do not count the misses in a snapshot, but a snapshot replaces this object."""
+    missed_wall_us: int
+    error_count: int
+    """It decreases when a machine reports that a lost execution never started."""
+    recorded: int
+    """Compared only if there is a missed run, which the next record may replace."""
 
 
 class MissedRuns:
@@ -43,33 +45,37 @@ class MissedRuns:
 
     def __init__(self, service: Service) -> None:
         self._service = service
-        self._known: Cache[int, _Known] = Cache(KNOWN_MAX)
+        self._run_counts = service.cluster.run_counts
+        self._known: dict[int, _Known] = {}
+        """By uid. Every job is looked up after every change, for which `Cache` is too slow."""
 
     def of(self, attrs: JobAttributes) -> MissedRun | None:
         """The newest missed run of a job; None if there is none, or if the job has run since."""
-        if not attrs.recorded:
-            return None
-        version = self._version(attrs)
-        if known := self._cached(attrs, version):
-            return known.run
-        found, service = self._read(attrs.uid), self._service
-        if not (found or any(version)) or service.tables.applied_index() >= service.index():  # else a write is pending
-            self._known.put(attrs.uid, version, _Known(attrs, attrs.recorded, found))
+        if self.is_known(attrs):
+            return self._known[attrs.uid].run
+        service, missed_wall_us = self._service, self._run_counts(attrs.uid).missed_wall_us
+        found = self._read(attrs.uid) if attrs.recorded else None
+        may_be_outdated = found or missed_wall_us or attrs.error_count
+        if not may_be_outdated or service.tables.applied_index() >= service.index():  # else a write is pending
+            self._forget_deleted()
+            self._known[attrs.uid] = _Known(found, attrs, missed_wall_us, attrs.error_count, attrs.recorded)
         return found
 
     def is_known(self, attrs: JobAttributes) -> bool:
-        """Whether `of` needs no disk access for this job."""
-        return not attrs.recorded or self._cached(attrs, self._version(attrs)) is not None
+        """Whether the result for this job is cached."""
+        known = self._known.get(attrs.uid)
+        return (
+            known is not None
+            and known.attrs is attrs
+            and known.error_count == attrs.error_count
+            and known.missed_wall_us == self._run_counts(attrs.uid).missed_wall_us
+            and (known.run is None or known.recorded == attrs.recorded)
+        )
 
-    def _version(self, attrs: JobAttributes) -> tuple[int, int]:
-        """Changes with each miss, and when a machine reports that a lost execution never started."""
-        return self._service.cluster.run_counts(attrs.uid).missed_wall_us, attrs.error_count
-
-    def _cached(self, attrs: JobAttributes, version: object) -> _Known | None:
-        """The metrics do not count the misses in a snapshot, but a snapshot replaces the object `attrs`."""
-        known = self._known.get(attrs.uid, version)
-        is_valid = known and known.attrs is attrs and (known.run is None or known.recorded == attrs.recorded)
-        return known if is_valid else None
+    def _forget_deleted(self) -> None:
+        uids = self._service.catalog.uids
+        if len(self._known) > 2 * len(uids):
+            self._known = {uid: self._known[uid] for uid in uids.values() if uid in self._known}
 
     def _read(self, uid: int) -> MissedRun | None:
         history = self._service.history

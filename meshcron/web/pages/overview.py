@@ -81,8 +81,8 @@ class JobsSummary(Struct, frozen=True, kw_only=True):
     counts: Mapping[str, int]
     """The number of jobs in each of GROUPS."""
     failing: Sequence[Failing]
-    missing: Sequence[tuple[JobAttributes, MissedRun, int]]
-    """The jobs that need attention only because of a missed run, each with the time of its last success."""
+    missing: Sequence[tuple[JobAttributes, MissedRun, LastSuccess]]
+    """The jobs that need attention only because of a missed run, each with its last success on that machine."""
     blocked: Mapping[str, Sequence[Blocked]]
     recovered: Sequence[str]
     running: Sequence[Running]
@@ -149,8 +149,7 @@ class OverviewPage(Page):
         state, now_us, jobs = self.made_of, times.now_us, job_cache.jobs()
         statuses = Statuses(job_cache, now_us)
         failing = [self._failing(one, now_us) for one in job_cache.failing()[:FAILING_MAX]]
-        missed, succeeded_us = job_cache.missed(), job_cache.last_runs.succeeded_us
-        missing = [(one, missed[one.uid], succeeded_us(one)) for one in job_cache.missing()[:FAILING_MAX]]
+        missing = [self._missing(one) for one in job_cache.missing()[:FAILING_MAX]]
         running = [one for one in service.open_executions() if one.status is Status.RUNNING]
         running.sort(key=lambda one: (one.node_id not in statuses.offline, one.started_wall_us))
         shown = [self._running(one, statuses, now_us) for one in running[:LISTED_MAX]]
@@ -190,6 +189,11 @@ class OverviewPage(Page):
             return Failing(attributes, None, None, missed)
         found = last_success(self.context.service, attributes, run.decisive_part.agent, run.run_id, run.due_us)
         return Failing(attributes, run, found, missed)
+
+    def _missing(self, attributes: JobAttributes) -> tuple[JobAttributes, MissedRun, LastSuccess]:
+        run = self.job_cache.missed()[attributes.uid]
+        machine = next(iter(run.agents), "")
+        return attributes, run, last_success(self.context.service, attributes, machine, run.run_id, run.due_us)
 
     def _blocked(self, attributes: JobAttributes, status: JobStatus, now_us: int) -> Blocked:
         service = self.context.service

@@ -50,6 +50,7 @@ def test_every_page_shows_a_missed_run(admin, cluster, reason, text):
     assert "<title>(1) Overview" in overview
     assert "0 failing 1 missed 0 running 0 waiting 0 OK" in words(overview)
     assert "1 job needs attention." in words(overview)
+    assert "Last success on nas: never." in words(overview)
     for path in ("/ui/", "/ui/jobs/backup"):
         assert "missed a run 1 h ago on nas" in words(page(admin, path))
         assert words(page(admin, path)).count(f"on nas: {text}") == 1
