@@ -3,8 +3,8 @@
 Cluster time is the leader's monotonic clock (CLOCK_BOOTTIME) plus a constant, so it never goes backward during a term.
 Other agents estimate it from the leader's least delayed timestamp.
 
-Wall time is cluster time plus an offset. The offset is adjusted gradually, so that wall time approaches the median of
-the voters' wall clocks. It jumps only through a committed ClockStep entry.
+Wall time is cluster time plus an offset, and follows the median of the voters' wall clocks. A small difference is
+slewed. A larger one is committed as a ClockStep entry.
 """
 
 from __future__ import annotations
@@ -13,14 +13,14 @@ from collections.abc import Collection, Mapping
 
 from meshcron.domain.model import SECOND_US, Instant
 
-STEP_US = 30 * SECOND_US
-"""A clock difference above this is committed as a step. Smaller differences are corrected gradually."""
+STEP_US = SECOND_US // 2
+"""A clock difference above this is committed as a step. Smaller differences are slewed."""
 
-SLEW_FAST_ABOVE_US = SECOND_US
-SLEW_SLOW_US_PER_S = 500
-"""The slew rate for differences under 1 s: 0.5 ms per second."""
-SLEW_FAST_US_PER_S = 50_000
-"""The slew rate for larger differences: 50 ms per second, so that correcting 20 s takes 7 minutes."""
+STEP_READINGS = 3
+"""How many consecutive readings must find the same difference before it becomes a step."""
+
+SLEW_US_PER_S = 500
+"""The slew rate: 0.5 ms per second, more than any real drift."""
 
 AGREE_US = 2 * SECOND_US
 """Two wall clocks agree if they differ by no more than this."""
@@ -100,17 +100,18 @@ class ClusterClock:
     def lead(self, now: Instant, committed: tuple[int, int, int], marks_us: Collection[int], wall_us: int) -> None:
         """Make this agent the source of cluster time, when it becomes the leader.
 
-        Time continues from this agent's current estimate. If there is none, it continues from `committed`, plus the
-        wall time elapsed since. `committed` is the last (cluster time, wall time, offset) in the log. A new cluster
-        starts with cluster time equal to wall time.
+        Time continues from this agent's current estimate. If there is none, it starts where the cluster's wall time is
+        `wall_us`, but not before `committed`, the last (cluster time, wall clock, offset) in the log. The wall clock in
+        the log is not used: it is that of one leader, and may be wrong. A new cluster starts with cluster time equal to
+        wall time.
 
         `marks_us` holds cluster times that the voters know to have passed. Time never starts below any of them.
         """
-        cluster_us, committed_wall_us, offset_us = committed
+        cluster_us, _, offset_us = committed
         if cluster_us == 0:
-            cluster_us, committed_wall_us, offset_us = wall_us, wall_us, 0
+            cluster_us, offset_us = wall_us, 0
         if not self.running:
-            self._lead_us = cluster_us + max(0, wall_us - committed_wall_us) - now.boot_us
+            self._lead_us = wall_us - offset_us - now.boot_us
         self._lead_us = max(self._lead_us, cluster_us - now.boot_us, *(mark - now.boot_us for mark in marks_us))
         self._slewed_boot_us = now.boot_us
         self.offset_us = offset_us
@@ -138,20 +139,11 @@ class ClusterClock:
 
     # Adjusting wall time on the leader
 
-    def slew(self, now: Instant, wall_us: int) -> int:
-        """Move the cluster's wall time a small step toward `wall_us`, and return 0.
-
-        The step is limited by the time since the last call. If the difference exceeds STEP_US, nothing is changed and
-        the difference is returned. The caller must then correct it with a ClockStep entry.
-        """
-        difference = wall_us - self.wall_us(now)
-        if abs(difference) > STEP_US:
-            return difference
-        rate = SLEW_SLOW_US_PER_S if abs(difference) < SLEW_FAST_ABOVE_US else SLEW_FAST_US_PER_S
-        most = max(0, now.boot_us - self._slewed_boot_us) * rate // SECOND_US
+    def slew(self, now: Instant, wall_us: int) -> None:
+        """Move the cluster's wall time toward `wall_us`, as far as the time since the last call allows."""
+        most = max(0, now.boot_us - self._slewed_boot_us) * SLEW_US_PER_S // SECOND_US
         self._slewed_boot_us = now.boot_us
-        self.offset_us += max(-most, min(most, difference))
-        return 0
+        self.offset_us += max(-most, min(most, wall_us - self.wall_us(now)))
 
     def step(self, now: Instant, offset_us: int) -> None:
         """Apply the new wall time offset of a committed ClockStep entry."""
@@ -171,6 +163,36 @@ def agreed_wall_us(walls_us: Collection[int], voters: int) -> int | None:
     median = ordered[(len(ordered) - 1) // 2]
     agreeing = sum(abs(wall - median) <= AGREE_US for wall in ordered)
     return median if 2 * agreeing > voters else None
+
+
+class StepDetector:
+    """Decides from consecutive readings of the voters' clocks whether the cluster's wall time must step."""
+
+    def __init__(self) -> None:
+        self._readings_us: list[int] = []
+
+    @property
+    def is_counting(self) -> bool:
+        """Whether the last reading may lead to a step."""
+        return bool(self._readings_us)
+
+    def look(self, agreed_us: int, each_us: Collection[int], voters: int) -> int:
+        """Record a reading, and return the size of the step to take now; 0 = none.
+
+        `agreed_us` is how far the voters' median is ahead of the cluster's wall time, and `each_us` how far each of
+        their clocks is. Delay only makes a clock seem slow, so the step is the highest of the readings.
+        """
+        sign = 1 if agreed_us > 0 else -1
+        if 2 * sum(sign * one > STEP_US for one in each_us) <= voters:
+            self._readings_us = []
+            return 0
+        if any(abs(agreed_us - one) > STEP_US for one in self._readings_us):
+            self._readings_us = []
+        self._readings_us.append(agreed_us)
+        if len(self._readings_us) < STEP_READINGS:
+            return 0
+        step_us, self._readings_us = max(self._readings_us), []
+        return step_us
 
 
 class SkewDetector:

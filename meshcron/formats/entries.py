@@ -299,6 +299,8 @@ class Skip(Struct, frozen=True, tag="skip", kw_only=True, omit_defaults=True):
     """True if it is unknown whether the ticks ran. They are then recorded as `lost` instead of `skipped`."""
     joins: Joined | None = None
     """The existing record to extend with these ticks; None = create a new record. Since protocol 3."""
+    late: bool = False
+    """True if the first tick was not decided on time. The ticks may then run if the clock returns. Since protocol 5."""
 
 
 class Queued(AuditedEntry, frozen=True, tag="queued", kw_only=True, omit_defaults=True):
@@ -329,11 +331,17 @@ class Queued(AuditedEntry, frozen=True, tag="queued", kw_only=True, omit_default
     """True if the user selected the machines by name. Since protocol 3."""
 
 
-class Reseat(Struct, frozen=True, tag="reseat"):
-    """Reset the schedule cursors of jobs after the clock stepped back. Each item is (uid, revision, epoch, cursor,
-    next)."""
+Seat = tuple[int, int, int, int, int]
+"""A job's new position in its schedule: (uid, revision, epoch, cursor, next tick)."""
 
-    items: tuple[tuple[int, int, int, int, int], ...]
+
+class Reseat(Struct, frozen=True, tag="reseat"):
+    """Move jobs to a new clock epoch, after the clock stepped back.
+
+    Since protocol 5, an item of the job's own epoch advances the cursor without a record, over ticks decided before.
+    """
+
+    items: tuple[Seat, ...]
 
 
 class StopEntry(AuditedEntry, frozen=True, tag="stop", omit_defaults=True):
@@ -533,7 +541,7 @@ class MachinesWake(AuditedEntry, frozen=True, tag="machines_wake", omit_defaults
 
 
 class ClockStep(Struct, frozen=True, tag="clock_step"):
-    """Records a jump of the wall clock by more than 30 s.
+    """Records a jump of the wall clock.
 
     Only the offset between cluster time and wall time changes. A backward jump starts a new clock epoch.
     """

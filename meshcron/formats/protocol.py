@@ -91,6 +91,9 @@ class Change:
     WHOLE_RUNS = 4
     """Pings, successes, recoveries and summaries use the result of the whole run."""
 
+    DECIDED_TIMES = 5
+    """A job remembers which times it has decided, so that no jump of the clock repeats or loses a run."""
+
 
 class ProtocolSchema(Struct, frozen=True):
     """The protocols, entry kinds and fields that one build of the agent knows."""
@@ -213,7 +216,7 @@ ENTRY_FIELDS: dict[type[Struct], dict[str, int]] = {
     entries.Queued: {"named": 3},
     entries.Pause: {"until_wall_us": 3, "tag": 3, "by": 3, "allow_new_jobs": 4},
     entries.Results: {"moves": 4},
-    entries.Skip: {"joins": 3},
+    entries.Skip: {"joins": 3, "late": Change.DECIDED_TIMES},
     entries.StopEntry: {"reason": 3},
 }
 """Entry fields added after the first protocol, each with the protocol that added it."""

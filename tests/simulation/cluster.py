@@ -54,6 +54,7 @@ from meshcron.formats.rows import (
 from meshcron.runtime.driver import HAND_BACK_SECONDS, IN_FLIGHT_SECONDS
 from tests.fits import assert_fits
 from tests.simulation.barriers import Barriers
+from tests.simulation.clock_rules import ClockRules
 from tests.simulation.conditions import Conditions
 from tests.simulation.etcd import Etcd
 from tests.simulation.etcd_client import Request
@@ -764,6 +765,8 @@ class Cluster:
         self.answers: dict[str, object] = {}
         self.alarms: Counter[str] = Counter()
         self.clocks_turned = False
+        self.clock_rules: defaultdict[tuple[str, int], ClockRules] = defaultdict(ClockRules)
+        """By cluster and generation."""
         self.halts: dict[str, str] | None = None
         """Why agents halted, by host name. None = a halt fails the test."""
         self.intended: set[str] = set()
@@ -1112,6 +1115,7 @@ class Cluster:
         for seen in (self.leaders, self.committed, self.digests, self.newest, self.cursors, self.folded, self.chains):
             seen.clear()
         self.folds.clear()
+        self.clock_rules.clear()
         self.records.clear()
 
     def _life_of(self, agent: Agent) -> tuple[str, int]:
@@ -1193,7 +1197,8 @@ class Cluster:
     def check_rows(self, agent: Agent, rows: tuple[Row, ...]) -> None:
         """Check the execution records of each entry, on the first agent that applies it."""
         life, some, dropped = self._life_of(agent), [], []
-        for row in rows:
+        first = 0
+        for at, row in enumerate(rows):
             if isinstance(row, ExecutionRow):
                 some.append(row.execution)
             elif isinstance(row, Drop) and row.table == "executions":
@@ -1206,10 +1211,11 @@ class Cluster:
                 index, found, some = int(row.value.split()[0]), some, []
                 if index > self.folded.get(life, 0):
                     self.folded[life] = index
+                    self.clock_rules[life].follow(agent.state, rows[first:at])
                     for execution in found:
                         self._check_move(agent, execution, dropped)
                         self._check_record(agent, execution)
-                dropped = []
+                dropped, first = [], at
 
     def _check_move(self, agent: Agent, told: Execution, dropped: list[str]) -> None:
         """6: an execution that is replaced by another of its run has not started, and never will."""

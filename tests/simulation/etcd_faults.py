@@ -111,11 +111,10 @@ class EtcdFaults(Faults):
         for host in lost:
             host.start()
 
-    def step_all_clocks(self) -> int:
+    def turn_all_clocks(self, step_us: int) -> None:
         """The time server is that of etcd, too."""
-        step_us = super().step_all_clocks()
+        super().turn_all_clocks(step_us)
         self.etcd.clock_shift_us += step_us
-        return step_us
 
     def end(self) -> None:
         """An agent does not take over if nothing confirms its clock, and asks the operator to set the clock. The

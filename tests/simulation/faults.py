@@ -10,7 +10,7 @@ from functools import partial
 import msgspec
 
 from meshcron.domain import commands
-from meshcron.domain.model import SECOND_US, Concurrency, Job
+from meshcron.domain.model import HOUR_US, MINUTE_US, SECOND_US, Concurrency, Job
 from meshcron.errors import Conflict
 from tests.simulation.cluster import Cluster, Host, Weather, own_dice
 from tests.simulation.networks import Networks
@@ -29,6 +29,12 @@ SCRATCH = ("one", "two")
 
 PAUSES_US = (300_000, 2 * SECOND_US, 8 * SECOND_US)
 STEPS_US = (1_500_000, 20 * SECOND_US, 45 * SECOND_US, 3_600 * SECOND_US)
+JUMPS_US = (700_000, 25 * SECOND_US, 4 * MINUTE_US, 40 * MINUTE_US, 2 * HOUR_US, 72 * HOUR_US, 365 * 24 * HOUR_US)
+"""How far the clocks are off, in either direction, in the seeds that have `jump_clocks`."""
+
+JUMP_CHANCE = 0.4
+"""The chance, at each fault of such a seed, that clocks jump instead."""
+
 ASKED_US = 10 * SECOND_US
 """How long a `members rm` that is not visible yet may still take effect."""
 
@@ -80,6 +86,8 @@ class Faults:
         self._locks = own_dice(world.seed, "edited locks")
         self._batches = own_dice(world.seed, "batches")
         self._stops = own_dice(world.seed, "stops")
+        self._jumps = own_dice(world.seed, "jumps")
+        self.jump_chance = 0.0
         self._asked: dict[str, int] = {}
         """When the removal of each member was requested, by node id."""
         self._lost_us = 0
@@ -123,6 +131,9 @@ class Faults:
             self._networks.move(self._moves.choice(self.world.hosts))
         if self._batches.random() < BATCH_CHANCE:
             self.write_together()
+        if self._jumps.random() < self.jump_chance:
+            self.jump_clocks()
+            return
         if self.flapping is not None and dice.random() < 0.3:
             (self.crash if self.flapping.is_up else self.start)(self.flapping)
             return
@@ -302,12 +313,39 @@ class Faults:
     def step_one_clock(self, host: Host) -> None:
         host.turn_clock(self.world.random.choice((1, -1)) * self.world.random.choice(STEPS_US))
 
-    def step_all_clocks(self) -> int:
-        """Somebody corrects the time server. Returns the step."""
-        step_us = self.world.random.choice((1, -1)) * self.world.random.choice(STEPS_US)
+    def step_all_clocks(self) -> None:
+        """Somebody corrects the time server."""
+        self.turn_all_clocks(self.world.random.choice((1, -1)) * self.world.random.choice(STEPS_US))
+
+    def turn_all_clocks(self, step_us: int) -> None:
         for host in self.world.hosts:
             host.turn_clock(step_us)
-        return step_us
+
+    def jump_clocks(self) -> None:
+        """Set one clock, or all, to a wrong time, and often correct it soon. Mostly the cluster can follow at once."""
+        dice, world = self._jumps, self.world
+        if dice.random() < 0.7:
+            self.end()
+        hosts = list(world.hosts) if dice.random() < 0.8 else [dice.choice(world.hosts)]
+        self._set_clocks(hosts, dice.choice((1, -1)) * dice.choice(JUMPS_US))
+        if dice.random() < 0.7:
+            self._set_clocks(hosts, 0)
+
+    def _set_clocks(self, hosts: list[Host], ahead_us: int) -> None:
+        """Put clocks so far ahead of the true time, while the agents run or across a restart."""
+        dice, world = self._jumps, self.world
+        restarting = hosts if dice.random() < 0.4 else []
+        for host in restarting:
+            self.crash(host)
+        world.run_for(dice.choice((0, 0, 12)) if restarting else 0)
+        if hosts == world.hosts:
+            self.turn_all_clocks(world.true_wall_us + ahead_us - hosts[0].now().wall_us)
+        for host in hosts:
+            host.turn_clock(world.true_wall_us + ahead_us - host.now().wall_us)
+        for host in restarting:
+            self.start(host)
+        world.happened["clocks jumped across a restart"] += bool(restarting)
+        world.run_for(dice.choice((1, 4, 6)) + 2 * bool(restarting))
 
     def drift(self, host: Host) -> None:
         ppm = self.world.random.randrange(-DRIFT_PPM, DRIFT_PPM) * self.scale

@@ -1,9 +1,12 @@
-"""Pauses and rollouts when the clocks are set back."""
+"""Schedules, pauses and rollouts when the clocks are set, or only seem to be."""
 
 import pytest
 
+from meshcron.core.timing import SLOW
 from meshcron.domain import commands
 from meshcron.domain.model import HOUR_US, SECOND_US, Status
+from tests.simulation.cluster import Cluster
+from tests.simulation.test_cluster_seeds import form
 from tests.simulation.test_scripts import ask, at_end, grown, led, put, run_now, runs_of
 
 
@@ -54,6 +57,20 @@ def test_a_pause_that_has_not_ended_continues(tag):
     world, uid = paused_cluster(tag)
     set_clocks_back(world)
     assert not runs_again(world, uid)
+
+
+@pytest.mark.parametrize("stall_us", [1_200_000, 1_900_000])
+def test_a_leader_that_stalls_does_not_take_queued_heartbeats_for_slow_clocks(stall_us):
+    world = Cluster(7, SLOW)
+    form(world, voters=3, workers=0)
+    leader = led(world)
+    world.run_for(60)
+    offset_us = leader.agent.clock.offset_us
+    for _ in range(40):
+        leader.pause(stall_us)
+        world.run_for(stall_us / SECOND_US + 0.3)
+    assert led(world) is leader
+    assert abs(leader.agent.clock.offset_us - offset_us) < 5_000, "stale heartbeats move the cluster's time"
 
 
 def test_a_later_rollout_does_not_overtake_one_from_before_the_step():

@@ -14,6 +14,7 @@ import re
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 
 import msgspec
 import pytest
@@ -27,9 +28,10 @@ from meshcron.domain import commands
 from meshcron.domain.model import SECOND_US, Resource
 from meshcron.domain.notices import Receiver
 from meshcron.formats.rows import BOOKKEEPING_KINDS, PendingRow
+from tests.simulation.clock_rules import check_jobs_go_on, follows_the_clocks
 from tests.simulation.cluster import Cluster, Weather, applied_on, own_dice
 from tests.simulation.etcd_faults import EtcdFaults
-from tests.simulation.faults import POLICIES, ROLES, Faults, some_jobs
+from tests.simulation.faults import JUMP_CHANCE, POLICIES, ROLES, Faults, some_jobs
 from tests.simulation.invariants import awaits_the_dead, check_all, is_rollout_stalled
 from tests.simulation.networks import Networks
 from tests.simulation.replay import replayed
@@ -65,6 +67,15 @@ TCP_EVERY = 3
 
 CONDITIONS_EVERY = 7
 """One seed in this many also has jobs that wait for machines and checks, and rollouts (conditions.py)."""
+
+JUMPS_EVERY = 5
+"""In one seed in this many, and in every other long one, clocks jump by seconds, hours and years."""
+
+FIXED_TIMES = ("* 0-59 0-23 * * *", "*/2 0-59 0-23 * * *", "*/3 0-59 0-23 * * *")
+LONG_FIXED_TIMES = ("0,10,20,30,40,50 0-23 * * *", "3,7,18,22,33,37,48,52 0-23 * * *")
+
+FOLLOWED_S = 20
+"""Within so much quiet the cluster's wall time follows the voters' clocks, even with the slow timing."""
 
 SCALE = 20
 """The long times are divided by it: half a minute and more in the product."""
@@ -102,9 +113,13 @@ LONG_TIMES_US = {
     "meshcron.core.ledger.etcd_writer.SNAPSHOT_RETRY_US": 30 * SECOND_US,
 }
 UNSCALED_US = {
-    "meshcron.core.clocks.STEP_US": "clocks step in seeds by up to an hour, as people set them",
-    "meshcron.core.leader.scheduling.scheduler.RESEAT_STEP_US": (
-        "the same; what lies three hours ahead is for directed stories"
+    **dict.fromkeys(
+        (
+            "meshcron.core.tick_rules.REPEAT_US",
+            "meshcron.core.leader.scheduling.scheduler.OLD_REPEAT_US",
+            "meshcron.core.ledger.etcd_checks.TRUSTED_US",
+        ),
+        "it is compared with steps of the clocks, which are not scaled",
     ),
     "meshcron.core.catalog.outcomes.RETRY_DELAY_MAX_US": "a bound of what a job may ask for",
     "meshcron.core.leader.scheduling.waiting_runs.BACKOFF_MAX_US": "the upper bound of a delay that starts at 1 s",
@@ -144,6 +159,7 @@ CONTAINED = (
     "connection timed out",
     "key repeated in a batch",
     "job edited twice in a batch",
+    "clocks jumped across a restart",
 )
 """What is to happen in seeds (`Cluster.happened`)."""
 
@@ -214,6 +230,11 @@ def scaled(seed: int) -> Iterator[None]:
 def is_long(seed: int) -> bool:
     """Whether it is 2 hours long, with every time as it is in the product."""
     return seed % LONG_EVERY == LONG_EVERY - 1
+
+
+def has_jumps(seed: int) -> bool:
+    """Whether the seed's clocks jump back and forth."""
+    return seed // LONG_EVERY % 2 == 1 if is_long(seed) else seed % JUMPS_EVERY == 1
 
 
 def uses_tcp(seed: int) -> bool:
@@ -287,6 +308,7 @@ def live_through(seed: int, *, on_etcd: bool = False) -> Cluster:
         workers=dice.randrange(15, AGENTS_MAX - voters - spare + 1) if large else dice.choice((0, 0, 1, 3)),
     )
     schedules = ("*/10 * * * * *",) if large else ("* * * * * *", "*/2 * * * * *", "@every 3s")
+    schedules += FIXED_TIMES if has_jumps(seed) else ()
     world.silent_chance = SILENT_CHANCE
     some_jobs(world, schedules, deadlines_s=(3, 20, 3600))
     if seed % CONDITIONS_EVERY == CONDITIONS_EVERY - 1:
@@ -300,6 +322,7 @@ def live_through(seed: int, *, on_etcd: bool = False) -> Cluster:
     hosts_max = AGENTS_MAX if large else len(world.hosts) + 2
     kind = EtcdFaults if on_etcd else Faults
     faults = kind(world, hosts_max=hosts_max, schedules=schedules, straggle_us=straggle_us, scale=SCALE)
+    faults.jump_chance = JUMP_CHANCE * has_jumps(seed)
     ends = world.now_us + TROUBLE_S * SECOND_US
     while world.now_us < ends:
         world.run_for(dice.random() * 2)
@@ -319,10 +342,12 @@ def _two_hours(seed: int, *, on_etcd: bool) -> Cluster:
     workers = 0 if dice_timing is LAN else dice.choice((0, 2))
     form(world, voters=voters, workers=min(workers, LONG_AGENTS_MAX - voters))
     schedules = ("*/5 * * * *", "@every 10m", "0 * * * *", "*/2 * * * *")
+    schedules += LONG_FIXED_TIMES if has_jumps(seed) else ()
     world.silent_chance = SILENT_CHANCE
     some_jobs(world, schedules, deadlines_s=(60, 3600))
     kind = EtcdFaults if on_etcd else Faults
     faults = kind(world, hosts_max=len(world.hosts) + 1, schedules=schedules, straggle_us=HOUR_US, scale=1)
+    faults.jump_chance = JUMP_CHANCE / 3 * has_jumps(seed)
     late = own_dice(seed, "late")
     ends = world.now_us + LONG_TROUBLE_S * SECOND_US
     while world.now_us < ends:
@@ -384,6 +409,7 @@ def _quiet(world: Cluster, faults: Faults) -> None:
         return True
 
     world.run_for(6)
+    _wait(world, partial(follows_the_clocks, world), FOLLOWED_S, "25: schedules do not follow the clocks")
     _wait(world, calm, DRAINED_S, "11: what was due before the quiet is not over", is_rollout_stalled)
 
 
@@ -441,7 +467,8 @@ def check(world: Cluster) -> None:
     leader = world.leader()
     assert leader is not None
     stepped = leader.agent.state.epoch > 0 or world.alarms["clock_step"] > world.healed_steps
-    check_all(world, leader, world.settled_wall_us, POLICIES, accounted=not stepped)
+    check_all(world, leader, world.settled_wall_us, POLICIES, accounted=not stepped and not has_jumps(world.seed))
+    check_jobs_go_on(world)
 
 
 def _all_written(world: Cluster) -> bool:

@@ -27,6 +27,7 @@ from meshcron.core.joining.handshake import Handshake
 from meshcron.core.joining.merging import Merging
 from meshcron.core.leader import dispatch, leader
 from meshcron.core.leader.calls import WriteRequests
+from meshcron.core.leader.clock_watch import ClockWatch
 from meshcron.core.leader.leadership import Leadership
 from meshcron.core.leader.member_changes import MemberChanges
 from meshcron.core.leader.proposals import Proposals
@@ -1016,8 +1017,8 @@ MUTATIONS = (
     ),
     Mutation(
         "the median of the clocks",
-        leader.LeaderTerm,
-        "_watch_clocks",
+        ClockWatch,
+        "watch",
         "agreed_wall_us(",
         MEAN,
         scripts.test_one_voter_s_clock_an_hour_ahead_moves_nothing,
@@ -1025,8 +1026,8 @@ MUTATIONS = (
     ),
     Mutation(
         "two clocks that disagree have no median",
-        leader.LeaderTerm,
-        "_watch_clocks",
+        ClockWatch,
+        "watch",
         "agreed_wall_us(",
         MEAN,
         scripts.test_two_clocks_that_disagree_are_not_averaged,

@@ -102,17 +102,18 @@ WALLS: dict[str, str] = {
     "core.effects": "",
     "core.events": "",
     "core.schedule": "",
+    "core.tick_rules": "",
     "core.timing": "",
     "core.settings": "core.timing",
     "core.turn": "core.effects",
     "core.ledger": "core.clocks core.effects core.events core.settings core.timing core.turn",
     "core.runner": "core.chunks core.clocks core.effects core.events core.turn",
-    "core.catalog": "core.ledger",
+    "core.catalog": "core.ledger core.tick_rules",
     "core.members": "core.catalog core.effects core.ledger core.settings core.timing core.turn",
     "core.shared": "core.catalog core.clocks core.ledger core.members core.runner core.settings core.turn",
     "core.leader": (
         "core.catalog core.chunks core.clocks core.effects core.ledger core.members core.runner core.schedule "
-        "core.settings core.shared core.turn"
+        "core.settings core.shared core.tick_rules core.turn"
     ),
     "core.heartbeats": "core.catalog core.effects core.leader core.ledger core.members core.shared core.turn",
     "core.joining": "core.effects core.events core.leader core.ledger core.members core.shared core.timing core.turn",

@@ -17,6 +17,7 @@ from meshcron.domain.model import Member, Resource, Status
 from meshcron.errors import Conflict, NotFound
 from meshcron.formats import entries
 from meshcron.formats.messages import ResultItem
+from meshcron.formats.protocol import Change
 from meshcron.formats.rows import BOOKKEEPING_KINDS, Drop, MemberRow, MetaRow, PendingRow, TokenRow
 
 
@@ -192,8 +193,8 @@ class Cluster:
         backward = entry.to_offset_us < entry.from_offset_us
         self._state.clock = entry.cluster_us, entry.wall_us, entry.to_offset_us, self._state.epoch + backward
         self._fold.write_clock()
+        if backward and self._state.protocol < Change.DECIDED_TIMES:  # older leaders read this row
+            self._fold.rows.append(MetaRow("stepped", str(entry.from_offset_us - entry.to_offset_us)))
         if backward:
-            self._state.stepped_us = entry.from_offset_us - entry.to_offset_us
-            self._fold.rows.append(MetaRow("stepped", str(self._state.stepped_us)))
             self._pauses.clock_stepped(entry.cluster_us + entry.from_offset_us, entry.cluster_us + entry.to_offset_us)
         return None

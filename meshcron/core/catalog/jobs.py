@@ -8,8 +8,9 @@ from meshcron.core.catalog.children import rename_parent
 from meshcron.core.catalog.fold import DecideAgain, Fold
 from meshcron.core.catalog.revisions import retire, revise
 from meshcron.core.catalog.secrets import check_stored
-from meshcron.core.catalog.state.state import JobState, job_row
+from meshcron.core.catalog.state.state import DECIDED, JobState, job_row
 from meshcron.core.catalog.stops import Stops
+from meshcron.core.catalog.ticks import jump_cursor
 from meshcron.domain.commands import JobResponse
 from meshcron.errors import Conflict, InvalidRequest, UnknownJob
 from meshcron.formats import entries
@@ -70,6 +71,7 @@ class Jobs:
 
     def _replaced(self, old: JobState, entry: entries.JobPut) -> JobState:
         retire(self._fold, old)
+        jump_cursor(self._fold, old, entry.cursor_wall_us, entry.cursor_wall_us)
         return replace(
             old,
             job=entry.job,
@@ -123,6 +125,8 @@ class Jobs:
             del self._state.revisions[key]
         keys: tuple[tuple[int, int], ...] = (*revisions, (state.uid, state.revision))
         self._fold.rows += [Drop("jobs", keys), Drop("job_states", (state.uid,))]
+        if state.decided.since_wall_us is not None:
+            self._fold.rows.append(Drop("meta", (f"{DECIDED}{state.uid}",)))
 
     def prune(self, entry: entries.Prune) -> object:
         """Delete the old execution records of a job. Raises UnknownJob."""

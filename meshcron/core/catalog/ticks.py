@@ -8,13 +8,24 @@ from msgspec.structs import replace
 
 from meshcron.core.catalog.fold import DecideAgain, Fold
 from meshcron.core.catalog.state.lock_queue import may_queue
-from meshcron.core.catalog.state.state import JobState
+from meshcron.core.catalog.state.state import DECIDED, JobState, json_text
 from meshcron.core.catalog.waiting.store import WaitingStore
 from meshcron.domain.commands import JobResponse
 from meshcron.domain.model import CATCH_UP_TRIGGERS, Execution, Status, execution_id, manual_run_id, tick_run_id
 from meshcron.formats import entries
 from meshcron.formats.entries import UNCHANGED, Intent
-from meshcron.formats.rows import WAITING_KINDS, ExecutionRow, PendingRow
+from meshcron.formats.protocol import Change
+from meshcron.formats.rows import WAITING_KINDS, ExecutionRow, MetaRow, PendingRow
+
+
+def jump_cursor(fold: Fold, state: JobState, cursor_wall_us: int, since_wall_us: int) -> None:
+    """Update a job's decided times, just before its cursor moves over times that it has not decided, or moves back."""
+    if fold.state.protocol < Change.DECIDED_TIMES or cursor_wall_us == state.cursor_wall_us:
+        return
+    state.decided = state.decided_after(cursor_wall_us, since_wall_us)
+    if cursor_wall_us < state.created_wall_us and not state.decided.existed_cluster_us:
+        state.decided = replace(state.decided, existed_cluster_us=fold.state.clock[0])
+    fold.rows.append(MetaRow(f"{DECIDED}{state.uid}", json_text(state.decided)))
 
 
 class Ticks:
@@ -163,6 +174,8 @@ class Ticks:
             status=Status.LOST if entry.lost else Status.SKIPPED,
             index=record.index,
         )
+        if entry.late:
+            jump_cursor(self._fold, state, entry.to_wall_us, entry.to_wall_us + 1)
         self._move(state, entry.to_wall_us, entry.next_wall_us)
         return None
 
@@ -212,11 +225,14 @@ class Ticks:
         return entry.tick_wall_us - self._state.clock[2]
 
     def reseat(self, entry: entries.Reseat) -> object:
-        """Reset the jobs' positions in their schedules after the wall clock was set back."""
+        """Move jobs to a new clock epoch, or forward over ticks that were decided before the clock was set back."""
         for uid, revision, epoch, cursor_wall_us, next_wall_us in entry.items:
             state = self._state.jobs.get(uid)
-            if state is None or state.revision != revision or epoch != self._state.epoch or state.epoch >= epoch:
+            if state is None or state.revision != revision or epoch != self._state.epoch:
                 continue
-            state.epoch = epoch
-            self._move(state, cursor_wall_us, next_wall_us)
+            passes = self._state.protocol >= Change.DECIDED_TIMES and cursor_wall_us > state.cursor_wall_us
+            if state.epoch < epoch or passes:
+                state.epoch = epoch
+                jump_cursor(self._fold, state, cursor_wall_us, cursor_wall_us + 1)
+                self._move(state, cursor_wall_us, next_wall_us)
         return None

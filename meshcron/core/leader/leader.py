@@ -6,16 +6,16 @@ everything it needs from the log.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 
 from msgspec.structs import replace
 
 from meshcron.core.catalog.fold import Applied
 from meshcron.core.catalog.state.state import State
 from meshcron.core.chunks import ENTRY_ITEMS_BYTES, json_bytes
-from meshcron.core.clocks import SkewDetector, agreed_wall_us
-from meshcron.core.effects import Alarm, Respond
+from meshcron.core.effects import Respond
 from meshcron.core.leader.calls import WriteRequest, WriteRequests
+from meshcron.core.leader.clock_watch import ClockWatch
 from meshcron.core.leader.dispatch import Dispatch
 from meshcron.core.leader.machine_watch import MachineWatch
 from meshcron.core.leader.member_changes import MemberChanges
@@ -88,8 +88,8 @@ class LeaderTerm:
         self._notifier = Notifier(shared)
         self._monitors = MonitorWatch(shared.state, shared.clock, self._intents.quiet)
         self._machine_watch = MachineWatch(shared)
-        self._skew = SkewDetector()
-        self._reports = Reports(shared, self._skew.ahead_us, hand_backs)
+        self._clock_watch = ClockWatch(shared)
+        self._reports = Reports(shared, self._clock_watch.skew.ahead_us, hand_backs)
         self._member_changes = MemberChanges(shared, WATCH_US)
         self.ready = False
         """True once the term's first entry is applied. The state is then up to date, and decisions may be made."""
@@ -99,7 +99,6 @@ class LeaderTerm:
         """True early in the term while some members' heartbeats are still awaited. No runs are scheduled meanwhile."""
         self._about: dict[int, set[int]] = {}
         """The uids of the jobs affected by each proposed entry that is not applied yet, by log index."""
-        self._disagree = False
 
     def _start_of(self, node_id: str) -> str:
         if node_id == self._settings.node_id:
@@ -124,7 +123,7 @@ class LeaderTerm:
         self.ready = True
         self._update_candidates(turn)
         self._dispatch.lead(Fence(self._fencing.fence.generation, self._ledger.term), turn)
-        self._scheduler.lead()
+        self._scheduler.lead(turn.now)
         self._member_changes.begin(turn)
         self._reboots.watch(self._intents.candidates, turn)
 
@@ -158,8 +157,8 @@ class LeaderTerm:
         self._member_changes.woke(turn)
         if turn.now.boot_us >= self._watched_boot_us + WATCH_US:
             self._watched_boot_us = turn.now.boot_us
-            if not self._ring.is_overloaded(turn.now.boot_us):  # an old heartbeat would pass for a slow clock
-                self._watch_clocks(turn)
+            if not self._calls.stepping and self._ledger.can_propose(turn.now.boot_us):
+                self._calls.stepping = self._clock_watch.watch(turn)
             self._member_changes.watch(turn)
             self._member_changes.expire(self._reported, turn)
             self._member_tags.watch(self._reported, turn)
@@ -232,45 +231,6 @@ class LeaderTerm:
 
     # Periodic checks
 
-    def _watch_clocks(self, turn: Turn) -> None:
-        if self._calls.stepping or not self._ledger.can_propose(turn.now.boot_us):
-            return
-        voters = self._ledger.voters
-        walls_us = self._walls_us(voters, turn.now)
-        if self._settings.ledger == "etcd" and 2 * len(walls_us) <= len(voters):
-            return  # the clocks do not disagree; the offline voters are about to be replaced (etcd_voters.py)
-        wall_us = agreed_wall_us(walls_us.values(), len(voters))
-        if wall_us is None:
-            if not self._disagree:
-                turn.at_once(
-                    Alarm(
-                        "clocks_disagree",
-                        "the voters' clocks do not agree within 2 s; the cluster's time is not adjusted",
-                    )
-                )
-            self._disagree = True
-            return
-        self._disagree = False
-        self._report_clock_skew(wall_us, turn)
-        step_us = self._clock.slew(turn.now, wall_us)
-        if step_us:
-            self._calls.stepping = True
-            offset_us = self._clock.offset_us
-            entry = entries.ClockStep(self._clock.cluster_us(turn.now), wall_us, offset_us, offset_us + step_us)
-            self._ledger.propose(entry, turn)
-            turn.at_once(Alarm("clock_step", f"the wall clock stepped by {step_us / SECOND_US:+.1f} s"))
-
-    def _report_clock_skew(self, wall_us: int, turn: Turn) -> None:
-        names = {member.node_id: member.name for member in self._state.members.values()}
-        walls_us = self._walls_us((one for one in names if self._has_new_heartbeat(one, turn.now)), turn.now)
-        ahead_us = {node_id: wall - wall_us for node_id, wall in walls_us.items()}
-        for node_id in self._skew.look(ahead_us):
-            ahead = ahead_us[node_id] / SECOND_US
-            text = f"the clock of {names[node_id]!r} is {abs(ahead):.1f} s {'ahead of' if ahead > 0 else 'behind'}"
-            turn.at_once(
-                Alarm("clock_wrong", f"{text} the voters' median: set it, and check that NTP is running there")
-            )
-
     def _has_new_heartbeat(self, node_id: str, now: Instant) -> bool:
         """Whether a heartbeat from an agent has arrived since the last periodic check.
 
@@ -278,19 +238,9 @@ class LeaderTerm:
         """
         return node_id == self._settings.node_id or self._ring.silent_us(node_id, now.boot_us) < WATCH_US
 
-    def _walls_us(self, node_ids: Iterable[str], now: Instant) -> dict[str, int]:
-        """Return the estimated wall clock time of each given agent, by node id. Offline agents are left out."""
-        walls: dict[str, int] = {}
-        for node_id in node_ids:
-            if node_id == self._settings.node_id:
-                walls[node_id] = now.wall_us
-            elif self._ring.is_heard(node_id, now.boot_us) and (beat := self._ring.beat_of(node_id)):
-                walls[node_id] = beat.wall_us + self._ring.silent_us(node_id, now.boot_us)
-        return walls
-
     def _watch_monitors(self, turn: Turn) -> None:
         if not self._cold and not self._calls.stepping and self._ledger.can_propose(turn.now.boot_us):
-            for entry in self._monitors.decide(turn.now):
+            for entry in (*self._scheduler.resume_monitors(turn.now), *self._monitors.decide(turn.now)):
                 self._ledger.propose(entry, turn)
 
     def _watch_silent(self, turn: Turn) -> None:
@@ -346,6 +296,7 @@ class LeaderTerm:
 
         Called after each event that the agent handles.
         """
+        self._clock_watch.note_activity(turn.now)
         if not self.ready or not self._ledger.can_propose(turn.now.boot_us):
             return
         self._calls.retry(turn)
@@ -387,7 +338,7 @@ class LeaderTerm:
             case entries.ClockStep():
                 self._calls.stepping = False
                 self._clock.step(turn.now, entry.to_offset_us)
-                self._scheduler.clock_stepped()
+                self._scheduler.clock_jumped(turn.now)
             case entries.MachineStates():
                 self._machine_watch.applied()
             case entries.MachinesWake():

@@ -15,10 +15,11 @@ from meshcron.core.clocks import ClusterClock
 from meshcron.core.leader.scheduling.intents import IntentBuilder
 from meshcron.core.leader.scheduling.monitors import check_monitor, ping_entry, position_after_edit
 from meshcron.core.leader.scheduling.overlap import OVERLAP, OVERLAP_WAITING, judge, queue_entries
-from meshcron.core.leader.scheduling.scheduler import Scheduler, next_tick
+from meshcron.core.leader.scheduling.scheduler import Scheduler, next_new_tick
 from meshcron.core.leader.wake.waker import Waker
 from meshcron.core.schedule import schedule as grammar
 from meshcron.core.schedule.job_schedule import job_schedule
+from meshcron.core.tick_rules import Decided, overtaken_until, repeated_until
 from meshcron.domain import commands
 from meshcron.domain.model import Instant, Job, Member
 from meshcron.errors import Conflict, InvalidRequest, NotFound, PreconditionFailed, UnknownExecution, UnknownJob
@@ -27,6 +28,12 @@ from meshcron.formats.entries import UNCHANGED, Entry
 
 NAMES_MAX = 50
 """The maximum number of machines or jobs listed in an error message."""
+
+
+def _is_decided(state: JobState, tick: int, wall_us: int) -> bool:
+    """Whether a job was past the time `tick` before the clock was set back, and would not run for it."""
+    ranges = state.decided.ranges
+    return bool(repeated_until(ranges, tick, is_fixed=True, landed_wall_us=0) or overtaken_until(ranges, tick, wall_us))
 
 
 class Proposals:
@@ -170,10 +177,11 @@ class Proposals:
             # processed ticks: a run for that time may have happened, and would be repeated.
             decided = old.cursor_wall_us if old else 0
             cursor = max(decided, wall_us - job.start_deadline_us)
-            if old and schedule.next_after(decided) is None:
+            at_us = schedule.next_after(decided)
+            if old and (at_us is None or _is_decided(old, at_us, wall_us)):
                 why = "runs up to that time were already scheduled"
                 raise InvalidRequest("schedule", why, "choose a later time, or run the job manually")
-        tick = next_tick(schedule, job, cursor)
+        tick = next_new_tick(schedule, job, cursor, old.decided if old else Decided(), wall_us)
         if job.is_monitor:
             cursor, tick = position_after_edit(old, job, self._intents.quiet, cursor)
         found: list[Entry] = []

@@ -10,8 +10,9 @@ from typing import Literal
 
 from msgspec import Struct
 
-from meshcron.core.clocks import STEP_US, agreed_wall_us
+from meshcron.core.clocks import agreed_wall_us
 from meshcron.core.ledger.interface import Membership
+from meshcron.domain.model import SECOND_US
 from meshcron.formats.entries import chain
 from meshcron.formats.etcd_values import MOVED, OUTLIVED, RECOVERING, Head
 from meshcron.formats.rows import LogRow
@@ -137,6 +138,10 @@ def why_closed(head: Head) -> str:
     )
 
 
+TRUSTED_US = 30 * SECOND_US
+"""How far a wall clock may be from the reference for a new leader to take the time from it."""
+
+
 def trusted_walls(walls_us: Mapping[str, int], voters: int, etcd_wall_us: int) -> dict[str, int]:
     """Return the wall clocks, by node id, from which a new leader may take the time.
 
@@ -145,4 +150,4 @@ def trusted_walls(walls_us: Mapping[str, int], voters: int, etcd_wall_us: int) -
     """
     agreed_us = agreed_wall_us(walls_us.values(), voters) if voters else None
     reference_us = etcd_wall_us if agreed_us is None else agreed_us
-    return {id_: wall for id_, wall in walls_us.items() if not reference_us or abs(wall - reference_us) <= STEP_US}
+    return {id_: wall for id_, wall in walls_us.items() if not reference_us or abs(wall - reference_us) <= TRUSTED_US}

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from meshcron.core.clocks import AGREE_US, SKEW_CHECKS, ClusterClock, SkewDetector, agreed_wall_us
+from meshcron.core.clocks import AGREE_US, SKEW_CHECKS, ClusterClock, SkewDetector, StepDetector, agreed_wall_us
 from meshcron.core.events import Woke
 from meshcron.domain import commands
 from meshcron.domain.model import SECOND_US, Instant, Job
@@ -54,6 +54,13 @@ def test_after_a_cold_start_it_goes_on_from_the_last_committed_instant(down_s: i
     assert clock.offset_us == -5
 
 
+def test_the_wall_clock_of_the_last_leader_does_not_matter() -> None:
+    """It was in 1970 when it wrote its last entry."""
+    clock = ClusterClock()
+    clock.lead(at(0), (START_WALL_US, 1, 0), (), second(60))
+    assert clock.wall_us(at(0)) == second(60)
+
+
 def test_who_has_heard_a_leader_goes_on_from_its_stamps() -> None:
     """Whatever the wall clocks did meanwhile."""
     clock = ClusterClock()
@@ -91,9 +98,9 @@ def test_cluster_time_never_falls_while_leading(readings: list[tuple[int, int]])
     for passed_us, wall_us in readings:
         boot_us += passed_us
         now = Instant(boot_us, wall_us)
-        step_us = clock.slew(now, wall_us)
-        if step_us:
-            clock.step(now, clock.offset_us + step_us)
+        clock.slew(now, wall_us)
+        if wall_us % 2:
+            clock.step(now, wall_us - clock.cluster_us(now))
         assert clock.cluster_us(now) >= last
         last = clock.cluster_us(now)
         assert clock.boot_us(last) == boot_us
@@ -171,25 +178,14 @@ def test_followed_time_rises_too(stamps: list[tuple[int, int]]) -> None:
 # ---- slewing
 
 
-@pytest.mark.parametrize(
-    ("ahead_s", "per_second_us"),
-    [(0.9, 500), (-0.9, -500), (1.5, 50_000), (-25, -50_000), (30, 50_000), (0.0001, 100), (0, 0)],
-)
+@pytest.mark.parametrize(("ahead_s", "per_second_us"), [(0.4, 500), (-0.4, -500), (-25, -500), (0.0001, 100), (0, 0)])
 def test_a_difference_is_slewed_at_its_rate(ahead_s: float, per_second_us: int) -> None:
-    """Under 1 s: 0.5 ms a second; above: 50 ms a second; never past the target."""
+    """0.5 ms a second, and never past the target."""
     clock = leading()
-    assert clock.slew(at(1), at(1, ahead_s).wall_us) == 0
+    clock.slew(at(1), at(1, ahead_s).wall_us)
     assert clock.offset_us == per_second_us
     clock.slew(at(2), at(2, ahead_s).wall_us)
     assert clock.offset_us == (2 * per_second_us if abs(ahead_s) > 0.001 else per_second_us)
-
-
-def test_twenty_seconds_are_absorbed_in_seven_minutes() -> None:
-    """To within the second below which it slows down."""
-    clock = leading()
-    for n in range(1, 7 * 60):
-        assert clock.slew(at(n), at(n, 20).wall_us) == 0
-    assert abs(at(420, 20).wall_us - clock.wall_us(at(420))) <= SECOND_US
 
 
 @given(st.integers(-30 * SECOND_US, 30 * SECOND_US), st.lists(st.integers(1, 60), min_size=1, max_size=20))
@@ -199,22 +195,33 @@ def test_slewing_never_overshoots_and_never_goes_away(difference_us: int, waits_
     for wait_s in waits_s:
         passed_s += wait_s
         wall_us = at(passed_s).wall_us + difference_us
-        assert clock.slew(at(passed_s), wall_us) == 0
+        clock.slew(at(passed_s), wall_us)
         now_left = wall_us - clock.wall_us(at(passed_s))
         assert abs(now_left) <= abs(left)
         assert now_left * left >= 0
         left = now_left
 
 
-@pytest.mark.parametrize("ahead_s", [30.001, -30.001, 7200, -7200])
-def test_more_than_thirty_seconds_is_a_step(ahead_s: float) -> None:
-    """It is reported, and nothing is slewed: the step is for the log to decide."""
-    clock = leading()
-    assert clock.slew(at(1), at(1, ahead_s).wall_us) == int(ahead_s * SECOND_US)
-    assert clock.offset_us == 0
-    clock.step(at(1), int(ahead_s * SECOND_US))
-    assert clock.wall_us(at(1)) == at(1, ahead_s).wall_us
-    assert clock.slew(at(2), at(2, ahead_s).wall_us) == 0
+@pytest.mark.parametrize(
+    ("readings_ms", "steps_ms"),
+    [
+        ((501, 501, 501, 0), (0, 0, 501, 0)),
+        ((-7000, -6900, -7100), (0, 0, -6900)),
+        ((500, 500, 500), (0, 0, 0)),
+        ((900, 900, 0, 900, 900), (0, 0, 0, 0, 0)),
+        ((-900, -2000, -3000, -3000, -3000), (0, 0, 0, 0, -3000)),
+        ((900, -900, 900), (0, 0, 0)),
+    ],
+)
+def test_a_step_takes_three_like_readings(readings_ms: tuple[int, ...], steps_ms: tuple[int, ...]) -> None:
+    steps = StepDetector()
+    assert tuple(steps.look(one * 1000, [one * 1000], 1) // 1000 for one in readings_ms) == steps_ms
+
+
+def test_a_step_takes_a_majority() -> None:
+    """Of two voters that are online, the slower clock is the median."""
+    steps = StepDetector()
+    assert not any(steps.look(-SECOND_US, [-SECOND_US, 0], 3) for _ in range(5))
 
 
 # ---- what the voters' wall clocks say together
@@ -268,18 +275,6 @@ def test_late_heartbeats_make_no_clock_wrong() -> None:
 # ---- steps as a whole agent takes them
 
 
-def test_a_small_step_opens_no_epoch() -> None:
-    """20 s back: slewed. Each tick runs once, none is skipped."""
-    lab = Lab().start()
-    lab.put(schedule="*/5 * * * * *")
-    lab.wall_shift_us -= 20 * SECOND_US
-    lab.advance(30)
-    assert lab.agent.state.epoch == 0
-    ticks = [tick for tick, _, _ in lab.records()]
-    assert ticks == sorted(set(ticks))
-    assert {status for _, status, _ in lab.records()} <= {"armed", "running"}
-
-
 def test_a_step_back_opens_an_epoch_and_a_wildcard_job_goes_on_from_the_new_time() -> None:
     """An hour back: the job runs again within the minute, under ids of the new epoch."""
     lab = Lab().start()
@@ -309,33 +304,6 @@ def test_a_step_back_keeps_the_cursor_of_a_fixed_time_job() -> None:
     assert lab.view().next_wall_us == second(24 * HOUR_S + 120)
 
 
-@pytest.mark.slow
-def test_a_fixed_time_job_goes_on_from_the_new_time_after_three_hours() -> None:
-    """As above, but four hours back: 08:02 comes again, and is run again."""
-    lab = Lab().start()
-    lab.put(schedule="2 8 * * *")
-    lab.advance_to(5 * 60)
-    lab.end_all()
-    lab.wall_shift_us -= 4 * HOUR_S * SECOND_US
-    lab.advance(5 * HOUR_S)
-    assert [(tick, status) for tick, status, _ in lab.records()] == [(120, "success"), (120, "running")]
-    assert len({one.run_id for one in lab.executions()}) == 2
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(("hours", "runs"), [(2, 1), (4, 2)])
-def test_the_step_decides_and_not_how_far_ahead_the_last_tick_lies(hours: int, runs: int) -> None:
-    """11:00 ran; at 14:00 the clock goes back, and 11:00 is an hour ago or an hour ahead: only after a step of more
-    than three hours does it run again."""
-    lab = Lab().start()
-    lab.put(schedule="0 11 * * *")
-    lab.advance_to(6 * HOUR_S)
-    lab.end_all()
-    lab.wall_shift_us -= hours * HOUR_S * SECOND_US
-    lab.advance(3 * HOUR_S)
-    assert [tick for tick, _, _ in lab.records()] == [3 * HOUR_S] * runs
-
-
 @pytest.mark.parametrize("known", [True, False])
 def test_a_job_put_while_a_step_back_is_on_its_way_goes_on_from_the_new_time(known: bool) -> None:
     """The disk is slow in the moment of the step: the call is answered once that is over, with a cursor of the new
@@ -345,7 +313,7 @@ def test_a_job_put_while_a_step_back_is_on_its_way_goes_on_from_the_new_time(kno
         lab.put(schedule="0 * * * * *")
     lab.wall_shift_us -= HOUR_S * SECOND_US
     lab.disk_answers = False
-    lab.advance(2)
+    lab.advance(3.5)
     assert lab.ask(commands.PutJob(Job(name="job", schedule="*/10 * * * * *", command="true"))) is None
     call = lab.last_call
     lab.disk_answers = True
@@ -378,7 +346,7 @@ def test_a_step_that_was_on_its_way_at_a_crash_is_taken_once() -> None:
     lab.end_all()
     lab.disk_answers = False
     lab.wall_shift_us -= HOUR_S * SECOND_US
-    lab.advance(1.1)
+    lab.advance(3.1)
     lab.write_untold()
     lab.disk_answers = True
     lab.crash()
@@ -392,10 +360,10 @@ def test_nobody_is_woken_while_a_step_is_on_its_way() -> None:
     """A tick is due by the old time, and nothing is decided before the step is committed: the agent sleeps."""
     lab = Lab().start()
     lab.put(schedule="*/10 * * * * *")
-    lab.advance_to(8.5)
+    lab.advance_to(3.5)
     lab.disk_answers = False
     lab.wall_shift_us -= HOUR_S * SECOND_US
-    lab.advance(2)
+    lab.advance(4)
     wakes = lab.wakes
     lab.advance(10)
     assert lab.wakes - wakes <= 11

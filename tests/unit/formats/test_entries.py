@@ -174,6 +174,7 @@ LARGEST: dict[type[Any], list[Entry]] = {
             from_wall_us=INSTANT,
             to_wall_us=INSTANT,
             count=scheduler.COUNT_MOST,
+            late=True,
             reason="x" * 100,
             next_wall_us=INSTANT,
             lost=True,

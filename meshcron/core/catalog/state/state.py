@@ -18,6 +18,7 @@ from meshcron.core.catalog.state.notice_tracks import Track, load_tracks
 from meshcron.core.catalog.state.pending import PendingIndex
 from meshcron.core.catalog.state.summaries import Summaries
 from meshcron.core.catalog.state.wakes import Wakes
+from meshcron.core.tick_rules import Decided, with_range
 from meshcron.domain.commands import JobView
 from meshcron.domain.model import (
     AWAITS_AGENT,
@@ -66,6 +67,11 @@ _paused: msgspec.json.Decoder[Paused] = msgspec.json.Decoder(Paused)
 PAUSED = "paused "
 """The key prefix of the `meta` rows that hold the details of a pause. The paused tag follows."""
 
+_decided: msgspec.json.Decoder[Decided] = msgspec.json.Decoder(Decided)
+
+DECIDED = "decided "
+"""The key prefix of the `meta` rows that hold the times that a job has decided. The job's uid follows."""
+
 DRILL = "drill"
 """The key of the `meta` row that exists from `restore --as-new-cluster` until the cluster is resumed."""
 
@@ -100,6 +106,20 @@ class JobState(msgspec.Struct):
     last_status: str = ""
     recorded: int = 0
     open_ids: set[str] = set()
+    decided: Decided = Decided()
+
+    def decided_after(self, cursor_wall_us: int, since_wall_us: int) -> Decided:
+        """Return `decided` for a jump of the cursor: the newest range ends, and another starts at `since_wall_us`.
+
+        A monitor starts nothing, so it only remembers where its cursor was.
+        """
+        first, last = self.decided.since_wall_us, self.cursor_wall_us
+        if self.job.is_monitor:
+            first = last
+        elif first is None:
+            first = min(self.created_wall_us, last)
+        ranges = with_range(self.decided.ranges, (first, last), cursor_wall_us)
+        return Decided(ranges, since_wall_us, self.decided.existed_cluster_us)
 
     def state_row(self) -> JobStateRow:
         """Return the database row with the job's schedule position and counters."""
@@ -154,8 +174,6 @@ class State(PendingIndex):
         """The index, term and chained CRC of the last applied entry."""
         self.clock: tuple[int, int, int, int] = (0, 0, 0, 0)
         """The last committed (cluster time, wall clock, wall time offset, clock epoch)."""
-        self.stepped_us = 0
-        """How far the wall clock stepped back when the current clock epoch began."""
         self.paused = False
         self.pauses: tuple[tuple[int, int], ...] = ()
         """The (from, until) wall times of the last cluster pause, and of earlier ones with unprocessed ticks, oldest
@@ -243,7 +261,7 @@ class State(PendingIndex):
         state._load_meta(loaded.meta)
         states = {row.uid: row for row in loaded.job_states}
         for row in loaded.jobs:
-            state._load_job(row, states)
+            state._load_job(row, states, loaded.meta)
         away = {row.key for row in loaded.owed if row.kind in WAITING_KINDS}
         for execution in loaded.open_executions:
             if f"away|{execution.id}" not in away:
@@ -284,7 +302,6 @@ class State(PendingIndex):
         if "clock" in meta:
             cluster_us, wall_us, offset_us, epoch = meta["clock"].split()
             self.clock = int(cluster_us), int(wall_us), int(offset_us), int(epoch)
-        self.stepped_us = int(meta.get("stepped", "0"))
         descriptions = [_description.decode(text) for key, text in meta.items() if key.startswith(DESCRIPTION)]
         self.described = {one.number: one for one in descriptions}
         self.assigned = {key[len(ASSIGNED) :]: _tags.decode(meta[key]) for key in meta if key.startswith(ASSIGNED)}
@@ -308,7 +325,7 @@ class State(PendingIndex):
             self.paused = paused == "1"
             self.pauses = tuple(zip(map(int, instants[::2]), map(int, instants[1::2]), strict=True))
 
-    def _load_job(self, row: JobRow, states: dict[int, JobStateRow]) -> None:
+    def _load_job(self, row: JobRow, states: dict[int, JobStateRow], meta: dict[str, str]) -> None:
         job = _job_decoder.decode(row.definition)
         if not row.current:
             self.revisions[row.uid, row.revision] = job
@@ -329,6 +346,8 @@ class State(PendingIndex):
             kept.last_status,
             kept.recorded,
         )
+        if decided := meta.get(f"{DECIDED}{row.uid}"):
+            loaded.decided = _decided.decode(decided)
         if row.hidden:
             self.hidden[row.uid] = loaded
         else:

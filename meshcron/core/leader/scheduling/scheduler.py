@@ -10,6 +10,9 @@ Each decision becomes a log entry, whose preconditions are checked again when it
 from __future__ import annotations
 
 import heapq
+from itertools import islice
+
+from msgspec.structs import replace
 
 from meshcron.core.catalog.state.state import JobState, State
 from meshcron.core.chunks import ENTRY_ITEMS_BYTES, chunked, json_bytes
@@ -21,9 +24,10 @@ from meshcron.core.leader.scheduling.pending_runs import PendingRuns
 from meshcron.core.leader.scheduling.quiet_times import Quiet
 from meshcron.core.schedule.job_schedule import job_schedule
 from meshcron.core.schedule.schedule import Schedule
+from meshcron.core.tick_rules import REPEAT_US, Decided, existed_since, overtaken_until, repeated_until
 from meshcron.domain.model import SECOND_US, Instant, Job, Trigger
 from meshcron.formats import entries
-from meshcron.formats.entries import Entry, Intent
+from meshcron.formats.entries import Entry, Intent, Seat
 from meshcron.formats.protocol import Change
 from meshcron.text.durations import spaced
 
@@ -43,8 +47,8 @@ COUNT_MOST = 100
 CATCH_UP_GAP_US = SECOND_US // 50
 """The interval between the starts of two catch-up runs. After an overnight outage, thousands are due at once."""
 
-RESEAT_STEP_US = 3 * 3600 * SECOND_US
-"""A fixed-time job keeps its cursor, and so does not run again, if the clock steps back by less than this."""
+OLD_REPEAT_US = 3 * 3600 * SECOND_US
+"""Before Change.DECIDED_TIMES only the cursor is stored. A fixed-time job keeps it unless it is this far ahead."""
 
 
 def next_tick(schedule: Schedule, job: Job, after_wall_us: int) -> int:
@@ -54,6 +58,14 @@ def next_tick(schedule: Schedule, job: Job, after_wall_us: int) -> int:
     tick = schedule.next_after(max(after_wall_us, job.starts_at_wall_us - 1))
     if tick is None or (job.expires_at_wall_us and tick > job.expires_at_wall_us):
         return 0
+    return tick
+
+
+def next_new_tick(schedule: Schedule, job: Job, after_wall_us: int, decided: Decided, landed_wall_us: int) -> int:
+    """Like `next_tick`, but pass over the ticks that the job must not repeat."""
+    tick, is_fixed = next_tick(schedule, job, after_wall_us), schedule.follows_wall_clock
+    while tick and (until_us := repeated_until(decided.ranges, tick, is_fixed=is_fixed, landed_wall_us=landed_wall_us)):
+        tick = next_tick(schedule, job, until_us)
     return tick
 
 
@@ -77,7 +89,10 @@ class Scheduler:
         self._heaped: dict[int, int] = {}
         """The tick under which each job is in the heap, to avoid duplicates."""
         self._undecided: dict[int, int] = {}
-        self._reseat: list[int] = []
+        self._reseat: dict[int, None] = {}
+        """The jobs whose cursor is still that of an earlier clock epoch, in order."""
+        self._landed_wall_us = 0
+        """The wall time to which the clock last jumped. It may have done so before this term began."""
         self._next_catch_up_us = 0
         """The earliest cluster time at which the next catch-up run may start."""
         self._spent = 0
@@ -86,13 +101,12 @@ class Scheduler:
 
     # State changes
 
-    def lead(self) -> None:
+    def lead(self, now: Instant) -> None:
         """Rebuild the queues from all jobs at the start of a term."""
         self._undecided.clear()
         self._quiet.lead()
-        self._fill_heap()
+        self.clock_jumped(now)
         self.owed = PendingRuns(self._state, self._clock, self._intents, self._availability, self.spread)
-        self._reseat = [uid for uid, state in self._state.jobs.items() if state.epoch != self._state.epoch]
 
     def _fill_heap(self) -> None:
         self._heaped = {uid: state.next_wall_us for uid, state in self._state.jobs.items() if state.next_wall_us}
@@ -120,13 +134,16 @@ class Scheduler:
                 continue
             if self._undecided.get(uid, 0) <= self._state.applied[0]:
                 self._undecided.pop(uid, None)
-            if state.next_wall_us:
+            if state.epoch != self._state.epoch:  # its Reseat had no effect, because the job got a new revision
+                self._reseat[uid] = None
+            elif state.next_wall_us:
                 self._push(state.next_wall_us, uid)
             self.owed.touched(uid)
 
-    def clock_stepped(self) -> None:
+    def clock_jumped(self, now: Instant) -> None:
         """After the wall clock has jumped, queue the jobs whose position in their schedule must be reset."""
-        self._reseat = [uid for uid, state in self._state.jobs.items() if state.epoch != self._state.epoch]
+        self._landed_wall_us = self._clock.wall_us(now)
+        self._reseat = {uid: None for uid, state in self._state.jobs.items() if state.epoch != self._state.epoch}
         self._fill_heap()
 
     def schedule_of(self, state: JobState) -> Schedule:
@@ -164,7 +181,7 @@ class Scheduler:
         state = self._state.jobs.get(uid)
         if state is None or state.job.is_monitor:  # monitors.py handles the ticks of a monitor
             return False
-        return state.next_wall_us == tick and uid not in self._undecided
+        return state.next_wall_us == tick and state.epoch == self._state.epoch and uid not in self._undecided
 
     # Scheduling
 
@@ -235,9 +252,19 @@ class Scheduler:
         A launch is appended to `intents`. The log entries that queue or skip runs are returned.
         """
         wall_us = self._clock.wall_us(now)
+        is_late = wall_us - tick > min(RECENT_US, state.job.start_deadline_us)
+        if resumed := self._resume(state, wall_us, wall_us if is_late else self._landed_wall_us):
+            return [entries.Reseat((resumed,))]
         until_us, index = self._state.recovered
         if tick <= until_us and state.uid < index:
             return [self._skip(state, tick, until_us, "recovered", lost=True)]
+        found = self._decide_new_tick(state, tick, now, intents)
+        if is_late and self._state.protocol >= Change.DECIDED_TIMES:
+            return [replace(one, late=True) if isinstance(one, entries.Skip) else one for one in found]
+        return found
+
+    def _decide_new_tick(self, state: JobState, tick: int, now: Instant, intents: list[Intent]) -> list[Entry]:
+        wall_us = self._clock.wall_us(now)
         if quiet := self._quiet_at(state, tick):
             return [self._skip_quiet(state, tick, quiet, wall_us)]
         if wall_us - tick > _recent_us(state.job, self.schedule_of(state)):
@@ -261,7 +288,7 @@ class Scheduler:
             revision=state.revision,
             epoch=state.epoch,
             tick_wall_us=tick,
-            next_wall_us=next_tick(self.schedule_of(state), state.job, tick),
+            next_wall_us=self._next_tick(state, tick),
             kind=verdict.what,
         )
         return list(queue_entries(self._state, state, queued))
@@ -305,6 +332,8 @@ class Scheduler:
             count, last = count + 1, after
             after = next_tick(self.schedule_of(state), state.job, last)
         self._spent += count - 1
+        if 0 < after <= until_us - (last - tick) * COUNT_MOST:  # too many to count: the clock may be years ahead
+            return self._skip(state, tick, _last_due(state.job, self.schedule_of(state), tick, until_us), quiet.reason)
         return entries.Skip(
             uid=state.uid,
             revision=state.revision,
@@ -331,12 +360,12 @@ class Scheduler:
             to_wall_us=last,
             count=count,
             reason=reason,
-            next_wall_us=next_tick(schedule, state.job, last),
+            next_wall_us=self._next_tick(state, last),
             lost=lost,
         )
 
     def _tick_intent(self, state: JobState, tick: int, now: Instant, trigger: Trigger) -> Intent:
-        next_wall_us = next_tick(self.schedule_of(state), state.job, tick)
+        next_wall_us = self._next_tick(state, tick)
         due_cluster_us = tick - self._clock.offset_us
         if trigger == "catch_up":
             due_cluster_us = self.spread(state.job, tick, next_wall_us, now)
@@ -363,26 +392,58 @@ class Scheduler:
         self._next_catch_up_us = start_us + CATCH_UP_GAP_US
         return max(tick - offset_us, min(start_us, now_us + max(0, until_us - now_us) // 2))
 
-    # Cursor resets
+    # After a jump of the clock
+
+    def _next_tick(self, state: JobState, after_wall_us: int) -> int:
+        return next_new_tick(self.schedule_of(state), state.job, after_wall_us, state.decided, self._landed_wall_us)
+
+    def _resume(self, state: JobState, wall_us: int, landed_wall_us: int) -> Seat | None:
+        """Return the job's new position if it must pass over its next tick without a record; otherwise None."""
+        decided, tick = state.decided, state.next_wall_us
+        if not decided.ranges:
+            return None
+        schedule = self.schedule_of(state)
+        existed_us = existed_since(decided, state.created_wall_us, self._clock.offset_us)
+        after_us = max(overtaken_until(decided.ranges, tick, wall_us), min(existed_us - 1, landed_wall_us))
+        if after_us < tick:
+            is_fixed = schedule.follows_wall_clock
+            after_us = repeated_until(decided.ranges, tick, is_fixed=is_fixed, landed_wall_us=landed_wall_us)
+        if after_us < tick:
+            return None
+        if state.job.is_monitor:  # `@every` counts from the last ping
+            schedule = job_schedule(state.job, after_us + 1)
+        following = next_new_tick(schedule, state.job, after_us, decided, landed_wall_us)
+        cursor = max(tick, min(wall_us, following - 1) if following else wall_us)
+        return state.uid, state.revision, state.epoch, cursor, following
+
+    def resume_monitors(self, now: Instant) -> list[Entry]:
+        """Return the entry that keeps monitors from expecting pings again for times that they have been past."""
+        wall_us = self._clock.wall_us(now)
+        monitors = (self._state.jobs[uid] for uid in self._state.monitors.by_uid)
+        due = (one for one in monitors if 0 < one.next_wall_us <= wall_us and one.epoch == self._state.epoch)
+        seats = tuple(filter(None, (self._resume(one, wall_us, self._landed_wall_us) for one in due)))
+        return [entries.Reseat(seats[at : at + SLICE]) for at in range(0, len(seats), SLICE)]
 
     def _reseat_some(self, now: Instant) -> tuple[set[int], Entry]:
-        """Build the entry that resets the schedule position of one batch of jobs after the clock was set back.
-
-        Interval jobs continue from the new time. Jobs with fixed times keep their position, and so repeat no run, if
-        the clock was set back by less than 3 hours.
-        """
-        some, self._reseat = self._reseat[:SLICE], self._reseat[SLICE:]
-        wall_us = self._clock.wall_us(now)
-        items: list[tuple[int, int, int, int, int]] = []
+        """Build the entry that moves one batch of jobs to the new clock epoch, and their cursors back to the clock."""
+        some = list(islice(self._reseat, SLICE))
         for uid in some:
-            state = self._state.jobs.get(uid)
-            if state is None:
-                continue
-            schedule = self.schedule_of(state)
-            keeps = schedule.follows_wall_clock and self._state.stepped_us < RESEAT_STEP_US
-            cursor = state.cursor_wall_us if keeps else min(state.cursor_wall_us, wall_us)
-            items.append((uid, state.revision, self._state.epoch, cursor, next_tick(schedule, state.job, cursor)))
-        return {item[0] for item in items}, entries.Reseat(tuple(items))
+            del self._reseat[uid]
+        jobs = [self._state.jobs[uid] for uid in some if uid in self._state.jobs]
+        wall_us, epoch = self._clock.wall_us(now), self._state.epoch
+        seats = tuple((one.uid, one.revision, epoch, *self._position_at(one, wall_us)) for one in jobs)
+        return {one.uid for one in jobs}, entries.Reseat(seats)
+
+    def _position_at(self, state: JobState, wall_us: int) -> tuple[int, int]:
+        """Return a job's cursor and next tick after the clock has stepped back to `wall_us`."""
+        schedule, ahead_us = self.schedule_of(state), state.cursor_wall_us - wall_us
+        if self._state.protocol < Change.DECIDED_TIMES:
+            if ahead_us > (OLD_REPEAT_US if schedule.follows_wall_clock else REPEAT_US):
+                return wall_us, next_tick(schedule, state.job, wall_us)
+        elif ahead_us > 0:
+            decided = state.decided_after(wall_us, wall_us + 1)
+            return wall_us, next_new_tick(schedule, state.job, wall_us, decided, wall_us)
+        return state.cursor_wall_us, state.next_wall_us
 
 
 def _recent_us(job: Job, schedule: Schedule) -> int:

@@ -33,7 +33,7 @@ def leader(book: Book, *some: Candidate) -> tuple[Scheduler, IntentBuilder]:
     intents = IntentBuilder(book.state, clock)
     intents.candidates = list(some)
     scheduler = Scheduler(book.state, clock, intents, None, 3 * SECOND_US)
-    scheduler.lead()
+    scheduler.lead(NOW)
     return scheduler, intents
 
 

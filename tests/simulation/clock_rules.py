@@ -1,0 +1,93 @@
+"""The invariants about wall time (25 to 27 in meshcron/core/DESIGN.md). They use none of the core's own bookkeeping."""
+
+from __future__ import annotations
+
+from itertools import combinations
+from typing import TYPE_CHECKING
+
+from meshcron.core.catalog.state.state import State
+from meshcron.core.schedule.job_schedule import job_schedule
+from meshcron.domain.model import HOUR_US, MINUTE_US, SECOND_US, Execution, Status
+from meshcron.formats.protocol import Change
+from meshcron.formats.rows import ExecutionRow, JobRow, MetaRow, Row
+
+if TYPE_CHECKING:
+    from tests.simulation.cluster import Cluster
+
+OFF_US = 600_000
+"""Half a second, and what a clock drifts between three readings."""
+
+IDLE_US = 24 * HOUR_US
+"""No job of a seed is idle for so long, even if its clock was hours ahead several times."""
+
+
+class ClockRules:
+    """Follows the rows of each entry, and checks every scheduled run when it is first decided."""
+
+    def __init__(self) -> None:
+        self.applies = True
+        """False once the clock was set back under a protocol that stores no decided times."""
+        self.repeats = 0
+        self._cluster_us = self._offset_us = self._epoch = 0
+        self._steps_back: list[tuple[int, int]] = []
+        """The wall times before and after each step back."""
+        self._created_cluster_us: dict[int, int] = {}
+        self._run_ids: set[str] = set()
+        self._launched: dict[tuple[int, int], int] = {}
+        """By job and tick: the number of steps back before its last launch."""
+
+    def follow(self, state: State, rows: tuple[Row, ...]) -> None:
+        """Take the rows of one entry."""
+        for row in rows:
+            if isinstance(row, MetaRow) and row.key == "clock":
+                self._cluster_us, _, offset_us, epoch = map(int, row.value.split())
+                if epoch != self._epoch:
+                    self._steps_back.append((self._cluster_us + self._offset_us, self._cluster_us + offset_us))
+                self._offset_us, self._epoch = offset_us, epoch
+            elif isinstance(row, MetaRow) and row.key == "stepped":
+                self.applies = False
+            elif isinstance(row, JobRow):
+                self._created_cluster_us.setdefault(row.uid, self._cluster_us)
+            elif isinstance(row, ExecutionRow) and row.execution.run_id not in self._run_ids:
+                self._run_ids.add(row.execution.run_id)
+                self._check_run(state, row.execution)
+
+    def _check_run(self, state: State, run: Execution) -> None:
+        job = state.jobs.get(run.uid)
+        if run.trigger not in ("schedule", "catch_up") or run.status is not Status.ARMED:
+            return
+        tick, before = run.scheduled_wall_us, self._launched.get((run.uid, run.scheduled_wall_us))
+        self._launched[run.uid, tick] = len(self._steps_back)
+        if not self.applies or job is None or job.revision != run.revision:
+            return
+        if run.trigger == "catch_up" and run.start_by_cluster_us:  # others were due, and wait for their machine
+            assert before is None, f"27: {run.run_id} catches up a time that has started"
+            existed = tick >= min(job.created_wall_us, self._created_cluster_us.get(run.uid, 0) + self._offset_us)
+            assert existed, f"27: {run.run_id} catches up a time that precedes the job"
+        if before is not None:
+            self.repeats += 1
+            is_fixed = job_schedule(job.job, job.created_wall_us).follows_wall_clock
+            assert not is_fixed, f"26: {run.run_id} repeats a fixed time"
+            back_us = sum(left - landed for left, landed in self._steps_back[before:])
+            assert back_us >= 5 * MINUTE_US, f"26: {run.run_id} repeats a time after a step of {back_us} us"
+
+
+def follows_the_clocks(world: Cluster) -> bool:
+    """25: whether no majority of the voters agrees on another time than the leader's."""
+    if (leader := world.leader()) is None:
+        return False
+    ours_us, voters = leader.agent.clock.wall_us(leader.now()), leader.agent.ledger.voters
+    ahead_us = sorted(one.now().wall_us - ours_us for one in world.hosts if one.is_up and one.node_id in voters)
+    return not any(
+        some[-1] - some[0] < 2 * SECOND_US - OFF_US and (some[0] > OFF_US or some[-1] < -OFF_US)
+        for some in combinations(ahead_us, len(voters) // 2 + 1)
+    )
+
+
+def check_jobs_go_on(world: Cluster) -> None:
+    """26: times that were only skipped while the clock was ahead do not keep a job from running."""
+    leader = world.leader()
+    assert leader is not None
+    state, wall_us = leader.agent.state, leader.agent.clock.wall_us(leader.now())
+    for job in state.jobs.values() if state.protocol >= Change.DECIDED_TIMES and not state.generation else ():
+        assert job.next_wall_us < wall_us + IDLE_US, f"26: job {job.job.name} waits for a time that the clock has left"

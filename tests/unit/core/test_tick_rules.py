@@ -1,0 +1,28 @@
+"""The ranges of decided times stay few, and never forget a time."""
+
+from __future__ import annotations
+
+from itertools import pairwise
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from meshcron.core.tick_rules import RANGES_MAX, Range, with_range
+
+
+@given(st.lists(st.tuples(st.integers(0, 2000), st.integers(-2, 20), st.integers(0, 2000)), min_size=12, max_size=40))
+def test_no_time_is_forgotten(additions: list[tuple[int, int, int]]) -> None:
+    ranges: tuple[Range, ...] = ()
+    times: set[int] = set()
+    for first, length, cursor in additions:
+        ranges = with_range(ranges, (first, first + length), cursor)
+        times.update(range(first, first + length + 1))
+    assert len(ranges) <= RANGES_MAX
+    assert all(left[1] < right[0] for left, right in pairwise(ranges))
+    assert all(any(first <= time <= last for first, last in ranges) for time in times)
+
+
+def test_the_smallest_gap_is_closed_unless_the_job_continues_there() -> None:
+    ranges = ((0, 0), (50, 50), *((at, at) for at in range(200, 800, 100)))
+    assert with_range(ranges, (710, 720), 900) == (*ranges[:-1], (700, 720))
+    assert with_range(ranges, (710, 720), 705) == ((0, 50), *ranges[2:], (710, 720))
