@@ -13,7 +13,7 @@ from meshcron.core.catalog.state.lock_queue import WAITING_MAX
 from meshcron.core.catalog.state.state import JobState, State
 from meshcron.core.clocks import ClusterClock
 from meshcron.core.leader.scheduling.intents import IntentBuilder
-from meshcron.core.leader.scheduling.monitors import check_monitor, ping_entry, position_after_edit
+from meshcron.core.leader.scheduling.monitors import check_monitor, ping_entries, position_after_edit
 from meshcron.core.leader.scheduling.overlap import OVERLAP, OVERLAP_WAITING, judge, queue_entries
 from meshcron.core.leader.scheduling.scheduler import Scheduler, next_new_tick
 from meshcron.core.leader.wake.waker import Waker
@@ -79,7 +79,7 @@ class Proposals:
             case commands.SetPingUrl():
                 return [entries.PingUrlSet(self._monitor(command.name).uid, command.sha256, self._clock.wall_us(now))]
             case commands.RecordPing():
-                return [ping_entry(self._state, command, self._clock.cluster_us(now), self._clock.wall_us(now))]
+                return ping_entries(self._state, command, self._clock.cluster_us(now), self._clock.wall_us(now))
             case commands.SetPaused():
                 return [self._pause(command, self._clock.wall_us(now), call)]
             case commands.ClearHistory():

@@ -10,6 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import islice
 
+from msgspec.structs import replace
+
 from meshcron.core.catalog.monitors import open_run, result_of
 from meshcron.core.catalog.state.state import JobState, State
 from meshcron.core.clocks import ClusterClock
@@ -18,7 +20,7 @@ from meshcron.core.leader.scheduling.scheduler import COUNT_MOST, next_tick
 from meshcron.core.schedule.job_schedule import job_schedule
 from meshcron.core.schedule.schedule import Schedule
 from meshcron.domain import commands
-from meshcron.domain.model import MINUTE_US, Instant, Job
+from meshcron.domain.model import MINUTE_US, Execution, Instant, Job
 from meshcron.domain.reasons import NO_PING
 from meshcron.errors import InvalidRequest, NotFound
 from meshcron.formats import entries
@@ -27,6 +29,9 @@ from meshcron.text.durations import spaced
 
 EARLY_US = MINUTE_US
 """How long before its tick a ping may arrive and still count for it. The clock of the sender may be fast."""
+
+STARTED_AGAIN = f"{NO_PING} between the start ping and the start of the next run"
+"""The stored reason of a run that never reported its end."""
 
 ENTRIES_PER_CHECK = 50
 """The maximum number of entries proposed in one check. The rest follow a second later."""
@@ -62,17 +67,18 @@ def _timing(job: Job) -> tuple[object, ...]:
     return job.schedule, job.seed, job.timezone, job.crontab_days, job.weeks, *limits
 
 
-def ping_entry(state: State, command: commands.RecordPing, cluster_us: int, wall_us: int) -> entries.Pinged:
-    """Build the entry for a ping. Raises NotFound if no monitor has its secret."""
+def ping_entries(state: State, command: commands.RecordPing, cluster_us: int, wall_us: int) -> list[Entry]:
+    """Build the entries for a ping. Raises NotFound if no monitor has its secret."""
     uid = state.monitors.uids.get(command.sha256)
     if uid is None:
         raise NotFound("monitor", "")
     monitor, ping = state.jobs[uid], command.ping
+    run = open_run([state.open[id_] for id_ in monitor.open_ids], ping)
     cursor, tick = 0, 0
     if ping.signal != "log":
-        begins = ping.signal == "start" or open_run([state.open[id_] for id_ in monitor.open_ids], ping) is None
-        cursor, tick = _position_after_ping(monitor, wall_us, begins=begins)
-    return entries.Pinged(
+        begins = ping.signal == "start" or run is None
+        cursor, tick = _position_after_ping(monitor.job, monitor.next_wall_us, wall_us, begins=begins)
+    pinged = entries.Pinged(
         uid=uid,
         revision=monitor.revision,
         epoch=monitor.epoch,
@@ -82,20 +88,34 @@ def ping_entry(state: State, command: commands.RecordPing, cluster_us: int, wall
         cursor_wall_us=cursor,
         next_wall_us=tick,
     )
+    if run and ping.signal == "start" and not ping.rid and _is_for_later_tick(monitor.job, run, wall_us):
+        return [entries.Results(cluster_us, (result_of(run, "lost", wall_us, reason=STARTED_AGAIN),)), pinged]
+    return [pinged]
 
 
-def _position_after_ping(monitor: JobState, wall_us: int, *, begins: bool) -> tuple[int, int]:
-    """Return the cursor and the next tick after a ping. `begins` is true for the first ping of a run.
+def _is_for_later_tick(job: Job, run: Execution, wall_us: int) -> bool:
+    """Whether a start ping belongs to a later scheduled time than an open run. Otherwise it repeats that run's ping."""
+    job, started_us = replace(job, disabled=False), run.started_wall_us
+    schedule = job_schedule(job, started_us)
+    _, tick = _position_after_ping(job, next_tick(schedule, job, started_us), started_us, begins=True)
+    return tick > 0 and wall_us >= tick - _early_us(job, tick, next_tick(schedule, job, tick))
+
+
+def _early_us(job: Job, tick: int, following: int) -> int:
+    """Return how long before a tick a ping counts for it."""
+    return min(EARLY_US, job.ping_grace_us, (following - tick) // 2 if following else EARLY_US)
+
+
+def _position_after_ping(job: Job, tick: int, wall_us: int, *, begins: bool) -> tuple[int, int]:
+    """Return the cursor and the next tick after a ping. `tick` is expected, and `begins` marks a run's first ping.
 
     A ping covers all ticks that are due. If none is, the first ping of a run covers a tick that is about to be due.
     `@every` counts from the ping, because the sender does not know when the monitor was created.
     """
-    job, tick = monitor.job, monitor.next_wall_us
     schedule = job_schedule(job, wall_us)
     if begins and tick > wall_us and schedule.kind != "every":
         following = next_tick(schedule, job, tick)
-        half_gap_us = (following - tick) // 2 if following else EARLY_US
-        if tick - wall_us <= min(EARLY_US, job.ping_grace_us, half_gap_us):
+        if tick - wall_us <= _early_us(job, tick, following):
             return tick, following
     return wall_us, next_tick(schedule, job, wall_us)
 

@@ -6,6 +6,7 @@ import pytest
 
 from meshcron.core.catalog.monitors import OPEN_MAX
 from meshcron.core.catalog.state.state import State
+from meshcron.core.leader.scheduling.monitors import STARTED_AGAIN
 from meshcron.domain.commands import (
     DeleteJob,
     JobResponse,
@@ -149,6 +150,30 @@ def test_a_start_without_an_end_times_out_and_alerts_once(lab):
     lab.advance_to(100)
     assert lab.records() == [(62, "timeout", "no ping within 10 s after the start ping")]
     assert (alerts(lab), lab.only().output_tail) == (["failure"], "copying")
+
+
+@pytest.mark.parametrize(
+    ("schedule", "starts"),
+    [(MINUTELY, (61, 121, 181, 241)), (MINUTELY, (55, 115, 195, 235)), ("@every 1m", (20, 79, 141, 200))],
+    ids=["punctual", "early and late", "every"],
+)
+def test_a_start_for_a_later_time_ends_the_open_run_as_lost(lab, schedule, starts):
+    """The task dies three times, well within its timeout. Each start ping is sent twice."""
+    monitor(lab, schedule, timeout_us=3600 * SECOND_US)
+    for at in starts:
+        assert ping(lab, at, "start") == ping(lab, at + 7, "start")
+    ping(lab, starts[-1] + 10)
+    lab.advance(2)
+    runs = [record for record in lab.records() if record[2] != MISSED]
+    assert runs == [*((at, "lost", STARTED_AGAIN) for at in starts[:-1]), (starts[-1], "success", "")]
+    assert alerts(lab)[0] == "failure"
+
+
+def test_a_run_with_a_rid_may_outlast_the_next_start(lab):
+    monitor(lab, timeout_us=3600 * SECOND_US)
+    for at, signal, rid in ((61, "start", "a"), (121, "start", ""), (122, "start", "a"), (123, "end", "a")):
+        ping(lab, at, signal, rid=rid)
+    assert lab.records() == [(61, "success", ""), (121, "running", "")]
 
 
 def test_rid_pairs_the_pings_of_overlapping_runs(lab):
