@@ -51,6 +51,11 @@ def of_job(job: Job) -> Paused | None:
     return Paused(until_wall_us=job.paused_until if job.paused_until < INDEFINITE_US else 0, by=job.paused_by)
 
 
+def is_muted(job: Job, wall_us: int) -> bool:
+    """Whether a job is a paused or disabled monitor. Its task still runs, but the runs are only recorded."""
+    return job.is_monitor and (job.disabled or wall_us < job.paused_until)
+
+
 def paused_by_failures(job: Job, count: int) -> Job:
     """Return the job with the pause that follows `count` failed runs in a row."""
     runs = "1 failed run" if count == 1 else f"{count} failed runs in a row"

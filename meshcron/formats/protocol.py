@@ -93,6 +93,12 @@ class Change:
 
     DECIDED_TIMES = 5
     """A job remembers which times it has decided, so that no jump of the clock repeats or loses a run."""
+    MISSED_RUNS = 5
+    """A run that several machines miss counts once among the missed runs in a row."""
+    MUTED_MONITORS = 5
+    """The runs of a paused or disabled monitor notify nobody and start no child job."""
+    NO_LATE_PINGS = 5
+    """The catalog expects no late result for a lost run of a monitor."""
 
 
 class ProtocolSchema(Struct, frozen=True):

@@ -41,7 +41,7 @@ meshcron monitor add sensor '@every 5m' --grace 1m
 
 OWN_HELP = {
     "timeout": {"help": "The longest time between a start ping and the final ping.", "unset": "the grace time"},
-    "disabled": {"help": "Record pings, but do not expect any."},
+    "disabled": {"help": "Record pings, but expect none, notify nobody and start no child job."},
 }
 """The help of the fields that have another meaning for a monitor."""
 

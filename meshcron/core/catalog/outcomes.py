@@ -14,6 +14,7 @@ from meshcron.core.catalog.state.state import JobState
 from meshcron.core.catalog.waiting.checks import Checks
 from meshcron.core.catalog.waiting.store import WaitingStore
 from meshcron.domain.model import SECOND_US, STATUS_CHANGES, Execution, Job, Status
+from meshcron.domain.pauses import is_muted
 from meshcron.domain.reasons import WAS_LOST, Reason, reason_of
 from meshcron.formats import entries
 from meshcron.formats.messages import ResultItem
@@ -72,9 +73,12 @@ class Outcomes:
             ended = self._away.record(state, final, item, entry.cluster_us)
             self._drop_unnamed_revision(state, final.revision)
             again = self._retries.decide(state, final, entry.cluster_us)
-            if final.status is Status.LOST:
+            protocol = self._state.protocol
+            if final.status is Status.LOST and not (final.is_ping and protocol >= Change.NO_LATE_PINGS):
                 self._late.expect(final, counted=not again)
-            if not again:
+            if protocol >= Change.MUTED_MONITORS and is_muted(state.job, final.finished_wall_us):
+                self._fold.count(state, final)
+            elif not again:
                 if ended is not None:
                     self._fold.ends(state, ended)
                 self._fold.count(state, final)

@@ -19,6 +19,7 @@ from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
 from meshcron.domain.model import HOUR_US, MINUTE_US, SECOND_US, Execution, Instant, Resource, Status
 from meshcron.domain.notices import Receiver, SendResult
+from meshcron.domain.pauses import is_muted
 from meshcron.errors import InvalidSchedule
 from meshcron.formats import entries
 from meshcron.formats.entries import OverdueItem
@@ -198,7 +199,8 @@ class Notifier:
     def _judge(self, execution: Execution, now_us: int) -> OverdueItem | None:
         """Return a report if an open execution is late to start or running unusually long. Each run is reported
         once."""
-        if execution.stop or execution.is_check:
+        job = self._state.jobs.get(execution.uid)
+        if execution.stop or execution.is_check or (job and is_muted(job.job, now_us + self._clock.offset_us)):
             return None
         late_us = now_us - execution.due_cluster_us
         if execution.status is Status.ARMED:

@@ -20,6 +20,7 @@ from meshcron.domain.commands import (
     StopRun,
 )
 from meshcron.domain.model import OUTPUT_TAIL_BYTES, SECOND_US, History, Job
+from meshcron.domain.notices import NotifyRule
 from meshcron.errors import Conflict, InvalidRequest, NotFound
 from meshcron.formats.messages import Run
 from tests.unit.core.disk import contents, second
@@ -278,6 +279,23 @@ def test_no_ping_is_expected_but_pings_are_recorded(lab, at, suppress, reasons):
     assert (lab.records()[-1], alerts(lab)) == ((135, "success", ""), [])
 
 
+@pytest.mark.parametrize("muted", [{"disabled": True}, {"paused_until": second(500)}])
+def test_the_runs_of_a_paused_or_disabled_monitor_are_only_recorded(lab, muted):
+    """A run fails, succeeds, times out, and is lost. Afterwards the monitor is active again."""
+    monitor(lab, timeout_us=100 * SECOND_US, **muted)
+    lab.put("child", "@manually", parent_jobs=("job",), when="always")
+    for at, signal in ((5, "fail"), (6, "end"), (7, "start"), (121, "start"), (181, "start"), (182, "fail")):
+        ping(lab, at, signal)
+    lab.advance(3)
+    statuses = [status for _, status, _ in lab.records() if status != "skipped"]
+    assert statuses == ["failed", "success", "timeout", "lost", "failed"]
+    assert (alerts(lab), lab.records("child"), lab.view().error_count, lab.agent.state.late) == ([], [], 4, [])
+    save(lab)
+    ping(lab, 190, "fail")
+    lab.advance(3)
+    assert (alerts(lab), len(lab.records("child"))) == (["failure"], 1)
+
+
 def test_a_renamed_monitor_keeps_its_url_and_its_open_run(lab):
     monitor(lab)
     run_id = ping(lab, 61, "start")
@@ -331,6 +349,7 @@ def test_what_a_monitor_cannot_do(lab):
         (PutJob(Job(name="job", schedule="@daily", command="true")), InvalidRequest),
         (PutJob(Job(name="plain", **new)), InvalidRequest),
         (PutJob(Job(name="new", **new | {"schedule": "@reboot"})), InvalidRequest),
+        (PutJob(Job(name="new", **new, notify=NotifyRule(on=("late",)))), InvalidRequest),
         (PutJob(Job(name="new", **new), run_on_create=True), InvalidRequest),
         (PutJob(Job(name="new", schedule="@manually", parent_jobs=("job",), on_parent=True)), InvalidRequest),
     ]
