@@ -176,7 +176,7 @@ class Notifications:
         event_types: list[EventType] = []
         problem = problem_of(final, self._state.protocol)
         if problem == "missed":
-            track = replace(track, missed=track.missed + max(1, final.count))
+            track = self._count_missed(track, final)
             if self._state.protocol < Change.REMINDERS or reason_of(final.reason) not in NO_MACHINE:
                 event_types.append("missed")
             elif any("missed" in one.on for one in subscriptions) and track.is_reminder_due(
@@ -188,13 +188,22 @@ class Notifications:
                 track = replace(track, is_told=True)
         elif problem == "failure":
             failures = track.failures + (final.run_id != track.failed_run)
-            track = replace(track, failures=failures, missed=0, failed_run=final.run_id)
+            track = replace(track, failures=failures, missed=0, missed_wall_us=0, failed_run=final.run_id)
             if failures >= _failures_needed(job.job):
                 event_types.append("failure")
                 track = replace(track, is_told=True)
         if final.output_bytes:
             event_types.append("output")
         return track, event_types
+
+    def _count_missed(self, track: Track, final: Execution) -> Track:
+        """Count the runs of a record as missed, unless the record of another machine has already counted them."""
+        counted = replace(track, missed=track.missed + max(1, final.count))
+        if self._state.protocol < Change.MISSED_RUNS:
+            return counted
+        if final.node_id and final.scheduled_wall_us <= track.missed_wall_us:
+            return track
+        return replace(counted, missed_wall_us=final.scheduled_wall_us)
 
     def _after_success(
         self, ended: Ended, result: Result | None, track: Track, now_us: int

@@ -65,6 +65,8 @@ class Track(Struct, frozen=True, omit_defaults=True, kw_only=True):
     """The number of consecutive failed runs."""
     missed: int = 0
     """The number of consecutive missed runs."""
+    missed_wall_us: int = 0
+    """The scheduled time of the last run that `missed` counts. Since protocol 5."""
     failed_run: str = ""
     """The id of the last run that failed on any machine."""
     is_told: bool = False
@@ -101,7 +103,7 @@ class Track(Struct, frozen=True, omit_defaults=True, kw_only=True):
         """Return the job's notification state after a run has succeeded on all its machines."""
         recent = {kind: one for kind, one in self.repeats.items() if now_us < one.next_us + REPEAT_MAX_US}
         repeats = {kind: one.after_success(now_us) for kind, one in recent.items()}
-        return replace(self, failures=0, missed=0, failed_run="", is_told=False, repeats=repeats)
+        return replace(self, failures=0, missed=0, missed_wall_us=0, failed_run="", is_told=False, repeats=repeats)
 
     def held_us(self) -> int:
         """Return the time until which the job's failure notice is delayed by backoff, or 0 if none is delayed.

@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.core.leader.scheduling.intents import NO_MATCH
+from meshcron.domain.commands import Ping
 from meshcron.domain.model import Execution
 from meshcron.domain.notices import NotifyRule
 from meshcron.domain.results import FAILURES
@@ -251,3 +252,26 @@ def test_a_job_that_has_run_in_between_is_reported_again(book: Book) -> None:
     assert reminded(book, [1, 2]) == [1]
     run(book, 3 * HOUR, 0)
     assert reminded(book, [4, 5]) == [4]
+
+
+@pytest.mark.parametrize(("protocol", "counts"), [(4, [1, 2, 3, 4, 5, 6]), (5, [1, 1, 1, 2, 2, 2])])
+def test_a_run_that_three_machines_miss_counts_once(book: Book, protocol: int, counts: list[int]) -> None:
+    book.apply(entries.ProtocolVersion(protocol))
+    book.put()
+    counted = []
+    for tick in (1, 2):
+        for execution in book.launch(tick, targets=(1, 2, 3)).opened:
+            end(book, execution, "skipped")
+            book.restart()
+            counted.append(book.state.tracks[book.uid()].missed)
+    assert counted == counts
+
+
+@pytest.mark.parametrize(("protocol", "pings"), [(4, [("failure", "")]), (5, [])])
+def test_a_disabled_monitor_is_muted_from_protocol_5(book: Book, protocol: int, pings: list[object]) -> None:
+    book.apply(entries.ProtocolVersion(protocol))
+    book.put(executor="monitor", disabled=True)
+    job, at = book.state.jobs[book.uid()], second(5)
+    position = {"revision": job.revision, "epoch": job.epoch, "cursor_wall_us": 0, "next_wall_us": 0}
+    book.apply(entries.Pinged(uid=job.uid, cluster_us=at, wall_us=at, ping=Ping("fail"), **position))
+    assert sent(book) == pings
