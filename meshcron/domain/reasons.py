@@ -119,6 +119,7 @@ _REWORDED = {
     Reason.MISSED_SUPERSEDED: {"missed: a later tick makes up for it": "missed: a later run catches up"},
     Reason.CLUSTER_RECOVERED: {"recovered": "the cluster was recovered"},
     Reason.LATE: {"late: the agent was away": "late: the machine was offline"},
+    Reason.STOPPED: {"stopped": "cancelled: the job was disabled, or the run was killed or replaced"},
     Reason.OVERLAP: {
         "overlap: the last run is still open": "overlap: the previous run had not finished",
         "overlap: one run waits already": "overlap: another run is already queued",

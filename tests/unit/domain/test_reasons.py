@@ -103,6 +103,7 @@ def test_pages_reword_every_outdated_term():
         ("agent down for longer than start_deadline (2 s)", "machine offline for longer than start_deadline (2 s)"),
         ("exit code 1; was lost: its agent was removed", "exit code 1; was lost: the machine was removed"),
         ("was lost: its agent is gone", "was lost: the machine stopped responding"),
+        ("stopped", "cancelled: the job was disabled, or the run was killed or replaced"),
         ("recovered=no is paused by anna", "recovered=no is paused by anna"),
         ("calendar a; agent down", "calendar a; agent down"),
     ],
