@@ -13,6 +13,7 @@ import subprocess
 import time
 from contextlib import suppress
 from pathlib import Path
+from typing import cast
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -22,10 +23,12 @@ from meshcron.cli.base.failures import JOB_FAILED, NOT_FOUND, USAGE, Failure
 from meshcron.cli.base.inputs import read_input, too_large
 from meshcron.cli.base.screen import warn
 from meshcron.cli.files.job_files import decoded
+from meshcron.cli.jobs.typed_schedule import is_user
 from meshcron.files import write_new
 from meshcron.formats.api_constants import OVER
 from meshcron.text import cron_environment
-from meshcron.text.crontab import TAKEN_OVER
+from meshcron.text.crontab import TAKEN_OVER, read
+from meshcron.text.crontab_schedules import Dialect
 
 CRONTAB_FILE = "/etc/crontab"
 CRON_D = "/etc/cron.d"
@@ -105,6 +108,8 @@ class Crontab(Struct, frozen=True, kw_only=True):
     """Why cron ignores the file, if the reason is not in the text."""
     environment: dict[str, str] | None = None
     """The variables that cron gets from the files of the machine; None = unknown."""
+    examples: frozenset[int] = frozenset()
+    """The numbers of the comments that look like jobs, but name a user that the machine lacks."""
 
 
 def on_this_machine(
@@ -156,6 +161,14 @@ def _package_of(file: str) -> str:
             if not done.returncode:
                 return done.stdout.decode(errors="replace").partition(":")[0].strip()
     return ""
+
+
+def with_examples(one: Crontab) -> Crontab:
+    """Mark the examples in a system crontab of this machine."""
+    lines = () if one.user else read(one.text, system=True, dialect=cast(Dialect, one.cron))
+    return replace(
+        one, examples=frozenset(line.number for line in lines if line.kind == "off" and not is_user(line.user))
+    )
 
 
 def is_read_by_cron(one: Crontab) -> bool:

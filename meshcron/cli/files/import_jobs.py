@@ -20,6 +20,7 @@ from meshcron.cli.files.crontabs import (
     is_read_by_cron,
     on_all_machines,
     on_this_machine,
+    with_examples,
     without_packaged,
     write_back,
 )
@@ -107,6 +108,8 @@ def crontab(
         found = on_this_machine(file, user, system=system, agent=name, zone=tz or "", dialect=dialect or "")
     if agent:  # a copy of a crontab may come from a machine with other variables
         found = [one if is_read_by_cron(one) else replace(one, environment=None) for one in found]
+    elif not all_agents:
+        found = list(map(with_examples, found))
     if give_back:
         give_back_lines(client, screen, found, dry_run=dry_run, yes=yes)
     else:
@@ -176,7 +179,7 @@ def _import(
             response = client.call(
                 "POST", url_path("import"), body=body, query={"dry_run": "true"} if dry_run else None
             )
-        plans.append(response.value["lines"])
+        plans.append([line for line in response.value["lines"] if line["line"] not in one.examples])
     return plans
 
 

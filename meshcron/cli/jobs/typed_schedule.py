@@ -94,13 +94,14 @@ def _right_line(name: str, schedule: str, command: str, *, exists: bool = False)
     """The corrected command line. A line of /etc/crontab has a user before the command."""
     user, _, rest = command.partition(" ")
     option = ""
-    if rest and _is_user(user):
+    if rest and is_user(user):
         option, command = f" --user {user}", rest.lstrip()
     verb = f"set {name} --schedule" if exists else f"add {name}"
     return f"meshcron {verb} {shlex.quote(schedule)}{option} -- {shlex.quote(command)}"
 
 
-def _is_user(arg: str) -> bool:
+def is_user(arg: str) -> bool:
+    """Whether this machine has a user with this name."""
     try:
         getpwnam(arg)
     except (KeyError, ValueError):  # ValueError: a null character

@@ -180,3 +180,18 @@ def test_a_umask_without_quotes_in_a_job_file(machine: Machine) -> None:
     file.write_text("name: page-agent1\nschedule: '@daily'\ncommand: date\numask: 027\n")
     machine.run("apply", "-f", str(file))
     assert "umask: '027'" in machine.run("export", "page-agent1").output
+
+
+def test_examples_in_a_system_crontab_are_comments(machine: Machine) -> None:
+    """Only a line with a user of this machine is a job that was commented out."""
+    examples = "# 0 5 * * 1 tar -zcf /x.tgz /home\n# 17 * * * * user-name command\n#@daily see crontab(5)\n"
+    machine.file.write_text(f"{examples}# 0 3 * * * root old\n")
+
+    def listed(*options: str) -> list[int]:
+        [plan] = data(
+            machine.run("import", "crontab", str(machine.file), "--system", "--tz", "UTC", "--json", *options)
+        )
+        return [line["line"] for line in plan["lines"]]
+
+    assert listed() == [4]
+    assert listed("--agent", "another") == [1, 2, 3, 4]  # its users are unknown
