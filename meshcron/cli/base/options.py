@@ -15,7 +15,7 @@ import click
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import USAGE, ApiFailure, Failure
 from meshcron.cli.base.local import ConnectionOptions, find, find_again, local_agent
-from meshcron.cli.base.screen import Screen, clean
+from meshcron.cli.base.screen import Screen, clean, warn
 from meshcron.errors import MeshcronError
 
 OLDEST_KNOWN_PROTOCOL = 3
@@ -113,8 +113,18 @@ def secret_forms(ctx: click.Context, param: click.Parameter, values: tuple[str, 
 
 
 def filled(ctx: click.Context, param: click.Parameter, value: Any) -> Any:
-    """Click callback: refuse an empty name or ID, which an unset variable in a script can cause."""
-    if "" in (value if isinstance(value, tuple) else (value,)):
+    """Click callback: refuse an empty name or ID, which an unset variable in a script can cause.
+
+    It also warns of invisible characters, which pasting can cause.
+    """
+    names = value if isinstance(value, tuple) else (value,)
+    for name in names:
+        if name and not name.isascii() and not ctx.resilient_parsing:
+            from meshcron.text import invisible  # noqa: PLC0415 - most commands do not need it
+
+            if warning := invisible.in_name(name):
+                warn(warning)
+    if "" in names:
         hint = (param.metavar or param.human_readable_name).strip("[].")
         raise click.BadParameter("it is empty", ctx, param, hint)
     return value

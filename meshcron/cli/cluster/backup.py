@@ -15,10 +15,11 @@ from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import JOB_FAILED, USAGE, Failure
 from meshcron.cli.base.inputs import input_name, read_input
 from meshcron.cli.base.options import needs_newer_leader, with_client, with_screen
-from meshcron.cli.base.screen import Screen, progress
+from meshcron.cli.base.screen import Screen, progress, warn
 from meshcron.files import SAVE_AS_UTF_8, saved_text, sync_directory
 from meshcron.formats.backup import MAGIC, BadBackup, Reader, file_of, seal_key
 from meshcron.net.keys import VARIABLE, ClusterKey, find_key, read_key
+from meshcron.text import invisible
 from meshcron.text.times import instant_text
 
 PASSPHRASE_BYTES_MAX = 4096
@@ -40,6 +41,8 @@ def read_passphrase(file: str) -> str:
         raise Failure(f"{name}: is empty; write the passphrase into it", USAGE)
     if "\n" in text or "\r" in text:
         raise Failure(f"{name}: has several lines; write only the passphrase into it", USAGE)
+    if warning := invisible.in_secret("the passphrase", text):
+        warn(f"{name}: {warning}")
     return text
 
 

@@ -16,6 +16,7 @@ from meshcron.cli.base.resources import SECRETS, add_commands
 from meshcron.cli.base.screen import Screen
 from meshcron.domain.model import SECRET_BYTES_MAX
 from meshcron.files import SAVE_AS_UTF_8, FileTooLarge, read_at_most, saved_text
+from meshcron.text import invisible
 
 Secret = dict[str, Any]
 """A secret as the API returns it, without its value."""
@@ -48,6 +49,8 @@ def set_(client: Client, screen: Screen, name: str) -> None:
     with needs_newer_leader("secrets"):
         stored: Secret = client.call("PUT", url_path("secrets", name), body={"value": value}).value
     screen.result(stored, f'Saved secret "{name}". To use it: meshcron set JOB --secret {name}')
+    if warning := invisible.in_secret("the value", value):
+        screen.warning(f"{warning}. If that is a mistake, set the secret again")
 
 
 def _value(name: str) -> str:

@@ -18,9 +18,10 @@ from meshcron.service.job_metadata import with_source
 from meshcron.service.schema import forms
 from meshcron.service.schema.bodies import JsonObject
 from meshcron.service.schema.job_files import compact, refuse_unknown_keys
-from meshcron.service.schema.job_warnings import likely_mistakes, no_ping_url, paused_cluster
+from meshcron.service.schema.job_warnings import dispatched_runs, likely_mistakes, no_ping_url, paused_cluster
 from meshcron.service.schema.json_types import Mistake
 from meshcron.service.service import Service
+from meshcron.text import invisible
 
 CONCURRENT_WRITES = 25
 """How many jobs a restore stores at the same time."""
@@ -81,7 +82,8 @@ class JobSet:
         change = difference(view.job if view else None, job)
         self.changes.append(change)
         self.warnings[job.name] = likely_mistakes(job, self._members) + ([] if view else paused_cluster(self._service))
-        self.warnings[job.name] += no_ping_url(self._service, job)
+        self.warnings[job.name] += no_ping_url(self._service, job) + dispatched_runs(self._service, job)
+        self.warnings[job.name] += filter(None, [invisible.in_name(job.name)])
         self._jobs[job.name] = Wanted(at, job, view.revision if view else NO_JOB)
 
     def _checked(self, body: JsonObject, view: JobView | None) -> Job:

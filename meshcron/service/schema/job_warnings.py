@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from meshcron.domain.commands import JobView
-from meshcron.domain.model import Job, has_tags, without_counts
+from meshcron.domain.model import Job, Status, has_tags, without_counts
+from meshcron.domain.pauses import time_words
 from meshcron.formats.api_constants import NO_PING_URL
 from meshcron.service.cluster_views import LEFT, MemberView
 from meshcron.service.job_metadata import is_managed
@@ -21,7 +22,8 @@ TAGS_CHARS_MAX = 500
 def warnings(service: Service, body: JsonObject, job: Job) -> list[str]:
     """Warnings for input that is accepted but is probably a mistake."""
     messages = [f"{key} {message}" for key, message in forms.unknown_keys(body).items()]
-    messages += managed_by_apply(job) if body.keys() - {"paused_until"} else []  # apply keeps a pause
+    if body.keys() - {"paused_until"}:  # apply keeps a pause, and a pause skips dispatched runs
+        messages += managed_by_apply(job) + dispatched_runs(service, job)
     messages += no_ping_url(service, job)
     return messages + likely_mistakes(job, service.cluster.member_views() if job.tags or job.has_conditions else ())
 
@@ -50,6 +52,26 @@ def sole_voter(job: Job, members: Sequence[MemberView], names: Sequence[str] = (
     is_target = is_named if names else has_tags(without_counts(job.tags), voter.tags, voter.facts)
     warning = f"{voter.name} is the only voter, so it reboots last, and no job starts until it is back"
     return [warning] if is_target else []
+
+
+def dispatched_runs(service: Service, job: Job) -> list[str]:
+    """A warning if runs that have not started were already sent to their machines with another definition."""
+    catalog = service.catalog
+    stored = None if job.disabled else catalog.named(job.name)
+    armed = (catalog.open[id_] for id_ in stored.open_ids) if stored else ()
+    outdated = [
+        one
+        for one in armed
+        if one.status is Status.ARMED
+        and not (one.stop or one.is_check)
+        and catalog.definition(one.uid, one.revision) != job
+    ]
+    if not outdated:
+        return []
+    count, last = len({one.run_id for one in outdated}), time_words(max(one.scheduled_wall_us for one in outdated))
+    if count == 1:
+        return [f"the run at {last} was already dispatched, so it starts with the previous definition"]
+    return [f"{count} runs up to {last} were already dispatched, so they start with the previous definition"]
 
 
 def no_ping_url(service: Service, job: Job) -> list[str]:

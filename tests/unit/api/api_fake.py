@@ -245,6 +245,9 @@ class FakeCluster(FakeNotifications):
     def job_name(self, uid: int) -> str | None:
         return next((view.job.name for view in self.views.values() if view.uid == uid), None)
 
+    def definition(self, uid: int, revision: int) -> Job | None:
+        return next((one.job for one in self.views.values() if (one.uid, one.revision) == (uid, revision)), None)
+
     def waits_for(self, uid: int) -> Sequence[str]:
         return sorted(row.agent for row in self.rows if row.uid == uid and row.awaits_agent)
 

@@ -16,3 +16,20 @@ def test_a_passphrase_is_the_same_however_its_file_was_saved(tmp_path):
         file.write_bytes(data)
         with pytest.raises(Failure, match=why):
             read_passphrase(str(file))
+
+
+@pytest.mark.parametrize(
+    ("text", "warning"),
+    [
+        ("open sesame", ""),
+        ("open sesame ", "begins or ends with white space"),
+        ("open\u00a0sesame", "contains the invisible character U+00A0 (no-break space)"),
+    ],
+)
+def test_a_passphrase_that_differs_from_how_it_looks(tmp_path, capsys, text, warning):
+    """A user who types it from a printout could not restore the backup."""
+    file = tmp_path / "passphrase"
+    file.write_text(f"\ufeff{text}\r\n", encoding="utf-8")
+    assert read_passphrase(str(file)) == text
+    expected = warning and f"warning: {file}: the passphrase {warning}, which is kept as part of it\n"
+    assert capsys.readouterr().err == expected

@@ -74,3 +74,11 @@ def test_a_value_on_the_command_line_is_not_repeated(cli, agent):
     """The error says how to give it."""
     result = cli("secret", "set", "TOKEN", "sesame")
     assert (result.exit_code, "sesame" in result.stderr, agent.requests) == (2, False, [])
+
+
+@pytest.mark.parametrize(("value", "cause"), [("hunter2\u200b", "U+200B"), ("hunter2\t", "white space")])
+def test_an_invisible_character_is_kept_with_a_warning(cli: Any, agent: Any, value: str, cause: str) -> None:
+    agent.will_answer("PUT", PATH, Reply(201, STORED))
+    result = cli("secret", "set", "PASSWORD", input=f"{value}\n".encode())
+    assert (result.exit_code, agent.requests[0].body, cause in result.stderr) == (0, {"value": value}, True)
+    assert "hunter2" not in result.output
