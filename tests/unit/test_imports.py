@@ -43,7 +43,7 @@ ROOMS: dict[str, set[str]] = {
     "config": {"domain.constants", "text.etcd_url", "text.toml_text", "text.values", "errors", "files"},
     "service": INNER
     | {"service", "cache", "pacing", "files", "vault", "text.receivers", "text.tag_warning", "text.values"}
-    | {"text.cron_environment", "text.crontab", "text.crontab_schedules"},
+    | {"text.cron_environment", "text.crontab", "text.crontab_schedules", "text.invisible"},
     "core": INNER | {"core"},
     "store": INNER | {"store", "files"},
     "net": INNER | {"net", "files", "text.values"},
@@ -51,7 +51,7 @@ ROOMS: dict[str, set[str]] = {
     | {"runtime", "core", "store", "net", "service", "config", "files", "vault", "version"}
     | {"cache", "pacing", "systemd", "text.etcd_url", "text.receivers", "text.values"},
     "api": INNER
-    | {"api", "service", "cache", "pacing", "files", "vault", "text.tag_warning"}
+    | {"api", "service", "cache", "pacing", "files", "systemd", "vault", "text.tag_warning"}
     | {
         "text.cron_environment",
         "text.crontab",
@@ -82,7 +82,7 @@ ROOMS: dict[str, set[str]] = {
     "cli": INNER
     | {"cli", "main", "config", "files", "vault", "version", "core.schedule.schedule", "net.keys"}
     | {"etcd_wiring", "runtime.doctor.survey", "runtime.invitations.newcomer"}
-    | {"core.schedule.words", "systemd", "text.tag_warning"}
+    | {"core.schedule.words", "systemd", "text.crontab_schedules", "text.invisible", "text.tag_warning"}
     | {
         "text.cron_environment",
         "text.crontab",
