@@ -204,8 +204,7 @@ class AgentProcess:
                 return self._rejoin_as_new(sockets, await self._confirm_rejoin(damage, key, interfaces), loud=True)
             PROTOCOL_SCHEMA.refuse_newer_disk(loaded)
             if why := await self._why_obsolete(loaded, key):
-                gates = () if config.ledger else voter_note.gates(self._data_dir)  # etcd names the leader's gates
-                return self._rejoin_as_new(sockets, why, gates=gates)
+                return self._rejoin_as_new(sockets, why)
             if marker.votes_elsewhere(self._data_dir, loaded):
                 await commands.require_reachable_replica(
                     self._data_dir, loaded.meta["cluster"], key, config.join, interfaces
@@ -242,13 +241,11 @@ class AgentProcess:
         with etcd_wiring.open_prefix(self._config, key) as prefix:
             return start_checks.check_etcd(self._data_dir, loaded, node_id, prefix)
 
-    def _rejoin_as_new(
-        self, sockets: Sequence[socket.socket], why: str, *, loud: bool = False, gates: tuple[tuple[str, int], ...] = ()
-    ) -> int:
+    def _rejoin_as_new(self, sockets: Sequence[socket.socket], why: str, *, loud: bool = False) -> int:
         """Close the HTTP sockets and restart with a new identity. Call this before any component has started."""
         for one in sockets:
             one.close()
-        return self._start_over(why, loud=loud, gates=gates)
+        return self._start_over(why, loud=loud)
 
     async def _with_store(self, parts: Parts, sockets: Sequence[socket.socket], secured: ssl.SSLContext | None) -> int:
         """Start the components and serve.
@@ -396,7 +393,8 @@ class AgentProcess:
             log.error(self._shutdown.failure)
         return self._start_over(self._shutdown.restart_reason) if code == START_OVER else code
 
-    def _start_over(self, why: str, *, loud: bool = False, gates: tuple[tuple[str, int], ...] = ()) -> int:
+    def _start_over(self, why: str, *, loud: bool = False) -> int:
+        gates = () if self._config.ledger else voter_note.gates(self._data_dir)  # etcd names the leader's gates
         quarantined = quarantine.begin(self._data_dir, self._store.identity.node_id, why, gates)
         if loud:
             log.error(

@@ -44,8 +44,8 @@ NEEDS_ETCD = (
 def recover(data_dir: Path, key_file: Path | None, join: Sequence[Address], interfaces: tuple[str, ...] | None) -> str:
     """Make this agent the cluster's only voter, after the majority of the voters is permanently lost.
 
-    The other agents are queried first, at `join` and by mDNS on `interfaces` (None disables mDNS). Returns a report for
-    the operator. Raises StartRefused with the remedy if the others can continue.
+    The other agents are queried first: at the saved addresses, at `join`, and by mDNS on `interfaces` (None disables
+    mDNS). Returns a report for the operator. Raises StartRefused with the remedy if the others can continue.
     """
     _refuse_unused(data_dir)
     store = Store(data_dir, machine_id())
@@ -67,8 +67,6 @@ def recover(data_dir: Path, key_file: Path | None, join: Sequence[Address], inte
         if is_copy or is_stranded:
             return _recover_copy(store.directory, ours, key.key, join, interfaces)
         responses = asyncio.run(_ask_survivors(ours, store, key.key, join, interfaces))
-        if why := why_not(ours, responses):
-            raise StartRefused(f"nothing was changed: {why}")
         begin_recovery(data_dir, Recovery("alone"))
     except OSError as error:
         raise StartRefused(describe_error(error, data_dir)) from error
@@ -107,15 +105,16 @@ def adopt(directory: DataDirectory) -> None:
 async def require_reachable_replica(
     data_dir: Path, cluster: str, key: ClusterKey | None, join: Sequence[Address], interfaces: tuple[str, ...] | None
 ) -> None:
-    """Raise StartRefused unless a replica of `cluster` responds at `join` or is found by mDNS.
+    """Raise StartRefused unless a replica of `cluster` responds at a known address or is found by mDNS.
 
     Call this before quarantining a copied or salvaged database. Afterwards the agent starts without data, and would
     form an empty cluster if it found no peer.
     """
-    for attempt in range(voter_note.ROUNDS if key is not None and (join or interfaces is not None) else 0):
+    gates = voter_note.gates(data_dir)
+    for attempt in range(voter_note.ROUNDS if key is not None and (gates or join or interfaces is not None) else 0):
         if attempt and interfaces is None:
             await asyncio.sleep(LOOK_SECONDS)  # the others may be starting
-        if key is not None and (await old_cluster.look_for(cluster, key, (), join, interfaces)).replicas:
+        if key is not None and (await old_cluster.look_for(cluster, key, gates, join, interfaces)).replicas:
             return
     raise StartRefused(
         f"{data_dir} has the data of a cluster with other voters, and none of them responds. The data is unchanged. If "
@@ -126,9 +125,14 @@ async def require_reachable_replica(
 async def _ask_survivors(
     ours: Held, store: Store, key: ClusterKey, join: Sequence[Address], interfaces: tuple[str, ...] | None
 ) -> list[GateMessage]:
-    """Query all reachable agents about their cluster."""
+    """Query all reachable agents about their cluster. Raises StartRefused if it may still work without a recovery."""
+    data_dir = store.directory.path
     inquiry = Inquiry(ours, store.identity.public_key, store.start, key)
-    return await inquiry.ask([(address.host, address.port) for address in join], interfaces)
+    responses = await inquiry.ask(voter_note.all_gates(data_dir, join), interfaces)
+    silent = [at for at in voter_note.gates(data_dir) if at not in inquiry.answers]
+    if why := why_not(ours, responses) or old_cluster.why_not_beside(await old_cluster.listening(silent)):
+        raise StartRefused(f"nothing was changed: {why}")
+    return responses
 
 
 def _recovered_lines(ours: Held, responses: Sequence[GateMessage]) -> list[str]:

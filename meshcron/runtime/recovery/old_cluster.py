@@ -7,7 +7,7 @@ itself.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 
 from msgspec import Struct
 
@@ -52,12 +52,7 @@ class OldCluster(Struct, frozen=True):
                 f"the cluster still runs on {', '.join(self.replicas)}, so its jobs would run twice; if it has lost "
                 'its majority, run "meshcron recover" there; to replace its data, stop those agents first'
             )
-        if self.strangers:
-            return (
-                f"a program listens at {', '.join(self.strangers)}, where an agent of the cluster was; it may be the "
-                "same cluster with a new key, so its jobs could run twice; stop that agent first"
-            )
-        return ""
+        return why_not_beside(self.strangers)
 
 
 async def look_for(
@@ -73,17 +68,32 @@ async def look_for(
     members = {at: one.profile for at, one in first.answers.items() if isinstance(one, Wait) and one.cluster == cluster}
     refusals = await _inquiry(cluster, key).ask(members, None) if members else []
     silent = [at for at in gates if not isinstance(first.answers.get(at), Wait)]
-    listening = await asyncio.gather(*(_listens(*at) for at in silent))
     return OldCluster(
         replicas=tuple(sorted({one.name for one in members.values() if one.can_vote})),
-        strangers=tuple(str(Address(*at)) for at, listens in zip(silent, listening, strict=True) if listens),
+        strangers=await listening(silent),
         generation=max((one.generation for one in refusals if isinstance(one, Refused)), default=0),
     )
 
 
-async def is_in_use(key: ClusterKey, join: Iterable[Address], interfaces: tuple[str, ...] | None) -> bool:
-    """Whether any running agent has the cluster key `key`. The search is that of `look_for`."""
-    return bool(await _inquiry(OUTSIDER, key).ask([(one.host, one.port) for one in join], interfaces))
+async def is_in_use(key: ClusterKey, places: Iterable[Place], interfaces: tuple[str, ...] | None) -> bool:
+    """Whether any running agent, at `places` or found by mDNS, has the cluster key `key`."""
+    return bool(await _inquiry(OUTSIDER, key).ask(places, interfaces))
+
+
+async def listening(places: Sequence[Place]) -> tuple[str, ...]:
+    """Return the addresses among `places` that accept a TCP connection."""
+    accepts = await asyncio.gather(*(_listens(*at) for at in places))
+    return tuple(str(Address(*at)) for at, listens in zip(places, accepts, strict=True) if listens)
+
+
+def why_not_beside(strangers: Sequence[str]) -> str:
+    """Return an error message if there are `strangers` (see `OldCluster`), otherwise ""."""
+    if not strangers:
+        return ""
+    return (
+        f"a program listens at {', '.join(strangers)}, where an agent of the cluster was; it may be the "
+        "same cluster with a new key, so its jobs could run twice; stop that agent first"
+    )
 
 
 def _inquiry(cluster: str, key: ClusterKey) -> Inquiry:

@@ -193,7 +193,7 @@ class EtcdRecovery:
                 )
             return max(ours.generation, old.generation)
         inquiry = Inquiry(ours, self._store.identity.public_key, self._store.start, self._key)
-        responses = asyncio.run(inquiry.ask([*gates, *((one.host, one.port) for one in join)], self._interfaces))
+        responses = asyncio.run(inquiry.ask(voter_note.all_gates(self._data_dir, join), self._interfaces))
         if why := why_not_on_etcd(ours, responses, moves=ours.ledger != self._to):
             raise refused(why)
         return ours.generation

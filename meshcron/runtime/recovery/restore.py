@@ -183,10 +183,14 @@ class Restore:
             return new_key() if self._as_new_cluster else self._key
         if not self._as_new_cluster:
             self._refuse_other_key()
-        elif found.key == self._key or asyncio.run(old_cluster.is_in_use(found.key, self._config.join, self._mdns)):
+        elif found.key == self._key or self._is_in_use(found.key):
             why = f"a drill needs a key of its own, but another cluster has the key from {found.source}"
             raise refused(f"{why}; use a machine without a key, and set key_file to a file that does not exist")
         return found.key
+
+    def _is_in_use(self, key: ClusterKey) -> bool:
+        places = voter_note.all_gates(self._data_dir, self._config.join)
+        return asyncio.run(old_cluster.is_in_use(key, places, self._mdns))
 
     @property
     def _mdns(self) -> tuple[str, ...] | None:

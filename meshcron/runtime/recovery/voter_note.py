@@ -8,7 +8,7 @@ damaged or rolled back, the agent asks these voters whether another member leads
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -23,6 +23,7 @@ from meshcron.runtime.credentials import write_private
 from meshcron.runtime.recovery.survivors import LOOK_SECONDS, Held, Inquiry
 from meshcron.runtime.tasks import next_check
 from meshcron.store.files.directory import Identity
+from meshcron.text.values import Address
 
 OTHERS_FILE = "others"
 """The file with the other voters' addresses. It may be out of date, so it is used only to find agents to query."""
@@ -63,6 +64,11 @@ def gates(data_dir: Path) -> tuple[tuple[str, int], ...]:
     except OSError:
         return ()
     return known.gates if known is not None else ()
+
+
+def all_gates(data_dir: Path, join: Iterable[Address]) -> list[tuple[str, int]]:
+    """Return every host and join port that a stopped agent knows: the saved ones, and those in `join`."""
+    return [*gates(data_dir), *((one.host, one.port) for one in join)]
 
 
 def note_invited(data_dir: Path, places: Sequence[tuple[str, int]]) -> None:
