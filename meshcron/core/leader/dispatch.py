@@ -1,7 +1,7 @@
 """Sends the leader's run requests ("orders") and stop requests to the agents, and resends each until acknowledged.
 
-It also gives up on the executions of an agent that stays unreachable (`lost`). If such an execution was to be killed,
-the kill is sent again when the agent returns (`kill_lost`).
+It also gives up on the executions of an agent that stays unreachable, or that ignores its requests (`lost`). If such an
+execution was to be killed, the kill is sent again when the agent returns (`kill_lost`).
 """
 
 from __future__ import annotations
@@ -172,6 +172,8 @@ class Dispatch:
         self._lost_kills: dict[str, Execution] = {}
         """The lost executions whose kill is not confirmed by their agent, by id. Their processes may still be
         running."""
+        self._asked_boot_us: dict[str, int] = {}
+        """When the agent was last asked about each execution that is still armed after its deadline, by id."""
 
     def lead(self, fence: Fence, turn: Turn) -> None:
         """At the start of a leader term, resend the requests for all unfinished executions.
@@ -299,7 +301,7 @@ class Dispatch:
             scheduled_wall_us=execution.scheduled_wall_us,
             due_cluster_us=execution.due_cluster_us,
             start_by_cluster_us=execution.start_by_cluster_us,
-            wait_until_cluster_us=self._counts_from(execution) + job.start_deadline_us,
+            wait_until_cluster_us=self._wait_until_us(execution),
             timeout_us=_timeout_us(job, execution),
             env={**(execution.env or {}), "MESHCRON_WOKEN": woken} if woken or job.wake else execution.env,
             start_id=self._start_of(execution.node_id),
@@ -307,14 +309,15 @@ class Dispatch:
             reboots=job.reboots and not execution.is_check,
         )
 
-    def _counts_from(self, execution: Execution) -> int:
-        """Return the cluster time from which an execution's `start_deadline` is measured.
+    def _wait_until_us(self, execution: Execution) -> int:
+        """Return the cluster time at which an execution's `start_deadline` ends.
 
-        For a catch-up run this is the originally scheduled time, even if the run is due later.
+        For a catch-up run it is measured from the originally scheduled time, even if the run is due later.
         """
+        from_us = execution.due_cluster_us
         if execution.trigger == "catch_up" and execution.attempt == 1:
-            return min(execution.due_cluster_us, execution.scheduled_wall_us - self._clock.offset_us)
-        return execution.due_cluster_us
+            from_us = min(from_us, execution.scheduled_wall_us - self._clock.offset_us)
+        return from_us + self._job(execution).start_deadline_us
 
     def _job(self, execution: Execution) -> Job:
         job = self._state.definition(execution.uid, execution.revision)
@@ -400,7 +403,7 @@ class Dispatch:
     # Executions on unreachable agents
 
     def lost(self, silent_us: Callable[[str], int], turn: Turn) -> list[ResultItem]:
-        """Return `lost` results for the executions whose agents have been unreachable for too long.
+        """Return `lost` results for the executions whose agents have been unreachable or unresponsive for too long.
 
         If the job has a timeout, that must have expired too, unless a user killed the execution. A kill by
         `concurrency: replace` does not shorten the wait, because the new run must not overlap the old one. `silent_us`
@@ -409,9 +412,10 @@ class Dispatch:
         cluster_us = self._clock.cluster_us(turn.now)
         away = {execution.node_id for execution in self._state.open.values() if not execution.is_ping}
         away = {node_id for node_id in away if silent_us(node_id) > self._lost_us}
+        ignored = self._ask_about_overdue(cluster_us, turn.now.boot_us)
         found: list[ResultItem] = []
         for execution in self._state.open.values():
-            if execution.node_id not in away:
+            if execution.node_id not in away and execution.id not in ignored:
                 continue
             job = self._job(execution)
             is_killed = execution.stop == "kill" and (job.concurrency != "replace" or execution.reason == STOPPED)
@@ -430,6 +434,26 @@ class Dispatch:
                 continue
             found.append(ResultItem(execution_id=execution.id, kind="lost", reason=AGENT_SILENT))
         return found[:ORDERS_PER_MESSAGE]
+
+    def _ask_about_overdue(self, cluster_us: int, now_boot_us: int) -> set[str]:
+        """Repeat the requests for executions that are still armed after their deadline, even if they were acknowledged.
+
+        An agent that has no record of such an execution responds that it is too late. Returns the ids of those whose
+        request has stayed unacknowledged for as long as an agent may be unreachable.
+        """
+        before, self._asked_boot_us = self._asked_boot_us, {}
+        for one in self._state.open.values():
+            if one.status is not Status.ARMED or cluster_us <= one.start_by_cluster_us or one.is_ping:
+                continue
+            if cluster_us <= self._wait_until_us(one):
+                continue
+            asked_us = before.get(one.id)
+            is_acknowledged = (one.id, bool(one.stop)) not in self._pending
+            if asked_us is None or (is_acknowledged and now_boot_us - asked_us >= RESEND_MAX_US):
+                self._unsent.append(one.id)
+                asked_us = now_boot_us
+            self._asked_boot_us[one.id] = asked_us
+        return {id_ for id_, asked_us in self._asked_boot_us.items() if now_boot_us - asked_us > self._lost_us}
 
     def _not_returned(self, execution: Execution, timeout_us: int, cluster_us: int) -> list[ResultItem]:
         """Return the result of a reboot, if its offline machine has had the whole timeout to return."""

@@ -16,7 +16,7 @@ from meshcron.core.leader.scheduling.hand_backs import HandBacks
 from meshcron.core.ledger.interface import Log
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
-from meshcron.domain.model import OUTPUT_TAIL_BYTES
+from meshcron.domain.model import OUTPUT_TAIL_BYTES, Status
 from meshcron.formats import entries
 from meshcron.formats.messages import Result, ResultItem, StartedItem, StartedReport
 
@@ -80,10 +80,15 @@ class Reports:
         if not self._started:
             self._started_boot_us = turn.now.boot_us
         theirs = [one for one in message.items if sender in {self._node_id, owner(self._state, one.execution_id)}]
+        theirs = [one for one in theirs if not self._is_running(one.execution_id)]
         ahead_us = self._ahead_us(sender)
         self._started.update(
             {one.execution_id: replace(one, started_wall_us=one.started_wall_us - ahead_us) for one in theirs}
         )
+
+    def _is_running(self, execution_id: str) -> bool:
+        execution = self._state.open.get(execution_id)
+        return execution is not None and execution.status is Status.RUNNING
 
     def result(self, sender: str, message: Result) -> None:
         theirs = (item for item in message.items if may_report(self._state, sender, self._node_id, item))

@@ -190,6 +190,10 @@ class Runner:
             if self.stopping:
                 self._hand_back([order.execution_id for order in ours], turn)
             turn.after_writes(Send(sender, RunAck(self.fencing.fence, acks)))
+            running = [self._seen[ack.execution_id] for ack in acks if ack.known == "running"]
+            if running:  # the first report may have been lost
+                items = tuple(StartedItem(seen.execution_id, seen.started_wall_us) for seen in running)
+                turn.at_once(Send(sender, StartedReport(items)))
             self._fire(turn)
             self._send_outcomes(turn)
 

@@ -32,6 +32,14 @@ KEY = "digest"
 _encode = msgpack.Encoder().encode
 
 
+def moved_row(meta: Mapping[str, str], index: int) -> MetaRow:
+    """Return the row that keeps the stored checksum valid in a log that continues after `index`.
+
+    Any value can start the checksum there, because all other replicas get it in a snapshot.
+    """
+    return MetaRow(KEY, f"{index} {meta.get(KEY, '').partition(' ')[2]}")
+
+
 class Comparison(Struct, frozen=True):
     """The result of comparing this agent's state checksum with those of the voters."""
 

@@ -347,6 +347,80 @@ def test_an_answer_about_what_is_over_is_nothing(lab: Lab) -> None:
     assert lab.records() == [(0, "success", "")]
 
 
+# ---- deadlines
+
+
+@pytest.fixture
+def late() -> Lab:
+    """A leading agent with a job whose runs must start within five minutes."""
+    lab = Lab().start()
+    lab.put(schedule="@manually", start_deadline_us=300 * SECOND_US, concurrency="forbid")
+    return lab
+
+
+@pytest.mark.parametrize("known", ["accepted", "ended"])
+def test_a_run_that_its_agent_has_forgotten_is_skipped_at_its_deadline(late: Lab, known: str) -> None:
+    """The agent has lost its record, or took the order for a duplicate of a finished run with the same ID."""
+    deaf(late, Run)
+    late.run()
+    answer(late, "known", known=known)
+    deaf(late)
+    late.advance(299)
+    assert late.records() == [(0, "armed", "")]
+    late.advance(3)
+    assert (late.records(), late.launches) == ([(0, "skipped", "late")], {})
+    late.run()
+    assert len(late.launches) == 1
+
+
+def test_a_stopped_run_that_its_agent_has_forgotten_is_skipped_at_its_deadline(late: Lab) -> None:
+    deaf(late, Run, Stop)
+    late.ask(commands.StopRun(late.run()))
+    late.hear(StopAck((StopAckItem(late.only().id, "ended"),)))
+    deaf(late)
+    late.advance(302)
+    assert late.records() == [(0, "skipped", "stopped")]
+
+
+@pytest.mark.parametrize("state", [None, "stale", "not_now"])
+def test_a_run_is_lost_if_its_online_agent_never_accepts_it(late: Lab, state: AckState | None) -> None:
+    """The agent gets as long after the deadline as one that is offline."""
+    deaf(late, Run)
+    late.run()
+    late.advance(300)
+    for _ in range(59):
+        if state:
+            answer(late, state)
+        late.advance(1)
+    assert late.records() == [(0, "armed", "")]
+    late.advance(4)
+    assert late.records() == [(0, "lost", "its agent is gone")]
+
+
+def test_a_run_whose_agent_keeps_responding_is_never_given_up(late: Lab) -> None:
+    """Its process is still starting ten minutes after the deadline. The leader asks every five seconds."""
+    late.spawns = False
+    late.run()
+    late.sent.clear()
+    late.advance(900)
+    assert late.records() == [(0, "armed", "")]
+    assert 100 <= sent(late, Run) <= 120
+
+
+def test_a_lost_start_report_is_repeated(late: Lab) -> None:
+    """Once the start is recorded, a repeated request adds nothing to the log."""
+    deaf(late, StartedReport)
+    late.run()
+    (order,) = [message for message in late.sent if isinstance(message, Run) and message.specs]
+    deaf(late)
+    late.advance(302)
+    assert (late.only().status, late.only().started_wall_us) == ("running", second(0))
+    entries_before = len(late.disk.log)
+    late.hear(order)
+    late.advance(0.2)
+    assert len(late.disk.log) == entries_before
+
+
 # ---- stops
 
 
