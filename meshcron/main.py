@@ -70,6 +70,7 @@ from meshcron.runtime.processes.launch import RunAsPolicy
 from meshcron.runtime.processes.processes import Processes
 from meshcron.runtime.readiness import Readiness
 from meshcron.runtime.recovery import backup, commands, marker, quarantine, start_checks, voter_note
+from meshcron.runtime.recovery.replay import skip_lost_indexes
 from meshcron.runtime.reload import Reload
 from meshcron.runtime.shutdown import START_OVER, Shutdown
 from meshcron.runtime.status import AgentStatus, condition
@@ -213,6 +214,7 @@ class AgentProcess:
             self._load_keys(found or self._new_key())
             cluster = "" if marker.recovery(self._data_dir) else loaded.meta.get("cluster", "")
             etcd_wiring.refuse_wrong_start(config, self._vault, cluster)
+            loaded = skip_lost_indexes(self._store, loaded, wall_clock_us())
             parts = self._build(marker.without_old_mark(self._data_dir, loaded))
             del loaded  # free a copy of the catalog: this frame lives as long as the agent
             return await self._with_store(parts, sockets, secured)

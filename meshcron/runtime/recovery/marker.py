@@ -42,6 +42,8 @@ class Recovery(Struct, frozen=True):
     """The generation that the first start chose, or 0. If that start crashes, the next one uses the same generation."""
     ledger: LedgerKind = "embedded"
     """With `alone`, the ledger on which the cluster continues."""
+    index: int = 0
+    """The log index after which the first start chose to continue, or 0."""
 
 
 def recovery(data_dir: Path) -> Recovery | None:

@@ -159,7 +159,7 @@ class EtcdRecovery:
         prefix, head = self._require_data_in(head)
         ours = Held(self._store.identity.node_id, head.cluster, head.generation, frozenset(), (0, 0), {})
         prefix.require_no_leader()
-        replayed = replay(*prefix.contents(), time.time_ns() // 1000)
+        replayed = replay(*prefix.contents())
         index, term, _ = replayed.state.applied
         ours = replace(ours, last=(term, index))
         if why := prefix.why_not_from(ours):

@@ -118,7 +118,7 @@ class Restore:
         try:
             shutil.rmtree(staging, ignore_errors=True)
             staging.mkdir(mode=PRIVATE_DIRECTORY_MODE)
-            base = restored_rows.log_base(self._contents, time.time_ns() // 1000 - self._manifest.taken_wall_us)
+            base = self._contents.applied
             restored.build(staging, chain(self._rows(progress), [self._changes(key, cluster)]), base)
             if not self._config.ledger:
                 write_new(staging / FILE_NAME, key.text.encode() + b"\n")
@@ -280,12 +280,12 @@ class Restore:
         if self._new_key_file:
             self._new_key_file.parent.mkdir(mode=PRIVATE_DIRECTORY_MODE, parents=True, exist_ok=True)
             write_private(self._new_key_file, self._restored_key.text + "\n")
-        index, term, _ = map(int, self._contents.meta["applied"].split())
+        last = self._contents.applied
         with self._open_prefix(self._restored_key) as prefix:
             prefix.require_unused(None if self._as_new_cluster else cluster)
             self._generation = max(self._generation, prefix.generation)
             name, generation = self._config.name, self._next_generation()
-            claim = Claim(node_id="", name=name, generation=generation, ledger="etcd", last=(term, index))
+            claim = Claim(node_id="", name=name, generation=generation, ledger="etcd", last=(last.term, last.index))
             prefix.claim(cluster, claim, discard=True)
         return generation
 

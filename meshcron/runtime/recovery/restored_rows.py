@@ -22,13 +22,6 @@ from meshcron.store.shapes import catalog_columns
 from meshcron.store.snapshot import rows_of
 from meshcron.vault import DATA_KEY, Vault
 
-SKIPPED_ENTRIES_MIN = 100_000
-ENTRY_US = 1000
-"""A restore skips SKIPPED_ENTRIES_MIN log indexes, plus one per ENTRY_US since the backup.
-
-No cluster sustains a higher rate of entries.
-"""
-
 ENDED_RESOURCES = frozenset({"invitation"})
 """The resource types that are never restored. An invitation may have been used or revoked since the backup."""
 
@@ -46,6 +39,11 @@ class Contents(Struct):
     members: list[Member] = []
     counts: Counter[str] = msgspec.field(default_factory=Counter)
     """The numbers of jobs, execution records, tokens, secrets, receivers and calendars."""
+
+    @property
+    def applied(self) -> LogBase:
+        """The last log entry that the backup includes."""
+        return LogBase(*map(int, self.meta["applied"].split()))
 
     @property
     def resources(self) -> list[Resource]:
@@ -95,21 +93,6 @@ def contents_of(chunks: Iterable[tuple[str, bytes]]) -> Contents:
 def is_kept(row: KeyedRow) -> bool:
     """Whether a row is restored. Cached responses to idempotent requests are not, because their clients are gone."""
     return not isinstance(row, CallRow)
-
-
-def log_base(contents: Contents, age_us: int) -> LogBase:
-    """Choose the index at which the restored log begins. `age_us` is the age of the backup.
-
-    The index is higher than any that the old cluster can have used since the backup. The IDs of jobs and manual runs
-    contain a log index, and a surviving worker would refuse to start a run with an ID that it has already seen.
-    """
-    index, term, crc = map(int, contents.meta["applied"].split())
-    return LogBase(index + skipped_entries(age_us), term, crc)
-
-
-def skipped_entries(age_us: int) -> int:
-    """Return more log indexes than a cluster can have used within `age_us`."""
-    return SKIPPED_ENTRIES_MIN + max(0, age_us) // ENTRY_US
 
 
 def as_same_cluster(contents: Contents, taken_wall_us: int) -> list[Row]:

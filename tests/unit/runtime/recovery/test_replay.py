@@ -1,0 +1,70 @@
+"""A recovered log continues after all indexes that the lost entries can have had."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from meshcron.domain import commands
+from meshcron.domain.model import SECOND_US, Job
+from meshcron.runtime.recovery import marker
+from meshcron.runtime.recovery.marker import Recovery
+from meshcron.runtime.recovery.replay import skipping_rows
+from tests.unit.core.disk import NODE
+from tests.unit.core.lab import Lab
+
+
+@pytest.fixture
+def lab() -> Lab:
+    """An agent whose log ends with a job that it has not applied."""
+    lab = Lab().start()
+    lab.put(schedule="@manually")
+    lab.disk_answers = False
+    lab.ask(commands.PutJob(Job(name="unapplied", schedule="@manually", command="true")))
+    lab.write_untold()
+    lab.disk_answers = True
+    return lab
+
+
+def rows(lab: Lab, data_dir: Path) -> tuple:
+    return skipping_rows(data_dir, lab.disk.load(), NODE, lab.now().wall_us)
+
+
+def start(lab: Lab, data_dir: Path) -> None:
+    lab.start(generation=marker.opened_generation(data_dir, lab.disk.load(), NODE))
+    lab.advance(10)
+
+
+@pytest.mark.parametrize("why", ["alone", "salvaged", "adopted"])
+@pytest.mark.parametrize(("age_seconds", "skipped"), [(0, 100_000), (3600, 3_700_000), (-(10**9), 100_000)])
+def test_every_recovery_skips_indexes_and_keeps_the_log(
+    lab: Lab, tmp_path: Path, why: str, age_seconds: int, skipped: int
+) -> None:
+    """The replicas' checksums can still be compared afterwards."""
+    last = max(lab.disk.log)
+    marker.begin_recovery(tmp_path, Recovery(why))
+    wall_us = lab.agent.state.clock[1] + age_seconds * SECOND_US
+    lab.disk.write(skipping_rows(tmp_path, lab.disk.load(), NODE, wall_us))
+    start(lab, tmp_path)
+    assert min(lab.disk.log) == last + skipped + 1
+    assert int(lab.run("unapplied").partition("-m")[2]) > last + skipped
+    assert len(lab.launches) == 1
+    assert lab.agent.digest.at(lab.agent.state.applied[0])
+
+
+def test_an_interrupted_start_skips_once(lab: Lab, tmp_path: Path) -> None:
+    """It is interrupted before the database is written, and again afterwards."""
+    marker.begin_recovery(tmp_path, Recovery("alone"))
+    first = rows(lab, tmp_path)
+    assert first
+    assert rows(lab, tmp_path) == first
+    lab.disk.write(first)
+    assert rows(lab, tmp_path) == ()
+
+
+def test_nothing_is_skipped_without_a_recovery_or_after_it(lab: Lab, tmp_path: Path) -> None:
+    assert rows(lab, tmp_path) == ()
+    marker.begin_recovery(tmp_path, Recovery("alone"))
+    start(lab, tmp_path)
+    assert rows(lab, tmp_path) == ()
