@@ -45,7 +45,7 @@ COLORS = {"create": "green", "change": "yellow", "delete": "red"}
 EXAMPLES = """\b
 meshcron export > jobs.yaml
 meshcron apply -f jobs.yaml --dry-run
-meshcron apply -f jobs/ --prune
+meshcron apply -f jobs/ --prune --yes
 """
 
 
@@ -115,12 +115,16 @@ def apply(
     if dry_run:
         screen.note(f"Nothing was changed. Without --dry-run: {summary(plan)}")
         return
-    if pruned and not yes and sys.stdin.isatty() and not click.confirm(f"Delete {len(pruned)} jobs?", err=True):
+    asks = bool(pruned) and not yes and sys.stdin.isatty()
+    if asks and not click.confirm(f"Delete {len(pruned)} jobs?", err=True):
         raise Failure("nothing was changed", INTERRUPTED)
     store(client, jobs, changes, source)
     for at in range(0, len(pruned), SENT_JOBS_MAX):
-        body = {"jobs": [], "source": source, "prune": pruned[at : at + SENT_JOBS_MAX]}
-        client.call("POST", url_path("apply"), body=body)
+        names = pruned[at : at + SENT_JOBS_MAX]
+        client.call("POST", url_path("apply"), body={"jobs": [], "source": source, "prune": names})
+        if not yes and not asks:
+            what = f"--prune deleted these jobs and their history without confirmation: {', '.join(names)}"
+            screen.warning(f"{what}. Add --yes if that is intended, or --dry-run to check first")
     screen.line(summary(plan))
     _warn_of_past_times(client, screen, [known[one["name"]] for one in changes if one["action"] == "create"])
 

@@ -190,8 +190,15 @@ def test_prune_deletes_what_left_the_file(cli: Cli, jobs: Path) -> None:
     jobs.write_text("jobs: []\n")
     assert "add --yes" in cli("apply", str(jobs), "--prune", code=2).stderr
     jobs.write_text(JOBS[: JOBS.index("\n- name: check")])
-    assert cli("apply", str(jobs), "--prune").stdout == "delete check\n1 deleted, 1 unchanged\n"
+    assert "warning" not in cli("apply", str(jobs), "--prune", "--dry-run").stderr
+    pruned = cli("apply", str(jobs), "--prune")
+    assert pruned.stdout == "delete check\n1 deleted, 1 unchanged\n"
+    assert "--prune deleted these jobs and their history without confirmation: check. Add --yes" in pruned.stderr
     cli("show", "check", code=3)
+    jobs.write_text(JOBS)
+    cli("apply", str(jobs))
+    jobs.write_text(JOBS[: JOBS.index("\n- name: check")])
+    assert "--prune" not in cli("apply", str(jobs), "--prune", "--yes").stderr
     jobs.write_text(JOBS)
     cli("apply", str(jobs))
 
