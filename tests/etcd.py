@@ -49,9 +49,9 @@ class Certificates:
         self.server, self.server_key = self.sign("server", "/O=etcd")
         self.client, self.client_key = self.sign("client", "/O=meshcron")
 
-    def sign(self, name: str, subject: str) -> tuple[Path, Path]:
-        """Create a certificate for 127.0.0.1 that servers and clients can use. Returns it and its key."""
-        extensions = f"subjectAltName=IP:{HERE}", "extendedKeyUsage=serverAuth,clientAuth", "basicConstraints=CA:FALSE"
+    def sign(self, name: str, subject: str, usage: str = "serverAuth,clientAuth") -> tuple[Path, Path]:
+        """Create a certificate for 127.0.0.1, by default for servers and clients. Returns it and its key."""
+        extensions = f"subjectAltName=IP:{HERE}", f"extendedKeyUsage={usage}", "basicConstraints=CA:FALSE"
         options = [argument for extension in extensions for argument in ("-addext", extension)]
         return self._create(name, subject, "-CA", self.ca, "-CAkey", self._ca_key, *options)
 

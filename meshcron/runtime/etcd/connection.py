@@ -30,6 +30,11 @@ BODY_SECONDS = 30.0
 
 INTERRUPTED = "the agent is stopping"
 
+_CHECK_HTTP_PORT = (
+    "check that etcd is running, and that ledger names its client port, "
+    "or the port of --listen-client-http-urls if it has that option"
+)
+
 _CERTIFICATE_ALERT = re.compile(r"ALERT_.*(CERTIFICATE|UNKNOWN_CA)")
 
 
@@ -136,7 +141,9 @@ class Connection:
                 "set ledger_ca to the CA that signed it, and use a host name or address that the certificate lists"
             )
         if isinstance(error, HTTPException | ssl.SSLError | ConnectionResetError | BrokenPipeError):
-            return self._tls_mismatch(seconds) or Unavailable("closed the connection without an HTTP response")
+            return self._tls_mismatch(seconds) or Unavailable(
+                "closed the connection without an HTTP response", _CHECK_HTTP_PORT
+            )
         return Unavailable(str(error.strerror or error).lower())
 
     def _tls_mismatch(self, seconds: float) -> TlsFailed | None:

@@ -16,6 +16,11 @@ class Unavailable(EtcdError):
 
     code = "etcd_unavailable"
 
+    def __init__(self, message: str, advice: str = "") -> None:
+        """`advice` says what to check if a setting of etcd can cause this failure at one member."""
+        super().__init__(message)
+        self.advice = advice
+
 
 class TlsFailed(EtcdError):
     """The TLS settings do not match etcd's, or a certificate file is unusable."""

@@ -37,6 +37,21 @@ QUOTED_CHARACTERS_MAX = 200
 
 _REQUIREMENTS = "meshcron needs etcd 3.4 or later, with at least the default --max-request-bytes and --max-txn-ops"
 
+_CHECK_MAJORITY = "check that a majority of its members is running, and that ledger names their client ports"
+
+_CHECK_GATEWAY = (
+    "check that ledger names etcd's client port, and that the gateway is enabled "
+    "(etcd 3.4 with --config-file needs `enable-grpc-gateway: true` in that file)"
+)
+
+_CHECK_CLIENT_USAGE = (
+    "check that etcd's server certificate has the extended key usage clientAuth, "
+    "because its JSON gateway also uses it as a client"
+)
+
+_INTERNAL_CONNECTION_ERRORS = ("connection closed", "connection error")
+"""How the gateway of etcd 3.4 and 3.5 reports that it cannot connect to its own server."""
+
 _FINAL_CODES = frozenset({3, 5, 7, 8, 9, 11, 12, 16})
 """The gRPC status codes that a repetition would get again, such as INVALID_ARGUMENT and PERMISSION_DENIED."""
 
@@ -88,6 +103,12 @@ class _Session(Struct):
     """The position of the member that served the last call."""
     token: str | None = None
     """None before the login, and "" if etcd needs no token."""
+    is_token_suspect: bool = False
+    """Whether a request has failed at all members since the last login, so that etcd may have been restored.
+
+    A restored etcd does not reject a newer token. It holds the request until its log has reached the token's index.
+    """
+    lease_warning: str = ""
 
 
 class Gateway:
@@ -114,6 +135,19 @@ class Gateway:
         except (ValueError, OverflowError):
             return 0
 
+    @property
+    def lease_warning(self) -> str:
+        """A warning, with the remedy, if the last lease was longer than requested; otherwise ""."""
+        return self._session.lease_warning
+
+    def note_lease(self, requested_seconds: int, granted_seconds: int) -> None:
+        """Note the duration of a new lease. etcd grants no less than 1.5 times its election timeout."""
+        warning = (
+            f"etcd grants a lease of {granted_seconds} s instead of {requested_seconds} s, so runs can start late when "
+            f"the leader loses power; lower etcd's --election-timeout to {requested_seconds * 2000 // 3} or less"
+        )
+        self._session.lease_warning = warning if granted_seconds > requested_seconds else ""
+
     def call(
         self, method: str, request: Mapping[str, object], kind: type[Result], seconds: float = CALL_SECONDS
     ) -> Result:
@@ -139,8 +173,10 @@ class Gateway:
                     failures[connection] = error
                     timeout *= TIMEOUT_GROWTH if isinstance(error, Silent) else 1
                 connection.close()
-                if len(failures) == len(self._connections) and time.monotonic() >= until:
-                    raise _summary(failures)
+                if len(failures) == len(self._connections):
+                    self._session.is_token_suspect = True
+                    if time.monotonic() >= until:
+                        raise _summary(failures)
             if all(isinstance(error, TlsFailed) for error in failures.values()):
                 raise _summary(failures)
             self._interrupted.wait(pause)
@@ -172,15 +208,17 @@ class Gateway:
     ) -> Result:
         """Send a request to one member, and log in first if there is no valid token."""
         token = self._session.token if self.settings.user else ""
-        if token is not None:
+        is_suspect = bool(token) and self._session.is_token_suspect
+        if token is not None and not is_suspect:
             with suppress(_LoginRequired):
                 return self._post(connection, method, body, kind, seconds, token)
         login = msgspec.json.encode({"name": self.settings.user, "password": self.settings.password()})
+        login_seconds = seconds if is_suspect else SLOW_FACTOR * seconds  # a silent member must not prolong an outage
         try:
-            token = self._post(connection, "auth/authenticate", login, _Login, SLOW_FACTOR * seconds, "").token
+            token = self._post(connection, "auth/authenticate", login, _Login, login_seconds, "").token
         except _AuthDisabled:
             token = ""  # lets an operator configure the clients before enabling authentication
-        self._session.token = token
+        self._session.token, self._session.is_token_suspect = token, False
         return self._post(connection, method, body, kind, seconds, token)
 
     def _post(
@@ -210,7 +248,8 @@ class Gateway:
             )
         if b"HTTP request" in response.body and b"HTTPS" in response.body:  # the wording of Go's servers and of nginx
             return connection.requires_tls()
-        return Unavailable(f"not a response of etcd's JSON gateway: HTTP {response.status}")
+        advice = _CHECK_GATEWAY if response.status == HTTPStatus.NOT_FOUND else ""
+        return Unavailable(f"not a response of etcd's JSON gateway: HTTP {response.status}", advice)
 
     def _error(self, code: int, message: str, token: str) -> EtcdError:
         user, prefix = self.settings.user, self.settings.url.prefix
@@ -239,7 +278,8 @@ class Gateway:
             return ResponseTooLarge(f"etcd rejects a request: {message}; {_REQUIREMENTS}")
         if code in _FINAL_CODES and "too many requests" not in message:
             return EtcdError(f"etcd rejects a request: {message}; {_REQUIREMENTS}")
-        return Unavailable(message.removeprefix("etcdserver: "))
+        is_internal = self.settings.url.tls and any(text in message for text in _INTERNAL_CONNECTION_ERRORS)
+        return Unavailable(message.removeprefix("etcdserver: "), _CHECK_CLIENT_USAGE if is_internal else "")
 
 
 def _summary(failures: Mapping[Connection, EtcdError]) -> EtcdError:
@@ -248,10 +288,8 @@ def _summary(failures: Mapping[Connection, EtcdError]) -> EtcdError:
         if isinstance(error, TlsFailed):
             return error
     causes = ", ".join(sorted(f"{connection.address} ({error})" for connection, error in failures.items()))
-    return Unavailable(
-        f"cannot reach etcd at {causes}; check that a majority of its members is running, "
-        "and that ledger names their client ports"
-    )
+    advice = {error.advice or _CHECK_MAJORITY for error in failures.values() if isinstance(error, Unavailable)}
+    return Unavailable(f"cannot reach etcd at {causes}; {'; '.join(sorted(advice))}")
 
 
 def quoted(text: str) -> str:

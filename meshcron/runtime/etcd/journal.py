@@ -187,11 +187,12 @@ class Journal:
 
         `clear` also deletes the log and all snapshots.
         """
-        lease = self.gateway.call("lease/grant", {"TTL": lease_seconds}, _Lease, self._seconds).id
+        lease = self.gateway.call("lease/grant", {"TTL": lease_seconds}, _Lease, self._seconds)
+        self.gateway.note_lease(lease_seconds, lease.ttl)
         values = {HEAD: msgspec.json.encode(head), LEADER: msgspec.json.encode(leader)}
         deletions = [self._keys.delete(name, end_of(name)) for name in (LOG, SNAPSHOTS) if clear]
         conditions = [self._keys.has_value(LEADER, b""), self._keys.has_value(HEAD, expected)]
-        return self._write(conditions, values, deletions, lease, may_create=not expected), lease
+        return self._write(conditions, values, deletions, lease.id, may_create=not expected), lease.id
 
     def append(
         self,

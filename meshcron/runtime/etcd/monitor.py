@@ -80,7 +80,7 @@ class Monitor:
         if self._checked.problem:
             return self._checked
         if self._has_leader():
-            return replace(self._checked, warning=self._core_problem())
+            return replace(self._checked, warning=self._core_problem() or self._checked.warning)
         return replace(self._checked, problem=self._core_problem())
 
     async def watch(self) -> None:
@@ -99,7 +99,8 @@ class Monitor:
         except EtcdError as error:
             failure = error
         members = await self._etcd.health()  # last, because etcd may have come back while the access was checked
-        before, self._checked = self._checked, _health(self._url, members, failure)
+        checked = replace(_health(self._url, members, failure), warning=self._etcd.lease_warning)
+        before, self._checked = self._checked, checked
         _log_changes(before, self._checked)
 
 

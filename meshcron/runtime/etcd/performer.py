@@ -133,6 +133,11 @@ class Performer:
 
     # For the status and the key rotation
 
+    @property
+    def lease_warning(self) -> str:
+        """A warning if etcd granted this agent a longer lease than it requested; otherwise ""."""
+        return self._gateway.lease_warning
+
     async def health(self) -> tuple[MemberHealth, ...]:
         """Query each member of etcd."""
         return await asyncio.wrap_future(self._worker("health").submit(lambda journal: read_health(journal.gateway)))

@@ -11,8 +11,9 @@ import pytest
 
 from meshcron.net.keys import SECRET_BYTES, ClusterKey
 from tests.checker import COMMAND, read_starts
-from tests.etcd import PREFIX, Etcd
+from tests.etcd import PREFIX, USER, Etcd
 from tests.integration.agent.real_agent import LOOPBACK, RealAgent, meshcron, refusal, wait_for
+from tests.integration.etcd.prefix import Prefix
 
 pytestmark = pytest.mark.slow
 
@@ -174,6 +175,43 @@ def test_after_a_restore_of_etcd_and_the_loss_of_all_disks_no_tick_runs_again(si
     wait_for(lambda: read_starts(starts)[-1].tick_us > recovered_us, "a new start")
     assert max(Counter(one.tick_us for one in read_starts(starts)).values()) == 1
     assert "recovered" in {one["reason"] for one in agent.executions("ticking")}
+
+
+@pytest.mark.named
+def test_an_agent_with_a_user_closes_a_restored_etcd_before_a_new_agent_leads(tmp_path):
+    starts = tmp_path / "starts"
+    starts.touch()
+    with Etcd(tmp_path / "etcd", password=True) as etcd:
+        site = Site(tmp_path, etcd)
+        flags = (*site.on_etcd, "--ledger-user", USER, "--ledger-password-file", str(etcd.password_file))
+        with Prefix(etcd, f"{PREFIX}-other") as other:  # a restored etcd starts its log again, far below this index
+            writer = other.leader()
+            for _ in range(500):
+                writer.append(b"entry")
+        try:
+            agent = site.start("a", flags)
+            agent.add("ticking", COMMAND.format(file=starts), "* * * * * *", tags={"meshcron.os": "linux:1"})
+            saved = etcd.save(tmp_path / "etcd.backup")
+            wait_for(lambda: len(read_starts(starts)) > 7, "starts that the backup does not know", 60)
+            etcd.restore(saved)
+            site.agents.append(new := RealAgent(tmp_path / "new", *flags, "--name", "two"))
+            new.start()
+            wait_for(lambda: all("meshcron recover" in one.log for one in site.agents), "the closed prefix")
+            assert max(Counter(one.tick_us for one in read_starts(starts)).values()) == 1
+        finally:
+            for one in site.agents:
+                one.kill()
+
+
+@pytest.mark.named
+def test_a_long_election_timeout_of_etcd_is_reported(site):
+    site.etcd.options.append("--election-timeout=5000")
+    site.etcd.kill()
+    site.etcd.start()
+    agent = site.start("a", site.on_etcd)
+    warning = "etcd grants a lease of 8 s instead of 2 s"
+    wait_for(lambda: warning in agent.log, "the warning")
+    assert warning in meshcron("status", "--data-dir", agent.folder).stderr
 
 
 def damage(folder):

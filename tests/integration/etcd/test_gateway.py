@@ -24,8 +24,8 @@ from meshcron.runtime.etcd.journal import View, check_start
 from meshcron.vault import Vault
 from tests.etcd import PASSWORD, PREFIX, Certificates, Etcd
 from tests.integration.agent.real_agent import wait_for
-from tests.integration.etcd.prefix import KEY, Prefix, settings_for
-from tests.integration.mesh.relay import HERE
+from tests.integration.etcd.prefix import KEY, Leader, Prefix, settings_for
+from tests.integration.mesh.relay import HERE, free_ports
 
 pytestmark = pytest.mark.slow
 
@@ -246,6 +246,92 @@ def test_an_expired_token_is_replaced(tmp_path: Path) -> None:
             return session.token != first
 
         wait_for(has_new_token, "the expiry of the token")
+
+
+@pytest.mark.parametrize("sees_outage", [False, True])
+def test_a_token_from_after_a_restored_backup_is_replaced(tmp_path: Path, sees_outage: bool) -> None:
+    """etcd does not reject such a token: it holds the request until its log has reached the token's index."""
+    with Etcd(tmp_path, password=True) as etcd, Prefix(etcd) as prefix:
+        saved = etcd.save(tmp_path / "etcd.backup")
+        journal = prefix.journal(seconds=0) if sees_outage else prefix.journal(seconds=20, attempt_seconds=0.5)
+        assert journal.read() == View()
+        if sees_outage:
+            etcd.kill()
+            with pytest.raises(errors.Unavailable):
+                journal.read()
+        etcd.restore(saved)
+        assert journal.read() == View()
+
+
+def test_one_silent_member_causes_no_login(secured: Etcd) -> None:
+    """A login would use up the time in which the lease can be renewed at another member."""
+    with socket.create_server((HERE, 0)) as silent, Prefix(secured) as prefix:
+        url = f"etcds://{secured.members[0].address},{HERE}:{silent.getsockname()[1]}{PREFIX}/silent"
+        journal = prefix.journal(url=url, attempt_seconds=2)
+        journal.read()
+        session = journal.gateway._session
+        session.member, token = 1, session.token
+        assert (journal.read(), session.member, session.token) == (View(), 0, token)
+
+
+# A healthy etcd with unsuitable settings
+
+
+def test_a_disabled_gateway(tmp_path: Path) -> None:
+    with Etcd(tmp_path, options=["--enable-grpc-gateway=false"]) as etcd:
+        assert refusal(etcd, errors.Unavailable) == (
+            "cannot reach etcd at HOST (not a response of etcd's JSON gateway: HTTP 404); check that ledger names "
+            "etcd's client port, and that the gateway is enabled (etcd 3.4 with --config-file needs "
+            "`enable-grpc-gateway: true` in that file)"
+        )
+
+
+def test_a_server_certificate_without_client_usage(tmp_path: Path) -> None:
+    etcd = Etcd(tmp_path, tls=True)
+    assert etcd.certificates
+    etcd.certificates.sign("server", "/O=etcd", "serverAuth")
+    with etcd:
+        assert refusal(etcd, errors.Unavailable).endswith(
+            "); check that etcd's server certificate has the extended key usage clientAuth, because its JSON gateway "
+            "also uses it as a client"
+        )
+
+
+def test_a_port_that_serves_only_grpc(etcd: Etcd) -> None:
+    """The response is that of etcd 3.5.21 with --listen-client-http-urls: an HTTP/2 SETTINGS frame."""
+    with serving(bytes.fromhex("000006040000000000000500004000"), iter(())) as url:
+        assert refusal(etcd, errors.Unavailable, url=url) == (
+            "cannot reach etcd at HOST (closed the connection without an HTTP response); check that etcd is running, "
+            "and that ledger names its client port, or the port of --listen-client-http-urls if it has that option"
+        )
+
+
+def test_each_member_gets_its_remedy(etcd: Etcd) -> None:
+    peer, [closed] = etcd.members[0].peer_url.replace("http", "etcd"), free_ports([HERE], 1)
+    message = refusal(etcd, errors.Unavailable, url=f"{peer},{HERE}:{closed}")
+    assert ("enable-grpc-gateway" in message, "a majority of its members is running" in message) == (True, True)
+
+
+@pytest.mark.parametrize(
+    ("election_ms", "lease_seconds", "warning"),
+    [
+        (1000, 2, ""),
+        (2000, 8, ""),
+        (
+            2000,
+            2,
+            (
+                "etcd grants a lease of 3 s instead of 2 s, so runs can start late when the leader loses power; "
+                "lower etcd's --election-timeout to 1333 or less"
+            ),
+        ),
+    ],
+)
+def test_a_longer_lease_is_a_warning(tmp_path: Path, election_ms: int, lease_seconds: int, warning: str) -> None:
+    with Etcd(tmp_path, options=[f"--election-timeout={election_ms}"]) as etcd, Prefix(etcd) as prefix:
+        journal = prefix.journal()
+        Leader(journal, "one").acquire(lease_seconds)
+        assert journal.gateway.sibling().lease_warning == warning
 
 
 # The quota
