@@ -519,7 +519,15 @@ class AgentProcess:
         disk, others = DataDisk(self._data_dir), self._other_clusters(parts)
         etcd = etcd_wiring.watch(self._config, parts.etcd, parts.agent, tasks)
         return AgentStatus(
-            parts.agent, info, now, parts.mesh.refused, disk, others.warning, parts.mesh.unreached_seconds, etcd
+            parts.agent,
+            info,
+            now,
+            parts.mesh.refused,
+            disk,
+            others.warning,
+            parts.mesh.unreached_seconds,
+            etcd,
+            parts.mesh.connected_host,
         )
 
     def _other_clusters(self, parts: Parts) -> OtherClusters:

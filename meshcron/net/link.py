@@ -87,6 +87,11 @@ class Link:
         return self._say.connected is not None
 
     @property
+    def host(self) -> str:
+        """The address at which the peer's mesh port is connected; "" if it is not."""
+        return self._say.connected[0] if self._say.connected else ""
+
+    @property
     def subscribed(self) -> bool:
         """Whether the connection to the peer's publish port is up."""
         return self._hear.connected is not None

@@ -232,6 +232,10 @@ class Transport:
         """Whether this agent is connected to the peer's mesh port."""
         return node_id in self._links and self._links[node_id].connected
 
+    def connected_host(self, node_id: str) -> str:
+        """The address at which this agent is connected to the peer; "" if it is not."""
+        return self._links[node_id].host if node_id in self._links else ""
+
     def subscribed(self, node_id: str) -> bool:
         """Whether this agent is connected to the peer's publish port."""
         return node_id in self._links and self._links[node_id].subscribed

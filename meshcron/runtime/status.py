@@ -154,12 +154,14 @@ class AgentStatus:
         other_clusters: Callable[[], str] = str,
         unreached_seconds: Callable[[str], float] = lambda _: 0.0,
         etcd: Callable[[], EtcdHealth | None] = lambda: None,
+        connected_host: Callable[[str], str] = lambda _: "",
     ) -> None:
         """`refused` returns the counts of rejected connections and messages by (port, reason).
 
         `disk` is the disk of the data directory. `other_clusters` returns a warning about another cluster on this
         network, or "" if there is none. `unreached_seconds` returns how long this agent has had no connection to a
         given member. `etcd` returns the latest check of etcd, or None if this agent does not connect to etcd.
+        `connected_host` returns the address at which this agent is connected to a given member, or "".
         """
         self._agent = agent
         self._info = info
@@ -169,6 +171,7 @@ class AgentStatus:
         self._other_clusters = other_clusters
         self._unreached_seconds = unreached_seconds
         self._etcd = etcd
+        self._connected_host = connected_host
         self._calendars = CalendarReader()
 
     def change_key(self, fingerprint: str) -> None:
@@ -263,6 +266,7 @@ class AgentStatus:
         profile = agent.known.profile() if own else beat.profile if beat else None
         described = profile or agent.shared.descriptions.of(member.node_id)  # offline since this agent started
         endpoint = member.endpoint
+        advertised = endpoint.host if endpoint else ""
         unheard = beat is None and agent.is_replica  # non-replicas receive few heartbeats and trust the leader
         failed = member.node_id in agent.ring.failed or unheard
         if missing is not None:  # the last leader's view may be stale
@@ -270,7 +274,7 @@ class AgentStatus:
         return MemberView(
             node_id=member.node_id,
             name=member.name,
-            address=agent.endpoint.host if own else endpoint.host if endpoint else "",
+            address=agent.endpoint.host if own else self._connected_host(member.node_id) or advertised,
             port=agent.endpoint.mesh_port if own else endpoint.mesh_port if endpoint else 0,
             tags=effective_tags(described.tags if described else {}, member.assigned_tags),
             assigned_tags=dict(member.assigned_tags),

@@ -127,6 +127,7 @@ def one_cluster_that_survives_its_leader(lan: Lan, setup: Callable[[Lan], None],
     wait_until_together(lan, stalls)
     lan.wait_until_whole(voters=3)
     assert "mDNS is unavailable" not in lan.logs()
+    wait_for(lambda: all(map(_shows_addresses_in_use, lan.machines)), "the addresses in use in the list of members")
     leader = lan.leader()
     rest = lan.others(leader)
     leader.kill()
@@ -144,6 +145,12 @@ def together(lan: Lan) -> bool:
     if not all((one.folder / "agent.json").exists() for one in lan.machines):
         return False
     return any(lan.whole(lan.machines, voters) for voters in range(1, len(lan.machines) + 1))
+
+
+def _shows_addresses_in_use(machine: Machine) -> bool:
+    """In these setups, 192.168.x.x is an address that no other machine can reach."""
+    others = [one for one in machine.ask("GET", "/v1/members").json if one["Name"] != machine.name]
+    return not any(one["Addr"].startswith("192.168.") for one in others)
 
 
 def _led_by_one_of(machines: list[Machine]) -> bool:

@@ -330,6 +330,10 @@ class Mesh:
         """Whether this agent has a connection to a member's mesh port."""
         return self._transport.connected(node_id)
 
+    def connected_host(self, node_id: str) -> str:
+        """Return the address at which this agent is connected to a member, or "" if it is not."""
+        return self._transport.connected_host(node_id)
+
     def unreached_seconds(self, node_id: str) -> float:
         """Return how long this agent has been disconnected from a member's mesh port, or 0 if it is connected."""
         since = self._unreached_since.get(node_id)
