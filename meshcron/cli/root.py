@@ -14,7 +14,7 @@ import os
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TextIO
 
 import click
 
@@ -176,7 +176,7 @@ class Root(Group):
         except OSError as error:
             if error.errno not in WRITE_ERRORS or error.filename is not None:
                 return _print_error(_internal_error(error), failures.JOB_FAILED)
-            _discard_output()
+            _discard_output(sys.stdout)
             return _print_error(f"cannot write: {error.strerror}", failures.JOB_FAILED)
         except Exception as error:  # noqa: BLE001 - users get one line, never a traceback
             return _print_error(_internal_error(error), failures.JOB_FAILED)
@@ -185,16 +185,18 @@ class Root(Group):
 
 def _print_error(message: str, code: int) -> int:
     line = ("meshcron:" if os.environ.get("NO_COLOR") else click.style("meshcron:", fg="red")) + " " + message
-    with suppress(OSError):  # the exit code still reports the error
+    try:
         click.echo(systemd.with_priority("error", line) if systemd.is_journal(STDERR_FD) else line, err=True)
+    except OSError:  # the exit code still reports the error
+        _discard_output(sys.stderr)
     return code
 
 
-def _discard_output() -> None:
+def _discard_output(stream: TextIO) -> None:
     """Discard further output. Otherwise the interpreter would try to write the rest again, and exit with 120."""
     with suppress(OSError, ValueError):  # the stream is closed, or belongs to a test
         nowhere = os.open(os.devnull, os.O_WRONLY)
-        os.dup2(nowhere, sys.stdout.fileno())
+        os.dup2(nowhere, stream.fileno())
         os.close(nowhere)
 
 

@@ -122,8 +122,9 @@ def test_a_reader_that_goes_ends_quietly() -> None:
 
 
 @pytest.mark.parametrize("words", ["explain @daily", "explain @daily --json", "--help", "--version"])
-def test_output_that_cannot_be_written_is_said_in_one_line(words: str) -> None:
+def test_output_that_cannot_be_written_is_said_in_one_line(words: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The disk is full: that is nobody's defect, and no success."""
+    monkeypatch.delenv("PYTHONUNBUFFERED", raising=False)  # the interpreter flushes its buffers again when it exits
     command = [sys.executable, "-m", "meshcron", *words.split()]
     with Path("/dev/full").open("wb") as full:
         ended = subprocess.run(command, stdout=full, stderr=subprocess.PIPE, text=True, timeout=20, check=False)
