@@ -121,6 +121,7 @@ def outcomes(runs: list[Execution]) -> list[tuple[int, Status, str]]:
     return [(one.attempt, one.status, one.reason) for one in runs]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("restarted", [False, True])
 def test_a_machine_without_power_stays_offline_under_a_new_leader(restarted):
     """The laptop closed no connection. Its run keeps waiting, even if the next leader has never heard the laptop."""

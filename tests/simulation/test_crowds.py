@@ -40,6 +40,7 @@ def a_second(ears: Ears, hosts: list[Host]) -> set[int]:
     return {round(ears.heartbeats[host.name] / SECONDS) for host in hosts}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("build", "rarely"), [(Agent, 1), (Older, 4)])
 def test_only_the_leader_of_many_sends_heartbeats_often(build: type[Agent], rarely: int) -> None:
     """Twelve idle agents: the leader sends four heartbeats a second, the others one. Beside an agent of the first
@@ -55,6 +56,7 @@ def test_only_the_leader_of_many_sends_heartbeats_often(build: type[Agent], rare
     assert not led(world).agent.ring.failed
 
 
+@pytest.mark.slow
 def test_a_new_member_of_many_is_quiet_before_it_hears_the_leader() -> None:
     """An overloaded leader is slow to connect, and more heartbeats would keep it overloaded."""
     world = grown(90, 12)

@@ -44,6 +44,7 @@ def flap(seed: int, cut_seconds: float) -> None:
     assert set(winners[:-1]) <= {old.node_id}, f"an election was disrupted: its winner was deposed with seed {seed}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_13_a_flapping_leader_link_causes_at_most_two_elections(seed: int) -> None:
     """Cuts of 0.7 s, as in the test with real agents."""

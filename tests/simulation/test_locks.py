@@ -24,6 +24,7 @@ def test_two_jobs_with_one_lock_are_run_in_the_same_instant() -> None:
     at_end(world)
 
 
+@pytest.mark.slow
 def test_leaders_die_while_jobs_wait_for_a_lock() -> None:
     """Each new leader finds in the log who holds the lock and who waits. Every tick runs, one after the other."""
     world = grown(72)

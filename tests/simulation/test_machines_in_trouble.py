@@ -28,6 +28,7 @@ def restart_all_but(world: Cluster, dead: Host) -> None:
         host.start()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tags", [None, {"at": "2"}], ids=["on all agents", "by tag"])
 def test_the_ticks_of_a_dead_agent_are_recorded_after_the_others_were_restarted(tags: dict[str, str] | None) -> None:
     """Three agents. One is killed, then the other two are restarted. No running agent has heard the dead one since its
@@ -56,6 +57,7 @@ class SpeaksTwo(Agent):
         super()._finish(turn)
 
 
+@pytest.mark.slow
 def test_a_leader_that_never_heard_a_dead_member_knows_its_tags_by_the_log() -> None:
     """As above, and those that are left joined after the member had died: no disk has a copy of what it said."""
     world = Cluster(82)
@@ -81,6 +83,7 @@ def test_a_leader_that_never_heard_a_dead_member_knows_its_tags_by_the_log() -> 
     at_end(world)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ahead_s", [300, -300])
 def test_a_machine_with_a_wrong_clock_records_right_times(ahead_s: int) -> None:
     """One clock of three is five minutes ahead, or behind. Jobs start on time there, and their records say so."""

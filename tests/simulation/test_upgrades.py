@@ -84,6 +84,7 @@ def test_nothing_new_is_written_until_the_last_is_upgraded() -> None:
     at_end(world)
 
 
+@pytest.mark.slow
 def test_a_rolling_upgrade_misses_no_tick() -> None:
     """A job each second on all agents: each restart costs its own agent a moment, and nobody else anything."""
     world = grown(2)
@@ -101,6 +102,7 @@ def test_a_rolling_upgrade_misses_no_tick() -> None:
     at_end(world)
 
 
+@pytest.mark.slow
 def test_before_the_last_is_upgraded_all_may_go_back() -> None:
     """An upgrade given up half way: the old build reads all that the new one wrote."""
     world = grown(3)
@@ -114,6 +116,7 @@ def test_before_the_last_is_upgraded_all_may_go_back() -> None:
     at_end(world)
 
 
+@pytest.mark.slow
 def test_after_it_an_old_build_does_not_start() -> None:
     """Back by one, when all have moved on: it refuses its disk, in one line that names the remedy, and changes nothing
     of it. The others go on, and so does it once it is upgraded again."""
@@ -149,6 +152,7 @@ class Claimant(Agent):
         super().__init__(replace(settings, protocol_schema=replace(PROTOCOL_SCHEMA, protocol=NEXT.protocol)), loaded)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("build", "says"),
     [
@@ -272,6 +276,7 @@ def test_the_log_takes_nothing_that_the_cluster_does_not_speak() -> None:
         raise AssertionError("a later entry stands in the log")
 
 
+@pytest.mark.slow
 def test_an_old_agent_is_named_by_the_request_that_needs_a_new_one() -> None:
     """Two new agents and an old one. A job with a new field is refused, all else works. Once the old agent is upgraded,
     the same request is taken, and the protocol rises with it."""
@@ -301,6 +306,7 @@ def test_an_old_agent_is_named_by_the_request_that_needs_a_new_one() -> None:
     at_end(world)
 
 
+@pytest.mark.slow
 def test_a_machine_that_is_off_is_not_called_old() -> None:
     """All agents are new, and one of them is down. Nobody knows with which version it will start."""
     world = grown(14)
@@ -320,6 +326,7 @@ def test_a_machine_that_is_off_is_not_called_old() -> None:
     at_end(world)
 
 
+@pytest.mark.slow
 def test_an_old_agent_joins_a_cluster_of_new_ones() -> None:
     """While no job uses what only new agents know."""
     world = Cluster(12)
@@ -404,6 +411,7 @@ def test_members_that_are_never_online_together_raise_the_protocol() -> None:
     at_end(world)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_heard", [True, False])
 def test_a_cluster_with_an_older_agent_is_left_alone(is_heard: bool) -> None:
     """One member is of the first release, and works or is switched off. It could not come back to a raised cluster.
@@ -431,6 +439,7 @@ class Previous(Agent):
         super().__init__(replace(settings, protocol_schema=replace(PROTOCOL_SCHEMA, protocol=3, unasked=3)), loaded)
 
 
+@pytest.mark.slow
 def test_a_mixed_cluster_rises_to_the_highest_common_protocol() -> None:
     """A current agent leads, and one member only speaks protocol 3. The cluster must not stay at protocol 1."""
     world = soon(15, Previous, Agent, Agent)
@@ -483,6 +492,7 @@ def test_storing_a_receiver_locks_out_no_worker(build: type[Agent], is_online: b
     assert led(world).agent.protocol == protocol
 
 
+@pytest.mark.slow
 def test_a_machine_that_is_off_is_waited_for() -> None:
     """It had the old version when it was last online, and could not return to a raised cluster."""
     world = soon(17, Previous, Previous, Previous)

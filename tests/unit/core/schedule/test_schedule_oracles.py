@@ -240,6 +240,7 @@ def walk(job: Job, change: Change) -> list[int]:
     return sorted({seen.first_shown.get(slot, change.at) for slot in slots})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", CHANGES, ids=NAMES)
 def test_against_a_walk_over_every_second(change: Change) -> None:
     """Six fields, three hours around a change: the next ticks, the latest tick and their number, from any second."""
