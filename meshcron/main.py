@@ -77,6 +77,7 @@ from meshcron.runtime.status import AgentStatus, condition
 from meshcron.runtime.tasks import Tasks
 from meshcron.service.keyring import Keyring
 from meshcron.service.last_success import with_last_successes
+from meshcron.service.reads.unknown_machines import with_unknown_machines
 from meshcron.service.service import Service
 from meshcron.store.database import DATABASE
 from meshcron.store.errors import describe_error
@@ -479,7 +480,7 @@ class AgentProcess:
         """Enable the delivery of notifications. Returns the object that sends test notifications."""
 
         def deliver(message: Message, receiver: Receiver) -> None:
-            completed = with_last_successes(service, message)
+            completed = with_unknown_machines(service, with_last_successes(service, message))
             sender.begin(completed, receiver, lambda result: parts.driver.handle(Delivered(message.id, result)))
 
         parts.driver.deliver_with(deliver)

@@ -150,6 +150,8 @@ class Notice(Struct, frozen=True, omit_defaults=True, kw_only=True):
     stored."""
     never_succeeded: bool = False
     """True if the job is known to have never succeeded. Set just before sending, and never stored."""
+    unknown_machines: tuple[str, ...] = ()
+    """The names in the job that no machine has. Set just before sending, and never stored."""
     not_before_us: int = 0
     """The earliest cluster time for sending, if the tick was skipped before it was due; else 0. Since protocol 4."""
     jobs: tuple[str, ...] = ()

@@ -189,6 +189,9 @@ class Formatter:
             yield f"Reason: {one_line(reworded(notice.reason))}"
         elif notice.exit_code:
             yield f"Reason: exit code {notice.exit_code}"
+        for name in map(one_line, notice.unknown_machines):
+            yield f"No machine is named {name}."
+            yield f"If it was renamed or replaced: meshcron members reassign {name} NEW_NAME"
         if notice.occasion == "failure" and (error := excerpt_of(notice.output_tail).error):
             yield f"Error: {one_line(error)}"
         if notice.started_wall_us and notice.finished_wall_us:

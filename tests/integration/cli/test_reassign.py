@@ -11,6 +11,7 @@ from click.testing import CliRunner
 from meshcron.cli.root import root
 from tests.integration.agent.conftest import agent
 from tests.integration.agent.real_agent import wait_for
+from tests.integration.notify.loopback import Hook
 
 __all__ = ["agent"]
 
@@ -60,6 +61,18 @@ def test_every_reference_moves(agent, cli):
     cli("resume", "--agent", "tank")
     cli("run", "bound", "--wait")
     cli("run", "needy", "--wait")
+
+
+@pytest.mark.parametrize("reference", [{"tags": {"meshcron.host": "nas"}}, {"needs": ["nas", "one"]}], ids=str)
+def test_the_alert_names_the_command(agent, cli, reference):
+    agent.stop()
+    agent.start("--notify-local", "127.0.0.1")
+    with Hook() as hook:
+        cli("notify", "add", "me", hook.url)
+        agent.add("backup", schedule="@every 1s", catch_up="skip", **reference)
+        text = json.loads(wait_for(lambda: hook.requests, "the alert")[0].body)["text"]
+    assert "No machine is named nas.\nIf it was renamed or replaced: meshcron members reassign nas NEW_NAME\n" in text
+    assert "named one" not in text
 
 
 @pytest.mark.parametrize("is_reassigned", [True, False])
