@@ -25,6 +25,9 @@ SLEW_US_PER_S = 500
 AGREE_US = 2 * SECOND_US
 """Two wall clocks agree if they differ by no more than this."""
 
+NOTIFY_US = 30 * SECOND_US
+"""A wrong clock or a step of at least this size is a `clock` event. Smaller ones are only logged."""
+
 SKEW_CHECKS = 3
 """How many consecutive checks must find the same skew before it is reported. A single heartbeat may be minutes old."""
 

@@ -20,7 +20,7 @@ PortState = Literal["open", "wrong_key", "silent", "refused", "timeout", "unreac
 `silent`: the connection is accepted, but there is no response. `failed`: the cause is unknown.
 """
 
-Subject = Literal["configuration", "disk", "key", "ledger", "receivers", "jobs"]
+Subject = Literal["configuration", "disk", "key", "clocks", "ledger", "receivers", "jobs"]
 
 
 class PortResult(Struct, frozen=True):

@@ -519,6 +519,9 @@ class MachineStates(Struct, frozen=True, tag="machine_states", omit_defaults=Tru
     up: tuple[str, ...] = ()
     outage: Outage | None = None
     """The outage that has ended."""
+    clocks: tuple[tuple[str, str], ...] = ()
+    """Machine names, each with what is wrong with its clock; "" = it is right again. The name "" stands for the voters
+    together. Since protocol 5."""
 
 
 class WakeItem(Struct, frozen=True, array_like=True):

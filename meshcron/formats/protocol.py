@@ -91,6 +91,8 @@ class Change:
     WHOLE_RUNS = 4
     """Pings, successes, recoveries and summaries use the result of the whole run."""
 
+    CLOCK_EVENTS = 5
+    """The machine event `clock`. Older agents cannot read a receiver that subscribes to it."""
     DECIDED_TIMES = 5
     """A job remembers which times it has decided, so that no jump of the clock repeats or loses a run."""
     MISSED_RUNS = 5
@@ -142,7 +144,8 @@ class ProtocolSchema(Struct, frozen=True):
             with suppress(MsgspecError):
                 receiver = json.decode(entry.resource.body, type=Receiver)
                 events = (Change.MACHINE_EVENTS for event in receiver.on if event in MACHINE_EVENTS)
-                fields = max(fields, self._fields_need(receiver), *events)
+                clock = Change.CLOCK_EVENTS if "clock" in receiver.on else FIRST
+                fields = max(fields, self._fields_need(receiver), clock, *events)
         if _resource_kind(entry) == "invitation":
             fields = max(fields, self.kinds.get(entries.InvitationUse, FIRST))
         if _resource_kind(entry) == CLUSTER_KEY:
@@ -218,6 +221,7 @@ JOB_FIELDS: dict[str, int] = {"listed": 3} | {
 
 ENTRY_FIELDS: dict[type[Struct], dict[str, int]] = {
     entries.Intents: {"named": 3},
+    entries.MachineStates: {"clocks": Change.CLOCK_EVENTS},
     entries.MemberPut: {"expired": 4},
     entries.Queued: {"named": 3},
     entries.Pause: {"until_wall_us": 3, "tag": 3, "by": 3, "allow_new_jobs": 4},

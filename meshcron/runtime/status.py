@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from meshcron.core.agent import Agent
 from meshcron.core.catalog.state.state import JobState
+from meshcron.core.clocks import AGREE_US, agreed_wall_us
 from meshcron.core.leader.scheduling.monitors import check_monitor
 from meshcron.core.leader.scheduling.quiet_times import QuietTimes
 from meshcron.core.leader.scheduling.scheduler import next_tick
@@ -39,6 +40,7 @@ from meshcron.formats.messages import Endpoint, MemberInfo, Profile
 from meshcron.runtime.calendars.reader import CalendarReader
 from meshcron.service.cluster_views import ALIVE, FAILED, LEAVING, AgentView, MemberView
 from meshcron.service.sources import Explained
+from meshcron.text.clocks import no_agreement, wrong_clock
 from meshcron.text.values import Address
 from meshcron.version import version
 
@@ -49,6 +51,9 @@ LOOKS_MAX = 1000
 
 That takes tens of milliseconds.
 """
+
+CLOCKS_NAMED_MAX = 5
+"""The maximum number of warnings about wrong clocks. `doctor` lists all."""
 
 WAITING_US = SECOND_US
 """An execution counts as waiting only when it is this late. Before that, its start may just not be written yet."""
@@ -219,12 +224,27 @@ class AgentStatus:
         if self._disk is not None:
             yield "disk", [self._disk.warning()]
         yield "key", [self._other_clusters()]
+        yield "clocks", self._wrong_clocks()
         if etcd := self._etcd():
             yield "ledger", etcd.warnings()
         if self._agent.is_replica:
             yield "receivers", unreached(self._agent.state.deliveries())
             yield "jobs", self._calendars_running_out()
         yield "configuration", [self._name_conflict()]
+
+    def _wrong_clocks(self) -> Iterator[str]:
+        now, roster = self._now(), self._agent.roster()
+        voters, walls_us = [one.name for one in roster if one.voter], self._voters_walls_us(now)
+        agreed_us = agreed_wall_us(walls_us, len(voters))
+        if agreed_us is None:
+            if 2 * len(walls_us) > len(voters):
+                yield f"{no_agreement(max(walls_us) - min(walls_us))}. {TRY_DOCTOR}"
+            return
+        heard = (one for one in roster if self._agent.is_heard(one.node_id, now))
+        ahead_us = {one.name: self._wall_us(one.node_id, now) - agreed_us for one in heard}
+        wrong = [name for name, ahead in ahead_us.items() if abs(ahead) > AGREE_US]
+        for name in wrong[:CLOCKS_NAMED_MAX]:
+            yield f"{wrong_clock(name, ahead_us[name], voters)}. {TRY_DOCTOR}"
 
     def _name_conflict(self) -> str:
         names, wanted = {one.node_id: one.name for one in self._agent.roster()}, self._info.name
@@ -256,9 +276,12 @@ class AgentStatus:
         """Describe every member, sorted by name, from the committed state and the latest heartbeats."""
         agent, now = self._agent, self._now()
         missing = None if agent.is_led(now) else agent.known.missing(now)
-        return [self._member_view(one, missing, now) for one in sorted(agent.roster(), key=lambda one: one.name)]
+        members, agreed_us = sorted(agent.roster(), key=lambda one: one.name), self._agreed_wall_us(now)
+        return [self._member_view(one, missing, agreed_us, now) for one in members]
 
-    def _member_view(self, member: MemberInfo, missing: frozenset[str] | None, now: Instant) -> MemberView:
+    def _member_view(
+        self, member: MemberInfo, missing: frozenset[str] | None, agreed_us: int, now: Instant
+    ) -> MemberView:
         """Describe one member. If there is no leader, `missing` are the members that this agent considers offline."""
         agent, info = self._agent, self._info
         own = member.node_id == info.node_id
@@ -285,7 +308,7 @@ class AgentStatus:
             leader=member.node_id == agent.leader,
             version=version() if own else beat.profile.version if beat else "",
             running=agent.runner.running if own else beat.running if beat else 0,
-            clock_skew_ms=0 if own or not beat else self._skew_ms(member.node_id, beat.wall_us, now),
+            clock_skew_ms=(self._wall_us(member.node_id, now) - agreed_us) // 1000 if own or beat else 0,
             url=_url(profile, profile.page) if profile else "",
             ping_url=_url(profile, profile.ping_page) if profile else "",
             condition=condition(info.slots, info.started_wall_us) if own else beat.condition if beat else None,
@@ -294,9 +317,21 @@ class AgentStatus:
             gates=tuple((host, profile.endpoint.gate_port) for host in hosts_of(profile)) if profile else (),
         )
 
-    def _skew_ms(self, node_id: str, wall_us: int, now: Instant) -> int:
-        """How far a member's wall clock is ahead of ours."""
-        return (wall_us + self._agent.ring.silent_us(node_id, now.boot_us) - now.wall_us) // 1000
+    def _wall_us(self, node_id: str, now: Instant) -> int:
+        """Estimate a member's wall clock from its last heartbeat. Without one, this is the local clock."""
+        beat = None if node_id == self._info.node_id else self._agent.ring.beat_of(node_id)
+        return beat.wall_us + self._agent.ring.silent_us(node_id, now.boot_us) if beat else now.wall_us
+
+    def _voters_walls_us(self, now: Instant) -> list[int]:
+        voters = (one.node_id for one in self._agent.roster() if one.voter)
+        return [self._wall_us(one, now) for one in voters if self._agent.is_heard(one, now)]
+
+    def _agreed_wall_us(self, now: Instant) -> int:
+        """Return the time that the members' clocks are compared with: the voters' median, if they agree."""
+        agreed_us = agreed_wall_us(self._voters_walls_us(now), sum(one.voter for one in self._agent.roster()))
+        if agreed_us is not None:
+            return agreed_us
+        return self.cluster_wall_us() if self._agent.is_replica else now.wall_us
 
     def why_not_ready(self) -> str | None:
         """Return why this agent is not ready, or None if it accepts writes and has disk space for job output."""

@@ -1,13 +1,18 @@
 """Schedules, pauses and rollouts when the clocks are set, or only seem to be."""
 
+from functools import partial
+
 import pytest
 
 from meshcron.core.timing import SLOW
 from meshcron.domain import commands
 from meshcron.domain.model import HOUR_US, SECOND_US, Status
+from tests.simulation.clock_rules import check_jobs_go_on, follows_the_clocks
 from tests.simulation.cluster import Cluster
-from tests.simulation.test_cluster_seeds import form
+from tests.simulation.test_cluster_seeds import FIXED_TIMES, form
 from tests.simulation.test_scripts import ask, at_end, grown, led, put, run_now, runs_of
+
+YEAR_S = 365 * 24 * 3600
 
 
 def paused_cluster(tag):
@@ -71,6 +76,35 @@ def test_a_leader_that_stalls_does_not_take_queued_heartbeats_for_slow_clocks(st
         world.run_for(stall_us / SECOND_US + 0.3)
     assert led(world) is leader
     assert abs(leader.agent.clock.offset_us - offset_us) < 5_000, "stale heartbeats move the cluster's time"
+
+
+def jumping(schedule, *steps_s, **fields):
+    """Let all clocks take these steps, eight seconds apart. The simulator checks the clock rules meanwhile."""
+    world = grown(43)
+    world.lasts_us = 1000
+    uid = put(world, "tick", schedule, tags={"role": "web:1"}, **fields)
+    for step_s in steps_s:
+        world.run_for(8)
+        for host in world.hosts:
+            host.turn_clock(step_s * SECOND_US)
+    world.run_for(8)
+    assert follows_the_clocks(world), "25: schedules do not follow the clocks"
+    check_jobs_go_on(world)
+    return runs_of(world, uid)
+
+
+STORIES = {
+    "fixed times": partial(jumping, FIXED_TIMES[0], -400, 390),
+    "a small step back": partial(jumping, "* * * * * *", -8),
+    "a trip to the past": partial(jumping, FIXED_TIMES[0], -YEAR_S, YEAR_S, catch_up="all"),
+    "a partial correction": partial(jumping, "*/5 * * * * *", -YEAR_S, YEAR_S - 600, catch_up="all"),
+    "a trip to the future": partial(jumping, FIXED_TIMES[0], YEAR_S, -YEAR_S),
+}
+
+
+@pytest.mark.parametrize("story", STORIES)
+def test_the_clock_rules_hold(story):
+    assert sum(one.status is Status.SUCCESS for one in STORIES[story]()) >= 3
 
 
 def test_a_later_rollout_does_not_overtake_one_from_before_the_step():

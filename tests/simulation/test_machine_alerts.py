@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
 from meshcron.core import effects, events
 from meshcron.domain import commands
 from meshcron.domain.model import SECOND_US, Resource
 from meshcron.domain.notices import MACHINE_EVENTS, QUORUM_RESTORED, SOMETIMES_OFFLINE, Receiver, SendResult
 from meshcron.formats.messages import Heartbeat
+from meshcron.runtime.status import AgentStatus
 from tests.simulation.cluster import Cluster, Host
 from tests.simulation.test_scripts import ask, at_end, changed, follower, grown, led, put, voters_are
+from tests.unit.runtime.test_status import FACTS
 
 pytestmark = pytest.mark.slow
 
@@ -335,3 +338,56 @@ def test_joins_failures_and_elections_get_one_log_line_each() -> None:
         "machine joined the cluster: host3",
         "machine left the cluster: host3",
     ]
+
+
+def status_of(host: Host) -> AgentStatus:
+    return AgentStatus(host.agent, replace(FACTS, node_id=host.node_id, name=host.name, warnings=()), host.now)
+
+
+def clock_alerts(world: Cluster, seconds: float = 70) -> list[str]:
+    world.run_for(seconds)
+    found = [one.reason for message in world.notified for one in message.notices if one.occasion == "clock"]
+    world.notified.clear()
+    return found
+
+
+def test_a_wrong_clock_is_reported_once_and_shown_on_every_machine() -> None:
+    """Even the leader's own clock, and not again by the next leader. After a correction it can be reported again."""
+    world = watched()
+    wrong = led(world)
+    problem = f"the clock of {wrong.name} is 5 min ahead of the cluster's time"
+    for _ in range(2):
+        wrong.turn_clock(300 * SECOND_US)
+        assert clock_alerts(world) == [problem]
+        for host in world.hosts:
+            status = status_of(host)
+            assert [round(one.clock_skew_ms / 1000) for one in status.member_views()] == [300, 0, 0]
+            assert [one.text for one in status.warnings()] == [f"{problem}. Try: meshcron doctor"]
+        leader = led(world)
+        leader.crash()
+        world.run_for(3)
+        leader.start()
+        assert clock_alerts(world) == []
+        wrong.turn_clock(-300 * SECOND_US)
+        assert clock_alerts(world, 5) == []
+
+
+def test_of_two_clocks_neither_is_blamed() -> None:
+    world = watched(2)
+    voter, other = led(world), follower(world)
+    voter.turn_clock(300 * SECOND_US)
+    problem = f"the clocks of {voter.name} and {other.name} differ by 5 min; schedules follow {voter.name}"
+    assert sorted(clock_alerts(world)) == [problem, "the cluster's time was set forward by 5 min"]
+    assert [one.text for one in status_of(other).warnings()] == [f"{problem}. Try: meshcron doctor"]
+
+
+def test_voters_that_disagree_are_reported_and_a_small_step_is_not() -> None:
+    world = watched()
+    for host in world.hosts:
+        host.turn_clock(-5 * SECOND_US)
+    assert clock_alerts(world, 10) == []
+    for host in world.hosts:
+        host.turn_clock(host.number * 60 * SECOND_US)
+    problem = "the clocks of the voters differ by up to 2 min; schedules follow none until most agree"
+    assert clock_alerts(world) == [problem]
+    assert [one.text for one in status_of(led(world)).warnings()] == [f"{problem}. Try: meshcron doctor"]

@@ -20,7 +20,8 @@ from meshcron.core.catalog import catalog, cluster, members, ticks
 from meshcron.core.catalog.outcomes import Retries
 from meshcron.core.catalog.pauses import Pauses
 from meshcron.core.catalog.state.digest import Digest
-from meshcron.core.clocks import ClusterClock
+from meshcron.core.catalog.state.state import JobState
+from meshcron.core.clocks import ClusterClock, StepDetector
 from meshcron.core.heartbeats import Heartbeats
 from meshcron.core.joining.admission import Admission
 from meshcron.core.joining.handshake import Handshake
@@ -32,6 +33,7 @@ from meshcron.core.leader.leadership import Leadership
 from meshcron.core.leader.member_changes import MemberChanges
 from meshcron.core.leader.proposals import Proposals
 from meshcron.core.leader.scheduling.intents import IntentBuilder
+from meshcron.core.leader.scheduling.scheduler import Scheduler
 from meshcron.core.leader.upgrades import Upgrades
 from meshcron.core.ledger import replication
 from meshcron.core.ledger.election import Election
@@ -45,6 +47,7 @@ from meshcron.core.runner.fencing import FenceState
 from meshcron.core.runner.slot_queue import SlotQueue
 from tests.next_build import TOO_OLD
 from tests.simulation import test_addresses as addresses
+from tests.simulation import test_clock_steps as clock_steps
 from tests.simulation import test_cluster_seeds as seeds
 from tests.simulation import test_comparing as comparing
 from tests.simulation import test_elections as elections
@@ -1022,7 +1025,70 @@ MUTATIONS = (
         "agreed_wall_us(",
         MEAN,
         scripts.test_one_voter_s_clock_an_hour_ahead_moves_nothing,
-        "the time of all follows one wrong clock",
+        "right clocks are called wrong",
+    ),
+    Mutation(
+        "a corrected clock is followed at once",
+        StepDetector,
+        "look",
+        "len(self._readings_us) < STEP_READINGS",
+        "True",
+        clock_steps.STORIES["a small step back"],
+        "25: schedules do not follow",
+    ),
+    Mutation(
+        "queued heartbeats are no reading",
+        ClockWatch,
+        "_is_fresh",
+        "arrived_boot_us > self._fresh_boot_us",
+        "True",
+        partial(clock_steps.test_a_leader_that_stalls_does_not_take_queued_heartbeats_for_slow_clocks, 1_900_000),
+        "stale heartbeats move the cluster's time",
+    ),
+    Mutation(
+        "a job remembers its decided times",
+        JobState,
+        "decided_after",
+        "(first, last), cursor",
+        "(last, last), cursor",
+        clock_steps.STORIES["fixed times"],
+        "26: .* repeats a fixed time",
+    ),
+    Mutation(
+        "a small step back repeats nothing",
+        JobState,
+        "decided_after",
+        "(first, last), cursor",
+        "(last, last), cursor",
+        clock_steps.STORIES["a small step back"],
+        "26: .* repeats a time after a step of",
+    ),
+    Mutation(
+        "missed times are not decided",
+        ticks.Ticks,
+        "skip",
+        "if entry.late:",
+        "if False:",
+        clock_steps.STORIES["a trip to the future"],
+        "26: job tick waits for a time that the clock has left",
+    ),
+    Mutation(
+        "what has started is not caught up",
+        JobState,
+        "decided_after",
+        "with_range(self.decided.ranges, (first, last), cursor_wall_us)",
+        "()",
+        clock_steps.STORIES["a trip to the past"],
+        "27: .* catches up a time that",
+    ),
+    Mutation(
+        "what precedes a job is not caught up",
+        Scheduler,
+        "_resume",
+        "min(existed_us - 1, landed_wall_us)",
+        "0",
+        clock_steps.STORIES["a partial correction"],
+        "27: .* catches up a time that precedes the job",
     ),
     Mutation(
         "two clocks that disagree have no median",
@@ -1031,7 +1097,7 @@ MUTATIONS = (
         "agreed_wall_us(",
         MEAN,
         scripts.test_two_clocks_that_disagree_are_not_averaged,
-        "all ticks follow one wrong clock",
+        "two clocks are averaged",
     ),
     Mutation(
         "silence is forgiven after an own pause",

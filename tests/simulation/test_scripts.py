@@ -3006,7 +3006,7 @@ def test_one_voter_s_clock_an_hour_ahead_moves_nothing() -> None:
         wrong.turn_clock(3_600 * SECOND_US)
         world.run_for(10)
         assert not world.alarms["clock_step"], "the time of all follows one wrong clock"
-        assert world.alarms["clock_wrong"] == 1
+        assert world.alarms["clock_wrong"] == 1, "right clocks are called wrong"
         led(world).crash()
         world.run_for(5)
         assert not world.alarms["clock_step"]
@@ -3025,7 +3025,7 @@ def test_two_clocks_that_disagree_are_not_averaged() -> None:
     follower(world, 0 if follower(world) is not dead else 1).turn_clock(20 * SECOND_US)
     world.run_for(20)
     assert max(abs(late) for late in world.late_us.values()) < 100_000, "all ticks follow one wrong clock"
-    assert world.alarms["clocks_disagree"]
+    assert world.alarms["clocks_disagree"], "two clocks are averaged"
     at_end(world)
 
 

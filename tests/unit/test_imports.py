@@ -12,7 +12,7 @@ from pathlib import Path
 ROOT = Path(__file__).parents[2]
 FILES = sorted((ROOT / "meshcron").rglob("*.py"))
 
-INNER = {"domain", "formats", "errors", "text.durations", "text.sizes", "text.times"}
+INNER = {"domain", "formats", "errors", "text.clocks", "text.durations", "text.sizes", "text.times"}
 """What everybody may import: plain values, which import nothing of ours but each other."""
 
 HTTP_BASE = {
@@ -108,7 +108,7 @@ WALLS: dict[str, str] = {
     "core.turn": "core.effects",
     "core.ledger": "core.clocks core.effects core.events core.settings core.timing core.turn",
     "core.runner": "core.chunks core.clocks core.effects core.events core.turn",
-    "core.catalog": "core.ledger core.tick_rules",
+    "core.catalog": "core.clocks core.ledger core.tick_rules",
     "core.members": "core.catalog core.effects core.ledger core.settings core.timing core.turn",
     "core.shared": "core.catalog core.clocks core.ledger core.members core.runner core.settings core.turn",
     "core.leader": (

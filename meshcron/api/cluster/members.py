@@ -46,7 +46,7 @@ class MemberJson(TypedDict):
     load: float | None
     started_at: Time | None
     heard_ms: Annotated[int | None, about("The time since this agent last heard from it.")]
-    clock_skew_ms: Annotated[int, about("How far its clock is ahead.")]
+    clock_skew_ms: Annotated[int, about("How far its clock is ahead of the voters' median.")]
 
 
 class Leaving(Named):

@@ -20,6 +20,7 @@ from meshcron.cli.jobs.pauses import paused_members, paused_parts
 from meshcron.domain.diagnosis import EtcdHealth
 from meshcron.domain.model import DEFAULT_UMASK
 from meshcron.formats.api_constants import MEMBER_STATUS
+from meshcron.text.clocks import wrong_clock
 from meshcron.text.cron_environment import UMASK, lacks_umask
 
 Member = dict[str, Any]
@@ -29,6 +30,9 @@ Member = dict[str, Any]
 LAYOUT = Layout(optional=("CLOCK", "RUNNING", "VERSION", "ADDRESS"))
 
 TERMS = {"alive": "online", "failed": "offline"}
+
+SKEW_MS_NOTED = 2000
+"""The clock difference above which the agent warns."""
 
 SKEW_MS_SHOWN = 50
 """The smallest clock difference that is shown. Smaller differences are normal in a LAN."""
@@ -263,6 +267,11 @@ def _print_members(client: Client, screen: Screen, found: list[Member], layout: 
     )
     if len(found) == 1:
         screen.note('The cluster has one machine. Add another with "meshcron invite".')
+    voters = [member["Name"] for member in found if member.get("voter")]
+    for member in found if len(voters) == 1 else ():  # the column would blame the other machine
+        skew_ms = int(member.get("clock_skew_ms", 0))
+        if abs(skew_ms) > SKEW_MS_NOTED and _state(member) == "alive" and not member.get("voter"):
+            screen.note(wrong_clock(member["Name"], 1000 * skew_ms, voters))
     _suggest_third_machine(screen, found, lambda: client.get(url_path("")).get("mesh", {}))
 
 

@@ -15,7 +15,7 @@ from meshcron.cli.base.options import filled, with_client, with_screen
 from meshcron.cli.base.resources import RECEIVERS, add_commands, print_warnings
 from meshcron.cli.base.screen import Screen
 from meshcron.domain.model import RESOURCE_BYTES_MAX
-from meshcron.domain.notices import FORMATS, MACHINE_EVENTS, NO_MACHINE_ALERTS, RECEIVER_EVENTS
+from meshcron.domain.notices import FORMATS, NO_MACHINE_ALERTS, RECEIVER_EVENTS
 from meshcron.errors import InvalidRequest
 from meshcron.files import SAVE_AS_UTF_8, saved_text
 from meshcron.formats.api_constants import RECEIVER_KINDS
@@ -41,7 +41,7 @@ def notify() -> None:
     "--on",
     type=click.Choice(RECEIVER_EVENTS),
     multiple=True,
-    help="Event type, repeatable (default: failure, recovery, missed, machine_down, machine_up, no_quorum).",
+    help="Event type, repeatable (default: failure, recovery, missed, machine_down, machine_up, no_quorum, clock).",
 )
 @click.option("--only-named", is_flag=True, help="Report only the jobs that name this receiver.")
 @click.option("--digest", metavar="HH:MM", help="Also send a daily summary at this time.")
@@ -94,7 +94,7 @@ def add(
     path = url_path("notify", name) if replace else url_path("notify")
     created: Receiver = client.call("PUT" if replace else "POST", path, body=sent).value
     print_warnings(screen, created)
-    if body["machine_alerts"] and created["kind"] != "ping" and not set(MACHINE_EVENTS) <= set(created["on"]):
+    if body["machine_alerts"] and created["kind"] != "ping" and "machine_down" not in created["on"]:
         screen.warning(f"{name}: {NO_MACHINE_ALERTS}. Try: repeat this command with --replace when they do")
     events = ", ".join(created["on"]) or "daily summary only"
     screen.result(created, f'{"Saved" if replace else "Added"} receiver "{name}". Events: {events}.')

@@ -14,6 +14,7 @@ from meshcron.cli.doctor.network import others
 from meshcron.domain.backups import BACKUP_AGE_US_MAX
 from meshcron.domain.diagnosis import Diagnosis, EtcdHealth
 from meshcron.text import durations
+from meshcron.text.clocks import wrong_clock
 
 NTP_REMEDY = 'enable time synchronization on {}, for example with "timedatectl set-ntp true"'
 
@@ -24,7 +25,12 @@ def check_clocks(report: Diagnosis) -> Iterator[Finding]:
     wrong = [one for one in reporting if one.clock_error_ms]
     offsets_ms = [one.clock_ahead_ms or 0 for one in reporting]
     spread = durations.compact(1000 * (max(offsets_ms, default=0) - min(offsets_ms, default=0)))
+    voters = [one.name for one in report.machines if one.voter]
     for one in wrong:
+        if len(voters) == 1:
+            message = wrong_clock(one.name, 1000 * one.clock_error_ms, voters)
+            yield Finding("clocks", "problem", message, NTP_REMEDY.format(f"{voters[0]} and {one.name}"))
+            continue
         error = (
             f"{durations.compact(1000 * abs(one.clock_error_ms))} {'ahead of' if one.clock_error_ms > 0 else 'behind'}"
         )

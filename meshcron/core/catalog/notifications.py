@@ -76,6 +76,9 @@ class Notifications:
             return
         if self._state.down and self._state.roster_index == self._fold.index:
             self._machines.forget_removed()
+        if isinstance(entry, entries.ClockStep):
+            for subscription, notice in self._machines.clock_stepped(entry):
+                self._add(subscription, notice, entry.cluster_us)
         if isinstance(entry, entries.JobPut):
             self._streaks.edited(entry)
         may_pause = any(one.job.job.pause_after for one in self._fold.ended)

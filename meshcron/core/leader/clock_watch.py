@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from meshcron.core.clocks import SkewDetector, StepDetector, agreed_wall_us
+from meshcron.core.clocks import AGREE_US, NOTIFY_US, SKEW_CHECKS, SkewDetector, StepDetector, agreed_wall_us
 from meshcron.core.effects import Alarm
+from meshcron.core.leader.machine_watch import MACHINES_MAX
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
 from meshcron.domain.model import SECOND_US, Instant
 from meshcron.formats import entries
+from meshcron.formats.protocol import Change
+from meshcron.text.clocks import no_agreement, wrong_clock
 
 STALL_US = SECOND_US // 10
 """How much longer than a heartbeat interval the leader may be idle before that counts as a stall. Also how long it
@@ -35,6 +38,8 @@ class ClockWatch:
         self._fresh_boot_us = 0
         """Heartbeats that arrived until this time were already used, or may be stale."""
         self._disagree = False
+        self._far_apart = 0
+        """In how many consecutive readings the voters disagreed by at least NOTIFY_US."""
 
     def note_activity(self, now: Instant) -> None:
         """Notice a stall of this agent. Call this for every event."""
@@ -52,7 +57,10 @@ class ClockWatch:
         if self._settings.ledger == "etcd" and 2 * len(walls_us) <= len(voters):
             return False  # the clocks do not disagree; the offline voters are about to be replaced (etcd_voters.py)
         wall_us = agreed_wall_us(walls_us.values(), len(voters))
-        self._report(wall_us, turn)
+        if wall_us is None:
+            self._report_disagreement(max(walls_us.values(), default=0) - min(walls_us.values(), default=0), turn)
+        else:
+            self._report_members(wall_us, turn)
         self._fresh_boot_us = max(self._fresh_boot_us, now.boot_us)
         if wall_us is None:
             self._steps = StepDetector()
@@ -68,23 +76,43 @@ class ClockWatch:
         turn.at_once(Alarm("clock_step", f"the wall clock stepped by {step_us / SECOND_US:+.1f} s"))
         return True
 
-    def _report(self, wall_us: int | None, turn: Turn) -> None:
-        """Raise the alarms about wrong clocks. `wall_us` is the time that the voters agree on, if any."""
-        if wall_us is None and not self._disagree:
+    def _report_disagreement(self, spread_us: int, turn: Turn) -> None:
+        if not self._disagree:
             why = "the voters' clocks do not agree within 2 s; the cluster's time is not adjusted"
             turn.at_once(Alarm("clocks_disagree", why))
-        self._disagree = wall_us is None
-        if wall_us is None:
-            return
+        self._disagree = True
+        self._far_apart = self._far_apart + 1 if spread_us >= NOTIFY_US else 0
+        if self._far_apart >= SKEW_CHECKS:
+            self._notify({"": no_agreement(spread_us)}, turn)
+
+    def _report_members(self, wall_us: int, turn: Turn) -> None:
+        """Report the members whose clocks differ from `wall_us`, the time that the voters agree on."""
+        self._disagree, self._far_apart = False, 0
         names = {member.node_id: member.name for member in self._state.members.values()}
+        voters = [names.get(one, one) for one in self._ledger.voters]
         walls_us = self._walls_us((one for one in names if self._is_fresh(one, turn.now)), turn.now)
         ahead_us = {node_id: wall - wall_us for node_id, wall in walls_us.items()}
+        problems = dict.fromkeys(sorted(self._state.wrong_clocks.difference(names.values())), "")
+        problems |= {names[one]: "" for one, ahead in ahead_us.items() if abs(ahead) <= AGREE_US}
         for node_id in self.skew.look(ahead_us):
-            ahead = ahead_us[node_id] / SECOND_US
-            text = f"the clock of {names[node_id]!r} is {abs(ahead):.1f} s {'ahead of' if ahead > 0 else 'behind'}"
-            turn.at_once(
-                Alarm("clock_wrong", f"{text} the voters' median: set it, and check that NTP is running there")
-            )
+            problem = wrong_clock(names[node_id], ahead_us[node_id], voters)
+            turn.at_once(Alarm("clock_wrong", f"{problem}. Check that NTP is running"))
+        for node_id, name in names.items():
+            if abs(confirmed_us := self.skew.ahead_us(node_id)) >= NOTIFY_US:
+                problems[name] = wrong_clock(name, confirmed_us, voters)
+        self._notify(problems, turn)
+
+    def _notify(self, problems: dict[str, str], turn: Turn) -> None:
+        """Propose an entry for those of the `problems` that the log does not know yet; "" = a clock is right.
+
+        An entry that is proposed again before it is applied notifies nobody twice.
+        """
+        state = self._state
+        changes = tuple((name, text) for name, text in problems.items() if bool(text) != (name in state.wrong_clocks))
+        is_wanted = state.protocol >= Change.CLOCK_EVENTS and any("clock" in one.on for one in state.receivers.values())
+        if changes and is_wanted:
+            times = self._clock.cluster_us(turn.now), self._clock.wall_us(turn.now)
+            self._ledger.propose(entries.MachineStates(*times, clocks=changes[:MACHINES_MAX]), turn)
 
     def _is_fresh(self, node_id: str, now: Instant) -> bool:
         arrived_boot_us = now.boot_us - self._ring.silent_us(node_id, now.boot_us)

@@ -339,7 +339,7 @@ class LeaderTerm:
                 self._calls.stepping = False
                 self._clock.step(turn.now, entry.to_offset_us)
                 self._scheduler.clock_jumped(turn.now)
-            case entries.MachineStates():
+            case entries.MachineStates(clocks=()):
                 self._machine_watch.applied()
             case entries.MachinesWake():
                 self._waker.applied(entry, turn)

@@ -40,6 +40,6 @@ class Draft(Struct, frozen=True):
         events = {notice.occasion for notice in self.message.notices}
         if events & {"failure", "missed", "machine_down", "no_quorum"}:
             return "failure"
-        if events & {"late", "long"}:
+        if events & {"late", "long", "clock"}:
             return "warning"
         return "success" if events & {"success", "recovery", "machine_up"} else "info"

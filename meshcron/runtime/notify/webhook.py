@@ -103,7 +103,7 @@ def _endpoint(notice: Notice) -> str:
 
     It is empty for a success, `fail` for a failure, and `log` for an event that must not change the check's status.
     """
-    if notice.occasion == "test":
+    if notice.occasion in {"test", "clock"}:
         return "log"
     if notice.occasion == "machine_up":
         return "log" if notice.offline else ""

@@ -56,12 +56,12 @@ class Receivers(Resources):
     async def put(self, caller: Caller, name: str, variants: Sequence[Receiver], key: str = "") -> Receiver:
         """Stores the first variant that all agents support, and returns its stored form."""
         name = self.valid_name(name)
-        is_supported = self._service.cluster.agent_view().protocol >= Change.MACHINE_EVENTS or self._all_speak(
-            Change.MACHINE_EVENTS
-        )
-        if len(variants) > 1 and is_supported:
+        protocol = self._service.cluster.agent_view().protocol
+        for variant in variants[:-1]:
+            needed = Change.CLOCK_EVENTS if "clock" in variant.on else Change.MACHINE_EVENTS
             try:
-                return await self._store(caller, name, variants[0], key)
+                if protocol >= needed or self._all_speak(needed):
+                    return await self._store(caller, name, variant, key)
             except Conflict as error:
                 if error.field != "protocol":
                     raise

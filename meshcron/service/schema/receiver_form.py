@@ -50,11 +50,12 @@ class ReceiverInput(TypedDict, total=False):
 
 
 def receiver_variants(body: JsonObject, stored: Receiver | None = None) -> list[Receiver]:
-    """The receiver that a body describes. With `machine_alerts`, a variant with the machine events comes first."""
+    """The receiver that a body describes. With `machine_alerts`, the variants with machine events come first."""
     receiver = _receiver(body, stored)
     is_wanted = body.get("machine_alerts") is not None and fields.flag(body["machine_alerts"], "machine_alerts")
     if is_wanted and body.get("on") is None and receiver.kind != "ping":
-        return [replace(receiver, on=receiver.on + MACHINE_EVENTS), receiver]
+        older = tuple(event for event in MACHINE_EVENTS if event != "clock")
+        return [replace(receiver, on=receiver.on + MACHINE_EVENTS), replace(receiver, on=receiver.on + older), receiver]
     return [receiver]
 
 

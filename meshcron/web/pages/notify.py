@@ -33,6 +33,7 @@ EVENTS: Mapping[EventType, str] = MappingProxyType(
         "machine_down": "machine offline",
         "machine_up": "machine back online",
         "no_quorum": "no leader",
+        "clock": "wrong clock",
     }
 )
 """The label of each event type."""

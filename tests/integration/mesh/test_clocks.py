@@ -3,7 +3,6 @@ under libfaketime leases ran out by themselves, and it was not found out why."""
 
 from __future__ import annotations
 
-import re
 import struct
 from collections.abc import Iterator
 from pathlib import Path
@@ -75,7 +74,6 @@ def test_28_the_leader_s_clock_an_hour_wrong(cluster: RealCluster) -> None:
         clocks.turn(leader, seconds)
         watch.wait_for_more(CLOCK_SECONDS if seconds else 3)
     assert (cluster.leader.name, leader.mesh["term"]) == (leader.name, term), leader.log
-    for direction in ("ahead of", "behind"):  # the measured offset includes the delay of a heartbeat
-        offsets = re.findall(rf"the clock of '{leader.name}' is ([\d.]+) s {direction} the voters' median", leader.log)
-        assert HOUR_SECONDS // 60 in [round(float(offset) / 60) for offset in offsets], leader.log
+    for direction in ("ahead of", "behind"):
+        assert f"the clock of {leader.name} is 1 h {direction} the cluster's time" in leader.log
     watch.end()

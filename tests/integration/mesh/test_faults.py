@@ -14,11 +14,12 @@ from typing import Any
 
 import pytest
 
-from tests.checker import COMMAND, OPEN, SECOND_US, now_us, read_records, read_starts
+from tests.checker import COMMAND, LATE_US, OPEN, SECOND_US, now_us, read_records, read_starts
 from tests.integration.agent.real_agent import wait_for
 from tests.integration.mesh.failpoint import STEPS
 from tests.integration.mesh.real_cluster import RUNS_MAX, MeshAgent, RealCluster, Watch, until_another_leads
 from tests.short_timers import HAND_OVER_SECONDS
+from tests.stalls import Stalls
 from tests.unit.api.api_client import Client
 
 REACHED_TIMES = 3
@@ -321,20 +322,23 @@ def mix_story(cluster: RealCluster, watch: Watch, seconds: float, seed: int) -> 
         cluster.heal()
         watch.back(agent)
         time.sleep(chance.uniform(0, 3))
-    watch.end()
 
 
 @pytest.mark.named
 def test_50_a_mix_of_faults_briefly(cluster: RealCluster, watch: Watch) -> None:
     """A short dose."""
     mix_story(cluster, watch, seconds=20, seed=50)
+    watch.end()
 
 
 @pytest.mark.named
-def test_50_a_mix_of_faults(cluster: RealCluster, watch: Watch) -> None:
-    """For as long as MESHCRON_SOAK_SECONDS says; MESHCRON_SEED replays the choices."""
+def test_50_a_mix_of_faults(cluster: RealCluster, watch: Watch, stalls: Stalls) -> None:
+    """For as long as MESHCRON_SOAK_SECONDS says; MESHCRON_SEED replays the choices. The agents that are up start their
+    ticks on time: a leader that stood still must not leave the cluster's clock behind."""
     seconds = float(os.environ.get("MESHCRON_SOAK_SECONDS", "3600"))
     mix_story(cluster, watch, seconds, seed=int(os.environ.get("MESHCRON_SEED", "4")))
+    found = watch.end(stalls.during_us)
+    assert found.worst_us <= LATE_US, found.story()
 
 
 def test_a_write_repeated_after_the_leader_was_killed_is_answered_as_the_first_time(cluster: RealCluster) -> None:

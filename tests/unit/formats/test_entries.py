@@ -255,7 +255,8 @@ LARGEST: dict[type[Any], list[Entry]] = {
             ((TEXT, INSTANT),) * MACHINES_MAX,
             (TEXT,) * MACHINES_MAX,
             Outage(number=INSTANT, sender=TEXT, since_wall_us=INSTANT, offline=(TEXT,) * NAMES_MAX),
-        )
+        ),
+        entries.MachineStates(INSTANT, INSTANT, clocks=((TEXT, 3 * TEXT + "x" * 100),) * MACHINES_MAX),
     ],
     entries.MachinesWake: [
         entries.MachinesWake(

@@ -112,6 +112,7 @@ def test_a_field_of_a_job_needs_its_protocol_where_it_is_used() -> None:
         (', "on": ["machine_down"]', 4),
         (', "on": ["failure", "machine_up"]', 4),
         (', "on": ["no_quorum"]', 4),
+        (', "on": ["no_quorum", "clock"]', 5),
         (', "format": "slack"', 4),
         (', "ca": "PEM"', 4),
         (', "headers": [["A", "b"]]', 4),

@@ -9,11 +9,14 @@ from msgspec.structs import replace
 
 from meshcron.core.catalog.fold import Fold
 from meshcron.core.catalog.notify.rules import Subscription, subscriptions_of
-from meshcron.core.catalog.state.state import DOWN, OUTAGE_CLOSED, State
+from meshcron.core.catalog.state.state import DOWN, OUTAGE_CLOSED, WRONG_CLOCKS, State, json_text
+from meshcron.core.clocks import NOTIFY_US
 from meshcron.domain.model import Job, effective_tags, has_tags, lowest_count, without_counts
 from meshcron.domain.notices import NAMES_MAX, QUORUM_RESTORED, Notice
 from meshcron.formats import entries
+from meshcron.formats.protocol import Change
 from meshcron.formats.rows import Drop, MetaRow
+from meshcron.text import clocks
 
 Addressed = tuple[Subscription, Notice]
 
@@ -97,6 +100,26 @@ class MachineReports:
         for name, since_wall_us in down.items():
             notice = Notice(occasion="machine_down", job="", agent=name, at_wall_us=since_wall_us)
             yield from self._addressed(notice, impact.jobs_of(name), state.receivers.keys() - informed)
+        if entry.clocks:
+            yield from self._clocks(entry)
+
+    def _clocks(self, entry: entries.MachineStates) -> Iterator[Addressed]:
+        """Record which clocks are wrong, and yield a notice for each that was not known to be."""
+        state, known = self._state, self._state.wrong_clocks
+        wrong = (known - {name for name, _ in entry.clocks}) | {name for name, problem in entry.clocks if problem}
+        state.wrong_clocks = wrong
+        self._fold.rows.append(MetaRow(WRONG_CLOCKS, json_text(sorted(wrong))))
+        for name, problem in entry.clocks:
+            if problem and name not in known:
+                notice = Notice(occasion="clock", job="", agent=name, at_wall_us=entry.wall_us, reason=problem)
+                yield from self._addressed(notice, [], state.receivers)
+
+    def clock_stepped(self, entry: entries.ClockStep) -> Iterator[Addressed]:
+        """Yield the notices about a large step of the cluster's wall time."""
+        by_us = entry.to_offset_us - entry.from_offset_us
+        if self._state.protocol >= Change.CLOCK_EVENTS and abs(by_us) >= NOTIFY_US:
+            notice = Notice(occasion="clock", job="", at_wall_us=entry.wall_us, reason=clocks.step(by_us))
+            yield from self._addressed(notice, [], self._state.receivers)
 
     def _close_outage(self, entry: entries.MachineStates) -> set[str]:
         """Record the end of an outage. Returns the receivers that got its `no_quorum` notification."""

@@ -83,6 +83,8 @@ DOWN = "down "
 
 OUTAGE_CLOSED = "outage_closed"
 
+WRONG_CLOCKS = "wrong_clocks"
+
 Key = TypeVar("Key")
 
 
@@ -241,6 +243,8 @@ class State(PendingIndex):
         """The notification state of each job, by uid."""
         self.down: dict[str, int] = {}
         """The machines that were reported as offline, by name, with the wall time of their last heartbeat."""
+        self.wrong_clocks: frozenset[str] = frozenset()
+        """The machines whose clocks were reported as wrong, by name; "" = the voters disagree."""
         self.outage_closed = 0
         """The number of the last outage whose end was reported."""
         self.calls: dict[str, CallRow] = {}
@@ -317,6 +321,7 @@ class State(PendingIndex):
         self.tracks = load_tracks(meta)
         self.run_results = RunResults.load(meta)
         self.down = {key.removeprefix(DOWN): int(text) for key, text in meta.items() if key.startswith(DOWN)}
+        self.wrong_clocks = msgspec.json.decode(meta.get(WRONG_CLOCKS, "[]"), type=frozenset[str])
         self.outage_closed = int(meta.get(OUTAGE_CLOSED, "0"))
         parts = [_paused.decode(text) for key, text in meta.items() if key.startswith(PAUSED)]
         self.paused_parts = {one.tag: one for one in parts}

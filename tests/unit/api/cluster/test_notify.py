@@ -192,7 +192,7 @@ def test_only_the_certificates_of_a_ca_are_stored(admin: Client, cluster: FakeCl
 
 
 JOB_DEFAULT = ["failure", "recovery", "missed"]
-FULL_DEFAULT = [*JOB_DEFAULT, "machine_down", "machine_up", "no_quorum"]
+FULL_DEFAULT = [*JOB_DEFAULT, "machine_down", "machine_up", "no_quorum", "clock"]
 
 
 @pytest.mark.parametrize(
@@ -219,6 +219,11 @@ def test_machine_alerts_shut_out_no_older_agent(admin: Client, cluster: FakeClus
     cluster.failed, cluster.protocols = set(), {}
     assert admin("POST", "/v1/notify", body).json["on"] == JOB_DEFAULT
     assert admin("PUT", "/v1/notify/chat", body).json["on"] == FULL_DEFAULT
+
+
+def test_the_clock_event_shuts_out_no_older_agent(admin: Client, cluster: FakeCluster) -> None:
+    cluster.protocols = {[*cluster.names.values()][-1]: 4}
+    assert admin("POST", "/v1/notify", HOOK | {"machine_alerts": True}).json["on"] == FULL_DEFAULT[:-1]
 
 
 def test_machine_events_are_checked(admin: Client) -> None:

@@ -100,6 +100,11 @@ def test_members(cli: Any, agent: Any) -> None:
     ]
 
 
+def test_of_two_clocks_neither_is_blamed(cli: Any, agent: Any) -> None:
+    agent.members = [member("n1", leader=True), member("n2", voter=False, clock_skew_ms=-300_000)]
+    assert "the clocks of n1 and n2 differ by 5 min; schedules follow n1" in cli("members").stderr
+
+
 def test_rm_of_an_unknown_member(cli: Any, agent: Any) -> None:
     """Code 3, and the name that was meant, or where to look."""
     agent.members = [member("backup"), member("two")]
