@@ -19,7 +19,11 @@ class Machine:
         self.machines = machines
         self.name = f"m{number}"
         self.address = f"10.77.0.{number}"
+        self.mac = f"02:00:0a:4d:00:{number:02x}"
         self.layers = layers
+        self.disk = machines.directory / self.name / "disk"
+        """The files that the machine has written. Read them here while it is off or may be shutting down: a command
+        that runs during a shutdown would block it."""
 
     def attempt(self, command, stdin="", timeout=180):
         """Run a shell command as root, and return the completed process."""
@@ -46,6 +50,10 @@ class Machine:
     def power_off(self):
         done = self.machines.script("off", self.name)
         assert done.returncode == 0, done.stderr
+
+    def set_link(self, state):
+        """Connect the machine to the network ("up"), or disconnect it ("down"). It keeps running."""
+        subprocess.run(["ip", "-n", self.machines.namespace, "link", "set", self.name, state], check=True)
 
     def destroy(self):
         """Power the machine off, and delete its disk."""

@@ -34,8 +34,8 @@ def mesh(machine):
 
 
 def boots(machine):
-    """How often a machine has rebooted. Read from outside: a command that runs during a shutdown would block it."""
-    file = machine.machines.directory / machine.name / "disk/root/boots"
+    """How often a machine has rebooted."""
+    file = machine.disk / "root/boots"
     return len(file.read_text().split()) if file.exists() else 0
 
 

@@ -1,0 +1,123 @@
+"""Compares what the jobs of a home wrote down with their due times, the history and the alerts."""
+
+from collections import Counter
+from datetime import UTC, datetime
+from typing import NamedTuple
+
+from tests.checker import OPEN, SECOND_US, microseconds
+from tests.systemd.home import wait_until
+
+EARLY_US = SECOND_US
+"""No run may start earlier than this before its due time."""
+
+
+class Run(NamedTuple):
+    """A due time of a job on one machine."""
+
+    job: str
+    machine: str
+    due_us: int
+
+    def __str__(self):
+        return f"{self.job} on {self.machine}, due {datetime.fromtimestamp(self.due_us / SECOND_US, UTC):%F %T}"
+
+
+class Record(NamedTuple):
+    """A record of the history. Skipped runs can share one, which may have no machine."""
+
+    run: Run
+    until_us: int
+    status: str
+    reason: str
+    trigger: str
+    id: str
+
+    @classmethod
+    def of(cls, execution):
+        due_us = microseconds(execution["scheduled_at"]) // SECOND_US * SECOND_US  # as in MESHCRON_SCHEDULED_AT
+        until_us = max(due_us, microseconds(execution["scheduled_until"]))
+        run = Run(execution["job_name"], execution["node_name"], due_us)
+        return cls(run, until_us, *(execution[key] for key in ("status", "reason", "trigger", "id")))
+
+    def covers(self, run):
+        is_same = self.run.job == run.job and self.run.machine in ("", run.machine)
+        return is_same and self.run.due_us <= run.due_us <= self.until_us
+
+
+class Comparison:
+    """The outcome of all runs that were due before the end of the story. All machines must be back by then."""
+
+    def __init__(self, home):
+        self._home = home
+        resumed_us = max(one.to_us for one in home.outages)
+        frequent = [job for job in home.jobs.values() if job.schedule.every_us]
+        for job in frequent:
+            home.wait_for_next_runs(job.name, resumed_us)
+        self._until_us = resumed_us + max(job.schedule.every_us for job in frequent) + 1
+        wait_until(lambda: not any(one.status in OPEN for one in self._read_records()), "all runs have ended")
+        wait_until(lambda: not any(one["waiting"] for one in home.api("/v1/notify")), "all alerts are delivered")
+        self._records = self._read_records()
+        self._starts = [one for one in home.starts() if one.tick_us < self._until_us]
+        self._started = Counter(Run(one.job, one.agent, one.tick_us) for one in self._starts)
+
+    def _read_records(self):
+        records = (Record.of(one) for job in self._home.jobs for one in self._home.history(job))
+        return [one for one in records if one.run.due_us < self._until_us]
+
+    def faults(self):
+        """A sentence for each violated guarantee."""
+        return [*self._wrong_starts(), *self._wrong_records(), *self._missing_runs()]
+
+    def _wrong_starts(self):
+        """Nothing ran twice, early, or for a time at which it was not due."""
+        yield from (f"{run}: started {count} times" for run, count in self._started.items() if count > 1)
+        manual = {one.run for one in self._records if one.trigger == "manual"}
+        for start in self._starts:
+            run, job = Run(start.job, start.agent, start.tick_us), self._home.jobs[start.job]
+            if start.start_us < start.tick_us - EARLY_US:
+                yield f"{run}: started {(start.tick_us - start.start_us) / SECOND_US:.1f} s early"
+            if run.machine not in job.machines:
+                yield f"{run}: started on the wrong machine"
+            if job.schedule.once_us not in (0, run.due_us) and run not in manual:
+                yield f"{run}: started, but was never due"
+
+    def _wrong_records(self):
+        """The history has each start, and no success without one. Only an outage may interrupt or skip a run."""
+        recorded = {one.run for one in self._records if one.status != "skipped"}
+        yield from (f"{run}: started, but the history does not say so" for run in self._started.keys() - recorded)
+        for run, _, status, reason, *_ in self._records:
+            if status == "success" and run not in self._started:
+                yield f"{run}: recorded as a success, but never started"
+            if status not in ("success", "skipped") and not (status == "lost" and self._is_in_outage(run)):
+                yield f"{run}: {status}: {reason}"
+
+    def _missing_runs(self):
+        """Every due time has a record, and a job ran whenever its machines and the first machine were available."""
+        for job in self._home.jobs.values():
+            for run in (Run(job.name, name, due) for name in job.machines for due in job.due_times_us(self._until_us)):
+                records = [f"{one.status}: {one.reason}" for one in self._records if one.covers(run)]
+                if not records:
+                    yield f"{run}: no record"
+                elif run not in self._started and not self._is_in_outage(run):
+                    yield f"{run}: did not start, although its machines were available: {records}"
+
+    def _is_in_outage(self, run):
+        machines = {run.machine, self._home.first, *self._home.jobs[run.job].needs}
+        return any(one.machine in machines and one.from_us <= run.due_us <= one.to_us for one in self._home.outages)
+
+    def alerts(self):
+        """The event type, job and machine of all alerts, sorted.
+
+        It is chance whether an outage makes a frequent job lose or miss a run. So the alerts for such runs are left out
+        if the history has the run and it was due in an outage, and so are the recoveries of these jobs.
+        """
+        by_chance = {
+            one.id
+            for one in self._records
+            if self._home.jobs[one.run.job].schedule.every_us and self._is_in_outage(one.run)
+        }
+        notices = self._home.notices()
+        excused = [one for one in notices if one["execution_id"] in by_chance]
+        affected = {one["job"] for one in excused}
+        excused += [one for one in notices if one["occasion"] == "recovery" and one["job"] in affected]
+        return sorted((one["occasion"], one["job"], one["agent"]) for one in notices if one not in excused)

@@ -1,0 +1,135 @@
+"""An ordinary home, with default settings: machines that sleep, leave, and boot with a wrong clock."""
+
+import time
+
+import pytest
+
+from tests.checker import now_us
+from tests.systemd.home import AFTER_PARENT, AT, DAILY, HOURLY, Home, due_in, every, wait_until
+from tests.systemd.home_comparison import Comparison
+
+pytestmark = [pytest.mark.systemd, pytest.mark.named]
+
+RESTIC = "--secret RESTIC_PASSWORD"
+DUMP = "pg_dumpall | gzip > /srv/backup.gz"
+ETC_BACKUP = "tar -czf /var/backups/etc-$(date +%F).tar.gz /etc/hostname"
+PATCH = "apt-get -y upgrade && reboot"
+NAS_OFF = 'case " $MESHCRON_WOKEN " in *" nas "*) shutdown +1;; esac'
+
+POWER_CUT_S = 15
+"""Long enough for due times to be missed: a run that is at most 10 s late still starts."""
+
+
+@pytest.fixture
+def home(machines):
+    with Home(machines) as made:
+        yield made
+
+
+def test_a_server_a_nas_a_laptop_and_a_pi(home):
+    """The server keeps working while the others come and go. It reports a missed backup and an interrupted job."""
+    home.boot_new("server", "nas", "laptop", "pi")
+    home.remove_hardware_clock("pi")
+    home.install(sometimes_offline=("nas", "laptop"))
+
+    evening(home)
+    night(home)
+    morning(home)
+    power_cut(home)
+
+    comparison = Comparison(home)
+    assert not (faults := comparison.faults()), "\n".join(faults)
+    assert comparison.alerts() == [
+        ("clock", "", "pi"),  # after the reboot
+        ("clock", "", "pi"),  # after the power cut
+        ("failure", "repository-check", "server"),
+        ("missed", "documents", "laptop"),
+    ]
+    assert home.needs_attention() == {"repository-check", "documents"}
+    assert home.members(voter=True) == {"server"}
+
+
+def evening(home):
+    """Jobs run on all machines. Then the NAS is shut down, and the laptop leaves."""
+    home.add("etc-backup", every(10), ETC_BACKUP)
+    home.add("dump", every(2), DUMP, on="server")
+    home.wait_for_next_runs("etc-backup", now_us())
+    wait_until(lambda: home.members(voter=True) == {"server"}, "only the server votes")
+    home.shut_down("nas")
+
+    options = f"{RESTIC} --start-deadline 30s"
+    home.add("documents", due_in(40, DAILY), "restic backup /home/documents", on="laptop", options=options)
+    home.meshcron("run documents --wait")
+    assert home.needs_attention() == set()
+    home.leave("laptop")
+
+
+def night(home):
+    """The Pi reboots into the past, the laptop misses a backup, and the server wakes the NAS for another."""
+    options = f"{RESTIC} --only-if on_ac_power --start-deadline 12h"
+    home.add("laptop-backup", due_in(60, DAILY), "restic backup /home", on="laptop", needs="nas", options=options)
+    home.add(
+        "nas-backup", due_in(60, DAILY), "restic backup /srv", on="server", needs="nas", options=f"{RESTIC} --wake"
+    )
+    home.add("nas-off", AFTER_PARENT, NAS_OFF, on="nas", options="--parent nas-backup --when always")
+
+    home.add("patch", due_in(15, DAILY), PATCH, on="pi", options="--reboots")
+    home.wait_for_reboot("pi", "patch")
+    home.wait_for_statuses("patch", "success")
+    home.correct_clock("pi")
+
+    home.wait_for_statuses("documents", "success", "skipped")
+    wait_until(lambda: home.needs_attention() == {"documents"}, "the Overview shows the missed backup")
+    wait_until(lambda: any(one["job"] == "documents" for one in home.notices()), "the alert for the missed backup")
+
+    home.power_on_when_woken("nas")
+    home.wait_for_statuses("nas-backup", "success")
+    home.wait_for_statuses("nas-off", "success")
+    home.machines["nas"].run("test -e /run/systemd/shutdown/scheduled && shutdown -c")
+
+
+def morning(home):
+    """The laptop returns while the NAS is still on, and catches up the backup with the long deadline."""
+    assert home.statuses("laptop-backup") == ["waiting"]
+    home.come_back("laptop")
+    home.wait_for_statuses("laptop-backup", "success")
+
+
+def power_cut(home):
+    """The power fails during a long job. Only the server and the Pi start by themselves afterwards."""
+    home.add("repository-check", due_in(15, DAILY), "restic check", on="server", options=RESTIC)
+    home.wait_for_next_runs("repository-check", 0)
+    home.cut_power()
+    time.sleep(POWER_CUT_S)
+    home.power_on("server", "pi")
+    home.correct_clock("pi")
+    home.wait_for_next_runs("dump", now_us())
+    home.power_on("nas", "laptop")
+    home.wait_for_statuses("repository-check", "lost")
+
+
+def test_a_pi_as_a_cluster_of_one(home):
+    """Schedules follow the Pi's clock into the past and back. No job runs again, and no job is left out."""
+    home.boot_new("pi")
+    home.remove_hardware_clock("pi")
+    home.install()
+
+    home.add("dump", every(2), DUMP)
+    before = {"daily": (DAILY, ""), "hourly": (HOURLY, ""), "once": (AT, "")}
+    before["every-day"] = (DAILY, "--catch-up all --start-deadline 7d")
+    for name, (template, options) in before.items():
+        home.add(name, due_in(15, template), "restic backup /srv", options=f"{RESTIC} {options}")
+    home.add("patch", due_in(20, DAILY), PATCH, options="--reboots")
+    home.add("during", due_in(27, DAILY), ETC_BACKUP)
+    home.add("after", due_in(45, DAILY), ETC_BACKUP)
+
+    home.wait_for_reboot("pi", "patch")
+    home.correct_clock("pi")
+    home.wait_for_next_runs("after", 0)
+
+    comparison = Comparison(home)
+    assert not (faults := comparison.faults()), "\n".join(faults)
+    once = [name for name in home.jobs if name != "dump"]
+    assert {name: home.statuses(name) for name in once} == {name: ["success"] for name in once}
+    assert comparison.alerts() == [("clock", "", "")] * 2  # the step back, and the correction
+    assert home.needs_attention() == set()
