@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 JobEvent = Literal["failure", "recovery", "missed", "late", "long", "success", "output"]
 
-MachineEvent = Literal["machine_down", "machine_up", "no_quorum"]
+MachineEvent = Literal["machine_down", "machine_up", "no_quorum", "clock"]
 
 EventType = Literal[JobEvent, MachineEvent, "digest", "test"]
 """The kinds of events that can cause a notification."""

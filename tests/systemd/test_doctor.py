@@ -208,8 +208,7 @@ def test_a_wrong_clock(cluster):
         wait_for(lambda: is_healthy(cluster), "the restart", 60)
         for machine in (first, third):
             found = messages(doctor(machine), "clocks")
-            assert found.startswith(("the clock of m3 is 10m", "the clock of m3 is 9m 59s"))
-            assert found.endswith("ahead of the cluster's time")
+            assert found == "the clock of m3 is 10 min ahead of the cluster's time"
     finally:
         third.run(f"rm {DROP_IN}; {RESTART}")
 

@@ -33,6 +33,7 @@ HEADLINES: Mapping[EventType, str] = MappingProxyType(
         "machine_down": "{machine} is offline",
         "machine_up": "{machine} is back online",
         "no_quorum": "The cluster has no leader",
+        "clock": "Check the clock of {machine}",
     }
 )
 """The headline template for each event type, for one job or machine."""
@@ -51,6 +52,7 @@ PLURAL_HEADLINES: Mapping[EventType, str] = MappingProxyType(
         "machine_down": "machines are offline",
         "machine_up": "machines are back online",
         "no_quorum": "outages",
+        "clock": "problems with clocks",
     }
 )
 """The headline for each event type, for several jobs or machines. It is preceded by their number."""
@@ -241,8 +243,11 @@ def _shared_headline(notices: list[Notice]) -> str:
 
 
 def _machine_lines(notice: Notice, zone: tzinfo) -> Iterator[str]:
-    """Yield the lines that follow the headline when a machine goes offline or returns, or the cluster has no leader."""
+    """Yield the lines that follow the headline of a machine event."""
     when, offline = stamp(notice.at_wall_us, zone), one_line(", ".join(notice.offline))
+    if notice.occasion == "clock":
+        yield from (f"Reason: {one_line(notice.reason)}", f"When: {when}")
+        return
     if notice.occasion == "machine_down":
         yield f"No contact since: {when}"
     elif notice.occasion == "machine_up":
@@ -293,7 +298,7 @@ def headline(notice: Notice) -> str:
     """Format a notice's headline, such as `backup failed on db1`."""
     summary = HEADLINES[notice.occasion]
     if notice.occasion in MACHINE_EVENTS:
-        return one_line(summary.replace("{machine}", notice.agent))
+        return one_line(summary.replace("{machine}", notice.agent or "each machine"))
     if notice.occasion == "failure":
         summary = ENDED.get(notice.status, summary)
     where = f" on {notice.agent}" if notice.agent and notice.occasion != "recovery" else ""

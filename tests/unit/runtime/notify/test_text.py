@@ -148,3 +148,10 @@ def test_a_title_counts_jobs_and_not_their_machines() -> None:
     assert rendered(*[replace(FAILED, occasion="success")] * 2)[0] == "backup succeeded on db1"
     assert rendered(*[replace(FAILED, occasion="recovery", agent=one) for one in "ab"])[0] == "backup recovered"
     assert rendered(down[0], down[0])[0] == "n1 is offline"
+
+
+@pytest.mark.parametrize(("agent", "title"), [("n2", "Check the clock of n2"), ("", "Check the clock of each machine")])
+def test_a_wrong_clock(agent, title):
+    notice = Notice(occasion="clock", job="", at_wall_us=NOW_US, agent=agent, reason="it is wrong")
+    text = f"{title}.\nReason: it is wrong\nWhen: Tue 1 Jan, 00:00 UTC\nRead more: meshcron status\n"
+    assert rendered(notice) == (title, text)
