@@ -13,6 +13,7 @@ SCRIPT = Path(__file__).parents[2] / "scripts/venv"
 PYTHON = """#!/bin/sh
 echo "$*" >>"$SAID"
 case $* in
+    *version_info*) echo 3.11 ;;
     "-m venv "*) mkdir -p "$3/bin"; cp "$0" "$3/bin/python"; cp "$0" "$3/bin/pip" ;;
     *install*) echo "Collecting click>=8.5.1 (from meshcron==0.1.0)"; echo "  Downloading click"; exit "$PIP_ENDS" ;;
 esac
