@@ -49,7 +49,7 @@ def how_to_add_apprise(environment: Path, python: str, *, has_pip: bool) -> str:
     if has_pip:
         return f"{shlex.quote(python)} -m pip install apprise"
     if environment == Path("/opt/meshcron"):  # only the Debian package removes pip there
-        return 'build the package with "scripts/deb --notify", and install it with "apt-get install --reinstall"'
+        return 'build the package with the option --notify, and install it with "apt-get install --reinstall"'
     return f"uv pip install --python {shlex.quote(python)} apprise"
 
 

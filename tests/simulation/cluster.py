@@ -37,7 +37,7 @@ from meshcron.core.settings import Settings
 from meshcron.core.timing import Timing
 from meshcron.domain import commands, notices
 from meshcron.domain.model import SECOND_US, Ending, Execution, Instant, Launch, Member, Status, is_named_run
-from meshcron.domain.notices import SendResult
+from meshcron.domain.notices import SOMETIMES_OFFLINE, SendResult
 from meshcron.formats import entries, ledger_messages, messages
 from meshcron.formats.messages import Endpoint, MemberInfo
 from meshcron.formats.protocol import Change
@@ -1411,6 +1411,8 @@ class Cluster:
         """15: each hand-over has its own entry and respects the hold-down, unless the leader must step down."""
         member = agent.state.member_of(leader)
         if member is None or member.leaving or not member.can_vote or not agent._settings.can_vote:
+            return
+        if any(host.node_id == leader and SOMETIMES_OFFLINE in host.facts for host in self.hosts):
             return
         at_us, last_us = agent.state.hand_over[0], self.taken_over.get(agent.cluster, -HOLD_DOWN_MAX_US)
         assert at_us, "15: an heir is told, and nothing was decided"

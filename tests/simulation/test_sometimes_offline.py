@@ -11,12 +11,6 @@ from tests.simulation.test_scripts import at_end, grown, led, put
 SLEEPS = {SOMETIMES_OFFLINE: "true"}
 
 
-@pytest.fixture(autouse=True)
-def forced_transfers(monkeypatch):
-    """A leader that sleeps must step down, so its transfer needs no log entry."""
-    monkeypatch.setattr(Cluster, "_check_hand_over", lambda *_: None)
-
-
 def home(seed, *, sleeping, hosts=3, on_etcd=False):
     """A cluster whose machines are installed one after the other, so that the first one forms it."""
     world = Cluster(seed, on_etcd=on_etcd)

@@ -42,7 +42,17 @@ ROOMS: dict[str, set[str]] = {
     "text": {"text", "domain", "errors"},
     "config": {"domain.constants", "text.etcd_url", "text.toml_text", "text.values", "errors", "files"},
     "service": INNER
-    | {"service", "cache", "pacing", "files", "vault", "text.receivers", "text.tag_warning", "text.values"}
+    | {
+        "service",
+        "cache",
+        "pacing",
+        "files",
+        "vault",
+        "text.receivers",
+        "text.tag_warning",
+        "text.wake_warning",
+        "text.values",
+    }
     | {"text.cron_environment", "text.crontab", "text.crontab_schedules", "text.invisible"},
     "core": INNER | {"core"},
     "store": INNER | {"store", "files"},
@@ -82,7 +92,14 @@ ROOMS: dict[str, set[str]] = {
     "cli": INNER
     | {"cli", "main", "config", "files", "vault", "version", "core.schedule.schedule", "net.keys"}
     | {"etcd_wiring", "runtime.doctor.survey", "runtime.invitations.newcomer"}
-    | {"core.schedule.words", "systemd", "text.crontab_schedules", "text.invisible", "text.tag_warning"}
+    | {
+        "core.schedule.words",
+        "systemd",
+        "text.crontab_schedules",
+        "text.invisible",
+        "text.tag_warning",
+        "text.wake_warning",
+    }
     | {
         "text.cron_environment",
         "text.crontab",
@@ -132,7 +149,7 @@ WALLS: dict[str, str] = {
     "runtime.processes": "core.events runtime.tasks",
     "runtime.shutdown": "",
     "runtime.calendars": "core.schedule",
-    "runtime.status": "runtime.calendars core.agent core.catalog core.leader core.members core.schedule",
+    "runtime.status": "runtime.calendars core.agent core.catalog core.clocks core.leader core.members core.schedule",
     "runtime.credentials": "",
     "runtime.peers": (
         "core.agent core.effects core.events core.heartbeats core.leader core.members runtime.processes runtime.tasks "

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from meshcron.cli.base import times
 from meshcron.cli.base.client import Client, url_path
@@ -12,7 +12,7 @@ from meshcron.cli.cluster.cluster import two_machines_warning
 from meshcron.cli.doctor.findings import Finding, counted, from_warnings, without_own_name
 from meshcron.cli.doctor.network import others
 from meshcron.domain.backups import BACKUP_AGE_US_MAX
-from meshcron.domain.diagnosis import Diagnosis, EtcdHealth
+from meshcron.domain.diagnosis import Diagnosis, EtcdHealth, MachineReport
 from meshcron.text import durations
 from meshcron.text.clocks import wrong_clock
 
@@ -27,15 +27,9 @@ def check_clocks(report: Diagnosis) -> Iterator[Finding]:
     spread = durations.compact(1000 * (max(offsets_ms, default=0) - min(offsets_ms, default=0)))
     voters = [one.name for one in report.machines if one.voter]
     for one in wrong:
-        if len(voters) == 1:
-            message = wrong_clock(one.name, 1000 * one.clock_error_ms, voters)
-            yield Finding("clocks", "problem", message, NTP_REMEDY.format(f"{voters[0]} and {one.name}"))
-            continue
-        error = (
-            f"{durations.compact(1000 * abs(one.clock_error_ms))} {'ahead of' if one.clock_error_ms > 0 else 'behind'}"
-        )
-        message = f"the clock of {one.name} is {error} the cluster's time"
-        yield Finding("clocks", "problem", message, NTP_REMEDY.format(one.name))
+        suspects = f"{voters[0]} and {one.name}" if len(voters) == 1 else one.name
+        message = wrong_clock(one.name, 1000 * one.clock_error_ms, voters)
+        yield Finding("clocks", "problem", message, NTP_REMEDY.format(suspects))
     if not report.clocks_agree:
         message = (
             f"the clocks of {listed(one.name for one in reporting)} differ by up to {spread}, and no majority agrees"
@@ -116,6 +110,8 @@ def check_quorum(report: Diagnosis, *, has_other_problem: bool) -> Iterator[Find
     noun = "machine" if on_etcd else "voter"
     leader = next((one.name for one in machines if one.leader), "unknown")
     state = f"{len(machines) - len(offline)} of {counted(len(machines), 'machine')} online, the leader is {leader}"
+    if not on_etcd:
+        yield from _sleeping_voters(machines)
     if any(not one.online and (one.voter or not one.sometimes_offline) for one in machines):
         risk = (
             ""
@@ -129,7 +125,19 @@ def check_quorum(report: Diagnosis, *, has_other_problem: bool) -> Iterator[Find
         yield Finding("quorum", "warning", message, remedy)
     else:
         survives = f". The cluster survives the loss of {counted(spare, noun)}" if spare > 0 else ""
+        if not on_etcd and len(candidates) == 1 < len(machines):
+            survives = ". It is the only voter, so no run starts while it is offline"
         yield Finding("quorum", "ok", state + survives)
+
+
+def _sleeping_voters(machines: Sequence[MachineReport]) -> Iterator[Finding]:
+    """Warn of voters that are sometimes offline, while another machine could have their votes."""
+    sleeping = sorted(one.name for one in machines if one.voter and one.sometimes_offline)
+    always_on = [one.name for one in machines if one.can_vote and not one.sometimes_offline]
+    if sleeping and always_on:
+        message = f"sometimes offline, but still voting: {listed(sleeping)}. Jobs stop while no majority is online"
+        remedy = f"upgrade all machines, and keep them online for a minute. The votes then move to {listed(always_on)}"
+        yield Finding("quorum", "warning", message, remedy)
 
 
 def check_receivers(report: Diagnosis, client: Client) -> Iterator[Finding]:

@@ -13,7 +13,8 @@ from meshcron.cli.doctor.findings import Finding, counted, from_warnings
 from meshcron.cli.jobs.deadlines import short_deadline
 from meshcron.cli.jobs.jobs import Job
 from meshcron.domain.diagnosis import Diagnosis
-from meshcron.domain.model import named_machines
+from meshcron.domain.model import has_tags, named_machines, without_counts
+from meshcron.text import wake_warning
 
 
 def check_jobs(report: Diagnosis, client: Client, now_us: int) -> Iterator[Finding]:
@@ -33,6 +34,7 @@ def check_jobs(report: Diagnosis, client: Client, now_us: int) -> Iterator[Findi
     elif not unknown:
         yield Finding("jobs", "ok", "every enabled job has an online machine")
     yield from _short_deadlines(jobs, members, now_us)
+    yield from _woken_voters(jobs, members)
 
 
 def _unknown_names(jobs: Sequence[Job], paused: set[str], known: set[str]) -> Iterator[Finding]:
@@ -58,3 +60,15 @@ def _short_deadlines(jobs: Sequence[Job], members: Sequence[Member], now_us: int
     if rest := [name for name, _ in found[NAMES_SHOWN:]]:
         message = f"the start deadline is also too short for {listed(rest)}"
         yield Finding("jobs", "warning", message, "meshcron set JOB --start-deadline TIME")
+
+
+def _woken_voters(jobs: Sequence[Job], members: Sequence[Member]) -> Iterator[Finding]:
+    """One finding for each voter that a job wakes."""
+    voters = [one["Name"] for one in members if one["voter"]]
+    woken_by: dict[str, str] = {}
+    for job in (one for one in jobs if one.get("wake")):
+        targets = [one["Name"] for one in members if has_tags(without_counts(job["tags"]), one["Tags"], one["facts"])]
+        for name in wake_warning.woken_voters(job.get("needs") or (), targets, len(members), voters):
+            woken_by.setdefault(name, job["name"])
+    for name, job_name in sorted(woken_by.items()):
+        yield Finding("jobs", "warning", wake_warning.message(job_name, name), wake_warning.REMEDY)

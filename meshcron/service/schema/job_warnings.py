@@ -13,7 +13,7 @@ from meshcron.service.job_metadata import is_managed
 from meshcron.service.schema import forms, http_jobs
 from meshcron.service.schema.bodies import JsonObject, printable
 from meshcron.service.service import Service
-from meshcron.text import tag_warning
+from meshcron.text import tag_warning, wake_warning
 
 TAGS_CHARS_MAX = 500
 """The most characters of a list of tags in a warning."""
@@ -31,6 +31,7 @@ def warnings(service: Service, body: JsonObject, job: Job) -> list[str]:
 def likely_mistakes(job: Job, members: Sequence[MemberView]) -> list[str]:
     """The warnings about a job's definition, however it was written."""
     about_machines = (no_agent(job, members) if job.tags else []) + _unknown_needs(job, members)
+    about_machines += _woken_voters(job, members) if job.wake else []
     return forms.without_effect(job) + http_jobs.literal_credentials(job) + about_machines + sole_voter(job, members)
 
 
@@ -40,6 +41,13 @@ def _unknown_needs(job: Job, members: Sequence[MemberView]) -> list[str]:
         return []
     asked, there = (printable(", ".join(names), TAGS_CHARS_MAX) for names in (unknown, known))
     return [f"no machine is named {asked}, so the job's runs will wait in vain. The machines are {there}"]
+
+
+def _woken_voters(job: Job, members: Sequence[MemberView]) -> list[str]:
+    targets = [one.name for one in members if has_tags(without_counts(job.tags), one.tags, one.facts)]
+    voters = [one.name for one in members if one.voter]
+    woken = wake_warning.woken_voters(job.needs, targets, len(members), voters)
+    return [f"{wake_warning.message(job.name, name)}; {wake_warning.REMEDY}" for name in woken]
 
 
 def sole_voter(job: Job, members: Sequence[MemberView], names: Sequence[str] = ()) -> list[str]:

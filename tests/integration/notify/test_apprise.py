@@ -50,7 +50,7 @@ def test_without_apprise_it_says_what_to_install(monkeypatch: pytest.MonkeyPatch
         ("uv-receipt.toml", False, "--with apprise"),
         ("pipx_metadata.json", True, "pipx inject meshcron apprise"),
         ("container-image", True, "EXTRAS=notify"),
-        ("", False, "scripts/deb --notify"),
+        ("", False, "package with the option --notify"),
     ],
 )
 def test_the_advice_suits_the_installation(tmp_path: Path, marker: str, has_pip: bool, advice: str) -> None:

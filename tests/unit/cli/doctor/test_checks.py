@@ -16,7 +16,7 @@ from meshcron.domain.model import DAY_US
 from meshcron.domain.notices import Receiver
 from meshcron.runtime.doctor.survey import Neighbor, Survey
 from meshcron.text.receivers import kind_warnings
-from tests.unit.cli.conftest import Reply, make_job, refused
+from tests.unit.cli.conftest import Reply, make_job, make_member, refused
 
 
 def ports(gate="open", mesh="open", pub="open"):
@@ -103,10 +103,11 @@ def test_an_agent_with_the_key_outside_the_cluster_is_named():
 
 def test_clocks():
     assert [one.status for one in cluster.check_clocks(ALONE)] == ["not_checked"]
-    behind = with_peer(clock_ahead_ms=-75_000, clock_error_ms=-75_000)
-    assert results(cluster.check_clocks(behind)) == [
-        ("problem", "the clock of two is 1m 15s behind the cluster's time")
-    ]
+    behind = with_peer(clock_ahead_ms=-300_000, clock_error_ms=-300_000, voter=True)
+    assert results(cluster.check_clocks(behind)) == [("problem", "the clock of two is 5 min behind the cluster's time")]
+    behind = with_peer(clock_ahead_ms=-300_000, clock_error_ms=-300_000)
+    expected = "the clocks of one and two differ by 5 min; schedules follow one"
+    assert results(cluster.check_clocks(behind)) == [("problem", expected)]
     split = replace(with_peer(clock_ahead_ms=9000), clocks_agree=False)
     expected = "the clocks of one, two differ by up to 9s, and no majority agrees"
     assert results(cluster.check_clocks(split)) == [("problem", expected)]
@@ -256,3 +257,28 @@ def test_a_daily_job_on_a_laptop(doctor, agent):
     agent.jobs["tidy"] = make_job("tidy", schedule="@daily", skip_reason="")
     status, _, remedy = doctor()[1]["jobs"]
     assert (status, remedy) == ("warning", "meshcron set tidy --start-deadline 24h")
+
+
+@pytest.mark.parametrize(("is_voter", "status"), [(True, "warning"), (False, "ok")])
+def test_a_job_wakes_a_voter(doctor, agent, is_voter, status):
+    agent.members.append(make_member("nas", voter=is_voter))
+    agent.jobs["backup"] = make_job("backup", skip_reason="", wake=True, needs=["nas"])
+    found, _, remedy = doctor()[1]["jobs"]
+    assert (found, "sometimes_offline true" in remedy) == (status, is_voter)
+
+
+@pytest.mark.parametrize("is_online", [True, False])
+def test_voters_that_sleep_beside_a_server(is_online):
+    laptop = replace(PEER, voter=True, sometimes_offline=True, online=is_online)
+    machines = (OWN, laptop, replace(laptop, name="nas", online=True))
+    finding, *_ = cluster.check_quorum(replace(ALONE, machines=machines), has_other_problem=False)
+    assert finding.status == "warning"
+    assert finding.message.startswith("sometimes offline, but still voting: nas, two.")
+
+
+def test_the_only_voter_of_a_home_is_named():
+    """Machines that sleep get no vote, so the cluster does not survive the loss of the server."""
+    laptop = replace(PEER, sometimes_offline=True, online=False)
+    machines = (OWN, laptop, replace(laptop, name="nas"))
+    state = "1 of 3 machines online, the leader is one. It is the only voter, so no run starts while it is offline"
+    assert results(cluster.check_quorum(replace(ALONE, machines=machines), has_other_problem=False)) == [("ok", state)]
