@@ -18,7 +18,7 @@ from typing import Any
 
 import pytest
 
-from meshcron.text.cron_environment import variables
+from meshcron.text.cron.cron_environment import variables
 from tests.integration.agent.real_agent import RealAgent, environment, wait_for
 
 pytestmark = [pytest.mark.netns, pytest.mark.slow]

@@ -53,7 +53,7 @@ ROOMS: dict[str, set[str]] = {
         "text.wake_warning",
         "text.values",
     }
-    | {"text.cron_environment", "text.crontab", "text.crontab_schedules", "text.invisible"},
+    | {"text.cron.cron_environment", "text.cron.crontab", "text.cron.crontab_schedules", "text.invisible"},
     "core": INNER | {"core"},
     "store": INNER | {"store", "files"},
     "net": INNER | {"net", "files", "text.values"},
@@ -63,9 +63,9 @@ ROOMS: dict[str, set[str]] = {
     "api": INNER
     | {"api", "service", "cache", "pacing", "files", "systemd", "vault", "text.tag_warning"}
     | {
-        "text.cron_environment",
-        "text.crontab",
-        "text.crontab_schedules",
+        "text.cron.cron_environment",
+        "text.cron.crontab",
+        "text.cron.crontab_schedules",
         "text.dkron",
         "text.receivers",
         "text.values",
@@ -78,8 +78,8 @@ ROOMS: dict[str, set[str]] = {
         "cache",
         "pacing",
         "text.headers",
-        "text.cron_environment",
-        "text.crontab",
+        "text.cron.cron_environment",
+        "text.cron.crontab",
         "text.receivers",
         "text.yaml_text",
     },
@@ -95,14 +95,14 @@ ROOMS: dict[str, set[str]] = {
     | {
         "core.schedule.words",
         "systemd",
-        "text.crontab_schedules",
+        "text.cron.crontab_schedules",
         "text.invisible",
         "text.tag_warning",
         "text.wake_warning",
     }
     | {
-        "text.cron_environment",
-        "text.crontab",
+        "text.cron.cron_environment",
+        "text.cron.crontab",
         "text.dkron",
         "text.headers",
         "text.toml_text",

@@ -13,7 +13,7 @@ from meshcron.service.actions.crontab_import import (
 )
 from meshcron.service.schema.job_schema import JobInput
 from meshcron.service.schema.json_types import Name, Texts, about
-from meshcron.text.crontab_schedules import Dialect
+from meshcron.text.cron.crontab_schedules import Dialect
 
 
 class ImportInput(TypedDict):

@@ -21,7 +21,7 @@ from meshcron.domain.diagnosis import EtcdHealth
 from meshcron.domain.model import DEFAULT_UMASK
 from meshcron.formats.api_constants import MEMBER_STATUS
 from meshcron.text.clocks import wrong_clock
-from meshcron.text.cron_environment import UMASK, lacks_umask
+from meshcron.text.cron.cron_environment import UMASK, lacks_umask
 
 Member = dict[str, Any]
 """A member as the API returns it."""

@@ -26,9 +26,9 @@ from meshcron.cli.files.job_files import decoded
 from meshcron.cli.jobs.typed_schedule import is_user
 from meshcron.files import write_new
 from meshcron.formats.api_constants import OVER
-from meshcron.text import cron_environment
-from meshcron.text.crontab import TAKEN_OVER, read
-from meshcron.text.crontab_schedules import Dialect
+from meshcron.text.cron import cron_environment
+from meshcron.text.cron.crontab import TAKEN_OVER, read
+from meshcron.text.cron.crontab_schedules import Dialect
 
 CRONTAB_FILE = "/etc/crontab"
 CRON_D = "/etc/cron.d"

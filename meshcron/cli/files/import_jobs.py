@@ -26,8 +26,8 @@ from meshcron.cli.files.crontabs import (
 )
 from meshcron.cli.files.import_dkron import dkron
 from meshcron.domain.model import named_machines
-from meshcron.text.cron_environment import UNLIKE_CRON
-from meshcron.text.crontab import BYTE_ORDER_MARK, DIALECTS, TAKEN_OVER, is_anacrontab
+from meshcron.text.cron.cron_environment import UNLIKE_CRON
+from meshcron.text.cron.crontab import BYTE_ORDER_MARK, DIALECTS, TAKEN_OVER, is_anacrontab
 
 KINDS = {
     "job": "new",

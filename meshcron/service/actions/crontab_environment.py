@@ -13,8 +13,8 @@ from meshcron.domain.notices import DEFAULT_EVENTS, EventType, Receiver
 from meshcron.errors import InvalidRequest
 from meshcron.service.schema import fields
 from meshcron.service.schema.bodies import JsonObject, printable
-from meshcron.text.cron_environment import FILES, UMASK, lacks_umask
-from meshcron.text.crontab import Line
+from meshcron.text.cron.cron_environment import FILES, UMASK, lacks_umask
+from meshcron.text.cron.crontab import Line
 
 SET_BY_CRON = frozenset({"HOME", "LOGNAME", "PATH", "SHELL"})
 """Variables of the machine that cron replaces with its own values."""

@@ -20,9 +20,9 @@ from meshcron.service.job_metadata import with_source
 from meshcron.service.schema import fields, forms
 from meshcron.service.schema.bodies import JsonObject
 from meshcron.service.service import Service
-from meshcron.text import crontab
-from meshcron.text.crontab import Line
-from meshcron.text.crontab_schedules import Dialect, clock_change_differs
+from meshcron.text.cron import crontab
+from meshcron.text.cron.crontab import Line
+from meshcron.text.cron.crontab_schedules import Dialect, clock_change_differs
 
 SOURCE = "crontab"
 """The source label of imported jobs."""

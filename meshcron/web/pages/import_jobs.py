@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from meshcron.errors import InvalidRequest, MeshcronError
 from meshcron.service.actions.crontab_import import ImportPlan, Planned
 from meshcron.service.schema import fields
-from meshcron.text.cron_environment import UNLIKE_CRON
-from meshcron.text.crontab import DIALECTS
+from meshcron.text.cron.cron_environment import UNLIKE_CRON
+from meshcron.text.cron.crontab import DIALECTS
 from meshcron.web.page import Form, Page
 from meshcron.web.widgets.form_fields import FormFields, message
 from meshcron.web.widgets.job_fields import Texts, checksums

@@ -19,6 +19,9 @@ from meshcron.web.page import Page, unknown_action
 from meshcron.web.widgets import day, links, text
 from meshcron.web.widgets.markup import Markup, join, tag
 
+SKEW_MS_SHOWN = 250
+"""The page reports a clock offset above this."""
+
 NEWEST_MAX = 400
 """How many executions are read for a machine's row in the timeline. Failures are read separately, further back."""
 
@@ -60,6 +63,7 @@ class MachinesPage(Page):
             members=members,
             problem=problem,
             ring=ring(members),
+            skewed=[one for one in members if one.status != FAILED and abs(one.clock_skew_ms) > SKEW_MS_SHOWN],
             invitations=[one for one in issued if one.state(agent.fingerprint, times.now_us) == "open"],
             activity={one.name: self._row(one, window, times) async for one in paced(members)},
             axis=day.axis(times, window),

@@ -13,8 +13,8 @@ from meshcron.cli.files import crontabs
 from meshcron.core.schedule.cron import read_fields
 from meshcron.core.schedule.schedule import parse
 from meshcron.domain.model import SECOND_US
-from meshcron.text.crontab import read
-from meshcron.text.crontab_schedules import FIELDS, Range
+from meshcron.text.cron.crontab import read
+from meshcron.text.cron.crontab_schedules import FIELDS, Range
 from tests.programs import required
 
 SCHEDULES = ["0 22-2 * * *", "0 3 */2 * *", "0 3 1-31 * mon", "0 3 0-31 * mon", "0 3 */40 * *", "50-10/7 3 25-5/2 * *"]

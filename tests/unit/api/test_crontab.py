@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 
 from meshcron.cli.files.import_jobs import TAKEN_OVER
 from meshcron.core.schedule.schedule import parse
-from meshcron.text.crontab import ignored_because, read
-from meshcron.text.crontab_schedules import FIELDS, Range, clock_change_differs
+from meshcron.text.cron.crontab import ignored_because, read
+from meshcron.text.cron.crontab_schedules import FIELDS, Range, clock_change_differs
 from tests.debian_cron import SCHEDULES, STARTS, cron_ticks, our_ticks
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import FakeCluster

@@ -13,7 +13,7 @@ from hypothesis import given, seed
 from hypothesis import strategies as st
 
 from meshcron.core.schedule.schedule import parse
-from meshcron.text import crontab
+from meshcron.text.cron import crontab
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import FakeCluster
 from tests.unit.api.test_crontab import imported

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from meshcron.service.actions.crontab_environment import with_umask_in_command
-from meshcron.text.crontab import TAKEN_OVER
+from meshcron.text.cron.crontab import TAKEN_OVER
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import FakeCluster
 from tests.unit.api.test_crontab import imported

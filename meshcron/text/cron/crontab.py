@@ -15,7 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from meshcron.errors import InvalidRequest
-from meshcron.text.crontab_schedules import FIELDS, Dialect, IdleLine, InvalidLine, translate
+from meshcron.text.cron.crontab_schedules import FIELDS, Dialect, IdleLine, InvalidLine, translate
 
 DIALECTS: Mapping[Dialect, str] = MappingProxyType(
     {"debian": "Debian, Ubuntu", "cronie": "Fedora, RHEL, SUSE, Arch", "busybox": "Alpine, OpenWrt"}

@@ -1,0 +1,1 @@
+"""Crontabs and the environment of cron, for the import. Start with `crontab`."""
