@@ -6,13 +6,15 @@ from collections.abc import Iterable
 
 from meshcron.core.clocks import AGREE_US, NOTIFY_US, SKEW_CHECKS, SkewDetector, StepDetector, agreed_wall_us
 from meshcron.core.effects import Alarm
-from meshcron.core.leader.machine_watch import MACHINES_MAX
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
 from meshcron.domain.model import SECOND_US, Instant
 from meshcron.formats import entries
 from meshcron.formats.protocol import Change
 from meshcron.text.clocks import no_agreement, wrong_clock
+
+CLOCKS_MAX = 50
+"""The maximum number of clocks that one entry reports. The rest follow with the next reading."""
 
 STALL_US = SECOND_US // 10
 """How much longer than a heartbeat interval the leader may be idle before that counts as a stall. Also how long it
@@ -112,7 +114,7 @@ class ClockWatch:
         is_wanted = state.protocol >= Change.CLOCK_EVENTS and any("clock" in one.on for one in state.receivers.values())
         if changes and is_wanted:
             times = self._clock.cluster_us(turn.now), self._clock.wall_us(turn.now)
-            self._ledger.propose(entries.MachineStates(*times, clocks=changes[:MACHINES_MAX]), turn)
+            self._ledger.propose(entries.MachineStates(*times, clocks=changes[:CLOCKS_MAX]), turn)
 
     def _is_fresh(self, node_id: str, now: Instant) -> bool:
         arrived_boot_us = now.boot_us - self._ring.silent_us(node_id, now.boot_us)

@@ -20,7 +20,7 @@ from meshcron.web.widgets import day, links, text
 from meshcron.web.widgets.markup import Markup, join, tag
 
 SKEW_MS_SHOWN = 250
-"""The page reports a clock offset above this."""
+"""The table marks a clock offset above this."""
 
 NEWEST_MAX = 400
 """How many executions are read for a machine's row in the timeline. Failures are read separately, further back."""

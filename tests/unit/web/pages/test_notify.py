@@ -30,7 +30,7 @@ def test_add_and_remove(admin: Browser, cluster: FakeCluster) -> None:
     )
     assert (made.status, made.headers["Location"]) == (303, PATH)
     said = words(page(admin, PATH))
-    events = "failures, recoveries, missed runs, machine offline, machine back online, no leader"
+    events = "failures, recoveries, missed runs, machine offline, machine back online, no leader, wrong clock"
     assert f"chat https://example.org/... {events} none yet Send test Remove" in said
     assert "hunter2" not in said
     cluster.delivered = [Delivery(receiver="chat", said="it is down", at_wall_us=NOW_US - 180 * 10**6)]
