@@ -16,6 +16,7 @@ from datetime import datetime
 from itertools import pairwise
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from meshcron.core import effects, events
 from meshcron.core.agent import Agent
@@ -40,7 +41,7 @@ from meshcron.domain.model import SECOND_US, Ending, Execution, Instant, Launch,
 from meshcron.domain.notices import SOMETIMES_OFFLINE, SendResult
 from meshcron.formats import entries, ledger_messages, messages
 from meshcron.formats.messages import Endpoint, MemberInfo
-from meshcron.formats.protocol import Change
+from meshcron.formats.protocol import PROTOCOL_SCHEMA, UNASKED, Change
 from meshcron.formats.rows import (
     Drop,
     DropHistory,
@@ -354,6 +355,7 @@ class Host:
             timing=self.world.timing,
             ledger="etcd" if self.uses_etcd else "embedded",
             generation=self.recovery,
+            protocol_schema=replace(PROTOCOL_SCHEMA, unasked=self.world.unasked),
         )
         self.recovers = False
         if not self.is_copy:
@@ -728,12 +730,14 @@ class Host:
 class Cluster:
     """A seed's whole run."""
 
-    def __init__(self, seed: int, timing: Timing = SHORT, *, on_etcd: bool = False) -> None:
+    def __init__(self, seed: int, timing: Timing = SHORT, *, on_etcd: bool = False, unasked: int = UNASKED) -> None:
         self.random = random.Random(seed)
         self.seed = seed
         self.happened: Counter[str] = Counter()
         """Counts the situations that seeds should cover. A test checks that they occur."""
         self.timing = timing
+        self.unasked = unasked
+        """The protocol to which newly started agents raise the cluster. A lower one stands for an old release."""
         self.now_us = BOOT_US
         self.hosts: list[Host] = []
         self.weather = Weather()

@@ -202,6 +202,7 @@ def test_only_the_latest_tick_waits() -> None:
     world, laptop = lan_office(3)
     uid = put(world, "often", "*/5 * * * * *", concurrency="forbid")
     world.run_for(10)
+    assert world.run_until(lambda: not led(world).agent.state.open, 5)  # an open run would count until it is lost
     laptop.crash()
     world.run_for(61)
     theirs = [one for one in runs_of(world, uid) if one.node_id != laptop.node_id and one.status.final]

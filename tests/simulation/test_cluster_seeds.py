@@ -27,6 +27,7 @@ from meshcron.core.timing import LAN, SLOW, Timing
 from meshcron.domain import commands
 from meshcron.domain.model import SECOND_US, Resource
 from meshcron.domain.notices import Receiver
+from meshcron.formats.protocol import UNASKED
 from meshcron.formats.rows import BOOKKEEPING_KINDS, PendingRow
 from tests.simulation.clock_rules import check_jobs_go_on, follows_the_clocks
 from tests.simulation.cluster import Cluster, Weather, applied_on, own_dice
@@ -115,6 +116,7 @@ LONG_TIMES_US = {
 UNSCALED_US = {
     **dict.fromkeys(
         (
+            "meshcron.core.clocks.NOTIFY_US",
             "meshcron.core.tick_rules.REPEAT_US",
             "meshcron.core.leader.scheduling.scheduler.OLD_REPEAT_US",
             "meshcron.core.ledger.etcd_checks.TRUSTED_US",
@@ -206,6 +208,9 @@ DRAINED_S = 150
 """Within so much quiet everything that was due during the trouble is over. The longest is a queue's backlog, and
 `on_lost: rerun` where the only agent that matches is gone: ten attempts, each given START_WINDOW_US."""
 
+PROTOCOLS = (1, 4, UNASKED, UNASKED, UNASKED)
+"""The protocols with which clusters start. The older ones stand for clusters that a release has formed."""
+
 POLL_US = SECOND_US // 2
 """How often a seed checks a condition that it waits for."""
 
@@ -293,8 +298,8 @@ def live_through(seed: int, *, on_etcd: bool = False) -> Cluster:
     """A cluster forms, has trouble, then quiet. Everything follows from the seed."""
     if is_long(seed):
         return _two_hours(seed, on_etcd=on_etcd)
-    soon = own_dice(seed, "protocol").random() < 0.5  # from then on machines make up for what they missed
-    world = Cluster(seed, replace(SCALED, agreed_us=SECOND_US) if soon else SCALED, on_etcd=on_etcd)
+    protocol = UNASKED if has_jumps(seed) else own_dice(seed, "protocol").choice(PROTOCOLS)
+    world = Cluster(seed, replace(SCALED, agreed_us=SECOND_US), on_etcd=on_etcd, unasked=protocol)
     if uses_tcp(seed):
         world.use_tcp()
     dice = world.random
@@ -317,6 +322,8 @@ def live_through(seed: int, *, on_etcd: bool = False) -> Cluster:
         receiver = Receiver(kind="webhook", to="http://localhost/", on=("failure", "recovery", "missed", "success"))
         world.ask(commands.PutResource(Resource("receiver", "ops", msgspec.json.encode(receiver).decode())))
     world.run_for(1)
+    if own_dice(seed, "upgrade").random() < 0.5:
+        world.unasked = UNASKED  # the protocol is raised during the faults, once a restarted agent leads
     world.crash_chance = dice.choice((0, 0, 0.0002, 0.001))
     straggle_us = dice.choice((30, 30, 3600 // SCALE)) * SECOND_US
     hosts_max = AGENTS_MAX if large else len(world.hosts) + 2

@@ -9,6 +9,7 @@ from meshcron.core.effects import Send
 from meshcron.domain import commands
 from meshcron.domain.model import SECOND_US, Status
 from meshcron.formats import messages
+from meshcron.formats.protocol import UNASKED
 from tests.simulation.cluster import Cluster
 from tests.simulation.test_scripts import ask, at_end, follower, led, put, runs_of, voters_are
 
@@ -17,16 +18,13 @@ pytestmark = pytest.mark.slow
 ON_TIME_US = 100_000
 
 
-def cluster(seed, roles=("web", "web", "web"), *, protocol=4):
-    world = Cluster(seed)
+def cluster(seed, roles=("web", "web", "web"), *, protocol=UNASKED):
+    world = Cluster(seed, unasked=protocol)
     for role in roles:
         world.add({"role": role})
     for host in world.hosts:
         host.start()
     voters_are(world, 3)
-    if protocol == 4:
-        put(world, "raises-the-protocol", "@manually", umask="077")
-    assert led(world).agent.state.protocol == protocol
     world.lasts_us = 1000
     return world
 
@@ -84,7 +82,8 @@ def test_a_process_that_waits_at_its_barrier_is_handed_back():
 
 
 @pytest.mark.parametrize(
-    ("tags", "protocol"), [({"role": "db:1"}, 4), (None, 4), ({"role": "web:2"}, 4), ({"role": "web:1"}, 1)]
+    ("tags", "protocol"),
+    [({"role": "db:1"}, UNASKED), (None, UNASKED), ({"role": "web:2"}, UNASKED), ({"role": "web:1"}, 1)],
 )
 def test_a_run_that_no_other_machine_may_take_starts_after_the_restart(tags, protocol):
     world = cluster(3, ("web", "web", "db"), protocol=protocol)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from msgspec.structs import replace
 
 from meshcron.domain import commands
 from meshcron.domain.model import HOUR_US, SECOND_US, Status
@@ -71,12 +70,11 @@ def test_the_program_of_a_job_that_was_deleted_meanwhile_is_killed():
 
 def test_a_replacement_waits_for_the_timeout_until_a_user_kills_the_run():
     """The machine may only be cut off, and `concurrency: replace` promises that runs do not overlap."""
-    world = Cluster(76, timing=replace(SHORT, agreed_us=2 * SECOND_US))
+    world = Cluster(76)
     world.add({}).start()
     worker = world.add({"role": "db"}, can_vote=False)
     worker.start()
     voters_are(world, 1)
-    assert world.run_until(lambda: led(world).agent.protocol >= 4, 30)
     job = put(world, "backup", "@manually", tags={"role": "db"}, concurrency="replace", timeout_us=6 * HOUR_US)
     world.lasts_us = HOUR_US
     run_id = run_now(world, "backup")

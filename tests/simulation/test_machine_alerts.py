@@ -38,7 +38,7 @@ def watched(size: int = 3, *, laptops: tuple[int, ...] = (), workers: tuple[int,
         host.facts = {SOMETIMES_OFFLINE: "true"} if at in laptops else {}
     for host in world.hosts:
         host.start()
-    voters_are(world, next(count for count in (5, 3, 1) if count <= size - len(workers)))
+    voters_are(world, next(count for count in (5, 3, 1) if count <= size - len(workers) - len(laptops)))
     world.run_for(1)
     add_receiver(world, "ops", OPS)
     world.run_for(2)
@@ -211,11 +211,11 @@ def test_a_reinstalled_machine_is_back() -> None:
 
 
 def test_a_laptop_is_not_reported_even_by_a_leader_that_never_heard_it() -> None:
-    world = watched(laptops=(2,))
+    world = watched(4, laptops=(3,))
     power_off(*world.hosts)
-    power_on(*world.hosts[:2])
+    power_on(*world.hosts[:3])
     assert alerts(world, 2 * DOWN_AFTER_S) == []
-    power_on(world.hosts[2])
+    power_on(world.hosts[3])
     assert alerts(world, 5) == []
 
 
@@ -361,7 +361,8 @@ def test_a_wrong_clock_is_reported_once_and_shown_on_every_machine() -> None:
         assert clock_alerts(world) == [problem]
         for host in world.hosts:
             status = status_of(host)
-            assert [round(one.clock_skew_ms / 1000) for one in status.member_views()] == [300, 0, 0]
+            skews_s = {one.name: round(one.clock_skew_ms / 1000) for one in status.member_views()}
+            assert skews_s == {one.name: 300 * (one is wrong) for one in world.hosts}
             assert [one.text for one in status.warnings()] == [f"{problem}. Try: meshcron doctor"]
         leader = led(world)
         leader.crash()

@@ -43,7 +43,7 @@ def test_the_ticks_of_a_dead_agent_are_recorded_after_the_others_were_restarted(
     world.run_for(6)
     reasons = [one.reason for one in runs_of(world, uid) if one.id not in before and one.node_id == dead.node_id]
     assert len(reasons) >= 5
-    assert set(reasons) == {"agent down"}
+    assert {one.partition(":")[0] for one in reasons} == {"agent down"}
     dead.start()
     at_end(world)
 
@@ -77,7 +77,7 @@ def test_a_leader_that_never_heard_a_dead_member_knows_its_tags_by_the_log() -> 
     for host in world.hosts[:2]:
         host.start()
     world.run_for(19)
-    reasons = [one.reason for one in runs_of(world, uid)][-5:]
+    reasons = [one.reason.partition(":")[0] for one in runs_of(world, uid)][-5:]
     assert reasons == ["agent down"] * 5
     dead.start()
     at_end(world)

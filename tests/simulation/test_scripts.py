@@ -34,6 +34,7 @@ from meshcron.domain.model import (
 from meshcron.domain.rotation import Rotation
 from meshcron.errors import Conflict, NoLeader, RefusedByMembers, UnknownJob
 from meshcron.formats import entries, ledger_messages, messages
+from meshcron.formats.protocol import UNASKED
 from meshcron.formats.rows import SeenRow
 from meshcron.runtime.peers.forwarding import MeshForwarder
 from meshcron.runtime.status import ALIVE, FAILED, AgentInfo, AgentStatus
@@ -58,9 +59,9 @@ STOPPED_SECONDS = 1.3
 # the scene
 
 
-def grown(seed: int, hosts: int = 3, *, on_etcd: bool = False, **more: Any) -> Cluster:
+def grown(seed: int, hosts: int = 3, *, on_etcd: bool = False, unasked: int = UNASKED, **more: Any) -> Cluster:
     """A cluster at rest: as many voters as there should be. Host n has the tag at=n."""
-    world = Cluster(seed, on_etcd=on_etcd)
+    world = Cluster(seed, on_etcd=on_etcd, unasked=unasked)
     for at in range(hosts):
         world.add({"role": "web", "at": str(at)}, **more)
     for host in world.hosts:
@@ -1390,7 +1391,7 @@ def test_a_snapshot_that_takes_too_long_is_followed_by_another() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [4, 16, 17])
+@pytest.mark.parametrize("seed", [4, 13, 17])
 def test_seeds_whose_followers_lack_too_much_of_a_short_log(seed: int) -> None:
     """Two such were stuck for ever, and so would these be if what a follower says to a snapshot did not count."""
     with changed("tests.simulation.test_cluster_seeds.uses_tcp", lambda _seed: False):  # they need lost messages
@@ -1759,7 +1760,7 @@ def test_an_agent_that_starts_anew_fires_what_it_had_accepted_on_time(hosts: int
 @pytest.mark.parametrize("away_s", [4.2, 9])
 def test_an_agent_that_comes_back_too_late_for_what_it_had_accepted_says_so(away_s: float) -> None:
     """After start_by nothing is fired, asked again or not; also where it was recorded as lost meanwhile."""
-    world = grown(71)
+    world = grown(71, unasked=2)
     target = follower(world)
     uid = put(world, "tick", "*/30 * * * * *", tags={"at": str(target.number)}, start_deadline_us=2 * SECOND_US)
     assert world.run_until(lambda: bool(armed_at(target)), 31)
@@ -2780,8 +2781,8 @@ def test_an_agent_that_stood_still_accuses_nobody() -> None:
 @pytest.mark.slow
 def test_an_agent_that_stood_still_starts_what_is_in_time_and_says_what_is_not() -> None:
     """SIGSTOP for 10 s with ticks armed: those that may start within 2 s are skipped as late, those that may within a
-    minute start once."""
-    world = grown(48)
+    minute start once. From protocol 3 on, the late ones are recorded as missed (test_away.py)."""
+    world = grown(48, unasked=2)
     world.lasts_us = SECOND_US // 2
     sleeper, leader = follower(world), led(world)
     here = {"at": str(sleeper.number)}
@@ -2835,9 +2836,9 @@ def test_a_late_result_turns_lost_into_the_truth() -> None:
     at_end(world)
 
 
-def two_workers(seed: int, name: str, **more: object) -> tuple[Cluster, int]:
+def two_workers(seed: int, name: str, *, unasked: int = UNASKED, **more: object) -> tuple[Cluster, int]:
     """Three that vote, two that work, and a job for one of the two that is run again where it was lost."""
-    world = Cluster(seed)
+    world = Cluster(seed, unasked=unasked)
     for _ in range(3):
         world.add().start()
     for _ in range(2):
@@ -2892,7 +2893,7 @@ def test_what_may_still_run_until_its_timeout_is_not_lost() -> None:
 
 def test_only_a_failure_within_the_retries_is_tried_again() -> None:
     """What would be run again where it was lost gets no more attempts after failures, and what never started none."""
-    world, uid = two_workers(71, "again", retries=1)
+    world, uid = two_workers(71, "again", retries=1, unasked=2)  # later protocols repeat a late order
     world.lasts_us = 3600 * SECOND_US
     run_now(world, "again")
     for attempt in (1, 2):
@@ -3173,7 +3174,7 @@ def test_after_a_cold_start_ticks_wait_for_those_that_still_start(comes_back: bo
         assert {one.reason for one in runs_of(world, uid)} == {""}
     else:
         world.run_for(7)
-        assert "agent down" in {one.reason for one in runs_of(world, uid)}
+        assert "agent down" in {one.reason.partition(":")[0] for one in runs_of(world, uid)}
 
 
 def test_slow_beats_are_fresh_enough_to_vote() -> None:

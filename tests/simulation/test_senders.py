@@ -77,6 +77,7 @@ class Scene:
         world.run_for(5)
         world.lasts_us = 3600 * SECOND_US
         put(world, "long", "@manually")
+        world.hold = lambda _source, _to, message: isinstance(message, messages.StartedReport)  # its row needs news
         run_now(world, "long")
         world.run_for(2)
         self.leader: Host = led(world)

@@ -86,8 +86,8 @@ def every_ending_story() -> None:
 
 def nothing_starts_story(away_s: float) -> None:
     """An order that comes too late; an agent that was away when it was due, and is back before or after that is lost;
-    a tick that a pause stops."""
-    world = scripts.grown(72)
+    a tick that a pause stops. Newer protocols start such runs again."""
+    world = scripts.grown(72, unasked=2)
     where = scripts.follower(world)
     with scripts.changed("meshcron.core.leader.scheduling.intents.START_WINDOW_US", 2 * SECOND_US):
         uid = scripts.put(world, "tick", "* * * * * *", tags={"at": str(where.number)}, concurrency="allow")

@@ -15,7 +15,7 @@ from tests.unit.core.leader.test_proposals import profile
 @pytest.fixture
 def lab() -> Lab:
     """A leading agent with a job that its tags do not match, and which may fail once."""
-    lab = Lab().start()
+    lab = Lab(unasked=1).start()
     lab.put(schedule="@manually", tags={"role": "db"}, retries=1, retry_delay_us=SECOND_US)
     return lab
 
