@@ -8,6 +8,7 @@ import pytest
 
 from meshcron.domain import field_types as types
 from meshcron.domain.job_fields import FIELDS, default_of
+from meshcron.formats.protocol import UNASKED
 from tests.integration.agent.real_agent import RealAgent, refusal, wait_for
 from tests.integration.agent.test_backup import cli
 from tests.integration.mesh.real_cluster import FORM_SECONDS, RealCluster
@@ -132,5 +133,5 @@ def test_the_old_release_refuses_a_data_directory_with_a_job_token(tmp_path, old
         agent.call("POST", "/v1/tokens", {"name": "hook", "jobs": ["base"]})
     finally:
         agent.stop()
-    assert "the cluster speaks protocol 4, this agent only 3" in refusal(agent.folder, **old_build)
+    assert f"the cluster speaks protocol {UNASKED}, this agent only 3" in refusal(agent.folder, **old_build)
     assert list(agent.folder.glob("set-aside*")) == []

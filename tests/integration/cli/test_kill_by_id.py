@@ -6,10 +6,16 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from tests.integration.agent.conftest import agent
-from tests.integration.agent.real_agent import meshcron, until_there, wait_for
+from tests.integration.agent.real_agent import RealAgent, meshcron, until_there, wait_for
 
-__all__ = ["agent"]
+
+@pytest.fixture
+def agent(tmp_path):
+    real = RealAgent(tmp_path / "data")
+    real.module = "tests.never_raised"
+    real.start()
+    yield real
+    real.stop()
 
 
 @pytest.mark.slow

@@ -142,7 +142,7 @@ def test_7_an_agent_stands_still(cluster: RealCluster, watch: Watch) -> None:
     file = cluster.folder / "starts-still"
     for deadline in ("2s", "60s"):
         job = {"concurrency": "allow", "start_deadline": deadline, "history": {"runs": 1000, "days": 1}}
-        job["catch_up"] = "skip"  # on etcd the newest protocol applies at once, in which offline agents catch up
+        job["catch_up"] = "skip"  # or the agent would catch up
         leader.add(f"within-{deadline}", COMMAND.format(file=file), "* * * * * *", **job)
     watch.wait_for_more(5)
     watch.away(agent)

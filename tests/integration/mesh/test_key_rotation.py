@@ -131,7 +131,7 @@ def test_machines_that_missed_two_rotations_return_on_other_ports(four: RealClus
     their key. No run fails for lack of the key, and the worker's next start needs no help."""
     leader, worker = four.leader, four["four"]
     voter = next(one for one in four.followers if one.is_replica)
-    leader.add("needs-protocol-4", umask="022")  # an offline voter would keep the protocol from rising
+    leader.add("raises-the-protocol")  # an offline voter would keep the protocol from rising
     for agent in (voter, worker):
         wait_for(lambda agent=agent: f'"{leader.record["node_id"]}"' in noted(agent), "the note of the voters")
         agent.kill()

@@ -20,7 +20,7 @@ JOBS = ("anywhere-1", "anywhere-2")
 @pytest.mark.slow
 def test_no_tick_waits_for_a_stopped_agent(cluster: RealCluster, tmp_path) -> None:
     """The leader and then a follower stay down until the runs that they had accepted have started elsewhere."""
-    more = {"tags": {"meshcron.os": "linux:1"}, "umask": "077"}  # a field of protocol 4 raises the protocol at once
+    more = {"tags": {"meshcron.os": "linux:1"}}
     for job in JOBS:
         (tmp_path / job).touch()
         cluster.leader.add(job, f'echo "$MESHCRON_SCHEDULED_AT" >> {tmp_path / job}', "* * * * * *", **more)

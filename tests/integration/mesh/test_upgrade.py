@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from meshcron.formats.protocol import PROTOCOL
 from tests.integration.agent.real_agent import wait_for
 from tests.integration.mesh.real_cluster import SHORT_TIMERS, MeshAgent, RealCluster, Watch, three_voters
 from tests.next_build import NEXT as NEXT_BUILD
@@ -15,7 +16,7 @@ from tests.next_build import TOO_OLD
 
 OLD, NEXT = SHORT_TIMERS, "tests.next_build"
 
-NEWS = ["protocol", "remark", "signed"]
+NEWS = ["remark", "signed"]
 """What only the next build writes, in the catalog's scalars."""
 
 
@@ -29,7 +30,7 @@ def own(folder: Path) -> Iterator[RealCluster]:
 def news_on(agent: MeshAgent) -> list[str]:
     """What of it has come to the disk of an agent that does not run."""
     with sqlite3.connect(agent.folder / "database") as database:
-        found = database.execute("SELECT key FROM meta WHERE key IN (?, ?, ?) ORDER BY key", NEWS)
+        found = database.execute("SELECT key FROM meta WHERE key IN (?, ?) ORDER BY key", NEWS)
         return [key for (key,) in found]
 
 
@@ -58,9 +59,9 @@ def test_48_a_rolling_upgrade_and_back(own: RealCluster) -> None:
     for module in (NEXT, OLD):
         for agent in own.agents[:2]:
             install(own, watch, agent, module)
-            assert protocols(own) == [1, 1, 1]
+            assert protocols(own) == [PROTOCOL] * 3
     for agent in own.agents:
-        assert protocols(own) == [1, 1, 1]
+        assert protocols(own) == [PROTOCOL] * 3
         install(own, watch, agent, NEXT)
     wait_for(lambda: protocols(own) == [NEXT_BUILD.protocol] * 3, "the next protocol")
     watch.wait_for_more(3)
