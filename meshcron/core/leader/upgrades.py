@@ -32,8 +32,6 @@ class Upgrades:
         self._descriptions = shared.descriptions
         self._is_new = False
         """True if the first job was stored while a member's version was unknown. The cluster then needs no trial."""
-        self._proposed = 0
-        """The protocol that was proposed with the first job. The other jobs of its batch follow it in the log."""
 
     def prepare(self, wanted: Sequence[Entry], now: Instant) -> list[Entry]:
         """Return the entries to propose, preceded by a ProtocolVersion entry if they need a newer protocol.
@@ -51,11 +49,9 @@ class Upgrades:
         if not self._state.jobs and any(isinstance(entry, entries.JobPut) for entry in wanted):
             supported = self._supported()
             self._is_new = not supported
-            if needed <= self._proposed:
-                return list(wanted)
             if supported >= needed and supported > self._state.protocol:
-                self._proposed = supported
-                return [entries.ProtocolVersion(supported), *wanted]
+                upgrade = entries.ProtocolVersion(supported)  # an earlier job of the same batch may have proposed it
+                return list(wanted) if upgrade in self._ledger.waiting_entries() else [upgrade, *wanted]
         if needed <= self._state.protocol:
             return list(wanted)
         too_old = self._too_old(needed, now)
