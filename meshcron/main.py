@@ -54,6 +54,7 @@ from meshcron.runtime.driver import Driver, monotonic_seconds, now, wall_clock_u
 from meshcron.runtime.encryption import keep_receivers_encrypted
 from meshcron.runtime.invitations.issuer import Issuer
 from meshcron.runtime.logs import configure_logs, print_line, to_terminal
+from meshcron.runtime.notify.disk_alert import DiskAlert
 from meshcron.runtime.notify.sender import Sender
 from meshcron.runtime.peers.forwarding import MeshForwarder, RequestServer, read_here
 from meshcron.runtime.peers.key_files import KeyFiles, warn_of_old_key
@@ -169,6 +170,7 @@ class AgentProcess:
         self._data_dir = Path(config.data_dir)
         self._store = Store(self._data_dir, machine_id())
         self._reload = Reload(config, reread, self._report_config)
+        self._disk_alert = DiskAlert(config.name, str(self._data_dir))
         self._shutdown: Shutdown
         self._rpc_handler: Serve | None = None
         self._passing_secret = random_id()
@@ -289,6 +291,7 @@ class AgentProcess:
             for server in servers:
                 await close_server(server)
             await self._close(parts)
+            await self._disk_alert.close()
 
     # Startup and shutdown steps
 
@@ -438,10 +441,14 @@ class AgentProcess:
             on_failure=lambda error: self._shutdown.halt(
                 f"cannot write to disk: {describe_error(error, self._data_dir)}"
             ),
-            on_low_disk=lambda: log.error("the disk is full: the reserved space was released; free some space"),
+            on_low_disk=self._reserve_released,
             hop=asyncio.get_running_loop().call_soon_threadsafe,
             clock=monotonic_seconds,
         )
+
+    def _reserve_released(self) -> None:
+        log.error("the disk is full: the reserved space was released; free some space")
+        self._disk_alert.send(wall_clock_us(), random_id)
 
     def _mesh(self, writer: Writer) -> Mesh:
         identity = self._store.identity
@@ -484,6 +491,7 @@ class AgentProcess:
             sender.begin(completed, receiver, lambda result: parts.driver.handle(Delivered(message.id, result)))
 
         parts.driver.deliver_with(deliver)
+        self._disk_alert.deliver_with(lambda: parts.agent.state.receivers, sender.deliver)
         return ReceiverTests(parts.agent, self._store.identity.node_id, parts.mesh.calls, sender.send)
 
     def _cleanup(self, agent: Agent, processes: Processes) -> Cleanup:

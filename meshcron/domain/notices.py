@@ -13,7 +13,7 @@ JobEvent = Literal["failure", "recovery", "missed", "late", "long", "success", "
 
 MachineEvent = Literal["machine_down", "machine_up", "no_quorum", "clock"]
 
-EventType = Literal[JobEvent, MachineEvent, "digest", "test"]
+EventType = Literal[JobEvent, MachineEvent, "disk_full", "digest", "test"]
 """The kinds of events that can cause a notification."""
 
 JOB_EVENTS: tuple[EventType, ...] = get_args(JobEvent)

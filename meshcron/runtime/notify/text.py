@@ -33,6 +33,7 @@ HEADLINES: Mapping[EventType, str] = MappingProxyType(
         "machine_down": "{machine} is offline",
         "machine_up": "{machine} is back online",
         "no_quorum": "The cluster has no leader",
+        "disk_full": "The disk of {machine} is full",
         "clock": "Check the clock of {machine}",
     }
 )
@@ -52,6 +53,7 @@ PLURAL_HEADLINES: Mapping[EventType, str] = MappingProxyType(
         "machine_down": "machines are offline",
         "machine_up": "machines are back online",
         "no_quorum": "outages",
+        "disk_full": "disks are full",
         "clock": "problems with clocks",
     }
 )
@@ -183,7 +185,7 @@ class Formatter:
     def _block(self, notice: Notice, zone: tzinfo, output_max: int | None, *, is_alone: bool) -> Iterator[str]:
         began = notice.started_wall_us or notice.at_wall_us
         yield f"{headline(notice)}."
-        if notice.occasion in MACHINE_EVENTS:
+        if not notice.job:
             yield from _machine_lines(notice, zone)
             yield f"Read more: {self.url(notice) or 'meshcron status'}"
             return
@@ -245,6 +247,9 @@ def _shared_headline(notices: list[Notice]) -> str:
 def _machine_lines(notice: Notice, zone: tzinfo) -> Iterator[str]:
     """Yield the lines that follow the headline of a machine event."""
     when, offline = stamp(notice.at_wall_us, zone), one_line(", ".join(notice.offline))
+    if notice.occasion == "disk_full":
+        yield from (f"When: {when}", notice.reason)
+        return
     if notice.occasion == "clock":
         yield from (f"Reason: {one_line(notice.reason)}", f"When: {when}")
         return
@@ -297,7 +302,7 @@ def _counted_job(notice: Notice) -> str:
 def headline(notice: Notice) -> str:
     """Format a notice's headline, such as `backup failed on db1`."""
     summary = HEADLINES[notice.occasion]
-    if notice.occasion in MACHINE_EVENTS:
+    if not notice.job:
         return one_line(summary.replace("{machine}", notice.agent or "each machine"))
     if notice.occasion == "failure":
         summary = ENDED.get(notice.status, summary)

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import http.client
+import json
 import os
 import subprocess
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -12,6 +14,7 @@ import pytest
 
 from meshcron.store.store import RESERVE_BYTES
 from tests.integration.agent.real_agent import RealAgent, contents, refusal, wait_for
+from tests.integration.notify.loopback import Hook, Request
 
 KIB = 1024
 MIB = 1024 * KIB
@@ -170,3 +173,28 @@ def test_the_reserve_goes_first(disk: Disk, agent: RealAgent) -> None:
     agent.start()
     assert agent.jobs() == ["and_still", "still"]
     assert reserve.stat().st_size == RESERVE_BYTES
+
+
+@pytest.mark.parametrize("disk", [40 * MIB], indirect=True)
+@pytest.mark.slow
+def test_a_lone_agent_sends_one_alert_before_it_stops(disk: Disk, agent: RealAgent) -> None:
+    """Another program takes the reserve too, so the agent stops while the receiver has not responded yet."""
+
+    def respond_slowly(_: Request) -> tuple[int, dict[str, str], bytes]:
+        time.sleep(2)
+        return 200, {}, b""
+
+    with Hook(respond_slowly) as hook:
+        agent.start("--notify-local", "127.0.0.1")
+        agent.call("POST", "/v1/notify", {"name": "ops", "to": hook.url, "machine_alerts": True})
+        agent.call("POST", "/v1/notify", {"name": "jobs", "to": f"{hook.url}/jobs"})
+        disk.fill()
+        agent.add("still", command=f"echo {'x' * 60_000}")
+        disk.fill()
+        add_until_refused(agent)
+        wait_for(lambda: not agent.running, "the agent stops")
+    [message] = [json.loads(one.body) for one in hook.requests]
+    assert (message["receiver"], message["notices"][0]["occasion"]) == ("ops", "disk_full")
+    assert message["title"] == f"The disk of {message['notices'][0]['agent']} is full"
+    assert f"Free some space for {agent.folder}.\nRead more: " in message["text"]
+    assert "a notification was sent" in agent.log
