@@ -3,19 +3,34 @@
 from __future__ import annotations
 
 from collections.abc import Collection
+from typing import NamedTuple
 
-REMEDY = 'on that machine, run "meshcron config set sometimes_offline true" and restart the agent'
+SET_THE_KEY = 'on that machine, run "meshcron config set sometimes_offline true" and restart the agent'
+KEEP_ONE_ON = "keep a machine without sometimes_offline running, so that it gets the votes"
 
 
-def woken_voters(needs: Collection[str], targets: Collection[str], members: int, voters: Collection[str]) -> list[str]:
-    """The names of the voters that a job with `wake` expects to be off. `targets` are the machines with its tags.
+class Machine(NamedTuple):
+    name: str
+    is_target: bool
+    """Whether it has the job's tags."""
+    is_voter: bool
+    can_vote: bool
+    is_sometimes_offline: bool
 
-    A job that needs other machines wakes those. A job for all `members` singles out no machine.
+
+def woken_voters(needs: Collection[str], machines: Collection[Machine]) -> dict[str, str]:
+    """The voters that a job with `wake` expects to be off, by name, each with the remedy.
+
+    A job that needs other machines wakes those. A job for all machines singles out none. The last machine that is
+    always on is left out, because it must keep its vote.
     """
-    woken = needs or (targets if len(targets) < members else ())
-    return sorted(name for name in woken if name in voters)
+    targets = [one.name for one in machines if one.is_target]
+    woken = needs or (targets if len(targets) < len(machines) else ())
+    always_on = [one.name for one in machines if one.can_vote and not one.is_sometimes_offline]
+    voters = (one for one in sorted(machines) if one.name in woken and one.is_voter and [one.name] != always_on)
+    return {one.name: KEEP_ONE_ON if one.is_sometimes_offline else SET_THE_KEY for one in voters}
 
 
 def message(job: str, voter: str) -> str:
-    """Build the warning, without REMEDY."""
+    """Build the warning, without the remedy."""
     return f'"{job}" wakes {voter}, which is a voter. If too many voters are off, no job runs and no machine is woken'

@@ -13,7 +13,7 @@ from meshcron.cli.base.client import TRANSIENT_CODES, Client, url_path
 from meshcron.cli.base.failures import NO_AGENT, NOT_ALLOWED, ApiFailure, Failure, unknown_machine
 from meshcron.cli.base.groups import Group
 from meshcron.cli.base.options import WIDE, filled, machine_names, with_client, with_optional_client, with_screen
-from meshcron.cli.base.screen import NAMES_SHOWN, Screen, listed, pairs, terminal_width
+from meshcron.cli.base.screen import Screen, listed, pairs, terminal_width
 from meshcron.cli.base.tables import Layout
 from meshcron.cli.cluster.reassign import reassign
 from meshcron.cli.jobs.pauses import paused_members, paused_parts
@@ -119,19 +119,13 @@ def _jobs(client: Client, count: int) -> str:
 
 def _stranded(client: Client) -> int:
     """How many enabled jobs no agent can run; 0 if unknown."""
+    query: dict[str, str | int] = {"no_agent": "true", "disabled": "false", "_start": 0, "_end": 1}
     try:
-        return count_stranded(client)[0]
+        response = client.call("GET", url_path("jobs"), query=query, wait_for_leader=False)
     except Failure:  # a token that may not see jobs, or no leader at the moment
         return 0
-
-
-def count_stranded(client: Client) -> tuple[int, list[str]]:
-    """The number of enabled jobs whose tags no online agent has, and the first of their names. Raises Failure."""
-    query: dict[str, str | int] = {"no_agent": "true", "disabled": "false", "_start": 0, "_end": NAMES_SHOWN}
-    response = client.call("GET", url_path("jobs"), query=query, wait_for_leader=False)
-    if any("skip_reason" not in job for job in response.value):  # it knows no such filter, and counts all jobs
-        raise Failure("the agent runs an older version", NO_AGENT)
-    return int(response.headers.get("X-Total-Count", 0)), [job["name"] for job in response.value]
+    is_older = any("skip_reason" not in job for job in response.value)  # it knows no such filter, and counts all jobs
+    return 0 if is_older else int(response.headers.get("X-Total-Count", 0))
 
 
 def _warn_of_stranded(client: Client, screen: Screen) -> None:

@@ -7,32 +7,38 @@ from collections.abc import Iterator, Sequence
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.screen import NAMES_SHOWN, listed
-from meshcron.cli.cluster.cluster import Member, count_stranded
+from meshcron.cli.cluster.cluster import Member
 from meshcron.cli.cluster.reassign import machines_of, paused_machines
 from meshcron.cli.doctor.findings import Finding, counted, from_warnings
 from meshcron.cli.jobs.deadlines import short_deadline
 from meshcron.cli.jobs.jobs import Job
 from meshcron.domain.diagnosis import Diagnosis
 from meshcron.domain.model import has_tags, named_machines, without_counts
+from meshcron.domain.notices import is_sometimes_offline
 from meshcron.text import wake_warning
 
 
 def check_jobs(report: Diagnosis, client: Client, now_us: int) -> Iterator[Finding]:
     """Whether each enabled job can run."""
     yield from from_warnings(report, "jobs", "warning", "meshcron calendar set NAME FILE")
-    count, names = count_stranded(client)
     members: list[Member] = client.get(url_path("members"), wait_for_leader=False)
     jobs: list[Job] = client.get(url_path("jobs"), {"disabled": "false"}, wait_for_leader=False)
     known = {one["Name"] for one in members}
     unknown = list(_unknown_names(jobs, set(paused_machines(client)), known))
     yield from unknown
-    if count > sum(bool(named_machines(job["tags"], ()) - known) for job in jobs):  # those are reported above
-        more = f" and {count - len(names)} more" if count > len(names) else ""
-        message = f"no online machine has the tags of {counted(count, 'job')}: {', '.join(names)}{more}"
+    stranded = [
+        job["name"]
+        for job in client.get(url_path("jobs"), {"no_agent": "true", "disabled": "false"}, wait_for_leader=False)
+        if not named_machines(job["tags"], ()) - known  # those are reported above
+        and not any(_sleeps(one) and _is_target(job, one) for one in members)
+    ]
+    if stranded:
+        message = f"no online machine has the tags of {counted(len(stranded), 'job')}: {listed(stranded)}"
         remedy = 'start or tag a machine for them, or change their tags; "meshcron ls --no-agent" lists them'
         yield Finding("jobs", "problem", message, remedy)
     elif not unknown:
-        yield Finding("jobs", "ok", "every enabled job has an online machine")
+        asleep = ", or one that is sometimes offline" if any(map(_sleeps, members)) else ""
+        yield Finding("jobs", "ok", f"every enabled job has an online machine{asleep}")
     yield from _short_deadlines(jobs, members, now_us)
     yield from _woken_voters(jobs, members)
 
@@ -64,11 +70,22 @@ def _short_deadlines(jobs: Sequence[Job], members: Sequence[Member], now_us: int
 
 def _woken_voters(jobs: Sequence[Job], members: Sequence[Member]) -> Iterator[Finding]:
     """One finding for each voter that a job wakes."""
-    voters = [one["Name"] for one in members if one["voter"]]
-    woken_by: dict[str, str] = {}
+    found: dict[str, Finding] = {}
     for job in (one for one in jobs if one.get("wake")):
-        targets = [one["Name"] for one in members if has_tags(without_counts(job["tags"]), one["Tags"], one["facts"])]
-        for name in wake_warning.woken_voters(job.get("needs") or (), targets, len(members), voters):
-            woken_by.setdefault(name, job["name"])
-    for name, job_name in sorted(woken_by.items()):
-        yield Finding("jobs", "warning", wake_warning.message(job_name, name), wake_warning.REMEDY)
+        machines = [
+            wake_warning.Machine(
+                one["Name"], _is_target(job, one), one["voter"], one.get("role") != "worker", _sleeps(one)
+            )
+            for one in members
+        ]
+        for name, remedy in wake_warning.woken_voters(job.get("needs") or (), machines).items():
+            found.setdefault(name, Finding("jobs", "warning", wake_warning.message(job["name"], name), remedy))
+    yield from (found[name] for name in sorted(found))
+
+
+def _is_target(job: Job, member: Member) -> bool:
+    return has_tags(without_counts(job["tags"]), member["Tags"], member["facts"])
+
+
+def _sleeps(member: Member) -> bool:
+    return is_sometimes_offline(member["facts"])

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from meshcron.domain.commands import JobView
 from meshcron.domain.model import Job, Status, has_tags, without_counts
+from meshcron.domain.notices import is_sometimes_offline
 from meshcron.domain.pauses import time_words
 from meshcron.formats.api_constants import NO_PING_URL
 from meshcron.service.cluster_views import LEFT, MemberView
@@ -44,10 +45,15 @@ def _unknown_needs(job: Job, members: Sequence[MemberView]) -> list[str]:
 
 
 def _woken_voters(job: Job, members: Sequence[MemberView]) -> list[str]:
-    targets = [one.name for one in members if has_tags(without_counts(job.tags), one.tags, one.facts)]
-    voters = [one.name for one in members if one.voter]
-    woken = wake_warning.woken_voters(job.needs, targets, len(members), voters)
-    return [f"{wake_warning.message(job.name, name)}; {wake_warning.REMEDY}" for name in woken]
+    wanted = without_counts(job.tags)
+    machines = [
+        wake_warning.Machine(
+            one.name, has_tags(wanted, one.tags, one.facts), one.voter, one.can_vote, is_sometimes_offline(one.facts)
+        )
+        for one in members
+    ]
+    woken = wake_warning.woken_voters(job.needs, machines)
+    return [f"{wake_warning.message(job.name, name)}; {remedy}" for name, remedy in woken.items()]
 
 
 def sole_voter(job: Job, members: Sequence[MemberView], names: Sequence[str] = ()) -> list[str]:

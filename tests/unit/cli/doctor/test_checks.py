@@ -282,3 +282,12 @@ def test_the_only_voter_of_a_home_is_named():
     machines = (OWN, laptop, replace(laptop, name="nas"))
     state = "1 of 3 machines online, the leader is one. It is the only voter, so no run starts while it is offline"
     assert results(cluster.check_quorum(replace(ALONE, machines=machines), has_other_problem=False)) == [("ok", state)]
+
+
+def test_a_job_whose_machine_sleeps_is_no_problem(doctor, agent):
+    laptop = make_member("laptop", voter=False)
+    laptop["Tags"], laptop["facts"]["meshcron.sometimes_offline"] = {"role": "laptop"}, "true"
+    agent.members.append(laptop)
+    agent.jobs["dump"] = make_job("dump", skip_reason="", tags={"role": "laptop"}, start_deadline="24h")
+    agent.stranded = frozenset({"dump"})
+    assert doctor()[1]["jobs"][0] == "ok"
