@@ -52,6 +52,10 @@ class MemberView(Struct, frozen=True, kw_only=True):
     can_vote: bool = True
     """False for a worker, which can never become a voter or the leader."""
 
+    def uptime_us(self, now_us: int) -> int:
+        """How long its agent has run, even if its clock is wrong; 0 = unknown."""
+        return max(0, now_us + 1000 * self.clock_skew_ms - self.condition.started_wall_us) if self.condition else 0
+
     @property
     def role(self) -> str:
         """One of ROLES. A standby does not vote at the moment, but is trusted like a voter."""

@@ -64,6 +64,9 @@ def reassign(client: Client, screen: Screen, old: str, new: str) -> None:
 
 def _check_names(client: Client, old: str, new: str) -> None:
     known = [member["Name"] for member in client.get(url_path("members"))]
+    if old in known and new not in known:
+        remedy = f"Rename it and restart its agent. If {new} is its old name: meshcron members reassign {new} {old}"
+        raise Failure(f"{old} is still a machine of the cluster, and {new} is not. {remedy}", USAGE)
     if old in known:
         remedy = f'Rename it and restart its agent first, or remove it with "meshcron members rm {old}"'
         raise Failure(f"{old} is still a machine of the cluster, so nothing was changed. {remedy}", USAGE)

@@ -13,7 +13,7 @@ import click
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NOT_FOUND, ApiFailure, Failure, nearest
 from meshcron.cli.base.options import WIDE, filled, job_names, pair, require_protocol, with_client, with_screen
-from meshcron.cli.base.screen import Screen, pairs, reason_text, terminal_width
+from meshcron.cli.base.screen import Screen, listed, pairs, reason_text, terminal_width
 from meshcron.cli.base.tables import EMPTY, Layout
 from meshcron.cli.base.times import read
 from meshcron.domain.constants import PAUSED_BY_FAILURES
@@ -194,6 +194,8 @@ def _state(job: Job) -> str:
     if skipped := job.get("skip_reason"):  # older agents omit it
         return f"{SKIPPED}: {reason_text(skipped)}"
     last = job.get("last_run") or {"status": job["status"], "agents": [], "others": 0}
+    if last["status"] == "success" and (missed := job.get("missed")) and missed["agents"]:
+        return f"missed on {listed(missed['agents'], NAMED_MAX)}"
     if not last["others"] or last["status"] == "success":
         return str(last["status"])
     count = len(last["agents"])

@@ -219,7 +219,7 @@ class Formatter:
     def _more(self, notice: Notice) -> str:
         if url := self.url(notice):
             return f"Read more: {url}"
-        if notice.execution_id:
+        if notice.execution_id and notice.status != Status.SKIPPED:
             return f"Read more: meshcron output {notice.job} {notice.execution_id}"
         return f"Read more: meshcron history {notice.job}" if notice.job else ""
 

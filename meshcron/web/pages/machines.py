@@ -8,6 +8,7 @@ from math import cos, pi, sin
 from typing import ClassVar
 
 from meshcron.domain.model import DAY_US, FACT_PREFIX, MINUTE_US, Execution, Status
+from meshcron.domain.notices import is_sometimes_offline
 from meshcron.domain.pauses import Paused
 from meshcron.domain.results import FAILURES
 from meshcron.formats.invitation_code import COMMAND
@@ -133,7 +134,8 @@ def summary(members: Sequence[MemberView], problem: str | None, *, on_etcd: bool
     online = [one for one in members if one.status != FAILED]
     candidates = [one.name for one in online if (one.can_vote if on_etcd else one.voter)]
     spare = len(candidates) - (1 if on_etcd else sum(one.voter for one in members) // 2 + 1)
-    state = "Unavailable" if problem else "Healthy" if len(online) == len(members) else "Degraded"
+    is_degraded = any(one.status == FAILED and (one.voter or not is_sometimes_offline(one.facts)) for one in members)
+    state = "Unavailable" if problem else "Degraded" if is_degraded else "Healthy"
     leader = next((one.name for one in members if one.leader), "")
     if problem:
         outlook, explanation = "No new runs start.", f"{problem[:1].upper()}{problem[1:]}."

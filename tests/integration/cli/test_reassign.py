@@ -41,7 +41,8 @@ def test_every_reference_moves(agent, cli):
     cli("tag", "one", "role=db")
     cli("pause", "--agent", "one", "--for", "2h")
     [pause] = agent.call("GET", "/v1/pause")["tags"]
-    assert "one is still a machine" in cli("members", "reassign", "one", "tank", code=2).stderr
+    assert "one is still a machine" in cli("members", "reassign", "one", "one", code=2).stderr
+    assert "reassign tank one" in cli("members", "reassign", "one", "tank", code=2).stderr
     rename(agent, "tank")
     assert "meshcron members reassign one NEW_NAME" in cli("doctor", code=1).stdout
     cli("members", "reassign", "one", "tnak", code=3)

@@ -360,3 +360,8 @@ def test_show_prints_a_boolean_that_is_true_by_default(cli: Any, agent: Any, she
     agent.jobs["a"] = make_job("a", shell=shell, ephemeral=False)
     rows = [line.replace(":", " ").split() for line in cli("show", "a").stdout.splitlines()]
     assert [row for row in rows if row[0] in {"shell", "ephemeral"}] == [["shell", word]]
+
+
+def test_a_run_that_some_machines_missed_is_no_success(cli: Any, agent: Any) -> None:
+    agent.jobs["a"] = make_job("a", status="success", missed={"agents": ["laptop", "nas"]})
+    assert "missed on laptop, nas" in cli("ls").stdout

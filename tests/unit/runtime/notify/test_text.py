@@ -155,3 +155,8 @@ def test_a_wrong_clock(agent, title):
     notice = Notice(occasion="clock", job="", at_wall_us=NOW_US, agent=agent, reason="it is wrong")
     text = f"{title}.\nReason: it is wrong\nWhen: Tue 1 Jan, 00:00 UTC\nRead more: meshcron status\n"
     assert rendered(notice) == (title, text)
+
+
+def test_a_skipped_run_refers_to_the_history_because_it_has_no_output():
+    missed = replace(FAILED, occasion="missed", status="skipped", execution_id="x1")
+    assert rendered(missed)[1].endswith("Read more: meshcron history backup\n")

@@ -165,3 +165,16 @@ def test_the_name_of_a_machine_is_text(admin, cluster):
     path = re.search(r'href="(/ui/machines/%3C[^"]*)"', html)[1]
     for shown in (html, page(admin, path), admin.send(path, do="ask-remove").body.decode()):
         assert ("&lt;script&gt;" in shown, "<script>" in shown) == (True, False)
+
+
+@pytest.mark.parametrize(("facts", "state"), [({}, "Degraded"), ({"meshcron.sometimes_offline": "true"}, "Healthy")])
+def test_a_machine_that_sleeps_degrades_nothing(admin, cluster, monkeypatch, facts, state):
+    leader, second = cluster.member_views()
+    monkeypatch.setattr(cluster, "member_views", lambda: [leader, replace(second, voter=False, status=4, facts=facts)])
+    assert f"{state}: 1 of 2 machines online" in page(admin, "/ui/machines")
+
+
+def test_a_wrong_clock_does_not_change_the_uptime(cluster):
+    member = cluster.member_views()[0]
+    fast = replace(member, clock_skew_ms=300_000, condition=replace(member.condition, started_wall_us=301_000_000))
+    assert fast.uptime_us(61_000_000) == 60_000_000
