@@ -663,8 +663,8 @@ FIELDS = (
         Boolean(),
         Group.CONDITIONS,
         "Reboots the machine",
-        "The command reboots its machine. The run succeeds when the machine is back within the timeout, by default "
-        "15 minutes. A majority of the voters stays online.",
+        "The command reboots its machine. The run succeeds when the machine is back within the timeout, or without one "
+        "15 minutes after the command. A majority of the voters stays online.",
         "--reboots/--no-reboots",
         protocol=4,
     ),
@@ -710,6 +710,15 @@ FIELDS = (
         "--schedule-seed NAME",
         protocol=4,
         unset="the name of the job",
+    ),
+    Field(
+        "otherwise",
+        Choice({"wait": "wait, and repeat the check", "skip": "skip the machine without an alert"}),
+        Group.CONDITIONS,
+        "If the check fails",
+        "What to do on a machine where the check exits with a code from 1 to 125.",
+        "--otherwise",
+        protocol=5,
     ),
 )
 """The fields of a job. JSON and exported files list them in this order, so a new row goes at the end."""

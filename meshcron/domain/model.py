@@ -16,7 +16,7 @@ from typing import Literal
 from msgspec import UNSET, Struct, UnsetType, field
 
 from meshcron.domain.constants import DAY_US as DAY_US  # noqa: PLC0414 - an export
-from meshcron.domain.constants import DEFAULT_START_DEADLINE_US, REBOOT_TIMEOUT_US
+from meshcron.domain.constants import DEFAULT_START_DEADLINE_US
 from meshcron.domain.constants import HOUR_US as HOUR_US  # noqa: PLC0414 - an export
 from meshcron.domain.constants import MINUTE_US as MINUTE_US  # noqa: PLC0414 - an export
 from meshcron.domain.constants import OUTPUT_TAIL_BYTES as OUTPUT_TAIL_BYTES  # noqa: PLC0414 - an export
@@ -201,16 +201,12 @@ class Job(Struct, frozen=True, omit_defaults=True, kw_only=True):
     on_parent: bool = False
     pause_after: int = 0
     schedule_seed: str = ""
+    otherwise: Literal["wait", "skip"] = "wait"
 
     @property
     def seed(self) -> str:
         """The text from which `H`, `~` and jitter derive their times."""
         return self.schedule_seed or self.name
-
-    @property
-    def run_timeout_us(self) -> int:
-        """The timeout of the job's command; 0 = none."""
-        return self.timeout_us or (REBOOT_TIMEOUT_US if self.reboots else 0)
 
     @property
     def runs_at_boot(self) -> bool:
@@ -440,7 +436,12 @@ class Execution(Struct, frozen=True, kw_only=True):
     stop: str = ""
     """"leave" or "kill" after a request to stop it. The leader repeats the order until the agent responds."""
     run_failed: bool = False
-    """Whether the same run has finally failed on another machine. This decides which child jobs start."""
+    """Whether the run cannot succeed: it has finally failed on another machine, or this one is a gap."""
+
+    @property
+    def is_gap(self) -> bool:
+        """Whether it was skipped although its machine had to run it. Its run is then no success."""
+        return self.run_failed and self.status is Status.SKIPPED
 
     @property
     def awaits_agent(self) -> bool:

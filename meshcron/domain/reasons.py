@@ -26,6 +26,15 @@ WAITING_TO_START = "waiting to start"
 
 WAITING_FOR_TURN = "waiting for its turn"
 WAITING_FOR_CHECK = "waiting for only_if"
+WAITING_FOR_VOTERS = "waiting for a majority of the other voters"
+WAITING_FOR_PAUSE = "waiting for the end of a pause"
+WAITING_FOR_PREVIOUS = "waiting for the previous run"
+WAITING_FOR_EARLIER = "waiting for an earlier run"
+WAITING_FOR_LOCK = "waiting for lock "
+
+OVERLAP_WAITING = "overlap: one run waits already"
+NOT_NEEDED = "not needed"
+PARENT_FAILED = "parent failed"
 
 GAVE_UP = "gave up "
 SUPERSEDED = "replaced by a later run while "
@@ -64,6 +73,9 @@ class Reason(Enum):
     """The run waited for a condition in vain."""
     SUPERSEDED = auto()
     ROLLOUT_FAILED = auto()
+    NOT_NEEDED = auto()
+    """The check has answered no, and the job has `otherwise: skip`."""
+    PARENT_FAILED = auto()
     OTHER = auto()
 
 
@@ -92,6 +104,8 @@ _PREFIXES = {
     GAVE_UP + WAITING: Reason.CONDITION,
     SUPERSEDED: Reason.SUPERSEDED,
     ROLLOUT_FAILED: Reason.ROLLOUT_FAILED,
+    NOT_NEEDED: Reason.NOT_NEEDED,
+    PARENT_FAILED: Reason.PARENT_FAILED,
 }
 """Maps prefixes of stored reasons to codes. The first matching prefix applies."""
 
@@ -147,7 +161,7 @@ _ENDING = re.compile(r"(killed by signal|exit code) ([0-9]{1,3})")
 def explained(text: str) -> str:
     """Translate a stored reason into the text of piped output. `reworded` builds on it.
 
-    A timeout or a kill by meshcron stores no reason, so a signal named in a reason came from outside meshcron.
+    A timeout or a kill stores no signal in its reason, so a signal that is named there came from outside meshcron.
     """
     first, separator, rest = text.partition("; ")
     if first.startswith(WAS_LOST):
@@ -189,7 +203,11 @@ def _explained_ending(text: str) -> str:
 def reason_of(text: str) -> Reason:
     """Classify a stored reason text."""
     tag, is_pause, _ = text.partition(" is paused")
-    if is_pause and "=" in tag and not text.startswith(("calendar ", WAITING, GAVE_UP + WAITING, SUPERSEDED)):
+    if (
+        is_pause
+        and "=" in tag
+        and not text.startswith(("calendar ", WAITING, GAVE_UP + WAITING, SUPERSEDED, NOT_NEEDED))
+    ):
         return Reason.PAUSED
     return prefix_reason_of(text)
 

@@ -41,6 +41,8 @@ class Attempt(NamedTuple):
     number: int
     machine: str
     status: str
+    is_gap: bool = False
+    """Whether it was skipped although its machine had to run it."""
 
 
 class Finished(Protocol):
@@ -69,9 +71,14 @@ def problem_of(final: Finished, classify: Callable[[str], Reason] = reason_of) -
 
 
 def decisive(executions: Iterable[Item], attempt_of: Callable[[Item], Attempt]) -> list[Item]:
-    """Return the executions that determine the result of one run. Skipped ones count only if there are no others."""
+    """Return the executions that determine the result of one run.
+
+    Skipped ones count only if there are no others, or if they are gaps in what would be a success.
+    """
     every = list(executions)
-    return last_attempts((one for one in every if attempt_of(one).status != "skipped"), attempt_of) or every
+    ran = last_attempts((one for one in every if attempt_of(one).status != "skipped"), attempt_of)
+    is_success = all(attempt_of(one).status == "success" for one in ran)
+    return [one for one in every if ran and is_success and attempt_of(one).is_gap] or ran or every
 
 
 def last_attempts(executions: Iterable[Item], attempt_of: Callable[[Item], Attempt]) -> list[Item]:

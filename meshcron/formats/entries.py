@@ -234,7 +234,7 @@ class Intent(Struct, frozen=True, array_like=True):
     held: tuple[int, ...] = ()
     """Selected members that are paused. Each gets a `skipped` record with `reason`. Since protocol 3."""
     waits: str = ""
-    """The new reason of the waiting execution `owed_key`, which keeps waiting. Only for jobs of protocol 4."""
+    """The new reason of the run `owed_key`, which keeps waiting. Before protocol 5, only for jobs with conditions."""
 
 
 class Intents(AuditedEntry, frozen=True, tag="intents", omit_defaults=True):

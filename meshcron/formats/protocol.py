@@ -101,6 +101,10 @@ class Change:
     """The runs of a paused or disabled monitor notify nobody and start no child job."""
     NO_LATE_PINGS = 5
     """The catalog expects no late result for a lost run of a monitor."""
+    ONE_WAITING_MODEL = 5
+    """Every waiting run has a record, and its run waits for it. A check only marks it, and the leader starts it."""
+    UNLIMITED_REBOOTS = 5
+    """A reboot without a timeout is ordered without one. Older agents would not wait for the machine."""
 
 
 class ProtocolSchema(Struct, frozen=True):

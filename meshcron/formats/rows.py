@@ -6,13 +6,11 @@ rows (SeenRow, MarkRow) and the ballot are local to this agent and are never par
 
 from __future__ import annotations
 
-import json
 from typing import Literal
 
-import msgspec
 from msgspec import Struct
 
-from meshcron.domain.model import AWAITS_AGENT, Execution, Member, Token
+from meshcron.domain.model import Execution, Member, Token
 
 
 class LogRow(Struct, frozen=True, array_like=True):
@@ -86,21 +84,7 @@ class ExecutionRow(Struct, frozen=True):
 
 
 class PendingRow(Struct, frozen=True, array_like=True):
-    """A pending run: a run that the leader has yet to launch or skip. Its `kind` is one of:
-
-    - `retry`, `child`, `queued`, `replace`: a retry, a child job's run, a queued run, a replacing run.
-    - `reboot`: the run of an `@reboot` job after a boot.
-    - `lock`: a run that waits for its job's lock.
-    - `join`: a child job that waits for its other parents.
-    - `late`: a lost execution whose result may still arrive. `env` holds the Execution.
-    - `away`: an execution that waits for its offline machine or for a condition (core/catalog/waiting/). `env` holds a
-      `Waiting`, and the key is `away|` with the execution's id.
-    - `turn`: the same in a rollout, whose run stays open meanwhile.
-    - `check`: the row of a waiting execution, set aside while its `only_if` command runs.
-    - `progress`: the outcome of a run so far (core/catalog/children.py).
-
-    The last three exist since protocol 4.
-    """
+    """A waiting run, or bookkeeping about a run. Only pending_rows.py builds and reads it."""
 
     key: str
     uid: int
@@ -114,39 +98,6 @@ class PendingRow(Struct, frozen=True, array_like=True):
     due_cluster_us: int
     node_id: str
     env: str
-    """JSON of the extra environment, "" when none."""
-
-
-WAITING_KINDS = frozenset({"away", "turn"})
-"""The kinds of pending runs that already have a machine and a record."""
-
-BOOKKEEPING_KINDS = frozenset({"join", "late", "check", "progress"})
-"""The kinds of rows that are not runs, and start nothing."""
-
-
-class Waiting(Struct, frozen=True, array_like=True):
-    """The details of a waiting execution."""
-
-    index: int
-    env: dict[str, str] | None
-    since_us: int
-    """The cluster time since which the job's runs have been waiting on this machine, one replacing the other."""
-    revision: int
-    reason: str = AWAITS_AGENT
-    not_before_us: int = 0
-    """The cluster time before which it must not start, because its check has just failed."""
-
-    @staticmethod
-    def of(row: PendingRow) -> Waiting:
-        return _waiting.decode(row.env)
-
-    def text(self) -> str:
-        """Encode the details. Without the last two fields, the text is that of protocol 3."""
-        values = msgspec.structs.astuple(self)
-        return json.dumps(values if self.reason != AWAITS_AGENT or self.not_before_us else values[:4])
-
-
-_waiting = msgspec.json.Decoder(Waiting)
 
 
 class CallRow(Struct, frozen=True, array_like=True):

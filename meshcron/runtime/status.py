@@ -19,8 +19,8 @@ from msgspec.structs import replace
 from meshcron.core.agent import Agent
 from meshcron.core.catalog.state.state import JobState
 from meshcron.core.clocks import AGREE_US, agreed_wall_us
+from meshcron.core.leader.placement.quiet_times import QuietTimes
 from meshcron.core.leader.scheduling.monitors import check_monitor
-from meshcron.core.leader.scheduling.quiet_times import QuietTimes
 from meshcron.core.leader.scheduling.scheduler import next_tick
 from meshcron.core.members.places import hosts_of
 from meshcron.core.members.ring import misses_heartbeats

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
 from msgspec import Struct
@@ -96,10 +96,11 @@ class LastRuns:
                 return
 
 
-def summary(executions: Iterable[Execution]) -> LastRun:
+def summary(executions: Sequence[Execution]) -> LastRun:
     """The worst outcome of a run. A failure that another attempt followed does not count."""
-    left = decisive(filter(_ran, executions), lambda each: Attempt(each.attempt, each.node_id, each.status))
-    if not left:
+    counted = (each for each in executions if _ran(each) or each.is_gap)
+    left = decisive(counted, lambda each: Attempt(each.attempt, each.node_id, each.status, each.is_gap))
+    if not any(map(_ran, executions)):
         return LastRun()
     result = worst(each.status for each in left)
     agents = sorted({each.agent for each in left if each.status == result})

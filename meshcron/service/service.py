@@ -6,7 +6,7 @@ The only errors that its methods raise on purpose are those of errors.py.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from typing import TypeVar
 
 import msgspec
@@ -20,7 +20,6 @@ from meshcron.domain.commands import (
     PutJob,
 )
 from meshcron.domain.model import (
-    CATCH_UP_TRIGGERS,
     Execution,
     Job,
     Resource,
@@ -34,14 +33,12 @@ from meshcron.domain.notices import Receiver
 from meshcron.domain.pauses import Paused
 from meshcron.domain.rotation import Rotation, rotation_of
 from meshcron.errors import NoLeader, OutcomeUnknown, SchedulesPaused, UnknownExecution, UnknownJob
-from meshcron.formats.rows import BOOKKEEPING_KINDS, WAITING_KINDS
 from meshcron.service.cluster_views import ALIVE, FAILED, MemberView
 from meshcron.service.sources import (
     CatalogSource,
     ClusterSource,
     JobAttributes,
     OutputChunk,
-    PendingRun,
     TableSource,
 )
 
@@ -256,7 +253,7 @@ class Service:
         return self._with_reasons([found])[0]
 
     def run(self, run_id: str) -> list[Execution]:
-        """All executions of a run, every attempt, oldest first; none while it waits for its turn. Raises
+        """All executions of a run, every attempt, oldest first; none while it has no record. Raises
         UnknownExecution."""
         found = self.tables.run_executions(run_id)
         if not found and not self.run_goes_on(run_id):
@@ -266,13 +263,11 @@ class Service:
     def run_goes_on(self, run_id: str) -> bool:
         """Whether a run has an open execution, or an attempt that is still to be decided.
 
-        A scheduled attempt that waits for its machine or a condition does not count, except in a rollout: the run is
-        over on all other machines.
+        A machine that only catches up does not count: the run is over on all others.
         """
         if self.catalog.run_open.get(run_id):
             return True
-        theirs = (pending for pending in self._pending() if pending.run_id == run_id)
-        return any(pending.kind != "away" or pending.trigger not in CATCH_UP_TRIGGERS for pending in theirs)
+        return any(run.run_id == run_id and not run.awaits_agent for run in self.catalog.waiting.values())
 
     def runs(self, name: str) -> dict[str, list[str]]:
         """The unfinished runs of a job, each with the public ids of its open executions.
@@ -283,12 +278,9 @@ class Service:
         for execution in sorted(self.catalog.open.values(), key=lambda each: each.index):
             if execution.uid == uid:
                 found.setdefault(execution.run_id, []).append(execution.public_id)
-        for run_id in sorted({pending.run_id for pending in self._pending() if pending.uid == uid}):
+        for run_id in sorted({run.run_id for run in self.catalog.waiting.values() if run.uid == uid}):
             found.setdefault(run_id, [])
         return found
-
-    def _pending(self) -> Iterator[PendingRun]:
-        return (pending for pending in self.catalog.owed.values() if pending.kind not in BOOKKEEPING_KINDS)
 
     def index(self) -> int:
         """The index of the last entry applied in memory. Jobs, tokens and `run_goes_on` reflect this index."""
@@ -304,7 +296,7 @@ class Service:
 
     def open_ticks(self) -> list[int]:
         """The due times of the executions that run, are armed, or wait for their machine."""
-        waiting = [pending.scheduled_wall_us for pending in self.catalog.owed.values() if pending.kind in WAITING_KINDS]
+        waiting = [run.scheduled_wall_us for run in self.catalog.waiting.values() if run.reason and not run.is_checking]
         return [one.scheduled_wall_us for one in self.catalog.open.values()] + waiting
 
     def _with_reasons(self, executions: list[Execution]) -> list[Execution]:

@@ -12,6 +12,7 @@ from meshcron.domain.commands import JobView, PutJob, RunCounts
 from meshcron.domain.model import Execution, Job, Resource, ResourceKind, Selection, Status, Token
 from meshcron.domain.notices import Delivery
 from meshcron.domain.pauses import Paused
+from meshcron.formats.pending import WaitingRun
 from meshcron.service.cluster_views import AgentView, MemberView
 
 
@@ -32,21 +33,6 @@ class OutputChunk(Struct, frozen=True):
     data: bytes
     next_offset: int
     ended: bool
-
-
-class PendingRun(Protocol):
-    """A run or a retry that the leader has not yet assigned or skipped."""
-
-    @property
-    def uid(self) -> int: ...
-    @property
-    def kind(self) -> str: ...
-    @property
-    def run_id(self) -> str: ...
-    @property
-    def trigger(self) -> str: ...
-    @property
-    def scheduled_wall_us(self) -> int: ...
 
 
 class JobAttributes(Protocol):
@@ -109,7 +95,7 @@ class CatalogSource(Protocol):
         """The pauses by tag. The key "" holds the details of the pause of the whole cluster."""
 
     @property
-    def owed(self) -> Mapping[str, PendingRun]: ...
+    def waiting(self) -> Mapping[str, WaitingRun]: ...
     def wait_reasons(self, uid: int) -> Mapping[str, str]: ...
     def lock_holder(self, lock: str) -> str: ...
     def jobs_with_lock(self, lock: str) -> Collection[int]: ...

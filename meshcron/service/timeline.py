@@ -63,6 +63,7 @@ class Part(Struct, frozen=True, kw_only=True):
     """Empty unless it failed."""
     awaits_agent: bool = False
     """True if the machine is offline. It starts the execution when it reconnects."""
+    is_gap: bool = False
 
     @property
     def ended(self) -> str:
@@ -188,7 +189,7 @@ def run_status(parts: Sequence[Part]) -> str:
 
 
 def _attempt(part: Part) -> Attempt:
-    return Attempt(part.attempt, part.node_id, part.status)
+    return Attempt(part.attempt, part.node_id, part.status, part.is_gap)
 
 
 def usual_us(runs: Iterable[RunSummary]) -> int:
@@ -302,6 +303,7 @@ def _part(one: Execution, now_us: int) -> Part:
         why=why,
         excerpt=excerpt,
         awaits_agent=one.awaits_agent,
+        is_gap=one.is_gap,
     )
 
 

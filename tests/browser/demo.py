@@ -42,7 +42,6 @@ from meshcron.domain.model import (
     without_counts,
 )
 from meshcron.domain.notices import Delivery, Receiver
-from meshcron.formats.rows import PendingRow
 from meshcron.service.cluster_views import AgentView, MemberView
 from meshcron.service.seen import Acknowledgment, with_seen
 from meshcron.service.sources import Explained
@@ -102,7 +101,7 @@ class DemoCluster(FakeCluster):
             run_id = f"{uid}-c{due_us:016x}" if job.parent_jobs else f"{uid}-1-{due_us // SECOND_US}"
             if holder := self._holder(job, due_us):
                 self.waits[uid] = {run_id: f"lock {job.lock} is held by {holder}"}
-                self.owed[run_id] = PendingRow(run_id, uid, "lock", run_id, 1, "schedule", due_us, due_us, "", "")
+                self.add_waiting(job.name, run_id, due_us=due_us)
                 continue
             rows: list[Execution] = []
             for machine in self._machines(job, random):

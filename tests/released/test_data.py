@@ -156,3 +156,8 @@ def test_waiting_runs_monitors_and_job_tokens_continue(
         assert [response.status for response in responses] == [200, 403, 403, 401]
         wait_for(lambda: statuses("report") == ["success"] * 2, "a second run of the child")
         wait_for(lambda: statuses("copy") == ["success"], "the run that no longer needs a machine", 40)
+        assert statuses("guarded") == ["waiting"]
+        cwd = tmp_path_factory.mktemp("guarded")
+        (cwd / "ready.example").write_text("yes")
+        agent.call("PATCH", "/v1/jobs/guarded", {"cwd": str(cwd)})
+        wait_for(lambda: statuses("guarded") == ["success"], "the run whose check passes now", 90)

@@ -21,6 +21,7 @@ OLD = "veteran"
 NEW_FIELDS = [field for field in FIELDS if field.protocol > R_8034C91.protocol]
 
 REQUIRES = {"on_parent": {"parent_jobs": ["base"]}, "keep_going": {"max_parallel": 1}}
+REQUIRES |= {"otherwise": {"only_if": "true"}}
 REQUIRES |= {"grace": {"executor": "monitor", "command": ""}}
 """The other fields without which a field is invalid."""
 

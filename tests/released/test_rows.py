@@ -13,17 +13,22 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
+from meshcron.core.catalog.catalog import Catalog
 from meshcron.core.catalog.fold import Applied
+from meshcron.core.catalog.state.state import State
+from meshcron.core.ledger.interface import Committed
 from meshcron.domain.model import Job
 from meshcron.formats import entries
 from meshcron.formats.entries import Entry
 from meshcron.formats.protocol import JOB_FIELDS, PROTOCOL_SCHEMA
 from tests.integration.agent.real_agent import environment
-from tests.released.releases import Release
+from tests.released.releases import R_AF03D821, Release
+from tests.simulation.test_combinations import log_at_protocol
 from tests.unit.core.book import Book
 from tests.unit.core.random_log import RandomLog
 
 LOGS = 300
+SIMULATED_LOGS = 12
 
 PLAIN = Job(name="", schedule="")
 """A job with the default in every field."""
@@ -58,7 +63,7 @@ class OldBook(Book):
         applied = super().apply(entry)
         self.down += isinstance(entry, entries.Intents) and any(item.down for item in entry.items)
         self.bodies.append(entries.encode(entry).decode())
-        self.produced.append(sorted([type(row).__name__, msgspec.json.encode(row).decode()] for row in self.rows))
+        self.produced.append(encoded(self.rows))
         return applied
 
 
@@ -76,6 +81,20 @@ class SeededLog(RandomLog):
         return self._random.random() < 0.5
 
 
+class SimulatedLog:
+    """The log of a simulated cluster that stays at `protocol`, and the rows of each entry."""
+
+    def __init__(self, seed: int, protocol: int) -> None:
+        log = log_at_protocol(seed, protocol)
+        catalog = Catalog(State())
+        self.bodies = [entries.encode(entry).decode() for entry in log]
+        self.produced = [encoded(catalog.apply(Committed(at, 1, at, one))[1]) for at, one in enumerate(log, 1)]
+
+
+def encoded(rows) -> list[list[str]]:
+    return sorted([type(row).__name__, msgspec.json.encode(row).decode()] for row in rows)
+
+
 def protocol_of(entry: Entry) -> int:
     """The first protocol in which a leader writes this entry."""
     if isinstance(entry, entries.ProtocolVersion):
@@ -91,6 +110,18 @@ def test_each_entry_produces_the_same_rows(release: Release, old_build: dict[str
     books = [OldBook(release.protocol) for _ in range(LOGS)]
     for seed, book in enumerate(books):
         SeededLog(seed, book).write(STEPS)
+    compare(books, release, old_build)
+    assert sum(book.down for book in books) > LOGS / 10, "hardly any machine is offline in these logs"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("release", [R_AF03D821], indirect=True, ids=str)
+def test_a_leader_s_decisions_about_waiting_runs_produce_the_same_rows(release, old_build):
+    """The logs are those of simulated clusters whose jobs combine conditions, rollouts, locks and parents."""
+    compare([SimulatedLog(seed, release.protocol) for seed in range(SIMULATED_LOGS)], release, old_build)
+
+
+def compare(books, release, old_build):
     logs = "".join(json.dumps(book.bodies) + "\n" for book in books)
     command, variables = [sys.executable, str(PROGRAM), *release.catalog_modules], environment(**old_build)
     done = subprocess.run(command, input=logs, env=variables, capture_output=True, text=True, check=False)
@@ -98,4 +129,3 @@ def test_each_entry_produces_the_same_rows(release: Release, old_build: dict[str
     for book, line in zip(books, done.stdout.splitlines(), strict=True):
         for body, ours, theirs in zip(book.bodies, book.produced, json.loads(line), strict=True):
             assert ours == current_rows(theirs), f"{body} produces different rows"
-    assert sum(book.down for book in books) > LOGS / 10, "hardly any machine is offline in these logs"

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from meshcron.core.catalog.state.state import State
 from meshcron.core.schedule.job_schedule import job_schedule
 from meshcron.domain.model import HOUR_US, MINUTE_US, SECOND_US, Execution, Status
+from meshcron.domain.reasons import WAITING_FOR_TURN, WAITING_TO_START
 from meshcron.formats.protocol import Change
 from meshcron.formats.rows import ExecutionRow, JobRow, MetaRow, Row
 
@@ -60,7 +61,8 @@ class ClockRules:
         self._launched[run.uid, tick] = len(self._steps_back)
         if not self.applies or job is None or job.revision != run.revision:
             return
-        if run.trigger == "catch_up" and run.start_by_cluster_us:  # others were due, and wait for their machine
+        is_online = run.start_by_cluster_us or run.reason in (WAITING_TO_START, WAITING_FOR_TURN)
+        if run.trigger == "catch_up" and is_online:  # others were due, and wait for their machine
             assert before is None, f"27: {run.run_id} catches up a time that has started"
             existed = tick >= min(job.created_wall_us, self._created_cluster_us.get(run.uid, 0) + self._offset_us)
             assert existed, f"27: {run.run_id} catches up a time that precedes the job"

@@ -519,7 +519,7 @@ class Host:
             waiting["orders"] = len(ours._dispatch._pending)
             waiting["repetitions"] = len(ours._dispatch._resend)
             waiting["unsent"] = len(ours._dispatch._unsent)
-            locks = ours._scheduler.owed._locks
+            locks = ours._scheduler.waiting._obstacles.locks
             waiting["runs that want a lock"] = max(len(locks._wanted), sum(map(len, locks._waiting.values())))
         assert max(waiting.values()) <= WAITING_MAX, f"17: at {self.name} wait {waiting}"
         if self.agent.ledger.leads:
@@ -712,7 +712,8 @@ class Host:
         )
         self.ended[execution_id] = ending
         self.world.conditions.ended(execution_id, code)
-        self.later(400, lambda: self.give(events.ProcessEnded(execution_id, ending)))
+        problem = self.world.conditions.output_problem()
+        self.later(400, lambda: self.give(events.ProcessEnded(execution_id, ending, output_problem=problem)))
 
     def adopt(self, execution_id: str) -> None:
         if self.barriers.adopt(execution_id):
@@ -803,10 +804,12 @@ class Cluster:
         status counts: the late result of a lost execution decides nothing."""
         self.told: dict[str, Execution] = {}
         """The newest record of each execution, by id."""
+        self.probes: set[str] = set()
+        """The checks that may overlap other runs: they precede a replacement, or the leader has given them up."""
         self.alone: set[str] = set()
         """Ids of executions that must not overlap earlier runs: their job's concurrency is forbid, queue or replace."""
         self.locks: dict[str, str] = {}
-        """The lock of each run: the first that its job named when an attempt of the run was decided."""
+        """The lock of each run and of each ordered execution, by id."""
         self.pruned: set[int] = set()
         """Uids of jobs whose history some agent has pruned."""
         self.chains: dict[tuple[str, int, int, int], int] = {}
@@ -1226,7 +1229,8 @@ class Cluster:
         known = self.records.get((agent.state.cluster, told.run_id, told.attempt), {})
         for old in known.keys() & dropped if dropped and told.id not in known else ():
             if known[old].is_check or not known[old].start_by_cluster_us:
-                del known[old]  # a check, or the waiting execution that it replaces
+                self.probes.add(old)
+                del known[old]  # a check, or the record of a run that has waited
                 continue
             assert not self.starts[old], f"6: {old} has started, and moves to {told.agent}"
             self.happened["handed back"] += 1
@@ -1251,6 +1255,16 @@ class Cluster:
                 f"7: {told.run_id} runs on {told.agent}, no {key}={wanted}"
             )
 
+    def _note_lock(self, state, ordered: Execution) -> None:
+        """An execution has the lock of its job, unless an edit has changed that since its run began."""
+        if (job := state.definition(ordered.uid, ordered.revision)) is None:
+            return
+        if self.locks.setdefault(ordered.run_id, job.lock) != job.lock:
+            self.locks[ordered.run_id] = ""
+        self.locks[ordered.id] = self.locks[ordered.run_id]
+        if ordered.is_check and state.replaces_late(job):
+            self.probes.add(ordered.id)
+
     def _check_record(self, agent: Agent, told: Execution) -> None:
         """Check that the execution's agent matches the job's tags (7), and that the attempt is allowed (12)."""
         known = self.records.setdefault((agent.state.cluster, told.run_id, told.attempt), {})
@@ -1260,10 +1274,13 @@ class Cluster:
             self._check_tags(agent, told)
             self.ordered[told.id] = len(self.ordered)
             self.conditions.ordered(agent, told)
+            self._note_lock(agent.state, told)
         ends = told.status.final and (told.id not in known or not known[told.id].status.final)
         if self.etcd is not None and told.reason == "recovered":
             ends = True  # a result that only etcd had before its restore is lost, and the run may be repeated
         known[told.id] = self.told[told.id] = told
+        if told.is_check and told.status.final:
+            self.probes.add(told.id)
         most_attempts = self.again_max.get(told.uid, (1 << 62, 1 << 62))[told.status is Status.LOST]
         badly = told.status in {Status.FAILED, Status.TIMEOUT, Status.LOST} and told.stop != "kill"
         if ends and badly and told.attempt <= most_attempts:
@@ -1276,12 +1293,10 @@ class Cluster:
         job = agent.state.definition(told.uid, told.revision)
         if job is not None and job.concurrency != "allow":
             self.alone.add(told.id)
-        if job is not None and not self.locks.get(told.run_id):
-            self.locks[told.run_id] = job.lock
         for value in ((job.tags if job is not None else None) or {}).values():
             most = value.partition(":")[2]
             targets = {one.node_id for one in known.values()}
-            enough = not most or told.attempt > 1 or len(targets) <= int(most)
+            enough = not most or told.attempt > 1 or is_named_run(told.run_id) or len(targets) <= int(most)
             assert enough, f"7: {told.run_id} is for {len(targets)} agents, wanted are {most}"
         if told.attempt == 1:
             return
@@ -1408,7 +1423,8 @@ class Cluster:
     def check_published(message: messages.Message) -> None:
         """Check that published orders reveal only ids, even to a subscriber of every topic."""
         if isinstance(message, messages.Run):
-            assert not any(order.env for order in message.orders), "a run's parameters are published"
+            names = {name for order in message.orders for name in order.env or ()} - {"MESHCRON_WOKEN"}
+            assert not names, "a run's parameters are published"
             assert not message.specs, "a job's command is published"
 
     def _check_hand_over(self, agent: Agent, leader: str) -> None:
@@ -1452,7 +1468,7 @@ class Cluster:
             scheduled = datetime.fromisoformat(env["MESHCRON_SCHEDULED_AT"]).timestamp()
             self.late_us[execution_id] = self.true_wall_us - int(scheduled) * SECOND_US
         running = [self.told[other_id] for other in self.hosts for other_id in other.processes]
-        for other_run in running:
+        for other_run in (one for one in running if not self.probes & {one.id, execution_id}):
             self.check_overlap(self.told[execution_id], other_run)
             self.check_locks(self.told[execution_id], other_run)
 
@@ -1467,8 +1483,8 @@ class Cluster:
     def check_locks(self, one: Execution, other: Execution) -> None:
         """19: two runs with the same lock overlap only if the run decided first was recorded as lost."""
         first, second = sorted((one, other), key=lambda told: self.ordered[told.id])
-        lock = self.locks.get(first.run_id)
-        if first.run_id == second.run_id or not lock or lock != self.locks.get(second.run_id):
+        lock = self.locks.get(first.id)
+        if first.run_id == second.run_id or not lock or lock != self.locks.get(second.id):
             return
         why = f"19: {second.run_id} runs beside {first.run_id} in spite of lock {lock}, which is {first.status}"
         assert first.status is Status.LOST, why

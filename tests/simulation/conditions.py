@@ -6,7 +6,6 @@ from collections import Counter
 
 from meshcron.domain import commands
 from meshcron.domain.model import SECOND_US, History, Job
-from meshcron.formats.rows import WAITING_KINDS
 
 DEADLINE_US = 20 * SECOND_US
 
@@ -23,6 +22,12 @@ class Conditions:
         """Whether the command of a job with conditions exits with 1 on a host."""
         self.down_us = lambda _host: 5 * SECOND_US
         """How long a host takes to reboot; None = for ever."""
+        self.check_us = lambda: 50_000
+        self.output_problem = lambda: ""
+        """Why `fail_on_output` fails a command; "" = it does not."""
+        self.reboots_anyway = lambda: False
+        """Whether a command that fails has begun to reboot its host."""
+        self.reboot_delay_us = lambda: dice.choice((0, 2000))
         self.checks = []
         """The host and the time of each check."""
         self.commands = []
@@ -68,7 +73,7 @@ class Conditions:
     @staticmethod
     def has_manual_runs(state):
         """Whether an execution waits that a pause does not hold back."""
-        return any(row.kind in WAITING_KINDS and row.trigger == "manual" for row in state.owed.values())
+        return any(run.has_machine and run.trigger == "manual" for run in state.waiting.values())
 
     def ordered(self, agent, execution):
         """23: a rollout never has more executions ordered than `max_parallel`."""
@@ -85,30 +90,41 @@ class Conditions:
         """Return the exit code and the duration of a process, or None if it is an ordinary one.
 
         22: a command starts at most once for each machine and attempt, and only after its check has passed there.
-        24: a voter reboots only while a majority of the voters stays up.
         """
         job, told = self._jobs.get(execution_id), self.world.told[execution_id]
         if job is None:
             return None
         if told.is_check:
             self.checks.append((host, self.world.now_us))
-            return int(not self.passes(host)), 50_000
+            return int(not self.passes(host)), self.check_us()
         self.commands.append(host)
         self._started[told.run_id, told.index] += 1
         assert self._started[told.run_id, told.index] == 1, f"22: {told.run_id} starts twice on {host.name}"
         assert not job.only_if or (told.run_id, told.index) in self._passed, f"22: {job.name} starts without its check"
-        if self.fails(host):
+        self.starts(host, job, told)
+        has_failed = self.fails(host)
+        if job.reboots and (not has_failed or self.reboots_anyway()):
+            self.will_reboot(host, told)
+            self.reboot(host, told)
+        if has_failed:
             return 1, 1000
-        if not job.reboots:
-            return None
+        return (0, self.dice.choice((1000, 60 * SECOND_US))) if job.reboots else None
+
+    def starts(self, host, job, told):
+        """Check more at the start of a command (promises.py)."""
+
+    def will_reboot(self, host, _told):
+        """24: a voter reboots only while a majority of the voters stays up."""
         voters = host.agent.ledger.voters
         staying = [
             one for one in self.world.hosts if one.node_id in voters and one.is_up and not one.agent.runner.stopping
         ]
         if host in staying and len(voters) > 1 and self.world.etcd is None:
             assert 2 * (len(staying) - 1) > len(voters), f"24: {host.name} reboots while other voters are down"
-        self.world.later(self.dice.choice((0, 2000)), lambda: host.reboot(self.down_us(host)))
-        return 0, self.dice.choice((1000, 60 * SECOND_US))
+
+    def reboot(self, host, _told):
+        boot = host.boot_start
+        self.world.later(self.reboot_delay_us(), lambda: host.boot_start != boot or host.reboot(self.down_us(host)))
 
     def ended(self, execution_id, code):
         told = self.world.told[execution_id]

@@ -9,7 +9,8 @@ from itertools import pairwise
 
 from meshcron.core.catalog.catalog import Catalog
 from meshcron.core.catalog.state.state import State
-from meshcron.core.leader.scheduling import intents, waiting_runs
+from meshcron.core.leader.placement import intents
+from meshcron.core.leader.waiting import decisions
 from meshcron.core.ledger.interface import Committed
 from meshcron.core.runner.runner import FORGET_EVERY_US
 from meshcron.domain import commands
@@ -87,8 +88,8 @@ def awaits_the_dead(leader: Host, cluster_us: int) -> set[str]:
     """The ids of executions that wait for a failed machine, which they may do until their job's start deadline."""
     state, failed = leader.agent.state, leader.agent.ring.failed
     return {
-        key.removeprefix("away|")
-        for key, row in state.owed.items()
+        row.subject_id
+        for row in state.waiting.values()
         if row.kind == "away"
         and row.node_id in failed
         and cluster_us < row.due_cluster_us + state.jobs[row.uid].job.start_deadline_us
@@ -104,8 +105,8 @@ def is_rollout_stalled(world: Cluster) -> bool:
         row.kind == "turn"
         and row.node_id in leader.agent.ring.failed
         and row.due_cluster_us <= cluster_us - (world.now_us - world.healed_us)
-        and cluster_us < state.active_us(row.run_id) + waiting_runs.STALL_US
-        for row in state.owed.values()
+        and cluster_us < state.active_us(row.run_id) + decisions.STALL_US
+        for row in state.waiting.values()
     )
 
 
@@ -114,7 +115,8 @@ def check_ends(world: Cluster, leader: Host) -> None:
     settled_us = leader.agent.clock.cluster_us(leader.now()) - (world.now_us - world.healed_us)
     waiting = awaits_the_dead(leader, settled_us)
     for execution in leader.disk.history.values():
-        old = execution.due_cluster_us < settled_us and not execution.status.final
+        due_us = execution.due_cluster_us or execution.scheduled_wall_us - leader.agent.clock.offset_us  # it is queued
+        old = due_us < settled_us and not execution.status.final
         host = world.by_node(execution.node_id)
         lives = host is not None and execution.id in host.processes
         assert not old or lives or execution.id in waiting, f"11: {execution} is open for ever"

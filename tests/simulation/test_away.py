@@ -264,7 +264,7 @@ def test_a_run_from_before_a_clock_step_does_not_wait_for_its_old_time() -> None
     world.run_for(2)
     world.lasts_us = 8 * SECOND_US
     uid = put(world, "queue", "*/3 * * * * *", concurrency="queue", catch_up="all")
-    assert world.run_until(lambda: led(world).agent.state.has_pending("queued", uid), 10)
+    assert world.run_until(lambda: led(world).agent.state.has_queued("queued", uid), 10)
     world.lasts_us = 1000
     worker.crash()
     for host in world.hosts:

@@ -27,8 +27,8 @@ from meshcron.core.timing import LAN, SLOW, Timing
 from meshcron.domain import commands
 from meshcron.domain.model import SECOND_US, Resource
 from meshcron.domain.notices import Receiver
+from meshcron.formats.pending import WaitingRun
 from meshcron.formats.protocol import UNASKED
-from meshcron.formats.rows import BOOKKEEPING_KINDS, PendingRow
 from tests.simulation.clock_rules import check_jobs_go_on, follows_the_clocks
 from tests.simulation.cluster import Cluster, Weather, applied_on, own_dice
 from tests.simulation.etcd_faults import EtcdFaults
@@ -85,8 +85,9 @@ LONG_TIMES_US = {
     "meshcron.core.leader.member_changes.NAME_SILENCE_US": 30 * SECOND_US,
     "meshcron.core.leader.member_changes.HAND_OVER_STABLE_US": 30 * SECOND_US,
     "meshcron.core.leader.member_changes.DRAIN_US": 600 * SECOND_US,
-    "meshcron.core.leader.scheduling.intents.START_WINDOW_US": 120 * SECOND_US,
-    "meshcron.core.leader.scheduling.waiting_runs.STALL_US": 3600 * SECOND_US,
+    "meshcron.core.leader.placement.intents.START_WINDOW_US": 120 * SECOND_US,
+    "meshcron.core.leader.waiting.decisions.STALL_US": 3600 * SECOND_US,
+    "meshcron.core.runner.reboots.AFTER_FAILURE_US": 70 * SECOND_US,
     "meshcron.core.catalog.waiting.checks.CHECK_INTERVAL_US": 60 * SECOND_US,
     "meshcron.core.ledger.voters.DEAD_US": 600 * SECOND_US,
     "meshcron.core.joining.merging.LEADERLESS_US": 30 * SECOND_US,
@@ -124,19 +125,19 @@ UNSCALED_US = {
         "it is compared with steps of the clocks, which are not scaled",
     ),
     "meshcron.core.catalog.outcomes.RETRY_DELAY_MAX_US": "a bound of what a job may ask for",
-    "meshcron.core.leader.scheduling.waiting_runs.BACKOFF_MAX_US": "the upper bound of a delay that starts at 1 s",
+    "meshcron.core.leader.waiting.obstacles.BACKOFF_MAX_US": "the upper bound of a delay that starts at 1 s",
     "meshcron.core.ledger.etcd_election.INSTALL_US": "it is for a disk that never finishes; a simulated one takes 5 s",
     **dict.fromkeys(
         (
-            "meshcron.core.leader.scheduling.waiting_runs.WAKE_POLL_US",
+            "meshcron.core.leader.waiting.obstacles.WAKE_POLL_US",
             "meshcron.core.leader.wake.demands.AHEAD_US",
             "meshcron.core.leader.wake.waker.OFFLINE_US",
             "meshcron.core.leader.wake.waker.POWER_ON_US",
             "meshcron.core.leader.wake.waker.REPEAT_MAX_US",
         ),
-        "no job of a seed wakes machines; test_wake.py has the scenarios",
+        "only test_combinations.py wakes machines, and test_wake.py has the scenarios",
     ),
-    "meshcron.core.leader.scheduling.monitors.EARLY_US": "no seed has monitors; test_monitors.py has the scenarios",
+    "meshcron.core.leader.scheduling.monitors.EARLY_US": "an upper bound; half the time between two ticks is less",
     "meshcron.core.catalog.pauses.FAR_WALL_US": "means never",
     "meshcron.core.leader.dispatch.LAST_US": "means after all others",
     "meshcron.core.alerts.cluster_log.CROWD_SILENCE_US": "it only decides when a line is logged",
@@ -396,11 +397,7 @@ def _quiet(world: Cluster, faults: Faults) -> None:
         # A failed machine that is running again may need its longest backoff to find the others.
         is_searching = ago_us <= PROBE_MAX_US and any(one.node_id in leader.agent.ring.failed for one in world.hosts)
         dead = set() if is_searching else awaits_the_dead(leader, cluster_us)
-        owed = [
-            one
-            for one in state.owed.values()
-            if one.kind not in BOOKKEEPING_KINDS and one.key.removeprefix("away|") not in dead
-        ]
+        owed = [one for one in state.waiting.values() if not one.is_checking and one.subject_id not in dead]
         # After a step back of the clocks, what was due before it has a wall time that is still to come.
         waits = [one for one in owed if one.scheduled_wall_us <= wall_us or 0 < one.due_cluster_us <= cluster_us]
         if behind or any(one.due_cluster_us <= cluster_us for one in state.open.values()):
@@ -420,10 +417,10 @@ def _quiet(world: Cluster, faults: Faults) -> None:
     _wait(world, calm, DRAINED_S, "11: what was due before the quiet is not over", is_rollout_stalled)
 
 
-def _is_overtaken(state: State, owed: PendingRow) -> bool:
+def _is_overtaken(state: State, owed: WaitingRun) -> bool:
     """Whether a run that makes up for an absence waits behind a queued tick. Later runs do not wait for it, so it
     starts only when the runs of its job become shorter than the time between two ticks."""
-    return owed.kind == "away" and state.has_pending("queued", owed.uid)
+    return owed.kind == "away" and state.has_queued("queued", owed.uid)
 
 
 def _told(world: Cluster, command: commands.Command) -> bool:

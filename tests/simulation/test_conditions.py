@@ -29,6 +29,7 @@ def cluster(seed=1, voters=3, workers=(), *, on_etcd=False):
         host.boot_start = 1
         host.start()
     voters_are(world, voters)
+    world.run_for(1)  # so that the leader knows the versions of the workers, and uses the newest protocol
     world.lasts_us = SECOND_US
     receiver = Receiver(kind="webhook", to="http://localhost/", on=("failure", "missed"))
     ask(world, commands.PutResource(Resource("receiver", "ops", msgspec.json.encode(receiver).decode())))
@@ -140,9 +141,9 @@ def test_catch_up_limits_how_many_ticks_wait(catch_up, runs):
 
 
 def test_a_check_is_repeated_until_it_passes_and_leaves_no_trace():
-    (world,) = cluster()
+    world, _ = cluster(workers=("nas",))
     world.conditions.passes, world.says = lambda _host: False, "mounting\nnot mounted\n"
-    uid = start(world, tags={"role": "server:1"}, only_if="check", lock="db")
+    uid = start(world, tags={"role": "nas"}, only_if="check", lock="db")
     world.run_for(7)
     [waiting], state = runs_of(world, uid), led(world).agent.state
     assert (waiting.reason, state.locks.holders, state.open) == (
@@ -188,7 +189,7 @@ def test_a_passed_check_that_is_reported_too_late_is_repeated():
         return True
 
     world.conditions.passes = passes
-    with changed("meshcron.core.leader.scheduling.intents.START_WINDOW_US", 3 * SECOND_US):
+    with changed("meshcron.core.leader.placement.intents.START_WINDOW_US", 3 * SECOND_US):
         uid = start(world, tags={"role": "laptop"}, only_if="check")
         finish(world, uid)
     assert (records(world, uid), len(world.conditions.checks)) == ([("success", "")], 2)
@@ -208,15 +209,13 @@ def test_a_waiting_run_can_be_killed(during_check):
     assert (records(world, uid), world.conditions.commands) == ([("skipped", "stopped")], [])
 
 
-def test_a_child_starts_when_the_other_machine_goes_back_to_waiting():
-    world, slow = cluster(voters=1, workers=("slow",))
-    world.conditions.passes, world.lasts_us = lambda host: host is not slow, 1000
-    slow.slow_disk = True
-    put(world, "job", "@manually", only_if="check")
-    child = put(world, "child", "@manually", parent_jobs=("job",), on_parent=True, tags={"role": "slow"})
-    run_now(world, "job")
-    world.run_for(10)
-    assert by_machine(world, child) == {"host0": ("success", "")}
+def test_a_job_for_one_machine_tries_the_others():
+    (world,) = cluster()
+    for chosen in world.hosts:
+        world.conditions.passes = lambda host, chosen=chosen: host is chosen
+        uid = start(world, chosen.name, tags={"role": "server:1"}, only_if="check")
+        finish(world, uid, 2)
+        assert by_machine(world, uid) == {chosen.name: ("success", "")}
 
 
 # max_parallel
@@ -263,7 +262,7 @@ def test_the_first_failure_skips_the_rest(keep_going):
 def test_a_rollout_passes_over_an_offline_machine_and_gives_it_up_at_last():
     world, _, b = cluster(voters=1, workers=("a", "b"))
     world.lasts_us = 4 * SECOND_US
-    with changed("meshcron.core.leader.scheduling.waiting_runs.STALL_US", 10 * SECOND_US):
+    with changed("meshcron.core.leader.waiting.decisions.STALL_US", 10 * SECOND_US):
         uid = start(world, max_parallel=1, start_deadline_us=SECOND_US, lock="db")
         child = put(world, "child", "@manually", parent_jobs=("job",))
         b.crash()
@@ -273,7 +272,9 @@ def test_a_rollout_passes_over_an_offline_machine_and_gives_it_up_at_last():
         "b": ("skipped", "gave up waiting for b after 10 s"),
         "host0": ("success", ""),
     }
-    assert (records(world, child), led(world).agent.state.owed, led(world).agent.state.locks.holders) == ([], {}, {})
+    state = led(world).agent.state
+    assert (records(world, child), state.pending, state.locks.holders) == ([("skipped", "parent failed: job")], {}, {})
+    assert (state.jobs[uid].last_status, state.jobs[child].last_status) == ("skipped", "skipped")
 
 
 def test_a_manual_rollout_ignores_a_pause_and_survives_a_fail_over():

@@ -30,7 +30,7 @@ def killed_while_cut_off(seed, **more):
     run_now(world, "report")
     assert isinstance(ask(world, commands.StopRun(run_id=run_id)), commands.StopResponse)
     world.run_for(SHORT.lost_us / SECOND_US - 2)
-    assert runs_of(world, report) == [], "a short outage must not free the lock"
+    assert not any(one.node_id for one in runs_of(world, report)), "a short outage must not free the lock"
     world.run_for(6)
     assert [one.status for one in runs_of(world, backup)] == [Status.LOST]
     assert [one.status for one in runs_of(world, report)] == [Status.SUCCESS]

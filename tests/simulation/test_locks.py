@@ -58,7 +58,9 @@ def test_a_lost_holder_frees_its_lock() -> None:
     world.split([worker], [host for host in world.hosts if host is not worker])
     world.ask(commands.RunJob("report"))
     world.run_for(2)
-    assert runs_of(world, uid) == []
-    assert world.run_until(lambda: bool(runs_of(world, uid)), START_BY_S), "the lock of a lost run is not free"
+    assert [one.reason for one in runs_of(world, uid)] == ["waiting for lock db"]
+    assert world.run_until(lambda: any(one.node_id for one in runs_of(world, uid)), START_BY_S), (
+        "the lock of a lost run is not free"
+    )
     assert worker.processes
     at_end(world)

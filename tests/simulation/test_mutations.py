@@ -31,8 +31,8 @@ from meshcron.core.leader.calls import WriteRequests
 from meshcron.core.leader.clock_watch import ClockWatch
 from meshcron.core.leader.leadership import Leadership
 from meshcron.core.leader.member_changes import MemberChanges
+from meshcron.core.leader.placement.intents import IntentBuilder
 from meshcron.core.leader.proposals import Proposals
-from meshcron.core.leader.scheduling.intents import IntentBuilder
 from meshcron.core.leader.scheduling.scheduler import Scheduler
 from meshcron.core.leader.upgrades import Upgrades
 from meshcron.core.ledger import replication
@@ -360,7 +360,7 @@ MUTATIONS = (
         "apply checks again: the pause",
         ticks.Ticks,
         "_holds",
-        ' or (self._state.paused and item.trigger != "manual")',
+        ' or (self._state.paused and item.trigger != "manual" and not starts_nothing)',
         "",
         partial(scripts.test_a_tick_of_a_time_that_is_over_is_decided_anew, "paused"),
         "a cursor goes ahead by a decision that is void",

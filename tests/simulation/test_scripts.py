@@ -336,7 +336,7 @@ def test_a_start_of_an_agent_runs_a_reboot_job_there_and_a_new_leader_is_no_star
     world.run_for(5)
     assert not runs_of(world, uid)
     # its agent soon forgets what it has run
-    with changed("meshcron.core.leader.scheduling.intents.START_WINDOW_US", 3 * SECOND_US):
+    with changed("meshcron.core.leader.placement.intents.START_WINDOW_US", 3 * SECOND_US):
         one = follower(world)
         one.crash()
         world.run_for(2)
@@ -366,7 +366,7 @@ def test_a_start_that_only_the_dead_leader_has_recorded_is_owed_by_the_next_one(
     world.run_for(2)
 
     def tap(host: Host, effect: effects.Effect) -> bool:
-        if host is old and any(row.kind == "reboot" for row in old.agent.state.owed.values()):
+        if host is old and any(row.kind == "reboot" for row in old.agent.state.waiting.values()):
             world.tap = None
             old.crash()
             return True
@@ -757,7 +757,7 @@ def test_the_disks_of_all_hold_all_that_their_agents_know() -> None:
 def at_rest(seed: int) -> Cluster:
     """Jobs have run, and all that was to be remembered of that is over."""
     world = grown(seed)
-    with changed("meshcron.core.leader.scheduling.intents.START_WINDOW_US", 4 * SECOND_US):
+    with changed("meshcron.core.leader.placement.intents.START_WINDOW_US", 4 * SECOND_US):
         put(world, "tick", start_deadline_us=2 * SECOND_US)
         world.run_for(3)
         ask(world, commands.SetPaused(paused=True))
@@ -2821,7 +2821,7 @@ def test_a_late_result_turns_lost_into_the_truth() -> None:
     world.run_for(1)
     assert away.processes
     world.split([away])
-    with changed("meshcron.core.leader.scheduling.intents.START_WINDOW_US", 2 * SECOND_US):
+    with changed("meshcron.core.leader.placement.intents.START_WINDOW_US", 2 * SECOND_US):
         world.run_for(SHORT.lost_us / SECOND_US + 122)
     lost = runs_of(world, uid)
     assert [one.status for one in lost] == [Status.LOST]
@@ -2876,7 +2876,7 @@ def test_what_may_still_run_until_its_timeout_is_not_lost() -> None:
     it for lost."""
     world, uid = two_workers(70, "long", timeout_us=30 * SECOND_US)
     world.lasts_us = 35 * SECOND_US
-    with changed("meshcron.core.leader.scheduling.intents.START_WINDOW_US", 2 * SECOND_US):
+    with changed("meshcron.core.leader.placement.intents.START_WINDOW_US", 2 * SECOND_US):
         run_now(world, "long")
     assert world.run_until(lambda: bool(world.starts), 1)
     (away,) = (host for host in world.hosts if host.processes)
@@ -2903,7 +2903,7 @@ def test_only_a_failure_within_the_retries_is_tried_again() -> None:
     world.run_for(3)
     assert [one.status for one in runs_of(world, uid)] == [Status.FAILED] * 2
     world.hold = lambda _source, _to, message: isinstance(message, messages.Run)
-    with changed("meshcron.core.leader.scheduling.intents.START_WINDOW_US", SECOND_US):
+    with changed("meshcron.core.leader.placement.intents.START_WINDOW_US", SECOND_US):
         run_now(world, "again")
         world.run_for(1.5)
         world.hold = None
@@ -2965,7 +2965,7 @@ def test_what_waits_for_a_slot_waits_no_longer_than_start_by_after_a_restart() -
     uid = put(world, "next", "@manually", start_deadline_us=600 * SECOND_US)
     run_now(world, "long")
     world.run_for(1)
-    with changed("meshcron.core.leader.scheduling.intents.START_WINDOW_US", 4 * SECOND_US):
+    with changed("meshcron.core.leader.placement.intents.START_WINDOW_US", 4 * SECOND_US):
         run_now(world, "next")
         world.run_for(1)
     host.crash()
@@ -3035,7 +3035,7 @@ def test_after_a_cold_start_cluster_time_is_past_all_that_a_majority_has_seen() 
     become, but the marks do. Below them every order would be too late."""
     world = grown(77)
     put(world, "once", "@manually")
-    with changed("meshcron.core.leader.scheduling.intents.START_WINDOW_US", 10 * SECOND_US):
+    with changed("meshcron.core.leader.placement.intents.START_WINDOW_US", 10 * SECOND_US):
         run_now(world, "once")
         world.run_for(40)
     for host in world.hosts:
@@ -3116,7 +3116,7 @@ def test_a_rerun_does_not_wait_for_an_agent_that_nobody_alive_has_heard() -> Non
     voters_are(world, 3)
     uid = put(world, "rerun", "@every 24h", tags={"role": "worker"}, on_lost="rerun")
     world.lasts_us = 3_600 * SECOND_US
-    with changed("meshcron.core.leader.scheduling.intents.START_WINDOW_US", 6 * SECOND_US):
+    with changed("meshcron.core.leader.placement.intents.START_WINDOW_US", 6 * SECOND_US):
         run_now(world, "rerun")
         world.run_for(1)
         world.split([dead])

@@ -54,7 +54,7 @@ def members_of(state: State) -> dict[str, str | None]:
 
 def before_of(state: State) -> State_:
     statuses: dict[str, str] = {id_: execution.status for id_, execution in state.open.items()}
-    lost = {key.removeprefix("late|"): "lost" for key in state.owed if key.startswith("late|")}
+    lost = dict.fromkeys(state.late, "lost")
     return statuses | lost, members_of(state)
 
 

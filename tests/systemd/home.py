@@ -36,6 +36,7 @@ daily job, which would then run as scheduled: an agent cannot know that its cloc
 
 CLOCK = "etc/faketimerc"
 STARTS = "root/starts"
+BOOT_MARK = "/run/reboot-required"
 
 STAND_INS = {
     "restic": 'test "$RESTIC_PASSWORD" = correct-horse && { test "$1" != check || sleep 3600; }',
@@ -179,14 +180,18 @@ class Home:
         self.meshcron(f"notify add me {self._network.webhook.url}")
         self.meshcron("secret set RESTIC_PASSWORD", stdin="correct-horse")
 
-    def add(self, name, schedule, command, *, on=None, needs=None, options=""):
-        """Add a job for one machine, or else for all. Its command first writes down that it has started."""
+    def add(self, name, schedule, command, *, on=None, needs=None, options="", starts_on=()):
+        """Add a job for one machine, or else for all. Its command first writes down that it has started.
+
+        `starts_on` are the machines on which it is expected to start, if its options leave out some.
+        """
         options += f" --agent {on}" if on else " --all"
         options += f" --needs {needs}" if needs else ""
         command = f"{checker.COMMAND.format(file=f'/{STARTS}')}; {command}"
         self.meshcron(f"add {name} '{schedule.text}' {options} -- {shlex.quote(command)}")
         assert not 0 < schedule.once_us <= now_us(), f"{name} was added after its due time: the host is overloaded"
-        self.jobs[name] = Job(name, schedule, (on,) if on else (*self.machines,), (needs,) if needs else (), now_us())
+        machines = starts_on or ((on,) if on else (*self.machines,))
+        self.jobs[name] = Job(name, schedule, machines, (needs,) if needs else (), now_us())
         if schedule.every_us:  # the comparison needs more than the last 100 runs
             self._get(f"/v1/jobs/{name}", """-X PATCH -d '{"history": {"runs": 1000}}'""")
 
@@ -224,10 +229,16 @@ class Home:
             assert card.recv(2048) == magic
         self.power_on(name)
 
+    def require_reboot(self, *names):
+        for name in names:
+            self.machines[name].run(f"touch {BOOT_MARK}")
+
     def wait_for_reboot(self, name, job):
-        """Wait until a job has rebooted a machine without a hardware clock."""
+        """Wait until a job has rebooted a machine that required it."""
         self._begin_outage(name, self.jobs[job].schedule.once_us)
-        wait_until(lambda: (self.machines[name].disk / CLOCK).read_text().startswith("-"), f"{name} has rebooted")
+        wait_until(
+            lambda: self.machines[name].attempt(f"test ! -e {BOOT_MARK}").returncode == 0, f"{name} has rebooted"
+        )
         wait_until(lambda: self.machines[name].attempt("systemctl is-active meshcron").returncode == 0, "the agent")
         self._wait_until_online(name)
 

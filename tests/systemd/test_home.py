@@ -55,6 +55,7 @@ def evening(home):
     home.add("dump", every(2), DUMP, on="server")
     home.wait_for_next_runs("etc-backup", now_us())
     wait_until(lambda: home.members(voter=True) == {"server"}, "only the server votes")
+    rolling_update(home)
     home.shut_down("nas")
 
     options = f"{RESTIC} --start-deadline 30s"
@@ -64,19 +65,33 @@ def evening(home):
     home.leave("laptop")
 
 
+def rolling_update(home):
+    """Two machines need a reboot, and take turns. The Pi returns with its clock in the past."""
+    home.require_reboot("nas", "pi")
+    home.machines["server"].run("touch /run/same-boot")
+    home.machines["laptop"].run("touch /run/same-boot")
+    options = "--max-parallel 1 --reboots --only-if 'test -f /run/reboot-required' --otherwise skip"
+    home.add("patch", due_in(10, DAILY), "reboot", options=options, starts_on=("nas", "pi"))
+    home.wait_for_reboot("nas", "patch")
+    home.wait_for_reboot("pi", "patch")
+    results = {"laptop": "skipped", "nas": "success", "pi": "success", "server": "skipped"}
+    wait_until(lambda: {one["node_name"]: one["status"] for one in home.history("patch")} == results, "the rollout")
+    home.machines["server"].run("test -e /run/same-boot")
+    home.machines["laptop"].run("test -e /run/same-boot")
+    home.correct_clock("pi")
+
+
 def night(home):
-    """The Pi reboots into the past, the laptop misses a backup, and the server wakes the NAS for another."""
+    """The laptop misses a backup, and the server wakes the NAS for another."""
     options = f"{RESTIC} --only-if on_ac_power --start-deadline 12h"
     home.add("laptop-backup", due_in(60, DAILY), "restic backup /home", on="laptop", needs="nas", options=options)
+    options = f"{RESTIC} --parent laptop-backup --on-parent --lock restic"
+    home.add("laptop-forget", AFTER_PARENT, "restic forget --prune", options=options, starts_on=("laptop",))
+    home.add("laptop-list", AFTER_PARENT, "restic snapshots", options=options, starts_on=("laptop",))
     home.add(
         "nas-backup", due_in(60, DAILY), "restic backup /srv", on="server", needs="nas", options=f"{RESTIC} --wake"
     )
     home.add("nas-off", AFTER_PARENT, NAS_OFF, on="nas", options="--parent nas-backup --when always")
-
-    home.add("patch", due_in(15, DAILY), PATCH, on="pi", options="--reboots")
-    home.wait_for_reboot("pi", "patch")
-    home.wait_for_statuses("patch", "success")
-    home.correct_clock("pi")
 
     home.wait_for_statuses("documents", "success", "skipped")
     wait_until(lambda: home.needs_attention() == {"documents"}, "the Overview shows the missed backup")
@@ -89,10 +104,11 @@ def night(home):
 
 
 def morning(home):
-    """The laptop returns while the NAS is still on, and catches up the backup with the long deadline."""
+    """The laptop returns while the NAS is still on, and catches up the backup. Its two children follow."""
     assert home.statuses("laptop-backup") == ["waiting"]
     home.come_back("laptop")
-    home.wait_for_statuses("laptop-backup", "success")
+    for name in ("laptop-backup", "laptop-forget", "laptop-list"):
+        home.wait_for_statuses(name, "success")
 
 
 def power_cut(home):
@@ -119,6 +135,7 @@ def test_a_pi_as_a_cluster_of_one(home):
     before["every-day"] = (DAILY, "--catch-up all --start-deadline 7d")
     for name, (template, options) in before.items():
         home.add(name, due_in(15, template), "restic backup /srv", options=f"{RESTIC} {options}")
+    home.require_reboot("pi")
     home.add("patch", due_in(20, DAILY), PATCH, options="--reboots")
     home.add("during", due_in(27, DAILY), ETC_BACKUP)
     home.add("after", due_in(45, DAILY), ETC_BACKUP)

@@ -18,6 +18,7 @@ from meshcron.service.schema import forms
 from meshcron.service.schema.bodies import JsonObject
 from meshcron.service.schema.job_schema import JobJson
 from meshcron.service.schema.job_warnings import (
+    dropped_fields,
     paused_cluster,
     warnings,
 )
@@ -132,8 +133,8 @@ async def put(handler: Handler, body: JsonObject, name: str | None) -> JobJson:
     save = _replace if must_exist(handler.request.headers) else _create_or_replace
     response = await save(handler, body, name, stored)
     handler.set_header("Location", f"/v1/jobs/{quote(response.view.job.name)}")
-    paused = [] if stored else paused_cluster(service)
-    return write_response(handler, response, warnings(service, body, response.view.job) + paused)
+    more = dropped_fields(body, stored.job, response.view.job) if stored else paused_cluster(service)
+    return write_response(handler, response, warnings(service, body, response.view.job) + more)
 
 
 async def edit(

@@ -148,7 +148,8 @@ def likely_mistakes(job: Job, typed: Job, members: Sequence[Mapping[str, Any]]) 
     count = sum(member["Status"] != LEFT for member in members)
     if typed.get("parent_jobs") and not job["tags"] and not job.get("on_parent") and count > 1:
         text = f'"{job["name"]}" has no tags, so it runs on all {count} machines, wherever its parent ran'
-        yield Advice("parent_jobs", text, f"meshcron set {shlex.quote(job['name'])} --one")
+        option = "--on-parent" if len(typed["parent_jobs"]) == 1 else "--agent NAME"
+        yield Advice("parent_jobs", text, f"meshcron set {shlex.quote(job['name'])} {option}")
 
 
 def _warn_of_operators(screen: Screen, job: Job, command: Sequence[str]) -> None:

@@ -17,9 +17,11 @@ from meshcron.cli.runs.executions import OPEN, Execution, last_attempts
 from meshcron.cli.runs.terminal import Cleaner
 from meshcron.domain.constants import REBOOT_TIMEOUT_US, SECOND_US
 from meshcron.domain.reasons import (
+    NOT_NEEDED,
     ROLLOUT_FAILED,
     WAITING,
     WAITING_FOR_CHECK,
+    WAITING_FOR_LOCK,
     WAITING_FOR_TURN,
     WAITING_TO_START,
     waiting_text,
@@ -72,9 +74,13 @@ def run(
         executions = _decided(client, run_id)
         skipped = _skipped(executions)
         screen.result({**response.value, "run_id": run_id})
+        if skipped and not exit_code(executions):
+            screen.line(f'"{name}" was skipped: {skipped}')
+            return
         if skipped and not screen.as_json:
             raise Failure(f'"{name}" was skipped: {skipped}. Try: meshcron show {name}', JOB_FAILED)
-        if waits := _waits(executions) if executions else response.value.get("wait_reason"):
+        has_machines = any(each["node_name"] for each in executions)
+        if waits := (not has_machines and response.value.get("wait_reason")) or _waits(executions):
             screen.line(f'"{name}" is {waiting_text(reason_text(waits))}')
         else:
             screen.line(f'Started job "{name}". Follow its output with: meshcron output {name} -f')
@@ -168,7 +174,7 @@ def _poll(client: Client, printer: _Printer, run_id: str) -> tuple[list[Executio
         if all(each["job_name"] == executions[0]["job_name"] for each in now):
             raise
         return executions, False  # the job was renamed just now
-    # For the API, a scheduled run is over even while it waits for a condition.
+    # For an older agent, a scheduled run is over even while it waits for a condition.
     return executions, response.headers.get(OVER) == "true" and not any(map(awaits_condition, executions))
 
 
@@ -198,6 +204,8 @@ class _Printer:
         self._screen = screen
         self._job = job["name"]
         self._reboots = bool(job.get("reboots"))
+        self._reported = (WAITING_FOR_LOCK,) if job.get("wait_reason", "").startswith("lock ") else ()
+        """The reasons that `run` has reported in more detail."""
         self._told: dict[str, str] = {}
         self._raw = raw
         self._cleaner = Cleaner(raw=raw)
@@ -251,11 +259,11 @@ class _Printer:
         """Say once what an execution waits for, or that its machine is rebooting."""
         status, reason = execution["status"], execution["reason"]
         text = "started; waiting for the reboot" if self._reboots and status == "running" else ""
-        if status == "waiting" and reason not in UNDECIDED:
+        if status == "waiting" and reason not in UNDECIDED and not reason.startswith(self._reported):
             text = waiting_text(reason_text(reason))
         if text and self._told.get(execution["id"]) != text:
             self._told[execution["id"]] = text
-            self._screen.note(f"{execution['node_name']}: {text}")
+            self._screen.note(f"{execution['node_name'] or self._job}: {text}")
 
     def _report_result(self, execution: Execution) -> None:
         status = execution["status"]
@@ -274,7 +282,7 @@ def exit_code(executions: list[Execution]) -> int:
 
 
 def _code(execution: Execution) -> int:
-    if execution["status"] == "success":
+    if execution["status"] == "success" or execution["reason"].startswith(NOT_NEEDED):
         return 0
     if execution["status"] == "timeout":
         return TIMED_OUT

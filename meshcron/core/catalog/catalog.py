@@ -63,7 +63,9 @@ class Catalog:
         except MeshcronError as refused:
             fold.applied.outcome = refused
         stop_failed_rollouts(fold)
-        self._children.applied()
+        succeeded = self._children.applied()
+        if succeeded and fold.state.has_one_waiting_model:
+            self._outcomes.end_ephemeral(succeeded)
         fold.release_locks()
         self._notifications.applied(committed.entry)
         count_runs(self.run_counts, fold, committed.entry)

@@ -1,44 +1,25 @@
-"""Job dependencies: triggers child jobs when the runs of their parent jobs finish."""
+"""Follows the outcome of runs, and triggers child jobs when a run of their parent has finished."""
 
 from __future__ import annotations
 
 import hashlib
-import json
 from collections.abc import Iterable
 
-import msgspec
-from msgspec import Struct
 from msgspec.structs import replace
 
-from meshcron.core.catalog.fold import Fold
+from meshcron.core.catalog.fold import Ended, Fold
 from meshcron.core.catalog.revisions import revise
-from meshcron.core.catalog.state.pending import progress_key
-from meshcron.core.catalog.state.state import JobState, json_text
-from meshcron.domain.model import Execution, Job, Status
-from meshcron.domain.reasons import Reason, reason_of
+from meshcron.core.catalog.state.state import JobState
+from meshcron.domain.model import Execution, Job, Status, lowest_count
+from meshcron.domain.reasons import PARENT_FAILED, Reason, reason_of
+from meshcron.domain.results import problem_of
+from meshcron.formats.pending import Join, Progress, WaitingRun
 from meshcron.formats.protocol import Change
-from meshcron.formats.rows import ExecutionRow, PendingRow
-
-
-class Progress(Struct, kw_only=True):
-    """The outcome of a run so far. It is kept for a job with conditions, whose run may end without a last result, and
-    for the parent of a job with `on_parent`."""
-
-    uid: int
-    active_us: int = 0
-    """The cluster time at which a machine last started or finished; 0 = none has."""
-    last: Execution | None = None
-    """The last execution that finished and was not skipped."""
-    has_failed: bool = False
-    node_ids: list[str] = []
-    """The machines on which it ran, if a child job needs them."""
-
-
-_progress = msgspec.json.Decoder(Progress)
+from meshcron.formats.rows import ExecutionRow
 
 
 class Children:
-    """Creates pending runs for child jobs when a run of their parent finishes."""
+    """Keeps the Progress of the runs that need one, and creates the waiting runs of child jobs."""
 
     def __init__(self, fold: Fold) -> None:
         self._fold = fold
@@ -47,68 +28,163 @@ class Children:
         """The progress of the runs that the current entry has changed, by run id."""
 
     def run_ended(self, state: JobState, final: Execution, cluster_us: int) -> None:
-        """Handle a finished execution. If its run has no other open execution or pending retry, trigger the child
-        jobs."""
+        """Handle an execution that has finished, and is not retried."""
         failed = final.run_failed or final.status is not Status.SUCCESS
-        follows = any(child.job.on_parent for child in self._children(state))
-        if follows or state.job.has_conditions or progress_key(final.run_id) in self._state.owed:
-            progress = self._progress(final)
-            progress.active_us = cluster_us
-            progress.has_failed |= failed and not final.is_check  # like an offline machine, it has not run
-            if final.status is not Status.SKIPPED:
-                progress.last = replace(final, env=None, output_tail="")
-                progress.node_ids += [final.node_id] if follows else []
-            return
-        if self._state.run_open.get(final.run_id):
+        if self._is_followed(state, final.run_id):
+            self._changed[final.run_id] = self._with_result(state, final, cluster_us)
+        elif self._state.run_open.get(final.run_id):
             if failed:
                 self._mark_run_failed(final.run_id)
-            return
-        if final.status is not Status.SKIPPED and not self._state.is_open(final.run_id):
+        elif final.status is not Status.SKIPPED and not self._state.is_open(final.run_id):
             self._trigger_children(state, Progress(uid=state.uid, active_us=cluster_us, last=final, has_failed=failed))
+
+    def _is_followed(self, state: JobState, run_id: str) -> bool:
+        job, children = state.job, self._children(state)
+        if self._state.has_one_waiting_model and (children or job.ephemeral):
+            return True
+        return any(child.job.on_parent for child in children) or job.has_conditions or run_id in self._state.progress
+
+    def _with_result(self, state: JobState, final: Execution, cluster_us: int) -> Progress:
+        progress, has_run = self._progress(final), final.status is not Status.SKIPPED
+        if progress.reported and has_run and not state.job.has_conditions:  # a machine has caught up
+            progress = Progress(uid=final.uid, run_id=final.run_id)
+        failed = final.run_failed or final.status is not Status.SUCCESS
+        if not self._state.has_one_waiting_model:
+            failed = failed and not final.is_check
+        elif final.id in self._state.late and not final.run_failed:
+            progress, failed = replace(progress, lost=(*progress.lost, final.id)), False
+        else:
+            failed = failed and has_run  # `_note` decides what a skip means
+        progress = replace(progress, active_us=cluster_us, has_failed=progress.has_failed or failed)
+        if not has_run:
+            return progress
+        follows = any(child.job.on_parent for child in self._children(state))
+        node_ids = (*progress.node_ids, final.node_id) if follows else progress.node_ids
+        return replace(progress, last=replace(final, env=None, output_tail=""), node_ids=node_ids)
+
+    def corrected(self, final: Execution, cluster_us: int, *, is_awaited: bool) -> None:
+        """Handle the real result of a lost execution. `is_awaited`: it never started, and its run waits for it."""
+        progress = self._progress(final)
+        if final.id in progress.lost:
+            self._changed[final.run_id] = replace(
+                progress,
+                active_us=cluster_us,
+                last=replace(final, env=None, output_tail="") if final.status is Status.SUCCESS else progress.last,
+                has_failed=progress.has_failed or not (final.status is Status.SUCCESS or is_awaited),
+                lost=tuple(id_ for id_ in progress.lost if id_ != final.id),
+            )
 
     def turn_began(self, execution: Execution) -> None:
         """Note that a machine of a rollout has started."""
-        self._progress(execution).active_us = execution.due_cluster_us
+        self._changed[execution.run_id] = replace(self._progress(execution), active_us=execution.due_cluster_us)
 
-    def applied(self) -> None:
-        """After an entry, store the progress of the runs that go on, and trigger the children of those that ended."""
-        fold, state = self._fold, self._state
+    def applied(self) -> list[JobState]:
+        """After an entry, trigger the children of the runs that have ended, and store the progress of the others.
+
+        Returns the jobs of the runs that have ended with a success.
+        """
+        fold, state, succeeded = self._fold, self._state, []
         for one in fold.ended:
-            is_gap = one.job.job.is_rollout and one.final.status is not Status.SUCCESS and not one.is_late
-            if is_gap and reason_of(one.final.reason) is not Reason.PAUSED:
-                self._progress(one.final).has_failed = True
-        for run_id in sorted(fold.given_up):
-            if run_id not in self._changed and not state.is_open(run_id) and (stored := self._stored(run_id)):
-                self._changed[run_id] = stored
+            if not one.is_late:
+                self._note(one)
+        for run_id in sorted(fold.given_up & state.progress.keys() - self._changed.keys()):
+            if not state.is_open(run_id):
+                self._changed[run_id] = state.progress[run_id]
         changed, self._changed = self._changed, {}
-        for run_id, progress in changed.items():
-            key, job = progress_key(run_id), state.jobs.get(progress.uid)
-            if job and state.is_open(run_id):
-                text = json_text(progress)
-                fold.add_pending(PendingRow(key, job.uid, "progress", run_id, 0, "", 0, progress.active_us, "", text))
-                continue
-            if key in state.owed:
-                fold.drop_pending(key)
-            if job and progress.last:
-                self._trigger_children(job, progress)
+        for run_id, before in changed.items():
+            job, is_open = state.jobs.get(before.uid), state.is_open(run_id)
+            progress = self._reported(job, before) if job and not is_open else before
+            if job and (is_open or self._may_change(job, progress)):
+                fold.add_pending(progress)
+            elif run_id in state.progress:
+                fold.drop_pending(progress)
+            if job and before.reported != progress.reported == "success":
+                succeeded.append(job)
+        return succeeded
 
-    def _stored(self, run_id: str) -> Progress | None:
-        row = self._state.owed.get(progress_key(run_id))
-        return _progress.decode(row.env) if row else None
+    def _note(self, ended: Ended) -> None:
+        """Note what a record means for its run, even if it has no result."""
+        job, final = ended.job.job, ended.final
+        progress = before = self._progress(final)
+        if not self._state.has_one_waiting_model:
+            is_gap = job.is_rollout and final.status is not Status.SUCCESS
+            if is_gap and reason_of(final.reason) is not Reason.PAUSED:
+                self._changed[final.run_id] = replace(progress, has_failed=True)
+            return
+        if (job.retries or job.on_lost == "rerun") and lowest_count(job.tags) > 1:
+            progress = replace(progress, targets=(*progress.targets, final.node_id))
+        if final.status in (Status.SKIPPED, Status.LOST) and self._is_followed(ended.job, final.run_id):
+            is_given_up = final.status is Status.SKIPPED and final.trigger == "retry"
+            progress = replace(progress, has_failed=progress.has_failed or final.is_gap or is_given_up)
+            if is_given_up and problem_of(final):
+                progress = replace(progress, last=replace(final, status=Status.FAILED, env=None))
+            elif problem_of(final):
+                progress = replace(progress, missed_wall_us=max(final.scheduled_wall_us, final.until_wall_us))
+        if progress != before:
+            self._changed[final.run_id] = progress
+
+    def _reported(self, state: JobState, run: Progress) -> Progress:
+        """Give the child jobs the outcome of a run that is not open, if it is news."""
+        has_gap = run.has_failed and state.job.has_conditions and state.last_status == Status.SUCCESS
+        if has_gap and not run.reported and self._state.has_one_waiting_model:
+            self._show_skipped(state)
+        if run.last and (not run.reported or (run.reported == "failed" and not run.is_failure)):
+            self._trigger_children(state, run)
+        elif run.missed_wall_us and not run.reported and run.run_id not in self._state.run_waiting:
+            self._skip_children(state, run.run_id, run.missed_wall_us, set())
+        else:
+            return run
+        return replace(run, reported="success" if run.last and not run.is_failure else "failed")
+
+    def _may_change(self, state: JobState, run: Progress) -> bool:
+        """Whether a machine can still catch up or report a late result, and child jobs depend on that."""
+        is_expected = run.run_id in self._state.run_waiting or any(id_ in self._state.late for id_ in run.lost)
+        return is_expected and self._state.has_one_waiting_model and bool(self._children(state) or state.job.ephemeral)
 
     def _progress(self, execution: Execution) -> Progress:
-        """Return the progress of an execution's run, to be changed."""
-        if execution.run_id not in self._changed:
-            self._changed[execution.run_id] = self._stored(execution.run_id) or Progress(uid=execution.uid)
-        return self._changed[execution.run_id]
+        known = self._changed.get(execution.run_id) or self._state.progress.get(execution.run_id)
+        return known or Progress(uid=execution.uid, run_id=execution.run_id)
 
     def _children(self, state: JobState) -> list[JobState]:
         return [self._state.jobs[uid] for uid in sorted(self._state.children.get(state.job.name, ()))]
 
     def _trigger_children(self, state: JobState, run: Progress) -> None:
+        """After a correction, only the children that need a success start, and only within their start deadline."""
+        assert run.last is not None
+        at_us, now_wall_us = run.last.finished_wall_us, run.active_us + self._state.clock[2]
+        if self._state.has_one_waiting_model and not at_us:
+            at_us = now_wall_us if run.active_us else run.last.scheduled_wall_us
+        for child in (one for one in self._children(state) if not one.job.disabled):
+            when = child.job.when
+            if run.reported:
+                if when == "success" and now_wall_us <= at_us + child.job.start_deadline_us:
+                    self._trigger_child(child, state.job, run, at_us)
+            elif when in ("always", "failure" if run.is_failure else "success"):
+                self._trigger_child(child, state.job, run, at_us)
+            elif when == "success" and self._state.has_one_waiting_model:
+                self._skip(child, f"{PARENT_FAILED}: {state.job.name}", run.last.run_id, at_us, set())
+
+    def _skip_children(self, state: JobState, run_id: str, at_us: int, skipped: set[int]) -> None:
+        """Record that the children of a job do not run, because it did not."""
         for child in self._children(state):
-            if not child.job.disabled and child.job.when in ("always", "failure" if run.has_failed else "success"):
-                self._trigger_child(child, state.job, run)
+            if not child.job.disabled and child.job.when != "failure" and child.uid not in skipped:
+                self._skip(child, f"{PARENT_FAILED}: {state.job.name} did not run", run_id, at_us, skipped)
+
+    def _skip(self, child: JobState, reason: str, parent_run: str, at_us: int, skipped: set[int]) -> None:
+        skipped.add(child.uid)
+        run_id = self._run_id(child, parent_run, "c")
+        self._fold.record_skip(child, at_us, at_us, 1, reason, run_id, "parent")
+        self._show_skipped(child)
+        self._skip_children(child, run_id, at_us, skipped)
+
+    def _show_skipped(self, state: JobState) -> None:
+        """Keep an earlier success from standing as the last result of a job."""
+        state.last_status = Status.SKIPPED.value
+        self._fold.rows.append(state.state_row())
+        self._fold.applied.touched.add(state.uid)
+
+    def _run_id(self, child: JobState, parent_run: str, letter: str) -> str:
+        return f"{child.uid}-{letter}{hashlib.sha256(f'{parent_run}|{self._fold.index}'.encode()).hexdigest()[:16]}"
 
     def _mark_run_failed(self, run_id: str) -> None:
         """Set `run_failed` on the unfinished executions of a run, so that the last one knows that the run has failed.
@@ -125,33 +201,34 @@ class Children:
                 self._state.add_open(marked)
                 self._fold.rows.append(ExecutionRow(marked))
 
-    def _trigger_child(self, child: JobState, parent: Job, run: Progress) -> None:
-        """Create a pending run of a child job. With several parents, each must have finished since the child last
+    def _trigger_child(self, child: JobState, parent: Job, run: Progress, at_us: int) -> None:
+        """Create a waiting run of a child job. With several parents, each must have finished since the child last
         started."""
-        join_key = f"join|{child.uid}"
-        done = set(json.loads(self._state.owed[join_key].env)) if join_key in self._state.owed else set()
-        done = {*done, parent.name} & set(child.job.parent_jobs)
-        if len(done) < len(set(child.job.parent_jobs)):
-            self._fold.add_pending(
-                PendingRow(join_key, child.uid, "join", "", 0, "", 0, 0, "", json.dumps(sorted(done)))
-            )
+        join, parents = self._state.joins.get(child.uid), set(child.job.parent_jobs)
+        done = {*(join.parents if join else ()), parent.name} & parents
+        if done != parents:
+            self._fold.add_pending(Join(child.uid, tuple(sorted(done))))
             return
-        if join_key in self._state.owed:
-            self._fold.drop_pending(join_key)
-        final, failed = run.last, run.has_failed
+        if join:
+            self._fold.drop_pending(join)
+        final = run.last
         assert final is not None
         node_ids = " ".join(dict.fromkeys(run.node_ids or [final.node_id])) if child.job.on_parent else ""
-        digest = hashlib.sha256(f"{final.run_id}|{self._fold.index}".encode()).hexdigest()[:16]
-        run_id, at = f"{child.uid}-{'p' if node_ids else 'c'}{digest}", final.finished_wall_us
-        env = (
-            json.dumps(_parent_env(parent, final, failed=failed))
-            if self._state.protocol >= Change.PARENT_VARIABLES
-            else ""
-        )
+        run_id = self._run_id(child, final.run_id, "p" if node_ids else "c")
+        has_variables = self._state.protocol >= Change.PARENT_VARIABLES
         self._fold.rows += self._state.wakes.inherit(final.run_id, run_id)
-        self._fold.add_pending(
-            PendingRow(f"child|{run_id}", child.uid, "child", run_id, 1, "parent", at, run.active_us, node_ids, env)
+        waiting = WaitingRun(
+            key=f"child|{run_id}",
+            kind="child",
+            uid=child.uid,
+            run_id=run_id,
+            trigger="parent",
+            scheduled_wall_us=at_us,
+            due_cluster_us=run.active_us,
+            node_id=node_ids,
+            env=_parent_env(parent, final, failed=run.is_failure) if has_variables else None,
         )
+        self._fold.add_pending(waiting)
 
 
 def rename_parent(fold: Fold, old: str, new: str) -> None:
@@ -163,8 +240,8 @@ def rename_parent(fold: Fold, old: str, new: str) -> None:
     for uid in sorted(fold.state.children.get(old, ())):
         child = fold.state.jobs[uid]
         revise(fold, child, replace(child.job, parent_jobs=tuple(renamed(child.job.parent_jobs))))
-        if row := fold.state.owed.get(f"join|{uid}"):
-            fold.add_pending(replace(row, env=json.dumps(sorted(renamed(json.loads(row.env))))))
+        if join := fold.state.joins.get(uid):
+            fold.add_pending(Join(uid, tuple(sorted(renamed(join.parents)))))
 
 
 def _parent_env(parent: Job, final: Execution, *, failed: bool) -> dict[str, str]:

@@ -17,8 +17,9 @@ from meshcron.domain.model import Member, Resource, Status
 from meshcron.errors import Conflict, NotFound
 from meshcron.formats import entries
 from meshcron.formats.messages import ResultItem
+from meshcron.formats.pending import WaitingRun
 from meshcron.formats.protocol import Change
-from meshcron.formats.rows import BOOKKEEPING_KINDS, Drop, MemberRow, MetaRow, PendingRow, TokenRow
+from meshcron.formats.rows import Drop, MemberRow, MetaRow, TokenRow
 
 
 class Cluster:
@@ -59,6 +60,8 @@ class Cluster:
         self._state.protocol = entry.protocol
         self._fold.rows.append(MetaRow("protocol", str(entry.protocol)))
         self._fold.rows += mask_responses(self._state)
+        if self._state.has_one_waiting_model:  # a rollout may now have to release its lock
+            self._fold.given_up.update(self._state.locks.runs)
         return None
 
     def ledger_set(self, entry: entries.LedgerSet) -> object:
@@ -71,11 +74,8 @@ class Cluster:
 
     def recovered(self, entry: entries.Recovered) -> object:
         """Apply a manual recovery: make one member the only voter, and record all unfinished executions as lost."""
-        for _, row in sorted(self._state.owed.items()):
-            if row.kind == "check":
-                self._fold.drop_pending(row.key)  # so that it does not wait again: the job may have run since
-            elif row.kind not in BOOKKEEPING_KINDS:
-                self._lose_pending(row)  # before members are removed, so that the records have their names
+        for _, run in sorted(self._state.waiting.items()):
+            self._lose_pending(run)  # before members are removed, so that the records have their names
         self._alone(entry.member)
         self._drop_invitations()  # the lost entries may include a use or a revocation
         self._state.recovered, self._state.generation = (entry.until_wall_us, self._fold.index), entry.generation
@@ -103,18 +103,18 @@ class Cluster:
         self._fold.drop_descriptions()
         self._fold.roster_changed()
 
-    def _lose_pending(self, row: PendingRow) -> None:
-        """Record a pending run as lost during a recovery.
+    def _lose_pending(self, run: WaitingRun) -> None:
+        """Record a waiting run as lost during a recovery.
 
         Log entries that did not survive may have launched the run, so its result is unknown.
         """
-        self._fold.drop_pending(row.key)
-        state = self._state.jobs.get(row.uid)
-        if state is None:
+        self._fold.drop_pending(run)
+        state = self._state.jobs.get(run.uid)
+        if state is None or run.is_checking:  # its check has the record
             return
-        if row.kind == "retry":
-            self._fold.count_failed(state, row)
-        self._fold.record_pending(state, row, "recovered", Status.LOST)
+        if run.is_retry:
+            self._fold.count_failed(state, run)
+        self._fold.record_pending(state, run, "recovered", Status.LOST)
         self._fold.rows.append(state.state_row())
 
     def token_put(self, entry: entries.TokenPut) -> object:

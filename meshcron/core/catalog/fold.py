@@ -8,11 +8,14 @@ from msgspec.structs import replace
 
 from meshcron.core.catalog.state.idempotency import expire_responses
 from meshcron.core.catalog.state.state import JobState, State, description_key, json_text
-from meshcron.domain.model import Execution, Status, execution_id
+from meshcron.domain.model import Execution, Status, Trigger, execution_id
+from meshcron.domain.reasons import Reason, reason_of
 from meshcron.errors import MeshcronError
 from meshcron.formats.entries import Described
+from meshcron.formats.pending import Pending, WaitingRun
+from meshcron.formats.pending_rows import row_of
 from meshcron.formats.protocol import Change
-from meshcron.formats.rows import WAITING_KINDS, Drop, ExecutionRow, MetaRow, PendingRow, Row, Waiting
+from meshcron.formats.rows import Drop, ExecutionRow, MetaRow, Row
 
 
 class DecideAgain(MeshcronError):
@@ -50,25 +53,24 @@ class Ended(Struct, frozen=True):
     """True if the execution was recorded as lost, and this is its real result arriving late."""
 
 
-def waiting_execution(state: State, row: PendingRow) -> Execution:
-    """Build the Execution record that represents a waiting execution (waiting/store.py)."""
-    job, member = state.job_state(row.uid), state.member_of(row.node_id)
-    details = Waiting.of(row)
+def waiting_execution(state: State, run: WaitingRun) -> Execution:
+    """Build the record that shows a waiting run in the history."""
+    job, member = state.job_state(run.uid), state.member_of(run.node_id) if run.has_machine else None
     return Execution(
-        id=row.key.removeprefix("away|"),
-        uid=row.uid,
-        run_id=row.run_id,
-        index=details.index,
+        id=state.record_id(run),
+        uid=run.uid,
+        run_id=run.run_id,
+        index=run.index,
         revision=job.revision if job else 0,
-        attempt=row.attempt,
-        trigger=row.trigger,  # type: ignore[arg-type] # our own rows
-        scheduled_wall_us=row.scheduled_wall_us,
-        due_cluster_us=row.due_cluster_us,
+        attempt=run.attempt,
+        trigger=run.trigger,
+        scheduled_wall_us=run.scheduled_wall_us,
+        due_cluster_us=run.due_cluster_us,
         start_by_cluster_us=0,
-        node_id=row.node_id,
+        node_id=run.node_id if run.has_machine else "",
         agent=member.name if member else "",
-        reason=details.reason,
-        env=details.env,
+        reason=run.reason,
+        env=run.env,
     )
 
 
@@ -83,7 +85,7 @@ class Fold:
         self.marked_failed: set[str] = set()
         """The ids of the runs whose open executions this entry has already marked with `run_failed`."""
         self.given_up: set[str] = set()
-        """The ids of the runs whose pending rows this entry has deleted."""
+        """The ids of the runs that may have ended or lost their lock without a result."""
         self.ended: list[Ended] = []
         """The executions that this entry has finished without a retry, in order."""
         self.stored = 0
@@ -120,15 +122,31 @@ class Fold:
             del self.state.described[number]
             self.rows.append(Drop("meta", (description_key(number),)))
 
-    def add_pending(self, row: PendingRow) -> None:
-        self.state.add_pending(row)
-        self.rows.append(row)
-        self.applied.touched.add(row.uid)
+    def open(self, execution: Execution) -> None:
+        """Store a new execution, which the leader then orders."""
+        self.state.add_open(execution)
+        self.rows.append(ExecutionRow(execution))
+        self.applied.opened.append(execution)
 
-    def drop_pending(self, key: str) -> None:
-        self.given_up.add(self.state.owed[key].run_id)
-        self.state.remove_pending(key)
-        self.rows.append(Drop("owed", (key,)))
+    def add_pending(self, value: Pending) -> None:
+        self.state.add_pending(value)
+        self.rows.append(row_of(value))
+        self.applied.touched.add(value.uid)
+
+    def drop_pending(self, value: Pending) -> None:
+        """Remove a value. A run without a machine loses its record, because each machine gets a new one."""
+        self.given_up.add(value.run_id)
+        self.state.remove_pending(value)
+        self.rows.append(Drop("owed", (value.key,)))
+        if isinstance(value, WaitingRun) and value.reason and not (value.has_machine or value.is_checking):
+            self.rows.append(Drop("executions", (self.state.record_id(value),)))
+
+    def with_gap(self, state: JobState, final: Execution) -> Execution:
+        """Mark a record as a gap, if a job with conditions has skipped a machine that had to run it."""
+        if final.status is not Status.SKIPPED or not final.node_id or not self.state.has_one_waiting_model:
+            return final
+        is_gap = state.job.has_conditions and reason_of(final.reason) not in (Reason.PAUSED, Reason.NOT_NEEDED)
+        return replace(final, run_failed=True) if is_gap else final
 
     def record_skip(
         self,
@@ -138,7 +156,7 @@ class Fold:
         count: int,
         reason: str,
         run_id: str,
-        trigger: str,
+        trigger: Trigger,
         attempt: int = 1,
         status: Status = Status.SKIPPED,
         node_id: str = "",
@@ -165,7 +183,7 @@ class Fold:
             index=index,
             revision=state.revision,
             attempt=attempt,
-            trigger=trigger,  # type: ignore[arg-type]
+            trigger=trigger,
             scheduled_wall_us=from_wall_us,
             due_cluster_us=0,
             start_by_cluster_us=0,
@@ -174,6 +192,7 @@ class Fold:
             until_wall_us=to_wall_us,
             count=count,
         )
+        record = self.with_gap(state, record)
         self.rows.append(ExecutionRow(record))
         self.applied.closed.append(record)
         self.ends(state, record)
@@ -182,20 +201,21 @@ class Fold:
         """Note that an execution has finished without a retry. Call this before the job's counters are updated."""
         self.ended.append(Ended(state, final, state.last_success_wall_us, is_late))
 
-    def record_pending(self, state: JobState, row: PendingRow, reason: str, status: Status = Status.SKIPPED) -> None:
-        """Store the final record of a pending run that will never start, on the machine where it would have run."""
-        at = row.scheduled_wall_us
-        if row.kind in WAITING_KINDS:  # a record already exists, which shows the run as waiting
-            if row.trigger == "retry":
-                self.count_failed(state, row)
-            final = replace(waiting_execution(self.state, row), status=status, reason=reason, until_wall_us=at)
+    def record_pending(self, state: JobState, run: WaitingRun, reason: str, status: Status = Status.SKIPPED) -> None:
+        """Store the final record of a waiting run that will never start, on the machine where it would have run."""
+        at = run.scheduled_wall_us
+        if run.has_machine:
+            if run.trigger == "retry":
+                self.count_failed(state, run)
+            final = replace(waiting_execution(self.state, run), status=status, reason=reason, until_wall_us=at)
+            final = self.with_gap(state, final)
             state.recorded += 1
             self.rows += [ExecutionRow(final), state.state_row()]
             self.applied.closed.append(final)
             self.ends(state, final)
             return
         self.record_skip(
-            state, at, at, 1, reason, row.run_id, row.trigger, row.attempt, status, row.node_id, owed_key=row.key
+            state, at, at, 1, reason, run.run_id, run.trigger, run.attempt, status, run.node_id, owed_key=run.key
         )
 
     def release_locks(self) -> None:
@@ -256,13 +276,12 @@ class Fold:
             state.last_error_wall_us = final.finished_wall_us or final.scheduled_wall_us
         state.last_status = final.status.value
 
-    def count_failed(self, state: JobState, retry: PendingRow) -> None:
+    def count_failed(self, state: JobState, retry: WaitingRun) -> None:
         """Count a run as failed because its retry will not happen.
 
         If the previous attempt was lost and its real result arrives later, that result may still correct the count.
         """
         state.error_count += 1
         state.last_status = Status.FAILED.value
-        late = self.state.owed.get(f"late|{retry.key.removeprefix('retry|')}")
-        if late is not None:
-            self.add_pending(replace(late, attempt=1))
+        if late := self.state.late.get(retry.subject_id) if retry.is_retry else None:
+            self.add_pending(replace(late, is_counted=True))

@@ -14,6 +14,7 @@ from meshcron.core.catalog.ticks import jump_cursor
 from meshcron.domain.commands import JobResponse
 from meshcron.errors import Conflict, InvalidRequest, UnknownJob
 from meshcron.formats import entries
+from meshcron.formats.pending import LateResult
 from meshcron.formats.protocol import Change
 from meshcron.formats.rows import Drop, DropHistory
 
@@ -47,7 +48,8 @@ class Jobs:
         state = self._replaced(old, entry) if old else self._created(entry)
         self._state.add_job(state)
         self._fold.rows += [job_row(state), state.state_row()]
-        if state.job.disabled:
+        was_disabled = old is not None and old.job.disabled and self._state.has_one_waiting_model
+        if state.job.disabled and not was_disabled:  # later runs are manual, and an edit does not cancel them
             self._stops.stop_armed(state)
             self._stops.drop_pending_of(state)
         self._fold.applied.touched.add(state.uid)
@@ -135,8 +137,9 @@ class Jobs:
             raise UnknownJob(str(entry.uid))
         state.recorded = min(state.recorded, entry.keep_newest)
         if entry.clear:
-            for row in [row for row in self._state.pending_for(entry.uid) if row.kind == "late"]:
-                self._fold.drop_pending(row.key)
+            for value in self._state.pending_for(entry.uid):
+                if isinstance(value, LateResult):
+                    self._fold.drop_pending(value)
             state.success_count = state.error_count = 0
             state.last_success_wall_us = state.last_error_wall_us = 0
             state.last_status = ""

@@ -15,7 +15,8 @@ from meshcron.domain.model import SECOND_US, Member
 from meshcron.errors import Conflict, NotFound
 from meshcron.formats import entries
 from meshcron.formats.messages import ResultItem
-from meshcron.formats.rows import Drop, MemberRow, MetaRow, PendingRow, TokenRow
+from meshcron.formats.pending import WaitingRun
+from meshcron.formats.rows import Drop, MemberRow, MetaRow, TokenRow
 
 Standing = Literal["member", "voter", "leaving", "leaving voter"]
 
@@ -170,14 +171,24 @@ class Members:
 
     def _trigger_reboot_job(self, job: JobState, member: Member, entry: entries.MemberStarted) -> None:
         key = f"reboot|{job.uid}|{member.number}"
-        if before := self._state.owed.get(key):
+        if before := self._state.waiting.get(key):
+            if before.reason:
+                self._fold.drop_pending(before)  # with its record
             self._fold.record_pending(job, before, "its agent has started anew")
             self._fold.rows.append(job.state_row())
         run_id = f"{job.uid}-b{member.number}-{entry.start}"
         tick_us = entry.wall_us // SECOND_US * SECOND_US
-        self._fold.add_pending(
-            PendingRow(key, job.uid, "reboot", run_id, 1, "reboot", tick_us, entry.cluster_us, member.node_id, "")
+        run = WaitingRun(
+            key=key,
+            kind="reboot",
+            uid=job.uid,
+            run_id=run_id,
+            trigger="reboot",
+            scheduled_wall_us=tick_us,
+            due_cluster_us=entry.cluster_us,
+            node_id=member.node_id,
         )
+        self._fold.add_pending(run)
 
     def remove(self, entry: entries.MemberRemove) -> Member:
         """Remove a member and its tokens, and record its unfinished executions as lost."""
@@ -192,9 +203,9 @@ class Members:
 
     def _drop(self, member: Member, cluster_us: int) -> None:
         waiting = self._state.away.get(member.node_id, {}).values()
-        for row in [self._state.owed[key] for key in sorted(key for keys in waiting for key in keys)]:
-            self._fold.drop_pending(row.key)
-            self._fold.record_pending(self._state.jobs[row.uid], row, "its agent was removed")
+        for run in [self._state.waiting[key] for key in sorted(key for keys in waiting for key in keys)]:
+            self._fold.drop_pending(run)
+            self._fold.record_pending(self._state.jobs[run.uid], run, "its agent was removed")
         del self._state.members[member.number]
         self._fold.rows.append(Drop("members", (member.node_id,)))
         self._fold.drop_tokens_of(frozenset({member.node_id}))

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import json
+from collections.abc import Iterable
 
-import msgspec
 from msgspec.structs import replace
 
 from meshcron.core.catalog.children import Children
@@ -18,8 +17,9 @@ from meshcron.domain.pauses import is_muted
 from meshcron.domain.reasons import WAS_LOST, Reason, reason_of
 from meshcron.formats import entries
 from meshcron.formats.messages import ResultItem
+from meshcron.formats.pending import LateResult, WaitingRun, retry_key
 from meshcron.formats.protocol import Change
-from meshcron.formats.rows import Drop, ExecutionRow, PendingRow
+from meshcron.formats.rows import Drop, ExecutionRow
 
 
 class Outcomes:
@@ -85,8 +85,8 @@ class Outcomes:
                 self._children.run_ended(state, final, entry.cluster_us)
             state.recorded += 1
         self._fold.rows += [state.state_row() for state in states.values()]
-        for state in states.values():
-            self._end_ephemeral(state)
+        if not self._state.has_one_waiting_model:  # otherwise the outcome of the whole run decides (catalog.py)
+            self.end_ephemeral(one for one in states.values() if one.last_status == Status.SUCCESS.value)
         return None
 
     def _move(self, move: entries.Move) -> None:
@@ -106,12 +106,15 @@ class Outcomes:
         self._fold.applied.opened.append(new)
         self._fold.applied.touched.add(new.uid)
 
-    def _end_ephemeral(self, state: JobState) -> None:
-        """Delete an ephemeral job after it has succeeded, provided that it has no unfinished run and no child jobs."""
-        job = state.job
-        done = job.ephemeral and state.last_status == Status.SUCCESS.value and not self._state.is_busy(state)
-        if done and not self._state.children.get(job.name):
-            self._jobs.delete(entries.JobDelete(state.uid, state.revision))
+    def end_ephemeral(self, succeeded: Iterable[JobState]) -> None:
+        """Delete those of the jobs that are ephemeral, and have no unfinished run and no child jobs."""
+        state = self._state
+        for one in succeeded:
+            if not one.job.ephemeral or one.uid not in state.jobs or state.children.get(one.job.name):
+                continue
+            is_pending = state.has_one_waiting_model and any(run.has_machine for run in state.waiting_for(one.uid))
+            if not is_pending and not state.is_busy(one):
+                self._jobs.delete(entries.JobDelete(one.uid, one.revision))
 
     def _drop_unnamed_revision(self, state: JobState, revision: int) -> None:
         if revision == state.revision or (state.uid, revision) not in self._state.revisions:
@@ -123,9 +126,6 @@ class Outcomes:
 
 LATE_MAX = 1000
 """The maximum number of lost executions that can still receive a late result. Older ones stay `lost`."""
-
-_execution_encoder = msgspec.json.Encoder()
-_execution_decoder = msgspec.json.Decoder(Execution)
 
 
 class LostExecutions:
@@ -140,16 +140,11 @@ class LostExecutions:
     def expect(self, lost: Execution, *, counted: bool) -> None:
         """Track a lost execution, so that its record can be corrected if its agent returns with the result.
 
-        `counted` says whether the loss was added to the job's error count. The tracking row stores this flag in its
-        `attempt` field.
+        `counted` says whether the loss was added to the job's error count.
         """
         if len(self._state.late) >= LATE_MAX:
-            self._fold.drop_pending(self._state.late[0][1])
-        text = _execution_encoder.encode(lost).decode()
-        at = lost.scheduled_wall_us
-        self._fold.add_pending(
-            PendingRow(f"late|{lost.id}", lost.uid, "late", lost.run_id, int(counted), "", at, 0, lost.node_id, text)
-        )
+            self._fold.drop_pending(self._state.late[self._state.late_order[0][1]])
+        self._fold.add_pending(LateResult(lost, counted))
 
     def came(self, item: ResultItem, states: dict[int, JobState], cluster_us: int) -> None:
         """Correct the record of a lost execution when its real result arrives late.
@@ -157,43 +152,45 @@ class LostExecutions:
         A late failure starts no retry, because retrying was already decided when the execution was lost. A late success
         cancels a pending rerun.
         """
-        row = self._state.owed.get(f"late|{item.execution_id}")
-        lost = _execution_decoder.decode(row.env) if row is not None else None
-        reported = finished(lost, item) if lost is not None else None
-        if row is not None and lost is not None and reported is None:
-            self._explain(row, lost, item)
-        if row is None or lost is None or reported is None:
+        late = self._state.late.get(item.execution_id)
+        if late is None:
             return
-        self._fold.drop_pending(row.key)
-        state = self._state.jobs.get(row.uid)
+        lost, state = late.lost, self._state.jobs.get(late.uid)
+        if (reported := finished(lost, item)) is None:
+            self._explain(late, item)
+            return
+        self._fold.drop_pending(late)
         if state is None:
             return
         final = replace(reported, reason="; ".join(part for part in (reported.reason, WAS_LOST + lost.reason) if part))
-        if row.attempt:
-            self._away.record(state, final, item, cluster_us)
+        if late.is_counted:
+            ended = self._away.record(state, final, item, cluster_us)
+            final = ended if ended and ended.is_gap else final
+            self._children.corrected(final, cluster_us, is_awaited=ended is None and state.job.has_conditions)
         else:  # another attempt has already followed
             self._fold.rows.append(ExecutionRow(final))
-        rerun = self._state.owed.get(f"retry|{lost.id}")
+        rerun = self._state.waiting.get(retry_key(lost.id))
         if rerun is not None and final.status is Status.SUCCESS:
-            self._fold.drop_pending(rerun.key)
+            self._fold.drop_pending(rerun)
             self._fold.applied.touched.add(state.uid)
             self._fold.ends(state, final, is_late=True)
             self._count_late(state, final)
             self._children.run_ended(state, final, cluster_us)
-        elif row.attempt:
+        elif late.is_counted:
             state.error_count = max(0, state.error_count - 1)
             self._fold.ends(state, final, is_late=True)
             self._count_late(state, final)
         states[state.uid] = state
 
-    def _explain(self, row: PendingRow, lost: Execution, item: ResultItem) -> None:
+    def _explain(self, late: LateResult, item: ResultItem) -> None:
         """Update the reason of a lost execution if its machine reports that a restart ended it. The status stays
         `lost`."""
         if self._state.protocol < Change.RESTART_REASONS or reason_of(item.reason) is not Reason.MACHINE_RESTARTED:
             return
-        self._fold.drop_pending(row.key)
-        if state := self._state.jobs.get(row.uid):
-            self._fold.rows.append(ExecutionRow(replace(lost, reason=f"{item.reason}; {WAS_LOST}{lost.reason}")))
+        self._fold.drop_pending(late)
+        if state := self._state.jobs.get(late.uid):
+            reason = f"{item.reason}; {WAS_LOST}{late.lost.reason}"
+            self._fold.rows.append(ExecutionRow(replace(late.lost, reason=reason)))
             self._fold.applied.touched.add(state.uid)
 
     def _count_late(self, state: JobState, final: Execution) -> None:
@@ -262,21 +259,19 @@ class Retries:
         if job.disabled or job.reboots or final.stop == "kill" or not (failed or rerun):
             return False
         delay_us = _retry_delay_us(job, final.attempt) if failed else 0
-        attempt = final.attempt + 1
-        self._fold.add_pending(
-            PendingRow(
-                f"retry|{final.id}",
-                final.uid,
-                "retry",
-                final.run_id,
-                attempt,
-                "retry",
-                final.scheduled_wall_us,
-                cluster_us + delay_us,
-                final.node_id,
-                json.dumps(final.env) if final.env else "",
-            )
+        retry = WaitingRun(
+            key=retry_key(final.id),
+            kind="retry",
+            uid=final.uid,
+            run_id=final.run_id,
+            attempt=final.attempt + 1,
+            trigger="retry",
+            scheduled_wall_us=final.scheduled_wall_us,
+            due_cluster_us=cluster_us + delay_us,
+            node_id=final.node_id,
+            env=final.env or None,
         )
+        self._fold.add_pending(retry)
         return True
 
 

@@ -8,8 +8,9 @@ from meshcron.domain.commands import StopResponse
 from meshcron.domain.model import Status
 from meshcron.errors import UnknownExecution
 from meshcron.formats import entries
+from meshcron.formats.pending import Pending, Progress, WaitingRun, execution_key, retry_key
 from meshcron.formats.protocol import Change
-from meshcron.formats.rows import BOOKKEEPING_KINDS, WAITING_KINDS, Drop, PendingRow
+from meshcron.formats.rows import Drop
 
 STOPPED = "stopped"
 """The stored reason of a run stopped by a user. On an open execution it distinguishes a manual kill from a
@@ -26,21 +27,22 @@ class Stops:
     def drop_pending_of(self, state: JobState, *, quietly: bool = False) -> None:
         """Cancel all pending runs of a job. They are recorded as `skipped`, except with `quietly` (for a deleted
         job)."""
-        for row in self._state.pending_for(state.uid):
-            if quietly or row.kind != "progress":  # it belongs to executions that may still be running
-                self.skip_pending(state, row, quietly=quietly)
+        for value in self._state.pending_for(state.uid):
+            if quietly or not isinstance(value, Progress):  # it belongs to executions that may still be running
+                self._cancel(state, value, quietly=quietly)
 
-    def skip_pending(self, state: JobState, row: PendingRow, *, quietly: bool = False) -> None:
-        """Cancel one pending run. It is recorded as `skipped`, except with `quietly`."""
-        self._fold.drop_pending(row.key)
-        self._fold.applied.touched.add(row.uid)
-        if row.kind in WAITING_KINDS and quietly:
-            self._fold.rows.append(Drop("executions", (row.key.removeprefix("away|"),)))
-        if row.kind not in BOOKKEEPING_KINDS and not quietly:
-            self._fold.record_pending(state, row, STOPPED)
-            if row.kind == "retry":
-                self._fold.count_failed(state, row)
+    def _cancel(self, state: JobState, value: Pending, *, quietly: bool = False) -> None:
+        self._fold.drop_pending(value)
+        self._fold.applied.touched.add(value.uid)
+        if not isinstance(value, WaitingRun) or value.is_checking:
+            return
+        if not quietly:
+            self._fold.record_pending(state, value, STOPPED)
+            if value.is_retry:
+                self._fold.count_failed(state, value)
             self._fold.rows.append(state.state_row())
+        elif value.has_machine:
+            self._fold.rows.append(Drop("executions", (value.subject_id,)))
 
     def stop_armed(self, state: JobState) -> None:
         """Cancel the executions of a job that have not started yet."""
@@ -53,16 +55,9 @@ class Stops:
         """Stop executions, and cancel their retries and pending runs. Raises UnknownExecution if a request matches
         none."""
         found = [self._state.open[id_] for id_ in entry.execution_ids if id_ in self._state.open]
-        run_ids = frozenset(entry.run_ids)
-        alone = {f"{kind}|{id_}" for kind in ("retry", "away") for id_ in entry.execution_ids}
-        owed = sorted(
-            (
-                row
-                for row in self._state.owed.values()
-                if (row.run_id in run_ids and row.kind not in BOOKKEEPING_KINDS) or row.key in alone
-            ),
-            key=lambda row: row.key,
-        )
+        keys = {key(id_) for key in (retry_key, execution_key) for id_ in entry.execution_ids}
+        keys.update(run.key for id_ in entry.run_ids for run in self._state.waiting_of(id_) if not run.is_checking)
+        owed = [self._state.waiting[key] for key in sorted(keys & self._state.waiting.keys())]
         if entry.call and not found and not owed:
             raise UnknownExecution(" ".join(entry.run_ids or entry.execution_ids))
         is_manual_kill = entry.kill and entry.call and self._state.protocol >= Change.MARKED_KILLS
@@ -70,7 +65,7 @@ class Stops:
             self._fold.ask_stop(execution, kill=entry.kill, reason=STOPPED if is_manual_kill else entry.reason)
         for row in owed:
             if state := self._state.job_state(row.uid):
-                self.skip_pending(state, row)
+                self._cancel(state, row)
         of_runs = *entry.run_ids, *(one.run_id for one in found), *(row.run_id for row in owed)
         public_ids = tuple(execution.public_id for execution in found)
         return StopResponse(next(iter(of_runs), ""), public_ids)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import json
-
 from msgspec.structs import replace
 
 from meshcron.core.catalog.fold import DecideAgain, Fold
@@ -12,10 +10,12 @@ from meshcron.core.catalog.state.state import DECIDED, JobState, json_text
 from meshcron.core.catalog.waiting.store import WaitingStore
 from meshcron.domain.commands import JobResponse
 from meshcron.domain.model import CATCH_UP_TRIGGERS, Execution, Status, execution_id, manual_run_id, tick_run_id
+from meshcron.domain.reasons import WAITING_FOR_LOCK, WAITING_FOR_PREVIOUS
 from meshcron.formats import entries
 from meshcron.formats.entries import UNCHANGED, Intent
+from meshcron.formats.pending import WaitingRun
 from meshcron.formats.protocol import Change
-from meshcron.formats.rows import WAITING_KINDS, ExecutionRow, MetaRow, PendingRow
+from meshcron.formats.rows import MetaRow
 
 
 def jump_cursor(fold: Fold, state: JobState, cursor_wall_us: int, since_wall_us: int) -> None:
@@ -49,12 +49,12 @@ class Ticks:
                 if item.trigger == "manual"
                 else tick_run_id(item.uid, item.epoch, item.tick_wall_us)
             )
-            owed = self._state.owed[item.owed_key] if item.owed_key else None
+            owed = self._state.waiting[item.owed_key] if item.owed_key else None
             if owed is not None and item.waits:
-                self._away.explain(owed, item.waits)
+                self._away.explain(state, owed, item.waits, entry.cluster_us)
                 continue
-            if item.owed_key:
-                self._fold.drop_pending(item.owed_key)
+            if owed is not None:
+                self._fold.drop_pending(owed)
             self._launch(state, item, run_id, owed)
             self._move(state, item.tick_wall_us, item.next_wall_us)
             outcome = JobResponse(self._state.view(state), run_id=run_id) if entry.call else None
@@ -62,22 +62,36 @@ class Ticks:
 
     def _holds(self, state: JobState, item: Intent) -> bool:
         """Whether the leader's decision to launch a run (`item`) is still valid in the current state."""
-        if item.owed_key and item.owed_key not in self._state.owed:
+        if item.owed_key and item.owed_key not in self._state.waiting:
             return False
         if item.next_wall_us != UNCHANGED and not self._tick_holds(state, item.revision, item.epoch, item.tick_wall_us):
             return False
         if item.targets and not any(number in self._state.members for number in item.targets):
             return False
-        if item.revision != state.revision or (self._state.paused and item.trigger != "manual"):
+        owed = self._state.waiting.get(item.owed_key)
+        starts_nothing = owed is not None and not (item.targets or item.down) and self._state.has_one_waiting_model
+        if item.revision != state.revision or (self._state.paused and item.trigger != "manual" and not starts_nothing):
             return False
+        if self._precedes_replacement(state, item, owed):
+            return True
         if not self._state.locks.allows(state.job, item):
             return False
-        if item.targets and item.owed_key.startswith("away|"):
+        if item.targets and owed is not None and owed.has_machine:
             has_turn = not state.job.is_rollout or self._state.free_turns(state) > 0
-            return has_turn and not self._state.overlaps(state, self._state.owed[item.owed_key])
+            return has_turn and not self._state.overlaps(state, owed)
         if state.job.concurrency == "allow" or not (item.targets or item.down):
             return True
         return not (state.open_ids if item.attempt > 1 else self._state.is_busy(state))
+
+    def _precedes_replacement(self, state: JobState, item: Intent, owed: WaitingRun | None) -> bool:
+        """Whether a decision only makes a run wait or orders its check, beside the run that it is to replace."""
+        if not self._state.replaces_late(state.job):
+            return False
+        if owed is None or not owed.has_machine:
+            return True
+        member = self._state.members.get(item.targets[0]) if item.targets else None
+        is_check = bool(member and state.job.only_if and not owed.has_passed(member.node_id, item.due_cluster_us))
+        return is_check and self._state.has_other_run(state, owed.run_id)
 
     def _tick_holds(self, state: JobState, revision: int, epoch: int, tick_wall_us: int) -> bool:
         return state.revision == revision and state.epoch == epoch and tick_wall_us > state.cursor_wall_us
@@ -88,10 +102,11 @@ class Ticks:
         self._fold.rows.append(state.state_row())
         self._fold.applied.touched.add(state.uid)
 
-    def _launch(self, state: JobState, item: Intent, run_id: str, owed: PendingRow | None) -> None:
-        if owed is not None and owed.kind in WAITING_KINDS:
+    def _launch(self, state: JobState, item: Intent, run_id: str, owed: WaitingRun | None) -> None:
+        if owed is not None and owed.has_machine:
             self._away.decided(state, item, owed)
             return
+        is_held = state.job.has_conditions or (item.trigger == "catch_up" and self._state.has_one_waiting_model)
         for number in item.targets:
             member = self._state.members.get(number)
             if member is None:
@@ -111,20 +126,18 @@ class Ticks:
                 agent=member.name,
                 env=item.env,
             )
-            if state.job.has_conditions:
+            if is_held:
                 self._away.hold(state, execution)
                 continue
-            self._state.add_open(execution)
-            self._fold.rows.append(ExecutionRow(execution))
-            self._fold.applied.opened.append(execution)
+            self._fold.open(execution)
             if item.trigger in CATCH_UP_TRIGGERS:
                 self._away.replace_older(state, member.node_id, item.tick_wall_us)
-        if item.targets and not state.job.has_conditions:
+        if item.targets and not is_held:
             self._fold.rows += self._state.locks.take(state.uid, state.job, run_id)
         if item.down or item.held or not item.targets:
             self._not_launched(state, item, run_id, owed)
 
-    def _not_launched(self, state: JobState, item: Intent, run_id: str, owed: PendingRow | None) -> None:
+    def _not_launched(self, state: JobState, item: Intent, run_id: str, owed: WaitingRun | None) -> None:
         """Handle the machines of a run that are offline or paused, or a run without machines."""
         waiting = [number for number in item.down if number in self._state.members and number not in item.targets]
         if waiting and self._away.waits(state, item.trigger):
@@ -135,10 +148,10 @@ class Ticks:
                 self._record_down(state, item, run_id, owed)
         else:
             self._record_down(state, item, run_id, owed)
-        if owed is not None and owed.kind == "retry" and not item.targets:
+        if owed is not None and owed.is_retry and not item.targets:
             self._fold.count_failed(state, owed)
 
-    def _record_down(self, state: JobState, item: Intent, run_id: str, owed: PendingRow | None) -> None:
+    def _record_down(self, state: JobState, item: Intent, run_id: str, owed: WaitingRun | None) -> None:
         """Record a run as skipped on each of its offline or paused machines, or just once if no machine matches."""
         members = self._state.members
         named = [("agent down", number) for number in item.down] + [(item.reason, number) for number in item.held]
@@ -151,11 +164,11 @@ class Ticks:
                 state, at, at, 1, reason, run_id, item.trigger, item.attempt, node_id=node_id, owed_key=key
             )
 
-    def _id(self, item: Intent, run_id: str, node_id: str, owed: PendingRow | None) -> str:
+    def _id(self, item: Intent, run_id: str, node_id: str, owed: WaitingRun | None) -> str:
         """Return the id of a run's execution on the machine `node_id`."""
-        if owed is None or owed.kind != "retry":
+        if owed is None or not owed.is_retry:
             return execution_id(self._state.cluster, run_id, node_id, item.attempt)
-        return self._fold.next_id(run_id, node_id, item.attempt, owed.key.removeprefix("retry|"))
+        return self._fold.next_id(run_id, node_id, item.attempt, owed.subject_id)
 
     def skip(self, entry: entries.Skip) -> object:
         state = self._state.jobs.get(entry.uid)
@@ -186,30 +199,30 @@ class Ticks:
         scheduled = entry.next_wall_us != UNCHANGED
         if scheduled and not self._tick_holds(state, entry.revision, entry.epoch, entry.tick_wall_us):
             raise DecideAgain("the tick is decided")
-        if entry.owed_key and entry.owed_key not in self._state.owed:
+        if entry.owed_key and entry.owed_key not in self._state.waiting:
             raise DecideAgain("the pending run is already resolved")
         due_cluster_us = self._wanted_since(entry)
         if entry.owed_key:
-            self._fold.drop_pending(entry.owed_key)
+            self._fold.drop_pending(self._state.waiting[entry.owed_key])
         run_id = entry.run_id or (
             tick_run_id(entry.uid, entry.epoch, entry.tick_wall_us)
             if scheduled
             else manual_run_id(entry.uid, self._fold.index, named=entry.named)
         )
-        self._fold.add_pending(
-            PendingRow(
-                f"{entry.kind}|{run_id if entry.kind == 'lock' else entry.uid}",
-                entry.uid,
-                entry.kind,
-                run_id,
-                1,
-                entry.trigger,
-                entry.tick_wall_us,
-                due_cluster_us,
-                entry.node_id,
-                json.dumps(entry.env) if entry.env else "",
-            )
+        reason = WAITING_FOR_LOCK + state.job.lock if entry.kind == "lock" else WAITING_FOR_PREVIOUS
+        run = WaitingRun(
+            key=f"{entry.kind}|{run_id if entry.kind == 'lock' else entry.uid}",
+            kind=entry.kind,
+            uid=entry.uid,
+            run_id=run_id,
+            trigger=entry.trigger,
+            scheduled_wall_us=entry.tick_wall_us,
+            due_cluster_us=due_cluster_us,
+            node_id=entry.node_id,
+            env=entry.env or None,
+            reason=reason if self._state.has_one_waiting_model else "",
         )
+        self._away.store(run)
         self._move(state, entry.tick_wall_us, entry.next_wall_us)
         return JobResponse(self._state.view(state), run_id=run_id)
 
@@ -221,7 +234,7 @@ class Ticks:
         if entry.kind != "lock":
             return 0
         if entry.owed_key:
-            return self._state.owed[entry.owed_key].due_cluster_us
+            return self._state.waiting[entry.owed_key].due_cluster_us
         return entry.tick_wall_us - self._state.clock[2]
 
     def reseat(self, entry: entries.Reseat) -> object:

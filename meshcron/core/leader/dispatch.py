@@ -10,7 +10,6 @@ import heapq
 from collections import defaultdict, deque
 from collections.abc import Callable
 
-import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -19,12 +18,13 @@ from meshcron.core.catalog.secrets import sealed_for
 from meshcron.core.catalog.stops import STOPPED
 from meshcron.core.chunks import MESSAGE_ITEMS_BYTES, chunked, json_bytes
 from meshcron.core.effects import Publish, Send
-from meshcron.core.leader.scheduling.selector import tag_value
+from meshcron.core.leader.placement.selector import tag_value
 from meshcron.core.runner.reboots import not_returned
 from meshcron.core.runner.runner import GRACE_US
 from meshcron.core.runner.specs import check_of, spec_digest, spec_of
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
+from meshcron.domain.constants import REBOOT_TIMEOUT_US
 from meshcron.domain.model import (
     CHECK_PREFIX,
     CHECK_TIMEOUT_US,
@@ -85,10 +85,6 @@ AGENT_SILENT = "its agent is gone"
 """The stored reason of an execution that was recorded as lost because its agent stayed unreachable."""
 
 
-_lost_execution = msgspec.json.Decoder(Execution)
-"""Decodes the Execution stored in the pending row of a lost execution."""
-
-
 class Pending(Struct):
     """A run request or stop request that the agent has not acknowledged yet."""
 
@@ -121,10 +117,6 @@ def topic_of(job: Job) -> str:
 def tag_topic(key: str, value: str) -> str:
     """Return the broadcast topic for the agents that have a tag."""
     return f"{key}={value}"
-
-
-def _timeout_us(job: Job, execution: Execution) -> int:
-    return CHECK_TIMEOUT_US if execution.is_check else job.run_timeout_us
 
 
 def _urgency(execution: Execution) -> int:
@@ -186,8 +178,8 @@ class Dispatch:
         self._pending.clear()
         self._resend.clear()
         self._unsent = deque(one.id for one in sorted(self._state.open.values(), key=_urgency) if not one.is_ping)
-        for _, key in self._state.late:
-            self._keep_kill(_lost_execution.decode(self._state.owed[key].env))
+        for _, id_ in self._state.late_order:
+            self._keep_kill(self._state.late[id_].lost)
         self.woke(turn)
 
     # Committed changes
@@ -302,18 +294,27 @@ class Dispatch:
             due_cluster_us=execution.due_cluster_us,
             start_by_cluster_us=execution.start_by_cluster_us,
             wait_until_cluster_us=self._wait_until_us(execution),
-            timeout_us=_timeout_us(job, execution),
+            timeout_us=self._timeout_us(job, execution),
             env={**(execution.env or {}), "MESHCRON_WOKEN": woken} if woken or job.wake else execution.env,
             start_id=self._start_of(execution.node_id),
             movable=self._is_movable(execution),
             reboots=job.reboots and not execution.is_check,
         )
 
-    def _wait_until_us(self, execution: Execution) -> int:
-        """Return the cluster time at which an execution's `start_deadline` ends.
+    def _timeout_us(self, job: Job, execution: Execution) -> int:
+        if execution.is_check:
+            return CHECK_TIMEOUT_US
+        needs_limit = job.reboots and self._state.protocol < Change.UNLIMITED_REBOOTS
+        return job.timeout_us or (REBOOT_TIMEOUT_US if needs_limit else 0)
 
-        For a catch-up run it is measured from the originally scheduled time, even if the run is due later.
+    def _wait_until_us(self, execution: Execution) -> int:
+        """Return the cluster time until which an execution may wait for a free slot: the end of its `start_deadline`.
+
+        For a catch-up run it is measured from the originally scheduled time, even if the run is due later. A command
+        with conditions waits at the leader instead, where they are checked again.
         """
+        if self._job(execution).has_conditions and not execution.is_check and self._state.has_one_waiting_model:
+            return execution.start_by_cluster_us
         from_us = execution.due_cluster_us
         if execution.trigger == "catch_up" and execution.attempt == 1:
             from_us = min(from_us, execution.scheduled_wall_us - self._clock.offset_us)
@@ -426,9 +427,9 @@ class Dispatch:
             )
             if cluster_us <= start_by_us:
                 continue
-            timeout_us = 0 if is_killed else _timeout_us(job, execution)
-            if job.reboots and timeout_us and not execution.is_check:
-                found += self._not_returned(execution, timeout_us, cluster_us)
+            timeout_us = 0 if is_killed else self._timeout_us(job, execution)
+            if job.reboots and not is_killed and not execution.is_check:
+                found += self._not_returned(execution, timeout_us, cluster_us, silent_us(execution.node_id))
                 continue
             if timeout_us and cluster_us <= execution.due_cluster_us + timeout_us + GRACE_US + self._lost_us:
                 continue
@@ -455,12 +456,18 @@ class Dispatch:
             self._asked_boot_us[one.id] = asked_us
         return {id_ for id_, asked_us in self._asked_boot_us.items() if now_boot_us - asked_us > self._lost_us}
 
-    def _not_returned(self, execution: Execution, timeout_us: int, cluster_us: int) -> list[ResultItem]:
-        """Return the result of a reboot, if its offline machine has had the whole timeout to return."""
-        if cluster_us <= max(execution.due_cluster_us, execution.started_wall_us - self._clock.offset_us) + timeout_us:
+    def _not_returned(self, execution: Execution, timeout_us: int, cluster_us: int, silent_us: int) -> list[ResultItem]:
+        """Return the result of a reboot, if its offline machine has had the whole timeout to return.
+
+        Without a timeout, the default counts from when the machine went offline.
+        """
+        from_us = max(execution.due_cluster_us, execution.started_wall_us - self._clock.offset_us)
+        if not timeout_us:
+            timeout_us = REBOOT_TIMEOUT_US
+            from_us = max(from_us, cluster_us - silent_us) if silent_us > self._lost_us else from_us
+        if cluster_us <= from_us + timeout_us:
             return []
-        reason = not_returned(timeout_us)
-        return [ResultItem(execution_id=execution.id, kind="timeout", reason=reason)]
+        return [ResultItem(execution_id=execution.id, kind="timeout", reason=not_returned(timeout_us))]
 
     def kill_lost(self, is_heard: Callable[[str], bool], turn: Turn) -> None:
         """Resend the kill requests for lost executions to agents that are online again.
@@ -509,9 +516,8 @@ class Dispatch:
         """
         if self._state.protocol < Change.WAITING_RUNS:
             return
-        keys = [key for _, key in self._state.late if self._state.owed[key].node_id == node_id]
-        lost = [_lost_execution.decode(self._state.owed[key].env) for key in keys]
-        self._send_stops([replace(one, stop="leave") for one in lost], turn)
+        lost = (self._state.late[id_].lost for _, id_ in self._state.late_order)
+        self._send_stops([replace(one, stop="leave") for one in lost if one.node_id == node_id], turn)
 
     def _may_be_unstarted(self, node_id: str, execution_id: str) -> bool:
         """Whether the leader's records agree that a lost execution on this agent may never have started.
@@ -519,10 +525,10 @@ class Dispatch:
         The agent's `not_started` response alone is no proof. An agent gives the same response for an execution that it
         reported as lost itself and has since forgotten.
         """
-        row = self._state.owed.get(f"late|{execution_id}")
-        if row is None or row.node_id != node_id:
+        late = self._state.late.get(execution_id)
+        if late is None or late.lost.node_id != node_id:
             return False
-        lost = _lost_execution.decode(row.env)
+        lost = late.lost
         is_unreported = lost.reason == AGENT_SILENT or reason_of(lost.reason) is Reason.CLUSTER_RECOVERED
         return is_unreported and not lost.started_wall_us
 

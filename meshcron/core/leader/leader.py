@@ -20,16 +20,16 @@ from meshcron.core.leader.dispatch import Dispatch
 from meshcron.core.leader.machine_watch import MachineWatch
 from meshcron.core.leader.member_changes import MemberChanges
 from meshcron.core.leader.notifier import Notifier
+from meshcron.core.leader.placement.availability import Availability
+from meshcron.core.leader.placement.intents import IntentBuilder
+from meshcron.core.leader.placement.selector import Candidate
 from meshcron.core.leader.proposals import Proposals
 from meshcron.core.leader.pruning import Pruning
 from meshcron.core.leader.reports import Reports, bounded
-from meshcron.core.leader.scheduling.availability import Availability
 from meshcron.core.leader.scheduling.hand_backs import HandBacks
-from meshcron.core.leader.scheduling.intents import IntentBuilder
 from meshcron.core.leader.scheduling.monitors import MonitorWatch
 from meshcron.core.leader.scheduling.reboots import Reboots
 from meshcron.core.leader.scheduling.scheduler import Scheduler
-from meshcron.core.leader.scheduling.selector import Candidate
 from meshcron.core.leader.upgrades import Upgrades
 from meshcron.core.leader.wake.waker import Waker
 from meshcron.core.ledger.interface import Committed, Log
@@ -328,7 +328,7 @@ class LeaderTerm:
         if applied.stopping:
             self._dispatch.stopping(applied.stopping, turn)
         self._scheduler.touched(applied.touched | self._about.pop(committed.index, set()))
-        self._scheduler.owed.applied(rows)
+        self._scheduler.waiting.applied(entry, rows)
         self._intents.quiet.applied(entry, applied)
         match entry:
             case entries.Intents():

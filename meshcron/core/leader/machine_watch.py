@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from meshcron.core.catalog.members import NAME_TAKEN
-from meshcron.core.leader.scheduling.selector import Candidate
+from meshcron.core.leader.placement.selector import Candidate
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
 from meshcron.domain.model import SECOND_US, Member

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from meshcron.core.catalog.fold import Applied, DecideAgain
 from meshcron.core.catalog.members import NAME_TAKEN
 from meshcron.core.leader.etcd_voters import etcd_voters
-from meshcron.core.leader.scheduling.selector import Candidate
+from meshcron.core.leader.placement.selector import Candidate
 from meshcron.core.ledger.interface import VoterHealth
 from meshcron.core.ledger.voters import barred_from_voting, is_ready, next_voters
 from meshcron.core.settings import Settings

@@ -12,9 +12,9 @@ from msgspec.structs import replace
 from meshcron.core.catalog.state.lock_queue import WAITING_MAX
 from meshcron.core.catalog.state.state import JobState, State
 from meshcron.core.clocks import ClusterClock
-from meshcron.core.leader.scheduling.intents import IntentBuilder
+from meshcron.core.leader.placement.intents import IntentBuilder
+from meshcron.core.leader.placement.overlap import OVERLAP, judge, queue_entries
 from meshcron.core.leader.scheduling.monitors import check_monitor, ping_entries, position_after_edit
-from meshcron.core.leader.scheduling.overlap import OVERLAP, OVERLAP_WAITING, judge, queue_entries
 from meshcron.core.leader.scheduling.scheduler import Scheduler, next_new_tick
 from meshcron.core.leader.wake.waker import Waker
 from meshcron.core.schedule import schedule as grammar
@@ -22,6 +22,7 @@ from meshcron.core.schedule.job_schedule import job_schedule
 from meshcron.core.tick_rules import Decided, overtaken_until, repeated_until
 from meshcron.domain import commands
 from meshcron.domain.model import Instant, Job, Member
+from meshcron.domain.reasons import OVERLAP_WAITING
 from meshcron.errors import Conflict, InvalidRequest, NotFound, PreconditionFailed, UnknownExecution, UnknownJob
 from meshcron.formats import entries
 from meshcron.formats.entries import UNCHANGED, Entry
@@ -321,17 +322,16 @@ class Proposals:
         """
         if any(self._state.open[id_].is_ping for id_ in self._state.run_open.get(command.run_id, ())):
             raise Conflict("id", "the run of a monitor cannot be killed", "stop it on its own machine")
-        if id_ := command.execution_id:
-            one = (
-                self._state.open.get(id_) or self._state.owed.get(f"retry|{id_}") or self._state.owed.get(f"away|{id_}")
-            )
-            if one is None or one.run_id != command.run_id:
+        waiting = list(self._state.waiting_of(command.run_id))
+        id_ = command.execution_id
+        if id_ and not any(not run.has_machine and self._state.record_id(run) == id_ for run in waiting):
+            is_open = id_ in self._state.run_open.get(command.run_id, ())
+            if not is_open and not any(run.subject_id == id_ for run in waiting):
                 raise UnknownExecution(id_)
             return entries.StopEntry((id_,), (), kill=True, call=call)
         found = tuple(
             sorted(execution.id for execution in self._state.open.values() if execution.run_id == command.run_id)
         )
-        owed = any(row.run_id == command.run_id for row in self._state.owed.values())
-        if not found and not owed:
+        if not found and not waiting:
             raise UnknownExecution(command.run_id)
         return entries.StopEntry(found, (command.run_id,), kill=True, call=call)

@@ -134,8 +134,8 @@ def owner(state: State, execution_id: str) -> str:
     """Return the node id of the agent to which an open or lost execution was assigned; "" if unknown."""
     if execution := state.open.get(execution_id):
         return execution.node_id
-    late = state.owed.get(f"late|{execution_id}")
-    return late.node_id if late else ""
+    late = state.late.get(execution_id)
+    return late.lost.node_id if late else ""
 
 
 def may_report(state: State, sender: str, own: str, item: ResultItem) -> bool:

@@ -19,9 +19,14 @@ def why_failed(spec: Spec, event: ProcessEnded) -> str:
     return f"exit code {code}, but {event.output_problem or NOT_SEARCHED}"
 
 
+def timed_out(timeout_us: int) -> str:
+    """Return the stored reason of a timeout."""
+    return f"it exceeded its timeout of {spaced(timeout_us)}"
+
+
 def with_overrun(failure: str, event: ProcessEnded, started_wall_us: int, timeout_us: int) -> str:
     """Add to the reason that a process ran past its timeout and ended, all while no agent could stop it."""
     if not event.started_wall_us or not 0 < timeout_us < event.ending.finished_wall_us - started_wall_us:
         return failure
-    overrun = f"it exceeded its timeout of {spaced(timeout_us)} while the agent was down"
+    overrun = f"{timed_out(timeout_us)} while the agent was down"
     return f"{failure}; {overrun}" if failure else overrun

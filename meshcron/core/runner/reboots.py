@@ -1,5 +1,6 @@
-"""Holds back the result of a command that reboots the machine, until the machine has rebooted or the timeout expires.
+"""Holds back the result of a command that reboots the machine, until the machine has rebooted or it is too late.
 
+Even a command that has failed may have started a reboot, so its machine keeps its turn for a while.
 The held result is stored like any other, so it survives the reboot.
 """
 
@@ -8,13 +9,20 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from meshcron.core.runner.execution import LocalExecution
-from meshcron.domain.model import Ending, Instant
+from meshcron.domain.constants import REBOOT_TIMEOUT_US
+from meshcron.domain.model import SECOND_US, Ending, Instant
 from meshcron.domain.reasons import Reason, reason_of
 from meshcron.formats.messages import ResultItem
 from meshcron.text.durations import spaced
 
 HELD = "the machine has not rebooted yet"
 """The reason that marks a held result. It is never sent."""
+
+HELD_FAILURE = f"{HELD}; "
+"""The prefix for the reason of a held result that a reboot does not turn into a success."""
+
+AFTER_FAILURE_US = 70 * SECOND_US
+"""How long a failed command may take to reboot the machine after all. `shutdown -r` waits for a minute."""
 
 SHUTDOWN_SIGNALS = frozenset({1, 9, 15})
 """HUP, KILL and TERM, with which a shutdown ends processes. A shell reports them as 128 plus the number."""
@@ -43,27 +51,49 @@ class RebootWaits:
 
     def result(self, seen: LocalExecution, item: ResultItem, now: Instant) -> ResultItem:
         """Return the result of an execution whose command has ended with `item`. It may be one to hold."""
-        if seen.order is None or not seen.order.reboots or not (item.reason == HELD or _may_have_rebooted(item)):
+        if seen.order is None or not seen.order.reboots or item.kind == "failed":  # the command has not started
             return item
-        started_us, timeout_us = seen.started_wall_us or now.wall_us, seen.order.timeout_us
-        held = replace(item, kind="ended", reason=HELD, started_wall_us=started_us, ending=_without_signal(item, now))
-        left_us = timeout_us - max(0, now.wall_us - started_us)
+        held = item if item.reason.startswith(HELD) else _held(item, seen.started_wall_us or now.wall_us, now)
+        from_us, limit_us = _limit(held, seen.order.timeout_us)
+        left_us = limit_us - max(0, now.wall_us - from_us)
         if seen.incarnation >= self.boot_start:
             self._deadlines[seen.execution_id] = now.boot_us + left_us
             return held
+        if held.reason != HELD:
+            return replace(held, reason=held.reason.removeprefix(HELD_FAILURE))
         if left_us < 0:
-            return _ended(replace(held, kind="timeout", reason=not_returned(timeout_us), success=False), now)
+            return _ended(replace(held, kind="timeout", reason=not_returned(limit_us), success=False), now)
         return _ended(replace(held, reason="", success=True), now)
 
-    def give_up(self, seen: LocalExecution, now: Instant, *, is_killed: bool) -> ResultItem:
+    def killed(self, seen: LocalExecution, now: Instant) -> ResultItem:
+        """Return the held result of an execution that is killed while it waits."""
+        assert seen.result is not None
+        return self.result(seen, replace(seen.result, kind="killed", reason=HELD_FAILURE, success=False), now)
+
+    def give_up(self, seen: LocalExecution, now: Instant) -> ResultItem:
         """Stop waiting for the reboot, and return the final result."""
         assert seen.result is not None
         assert seen.order is not None
         del self._deadlines[seen.execution_id]
-        reason = "" if is_killed else f"the machine did not reboot within {spaced(seen.order.timeout_us)}"
-        return _ended(
-            replace(seen.result, kind="killed" if is_killed else "timeout", reason=reason, success=False), now
-        )
+        if seen.result.reason != HELD:
+            return replace(seen.result, reason=seen.result.reason.removeprefix(HELD_FAILURE))
+        reason = f"the machine did not reboot within {spaced(_limit(seen.result, seen.order.timeout_us)[1])}"
+        return _ended(replace(seen.result, kind="timeout", reason=reason, success=False), now)
+
+
+def _held(item: ResultItem, started_us: int, now: Instant) -> ResultItem:
+    if not _may_have_rebooted(item):
+        return replace(item, reason=HELD_FAILURE + item.reason)
+    return replace(item, kind="ended", reason=HELD, started_wall_us=started_us, ending=_without_signal(item, now))
+
+
+def _limit(held: ResultItem, timeout_us: int) -> tuple[int, int]:
+    """Return from when and for how long a result is held. A command that has failed only by its output has rebooted
+    as likely as one that has succeeded."""
+    assert held.ending is not None
+    if held.reason != HELD and (held.kind != "ended" or held.ending.exit_code != 0):
+        return held.ending.finished_wall_us, AFTER_FAILURE_US
+    return (held.started_wall_us, timeout_us) if timeout_us else (held.ending.finished_wall_us, REBOOT_TIMEOUT_US)
 
 
 def not_returned(timeout_us: int) -> str:

@@ -30,7 +30,7 @@ from meshcron.core.events import (
 from meshcron.core.runner.deadlines import Deadlines
 from meshcron.core.runner.early_starts import WAITING_MAX, EarlyStarts
 from meshcron.core.runner.execution import DEAD, SEEN_CHANGES, LocalExecution
-from meshcron.core.runner.failures import why_failed, with_overrun
+from meshcron.core.runner.failures import timed_out, why_failed, with_overrun
 from meshcron.core.runner.fencing import FenceState
 from meshcron.core.runner.outbox import Outbox
 from meshcron.core.runner.reboots import HELD, RebootWaits
@@ -132,7 +132,7 @@ class Runner:
             elif seen.state == "accepted" and seen.order:
                 self._unconfirmed.add(seen.execution_id)
                 self._queue.add(seen.start_by_cluster_us, seen.execution_id)
-            elif seen.result and seen.result.reason == HELD:
+            elif seen.result and seen.result.reason.startswith(HELD):
                 self._finish(seen, self._reboots.result(seen, seen.result, turn.now), turn)
             elif seen.result and not seen.acknowledged:
                 self._outbox.put(seen.result)
@@ -390,11 +390,14 @@ class Runner:
             return
         seen.started_wall_us = seen.started_wall_us or event.started_wall_us
         failure = why_failed(self._specs[seen.order.digest], event)
-        reason = with_overrun(failure, event, seen.started_wall_us, seen.order.timeout_us)
+        reasons = {
+            "": with_overrun(failure, event, seen.started_wall_us, seen.order.timeout_us),
+            "timeout": timed_out(seen.order.timeout_us),
+        }
         item = ResultItem(
             execution_id=event.execution_id,
             kind=seen.ending_as or "ended",
-            reason="" if seen.ending_as else reason,
+            reason=reasons.get(seen.ending_as, ""),
             started_wall_us=seen.started_wall_us,
             success=not failure and not seen.ending_as,
             # A file's time is too coarse for a short run that ended without an agent.
@@ -502,7 +505,7 @@ class Runner:
                 self._mark_stopped(execution_id, start_by_cluster_us, turn)
             return "not_started"
         if kill and execution_id in self._reboots:
-            self._finish(seen, self._reboots.give_up(seen, turn.now, is_killed=True), turn)
+            self._finish(seen, self._reboots.killed(seen, turn.now), turn)
         if seen.state in DEAD:
             return "ended"
         if kill and not seen.ending_as:
@@ -528,7 +531,7 @@ class Runner:
 
     def _pass_deadlines(self, turn: Turn) -> None:
         for seen in (self._seen[execution_id] for execution_id in self._reboots.expired(turn.now)):
-            self._finish(seen, self._reboots.give_up(seen, turn.now, is_killed=False), turn)
+            self._finish(seen, self._reboots.give_up(seen, turn.now), turn)
         for execution_id, force in self._deadlines.passed(turn.now.boot_us):
             if force:
                 turn.at_once(SignalProcess(execution_id, force=True))

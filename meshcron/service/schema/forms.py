@@ -374,6 +374,8 @@ def _check_conditions(job: Job) -> None:
         raise InvalidRequest("on_parent", "needs exactly one parent job", "name the parent, or turn on_parent off")
     if job.keep_going and not job.is_rollout:
         raise InvalidRequest("keep_going", "has no effect on its own", "set max_parallel too, or turn keep_going off")
+    if job.otherwise != "wait" and not job.only_if:
+        raise InvalidRequest("otherwise", "has no effect without a check", "set only_if too, or clear otherwise")
     if job.reboots and job.runs_at_boot:
         raise InvalidRequest("reboots", "would reboot the machine after every boot", "choose another schedule")
     if job.reboots and (job.retries or job.on_lost == "rerun"):

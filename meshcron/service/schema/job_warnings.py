@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from meshcron.domain.commands import JobView
+from meshcron.domain.job_fields import FIELDS, default_of
 from meshcron.domain.model import Job, Status, has_tags, without_counts
 from meshcron.domain.notices import is_sometimes_offline
 from meshcron.domain.pauses import time_words
@@ -27,6 +28,13 @@ def warnings(service: Service, body: JsonObject, job: Job) -> list[str]:
         messages += managed_by_apply(job) + dispatched_runs(service, job)
     messages += no_ping_url(service, job)
     return messages + likely_mistakes(job, service.cluster.member_views() if job.tags or job.has_conditions else ())
+
+
+def dropped_fields(body: JsonObject, old: Job, new: Job) -> list[str]:
+    """A warning if replacing a job has reset fields that the request omits, as a client for Dkron does."""
+    changed = (one for one in FIELDS if getattr(old, one.attribute) != getattr(new, one.attribute) == default_of(one))
+    keys = ", ".join(one.key for one in changed if one.key not in body)
+    return [f"the job was replaced as a whole, so it has lost the fields that were not given: {keys}"] if keys else []
 
 
 def likely_mistakes(job: Job, members: Sequence[MemberView]) -> list[str]:

@@ -60,8 +60,8 @@ from meshcron.domain.model import (
 )
 from meshcron.domain.pauses import Paused
 from meshcron.errors import Conflict, InvalidSchedule, NoLeader, NotFound, PreconditionFailed, UnknownJob
+from meshcron.formats.pending import WaitingRun
 from meshcron.formats.protocol import PROTOCOL
-from meshcron.formats.rows import PendingRow
 from meshcron.runtime.calendars.reader import CalendarReader
 from meshcron.service.admin.credentials import token_hash
 from meshcron.service.cluster_views import AgentView, MemberView
@@ -138,7 +138,7 @@ class FakeCluster(FakeNotifications):
         """What every schedule means."""
         self.failed: Collection[str] = ()
         """The names of the failed members."""
-        self.owed: dict[str, PendingRow] = {}
+        self.waiting: dict[str, WaitingRun] = {}
         self.audited = []
         self.disk_lags = 0
         """Entries that are known in memory and not yet on the disk."""
@@ -162,6 +162,11 @@ class FakeCluster(FakeNotifications):
     def add_job(self, name: str, **fields: Any) -> JobView:
         job = Job(name=name, **{"schedule": "@daily", "command": "true", **fields})
         return self._store(job)
+
+    def add_waiting(self, name: str, run_id: str, kind: Any = "lock", due_us: int = 0) -> None:
+        """Make a run wait without a record, as before protocol 5."""
+        uid, times = self.views[name].uid, {"scheduled_wall_us": due_us, "due_cluster_us": due_us}
+        self.waiting[run_id] = WaitingRun(key=run_id, kind=kind, uid=uid, run_id=run_id, trigger="manual", **times)
 
     def add_execution(self, name: str, status: Status = Status.SUCCESS, **more: Any) -> Execution:
         view = self.views[name]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections import Counter
 from typing import Any, Literal
 
@@ -16,7 +15,8 @@ from meshcron.domain.model import SECOND_US, Execution, Job, Trigger
 from meshcron.formats import entries
 from meshcron.formats.entries import UNCHANGED, Entry, Intent
 from meshcron.formats.messages import ResultItem, ResultKind
-from meshcron.formats.rows import PendingRow, Row
+from meshcron.formats.pending import Pending, WaitingRun
+from meshcron.formats.rows import Row
 from tests.unit.core.disk import CLUSTER, START_WALL_US, TOKEN, Disk, contents, ending, member, second, shown
 
 
@@ -127,17 +127,17 @@ class Book:
 
     def owed_intent(self, key: str, **how: Any) -> Intent:
         """The decision to launch what is owed under this key."""
-        row = self.state.owed[key]
+        row = self.state.waiting[key]
         name = self.state.jobs[row.uid].job.name
         return self.intent(
             (row.scheduled_wall_us - START_WALL_US) // SECOND_US,
             name,
-            trigger=row.trigger,  # type: ignore[arg-type] # rows hold it as text
+            trigger=row.trigger,
             attempt=row.attempt,
             moves=False,
             run_id=row.run_id,
             owed_key=key,
-            env=json.loads(row.env) if row.env and row.kind != "away" else None,
+            env=None if row.has_machine else row.env,
             **how,
         )
 
@@ -191,9 +191,14 @@ class Book:
     # results
 
     @property
-    def owed(self) -> list[PendingRow]:
-        """The runs that must still be decided, by key; not the results that may still come."""
-        return [row for _, row in sorted(self.state.owed.items()) if row.kind != "late"]
+    def owed(self) -> list[WaitingRun]:
+        """The runs that wait, by key."""
+        return [run for _, run in sorted(self.state.waiting.items())]
+
+    @property
+    def pending(self) -> dict[str, Pending]:
+        """The waiting runs and their bookkeeping."""
+        return {key: value for values in self.state.pending.values() for key, value in values.items()}
 
     @property
     def records(self) -> list[tuple[int, str, str]]:

@@ -14,7 +14,6 @@ from meshcron.domain.model import SECOND_US, Execution, Resource, Token
 from meshcron.domain.notices import DEFAULT_EVENTS, NotifyRule, Receiver
 from meshcron.formats import entries
 from meshcron.formats.messages import AGENT_WAS_AWAY, ResultKind, StartedItem
-from meshcron.formats.rows import PendingRow
 from tests.unit.core.book import Book
 from tests.unit.core.disk import START_WALL_US, member, second
 
@@ -119,8 +118,7 @@ class RandomLog:
         self.book.apply(self.book.intents(intent))
 
     def _launch_owed(self) -> None:
-        rows: list[PendingRow] = [row for row in self.book.owed if row.kind != "join"]
-        if rows:
+        if rows := self.book.owed:
             self.book.launch_owed(self._of(rows).key, targets=self._of(((1,), (1, 2))))
 
     def _skip(self) -> None:
@@ -169,7 +167,7 @@ class RandomLog:
     def _stop(self) -> None:
         execution = self._open()
         ids = (execution.id,) if execution else ()
-        runs = {row.run_id for row in self.book.state.owed.values()} | ({execution.run_id} if execution else set())
+        runs = {row.run_id for row in self.book.pending.values()} | ({execution.run_id} if execution else set())
         some = (self._of(sorted(runs)),) if runs and self._chance() else ()
         self.book.apply(entries.StopEntry(ids, some, kill=self._chance(), call=self._of(("", "x"))))
 

@@ -302,7 +302,7 @@ def test_a_random_life_keeps_every_invariant(steps: list[tuple[str, int]], concu
     assert lab.agent.leading
     assert lab.agent.state.open == {}
     assert contents(State.load(lab.disk.load())) == contents(lab.agent.state)
-    assert all(one.status.final for one in lab.disk.executions())
+    assert {one.reason for one in lab.disk.executions() if not one.status.final} <= {"waiting for the end of a pause"}
 
 
 @given(steps=story, concurrency=policies)

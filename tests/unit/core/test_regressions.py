@@ -14,6 +14,7 @@ from meshcron.domain.model import SECOND_US, History, Job
 from meshcron.errors import NoLeader
 from meshcron.formats import entries
 from meshcron.formats.messages import Run, StartedItem, StartedReport
+from meshcron.formats.pending_rows import row_of
 from meshcron.formats.rows import ExecutionRow
 from tests.unit.core.book import Book
 from tests.unit.core.disk import second
@@ -43,10 +44,10 @@ def test_a_replace_of_many_runs_is_cut_into_entries(by: str) -> None:
     lab.run()
     lab.end_all(code=1)
     lab.run()
-    (one,), (retry,) = lab.agent.state.open.values(), lab.agent.state.owed.values()
+    (one,), (retry,) = lab.agent.state.open.values(), lab.agent.state.waiting.values()
     more = [f"{n:032}" for n in range(8000)]
     lab.disk.write([ExecutionRow(replace(one, id=id_, run_id=id_)) for id_ in more])
-    lab.disk.write([replace(retry, key=f"retry|r{id_}", run_id=f"r{id_}") for id_ in more])
+    lab.disk.write([row_of(replace(retry, key=f"retry|r{id_}", run_id=f"r{id_}")) for id_ in more])
     lab.loses = lambda message: isinstance(message, Run)
     lab.crash()
     lab.put(schedule="* * * * * *" if by == "a tick" else "@manually", concurrency="replace", **kept)
@@ -54,7 +55,7 @@ def test_a_replace_of_many_runs_is_cut_into_entries(by: str) -> None:
         lab.run()
     lab.advance(2)  # TooLarge escapes from Agent.handle; after a restart again, for ever
     assert [open_.stop for open_ in lab.agent.state.open.values()] == ["kill"]  # the one that runs: it is not dead yet
-    assert [row.kind for row in lab.agent.state.owed.values()] == ["replace"]
+    assert [row.kind for row in lab.agent.state.waiting.values()] == ["replace"]
     lab.loses = lambda message: False
     lab.end(one.id, None, signal=15)
     lab.advance(1)
@@ -86,7 +87,7 @@ def test_a_backoff_that_overflows() -> None:
     execution = book.launch(1).opened[0]
     for _ in range(160):
         book.end(execution, success=False)
-        (key,) = book.state.owed
+        (key,) = book.pending
         (execution,) = book.launch_owed(key).opened
 
 
@@ -135,7 +136,7 @@ def test_a_reboot_tick_that_meets_an_open_run_leaves_a_record(policy: str) -> No
     lab.advance(1)
     lab.crash()
     lab.advance(1)
-    assert len(lab.executions()) + len(lab.agent.state.owed) == 2
+    assert len(lab.executions()) == 2
 
 
 def test_a_reboot_job_with_a_zone_runs() -> None:

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from meshcron.core.catalog.notify.rules import problem_of
 from meshcron.core.catalog.waiting import store
-from meshcron.core.leader.scheduling import intents, overlap
+from meshcron.core.leader.placement import intents, overlap
 from meshcron.domain.model import AWAITS_AGENT, Status
 from meshcron.domain.pauses import Paused
 from meshcron.domain.reasons import Reason, explained, reason_of, reworded

@@ -17,7 +17,8 @@ from meshcron.core.leader import notifier, reports
 from meshcron.core.leader.clock_watch import CLOCKS_MAX
 from meshcron.core.leader.machine_watch import MACHINES_MAX
 from meshcron.core.leader.member_changes import MEMBER_TEXT_MAX
-from meshcron.core.leader.scheduling import overlap, reboots, scheduler
+from meshcron.core.leader.placement import overlap
+from meshcron.core.leader.scheduling import reboots, scheduler
 from meshcron.core.leader.wake import waker
 from meshcron.core.ledger.voters import SIZES
 from meshcron.domain.commands import Ping

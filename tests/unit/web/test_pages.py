@@ -10,7 +10,6 @@ import pytest
 from meshcron.domain.commands import DeleteJob, PutJob, RunJob, StopRun
 from meshcron.domain.model import SECOND_US, Status
 from meshcron.errors import NoLeader
-from meshcron.formats.rows import PendingRow
 from tests.unit.api.api_fake import NOW_US, FakeCluster
 from tests.unit.web.conftest import Browser, Visit
 
@@ -171,7 +170,7 @@ def test_job_that_waits_for_a_lock(admin: Browser, cluster: FakeCluster) -> None
     shown = words(page(admin, "/ui/jobs/report"))
     assert "Lock db, held by backup on db1" in shown
     assert "A run is waiting: lock db is held by backup on db1." in shown
-    cluster.owed["r0"] = PendingRow("lock|r0", uid, "lock", "r0", 1, "manual", 0, 0, "", "")
+    cluster.add_waiting("report", "r0")
     assert "This run is waiting: lock db is held by backup on db1." in words(page(admin, "/ui/runs/r0?job=report"))
 
 
@@ -303,8 +302,8 @@ def test_a_job_that_calls_a_url(admin, cluster):
 
 def test_run_that_waits_cannot_run_again(admin: Browser, cluster: FakeCluster) -> None:
     """The run has no execution yet. The page says so, and starts nothing."""
-    uid = cluster.add_job("report", lock="db").uid
-    cluster.owed["r0"] = PendingRow("lock|r0", uid, "lock", "r0", 1, "manual", 0, 0, "", "")
+    cluster.add_job("report", lock="db")
+    cluster.add_waiting("report", "r0")
     answer = admin.send("/ui/runs/r0", do="run")
     assert (answer.status, cluster.commands) == (409, [])
     assert "run has not started yet" in words(answer.body.decode())

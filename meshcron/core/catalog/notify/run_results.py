@@ -1,6 +1,6 @@
 """Finds the runs whose overall result is determined by a log entry. Since protocol 4.
 
-A run has a result when it has no open execution and no pending retry. As on the web page, the result does not wait for
+A run has a result when it has no open execution and waits for none. As on the web page, the result does not wait for
 offline machines. Their catch-up runs, and late results of lost executions, can change it later.
 """
 
@@ -17,6 +17,7 @@ from meshcron.core.catalog.fold import Ended, Fold
 from meshcron.core.catalog.notify.rules import problem_of, subscriptions_of
 from meshcron.core.catalog.state.notice_runs import RunResult, kind_of
 from meshcron.domain.model import Execution, Status
+from meshcron.formats.pending import LateResult, WaitingRun
 
 
 class Result(Struct, frozen=True):
@@ -71,8 +72,9 @@ class RunTracker:
     def _undecided(self, uid: int) -> set[str]:
         """Return the ids of a job's runs whose result can still change, because of an offline machine or a lost
         execution."""
-        owed = (self._state.owed[key] for key in self._state.pending_keys.get(uid, ()))
-        return {row.run_id for row in owed if row.kind in ("away", "late")}
+        values = self._state.pending.get(uid, {}).values()
+        waiting = (one for one in values if isinstance(one, WaitingRun) and one.has_machine and not one.is_turn)
+        return {one.run_id for one in waiting} | {one.run_id for one in values if isinstance(one, LateResult)}
 
     def _update(self, run: RunResult, ended: Sequence[Ended], *, can_change: bool) -> Result | None:
         """Add finished executions to their run's record. Returns the run's result if it is new or has changed."""

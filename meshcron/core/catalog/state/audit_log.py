@@ -59,7 +59,7 @@ def _what(command: commands.Command, state: State, wall_us: int) -> tuple[str, s
             said = {"on": command.on, "with": command.env or ()}
             return "job.run", command.name, " ".join(f"{word} {', '.join(some)}" for word, some in said.items() if some)
         case commands.StopRun():
-            parts = [state.open[id_] for id_ in state.run_open.get(command.run_id, ())] or state.owed.values()
+            parts = [state.open[id_] for id_ in state.run_open.get(command.run_id, ())] or state.waiting.values()
             uid = next((one.uid for one in parts if one.run_id == command.run_id), 0)
             return "job.kill", state.job_name(uid) or "", f"run {command.run_id}"
         case commands.ClearHistory():

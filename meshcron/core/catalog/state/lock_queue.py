@@ -11,13 +11,13 @@ WAITING_MAX = 100
 
 def waiting_runs(state: State, uid: int) -> int:
     """Count the runs of a job that wait for its lock or for its current run to finish."""
-    return sum(state.owed[key].kind in ("lock", "queued", "replace") for key in state.pending_keys.get(uid, ()))
+    return sum(run.is_queued for run in state.waiting_for(uid))
 
 
 def may_queue(state: State, job: JobState, kind: str) -> bool:
     """Whether another run of a job may be queued. If the job's runs must not overlap, at most one run waits."""
     if kind != "lock":
-        return not state.has_pending(kind, job.uid)
+        return not state.has_queued(kind, job.uid)
     return waiting_runs(state, job.uid) < (WAITING_MAX if job.job.concurrency == "allow" else 1)
 
 

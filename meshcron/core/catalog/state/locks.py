@@ -6,14 +6,15 @@ retry, even if the job is edited or deleted. A run holds at most one lock, so th
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterable
 
 import msgspec
-from msgspec import Struct
+from msgspec import Struct, field
 
 from meshcron.domain.model import Job
 from meshcron.formats.entries import Intent
-from meshcron.formats.rows import LOCK, Drop, MetaRow, PendingRow, Row
+from meshcron.formats.rows import LOCK, Drop, MetaRow, Row
 
 
 class Holder(Struct, frozen=True, array_like=True):
@@ -37,7 +38,7 @@ class Locks(Struct):
     """The name of the lock that each run holds, by run id."""
     jobs: dict[str, set[int]] = {}
     """The uids of the jobs that use each lock, by lock name."""
-    waiting: dict[int, int] = {}
+    waiting: Counter[int] = field(default_factory=Counter)
     """How many runs of each job wait for its lock, by uid."""
 
     def load(self, meta: dict[str, str]) -> None:
@@ -58,14 +59,6 @@ class Locks(Struct):
             if not self.jobs[job.lock]:
                 del self.jobs[job.lock]
 
-    def count_waiting(self, row: PendingRow, change: int) -> None:
-        """Adjust the number of a job's runs that wait for its lock. `change` is 1 when `row` is added, and -1 when
-        removed."""
-        if row.kind == "lock":
-            self.waiting[row.uid] = self.waiting.get(row.uid, 0) + change
-            if not self.waiting[row.uid]:
-                del self.waiting[row.uid]
-
     def allows(self, job: Job, intent: Intent) -> bool:
         """Whether the job's lock permits the launch `intent`.
 
@@ -75,8 +68,11 @@ class Locks(Struct):
         return not intent.targets or is_free(self, job, intent.run_id)
 
     def take(self, uid: int, job: Job, run_id: str) -> list[Row]:
-        """Acquire the job's lock for a run that is starting, and return the rows to write."""
-        if not job.lock or run_id in self.runs:
+        """Acquire the job's lock for a run that is starting, and return the rows to write.
+
+        A check may run beside the holder that its run is going to replace.
+        """
+        if not job.lock or run_id in self.runs or job.lock in self.holders:
             return []
         holder = Holder(job.lock, uid, run_id)
         self._hold(holder)

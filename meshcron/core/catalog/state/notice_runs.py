@@ -37,7 +37,7 @@ class RunResult(Struct, frozen=True, omit_defaults=True, kw_only=True):
     def add(self, final: Execution, *, is_missed: bool) -> RunResult:
         """Return a copy of this record with the outcome of `final` added. `final` has finished and will not be retried.
 
-        An execution that was skipped counts only if it was missed (`is_missed`), not if it was skipped on purpose.
+        An execution that was skipped counts only if it was missed (`is_missed`), or is a gap.
         """
         examples, lost = dict(self.examples), tuple(one for one in self.lost if one != final.id)
         status = outcome_of(final)
@@ -47,6 +47,8 @@ class RunResult(Struct, frozen=True, omit_defaults=True, kw_only=True):
             examples.pop(Status.LOST.value, None)
         if status is not Status.SKIPPED or is_missed:
             examples.setdefault(status.value, replace(final, env=None))
+        if status is Status.SKIPPED and final.is_gap and (is_missed or Status.SKIPPED.value not in examples):
+            examples[status.value] = replace(final, env=None)
         return replace(self, examples=examples, lost=lost)
 
     def decisive(self, just_ended: Iterable[Execution]) -> Execution | None:
@@ -57,7 +59,9 @@ class RunResult(Struct, frozen=True, omit_defaults=True, kw_only=True):
         """
         if not self.examples:
             return None
-        result = worst(self.examples)
+        result, skipped = worst(self.examples), self.examples.get(Status.SKIPPED.value)
+        if result == Status.SUCCESS and skipped and skipped.is_gap:
+            return skipped
         recent = [one for one in just_ended if one.status == result != Status.SKIPPED]
         return recent[-1] if recent else self.examples[result]
 

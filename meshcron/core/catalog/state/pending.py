@@ -1,13 +1,14 @@
-"""The part of the state that holds the pending runs, with the indexes by which they are found."""
+"""The part of the state that holds the waiting runs and their bookkeeping, with the indexes by which they are found."""
 
 from __future__ import annotations
 
 from bisect import bisect_left, insort
-from collections import defaultdict
+from collections import Counter
+from collections.abc import Iterator
 from typing import TypeVar
 
 from meshcron.core.catalog.state.locks import Locks
-from meshcron.formats.rows import WAITING_KINDS, PendingRow
+from meshcron.formats.pending import Join, LateResult, Pending, Progress, WaitingRun
 
 Key = TypeVar("Key")
 
@@ -18,89 +19,117 @@ def _discard(index: dict[Key, set[str]], key: Key, value: str) -> None:
         del index[key]
 
 
-def progress_key(run_id: str) -> str:
-    """Return the key of the row that holds the outcome of a run so far."""
-    return f"progress|{run_id}"
+def count(counter: Counter[Key], key: Key, change: int) -> None:
+    """Change a count, and keep no zero."""
+    counter[key] += change
+    if not counter[key]:
+        del counter[key]
 
 
 class PendingIndex:
-    """The pending runs by key, job, machine and run, and the locks for which they wait. The base class of State."""
+    """The base class of State."""
 
     def __init__(self) -> None:
         self.locks = Locks()
-        self.owed: dict[str, PendingRow] = {}
-        self.pending_keys: dict[int, set[str]] = defaultdict(set)
-        """The keys of each job's pending runs, by uid."""
-        self.late: list[tuple[int, str]] = []
-        """The (scheduled time, row key) of the lost executions that may still get a result, oldest first
-        (outcomes.py)."""
+        self.pending: dict[int, dict[str, Pending]] = {}
+        """All values of each job, by uid and key."""
+        self.waiting: dict[str, WaitingRun] = {}
+        self.run_waiting: dict[str, set[str]] = {}
+        """The keys of the waiting runs, by run id."""
+        self.awaited: Counter[str] = Counter()
+        """For how many of them each run waits. It does not for those that only catch up."""
         self.away: dict[str, dict[int, set[str]]] = {}
         """The keys of the waiting executions, by node id and job uid."""
         self.waiting_count = 0
-        self.turns: dict[str, set[str]] = {}
-        """The keys of the executions that wait for their turn in a rollout, by run id."""
+        self.turns: Counter[str] = Counter()
+        """How many executions of each rollout wait, by run id."""
         self.rollouts: dict[int, set[str]] = {}
         """The ids of the runs in `turns`, by job uid."""
-        self.retrying: dict[int, int] = defaultdict(int)
-        """The number of pending retries of each job. A run is not finished while it has a pending retry."""
-        self.retrying_runs: dict[str, int] = defaultdict(int)
-        """The number of pending retries of each run."""
+        self.retrying: Counter[int] = Counter()
+        """The number of waiting retries of each job."""
+        self.retrying_runs: Counter[str] = Counter()
+        self.late: dict[str, LateResult] = {}
+        """By execution id."""
+        self.late_order: list[tuple[int, str]] = []
+        """Their scheduled times and ids, oldest first."""
+        self.joins: dict[int, Join] = {}
+        self.progress: dict[str, Progress] = {}
+        """By run id."""
 
-    def add_pending(self, row: PendingRow) -> None:
-        """Add or update a pending run. An update must not change the row's job, kind or scheduled time."""
-        if row.key not in self.owed:
-            self.pending_keys[row.uid].add(row.key)
-            self.locks.count_waiting(row, 1)
-            if row.kind == "retry":
-                self.retrying[row.uid] += 1
-                self.retrying_runs[row.run_id] += 1
-            elif row.kind == "late":
-                insort(self.late, (row.scheduled_wall_us, row.key))
-            elif row.kind in WAITING_KINDS:
-                self._add_waiting(row)
-        self.owed[row.key] = row
+    def add_pending(self, value: Pending) -> None:
+        """Add a value, or replace the one with its key."""
+        if old := self.pending.get(value.uid, {}).get(value.key):
+            self.remove_pending(old)
+        self.pending.setdefault(value.uid, {})[value.key] = value
+        match value:
+            case WaitingRun():
+                self._add_waiting(value)
+            case LateResult(lost):
+                self.late[lost.id] = value
+                insort(self.late_order, (lost.scheduled_wall_us, lost.id))
+            case Join():
+                self.joins[value.uid] = value
+            case Progress():
+                self.progress[value.run_id] = value
 
-    def _add_waiting(self, row: PendingRow) -> None:
-        self.away.setdefault(row.node_id, {}).setdefault(row.uid, set()).add(row.key)
-        self.waiting_count += 1
-        if row.kind == "turn":
-            self.turns.setdefault(row.run_id, set()).add(row.key)
-            self.rollouts.setdefault(row.uid, set()).add(row.run_id)
+    def remove_pending(self, value: Pending) -> None:
+        """Remove the value that has the key of this one."""
+        match self.pending[value.uid].pop(value.key):
+            case WaitingRun() as run:
+                self._remove_waiting(run)
+            case LateResult(lost):
+                del self.late[lost.id], self.late_order[bisect_left(self.late_order, (lost.scheduled_wall_us, lost.id))]
+            case Join():
+                del self.joins[value.uid]
+            case Progress():
+                del self.progress[value.run_id]
+        if not self.pending[value.uid]:
+            del self.pending[value.uid]
 
-    def remove_pending(self, key: str) -> None:
-        row = self.owed.pop(key)
-        self.pending_keys[row.uid].discard(key)
-        self.locks.count_waiting(row, -1)
-        if not self.pending_keys[row.uid]:
-            del self.pending_keys[row.uid]
-        if row.kind == "late":
-            del self.late[bisect_left(self.late, (row.scheduled_wall_us, key))]
-        elif row.kind in WAITING_KINDS:
-            self._remove_waiting(row)
-        elif row.kind == "retry":
-            self.retrying[row.uid] -= 1
-            self.retrying_runs[row.run_id] -= 1
-            if not self.retrying_runs[row.run_id]:
-                del self.retrying_runs[row.run_id]
+    def _add_waiting(self, run: WaitingRun) -> None:
+        self.waiting[run.key] = run
+        self.run_waiting.setdefault(run.run_id, set()).add(run.key)
+        self._count(run, 1)
+        if run.has_machine:
+            self.away.setdefault(run.node_id, {}).setdefault(run.uid, set()).add(run.key)
+        if run.is_turn:
+            self.rollouts.setdefault(run.uid, set()).add(run.run_id)
 
-    def _remove_waiting(self, row: PendingRow) -> None:
-        self.waiting_count -= 1
-        _discard(self.away[row.node_id], row.uid, row.key)
-        if not self.away[row.node_id]:
-            del self.away[row.node_id]
-        if row.kind == "turn":
-            _discard(self.turns, row.run_id, row.key)
-            if row.run_id not in self.turns:
-                _discard(self.rollouts, row.uid, row.run_id)
+    def _remove_waiting(self, run: WaitingRun) -> None:
+        del self.waiting[run.key]
+        _discard(self.run_waiting, run.run_id, run.key)
+        self._count(run, -1)
+        if run.has_machine:
+            _discard(self.away[run.node_id], run.uid, run.key)
+            if not self.away[run.node_id]:
+                del self.away[run.node_id]
+        if run.is_turn and run.run_id not in self.turns:
+            _discard(self.rollouts, run.uid, run.run_id)
+
+    def _count(self, run: WaitingRun, change: int) -> None:
+        self.waiting_count += change * run.has_machine
+        count(self.awaited, run.run_id, change * (not run.awaits_agent))
+        count(self.turns, run.run_id, change * run.is_turn)
+        count(self.retrying, run.uid, change * run.is_retry)
+        count(self.retrying_runs, run.run_id, change * run.is_retry)
+        count(self.locks.waiting, run.uid, change * run.wants_lock)
 
     def active_us(self, run_id: str) -> int:
         """Return the cluster time at which a machine last started or finished in a rollout; 0 if it has not begun."""
-        row = self.owed.get(progress_key(run_id))
-        return row.due_cluster_us if row else 0
+        progress = self.progress.get(run_id)
+        return progress.active_us if progress else 0
 
-    def pending_for(self, uid: int) -> list[PendingRow]:
-        return [self.owed[key] for key in sorted(self.pending_keys.get(uid, ()))]
+    def pending_for(self, uid: int) -> list[Pending]:
+        """Return all values of a job, in the order of their keys."""
+        return [value for _, value in sorted(self.pending.get(uid, {}).items())]
 
-    def has_pending(self, kind: str, uid: int) -> bool:
-        """Whether a job has a pending run of this kind (`queued` or `replace`)."""
-        return f"{kind}|{uid}" in self.owed
+    def waiting_for(self, uid: int) -> list[WaitingRun]:
+        return [value for value in self.pending_for(uid) if isinstance(value, WaitingRun)]
+
+    def waiting_of(self, run_id: str) -> Iterator[WaitingRun]:
+        """Yield what waits in a run, in no particular order."""
+        return (self.waiting[key] for key in self.run_waiting.get(run_id, ()))
+
+    def has_queued(self, kind: str, uid: int) -> bool:
+        """Whether a job has a waiting run of this kind (`queued` or `replace`)."""
+        return f"{kind}|{uid}" in self.waiting

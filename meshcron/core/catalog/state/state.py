@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Collection
-from typing import TypeVar
 
 import msgspec
 
@@ -15,7 +14,7 @@ from meshcron.core.catalog.state.monitors import MonitorStates
 from meshcron.core.catalog.state.notice_queues import NoticeQueues, receivers_of
 from meshcron.core.catalog.state.notice_runs import RunResults
 from meshcron.core.catalog.state.notice_tracks import Track, load_tracks
-from meshcron.core.catalog.state.pending import PendingIndex
+from meshcron.core.catalog.state.pending import PendingIndex, count
 from meshcron.core.catalog.state.summaries import Summaries
 from meshcron.core.catalog.state.wakes import Wakes
 from meshcron.core.tick_rules import Decided, with_range
@@ -30,22 +29,16 @@ from meshcron.domain.model import (
     ResourceKind,
     Status,
     Token,
+    execution_id,
 )
 from meshcron.domain.notices import Delivery, Receiver
 from meshcron.domain.pauses import Paused
 from meshcron.domain.reasons import WAITING_FOR_TURN, WAITING_TO_START
 from meshcron.formats.entries import Described
-from meshcron.formats.protocol import FIRST, protocol_of
-from meshcron.formats.rows import (
-    BOOKKEEPING_KINDS,
-    WAITING_KINDS,
-    CallRow,
-    JobRow,
-    JobStateRow,
-    Loaded,
-    PendingRow,
-    Waiting,
-)
+from meshcron.formats.pending import WaitingRun
+from meshcron.formats.pending_rows import value_of
+from meshcron.formats.protocol import FIRST, Change, protocol_of
+from meshcron.formats.rows import CallRow, JobRow, JobStateRow, Loaded
 
 _encoder = msgspec.json.Encoder()
 _job_decoder = msgspec.json.Decoder(Job)
@@ -84,8 +77,6 @@ DOWN = "down "
 OUTAGE_CLOSED = "outage_closed"
 
 WRONG_CLOCKS = "wrong_clocks"
-
-Key = TypeVar("Key")
 
 
 class JobState(msgspec.Struct):
@@ -158,12 +149,6 @@ def resource_key(kind: ResourceKind, name: str) -> str:
 def json_text(value: object) -> str:
     """Encode a value as JSON text for a database column."""
     return _encoder.encode(value).decode()
-
-
-def _decrement(counts: Counter[Key], key: Key) -> None:
-    counts[key] -= 1
-    if not counts[key]:
-        del counts[key]
 
 
 class State(PendingIndex):
@@ -266,12 +251,12 @@ class State(PendingIndex):
         states = {row.uid: row for row in loaded.job_states}
         for row in loaded.jobs:
             state._load_job(row, states, loaded.meta)
-        away = {row.key for row in loaded.owed if row.kind in WAITING_KINDS}
+        for value in map(value_of, loaded.owed):
+            state.add_pending(value)
+        records = {state.record_id(run) for run in state.waiting.values() if run.reason and not run.is_checking}
         for execution in loaded.open_executions:
-            if f"away|{execution.id}" not in away:
+            if execution.id not in records:
                 state.add_open(execution)
-        for owed in loaded.owed:
-            state.add_pending(owed)
         state.members = {member.number: member for member in loaded.members}
         state.token_map = {token.id: token for token in loaded.tokens}
         for call in sorted(loaded.calls, key=lambda row: row.entry_index):
@@ -399,8 +384,8 @@ class State(PendingIndex):
         self.run_open[execution.run_id].discard(execution.id)
         if not self.run_open[execution.run_id]:
             del self.run_open[execution.run_id]
-        _decrement(self.open_on, execution.node_id)
-        _decrement(self.open_of, (execution.uid, execution.revision))
+        count(self.open_on, execution.node_id, -1)
+        count(self.open_of, (execution.uid, execution.revision), -1)
         if state := self.job_state(execution.uid):
             state.open_ids.discard(execution.id)
 
@@ -416,48 +401,73 @@ class State(PendingIndex):
     def remove_call(self, key: str) -> None:
         self.call_bytes -= len(self.calls.pop(key).answer)
 
+    @property
+    def has_one_waiting_model(self) -> bool:
+        """Where this is false, the catalog computes the rows that older agents do."""
+        return self.protocol >= Change.ONE_WAITING_MODEL
+
+    def record_id(self, run: WaitingRun) -> str:
+        """Return the id of the record that shows a waiting run."""
+        return run.subject_id if run.has_machine else execution_id(self.cluster, run.run_id, "", run.attempt)
+
     def is_busy(self, state: JobState) -> bool:
-        """Whether a job has an unfinished run: an open execution, a pending retry, or a rollout that goes on."""
-        return bool(state.open_ids) or self.retrying.get(state.uid, 0) > 0 or state.uid in self.rollouts
+        """Whether a job has an unfinished run: an open execution, a waiting retry, or a rollout that goes on."""
+        return bool(state.open_ids) or state.uid in self.retrying or state.uid in self.rollouts
 
     def is_open(self, run_id: str) -> bool:
-        """Whether a run has an open execution, a pending retry, or a machine that waits for its turn."""
-        return bool(self.run_open.get(run_id) or self.retrying_runs.get(run_id)) or run_id in self.turns
+        """Whether a run has an open execution, or waits for one."""
+        waits = self.awaited if self.has_one_waiting_model else self.turns
+        return self._is_active(run_id) or run_id in waits
+
+    def _is_active(self, run_id: str) -> bool:
+        return bool(self.run_open.get(run_id)) or run_id in self.retrying_runs
 
     def keeps_lock(self, run_id: str) -> bool:
-        """Whether a run keeps its lock. A rollout keeps it from its first machine to its last."""
-        if self.run_open.get(run_id) or self.retrying_runs.get(run_id):
+        """Whether a run keeps its lock. It does from a check to its command, and from one turn to the next."""
+        if self._is_active(run_id):
             return True
-        return run_id in self.turns and self.active_us(run_id) > 0
+        has_begun = self.active_us(run_id) > 0
+        if not self.has_one_waiting_model:
+            return has_begun and run_id in self.turns
+        return any(run.passed_us or (has_begun and run.awaits_turn) for run in self.waiting_of(run_id))
+
+    def machines_of(self, run_id: str) -> set[str]:
+        """Return the node ids of the machines that have a part in an unfinished run."""
+        progress = self.progress.get(run_id)
+        running = {self.open[id_].node_id for id_ in self.run_open.get(run_id, ())}
+        return running.union((run.node_id for run in self.waiting_of(run_id)), progress.targets if progress else ())
 
     def free_turns(self, state: JobState) -> int:
         """Return on how many more machines a job may start now. A machine that waits for a retry keeps its turn."""
-        return (state.job.max_parallel or len(self.members)) - len(state.open_ids) - self.retrying.get(state.uid, 0)
+        return (state.job.max_parallel or len(self.members)) - len(state.open_ids) - self.retrying[state.uid]
 
-    def overlaps(self, state: JobState, row: PendingRow) -> bool:
+    def overlaps(self, state: JobState, run: WaitingRun) -> bool:
         """Whether a waiting execution would overlap another run of its job, against the concurrency policy.
 
         Rollouts do not wait for each other's remaining machines, which could be a deadlock after an edit of the policy.
         """
         if state.job.concurrency == "allow":
             return False
-        other_rollout = row.kind == "away" and self.rollouts.get(state.uid, set()) - {row.run_id}
-        return bool(other_rollout) or self.has_other_run(state, row.run_id)
+        other_rollout = not run.is_turn and self.rollouts.get(state.uid, set()) - {run.run_id}
+        return bool(other_rollout) or self.has_other_run(state, run.run_id)
 
     def has_other_run(self, state: JobState, run_id: str) -> bool:
         """Whether a job has an unfinished run other than `run_id`."""
-        if self.retrying.get(state.uid, 0) > self.retrying_runs.get(run_id, 0):
+        if self.retrying[state.uid] > self.retrying_runs[run_id]:
             return True
         return any(self.open[id_].run_id != run_id for id_ in state.open_ids)
+
+    def replaces_late(self, job: Job) -> bool:
+        """Whether a new run first waits for its conditions, and kills the previous one only when it can start."""
+        return job.concurrency == "replace" and job.has_conditions and self.has_one_waiting_model
 
     # Lookups
 
     def waits_for(self, uid: int) -> list[str]:
         """Return the names of the offline machines for which a run of the job is waiting."""
-        if uid not in self.pending_keys:
+        if uid not in self.pending:
             return []
-        rows = (row for row in self.pending_for(uid) if row.kind == "away")
-        nodes = {row.node_id for row in rows if Waiting.of(row).reason == AWAITS_AGENT}
+        nodes = {run.node_id for run in self.waiting_for(uid) if run.has_machine and run.awaits_agent}
         return sorted(one.name for one in self.members.values() if one.node_id in nodes) if nodes else []
 
     def job_state(self, uid: int) -> JobState | None:
@@ -479,8 +489,22 @@ class State(PendingIndex):
     # Queries of the service layer
 
     def wait_reasons(self, uid: int) -> dict[str, str]:
-        """Return why each of a job's runs is waiting for a lock or a condition, by run id, oldest first."""
-        return lock_waits(self, uid) | condition_waits(self, uid)
+        """Return why each of a job's runs is waiting, by run id, oldest first.
+
+        A run that is in progress on some machine is left out. So is one that only waits for its offline machine.
+        """
+        job = self.jobs.get(uid)
+        if job is None or uid not in self.pending:
+            return {}
+        running = {one.run_id for one in map(self.open.__getitem__, job.open_ids) if not one.is_check}
+        holder = holder_text(self, job.job.lock)
+        found: dict[str, str] = {}
+        for run in sorted(self.waiting_for(uid), key=lambda run: (run.scheduled_wall_us, run.run_id)):
+            if holder and not (run.has_machine or run.is_checking or run.run_id in self.locks.runs):
+                found[run.run_id] = f"lock {job.job.lock} is held by {holder}"
+            elif run.run_id not in running and run.reason not in ("", AWAITS_AGENT, WAITING_TO_START, WAITING_FOR_TURN):
+                found.setdefault(run.run_id, run.reason)
+        return found
 
     def lock_holder(self, lock: str) -> str:
         """Describe the run that holds a lock, such as `backup-db on db1`; "" if the lock is free."""
@@ -549,37 +573,8 @@ def holder_text(state: State, lock: str) -> str:
         return ""
     node_ids = {state.open[id_].node_id for id_ in state.run_open.get(holder.run_id, ())}
     if not node_ids:  # the run is waiting for a retry
-        node_ids = {row.node_id for row in state.pending_for(holder.uid) if row.run_id == holder.run_id}
+        node_ids = {run.node_id for run in state.waiting_of(holder.run_id)}
     names = sorted(member.name for member in state.members.values() if member.node_id in node_ids)
     where = ", ".join(names) if len(names) <= AGENTS_NAMED_MAX else f"{len(names)} agents"
     name = state.job_name(holder.uid) or "a deleted job"
     return f"{name} on {where}" if where else name
-
-
-def lock_waits(state: State, uid: int) -> dict[str, str]:
-    """Return why each of a job's runs is waiting for its lock: a message naming the holder, by run id, oldest first."""
-    job = state.jobs.get(uid)
-    if job is None or job.job.lock not in state.locks.holders:
-        return {}
-    owed = [row for row in state.pending_for(uid) if row.kind not in BOOKKEEPING_KINDS | WAITING_KINDS]
-    rows = [row for row in owed if row.run_id not in state.locks.runs]
-    why = f"lock {job.job.lock} is held by {holder_text(state, job.job.lock)}"
-    return {row.run_id: why for row in sorted(rows, key=lambda row: (row.scheduled_wall_us, row.run_id))}
-
-
-def condition_waits(state: State, uid: int) -> dict[str, str]:
-    """Return for which condition each of a job's runs is waiting, by run id, oldest first.
-
-    A run that is in progress on some machine is left out. So is one that only waits for its offline machine.
-    """
-    job = state.jobs.get(uid)
-    if job is None or not job.job.has_conditions:
-        return {}
-    rows = [row for row in state.pending_for(uid) if row.kind in WAITING_KINDS or row.kind == "check"]
-    running = {one.run_id for one in map(state.open.__getitem__, job.open_ids) if not one.is_check}
-    found: dict[str, str] = {}
-    for row in sorted(rows, key=lambda row: (row.scheduled_wall_us, row.run_id)):
-        reason = Waiting.of(row).reason
-        if row.run_id not in running and reason not in (AWAITS_AGENT, WAITING_TO_START, WAITING_FOR_TURN):
-            found.setdefault(row.run_id, reason)
-    return found

@@ -1,4 +1,4 @@
-"""Applies the results of `only_if` checks: starts the job's command, or makes the execution wait again.
+"""Applies the results of `only_if` checks. The execution then waits again, with a mark for the leader.
 
 A check is an execution of its own, so it is ordered, timed out and stopped like any other. It shares the record of the
 execution that it precedes, and leaves no trace in the history or the counters.
@@ -11,20 +11,13 @@ from msgspec.structs import replace
 from meshcron.core.catalog.fold import Fold
 from meshcron.core.catalog.state.state import JobState
 from meshcron.core.catalog.stops import STOPPED
-from meshcron.core.catalog.waiting.store import WaitingStore, never_started, not_caught_up
+from meshcron.core.catalog.waiting.store import WaitingStore, never_started, not_caught_up, ready_reason
 from meshcron.domain.excerpts import last_line
-from meshcron.domain.model import (
-    CATCH_UP_TRIGGERS,
-    CHECK_INTERVAL_US,
-    CHECK_TIMEOUT_US,
-    SECOND_US,
-    Execution,
-    Status,
-    execution_id,
-)
-from meshcron.domain.reasons import WAITING_FOR_CHECK
+from meshcron.domain.model import CHECK_INTERVAL_US, CHECK_TIMEOUT_US, SECOND_US, Execution, Status, execution_id
+from meshcron.domain.reasons import WAITING_FOR_CHECK, Reason, reason_of
 from meshcron.formats.messages import ResultItem
-from meshcron.formats.rows import Drop, PendingRow, Waiting
+from meshcron.formats.pending import WaitingRun, check_key, execution_key
+from meshcron.formats.rows import Drop
 from meshcron.text.durations import spaced
 
 AGAIN_US = SECOND_US
@@ -32,6 +25,9 @@ AGAIN_US = SECOND_US
 
 DETAIL_CHARS_MAX = 200
 """The maximum length of a failed check's description in a reason."""
+
+ANSWERS_NO = range(1, 126)
+"""The exit codes with which a check answers no. With higher ones a shell reports that it could not run a command."""
 
 
 class Checks:
@@ -47,41 +43,52 @@ class Checks:
         if execution.is_check:
             return self._checked(execution, item, cluster_us)
         state = self._state.jobs.get(execution.uid)
-        if state is None or not state.job.has_conditions or not never_started(item):
+        if state is None or not state.job.has_conditions or execution.stop or execution.status is not Status.ARMED:
             return item
-        if execution.stop or execution.status is not Status.ARMED:
+        has_expired = item.kind == "skipped" and reason_of(item.reason) is Reason.LATE
+        if not (has_expired if self._state.has_one_waiting_model else never_started(item)):
             return item
         successor = replace(execution, id=self._retire(execution))
         self._waiting.hold(state, successor, not_before_us=cluster_us + AGAIN_US)
         return None
 
     def _checked(self, check: Execution, item: ResultItem, cluster_us: int) -> ResultItem | None:
-        row, state = self._state.owed.get(f"check|{check.id}"), self._state.jobs.get(check.uid)
-        if row is not None:
-            self._fold.drop_pending(row.key)
-        if row is None or state is None or check.stop or self._state.member_of(check.node_id) is None:
+        run, state = self._state.waiting.get(check_key(check.id)), self._state.jobs.get(check.uid)
+        if run is not None:
+            self._fold.drop_pending(run)
+        if run is None or state is None or check.stop or self._state.member_of(check.node_id) is None:
             if item.kind == "lost" and not check.stop:  # the cluster was recovered, or the machine was removed
                 return replace(item, started_wall_us=0)
             return ResultItem(execution_id=check.id, kind="skipped", reason=STOPPED)
-        has_passed = item.kind == "ended" and item.success
-        if has_passed and cluster_us <= check.start_by_cluster_us:
-            start_by_us = cluster_us + check.start_by_cluster_us - check.due_cluster_us
-            command = replace(check, id=self._retire(check), due_cluster_us=cluster_us, start_by_cluster_us=start_by_us)
-            self._waiting.start(command, is_turn=state.job.is_rollout)
-        elif has_passed or item.kind in ("skipped", "lost"):  # what the check found is unknown or outdated
-            self._wait_again(state, check, row, check.reason, cluster_us + AGAIN_US)
-        elif state.job.catch_up == "skip" and check.trigger in CATCH_UP_TRIGGERS:
-            return ResultItem(execution_id=check.id, kind="skipped", reason=not_caught_up(_failure(item)))
+        has_passed, is_unknown = item.kind == "ended" and item.success, item.kind in ("skipped", "lost")
+        if not self._state.has_one_waiting_model:  # the result itself starts the command, or skips the execution
+            if has_passed and cluster_us <= check.start_by_cluster_us:
+                self._start_at_once(state, check, cluster_us)
+                return None
+            if not (has_passed or is_unknown) and state.job.catch_up == "skip" and run.catches_up:
+                return ResultItem(execution_id=check.id, kind="skipped", reason=not_caught_up(_failure(item)))
+        run = replace(run, key=execution_key(self._retire(check)), kind="turn" if state.job.is_rollout else "away")
+        if has_passed and self._state.has_one_waiting_model and check.revision == state.revision:
+            took_us = max(0, item.ending.finished_wall_us - item.started_wall_us) if item.ending else 0
+            passed_us = min(cluster_us, check.due_cluster_us + took_us)  # this needs no agreement of the clocks
+            self._waiting.store(replace(run, reason=ready_reason(state.job), passed_us=passed_us, tried=()))
+        elif has_passed or is_unknown:  # what the check found is unknown or outdated
+            self._waiting.put(state, replace(run, reason=check.reason, not_before_us=cluster_us + AGAIN_US))
         else:
-            self._wait_again(state, check, row, _failure(item), cluster_us + CHECK_INTERVAL_US)
+            self._waiting.put(state, self._after_failure(run, item, cluster_us))
         return None
 
-    def _wait_again(self, state: JobState, check: Execution, row: PendingRow, reason: str, not_before_us: int) -> None:
-        details = replace(Waiting.of(row), reason=reason, not_before_us=not_before_us)
-        key = f"away|{self._retire(check)}"
-        self._waiting.put(
-            state, replace(row, key=key, kind="turn" if state.job.is_rollout else "away", env=details.text())
-        )
+    def _after_failure(self, run: WaitingRun, item: ResultItem, cluster_us: int) -> WaitingRun:
+        run = replace(run, reason=_failure(item), not_before_us=cluster_us + CHECK_INTERVAL_US)
+        if not self._state.has_one_waiting_model:
+            return run
+        is_no = item.kind == "ended" and item.ending is not None and item.ending.exit_code in ANSWERS_NO
+        return replace(run, tried=(*run.tried, run.node_id), is_unneeded=is_no and (run.is_unneeded or not run.tried))
+
+    def _start_at_once(self, state: JobState, check: Execution, cluster_us: int) -> None:
+        start_by_us = cluster_us + check.start_by_cluster_us - check.due_cluster_us
+        command = replace(check, id=self._retire(check), due_cluster_us=cluster_us, start_by_cluster_us=start_by_us)
+        self._waiting.start(command, is_turn=state.job.is_rollout)
 
     def _retire(self, execution: Execution) -> str:
         """Remove an open execution without a trace, and return a new id for its record."""

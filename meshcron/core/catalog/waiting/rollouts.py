@@ -9,7 +9,7 @@ from meshcron.core.catalog.state.notice_runs import outcome_of
 from meshcron.core.catalog.state.state import AGENTS_NAMED_MAX, JobState
 from meshcron.domain.model import Execution, Status
 from meshcron.domain.reasons import ROLLOUT_FAILED
-from meshcron.formats.rows import WAITING_KINDS, ExecutionRow
+from meshcron.formats.rows import ExecutionRow
 
 
 def stop_failed_rollouts(fold: Fold) -> None:
@@ -31,11 +31,11 @@ def stop_failed_rollouts(fold: Fold) -> None:
 def _skip_rest(fold: Fold, job: JobState, failed: Execution) -> list[str]:
     """Skip the waiting executions of a run, and cancel its checks. Returns the names of their machines."""
     state, reason, nodes = fold.state, ROLLOUT_FAILED + (failed.agent or "another machine"), set()
-    for row in state.pending_for(job.uid):
-        if row.run_id == failed.run_id and row.kind in WAITING_KINDS:
-            fold.drop_pending(row.key)
-            fold.record_pending(job, row, reason)
-            nodes.add(row.node_id)
+    for run in state.waiting_for(job.uid):
+        if run.run_id == failed.run_id and run.has_machine:
+            fold.drop_pending(run)
+            fold.record_pending(job, run, reason)
+            nodes.add(run.node_id)
     for id_ in sorted(state.run_open.get(failed.run_id, ())):
         execution = state.open[id_]
         if execution.status is Status.ARMED and not execution.stop:

@@ -1,8 +1,4 @@
-"""Stores the executions that wait: for their offline machine, for a condition of their job, or for their turn.
-
-Each is a PendingRow. Users see it as an execution that has not started, with a reason. It does not count as an
-unfinished execution, so it blocks no other machine, child job or later run. Only a rollout stays open for it.
-"""
+"""Creates the executions that wait, limits how many runs wait, and applies the leader's decisions about them."""
 
 from __future__ import annotations
 
@@ -20,13 +16,24 @@ from meshcron.domain.model import (
     Job,
     Trigger,
     execution_id,
+    is_named_run,
     lowest_count,
 )
-from meshcron.domain.reasons import GAVE_UP, SUPERSEDED, WAITING_FOR_CHECK, WAITING_FOR_TURN, WAITING_TO_START
+from meshcron.domain.reasons import (
+    GAVE_UP,
+    NOT_NEEDED,
+    OVERLAP_WAITING,
+    SUPERSEDED,
+    WAITING_FOR_CHECK,
+    WAITING_FOR_PAUSE,
+    WAITING_FOR_TURN,
+    WAITING_TO_START,
+)
 from meshcron.formats.entries import Intent
 from meshcron.formats.messages import AGENT_WAS_AWAY, ORDER_TOO_LATE, ResultItem
+from meshcron.formats.pending import WaitingRun, check_key, execution_key
 from meshcron.formats.protocol import Change
-from meshcron.formats.rows import Drop, ExecutionRow, PendingRow, Waiting
+from meshcron.formats.rows import Drop, ExecutionRow
 from meshcron.text.durations import spaced
 
 AHEAD_MAX_US = 10 * SECOND_US
@@ -57,20 +64,32 @@ def predates_step(state: State, scheduled_wall_us: int, due_cluster_us: int) -> 
     )
 
 
-def may_move(state: JobState, row: PendingRow) -> bool:
-    """Whether a run that waits for an offline machine may start on another matching machine instead.
+def is_unbound(state: JobState, run: WaitingRun) -> bool:
+    """Whether any matching machine would do for a waiting execution.
 
     The job must run on only one machine, and must not have been edited while the run waited. Before an edit the job may
-    have targeted more machines, and one of them may have done this run already. A reboot never moves, because the
-    leader decides by the row's machine whether the cluster can spare it.
+    have targeted more machines, and one of them may have done this run already.
     """
-    is_unchanged = Waiting.of(row).revision == state.revision
-    return runs_anywhere(state.job) and not state.job.reboots and row.trigger in CATCH_UP_TRIGGERS and is_unchanged
+    is_chosen = is_named_run(run.run_id) or run.trigger in ("retry", "reboot")
+    return runs_anywhere(state.job) and run.revision == state.revision and not is_chosen
+
+
+def may_move(state: JobState, run: WaitingRun) -> bool:
+    """Whether a run that waits for an offline machine may start on another matching machine instead.
+
+    A reboot never does, because the leader decides by the run's machine whether the cluster can spare it.
+    """
+    return is_unbound(state, run) and run.catches_up and not state.job.reboots
 
 
 def never_started(item: ResultItem) -> bool:
     """Whether a result says that an execution did not start because its machine or network was down."""
     return item.kind == "skipped" and item.reason in (AGENT_WAS_AWAY, ORDER_TOO_LATE)
+
+
+def ready_reason(job: Job) -> str:
+    """Return the reason of an execution whose obstacles the leader has yet to look for."""
+    return WAITING_FOR_TURN if job.is_rollout else WAITING_TO_START
 
 
 def too_late(job: Job, waiting: str = AWAITS_AGENT) -> str:
@@ -85,22 +104,35 @@ def not_caught_up(waiting: str) -> str:
     return "agent down" if waiting == AWAITS_AGENT else f"{GAVE_UP}{waiting}: catch_up is skip"
 
 
-def _crowded_out(row: PendingRow, offline: str) -> str:
-    """Return the skip reason for an execution that makes room for others. `offline` is the reason if it waited for its
+def not_needed(run: WaitingRun) -> str:
+    """Return the skip reason for a run whose check has answered no. After a failed attempt, that is no excuse."""
+    if run.trigger == "retry":
+        return f"{GAVE_UP}{run.reason}: otherwise is skip"
+    return f"{NOT_NEEDED}: only_if{run.reason.removeprefix(WAITING_FOR_CHECK)}"
+
+
+def _crowded_out(run: WaitingRun, offline: str) -> str:
+    """Return the skip reason for a run that makes room for others. `offline` is the reason if it waited for its
     machine."""
-    waiting = Waiting.of(row).reason
-    if waiting == AWAITS_AGENT:
+    if run.awaits_agent or offline == OVERLAP_WAITING:
         return offline
-    return SUPERSEDED + waiting if offline == REPLACED else f"{GAVE_UP}{waiting}: too many runs are waiting"
+    return SUPERSEDED + run.reason if offline == REPLACED else f"{GAVE_UP}{run.reason}: too many runs are waiting"
+
+
+def _kept(job: Job) -> tuple[int, str]:
+    """Return how many older runs may wait beside a new one, and the reason for skipping the others."""
+    return (TICKS_MAX - 1, TOO_MANY_TICKS) if job.catch_up == "all" else (0, REPLACED)
 
 
 class WaitingStore:
-    """Creates, updates and resolves the waiting executions."""
+    """Creates, updates and resolves the waiting runs."""
 
     def __init__(self, fold: Fold, children: Children) -> None:
         self._fold = fold
         self._children = children
         self._state = fold.state
+
+    # A run begins to wait
 
     def waits(self, state: JobState, trigger: Trigger) -> bool:
         """Whether a run of this job and trigger waits for an offline machine, instead of being skipped."""
@@ -111,7 +143,7 @@ class WaitingStore:
         )
 
     def wait(self, state: JobState, item: Intent, run_id: str, number: int) -> None:
-        """Create a pending run for the offline member with this member number."""
+        """Make a run wait for the offline member with this member number."""
         member = self._state.members[number]
         trigger: Trigger = "catch_up" if item.trigger == "schedule" else item.trigger
         execution = Execution(
@@ -123,138 +155,187 @@ class WaitingStore:
             attempt=item.attempt,
             trigger=trigger,
             scheduled_wall_us=item.tick_wall_us,
-            due_cluster_us=self._counts_from(trigger, item.tick_wall_us, item.due_cluster_us),
+            due_cluster_us=item.due_cluster_us,
             start_by_cluster_us=0,
             node_id=member.node_id,
             agent=member.name,
             env=item.env,
         )
-        self.put(state, _row(execution))
+        has_others = len(item.targets) + len(item.down) > 1
+        is_awaited = has_others and state.job.has_conditions and self._state.has_one_waiting_model
+        self.put(state, self._waiting_run(execution, f"waiting for {member.name}" if is_awaited else AWAITS_AGENT))
 
     def hold(self, state: JobState, execution: Execution, *, not_before_us: int = 0) -> None:
-        """Make an execution of a job with conditions wait, until the leader finds them met."""
-        due_us = self._counts_from(execution.trigger, execution.scheduled_wall_us, execution.due_cluster_us)
-        reason = WAITING_FOR_TURN if state.job.is_rollout else WAITING_TO_START
-        row = _row(replace(execution, due_cluster_us=due_us), reason, not_before_us)
-        self.put(state, replace(row, kind="turn") if state.job.is_rollout else row)
+        """Make an execution on an online machine wait, until the leader finds nothing in its way."""
+        run = replace(self._waiting_run(execution, ready_reason(state.job)), not_before_us=not_before_us)
+        self.put(state, replace(run, kind="turn") if state.job.is_rollout else run)
 
-    def explain(self, row: PendingRow, reason: str) -> None:
-        """Change what an execution is said to wait for."""
-        self._store(replace(row, env=replace(Waiting.of(row), reason=reason).text()))
+    def _waiting_run(self, execution: Execution, reason: str) -> WaitingRun:
+        due_us = self._counts_from(execution)
+        return WaitingRun(
+            key=execution_key(execution.id),
+            kind="away",
+            uid=execution.uid,
+            run_id=execution.run_id,
+            attempt=execution.attempt,
+            trigger=execution.trigger,
+            scheduled_wall_us=execution.scheduled_wall_us,
+            due_cluster_us=due_us,
+            node_id=execution.node_id,
+            env=execution.env,
+            reason=reason,
+            index=execution.index,
+            revision=execution.revision,
+            since_us=due_us,
+        )
 
-    def _store(self, row: PendingRow) -> None:
-        self._fold.add_pending(row)
-        self._fold.rows.append(ExecutionRow(waiting_execution(self._state, row)))
-
-    def _counts_from(self, trigger: Trigger, scheduled_wall_us: int, due_cluster_us: int) -> int:
+    def _counts_from(self, execution: Execution) -> int:
         """Return the cluster time from which `start_deadline` is measured.
 
         This is the run's scheduled time or, for a child job or a retry, the time at which it became due. The due time
         is also used if the clock has stepped back since the tick, because the run would wait until its time came again.
         """
-        scheduled_us = scheduled_wall_us - self._state.clock[2]
-        stepped_back = predates_step(self._state, scheduled_wall_us, due_cluster_us)
-        return due_cluster_us if trigger in ("parent", "retry") or stepped_back else scheduled_us
+        tick_us, due_us = execution.scheduled_wall_us, execution.due_cluster_us
+        is_own = execution.trigger in ("parent", "retry") or predates_step(self._state, tick_us, due_us)
+        return due_us if is_own else tick_us - self._state.clock[2]
 
-    def put(self, state: JobState, row: PendingRow) -> None:
-        """Store a waiting execution. It is skipped instead if a newer one replaces it, or if too many are waiting."""
-        details, why = Waiting.of(row), ""
-        if not self._is_replaceable(row):
-            why = TOO_MANY_TICKS if len(self._state.away.get(row.node_id, {}).get(row.uid, ())) >= TICKS_MAX else ""
-        else:
-            since_us = self.replace_older(state, row.node_id, row.scheduled_wall_us, down_until_us=row.due_cluster_us)
-            if since_us and details.since_us == row.due_cluster_us:
-                row = replace(row, env=replace(details, since_us=since_us).text())
-            if state.job.catch_up == "latest" and (newer := self._waiting(state, row.node_id)):
+    def store(self, run: WaitingRun) -> None:
+        """Store a waiting run, and its record if it has a reason."""
+        if run.reason and not run.index:
+            run = replace(run, index=self._fold.execution_number())
+        self._fold.add_pending(run)
+        if run.reason:
+            self._fold.rows.append(ExecutionRow(waiting_execution(self._state, run)))
+
+    # How many runs wait
+
+    def put(self, state: JobState, run: WaitingRun) -> None:
+        """Store a waiting execution. It is skipped instead if another one takes its place, or if too many wait."""
+        why = ""
+        if run.catches_up and self._is_limited(run):
+            since_us = self.replace_older(state, run.node_id, run.scheduled_wall_us, down_until_us=run.due_cluster_us)
+            if since_us and run.since_us == run.due_cluster_us:
+                run = replace(run, since_us=since_us)
+            if state.job.catch_up == "latest" and (newer := self._rivals(state, run.node_id)):
                 why = REPLACED
-                if details.not_before_us:  # it has returned from its check, during which the next run became due
-                    self._backdate(newer[-1], details.since_us)
+                if run.not_before_us:  # it has returned from its check, during which the next run became due
+                    self.store(replace(newer[-1], since_us=min(run.since_us, newer[-1].since_us)))
+        elif self._is_one_too_many(state, run):
+            why = OVERLAP_WAITING
+        elif len(self._state.away.get(run.node_id, {}).get(run.uid, ())) >= TICKS_MAX:
+            why = TOO_MANY_TICKS
         if why or self._state.waiting_count >= WAITING_MAX:
-            self._fold.record_pending(state, row, _crowded_out(row, why or TOO_MANY))
+            self._fold.record_pending(state, run, _crowded_out(run, why or TOO_MANY))
         else:
-            self._store(row)
+            self.store(run)
 
-    def _backdate(self, row: PendingRow, since_us: int) -> None:
-        details = Waiting.of(row)
-        self._store(replace(row, env=replace(details, since_us=min(since_us, details.since_us)).text()))
+    def _is_limited(self, run: WaitingRun) -> bool:
+        """Whether an execution counts as waiting. It does not if it is about to start, or only waits for its turn in a
+        rollout that has begun."""
+        is_next = run.awaits_turn if self._state.has_one_waiting_model else run.is_turn
+        return not run.passed_us and not (is_next and self._state.active_us(run.run_id))
 
-    def _is_replaceable(self, row: PendingRow) -> bool:
-        """Whether `catch_up` decides if an execution may wait. It does not for a rollout that has begun."""
-        return row.trigger in CATCH_UP_TRIGGERS and not (row.kind == "turn" and self._state.active_us(row.run_id))
+    def _is_one_too_many(self, state: JobState, run: WaitingRun) -> bool:
+        """Whether a manual run would wait beside another, although the runs of its job must not overlap."""
+        if run.trigger != "manual" or state.job.concurrency == "allow" or not self._state.has_one_waiting_model:
+            return False
+        others = self._beside(state, run.node_id, anywhere=is_unbound(state, run))
+        return self._is_limited(run) and any(one.trigger == "manual" and one.run_id != run.run_id for one in others)
 
     def replace_older(self, state: JobState, node_id: str, scheduled_wall_us: int, *, down_until_us: int = 0) -> int:
-        """Skip the older runs of a job that wait for a machine, keeping as many as the job's `catch_up` allows.
+        """Skip the older runs of a job that wait on a machine, keeping as many as the job's `catch_up` allows.
 
-        Call this when a newer run is scheduled. If the machine is still offline, pass that run's due time as
-        `down_until_us`. Returns the cluster time since which the machine has been missing runs, or 0 to count from now.
+        Call this when a newer run is scheduled. If that has to wait too, pass its due time as `down_until_us`. Returns
+        the cluster time since which the machine has been missing runs, or 0 to count from now.
 
         Each time the machine has been missing runs for a whole `start_deadline`, one run is recorded as too late and
         not as replaced. Otherwise a frequent job would always be replaced first, and never trigger a notification.
         """
-        older = [row for row in self._waiting(state, node_id) if row.scheduled_wall_us < scheduled_wall_us]
-        keep, reason = (TICKS_MAX - 1, TOO_MANY_TICKS) if state.job.catch_up == "all" else (0, REPLACED)
-        since_us = 0
-        for row in older[: max(0, len(older) - keep)]:
-            details = Waiting.of(row)
-            since_us = details.since_us
+        older = [run for run in self._rivals(state, node_id) if run.scheduled_wall_us < scheduled_wall_us]
+        (keep, reason), since_us = _kept(state.job), 0
+        for run in older[: max(0, len(older) - keep)]:
+            since_us = run.since_us + run.excused_at(down_until_us)
             is_too_late = down_until_us - since_us >= state.job.start_deadline_us
-            self._fold.drop_pending(row.key)
-            why = too_late(state.job, details.reason) if is_too_late else _crowded_out(row, reason)
-            self._fold.record_pending(state, row, why)
+            self._skip(state, run, too_late(state.job, run.reason) if is_too_late else _crowded_out(run, reason))
             since_us = 0 if is_too_late else since_us
         return since_us
 
-    def _waiting(self, state: JobState, node_id: str) -> list[PendingRow]:
-        """Return a job's replaceable runs that wait on a machine, oldest first.
+    def _rivals(self, state: JobState, node_id: str) -> list[WaitingRun]:
+        """Return the executions that `catch_up` limits on a machine, oldest first."""
+        found = (run for run in self._beside(state, node_id, anywhere=runs_anywhere(state.job)) if run.catches_up)
+        return sorted(found, key=lambda run: (run.scheduled_wall_us, run.key))
 
-        If the job runs on only one machine, the runs waiting for any machine are included, because they can move.
-        """
+    def _beside(self, state: JobState, node_id: str, *, anywhere: bool) -> list[WaitingRun]:
+        """Return the executions of a job that count as waiting on one machine, or on any."""
         by_node = self._state.away
-        if not by_node:
-            return []
-        nodes = list(by_node) if runs_anywhere(state.job) else [node_id]
-        keys = [key for one in nodes for key in by_node.get(one, {}).get(state.uid, ())]
-        rows = filter(self._is_replaceable, (self._state.owed[key] for key in keys))
-        return sorted(rows, key=lambda row: (row.scheduled_wall_us, row.key))
+        keys = [key for one in (by_node if anywhere else [node_id]) for key in by_node.get(one, {}).get(state.uid, ())]
+        return [run for key in keys if self._is_limited(run := self._state.waiting[key])]
 
-    def decided(self, state: JobState, item: Intent, row: PendingRow) -> None:
-        """Apply the leader's decision about a waiting execution: launch it, or skip it with a reason."""
+    def _limit_children(self, state: JobState, node_ids: str) -> None:
+        """Apply `catch_up` to the runs of a child job that wait for the end of a pause."""
+        found = (
+            run for run in self._state.waiting_for(state.uid) if run.is_triggered and run.catches_up and run.reason
+        )
+        waiting = sorted(found, key=lambda run: (run.due_cluster_us, run.index))
+        keep, reason = _kept(state.job)
+        for run in [run for run in waiting if run.node_id == node_ids][: -keep - 1] or waiting[:-TICKS_MAX]:
+            self._skip(state, run, _crowded_out(run, reason))
+        self._fold.rows.append(state.state_row())
+
+    def _skip(self, state: JobState, run: WaitingRun, reason: str) -> None:
+        self._fold.drop_pending(run)
+        self._fold.record_pending(state, run, reason)
+
+    # The leader's decisions
+
+    def explain(self, state: JobState, run: WaitingRun, reason: str, cluster_us: int) -> None:
+        """Change what a run waits for. A pause stops its deadline, unless it has a scheduled time to keep."""
+        run = replace(run, reason=reason)
+        if self._state.has_one_waiting_model:
+            is_paused = reason == WAITING_FOR_PAUSE and run.trigger not in ("schedule", "catch_up")
+            run = replace(run, passed_us=0, excused_us=run.excused_at(cluster_us), paused_us=cluster_us * is_paused)
+            self._fold.given_up.add(run.run_id)  # it may lose its lock, or no longer be awaited
+        self.store(run)
+        if run.is_triggered and reason == WAITING_FOR_PAUSE:
+            self._limit_children(state, run.node_id)
+
+    def decided(self, state: JobState, item: Intent, run: WaitingRun) -> None:
+        """Order the check or the command of a waiting execution, or skip it."""
         member = self._state.members.get(item.targets[0]) if item.targets else None
         if member is None:
-            self._fold.record_pending(state, row, item.reason)
+            self._fold.record_pending(state, run, item.reason)
             return
         execution = replace(
-            waiting_execution(self._state, row),
+            waiting_execution(self._state, run),
             revision=item.revision,
             due_cluster_us=item.due_cluster_us,
             start_by_cluster_us=item.start_by_cluster_us,
             node_id=member.node_id,
             agent=member.name,
         )
-        if state.job.only_if:
-            self._start_check(execution, replace(row, node_id=member.node_id))
+        if state.job.only_if and not run.has_passed(member.node_id, item.due_cluster_us):
+            self._start_check(execution, run)
         else:
-            self.start(execution, is_turn=row.kind == "turn")
+            self.start(execution, is_turn=run.is_turn or (state.job.is_rollout and self._state.has_one_waiting_model))
         self._fold.rows += self._state.locks.take(state.uid, state.job, execution.run_id)
 
-    def _start_check(self, execution: Execution, row: PendingRow) -> None:
+    def _start_check(self, execution: Execution, run: WaitingRun) -> None:
         """Order the job's `only_if` command. The check takes over the record, and checks.py handles its result."""
         reason = execution.reason if execution.reason.startswith(WAITING_FOR_CHECK) else WAITING_FOR_CHECK
         check = replace(execution, id=CHECK_PREFIX + execution.id[len(CHECK_PREFIX) :], reason=reason)
-        self._fold.add_pending(replace(row, key=f"check|{check.id}", kind="check"))
+        run = replace(run, excused_us=run.excused_at(check.due_cluster_us), paused_us=0, passed_us=0)
+        tried = () if check.node_id in run.tried else run.tried
+        self._fold.add_pending(replace(run, key=check_key(check.id), kind="check", node_id=check.node_id, tried=tried))
         self._fold.rows.append(Drop("executions", (execution.id,)))
-        self._open(check)
+        self._fold.open(check)
 
     def start(self, execution: Execution, *, is_turn: bool) -> None:
         """Order the job's own command for an execution that has waited."""
-        self._open(replace(execution, reason=""))
+        self._fold.open(replace(execution, reason=""))
         if is_turn:
             self._children.turn_began(execution)
 
-    def _open(self, execution: Execution) -> None:
-        self._state.add_open(execution)
-        self._fold.rows.append(ExecutionRow(execution))
-        self._fold.applied.opened.append(execution)
+    # An order that never started
 
     def record(self, state: JobState, final: Execution, item: ResultItem, cluster_us: int) -> Execution | None:
         """Store the record of a finished execution, and return the execution as stored.
@@ -263,7 +344,7 @@ class WaitingStore:
         machine, and None is returned. If it is too late for another attempt, or a newer run replaces it, the stored
         reason says so.
         """
-        why, due_us = "", self._counts_from(final.trigger, final.scheduled_wall_us, final.due_cluster_us)
+        why, due_us = "", self._counts_from(final)
         may_repeat = never_started(item) and not (final.stop or state.job.disabled or state.job.is_rollout)
         waits = may_repeat and self.waits(state, final.trigger)
         if waits and cluster_us >= due_us + state.job.start_deadline_us:
@@ -272,13 +353,17 @@ class WaitingStore:
             why = REPLACED
         if why:
             final = replace(final, reason=final.reason.replace(item.reason, why, 1))
+        if why or not waits:
+            final = self._fold.with_gap(state, final)
+            self._fold.rows.append(ExecutionRow(final))
+            return final
         self._fold.rows.append(ExecutionRow(final))
-        if waits and not why:
-            self.put(state, _row(self._next_attempt(final, due_us)))
-            return None
-        return final
+        is_awaited = state.job.has_conditions and self._state.has_one_waiting_model
+        reason = WAITING_TO_START if is_awaited else AWAITS_AGENT
+        self.put(state, self._waiting_run(self._next_attempt(final), reason))
+        return None
 
-    def _next_attempt(self, final: Execution, due_us: int) -> Execution:
+    def _next_attempt(self, final: Execution) -> Execution:
         attempt = final.attempt + 1
         return replace(
             final,
@@ -286,21 +371,4 @@ class WaitingStore:
             index=self._fold.execution_number(),
             attempt=attempt,
             trigger="catch_up" if final.trigger == "schedule" else final.trigger,
-            due_cluster_us=due_us,
         )
-
-
-def _row(execution: Execution, reason: str = AWAITS_AGENT, not_before_us: int = 0) -> PendingRow:
-    due_us = execution.due_cluster_us
-    return PendingRow(
-        f"away|{execution.id}",
-        execution.uid,
-        "away",
-        execution.run_id,
-        execution.attempt,
-        execution.trigger,
-        execution.scheduled_wall_us,
-        due_us,
-        execution.node_id,
-        Waiting(execution.index, execution.env, due_us, execution.revision, reason, not_before_us).text(),
-    )

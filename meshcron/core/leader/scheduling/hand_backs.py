@@ -12,8 +12,8 @@ from msgspec.structs import replace
 
 from meshcron.core.catalog.state.state import State
 from meshcron.core.catalog.stops import STOPPED
-from meshcron.core.leader.scheduling.intents import IntentBuilder
-from meshcron.core.leader.scheduling.selector import Candidate, matches
+from meshcron.core.leader.placement.intents import IntentBuilder
+from meshcron.core.leader.placement.selector import Candidate, matches
 from meshcron.domain.model import Execution, Status, lowest_count
 from meshcron.formats.entries import Move
 from meshcron.formats.messages import AGENT_WAS_AWAY, ResultItem

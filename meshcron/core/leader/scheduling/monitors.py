@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from meshcron.core.catalog.monitors import open_run, result_of
 from meshcron.core.catalog.state.state import JobState, State
 from meshcron.core.clocks import ClusterClock
-from meshcron.core.leader.scheduling.quiet_times import Quiet, QuietTimes
+from meshcron.core.leader.placement.quiet_times import Quiet, QuietTimes
 from meshcron.core.leader.scheduling.scheduler import COUNT_MOST, next_tick
 from meshcron.core.schedule.job_schedule import job_schedule
 from meshcron.core.schedule.schedule import Schedule

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from meshcron.core.leader.scheduling.selector import Candidate, matches
+from meshcron.core.leader.placement.selector import Candidate, matches
 from meshcron.core.ledger.interface import Log
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn

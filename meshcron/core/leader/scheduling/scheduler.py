@@ -17,14 +17,17 @@ from msgspec.structs import replace
 from meshcron.core.catalog.state.state import JobState, State
 from meshcron.core.chunks import ENTRY_ITEMS_BYTES, chunked, json_bytes
 from meshcron.core.clocks import ClusterClock
-from meshcron.core.leader.scheduling.availability import Availability
-from meshcron.core.leader.scheduling.intents import IntentBuilder
-from meshcron.core.leader.scheduling.overlap import judge, may_arm, queue_entries
-from meshcron.core.leader.scheduling.pending_runs import PendingRuns
-from meshcron.core.leader.scheduling.quiet_times import Quiet
+from meshcron.core.leader.placement.availability import Availability
+from meshcron.core.leader.placement.intents import IntentBuilder
+from meshcron.core.leader.placement.overlap import judge, may_arm, queue_entries
+from meshcron.core.leader.placement.quiet_times import Quiet
+from meshcron.core.leader.waiting.decisions import Decisions
+from meshcron.core.leader.waiting.obstacles import Obstacles
+from meshcron.core.leader.waiting.queue import WaitingRuns
 from meshcron.core.schedule.job_schedule import job_schedule
 from meshcron.core.schedule.schedule import Schedule
 from meshcron.core.tick_rules import REPEAT_US, Decided, existed_since, overtaken_until, repeated_until
+from meshcron.domain.constants import INDEFINITE_US
 from meshcron.domain.model import SECOND_US, Instant, Job, Trigger
 from meshcron.formats import entries
 from meshcron.formats.entries import Entry, Intent, Seat
@@ -80,7 +83,7 @@ class Scheduler:
         self._clock = clock
         self._intents = intents
         self._availability = availability
-        self.owed = PendingRuns(state, clock, intents, availability, self.spread)
+        self.waiting = self._waiting_runs()
         # Ticks fall on whole seconds. Arming half a second off avoids competing with the jobs that start then.
         self._quiet = intents.quiet
         self._horizon_us = horizon_us - min(horizon_us // 6, SECOND_US // 2)
@@ -106,7 +109,19 @@ class Scheduler:
         self._undecided.clear()
         self._quiet.lead()
         self.clock_jumped(now)
-        self.owed = PendingRuns(self._state, self._clock, self._intents, self._availability, self.spread)
+        self.waiting = self._waiting_runs()
+
+    def _waiting_runs(self) -> WaitingRuns:
+        obstacles = Obstacles(self._state, self._clock, self._intents, self._availability, self._oldest_missed)
+        decisions = Decisions(self._state, self._clock, self._intents, obstacles, self.spread)
+        return WaitingRuns(self._state, obstacles, decisions)
+
+    def _oldest_missed(self, now: Instant) -> int:
+        """Return the oldest missed tick that is not decided yet, or INDEFINITE_US."""
+        self._drop_stale()
+        undecided = filter(None, map(self._state.jobs.get, self._undecided))
+        ticks = [one.next_wall_us for one in undecided] + [tick for tick, _ in self._heap[:1]]
+        return min((one for one in ticks if 0 < one < self._clock.wall_us(now) - RECENT_US), default=INDEFINITE_US)
 
     def _fill_heap(self) -> None:
         self._heaped = {uid: state.next_wall_us for uid, state in self._state.jobs.items() if state.next_wall_us}
@@ -138,7 +153,7 @@ class Scheduler:
                 self._reseat[uid] = None
             elif state.next_wall_us:
                 self._push(state.next_wall_us, uid)
-            self.owed.touched(uid)
+            self.waiting.touched(uid)
 
     def clock_jumped(self, now: Instant) -> None:
         """After the wall clock has jumped, queue the jobs whose position in their schedule must be reset."""
@@ -158,7 +173,7 @@ class Scheduler:
     # Timers
 
     def next_wakeup(self, now: Instant) -> int | None:
-        """Return the monotonic time at which the next scheduled or pending run must be processed, or None."""
+        """Return the monotonic time at which the next scheduled or waiting run must be processed, or None."""
         if self._reseat or (self.more and not self._quiet.rests):
             return now.boot_us
         wakeups: list[int] = []
@@ -167,8 +182,8 @@ class Scheduler:
             tick, uid = self._heap[0]
             ahead_us = self._horizon_us if self._may_arm(self._state.jobs[uid], tick) else 0
             wakeups.append(self._clock.boot_us(tick - ahead_us - self._clock.offset_us))
-        if not self._quiet.rests and (owed_us := self.owed.next_cluster_us()) is not None:
-            wakeups.append(self._clock.boot_us(owed_us))
+        if not self._quiet.rests and (waiting_us := self.waiting.next_cluster_us()) is not None:
+            wakeups.append(self._clock.boot_us(waiting_us))
         if ends_us := self._quiet.ends_wall_us:
             wakeups.append(self._clock.boot_us(ends_us - self._clock.offset_us))
         return min(wakeups) if wakeups else None
@@ -196,9 +211,13 @@ class Scheduler:
             proposals += [(set(), entry) for entry in stops]
         if self._quiet.rests:
             return proposals
-        intents, queued = self.owed.decide(now, self._undecided)
-        proposals += queued
-        self.more = self.owed.is_due(self._clock.cluster_us(now))
+        intents: list[Intent] = []
+        for uid, decision in self.waiting.decide(now, self._undecided):
+            if isinstance(decision, Intent):
+                intents.append(decision)
+            else:
+                proposals.append(({uid}, decision))
+        self.more = self.waiting.is_due(self._clock.cluster_us(now))
         if ended := self._quiet.end_pause(self._clock.wall_us(now)):
             proposals.append((set(), ended))
         self._decide_ticks(now, intents, proposals)
@@ -367,7 +386,7 @@ class Scheduler:
     def _tick_intent(self, state: JobState, tick: int, now: Instant, trigger: Trigger) -> Intent:
         next_wall_us = self._next_tick(state, tick)
         due_cluster_us = tick - self._clock.offset_us
-        if trigger == "catch_up":
+        if trigger == "catch_up" and not self._state.has_one_waiting_model:  # otherwise it waits, and is spread then
             due_cluster_us = self.spread(state.job, tick, next_wall_us, now)
         return self._intents.build(
             state,

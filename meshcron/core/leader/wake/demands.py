@@ -7,10 +7,9 @@ from collections.abc import Iterable, Iterator
 from meshcron.core.catalog.state.state import JobState, State
 from meshcron.core.catalog.waiting.store import may_move
 from meshcron.core.clocks import ClusterClock
-from meshcron.core.leader.scheduling.intents import IntentBuilder
-from meshcron.core.leader.scheduling.selector import Candidate, matches
+from meshcron.core.leader.placement.intents import IntentBuilder
+from meshcron.core.leader.placement.selector import Candidate, matches
 from meshcron.domain.model import MINUTE_US, Instant, tick_run_id
-from meshcron.formats.rows import WAITING_KINDS
 
 AHEAD_US = 3 * MINUTE_US
 """How long before a tick its machines are woken, so that they have time to boot."""
@@ -48,12 +47,12 @@ class Demands:
                 yield run_id, one
 
     def _of_waiting(self, job: JobState) -> Iterator[tuple[str, Candidate]]:
-        rows = [row for row in self._state.pending_for(job.uid) if row.kind in WAITING_KINDS]
+        runs = [run for run in self._state.waiting_for(job.uid) if run.has_machine]
         quiet = self._intents.quiet
-        is_held = rows and (self._state.paused or quiet.of_job(job, self._wall_us))
-        for row in rows:
-            own, is_manual = self._by_node.get(row.node_id), row.trigger == "manual"
-            if own and own.failed and may_move(job, row):
+        is_held = runs and (self._state.paused or quiet.of_job(job, self._wall_us))
+        for run in runs:
+            own, is_manual = self._by_node.get(run.node_id), run.trigger == "manual"
+            if own and own.failed and may_move(job, run):
                 own = next(
                     (one for one in self._by_node.values() if not one.failed and matches(job.job.tags, one)), own
                 )
@@ -61,7 +60,7 @@ class Demands:
                 continue
             for one in self._offline(job, [own]):
                 if is_manual or not quiet.of_machine(one, self._wall_us):
-                    yield row.run_id, one
+                    yield run.run_id, one
 
     def _offline(self, job: JobState, targets: list[Candidate]) -> Iterable[Candidate]:
         """Return the offline machines of a run. Those in `needs` are woken only for a target that is online."""

@@ -11,10 +11,10 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from meshcron.core.effects import Send
-from meshcron.core.leader.scheduling.intents import IntentBuilder
-from meshcron.core.leader.scheduling.neighbors import NO_MAC
-from meshcron.core.leader.scheduling.rollouts import rebooting
-from meshcron.core.leader.scheduling.selector import Candidate
+from meshcron.core.leader.placement.intents import IntentBuilder
+from meshcron.core.leader.placement.neighbors import NO_MAC
+from meshcron.core.leader.placement.selector import Candidate
+from meshcron.core.leader.waiting.rollouts import rebooting
 from meshcron.core.leader.wake.demands import Demands
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn

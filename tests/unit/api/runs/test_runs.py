@@ -16,7 +16,6 @@ from meshcron.api.runs.runs import VIA_WAIT_SECONDS
 from meshcron.domain.commands import RunJob
 from meshcron.domain.model import Execution, Status
 from meshcron.formats import entries
-from meshcron.formats.rows import PendingRow
 from meshcron.service.forwarder import VIA_HEADER
 from meshcron.service.service import Service
 from tests.unit.api.api_client import Client
@@ -315,11 +314,6 @@ def test_the_end_of_a_run(story: Story, goes_on: bool) -> None:
     assert service.index() == book.index
 
 
-def owe(cluster: FakeCluster, kind: Any, run_id: str) -> None:
-    """Another attempt of a run, or the run itself, is still to be decided."""
-    cluster.owed[kind] = PendingRow(kind, cluster.views["a"].uid, kind, run_id, 1, kind, 0, 0, "", "")
-
-
 def test_wait_sees_a_stopped_retry(admin: Client, cluster: FakeCluster) -> None:
     """Between two attempts somebody stops the run: who waits is answered, though the job has retries left."""
     cluster.add_job("a", retries=5)
@@ -327,10 +321,10 @@ def test_wait_sees_a_stopped_retry(admin: Client, cluster: FakeCluster) -> None:
 
     def stop() -> None:
         run_id = cluster.rows[0].run_id
-        owe(cluster, "retry", run_id)
+        cluster.add_waiting("a", run_id, "retry")
         cluster.end(cluster.rows[0].id, Status.FAILED)
         cluster.add_execution("a", Status.SKIPPED, run_id=run_id, attempt=2, node_id="", agent="")
-        cluster.owed.clear()
+        cluster.waiting.clear()
 
     with once_waited_for(cluster, stop):
         answer = admin("POST", "/v1/jobs/a?wait=10")
@@ -356,16 +350,16 @@ def test_wait_for_a_job_that_goes_with_its_success(admin: Client, cluster: FakeC
 def test_one_run_says_whether_it_is_over(admin: Client, cluster: FakeCluster) -> None:
     """Nothing in its turn yet, running, between two attempts, over."""
     cluster.add_job("a")
-    owe(cluster, "queued", "r")
+    cluster.add_waiting("a", "r", "queued")
     answer = admin("GET", "/v1/runs/r")
     assert (answer.status, answer.json, answer.headers["X-Meshcron-Over"]) == (200, [], "false")
     running = cluster.add_execution("a", Status.RUNNING, run_id="r")
-    cluster.owed.clear()
+    cluster.waiting.clear()
     assert admin("GET", "/v1/runs/r").headers["X-Meshcron-Over"] == "false"
-    owe(cluster, "retry", "r")
+    cluster.add_waiting("a", "r", "retry")
     cluster.end(running.id, Status.FAILED)
     assert admin("GET", "/v1/runs/r").headers["X-Meshcron-Over"] == "false"
-    cluster.owed.clear()
+    cluster.waiting.clear()
     assert admin("GET", "/v1/runs/r").headers["X-Meshcron-Over"] == "true"
 
 
@@ -395,8 +389,8 @@ def test_open_runs(admin: Client, cluster: FakeCluster) -> None:
     cluster.add_execution("a", Status.FAILED, run_id="r3")
     some = [cluster.add_execution("a", status, run_id="r2") for status in (Status.RUNNING, Status.ARMED)]
     one = cluster.add_execution("a", Status.RUNNING, run_id="r1")
-    for kind, run_id in {"retry": "r3", "queued": "r0", "late": "r5", "join": ""}.items():
-        owe(cluster, kind, run_id)
+    for kind, run_id in {"retry": "r3", "queued": "r0"}.items():
+        cluster.add_waiting("a", run_id, kind)
     why = cluster.waits[uid] = {"r0": "lock db is held by b on one"}
     answer = admin("GET", "/v1/jobs/a/runs")
     assert answer.json == [

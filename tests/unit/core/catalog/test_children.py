@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import json
-
 import pytest
 
 from meshcron.formats import entries
@@ -48,7 +46,7 @@ def test_a_child_is_launched_under_the_run_of_its_parent(book: Book) -> None:
     runs = set()
     for tick in (1, 2):
         book.end(book.launch(tick).opened[0])
-        (key,) = book.state.owed
+        (key,) = book.pending
         (opened,) = book.launch_owed(key).opened
         runs.add(opened.run_id)
         assert (opened.trigger, opened.attempt) == ("parent", 1)
@@ -64,7 +62,7 @@ def test_a_child_waits_for_the_last_attempt() -> None:
     (row,) = book.owed
     assert row.kind == "retry"
     book.end(book.launch_owed(row.key).opened[0])
-    assert [row.kind for row in book.state.owed.values()] == ["child"]
+    assert [row.kind for row in book.pending.values()] == ["child"]
 
 
 def test_a_child_waits_for_every_agent_of_its_parents_run() -> None:
@@ -76,9 +74,9 @@ def test_a_child_waits_for_every_agent_of_its_parents_run() -> None:
         book.put("bad", parent_jobs=("job",), when="failure")
         opened = book.launch(1, targets=(1, 2, 3)).opened
         for at, which in enumerate(order, 1):
-            assert book.state.owed == {}
+            assert book.pending == {}
             book.end(opened[which], success=which != 0, at=at)
-        assert [row.uid for row in book.state.owed.values()] == [book.uid("bad")]
+        assert [row.uid for row in book.pending.values()] == [book.uid("bad")]
 
 
 def test_a_child_waits_for_the_retry_of_another_agent() -> None:
@@ -99,7 +97,7 @@ def test_a_disabled_child_does_not_run(book: Book) -> None:
     """Nor is it owed for later."""
     book.put("child", parent_jobs=("job",), disabled=True)
     book.end(book.launch(1).opened[0])
-    assert book.state.owed == {}
+    assert book.pending == {}
 
 
 def test_a_child_of_two_parents_waits_for_both() -> None:
@@ -111,12 +109,12 @@ def test_a_child_of_two_parents_waits_for_both() -> None:
     for tick in (1, 3):
         book.end(book.launch(tick, "left").opened[0])
         book.end(book.launch(tick + 1, "left").opened[0])
-        assert [row.kind for row in book.state.owed.values()] == ["join"]
+        assert list(book.pending) == [f"join|{book.uid('child')}"]
         book.end(book.launch(tick, "right").opened[0])
-        (row,) = book.state.owed.values()
+        (row,) = book.pending.values()
         assert (row.kind, row.uid) == ("child", book.uid("child"))
         book.end(book.launch_owed(row.key).opened[0])
-        assert book.state.owed == {}
+        assert book.pending == {}
 
 
 def test_children_of_children(book: Book) -> None:
@@ -125,16 +123,16 @@ def test_children_of_children(book: Book) -> None:
     book.put("third", parent_jobs=("second",))
     book.end(book.launch(1).opened[0])
     for name in ("second", "third"):
-        (row,) = book.state.owed.values()
+        (row,) = book.pending.values()
         assert row.uid == book.uid(name)
         book.end(book.launch_owed(row.key).opened[0])
-    assert book.state.owed == {}
+    assert book.pending == {}
 
 
 def told(book: Book) -> dict[str, str]:
     """What the owed run of a child will find in its environment."""
     (row,) = book.owed
-    found: dict[str, str] = json.loads(row.env or "{}")
+    found = row.env or {}
     return {name.removeprefix("MESHCRON_PARENT"): value for name, value in found.items()}
 
 

@@ -166,7 +166,7 @@ def test_disabling_turns_owed_runs_into_records(book: Book) -> None:
     book.queue(2)
     book.put(disabled=True, retries=3, concurrency="queue", cursor=2)
     assert sorted(book.records) == [(1, "failed", ""), (1, "skipped", "stopped"), (2, "skipped", "stopped")]
-    assert book.state.owed == {}
+    assert book.pending == {}
 
 
 # ---- deleting
@@ -234,7 +234,7 @@ def test_a_failed_run_of_a_deleted_job_is_not_tried_again(book: Book) -> None:
     execution = book.launch(1).opened[0]
     book.apply(entries.JobDelete(2, 2))
     assert book.end(execution, success=False).closed[0].status == "failed"
-    assert book.state.owed == {}
+    assert book.pending == {}
 
 
 def test_a_name_is_free_again_at_once(book: Book) -> None:
@@ -273,7 +273,7 @@ def test_deleting_drops_what_is_owed(book: Book) -> None:
     book.put(retries=3)
     book.end(book.launch(1).opened[0], success=False)
     book.apply(entries.JobDelete(2, 2))
-    assert book.state.owed == {}
+    assert book.pending == {}
     assert book.records == []
 
 

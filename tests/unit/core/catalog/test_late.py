@@ -29,7 +29,7 @@ def test_the_oldest_loss_is_forgotten_when_there_are_too_many() -> None:
     in_the_record = (lost[1], lost[0], *lost[2:])  # the oldest is not the first that was lost
     items = tuple(ResultItem(execution_id=one.id, kind="lost") for one in in_the_record)
     book.apply(entries.Results(second(9), items))
-    assert len(book.state.owed) == LATE_MAX
+    assert len(book.pending) == LATE_MAX
     book.end(lost[0])
     book.end(lost[1])
     assert [status for _, status, _ in sorted(book.records)[:3]] == ["lost", "success", "lost"]

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from meshcron.core.leader.scheduling.intents import NO_MATCH, NO_MEMBER
+from meshcron.core.leader.placement.intents import NO_MATCH, NO_MEMBER
 from meshcron.domain.model import Execution, Resource
 from meshcron.domain.notices import Notice, NotifyRule, Receiver
 from meshcron.domain.reasons import reason_of

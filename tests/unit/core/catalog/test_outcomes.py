@@ -139,10 +139,10 @@ def test_a_failed_attempt_owes_the_next_one_after_its_delay() -> None:
     waits = []
     for at in (100, 200, 300):
         book.end(execution, success=False, at=at)
-        (row,) = book.state.owed.values()
+        (row,) = book.pending.values()
         assert (row.run_id, row.node_id, row.scheduled_wall_us) == (execution.run_id, execution.node_id, second(1))
         waits.append(row.due_cluster_us - second(at))
-        assert row.env == '{"A": "1"}'
+        assert row.env == {"A": "1"}
         (execution,) = book.launch_owed(row.key).opened
     assert waits == [10 * SECOND_US, 20 * SECOND_US, 40 * SECOND_US]
     assert execution.attempt == 4
@@ -235,7 +235,7 @@ def test_of_a_deleted_job_no_retry_is_recorded() -> None:
     """Its records go, too."""
     book = owed_on_three()
     book.apply(entries.JobDelete(book.uid(), book.uid()))
-    assert (book.records, book.state.owed) == ([], {})
+    assert (book.records, book.pending) == ([], {})
 
 
 def test_a_retry_of_an_agent_that_is_gone_is_recorded_under_its_node_id() -> None:
@@ -264,10 +264,10 @@ def test_fail_then_ok_is_a_success() -> None:
     book = Book()
     book.put(retries=2)
     book.end(book.launch(1).opened[0], success=False)
-    (key,) = book.state.owed
+    (key,) = book.pending
     book.end(book.launch_owed(key).opened[0])
     assert counters(book) == (1, 0, "success")
-    assert book.state.owed == {}
+    assert book.pending == {}
 
 
 @pytest.mark.parametrize("kind", ["killed", "lost", "skipped"])
@@ -312,7 +312,7 @@ def test_a_timeout_is_tried_again() -> None:
     book = Book()
     book.put(retries=5)
     book.end(book.launch(1).opened[0], "timeout", success=False)
-    assert len(book.state.owed) == 1
+    assert len(book.pending) == 1
 
 
 def test_what_somebody_asked_to_stop_is_not_tried_again() -> None:
@@ -322,7 +322,7 @@ def test_what_somebody_asked_to_stop_is_not_tried_again() -> None:
     execution = book.launch(1).opened[0]
     book.apply(entries.StopEntry((execution.id,), (), kill=True))
     book.end(execution, success=False)
-    assert book.state.owed == {}
+    assert book.pending == {}
     assert counters(book) == (0, 1, "failed")
 
 
@@ -507,7 +507,7 @@ def test_stopping_a_run_ends_its_retry(book: Book) -> None:
     book.end(first, success=False)
     applied = book.apply(entries.StopEntry((), (first.run_id,), kill=True, call="x"))
     assert applied.outcome == StopResponse(first.run_id, ())
-    assert book.state.owed == {}
+    assert book.pending == {}
     assert [(one.attempt, one.status, one.reason) for one in book.disk.executions()] == [
         (1, Status.FAILED, ""),
         (2, Status.SKIPPED, "stopped"),
@@ -521,10 +521,10 @@ def test_stopping_one_execution_leaves_the_others_their_retries() -> None:
     first, second = book.launch(1, targets=(1, 2)).opened
     for one in (first, second):
         book.end(one, success=False)
-    assert sorted(book.state.owed) == sorted(f"retry|{one.id}" for one in (first, second))
+    assert sorted(book.pending) == sorted(f"retry|{one.id}" for one in (first, second))
     applied = book.apply(entries.StopEntry((first.id,), (), kill=True, call="x"))
     assert applied.outcome == StopResponse(first.run_id, ())
-    assert list(book.state.owed) == [f"retry|{second.id}"]
+    assert list(book.pending) == [f"retry|{second.id}"]
     assert isinstance(book.apply(entries.StopEntry((first.id,), (), kill=True, call="y")).outcome, UnknownExecution)
 
 

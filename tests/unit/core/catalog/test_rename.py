@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import json
-
 import pytest
 
 from meshcron.core.catalog.fold import DecideAgain
@@ -60,7 +58,7 @@ def test_history_and_open_and_pending_runs_stay(book):
     book.end(second_)
     book.end(book.launch_owed(f"retry|{first.id}").opened[0])
     [started] = [row for row in book.owed if row.kind == "child"]
-    assert (json.loads(started.env)["MESHCRON_PARENT"], book.state.revisions) == ("new", {})
+    assert (started.env["MESHCRON_PARENT"], book.state.revisions) == ("new", {})
 
 
 def test_a_child_of_two_parents_remembers_the_one_that_has_finished(book):

@@ -6,8 +6,8 @@ import pytest
 
 from meshcron.core.catalog.catalog import reason_label
 from meshcron.core.catalog.waiting.store import REPLACED
-from meshcron.core.leader.scheduling.intents import NO_MATCH
-from meshcron.core.leader.scheduling.overlap import OVERLAP
+from meshcron.core.leader.placement.intents import NO_MATCH
+from meshcron.core.leader.placement.overlap import OVERLAP
 from meshcron.domain.commands import DeleteJob
 from meshcron.domain.model import SECOND_US, Status
 from tests.unit.core.disk import second

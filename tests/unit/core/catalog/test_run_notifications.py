@@ -7,7 +7,7 @@ from itertools import product
 import pytest
 from msgspec.structs import replace
 
-from meshcron.core.leader.scheduling.intents import NO_MATCH
+from meshcron.core.leader.placement.intents import NO_MATCH
 from meshcron.domain.commands import Ping
 from meshcron.domain.model import Execution
 from meshcron.domain.notices import NotifyRule
@@ -58,7 +58,7 @@ def test_notifications_agree_with_the_result_of_the_run(book: Book, first: str, 
     assert sent(book) + sent(book, "ops") == []
     book.restart()
     end(book, two, last)
-    result = summary(each for each in book.disk.executions() if each.run_id == one.run_id).status
+    result = summary([each for each in book.disk.executions() if each.run_id == one.run_id]).status
     pings = {"success": ["success"], "killed": [], "": ["missed"], **{status: ["failure"] for status in FAILURES}}
     assert [event for event, _ in sent(book)] == pings[result]
     assert [event for event, _ in sent(book, "ops")] == (["recovery"] if result == "success" else [])

@@ -72,13 +72,13 @@ def test_a_manual_run_of_an_edited_job_is_nothing(book: Book) -> None:
     book.put(retries=1)
     first = book.launch(1).opened[0]
     book.end(first, success=False)
-    (key,) = book.state.owed
+    (key,) = book.pending
     revision = book.state.jobs[book.uid()].revision
     book.put(command="new", cursor=1)
     manual = book.launch(2, trigger="manual", moves=False, revision=revision)
     assert isinstance(manual.outcome, DecideAgain)
     assert book.launch_owed(key, revision=revision).opened == []
-    assert list(book.state.owed) == [key]
+    assert list(book.pending) == [key]
 
 
 def test_an_intent_for_a_deleted_job_is_nothing(book: Book) -> None:
@@ -160,7 +160,7 @@ def test_a_run_that_waits_for_its_retry_is_not_over() -> None:
     book = Book()
     book.put(concurrency="forbid", retries=1)
     book.end(book.launch(1).opened[0], success=False)
-    (key,) = book.state.owed
+    (key,) = book.pending
     assert book.launch(2).opened == []
     assert [one.attempt for one in book.launch_owed(key).opened] == [2]
 
@@ -170,12 +170,12 @@ def test_what_is_owed_is_launched_once(book: Book) -> None:
     book.put(retries=1)
     first = book.launch(1).opened[0]
     book.end(first, success=False)
-    (key,) = book.state.owed
+    (key,) = book.pending
     retry = book.intents(
         book.intent(1, trigger="retry", attempt=2, moves=False, run_id=first.run_id, owed_key=key),
     )
     assert [(one.run_id, one.attempt) for one in book.apply(retry).opened] == [(first.run_id, 2)]
-    assert book.state.owed == {}
+    assert book.pending == {}
     assert book.apply(retry).opened == []
 
 
@@ -245,7 +245,7 @@ def test_a_skip_that_saw_another_job_is_nothing(book: Book, uid: int, revision: 
 def test_a_queued_tick_is_owed(book: Book) -> None:
     """It has its run id already, and the cursor is past it."""
     applied = book.queue(1)
-    (row,) = book.state.owed.values()
+    (row,) = book.pending.values()
     assert (row.kind, row.attempt, row.scheduled_wall_us) == ("queued", 1, second(1))
     assert cursor(book) == (1_000_000, 2_000_000)
     assert isinstance(applied.outcome, JobResponse)
@@ -266,7 +266,7 @@ def test_a_tick_that_is_decided_is_not_queued(book: Book) -> None:
     """Its intent came first."""
     book.launch(1)
     assert isinstance(book.queue(1).outcome, DecideAgain)
-    assert book.state.owed == {}
+    assert book.pending == {}
 
 
 def test_a_manual_run_is_queued_without_touching_the_cursor(book: Book) -> None:
@@ -281,7 +281,7 @@ def test_what_waits_survives_an_edit(book: Book) -> None:
     """A queued run decided later uses the definition of then."""
     book.queue(1)
     book.put(command="new", cursor=1)
-    (key,) = book.state.owed
+    (key,) = book.pending
     (opened,) = book.launch_owed(key).opened
     assert opened.revision == book.state.jobs[book.uid()].revision
 

@@ -335,7 +335,7 @@ def test_queue_takes_one_and_refuses_the_next(lab: Lab) -> None:
     first = lab.run()
     waiting = lab.run(env={"A": "1"})
     assert isinstance(lab.ask(commands.RunJob("job")), Conflict)
-    assert [one.run_id for one in lab.executions()] == [first]
+    assert [(one.run_id, one.awaits_condition) for one in lab.executions()] == [(first, False), (waiting, True)]
     lab.end_all()
     assert [(one.run_id, one.env) for one in lab.executions()] == [(first, None), (waiting, {"A": "1"})]
 
@@ -345,7 +345,7 @@ def test_replace_kills_the_first(lab: Lab) -> None:
     put(lab, concurrency="replace")
     first = lab.run()
     second_run = lab.run()
-    (old,) = lab.executions()
+    old, _ = lab.executions()
     assert lab.signals == [(old.id, False)]
     lab.end(old.id, None, signal=15)
     lab.advance(0.2)

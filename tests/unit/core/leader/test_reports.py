@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from meshcron.core.leader.placement.intents import IntentBuilder
 from meshcron.core.leader.reports import ID_CHARS_MAX, REASON_CHARS_MAX, Reports, bounded, may_report, owner
 from meshcron.core.leader.scheduling.hand_backs import HandBacks
-from meshcron.core.leader.scheduling.intents import IntentBuilder
 from meshcron.core.turn import Turn
 from meshcron.domain.model import OUTPUT_TAIL_BYTES
 from meshcron.formats.entries import Results

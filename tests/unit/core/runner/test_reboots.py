@@ -48,12 +48,12 @@ def test_a_command_that_leaves_no_trace_has_rebooted_too():
 
 
 @pytest.mark.parametrize("then_boots", [False, True])
-def test_another_exit_code_is_a_failure_and_is_not_retried(then_boots):
+def test_a_failure_is_reported_when_no_reboot_can_follow_and_is_not_retried(then_boots):
     lab, execution_id, _ = rebooting(retries=3)
-    lab.end(execution_id, 1, unseen=then_boots)
-    if then_boots:
-        boot(lab)
-    lab.advance(5)
+    lab.end(execution_id, 1)
+    lab.advance(65)
+    assert result(lab)[0] == "running"
+    boot(lab, 1) if then_boots else lab.advance(6)
     assert result(lab) == ("failed", "exit code 1", 1, None)
 
 
@@ -62,8 +62,25 @@ def test_a_restart_of_the_agent_is_no_reboot():
     lab.end(execution_id)
     lab.crash(600).advance(290)
     assert result(lab)[0] == "running"
-    lab.advance(10)
+    lab.advance(11)
     assert result(lab) == ("timeout", "the machine did not reboot within 15 min", 0, None)
+
+
+def test_without_a_timeout_only_the_wait_for_the_machine_is_limited():
+    lab, execution_id, _ = rebooting()
+    lab.advance(3600)
+    lab.end(execution_id)
+    boot(lab, 14 * 60)
+    assert (result(lab), lab.signals) == (("success", "", 0, None), [])
+
+
+def test_a_timeout_ends_the_command_and_has_a_reason():
+    lab, execution_id, _ = rebooting(timeout_us=60 * SECOND_US)
+    lab.advance(60)
+    assert lab.signals == [(execution_id, False)]
+    lab.end(execution_id, None, signal=15)
+    lab.advance(71)
+    assert result(lab) == ("timeout", "it exceeded its timeout of 1 min", None, 15)
 
 
 def test_a_machine_that_returns_too_late_has_timed_out():
@@ -73,9 +90,11 @@ def test_a_machine_that_returns_too_late_has_timed_out():
     assert result(lab) == ("timeout", "the machine did not return within 1 min", 0, None)
 
 
-def test_a_kill_ends_the_wait():
+def test_a_kill_shortens_the_wait():
     lab, execution_id, run_id = rebooting()
     lab.end(execution_id)
     lab.ask(commands.StopRun(run_id))
     lab.advance(1)
+    assert result(lab)[0] == "running"  # the reboot may be under way
+    lab.advance(70)
     assert result(lab)[0] == "killed"

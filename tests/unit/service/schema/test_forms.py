@@ -104,6 +104,7 @@ FULL_JOB = Job(
     needs=("nas", "db 1"),
     wake=True,
     only_if="mountpoint -q /mnt",
+    otherwise="skip",
     max_parallel=2,
     keep_going=True,
 )

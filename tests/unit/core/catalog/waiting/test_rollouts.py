@@ -20,7 +20,7 @@ def rollout(**job):
 
 
 def take_turn(book, number):
-    [row] = [row for row in book.state.owed.values() if row.kind == "turn" and row.node_id == member(number).node_id]
+    [row] = [row for row in book.owed if row.is_turn and row.node_id == member(number).node_id]
     book.launch(1, moves=False, run_id=row.run_id, owed_key=row.key, targets=(number,))
 
 
@@ -41,7 +41,7 @@ def test_a_rollout_that_a_recovery_cuts_short_has_not_succeeded(keep_going):
     book.put("next", schedule="@manually", parent_jobs=("job",))
     book.end(running(book))
     book.apply(entries.Recovered(member(1), second(9), 1))
-    assert (sorted(status for _, status, _ in book.records), book.state.owed) == (["lost", "lost", "success"], {})
+    assert (sorted(status for _, status, _ in book.records), book.pending) == (["lost", "lost", "success"], {})
 
 
 def test_a_check_does_not_wait_again_after_a_recovery():
@@ -50,7 +50,7 @@ def test_a_check_does_not_wait_again_after_a_recovery():
     assert running(book).is_check
     book.apply(entries.Recovered(member(1), second(9), 1))
     assert [status for _, status, _ in book.records] == ["lost"] * 3
-    assert {row.kind for row in book.state.owed.values()} == {"late"}
+    assert (book.owed, len(book.state.late)) == ([], 1)
 
 
 @pytest.mark.parametrize("only_if", ["", "true"])
@@ -59,4 +59,4 @@ def test_a_deleted_job_leaves_nothing_behind(only_if):
     job = book.state.named("job")
     book.apply(entries.JobDelete(job.uid, job.revision))
     book.end(running(book))
-    assert (book.state.owed, book.state.open, book.state.locks.holders, book.disk.executions()) == ({}, {}, {}, [])
+    assert (book.pending, book.state.open, book.state.locks.holders, book.disk.executions()) == ({}, {}, {}, [])

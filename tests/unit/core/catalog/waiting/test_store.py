@@ -8,7 +8,7 @@ from meshcron.core.catalog.waiting import store
 from meshcron.domain.model import AWAITS_AGENT, SECOND_US, Trigger, execution_id
 from meshcron.formats import entries
 from meshcron.formats.messages import AGENT_WAS_AWAY
-from meshcron.formats.rows import PendingRow
+from meshcron.formats.pending import WaitingRun
 from tests.unit.core.book import Book
 from tests.unit.core.disk import CLUSTER, member, second
 
@@ -28,7 +28,7 @@ def miss(book: Book, tick: int, **how: object) -> None:
     book.launch(tick, down=(2,), **how)
 
 
-def waiting(book: Book) -> list[PendingRow]:
+def waiting(book: Book) -> list[WaitingRun]:
     return [row for row in book.owed if row.kind == "away"]
 
 
@@ -190,7 +190,7 @@ def test_a_deleted_job_leaves_nothing() -> None:
     state = book.state.jobs[book.uid()]
     book.apply(entries.JobDelete(state.uid, state.revision))
     assert book.records == []
-    assert book.state.owed == {}
+    assert book.pending == {}
 
 
 def test_what_waits_can_be_stopped() -> None:

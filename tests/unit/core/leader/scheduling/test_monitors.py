@@ -289,7 +289,7 @@ def test_the_runs_of_a_paused_or_disabled_monitor_are_only_recorded(lab, muted):
     lab.advance(3)
     statuses = [status for _, status, _ in lab.records() if status != "skipped"]
     assert statuses == ["failed", "success", "timeout", "lost", "failed"]
-    assert (alerts(lab), lab.records("child"), lab.view().error_count, lab.agent.state.late) == ([], [], 4, [])
+    assert (alerts(lab), lab.records("child"), lab.view().error_count, lab.agent.state.late) == ([], [], 4, {})
     save(lab)
     ping(lab, 190, "fail")
     lab.advance(3)
@@ -316,7 +316,8 @@ def test_children_run_after_a_ping_and_after_a_missing_one(lab):
     lab.put("repair", "@manually", parent_jobs=("job",), when="failure")
     ping(lab, 61)
     lab.advance_to(132)
-    assert [at for name in ("copy", "repair") for at, _, _ in lab.records(name)] == [61, 130]
+    assert lab.records("copy") == [(61, "running", ""), (130, "skipped", "parent failed: job")]
+    assert lab.records("repair") == [(130, "running", "")]
 
 
 def test_a_wrong_replaced_or_deleted_secret_costs_no_entry(lab):

@@ -90,9 +90,12 @@ def test_catch_up_latest_makes_up_for_nothing_when_one_is_merely_late() -> None:
 
 
 def test_catch_up_all_runs_each_of_them() -> None:
-    """Oldest first."""
+    """One after the other, oldest first."""
     lab = after_down_time(5 * MINUTE_S + 15, catch_up="all")
-    assert later_records(lab) == [(tick * MINUTE_S, "running", "", 1) for tick in range(2, 7)]
+    for tick in range(2, 7):
+        assert [at for at, status, _, _ in later_records(lab) if status == "running"] == [tick * MINUTE_S]
+        lab.end_all()
+        lab.advance(1)
     assert [one.trigger for one in lab.executions()[1:]] == ["catch_up"] * 5
 
 
@@ -164,7 +167,7 @@ def test_all_makes_up_for_those_within_the_deadline_only() -> None:
     assert later_records(lab) == [
         (120, "skipped", CATCH_UP_TRIGGERS, 3),
         (300, "running", "", 1),
-        (360, "running", "", 1),
+        (360, "armed", "waiting for an earlier run", 1),
     ]
 
 
@@ -276,7 +279,7 @@ def test_a_spread_run_starts_before_its_deadline_and_before_the_next_tick() -> N
     for number in range(1000):
         lab.put(f"job{number}", schedule="0 2 8 * * *")
     lab.put("tight", schedule="0 2 8 * * *", start_deadline_us=1685 * SECOND_US)
-    lab.put("often", schedule="0 */5 * * * *")
+    lab.put("often", schedule="0 2,30 8 * * *")
     lab.crash(1789 - (lab.now().wall_us - second(0)) / SECOND_US)
     lab.advance(11)
     assert [one.status for one in lab.executions("tight")] == ["running"]

@@ -9,6 +9,7 @@ from tests.unit.core.disk import second
 from tests.unit.core.lab import Lab
 
 OPEN = "overlap: the last run is still open"
+QUEUED = 20, "armed", "waiting for the previous run"
 WAITS = "overlap: one run waits already"
 
 
@@ -64,7 +65,7 @@ def test_queue_keeps_one_and_skips_the_rest() -> None:
     """The one that waits starts as soon as the run has ended, under its own tick."""
     lab = busy("queue")
     lab.advance_to(35)
-    assert lab.records() == [(10, "running", ""), (30, "skipped", WAITS)]
+    assert lab.records() == [(10, "running", ""), QUEUED, (30, "skipped", WAITS)]
     lab.end_all()
     assert len(lab.running) == 1
     lab.advance_to(36)
@@ -89,7 +90,7 @@ def test_replace_kills_the_run_and_takes_its_place() -> None:
     (old,) = lab.running
     lab.advance_to(20.1)
     assert lab.signals == [(old, False)]
-    assert lab.records() == [(10, "running", "")]
+    assert lab.records() == [(10, "running", ""), QUEUED]
     lab.end(old, None, signal=15)
     lab.advance(0.2)
     assert lab.records() == [(10, "killed", ""), (20, "running", "")]
@@ -101,7 +102,7 @@ def test_replace_waits_for_a_run_that_does_not_die() -> None:
     (old,) = lab.running
     lab.advance_to(31)
     assert lab.signals == [(old, False), (old, True)]
-    assert sorted(lab.records()) == [(10, "running", ""), (30, "skipped", WAITS)]
+    assert sorted(lab.records()) == [(10, "running", ""), QUEUED, (30, "skipped", WAITS)]
     lab.end(old, None, signal=9)
     lab.advance(0.2)
     assert sorted(lab.records()) == [(10, "killed", ""), (20, "running", ""), (30, "skipped", WAITS)]
@@ -174,8 +175,8 @@ def test_a_lost_run_does_not_wedge_its_job(policy: str) -> None:
     ("policy", "first", "then"),
     [
         ("forbid", ["running", "skipped", "skipped"], ["skipped", "skipped", "success"]),
-        ("queue", ["running", "skipped"], ["running", "skipped", "success"]),
-        ("replace", ["running", "skipped"], ["killed", "running", "skipped"]),
+        ("queue", ["armed", "running", "skipped"], ["running", "skipped", "success"]),
+        ("replace", ["armed", "running", "skipped"], ["killed", "running", "skipped"]),
         ("allow", ["running", "running", "running"], ["success", "success", "success"]),
     ],
 )

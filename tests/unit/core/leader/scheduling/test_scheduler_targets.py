@@ -9,9 +9,9 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.core.clocks import ClusterClock
-from meshcron.core.leader.scheduling.intents import IntentBuilder
+from meshcron.core.leader.placement.intents import IntentBuilder
+from meshcron.core.leader.placement.selector import Candidate
 from meshcron.core.leader.scheduling.scheduler import Scheduler
-from meshcron.core.leader.scheduling.selector import Candidate
 from meshcron.domain.model import SECOND_US, Execution, Instant
 from meshcron.formats import entries
 from meshcron.formats.entries import Intent
@@ -48,14 +48,15 @@ def decide(book: Book, *some: Candidate) -> list[Intent]:
     return [item for entry in decided(scheduler) for item in entry.items]
 
 
-def failed_run(**job: Any) -> tuple[Book, Execution]:
-    """Of three agents the second failed, and a retry is owed to it; the job's next tick is far."""
+def failed_run(*targets: int, **job: Any) -> tuple[Book, Execution]:
+    """The second of three agents has failed, and other targets have succeeded. The job's next tick is far."""
     book = Book(members=3)
-    book.put(cursor=1000, retries=1, tags={"role": "web"}, **job)
-    one, two, three = book.launch(1, targets=(1, 2, 3), trigger="manual", moves=False).opened
-    book.end(one)
+    book.apply(entries.ProtocolVersion(5))
+    book.put(**{"cursor": 1000, "retries": 1, "tags": {"role": "web:1"}, **job})
+    two, *others = book.launch(1, targets=(2, *targets), trigger="manual", moves=False).opened
+    for one in others:
+        book.end(one)
     book.end(two, success=False)
-    book.end(three)
     return book, two
 
 
@@ -132,7 +133,7 @@ def test_a_retry_elsewhere_goes_to_the_least_busy() -> None:
 
 def test_a_retry_is_for_the_agent_that_failed() -> None:
     """Not for those that have succeeded."""
-    book, two = failed_run()
+    book, two = failed_run(1, 3, tags={"role": "web"})
     (item,) = decide(book, *candidates(3))
     assert (item.attempt, item.run_id, item.targets) == (2, two.run_id, (2,))
 
@@ -145,6 +146,13 @@ def test_a_retry_may_be_for_another_agent() -> None:
     assert item.targets != (2,)
     (alone,) = decide(book, candidates(3)[1])
     assert alone.targets == (2,)
+
+
+@pytest.mark.parametrize(("wanted", "others", "chosen"), [("web", (1, 3), 2), ("web:2", (1,), 3), ("web:3", (1, 3), 2)])
+def test_a_retry_never_moves_to_another_target_of_its_run(wanted, others, chosen):
+    book, _ = failed_run(*others, retry_on="other", tags={"role": wanted})
+    (item,) = decide(book, *candidates(3))
+    assert item.targets == (chosen,)
 
 
 def test_a_retry_of_an_agent_that_has_left_goes_to_another() -> None:

@@ -1,7 +1,7 @@
 """Applies a job's concurrency policy and lock: decides whether a due run starts, waits or is skipped.
 
-This covers scheduled runs, child jobs, `@reboot` runs and manual runs. Retries (pending_runs.py) and waiting
-executions (waiting_runs.py) simply wait.
+This covers scheduled runs, child jobs, `@reboot` runs and manual runs. A run that has waited already
+keeps waiting (waiting/obstacles.py).
 """
 
 from __future__ import annotations
@@ -13,11 +13,11 @@ from msgspec import Struct
 
 from meshcron.core.catalog.state.lock_queue import WAITING_MAX, is_contended, may_queue
 from meshcron.core.catalog.state.state import JobState, State
+from meshcron.domain.reasons import OVERLAP_WAITING
 from meshcron.formats import entries
 from meshcron.formats.entries import Entry
 
 OVERLAP = "overlap: the last run is still open"
-OVERLAP_WAITING = "overlap: one run waits already"
 LOCK_WAITING = f"overlap: {WAITING_MAX} runs wait for the lock already"
 
 STOPS_MAX = 1000
@@ -33,8 +33,11 @@ class RunDecision(Struct, frozen=True):
 
 
 def may_run(state: State, job: JobState) -> bool:
-    """Whether the concurrency policy lets a new run start: the job allows overlap, or has no unfinished run."""
-    return job.job.concurrency == "allow" or not state.is_busy(job)
+    """Whether the concurrency policy lets a new run start: the job allows overlap, or has no unfinished run.
+
+    A run that replaces another only when its conditions hold starts to wait for them at once.
+    """
+    return job.job.concurrency == "allow" or state.replaces_late(job.job) or not state.is_busy(job)
 
 
 def may_arm(state: State, job: JobState) -> bool:
@@ -47,7 +50,7 @@ def may_arm(state: State, job: JobState) -> bool:
 
 def judge(state: State, job: JobState) -> RunDecision:
     """Decide whether a run that is due now starts, waits or is skipped, by the job's concurrency policy and lock."""
-    if may_arm(state, job):
+    if may_arm(state, job) or state.replaces_late(job.job):
         return RunDecision("run")
     if may_run(state, job):
         if may_queue(state, job, "lock"):
@@ -56,7 +59,7 @@ def judge(state: State, job: JobState) -> RunDecision:
     if job.job.concurrency == "forbid":
         return RunDecision("skip", OVERLAP)
     kind: Literal["queued", "replace"] = "queued" if job.job.concurrency == "queue" else "replace"
-    return RunDecision("skip", OVERLAP_WAITING) if state.has_pending(kind, job.uid) else RunDecision(kind)
+    return RunDecision("skip", OVERLAP_WAITING) if state.has_queued(kind, job.uid) else RunDecision(kind)
 
 
 def queue_entries(state: State, job: JobState, waiting: entries.Queued) -> Iterable[Entry]:
@@ -66,9 +69,13 @@ def queue_entries(state: State, job: JobState, waiting: entries.Queued) -> Itera
     If the leader fails between two of these entries, the job stays busy, and the next leader stops the rest.
     """
     if waiting.kind == "replace":
-        retries = {row.run_id for row in state.pending_for(job.uid) if row.kind in ("retry", "turn")}
-        ids, run_ids = tuple(sorted(job.open_ids)), tuple(sorted(retries))
-        for at in range(0, max(len(ids), len(run_ids)), STOPS_MAX):
-            end = at + STOPS_MAX
-            yield entries.StopEntry(ids[at:end], run_ids[at:end], kill=True)
+        run_ids = {run.run_id for run in state.waiting_for(job.uid) if run.is_retry or run.is_turn}
+        yield from stop_entries(job.open_ids, run_ids)
     yield waiting
+
+
+def stop_entries(execution_ids: Iterable[str], run_ids: Iterable[str]) -> Iterable[Entry]:
+    """Yield the log entries that kill executions, and cancel what waits in runs."""
+    ids, runs = tuple(sorted(execution_ids)), tuple(sorted(run_ids))
+    for at in range(0, max(len(ids), len(runs)), STOPS_MAX):
+        yield entries.StopEntry(ids[at : at + STOPS_MAX], runs[at : at + STOPS_MAX], kill=True)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from ipaddress import IPv4Network
 
-from meshcron.core.leader.scheduling.selector import Candidate
+from meshcron.core.leader.placement.selector import Candidate
 from meshcron.formats.wake import MAC_TAG, interfaces_of
 
 SENDERS_MAX = 3

@@ -10,6 +10,7 @@ from meshcron.domain.model import SECOND_US
 from meshcron.errors import Conflict
 from tests.unit.core.lab import Lab
 
+WAITS = "armed", "waiting for lock db"
 HELD = "lock db was held by backup on one"
 
 
@@ -35,7 +36,7 @@ def test_another_job_waits_and_starts_when_the_lock_is_free(lab: Lab) -> None:
     """It starts at once, under its own tick."""
     lab.put("report", schedule="20 0 8 * * *", lock="db")
     lab.advance_to(40)
-    assert lab.records("report") == []
+    assert lab.records("report") == [(20, *WAITS)]
     end_of(lab, "backup")
     assert lab.records("report") == [(20, "running", "")]
 
@@ -52,7 +53,7 @@ def test_who_waits_for_too_long_is_skipped_and_told_for_whom(lab: Lab) -> None:
     """The job's `start_deadline` counts from when it was due."""
     lab.put("report", schedule="20 0 8 * * *", lock="db", start_deadline_us=60 * SECOND_US)
     lab.advance_to(79.9)
-    assert lab.records("report") == []
+    assert lab.records("report") == [(20, *WAITS)]
     lab.advance_to(80.1)
     assert lab.records("report") == [(20, "skipped", HELD)]
     end_of(lab, "backup")
@@ -79,7 +80,7 @@ def test_a_job_that_queues_behind_itself_lets_others_in() -> None:
     lab.put("report", schedule="20 0 8 * * *", lock="db")
     lab.advance_to(35)
     end_of(lab, "often")
-    assert (lab.records("report"), lab.records("often")) == ([(20, "running", "")], [(10, "success", "")])
+    assert (lab.records("report"), lab.records("often")) == ([(20, "running", "")], [(10, "success", ""), (30, *WAITS)])
     end_of(lab, "report")
     assert lab.records("often")[-1] == (30, "running", "")
 
@@ -106,7 +107,7 @@ def test_a_run_keeps_its_lock_between_two_attempts() -> None:
     lab.advance_to(11)
     end_of(lab, "backup", code=1)
     lab.advance_to(39)
-    assert lab.records("report") == []
+    assert lab.records("report") == [(20, *WAITS)]
     lab.advance_to(42)
     assert lab.records("backup") == [(10, "failed", "exit code 1"), (10, "running", "")]
     end_of(lab, "backup")
@@ -123,7 +124,7 @@ def test_a_run_keeps_its_lock_when_its_job_is(lab: Lab, change: str) -> None:
     else:
         lab.ask(commands.DeleteJob("backup"))
     lab.advance_to(30)
-    assert lab.records("report") == []
+    assert lab.records("report") == [(20, *WAITS)]
     lab.end(open_id)
     lab.advance(0.2)
     assert lab.records("report") == [(20, "running", "")]
@@ -143,7 +144,7 @@ def test_a_run_by_hand_waits_too(lab: Lab) -> None:
     lab.put("report", schedule="@manually", lock="db")
     run_id = lab.run("report", env={"A": "1"})
     lab.advance(5)
-    assert lab.records("report") == []
+    assert lab.records("report") == [(11, *WAITS)]
     end_of(lab, "backup")
     assert (lab.only("report").run_id, lab.only("report").env) == (run_id, {"A": "1"})
     assert lab.only("report").trigger == "manual"
@@ -157,7 +158,7 @@ def test_a_child_of_the_holder_starts_after_it() -> None:
     lab.put("report", schedule="12 0 8 * * *", lock="db")
     lab.advance_to(15)
     end_of(lab, "backup")
-    assert (len(lab.records("report")), lab.records("check")) == (1, [])  # the report was due first
+    assert (len(lab.records("report")), lab.records("check")) == (1, [(15, *WAITS)])  # due later
     end_of(lab, "report")
     assert [one.trigger for one in lab.executions("check")] == ["parent"]
 
@@ -169,7 +170,7 @@ def test_the_next_session_knows_who_holds_and_who_waits(lab: Lab) -> None:
     lab.advance_to(30)
     lab.crash(seconds_down=3)
     lab.advance_to(81)
-    assert (lab.records("report"), lab.records("more")) == ([(20, "skipped", HELD)], [])
+    assert (lab.records("report"), lab.records("more")) == ([(20, "skipped", HELD)], [(21, *WAITS)])
     end_of(lab, "backup")
     assert lab.records("more") == [(21, "running", "")]
 
@@ -192,7 +193,7 @@ def test_one_run_waits_where_runs_of_a_job_may_not_overlap(lab: Lab, policy: str
     lab.put("report", schedule="20,30,40 0 8 * * *", lock="db", concurrency=policy)
     lab.advance_to(50)
     waits = "overlap: one run waits already"
-    assert lab.records("report") == [(30, "skipped", waits), (40, "skipped", waits)]
+    assert lab.records("report") == [(20, *WAITS), (30, "skipped", waits), (40, "skipped", waits)]
     assert isinstance(lab.ask(commands.RunJob("report")), Conflict)
     end_of(lab, "backup")
     assert min(lab.records("report")) == (20, "running", "")
@@ -202,7 +203,7 @@ def test_runs_that_may_overlap_all_wait_up_to_a_bound(lab: Lab) -> None:
     """With `allow` each of them counts. They run one after the other, for they share a lock."""
     lab.put("report", schedule="* * * * * *", lock="db")
     lab.advance_to(11 + WAITING_MAX + 5)
-    skipped = lab.records("report")
+    skipped = lab.records("report")[WAITING_MAX:]
     assert {reason for _, _, reason in skipped} == {"overlap: 100 runs wait for the lock already"}
     end_of(lab, "backup")
     assert len(lab.running) == 1

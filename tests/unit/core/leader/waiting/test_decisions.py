@@ -8,10 +8,13 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.core.clocks import ClusterClock
-from meshcron.core.leader.scheduling.intents import IntentBuilder
-from meshcron.core.leader.scheduling.pending_runs import PendingRuns
-from meshcron.core.leader.scheduling.selector import Candidate
-from meshcron.core.leader.scheduling.waiting_runs import CHECKS_PER_TURN
+from meshcron.core.leader.placement.intents import IntentBuilder
+from meshcron.core.leader.placement.selector import Candidate
+from meshcron.core.leader.waiting.check_queue import CHECKS_PER_TURN
+from meshcron.core.leader.waiting.decisions import Decisions
+from meshcron.core.leader.waiting.obstacles import Obstacles
+from meshcron.core.leader.waiting.queue import WaitingRuns
+from meshcron.domain.constants import INDEFINITE_US
 from meshcron.domain.model import SECOND_US, Instant
 from meshcron.formats import entries
 from meshcron.formats.entries import Intent
@@ -38,7 +41,9 @@ class Leader:
         self.lead()
 
     def lead(self) -> None:
-        self.away = PendingRuns(self.book.state, self.clock, self.intents, None, lambda *args: args[-1].wall_us)
+        parts = self.book.state, self.clock, self.intents
+        obstacles = Obstacles(*parts, None, lambda _now: INDEFINITE_US)
+        self.away = WaitingRuns(parts[0], obstacles, Decisions(*parts, obstacles, lambda *args: args[-1].wall_us))
 
     @staticmethod
     def now(at: float) -> Instant:
@@ -50,12 +55,12 @@ class Leader:
         return [(one.targets, one.reason) for one in self.look(at)]
 
     def look(self, at: float) -> list[Intent]:
-        return self.away.decide(self.now(at), ())[0]
+        return [decision for _, decision in self.away.decide(self.now(at), ())]
 
     def apply(self, entry: entries.Entry) -> None:
         """Apply an entry as the leader does."""
         applied = self.book.apply(entry)
-        self.away.applied(self.book.rows)
+        self.away.applied(entry, self.book.rows)
         for uid in applied.touched:
             self.away.touched(uid)
 
@@ -105,7 +110,7 @@ def test_an_edit_of_the_job_counts_at_once(edit: dict[str, Any], decision: objec
     leader = Leader()
     assert leader.decide(100, 2) == []
     leader.book.put(**{"cursor": 1, "tags": {"role": "web"}, "start_deadline_us": DEADLINE_US, **edit})
-    leader.away.applied(leader.book.rows)
+    leader.away.applied(leader.book.said[-1], leader.book.rows)
     assert leader.decide(101, 2) == [decision]
 
 
@@ -127,7 +132,7 @@ def test_a_run_for_several_machines_stays_with_its_own_when_the_job_comes_to_wan
     leader = Leader()
     assert leader.decide(100, 2) == []
     leader.book.put(cursor=1, tags={"role": "web:1"}, start_deadline_us=DEADLINE_US)
-    leader.away.applied(leader.book.rows)
+    leader.away.applied(leader.book.said[-1], leader.book.rows)
     assert leader.decide(101, 2) == []
     assert leader.decide(102) == [((2,), "")]
 
@@ -161,10 +166,8 @@ def test_it_waits_for_the_lock_of_its_job() -> None:
 
 def test_one_turn_looks_at_so_many() -> None:
     """The next turn goes on."""
-    leader = Leader(catch_up="all")
-    for tick in range(2, 101):
-        leader.book.launch(tick, targets=(), down=(2,))
-    for name in ("other", "third"):
+    leader = Leader()
+    for name in map(str, range(CHECKS_PER_TURN + 1)):
         leader.book.put(name, start_deadline_us=DEADLINE_US)
         leader.book.launch(1, name, targets=(), down=(2,))
     leader.lead()
@@ -176,7 +179,7 @@ def test_one_turn_looks_at_so_many() -> None:
 
 def test_looks_that_are_not_needed_are_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
     """A job of every second whose machine is off for a month."""
-    monkeypatch.setattr("meshcron.core.leader.scheduling.check_queue.STALE_MAX", 10)
+    monkeypatch.setattr("meshcron.core.leader.waiting.check_queue.STALE_MAX", 10)
     leader = Leader()
     for tick in range(2, 100):
         leader.apply(leader.book.intents(leader.book.intent(tick, targets=(), down=(2,))))

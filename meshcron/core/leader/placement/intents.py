@@ -9,10 +9,10 @@ from msgspec.structs import replace
 
 from meshcron.core.catalog.state.state import JobState, State
 from meshcron.core.clocks import ClusterClock
-from meshcron.core.leader.scheduling.neighbors import Neighbors
-from meshcron.core.leader.scheduling.quiet_times import Quiet, QuietTimes
-from meshcron.core.leader.scheduling.selector import Candidate, Selected, matches, select
-from meshcron.domain.model import SECOND_US, Instant, Job, Trigger
+from meshcron.core.leader.placement.neighbors import Neighbors
+from meshcron.core.leader.placement.quiet_times import Quiet, QuietTimes
+from meshcron.core.leader.placement.selector import Candidate, Selected, matches, select
+from meshcron.domain.model import SECOND_US, Instant, Job, Trigger, lowest_count
 from meshcron.formats import entries
 from meshcron.formats.entries import UNCHANGED, Intent
 
@@ -101,8 +101,10 @@ class IntentBuilder:
         """
         scheduled = trigger in ("schedule", "catch_up")
         paused = {} if trigger == "manual" else self._paused(tick_wall_us if scheduled else self._clock.wall_us(now))
-        if selected is None:
-            selected = self._named(node_id) if named else self._selected(state, trigger, attempt, node_id, paused)
+        if selected is None and attempt > 1 and not named:
+            selected = self._for_retry(state, run_id, node_id)
+        elif selected is None:
+            selected = self._named(node_id) if named else self._selected(state, trigger, node_id, paused)
         targets, down = selected
         held = tuple(number for number in down if number in paused) if paused else ()
         if state.job.wake:  # an offline machine gets an execution that waits, whatever triggered the run
@@ -154,12 +156,12 @@ class IntentBuilder:
         found = self._alone(node_id) if node_id else []
         return self.quiet.of_machine(found[0], wall_us) if found else None
 
-    def _selected(
-        self, state: JobState, trigger: Trigger, attempt: int, node_id: str, paused: Mapping[int, Quiet]
-    ) -> Selected:
+    def is_unmatched(self, job: Job, node_id: str) -> bool:
+        """Whether a machine is known to match no longer, because its tags or the job's have changed."""
+        return any(one.node_id == node_id and one.is_heard and not matches(job.tags, one) for one in self.candidates)
+
+    def _selected(self, state: JobState, trigger: Trigger, node_id: str, paused: Mapping[int, Quiet]) -> Selected:
         """Select the members for a run. Paused members are treated as failed, so that others are preferred."""
-        if attempt > 1:
-            return self._for_retry(state, node_id)
         if trigger == "reboot":
             # The agent has just started, so ignore the failure detector, whose result may be older.
             return Selected(tuple(one.number for one in self._alone(node_id)), ())
@@ -187,17 +189,19 @@ class IntentBuilder:
             return [Candidate(member.number, {}, {}, failed=node_id in self.failed, node_id=node_id)]
         return found
 
-    def _for_retry(self, state: JobState, node_id: str) -> Selected:
+    def _for_retry(self, state: JobState, run_id: str, node_id: str) -> Selected:
         """Select the machine for a retry: normally the one that ran the previous attempt.
 
         The least busy of the other matching machines is preferred if the job has `retry_on: other`, or if the previous
-        machine has left the cluster or no longer matches the job's tags.
+        machine has left the cluster or no longer matches the job's tags. Another target of the same run is never
+        chosen, because it would run twice.
         """
-        same = self._alone(node_id)
-        if same and same[0].is_heard and same[0] in self.candidates and not matches(state.job.tags, same[0]):
-            same = []  # the machine's or the job's tags have changed
-        others = [one for one in self.candidates if one.node_id != node_id and not one.failed]
-        if same and state.job.retry_on == "same":
+        same = [] if self.is_unmatched(state.job, node_id) else self._alone(node_id)
+        count = lowest_count(state.job.tags)
+        may_move = count == 1 or (count > 1 and self._state.has_one_waiting_model)
+        if not may_move or (same and state.job.retry_on == "same"):
             return select(None, same, self._load)
+        taken = {node_id, *self._state.machines_of(run_id)}
+        others = [one for one in self.candidates if one.node_id not in taken and not one.failed]
         selected = select(state.job.tags, others, self._load, at_most=1)
         return selected if selected.targets or not same else select(None, same, self._load)

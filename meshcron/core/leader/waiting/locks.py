@@ -1,4 +1,4 @@
-"""Grants a free lock to the pending run that was due first.
+"""Grants a free lock to the waiting run that was due first.
 
 This module only orders the waiting runs; catalog/state/locks.py enforces the locks. The queue is kept in memory, and
 each new leader rebuilds it.
@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Container
 
 from meshcron.core.catalog.state.state import JobState, State, holder_text
-from meshcron.formats.rows import PendingRow
+from meshcron.formats.pending import WaitingRun
 
 
 class LockQueue:
-    """The leader's in-memory queue of the pending runs that wait for locks."""
+    """The leader's in-memory queue of the runs that wait for locks."""
 
     def __init__(self, state: State) -> None:
         self._state = state
@@ -22,7 +22,7 @@ class LockQueue:
         self._promised: dict[str, tuple[int, str]] = {}
         """The locks reserved for a run whose entry is not applied yet, with the run's job uid and id."""
         self._wanted: dict[str, str] = {}
-        """The lock for which each run waits, by row key."""
+        """The lock for which each run waits, by key."""
 
     def freed(self, undecided: Container[int]) -> list[str]:
         """Remove the runs whose lock has become free from the queue, and return their keys.
@@ -39,14 +39,14 @@ class LockQueue:
     def _is_free(self, lock: str) -> bool:
         return lock not in self._state.locks.holders and lock not in self._promised
 
-    def promise(self, job: JobState, row: PendingRow) -> bool:
-        """Try to reserve the job's lock for a pending run. Returns True if the run may start, or needs no lock."""
+    def promise(self, job: JobState, run: WaitingRun) -> bool:
+        """Try to reserve the job's lock for a waiting run. Returns True if the run may start, or needs no lock."""
         lock = job.job.lock
-        if not lock or row.run_id in self._state.locks.runs or self._promised.get(lock) == (job.uid, row.run_id):
+        if not lock or run.run_id in self._state.locks.runs or self._promised.get(lock) == (job.uid, run.run_id):
             return True
         if not self._is_free(lock):
             return False
-        self._promised[lock] = job.uid, row.run_id
+        self._promised[lock] = job.uid, run.run_id
         return True
 
     def wait(self, lock: str, key: str) -> None:

@@ -12,8 +12,8 @@ from msgspec import Struct
 
 from meshcron.core.catalog.fold import Applied
 from meshcron.core.catalog.state.state import JobState, State
-from meshcron.core.leader.scheduling.overlap import STOPS_MAX
-from meshcron.core.leader.scheduling.selector import Candidate
+from meshcron.core.leader.placement.overlap import STOPS_MAX
+from meshcron.core.leader.placement.selector import Candidate
 from meshcron.core.schedule.blackouts import blackout_end
 from meshcron.core.schedule.calendars import holiday_end
 from meshcron.core.schedule.schedule import zone_of
@@ -32,7 +32,7 @@ class Quiet(Struct, frozen=True):
     until_wall_us: int
     """The end of the period, or INDEFINITE_US if it has no end."""
     pause: bool = True
-    """True for a pause, during which pending runs wait. False for a blackout window or a calendar day of the job."""
+    """True for a pause, during which runs wait. False for a blackout window or a calendar day of the job."""
 
 
 class QuietTimes:
@@ -175,6 +175,8 @@ class QuietTimes:
             for id_ in sorted(job.open_ids) if job else ():
                 one = self._state.open[id_]
                 if job is None or one.status is not Status.ARMED or one.stop or one.trigger == "manual":
+                    continue
+                if one.is_check and self._state.has_one_waiting_model:  # its run waits for the pause afterwards
                     continue
                 due_us = one.due_cluster_us + offset_us
                 machine = machines.get(one.node_id)

@@ -1,15 +1,18 @@
-"""Decides when the leader next looks at each pending run."""
+"""Decides when the leader next looks at each waiting run."""
 
 from __future__ import annotations
 
 import heapq
+
+CHECKS_PER_TURN = 100
+"""The maximum number of waiting runs that are looked at while handling one event."""
 
 STALE_MAX = 1000
 """The heap is rebuilt when its stale items exceed the number of queued runs by this many."""
 
 
 class CheckQueue:
-    """A priority queue of the keys of pending runs, by cluster time. Each run is in it at most once.
+    """A priority queue of the keys of waiting runs, by cluster time. Each run is in it at most once.
 
     Whoever takes a run from the queue and lets it wait must say when to look at it again: at a time, after a change to
     its job, or both.

@@ -5,9 +5,10 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from meshcron.core.catalog.state.state import JobState, State
-from meshcron.core.leader.scheduling.overlap import STOPS_MAX, queue_entries
+from meshcron.core.leader.placement.overlap import STOPS_MAX, queue_entries
 from meshcron.domain.model import Execution, Job
 from meshcron.formats.entries import ENTRY_BYTES_MAX, UNCHANGED, Queued, StopEntry, encode
+from meshcron.formats.pending_rows import value_of
 from meshcron.formats.rows import PendingRow
 from tests.unit.core.disk import NODE
 
@@ -37,7 +38,7 @@ def busy(ids: list[str], run_ids: list[str]) -> tuple[State, JobState]:
             )
         )
     for run_id in run_ids:
-        state.add_pending(PendingRow(f"retry|{run_id}", UID, "retry", run_id, 2, "retry", 0, 0, NODE, ""))
+        state.add_pending(value_of(PendingRow(f"retry|{run_id}", UID, "retry", run_id, 2, "retry", 0, 0, NODE, "")))
     return state, job
 
 

@@ -6,12 +6,10 @@ from collections.abc import Container
 
 from meshcron.core.catalog.state.state import JobState, State
 from meshcron.core.catalog.waiting.store import predates_step
-from meshcron.core.leader.scheduling.availability import Availability
+from meshcron.core.leader.placement.availability import Availability
 from meshcron.domain.model import Instant
-from meshcron.domain.reasons import WAITING_FOR_TURN
-from meshcron.formats.rows import PendingRow
-
-WAITING_FOR_VOTERS = "waiting for a majority of the other voters"
+from meshcron.domain.reasons import WAITING_FOR_TURN, WAITING_FOR_VOTERS
+from meshcron.formats.pending import WaitingRun
 
 
 class Rollouts:
@@ -20,20 +18,26 @@ class Rollouts:
     def __init__(self, state: State, availability: Availability) -> None:
         self._state = state
         self._availability = availability
-        self._queues: dict[int, dict[str, tuple[bool, int, str, bool, bool, str]]] = {}
-        """The sort key of each queued execution, by job uid and row key."""
+        self._queues: dict[int, dict[str, tuple[bool, bool, int, str, bool, bool, str]]] = {}
+        """The sort key of each queued execution, by job uid and key."""
         self._epoch = state.epoch
         """The clock epoch in which the sort keys were computed."""
         self._ordered: dict[str, int] = {}
         """The machines that got their turn in an entry that is not applied yet, with the uid of the job."""
 
-    def add(self, row: PendingRow, machine: str) -> None:
-        """Queue an execution on the machine with this name. Older runs go first; in a run, the voters go last, and the
-        leader last of all."""
-        is_leader, is_voter = row.node_id == self._availability.leader, self._availability.is_voter(row.node_id)
-        is_recent = not predates_step(self._state, row.scheduled_wall_us, row.due_cluster_us)
-        sort_key = is_recent, row.scheduled_wall_us, row.run_id, is_leader, is_voter, machine
-        self._queues.setdefault(row.uid, {})[row.key] = sort_key
+    def add(self, run: WaitingRun, machine: str) -> None:
+        """Queue an execution on the machine with this name.
+
+        One whose check has passed goes first, then the older runs. In a run, the voters go last, and the leader last of
+        all.
+        """
+        is_leader, is_voter = run.node_id == self._availability.leader, self._availability.is_voter(run.node_id)
+        is_recent = not predates_step(self._state, run.scheduled_wall_us, run.due_cluster_us)
+        sort_key = not run.passed_us, is_recent, run.scheduled_wall_us, run.run_id, is_leader, is_voter, machine
+        self._queues.setdefault(run.uid, {})[run.key] = sort_key
+
+    def has(self, run: WaitingRun) -> bool:
+        return run.key in self._queues.get(run.uid, ())
 
     def remove(self, key: str) -> None:
         for uid in [uid for uid, queue in self._queues.items() if queue.pop(key, None) and not queue]:
@@ -46,30 +50,30 @@ class Rollouts:
         self._ordered = {node_id: uid for node_id, uid in self._ordered.items() if uid in undecided}
         return [self._state.jobs[uid] for uid in sorted(self._queues) if uid not in undecided]
 
-    def first(self, uid: int) -> PendingRow | None:
+    def first(self, uid: int) -> WaitingRun | None:
         if self._epoch != self._state.epoch:
             self._epoch = self._state.epoch
             for key, (*_, machine) in [item for queue in self._queues.values() for item in queue.items()]:
-                self.add(self._state.owed[key], machine)
+                self.add(self._state.waiting[key], machine)
         queue = self._queues.get(uid)
-        return self._state.owed[min(queue, key=queue.__getitem__)] if queue else None
+        return self._state.waiting[min(queue, key=queue.__getitem__)] if queue else None
 
     def ordered(self, state: JobState, node_id: str) -> None:
-        """Note that the leader is about to order a job on a machine."""
-        if state.job.reboots:
-            self._ordered[node_id] = state.uid
+        """Note that the leader is about to order a reboot."""
+        self._ordered[node_id] = state.uid
 
-    def obstacle(self, state: JobState, row: PendingRow, now: Instant) -> str:
+    def obstacle(self, state: JobState, run: WaitingRun, now: Instant) -> str:
         """Return why the first machine in the queue must not reboot now; "" if it may, or is not to reboot."""
-        if not state.job.reboots or not self._availability.is_voter(row.node_id):
+        if not state.job.reboots or not self._availability.is_voter(run.node_id):
             return ""
-        if row.node_id == self._availability.leader and (state.open_ids or state.uid in self._ordered.values()):
+        if run.node_id == self._availability.leader and (state.open_ids or state.uid in self._ordered.values()):
             return WAITING_FOR_TURN
-        absent = {row.node_id, *rebooting(self._state), *self._ordered}
+        absent = {run.node_id, *rebooting(self._state), *self._ordered}
         return "" if self._availability.can_spare(absent, now) else WAITING_FOR_VOTERS
 
 
 def rebooting(state: State) -> set[str]:
     """Return the node ids of the machines that any job is rebooting. They may still be online."""
     revisions = {key for key in state.open_of if (job := state.definition(*key)) and job.reboots}
-    return {one.node_id for one in state.open.values() if (one.uid, one.revision) in revisions}
+    found = (one for one in state.open.values() if (one.uid, one.revision) in revisions)
+    return {one.node_id for one in found if not (one.is_check and state.has_one_waiting_model)}

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from meshcron.core.leader.scheduling.selector import Candidate, Selected, matches, select, tag_value
+from meshcron.core.leader.placement.selector import Candidate, Selected, matches, select, tag_value
 
 WEB = Candidate(1, {"role": "web", "zone": "a"}, {"meshcron.os": "linux"})
 BUSY = Candidate(2, {"role": "web", "zone": "b"}, {"meshcron.os": "linux"})

@@ -36,6 +36,8 @@ class Availability:
     def _has_caught_up(self, node_id: str, now: Instant) -> bool:
         if node_id == self.leader:
             return True
+        if (beat := self._ring.beat_of(node_id)) and beat.stopping:
+            return False
         late_us, stable_us = self._ring.late_us(node_id, now.boot_us), self._ring.stable_us(node_id, now.boot_us)
         health = VoterHealth(late_us, stable_us, self._ledger.lag(node_id))
         return health.lag == 0 and is_ready(health, self._settings.timing)

@@ -1,0 +1,206 @@
+"""Decides about a waiting run: it starts, it is skipped, or it keeps waiting for a stated reason.
+
+Every waiting run starts here, whatever it has waited for. So all its conditions hold at that moment.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from msgspec.structs import replace
+
+from meshcron.core.catalog.state.state import JobState, State
+from meshcron.core.catalog.waiting.store import not_caught_up, not_needed, too_late
+from meshcron.core.clocks import ClusterClock
+from meshcron.core.leader.placement.intents import NO_MATCH, IntentBuilder
+from meshcron.core.leader.placement.overlap import judge, queue_entries, stop_entries
+from meshcron.core.leader.placement.selector import Candidate, Selected, matches
+from meshcron.core.leader.waiting.obstacles import Obstacle, Obstacles
+from meshcron.domain.model import HOUR_US, SECOND_US, Instant, Job, is_named_run
+from meshcron.domain.reasons import GAVE_UP, WAITING_FOR_CHECK, WAITING_FOR_LOCK, WAITING_FOR_PREVIOUS
+from meshcron.formats import entries
+from meshcron.formats.entries import UNCHANGED, Entry, Intent
+from meshcron.formats.pending import WaitingRun
+from meshcron.text.durations import spaced
+
+STALL_US = HOUR_US
+"""A rollout in which nothing happens for this long, or for its `start_deadline` if that is longer, skips the rest."""
+
+ORDER_VALID_US = 5 * SECOND_US
+"""How long after the decision a command with conditions may start. If it does not, its run waits again."""
+
+Decision = Intent | Entry
+Spread = Callable[[Job, int, int, Instant], int]
+
+
+class Decisions:
+    """Starts, skips or explains the waiting runs, during one leader term."""
+
+    def __init__(
+        self, state: State, clock: ClusterClock, intents: IntentBuilder, obstacles: Obstacles, spread: Spread
+    ) -> None:
+        """`spread` returns the start time of a catch-up run, delayed so that such runs do not all start at once."""
+        self._state = state
+        self._clock = clock
+        self._intents = intents
+        self._obstacles = obstacles
+        self._spread = spread
+
+    def decide(self, state: JobState, run: WaitingRun, now: Instant, *, has_turn: bool = False) -> list[Decision]:
+        """Return what to propose about a run. Nothing means that it keeps waiting for the same reason."""
+        self._obstacles.forget(run.key)
+        is_parked = self._state.paused and run.trigger != "manual"
+        if is_parked and not self._state.has_one_waiting_model:
+            return []
+        machine = self._obstacles.machines.choose(state, run, self._clock.wall_us(now)) if run.has_machine else None
+        if reason := self._unwanted(state, run, machine, now):
+            return [self._skip(state, run, now, reason)]
+        if run.is_triggered and not run.reason and (queued := self._queue_or_skip(state, run, now)):
+            return queued
+        obstacle = self._obstacles.first(state, run, machine, now, has_turn=has_turn)
+        if obstacle and obstacle.is_absence and not _may_wait(state.job, run):
+            return [self._skip(state, run, now, not_caught_up(obstacle.reason))]
+        until_us, expired = (0, "") if is_parked else self._deadline(state, run, obstacle, now)
+        if 0 < until_us <= self._clock.cluster_us(now):
+            return [self._skip(state, run, now, expired)]
+        if obstacle is None:
+            return [self._start(state, run, machine, now)]
+        if next_us := min(filter(None, (until_us, obstacle.until_us)), default=0):
+            self._obstacles.checks.add(run.key, next_us)
+        is_replacing = machine and obstacle.reason == WAITING_FOR_PREVIOUS and self._state.replaces_late(state.job)
+        if machine and is_replacing and (replacing := self._replace(state, run, machine, now)):
+            return replacing
+        return self._explain(state, run, now, obstacle.reason)
+
+    # Skipping
+
+    def _unwanted(self, state: JobState, run: WaitingRun, machine: Candidate | None, now: Instant) -> str:
+        """Return the reason for skipping a run that its job does not let wait; otherwise an empty string."""
+        job = state.job
+        if run.is_triggered and (quiet := self._obstacles.quiet_time(state, run, None, now)):
+            return "" if quiet.pause and (job.catch_up != "skip" or not run.catches_up) else quiet.reason
+        if run.awaits_agent and not _may_wait(job, run):
+            return not_caught_up(run.reason)
+        if run.trigger == "reboot":  # the tags that the machine has booted with may not be known yet
+            if run.reason and run.revision != state.revision and self._intents.is_unmatched(job, run.node_id):
+                return NO_MATCH
+        elif machine and not is_named_run(run.run_id) and not matches(job.tags, machine):
+            return NO_MATCH
+        has_failed = run.tried and run.reason.startswith(f"{WAITING_FOR_CHECK} (") and job.only_if
+        if not has_failed or (machine and machine.node_id not in run.tried):
+            return ""
+        if job.otherwise == "skip" and run.is_unneeded:
+            return not_needed(run)
+        return not_caught_up(run.reason) if job.catch_up == "skip" and run.catches_up else ""
+
+    def _deadline(self, state: JobState, run: WaitingRun, obstacle: Obstacle | None, now: Instant) -> tuple[int, str]:
+        """Return the cluster time at which a run stops waiting (0 = never), and the reason for skipping it then."""
+        job, now_us = state.job, self._clock.cluster_us(now)
+        until_us = self._obstacles.due_us(run) + run.excused_at(now_us) + job.start_deadline_us
+        if not run.has_machine:  # only the wait for a lock is limited
+            for_lock = obstacle.reason.startswith(WAITING_FOR_LOCK) if obstacle else run.wants_lock and job.lock
+            return (until_us, self._obstacles.locks.too_late(state)) if for_lock else (0, "")
+        if obstacle is None and run.has_passed(run.node_id, now_us):
+            return 0, ""
+        active_us = self._state.active_us(run.run_id) if run.is_turn else 0
+        if not active_us:
+            return until_us, too_late(job, run.reason)
+        running = (self._state.open[id_] for id_ in self._state.run_open.get(run.run_id, ()))
+        if run.run_id in self._state.retrying_runs or any(not one.is_check for one in running):
+            active_us = now_us
+        limit_us = max(STALL_US, job.start_deadline_us)
+        return active_us + run.excused_at(now_us) + limit_us, f"{GAVE_UP}{run.reason} after {spaced(limit_us)}"
+
+    def _skip(self, state: JobState, run: WaitingRun, now: Instant, reason: str) -> Intent:
+        return replace(self._intent(state, run, now, self._clock.cluster_us(now), Selected((), ())), reason=reason)
+
+    # Waiting
+
+    def _explain(self, state: JobState, run: WaitingRun, now: Instant, reason: str) -> list[Decision]:
+        """Return the decision that updates the reason of a run, if it is outdated."""
+        is_shown = (
+            not run.is_retry if self._state.has_one_waiting_model else run.has_machine and state.job.has_conditions
+        )
+        return [replace(self._skip(state, run, now, ""), waits=reason)] if is_shown and reason != run.reason else []
+
+    def _queue_or_skip(self, state: JobState, run: WaitingRun, now: Instant) -> list[Decision]:
+        """Apply the job's concurrency policy and lock to a new child or `@reboot` run, as to a scheduled one."""
+        verdict = judge(self._state, state)
+        if verdict.what == "run" or self._state.paused or self._obstacles.quiet_time(state, run, None, now):
+            return []
+        if verdict.what == "skip":
+            return [self._skip(state, run, now, verdict.reason)]
+        self._obstacles.checks.hold(run.uid, run.key)
+        queued = entries.Queued(
+            uid=state.uid,
+            revision=state.revision,
+            epoch=state.epoch,
+            tick_wall_us=run.scheduled_wall_us,
+            next_wall_us=UNCHANGED,
+            kind=verdict.what,
+            trigger=run.trigger,
+            run_id=run.run_id,
+            owed_key=run.key,
+            env=run.env,
+            node_id=run.node_id,
+        )
+        return list(queue_entries(self._state, state, queued))
+
+    def _replace(self, state: JobState, run: WaitingRun, machine: Candidate, now: Instant) -> list[Decision]:
+        """Kill the runs that began before this one was due, if nothing else keeps it from starting."""
+        others = [one for one in map(self._state.open.__getitem__, state.open_ids) if one.run_id != run.run_id]
+        victims = [one for one in others if one.due_cluster_us < run.due_cluster_us and not one.is_check]
+        older = (one for one in self._state.waiting_for(state.uid) if one.scheduled_wall_us < run.scheduled_wall_us)
+        run_ids = {one.run_id for one in older if one.is_retry or (one.is_turn and self._state.active_us(one.run_id))}
+        if not (ids := {one.id for one in victims if one.stop != "kill"}) and not run_ids:
+            return []
+        if not state.job.only_if or run.has_passed(machine.node_id, self._clock.cluster_us(now)):
+            return list(stop_entries(ids, run_ids - {run.run_id}))
+        may_check = not any(one.is_check for one in others) and self._state.has_other_run(state, run.run_id)
+        return [self._start(state, run, machine, now)] if may_check else []
+
+    # Starting
+
+    def _start(self, state: JobState, run: WaitingRun, machine: Candidate | None, now: Instant) -> Intent:
+        """Choose the machines of a run that has none. Otherwise, order its check or its command."""
+        job, due_us = state.job, self._clock.cluster_us(now)
+        if machine is None:
+            intent = self._intent(state, run, now, max(run.due_cluster_us, due_us), None)
+            self._intents.decided([intent])
+            return intent
+        is_strict = job.has_conditions and self._state.has_one_waiting_model
+        is_check = bool(job.only_if) and not run.has_passed(machine.node_id, due_us)
+        if (run.trigger == "catch_up" or not job.has_conditions) and not run.passed_us:
+            spread_us = self._spread(job, run.due_cluster_us + self._clock.offset_us, state.next_wall_us, now)
+            due_us = min(spread_us, due_us + ORDER_VALID_US // 2) if is_strict else spread_us
+        intent = self._intent(state, run, now, due_us, Selected((machine.number,), ()))
+        if is_strict and not is_check:
+            intent = replace(intent, start_by_cluster_us=due_us + ORDER_VALID_US)
+        elif job.only_if or self._state.active_us(run.run_id):
+            intent = replace(intent, start_by_cluster_us=self._intents.window_us(due_us, now))
+        self._intents.decided([intent])
+        if job.reboots and not (is_strict and is_check):
+            self._obstacles.rollouts.ordered(state, machine.node_id)
+        return intent
+
+    def _intent(self, state: JobState, run: WaitingRun, now: Instant, due_us: int, selected: Selected | None) -> Intent:
+        self._obstacles.checks.hold(run.uid, run.key)  # to look again if the entry has no effect
+        return self._intents.build(
+            state,
+            now,
+            tick_wall_us=run.scheduled_wall_us,
+            due_cluster_us=due_us,
+            trigger=run.trigger,
+            attempt=run.attempt,
+            run_id=run.run_id,
+            owed_key=run.key,
+            env=None if run.has_machine else run.env,
+            node_id=run.node_id,
+            named=is_named_run(run.run_id),
+            selected=selected,
+        )
+
+
+def _may_wait(job: Job, run: WaitingRun) -> bool:
+    """Whether a run may wait for an offline machine."""
+    return job.wake or job.catch_up != "skip" or not run.catches_up

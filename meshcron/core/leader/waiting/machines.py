@@ -1,0 +1,80 @@
+"""Finds the machine for a waiting execution, and has runs looked at again when machines come and go."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable, Iterator
+
+from meshcron.core.catalog.state.state import JobState, State
+from meshcron.core.catalog.waiting.store import is_unbound, may_move
+from meshcron.core.leader.placement.intents import IntentBuilder
+from meshcron.core.leader.placement.selector import Candidate, matches
+from meshcron.core.leader.waiting.check_queue import CHECKS_PER_TURN, CheckQueue
+from meshcron.formats.pending import WaitingRun
+
+
+class Machines:
+    """The members as the waiting runs see them. A run whose machine stays offline costs one look, at its deadline."""
+
+    def __init__(self, state: State, intents: IntentBuilder, checks: CheckQueue) -> None:
+        self._state = state
+        self._intents = intents
+        self._checks = checks
+        self._changed: deque[str] = deque(state.away)
+        """The node ids of the machines whose runs must be queued. There may be thousands, so this spans several
+        turns."""
+        self._candidates: list[Candidate] = []
+        self._online: dict[str, Candidate] = {}
+        """By node id."""
+        self.named: dict[str, Candidate] = {}
+        """The online and the offline members, by name."""
+        self.watching: set[str] = set()
+        """The keys of the runs to look at when any machine returns: they can move there, or need another machine."""
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether the runs of some machines are not queued yet."""
+        return bool(self._changed)
+
+    def watch(self) -> None:
+        if self._state.away and self._candidates is not self._intents.candidates:
+            self._candidates, members, before = self._intents.candidates, self._state.members, self._online.keys()
+            self._online = {one.node_id: one for one in self._candidates if one.is_heard and not one.failed}
+            self.named = {members[one.number].name: one for one in self._candidates if one.number in members}
+            self._changed += sorted(((self._online.keys() ^ before) & self._state.away.keys()) - set(self._changed))
+            self._queue(self.watching if self._online.keys() - before else ())
+        looks = 0
+        while self._changed and looks < CHECKS_PER_TURN:
+            for keys in self._state.away.get(self._changed.popleft(), {}).values():
+                self._queue(keys)
+                looks += len(keys)
+
+    def _queue(self, keys: Iterable[str]) -> None:
+        for key in keys:
+            self._checks.add(key, self._state.waiting[key].due_cluster_us)
+
+    def is_online(self, name: str) -> bool:
+        return name in self.named and self.named[name].node_id in self._online
+
+    def name_of(self, run: WaitingRun) -> str:
+        one = self._online.get(run.node_id)
+        member = self._state.members.get(one.number) if one else self._state.member_of(run.node_id)
+        return member.name if member else ""
+
+    def choose(self, state: JobState, run: WaitingRun, wall_us: int) -> Candidate | None:
+        """Return an online machine for a waiting execution, or None if there is none.
+
+        If any machine will do, one that is offline or has failed the check gives way to another.
+        """
+        if run.tried and is_unbound(state, run):
+            untried = (one for one in self._matching(state) if one.node_id not in run.tried)
+            for one in untried:
+                if run.trigger == "manual" or not self._intents.quiet.of_machine(one, wall_us):
+                    return one
+        if (own := self._online.get(run.node_id)) or not may_move(state, run):
+            return own
+        self.watching.add(run.key)
+        return next(self._matching(state), None)
+
+    def _matching(self, state: JobState) -> Iterator[Candidate]:
+        return (one for one in self._online.values() if matches(state.job.tags, one))

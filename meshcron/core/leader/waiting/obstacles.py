@@ -1,0 +1,217 @@
+"""Lists everything that a run can wait for, and arranges the next look at a run that has to."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from meshcron.core.catalog.state.state import JobState, State
+from meshcron.core.clocks import ClusterClock
+from meshcron.core.leader.placement.availability import Availability
+from meshcron.core.leader.placement.intents import IntentBuilder
+from meshcron.core.leader.placement.overlap import may_run
+from meshcron.core.leader.placement.quiet_times import Quiet
+from meshcron.core.leader.placement.selector import Candidate
+from meshcron.core.leader.waiting.catch_up_order import CatchUpOrder
+from meshcron.core.leader.waiting.check_queue import CheckQueue
+from meshcron.core.leader.waiting.locks import LockQueue
+from meshcron.core.leader.waiting.machines import Machines
+from meshcron.core.leader.waiting.rollouts import Rollouts
+from meshcron.domain.model import AWAITS_AGENT, MINUTE_US, SECOND_US, Instant, Job
+from meshcron.domain.reasons import (
+    WAITING_FOR_CHECK,
+    WAITING_FOR_EARLIER,
+    WAITING_FOR_LOCK,
+    WAITING_FOR_PAUSE,
+    WAITING_FOR_PREVIOUS,
+    WAITING_FOR_TURN,
+    WAITING_FOR_VOTERS,
+)
+from meshcron.formats.pending import WaitingRun
+
+POLL_US = SECOND_US
+"""The polling interval for a condition that no event announces, such as the end of a blackout window."""
+
+BACKOFF_MAX_US = 60 * SECOND_US
+"""The longest delay between two attempts of a run that its machine keeps declining. The delay doubles from 1 s."""
+
+WAKE_POLL_US = 30 * SECOND_US
+"""How often the leader checks whether a machine that a run waits for can still be woken."""
+
+
+class Obstacle(NamedTuple):
+    """What a run waits for."""
+
+    reason: str
+    until_us: int = 0
+    """The cluster time of the next look; 0 = an event will cause it."""
+    is_absence: bool = False
+    """True if a machine is offline. With `catch_up: skip`, a scheduled run does not wait for that."""
+
+
+class Obstacles:
+    """Finds the first obstacle of a run, during one leader term."""
+
+    def __init__(
+        self,
+        state: State,
+        clock: ClusterClock,
+        intents: IntentBuilder,
+        availability: Availability,
+        missed_wall_us: Callable[[Instant], int],
+    ) -> None:
+        """`missed_wall_us` returns the oldest missed tick that the scheduler has yet to decide."""
+        self._state = state
+        self._clock = clock
+        self._intents = intents
+        self._availability = availability
+        self._missed_wall_us = missed_wall_us
+        self.checks = CheckQueue()
+        self.locks = LockQueue(state)
+        self.machines = Machines(state, intents, self.checks)
+        self.order = CatchUpOrder(state, self.checks)
+        self.rollouts = Rollouts(state, availability)
+        self._not_before: dict[str, int] = {}
+        """The end of the backoff of each run that was declined repeatedly, in cluster time."""
+        self._now_us = 0
+        """The cluster time of this turn."""
+
+    def begin_turn(self, now: Instant) -> int:
+        self._now_us = self._clock.cluster_us(now)
+        self.machines.watch()
+        return self._now_us
+
+    def forget(self, key: str) -> None:
+        """Forget a run that waits no more, or that is about to be looked at again."""
+        self.machines.watching.discard(key)
+        self.rollouts.remove(key)
+        self.locks.forget(key)
+        if key not in self._state.waiting:
+            self._not_before.pop(key, None)
+
+    def due_us(self, run: WaitingRun) -> int:
+        """Return when a run was due, in cluster time. The clock may have been set back since a run was queued."""
+        return run.due_cluster_us or min(run.scheduled_wall_us - self._clock.offset_us, self._now_us)
+
+    def first(
+        self, state: JobState, run: WaitingRun, machine: Candidate | None, now: Instant, *, has_turn: bool
+    ) -> Obstacle | None:
+        """Return the first thing that keeps a run from starting. If there is none, its lock is reserved."""
+        if self._state.paused and run.trigger != "manual":
+            return Obstacle(run.reason if run.awaits_agent else WAITING_FOR_PAUSE)
+        if machine is None and run.has_machine:
+            return self._absence(state.job, run)
+        if machine is None:
+            return self._quiet(state, run, None, now) or self._overlap(state, run) or self._lock(state, run)
+        return (
+            self._quiet(state, run, machine, now)
+            or self._earlier_runs(state.job, run, machine, now)
+            or self._needed_machines(state.job, run, now)
+            or self._delay(state.job, run, machine)
+            or self._overlap(state, run)
+            or self._lock(state, run)
+            or self._turn(state, run, now, has_turn=has_turn)
+        )
+
+    def _absence(self, job: Job, run: WaitingRun) -> Obstacle:
+        name = self.machines.name_of(run)
+        if job.wake:
+            self.machines.watching.add(run.key)
+            return self._asleep([name])
+        is_awaited = job.has_conditions and not run.awaits_agent if self._state.has_one_waiting_model else run.is_turn
+        return Obstacle(f"waiting for {name}" if is_awaited else AWAITS_AGENT, is_absence=True)
+
+    def quiet_time(self, state: JobState, run: WaitingRun, machine: Candidate | None, now: Instant) -> Quiet | None:
+        """Return the pause that holds a run back, or else the blackout or the calendar day of its job."""
+        if run.trigger == "manual":
+            return None
+        wall_us, rules = self._clock.wall_us(now), self._intents.quiet
+        quiet = rules.of_job(state, wall_us)
+        if quiet and quiet.pause:
+            return quiet
+        return (rules.of_machine(machine, wall_us) if machine else self._intents.held(run.node_id, wall_us)) or quiet
+
+    def _quiet(self, state: JobState, run: WaitingRun, machine: Candidate | None, now: Instant) -> Obstacle | None:
+        """A retry and a queued run are part of a run that was allowed, so they wait only for a pause."""
+        quiet = self.quiet_time(state, run, machine, now)
+        if quiet is None or not (quiet.pause or machine):
+            return None
+        self.order.begin(run, 0)
+        until_us = min(self._now_us + POLL_US, max(self._now_us + 1, quiet.until_wall_us - self._clock.offset_us))
+        return Obstacle(WAITING_FOR_PAUSE if quiet.pause else f"waiting for the end of {quiet.reason}", until_us)
+
+    def _earlier_runs(self, job: Job, run: WaitingRun, machine: Candidate, now: Instant) -> Obstacle | None:
+        if run.trigger != "catch_up" or machine.node_id != run.node_id:
+            return None
+        last_us = run.due_cluster_us + job.start_deadline_us - min(MINUTE_US, job.start_deadline_us // 2)
+        if (until_us := min(last_us, self.order.until_us(run))) > self._now_us:
+            return Obstacle(WAITING_FOR_EARLIER, until_us)
+        if self._now_us < last_us and self._missed_wall_us(now) < run.scheduled_wall_us:
+            return Obstacle(run.reason, self._now_us + POLL_US // 20)
+        self.order.begin(run, self._now_us)
+        return None
+
+    def _needed_machines(self, job: Job, run: WaitingRun, now: Instant) -> Obstacle | None:
+        if not job.needs:
+            return None
+        offline = [name for name in job.needs if not self.machines.is_online(name)]
+        online = {name: self.machines.named[name] for name in job.needs if name not in offline}
+        is_heard = self._availability.is_heard
+        doubtful = [name for name, one in online.items() if one.stopping or not is_heard(one.node_id, now)]
+        if not offline and not doubtful:
+            return None
+        self.machines.watching.add(run.key)
+        if job.wake and not doubtful:
+            return self._asleep(sorted(offline))
+        poll_us = self._now_us + POLL_US if doubtful else 0
+        return Obstacle(f"waiting for {', '.join(sorted(offline + doubtful))}", poll_us, is_absence=bool(offline))
+
+    def _asleep(self, names: list[str]) -> Obstacle:
+        """Return the wait for offline machines that the job wakes, with the cause if one of them cannot be woken."""
+        reason = f"waiting for {', '.join(names)}"
+        for name in names:
+            one = self.machines.named.get(name)
+            if why := self._intents.neighbors.obstacle(one) if one else "it is not in the cluster":
+                reason += f" (cannot wake {name}: {why})"
+                break
+        else:
+            reason += " to wake up"
+        return Obstacle(reason, self._now_us + WAKE_POLL_US, is_absence=True)
+
+    def _delay(self, job: Job, run: WaitingRun, machine: Candidate) -> Obstacle | None:
+        """Return the pause after a failed check, or the backoff of a run that its machine keeps declining."""
+        until_us = 0 if run.tried and machine.node_id not in run.tried else run.not_before_us
+        if run.attempt > 2 and run.trigger != "retry" and not run.passed_us:
+            delay_us = min(BACKOFF_MAX_US, SECOND_US << min(run.attempt - 3, 6))
+            until_us = max(until_us, self._not_before.setdefault(run.key, self._now_us + delay_us))
+        if self._now_us >= until_us or run.passed_us:
+            return None
+        is_checked = job.only_if and not run.reason.startswith(WAITING_FOR_CHECK)
+        return Obstacle(WAITING_FOR_CHECK if is_checked else run.reason, until_us)
+
+    def _overlap(self, state: JobState, run: WaitingRun) -> Obstacle | None:
+        if run.has_machine:
+            overlaps = self._state.overlaps(state, run)
+        elif run.is_retry:
+            overlaps = bool(state.open_ids) and state.job.concurrency != "allow"
+        else:
+            overlaps = not may_run(self._state, state)
+        if not overlaps:
+            return None
+        self.checks.hold(run.uid, run.key)
+        return Obstacle(WAITING_FOR_PREVIOUS)
+
+    def _lock(self, state: JobState, run: WaitingRun) -> Obstacle | None:
+        if (not run.has_machine and self._state.replaces_late(state.job)) or self.locks.promise(state, run):
+            return None
+        self.locks.wait(state.job.lock, run.key)
+        return Obstacle(WAITING_FOR_LOCK + state.job.lock)
+
+    def _turn(self, state: JobState, run: WaitingRun, now: Instant, *, has_turn: bool) -> Obstacle | None:
+        if not state.job.is_rollout:
+            return None
+        reason = WAITING_FOR_VOTERS if run.reason == WAITING_FOR_VOTERS else WAITING_FOR_TURN
+        if has_turn and not (reason := self.rollouts.obstacle(state, run, now)):
+            return None
+        self.rollouts.add(run, self.machines.name_of(run))
+        return Obstacle(reason, self._now_us + POLL_US if has_turn else 0)

@@ -1,0 +1,97 @@
+"""Looks at each waiting run when its obstacle may be gone, and collects the decisions about it (decisions.py).
+
+All runs share one queue, so a free lock goes to the run that was due first.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable
+
+from meshcron.core.catalog.state.state import State
+from meshcron.core.leader.waiting.check_queue import CHECKS_PER_TURN
+from meshcron.core.leader.waiting.decisions import Decision, Decisions
+from meshcron.core.leader.waiting.obstacles import Obstacles
+from meshcron.domain.model import Instant, lowest_count
+from meshcron.formats import entries
+from meshcron.formats.rows import Drop, JobRow, PendingRow, Row
+
+
+class WaitingRuns:
+    """Schedules the waiting runs in the order of their due times, during one leader term."""
+
+    def __init__(self, state: State, obstacles: Obstacles, decisions: Decisions) -> None:
+        self._state = state
+        self._obstacles = obstacles
+        self._decisions = decisions
+        self._checks = obstacles.checks
+        self._requeue(key for key, run in state.waiting.items() if not run.awaits_agent)
+
+    def applied(self, entry: entries.Entry, rows: list[Row]) -> None:
+        """Update the queue with an applied entry: new and finished runs, edits of their jobs, and pauses."""
+        for row in rows:
+            if isinstance(row, PendingRow):
+                self._requeue([row.key])
+            elif isinstance(row, Drop) and row.table == "owed":
+                for key in map(str, row.keys):
+                    self._checks.remove(key)
+                    self._obstacles.forget(key)
+            elif isinstance(row, JobRow) and row.current:
+                self._requeue(self._state.pending.get(row.uid, ()))
+        self._obstacles.order.applied(rows)
+        if isinstance(entry, entries.Pause | entries.ProtocolVersion):
+            self._requeue(self._state.waiting)
+
+    def touched(self, uid: int) -> None:
+        """Look again at the runs that wait for a change to a job. Call after applying an entry about the job."""
+        self._requeue(self._checks.release(uid))
+
+    def _requeue(self, keys: Iterable[str]) -> None:
+        """A run whose check has passed goes first, before anything else can get in its way."""
+        for key in keys:
+            if (run := self._state.waiting.get(key)) and not run.is_checking:
+                self._checks.add(key, 0 if run.passed_us else self._obstacles.due_us(run))
+
+    def next_cluster_us(self) -> int | None:
+        """Return the cluster time of the next look: 0 if one is due immediately, None if none is scheduled."""
+        return 0 if self._obstacles.machines.is_behind else self._checks.next_cluster_us()
+
+    def is_due(self, cluster_us: int) -> bool:
+        next_us = self.next_cluster_us()
+        return next_us is not None and next_us <= cluster_us
+
+    def decide(self, now: Instant, undecided: Container[int]) -> list[tuple[int, Decision]]:
+        """Return the decisions about the runs that are due for a look, each with the uid of its job.
+
+        `undecided` holds the uids of the jobs with a log entry that is not applied yet. Their runs must wait.
+        """
+        found: list[tuple[int, Decision]] = []
+        cluster_us = self._obstacles.begin_turn(now)
+        self._requeue(self._obstacles.locks.freed(undecided))
+        moving: set[str] = set()  # two retries of a run must not choose the same machine
+        for _ in range(CHECKS_PER_TURN):
+            if not (key := self._checks.take(cluster_us)):
+                break
+            if not (run := self._state.waiting.get(key)) or not (state := self._state.jobs.get(run.uid)):
+                continue
+            if run.uid in undecided or run.run_id in moving:
+                self._checks.hold(run.uid, key)
+                continue
+            decisions = self._decisions.decide(state, run, now)
+            found += [(run.uid, one) for one in decisions]
+            if decisions and run.is_retry and lowest_count(state.job.tags) > 1:
+                moving.add(run.run_id)
+        if not self.is_due(cluster_us):
+            self._take_turns(now, undecided, found)
+        return found
+
+    def _take_turns(self, now: Instant, undecided: Container[int], found: list[tuple[int, Decision]]) -> None:
+        """Start the next machines of each rollout. All runs that are due must have been looked at."""
+        rollouts, most = self._obstacles.rollouts, len(found) + CHECKS_PER_TURN
+        for state in rollouts.jobs(undecided):
+            free = self._state.free_turns(state)
+            while free > 0 and len(found) < most and (run := rollouts.first(state.uid)):
+                decisions = self._decisions.decide(state, run, now, has_turn=True)
+                found += [(run.uid, one) for one in decisions]
+                free -= any(isinstance(one, entries.Intent) and one.targets for one in decisions)
+                if rollouts.has(run):  # the others must not overtake it
+                    break

@@ -1,0 +1,197 @@
+"""The runs that wait, and what the cluster remembers about runs whose result can still matter.
+
+formats/pending_rows.py stores these values. core/catalog/DESIGN.md describes their life.
+"""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from msgspec import Struct
+
+from meshcron.domain.model import AWAITS_AGENT, CATCH_UP_TRIGGERS, SECOND_US, Execution, Trigger
+from meshcron.domain.reasons import WAITING_FOR_TURN, WAITING_FOR_VOTERS, WAITING_TO_START
+
+PASSED_US = 10 * SECOND_US
+"""For how long a check that has passed allows the command to be ordered."""
+
+Kind = Literal["retry", "child", "reboot", "queued", "replace", "lock", "away", "turn", "check"]
+"""How a run came to wait. The words are stored. Use the properties of WaitingRun to tell them apart."""
+
+
+class WaitingRun(Struct, frozen=True, kw_only=True):
+    """A run that the leader has yet to start or skip. Once it has machines, there is one for each."""
+
+    key: str
+    kind: Kind
+    uid: int
+    run_id: str
+    attempt: int = 1
+    trigger: Trigger
+    scheduled_wall_us: int
+    due_cluster_us: int
+    """The time from which its deadline counts. 0 for a queued run, which has only its scheduled time."""
+    node_id: str = ""
+    """Its machine. Without one: the machine of the previous attempt, or the chosen ones, separated by spaces."""
+    env: dict[str, str] | None = None
+    reason: str = ""
+    """What it waits for. It is empty until the leader has found an obstacle, and for a retry."""
+    index: int = 0
+    """The number of its record, which it has as soon as it has a reason. A retry is shown by the previous attempt."""
+    revision: int = 0
+    """The revision of the job for which its machine was chosen."""
+    since_us: int = 0
+    """Since when the job's runs have been waiting on this machine, one replacing the other."""
+    not_before_us: int = 0
+    paused_us: int = 0
+    """Since when a pause has stopped its deadline; 0 = it is running."""
+    excused_us: int = 0
+    """How long earlier pauses have lasted."""
+    passed_us: int = 0
+    """When its check has passed on its machine; 0 = it has not, or the run has met an obstacle since."""
+    tried: tuple[str, ...] = ()
+    """The machines on which the check has failed in this round."""
+    is_unneeded: bool = False
+    """True if all of these checks have answered no, and none had an error."""
+
+    @property
+    def has_machine(self) -> bool:
+        """Whether it is an execution that waits. It is not while its check runs."""
+        return self.kind in ("away", "turn")
+
+    @property
+    def is_turn(self) -> bool:
+        """Whether it belongs to a rollout, and its machine was online when the run was due."""
+        return self.kind == "turn"
+
+    @property
+    def is_checking(self) -> bool:
+        """Whether its check is running. The check has its record meanwhile."""
+        return self.kind == "check"
+
+    @property
+    def is_retry(self) -> bool:
+        return self.kind == "retry"
+
+    @property
+    def is_triggered(self) -> bool:
+        """Whether a parent or a boot has caused it, and it has not been queued."""
+        return self.kind in ("child", "reboot")
+
+    @property
+    def is_queued(self) -> bool:
+        """Whether the job's `concurrency` or its lock has queued it."""
+        return self.kind in ("queued", "replace", "lock")
+
+    @property
+    def wants_lock(self) -> bool:
+        """Whether it was queued for its lock."""
+        return self.kind == "lock"
+
+    @property
+    def subject_id(self) -> str:
+        """The id of its execution, of its check, or of the attempt that it retries."""
+        return self.key.partition("|")[2]
+
+    @property
+    def awaits_agent(self) -> bool:
+        """Whether it only catches up for an offline machine. The rest of its run does not wait for it."""
+        return self.reason == AWAITS_AGENT
+
+    @property
+    def awaits_turn(self) -> bool:
+        """Whether nothing but the rest of its rollout holds it back."""
+        return self.is_turn and self.reason in (WAITING_TO_START, WAITING_FOR_TURN, WAITING_FOR_VOTERS)
+
+    @property
+    def catches_up(self) -> bool:
+        """Whether the job's `catch_up` applies to it."""
+        return self.trigger in CATCH_UP_TRIGGERS
+
+    def has_passed(self, node_id: str, cluster_us: int) -> bool:
+        """Whether its check has just passed on a machine."""
+        return node_id == self.node_id and 0 < self.passed_us >= cluster_us - PASSED_US
+
+    def excused_at(self, cluster_us: int) -> int:
+        """Return by how much pauses have moved its deadline."""
+        return self.excused_us + (max(0, cluster_us - self.paused_us) if self.paused_us else 0)
+
+
+def execution_key(execution_id: str) -> str:
+    """Return the key of a waiting execution."""
+    return f"away|{execution_id}"
+
+
+def check_key(check_id: str) -> str:
+    """Return the key of a waiting execution while its check runs."""
+    return f"check|{check_id}"
+
+
+def retry_key(execution_id: str) -> str:
+    """Return the key of the retry that follows an execution."""
+    return f"retry|{execution_id}"
+
+
+class LateResult(Struct, frozen=True):
+    """A lost execution whose real result may still arrive."""
+
+    lost: Execution
+    is_counted: bool
+    """Whether the loss is in the job's count of errors. It is not if another attempt follows."""
+
+    @property
+    def key(self) -> str:
+        return f"late|{self.lost.id}"
+
+    @property
+    def uid(self) -> int:
+        return self.lost.uid
+
+    @property
+    def run_id(self) -> str:
+        return self.lost.run_id
+
+
+class Join(Struct, frozen=True):
+    """The parents that have finished since a job with several parents last started."""
+
+    uid: int
+    parents: tuple[str, ...]
+    run_id: str = ""
+
+    @property
+    def key(self) -> str:
+        return f"join|{self.uid}"
+
+
+class Progress(Struct, frozen=True, kw_only=True):
+    """The outcome of a run so far. Child jobs start from it, because a run may end without a last result."""
+
+    uid: int
+    run_id: str = ""
+    active_us: int = 0
+    """The cluster time at which a machine last started or finished; 0 = none has."""
+    last: Execution | None = None
+    """The last execution that finished and was not skipped."""
+    has_failed: bool = False
+    node_ids: tuple[str, ...] = ()
+    """The machines on which it ran, if a child job needs them."""
+    targets: tuple[str, ...] = ()
+    """The machines that are done with it, if a retry must avoid them. This and the next fields need protocol 5."""
+    lost: tuple[str, ...] = ()
+    """The executions that count as failed until their result arrives."""
+    missed_wall_us: int = 0
+    """Its scheduled time, if a machine has missed it."""
+    reported: Literal["", "failed", "success"] = ""
+    """The outcome that the child jobs have got."""
+
+    @property
+    def key(self) -> str:
+        return f"progress|{self.run_id}"
+
+    @property
+    def is_failure(self) -> bool:
+        return self.has_failed or bool(self.lost)
+
+
+Pending = WaitingRun | LateResult | Join | Progress

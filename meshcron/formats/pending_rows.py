@@ -1,0 +1,94 @@
+"""Converts waiting runs and their bookkeeping (formats/pending.py) to and from the rows of the table `owed`.
+
+The column `env` holds what has no column, as JSON. A value without the fields of a newer protocol has exactly the text
+that older agents write, because replicas compare their rows.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import Any, cast
+
+import msgspec
+from msgspec.structs import asdict, replace
+
+from meshcron.domain.model import AWAITS_AGENT, Execution, Trigger
+from meshcron.formats.pending import Join, LateResult, Pending, Progress, WaitingRun
+from meshcron.formats.rows import PendingRow
+
+_DETAILS: dict[str, Any] = {
+    "index": 0,
+    "env": None,
+    "since_us": 0,
+    "revision": 0,
+    "reason": AWAITS_AGENT,
+    "not_before_us": 0,
+    "paused_us": 0,
+    "excused_us": 0,
+    "passed_us": 0,
+    "tried": (),
+    "is_unneeded": False,
+}
+"""The array in `env` of a run with a record, with the values that may be left out."""
+
+_DETAILS_LENGTHS = (4, 6, len(_DETAILS))
+"""How many of them the protocols 3, 4 and 5 have."""
+
+_PROGRESS_KEYS = ("uid", "active_us", "last", "has_failed", "node_ids")
+"""What protocol 4 always writes. Later fields are written only if they are set."""
+
+_encode = msgspec.json.Encoder().encode
+_execution = msgspec.json.Decoder(Execution)
+_progress = msgspec.json.Decoder(Progress)
+
+
+def row_of(value: Pending) -> PendingRow:
+    """Return the row that stores a value."""
+    match value:
+        case WaitingRun():
+            times = value.scheduled_wall_us, value.due_cluster_us
+            run = value.run_id, value.attempt, value.trigger
+            return PendingRow(value.key, value.uid, value.kind, *run, *times, value.node_id, _details(value))
+        case LateResult(lost, is_counted):
+            text, at = _encode(lost).decode(), lost.scheduled_wall_us
+            return PendingRow(value.key, lost.uid, "late", lost.run_id, int(is_counted), "", at, 0, lost.node_id, text)
+        case Join():
+            return PendingRow(value.key, value.uid, "join", "", 0, "", 0, 0, "", json.dumps(value.parents))
+        case Progress():
+            fields = asdict(replace(value, run_id=""))
+            text = _encode({key: one for key, one in fields.items() if one or key in _PROGRESS_KEYS}).decode()
+            return PendingRow(value.key, value.uid, "progress", value.run_id, 0, "", 0, value.active_us, "", text)
+
+
+def _details(run: WaitingRun) -> str:
+    if not run.reason:
+        return json.dumps(run.env) if run.env else ""
+    values, defaults = [getattr(run, name) for name in _DETAILS], list(_DETAILS.values())
+    return json.dumps(next(values[:length] for length in _DETAILS_LENGTHS if values[length:] == defaults[length:]))
+
+
+def value_of(row: PendingRow) -> Pending:
+    """Return the value that a row of any protocol stores."""
+    if row.kind == "late":
+        return LateResult(_execution.decode(row.env), is_counted=bool(row.attempt))
+    if row.kind == "join":
+        return Join(row.uid, tuple(json.loads(row.env)))
+    if row.kind == "progress":
+        return replace(_progress.decode(row.env), run_id=row.run_id)
+    stored = json.loads(row.env or "null")
+    details: dict[str, Any] = {"env": stored}
+    if isinstance(stored, list):
+        details = _DETAILS | dict(zip(_DETAILS, stored, strict=False))
+        details["tried"] = tuple(details["tried"])
+    return WaitingRun(
+        key=row.key,
+        kind=row.kind,
+        uid=row.uid,
+        run_id=row.run_id,
+        attempt=row.attempt,
+        trigger=cast(Trigger, row.trigger),
+        scheduled_wall_us=row.scheduled_wall_us,
+        due_cluster_us=row.due_cluster_us,
+        node_id=row.node_id,
+        **details,
+    )

@@ -1,0 +1,113 @@
+"""Generates jobs that combine many options, through the validation of the API. A seed starts at 08:00:00 UTC."""
+
+from __future__ import annotations
+
+from itertools import combinations
+
+from meshcron.domain.job_fields import ALL_FIELDS, MONITOR_KEYS, default_of
+from meshcron.domain.model import Job
+from meshcron.errors import InvalidRequest
+from meshcron.service.schema.forms import job_form
+from tests.simulation.cluster import own_dice
+
+SCHEDULES = ("*/3 * * * * *", "*/10 * * * * *", "@every 7s", "@every 20s", "@manually", "@reboot")
+
+OPTIONS = {
+    "blackout": (["08:01-08:02"],),
+    "catch_up": ("skip", "all"),
+    "concurrency": ("forbid", "queue", "replace"),
+    "disabled": (True,),
+    "ephemeral": (True,),
+    "executor": ("monitor",),
+    "expires_at": ("2027-01-15T08:01:15Z",),
+    "fail_on_output": ("^E:",),
+    "grace": ("2s",),
+    "jitter": ("2s",),
+    "keep_going": (True,),
+    "lock": ("db", "disk"),
+    "max_parallel": (1, 1, 2),
+    "needs": (["host0"], ["host3"], ["host1", "host4"]),
+    "on_lost": ("rerun",),
+    "on_parent": (True,),
+    "only_if": ("check",),
+    "otherwise": ("skip",),
+    "parent_jobs": (),
+    "pause_after": (2,),
+    "paused_until": ("2027-01-15T08:00:55Z",),
+    "reboots": (True,),
+    "retries": (1, 2),
+    "retry_backoff": (2,),
+    "retry_delay": ("2s",),
+    "retry_on": ("other",),
+    "skip": (["holidays"],),
+    "start_deadline": ("5s", "30s"),
+    "starts_at": ("2027-01-15T08:00:40Z",),
+    "tags": ({"role": "web"}, {"role": "web:1"}, {"role": "web:2"}, {"at": "3"}),
+    "timeout": ("3s", "20s"),
+    "wake": (True,),
+    "when": ("failure", "always"),
+}
+"""The fields that affect scheduling, with the values to try. The parents of a job are among the jobs before it."""
+
+WITHOUT_EFFECT = {
+    "every job has it": "name schedule command",
+    "it describes the job": "displayname owner metadata processors paused_by",
+    "it only moves the ticks": "timezone crontab_days weeks schedule_seed",
+    "only the process sees it": "run_as_user executor_config env cwd umask shell payload nice limits secrets",
+    "it applies after a run": "owner_email notify history success_exit_codes",
+    "the API checks it": "parameters",
+}
+"""All other fields, by the reason why they are left out."""
+
+CHANCES = dict.fromkeys(("disabled", "ephemeral", "executor", "expires_at", "paused_until", "starts_at"), 0.15) | {
+    "grace": 0.6,
+    "keep_going": 0.5,
+    "otherwise": 0.5,
+    "parent_jobs": 0.5,
+    "start_deadline": 0.5,
+    "tags": 0.6,
+}
+CHANCE = 0.33
+"""How likely a job has an option that is not in CHANCES."""
+
+JOBS = 5
+
+
+def accepted(body: dict[str, object]) -> Job:
+    """Build a job from a body, without the options that the API refuses beside the others."""
+    while True:
+        try:
+            return job_form(body)
+        except InvalidRequest as refused:
+            body = {key: value for key, value in body.items() if key != refused.field}
+            assert refused.field in OPTIONS, refused
+
+
+def random_job(dice, name: str, earlier: list[str]) -> Job:
+    chosen = [key for key in OPTIONS if dice.random() < CHANCES.get(key, CHANCE)]
+    body = {key: dice.choice(OPTIONS[key]) for key in chosen if OPTIONS[key]}
+    body |= {"name": name, "schedule": dice.choice(SCHEDULES), "command": "true", "history": {"runs": 100_000}}
+    if "parent_jobs" in chosen and earlier:
+        body["parent_jobs"] = dice.sample(earlier, min(len(earlier), dice.choice((1, 1, 1, 2))))
+        body["schedule"] = dice.choice(("@manually", "@manually", body["schedule"]))
+    if "executor" in body:
+        body = {key: value for key, value in body.items() if key in MONITOR_KEYS} | {"schedule": "@every 7s"}
+    return accepted(body)
+
+
+def jobs_of(seed: int) -> list[Job]:
+    dice, names = own_dice(seed, "options"), [f"job{at}" for at in range(JOBS)]
+    return [random_job(dice, name, names[:at]) for at, name in enumerate(names)]
+
+
+def pairs_of(job: Job) -> set[tuple[str, str]]:
+    """The pairs of OPTIONS that a job has."""
+    fields = (ALL_FIELDS[key] for key in OPTIONS)
+    return set(combinations([one.key for one in fields if getattr(job, one.attribute) != default_of(one)], 2))
+
+
+def is_refused(one: str, other: str) -> bool:
+    """Whether the API refuses every job that has both options."""
+    pair = {one, other}
+    is_monitor = bool(pair & {"executor", "grace"})
+    return (is_monitor and not pair <= MONITOR_KEYS) or pair in ({"reboots", "retries"}, {"reboots", "on_lost"})

@@ -1,0 +1,283 @@
+"""Runs that wait for several things at once: conditions, rollouts, parent jobs, locks and pauses together."""
+
+from __future__ import annotations
+
+from itertools import pairwise
+
+import pytest
+from msgspec.structs import replace
+
+from meshcron.domain import commands
+from meshcron.domain.constants import INDEFINITE_US
+from meshcron.domain.model import HOUR_US, MINUTE_US, SECOND_US
+from meshcron.service.timeline import run_of
+from tests.simulation.test_conditions import alerts, by_machine, cluster, fail_over, finish, records, start
+from tests.simulation.test_scripts import ask, changed, led, put, run_now, runs_of
+
+pytestmark = pytest.mark.slow
+
+SUCCESS = "success", ""
+PAUSED = "armed", "waiting for the end of a pause"
+
+
+@pytest.fixture(autouse=True)
+def _short_times():
+    with changed("meshcron.core.catalog.waiting.checks.CHECK_INTERVAL_US", 3 * SECOND_US):
+        yield
+
+
+def edit(world, uid, **fields):
+    ask(world, commands.PutJob(replace(led(world).agent.state.jobs[uid].job, **fields)))
+
+
+def on(host):
+    return {"tags": {"role": host.name}}
+
+
+# Conditions hold when the command starts
+
+
+def test_a_machine_that_fails_on_its_output_keeps_its_turn_until_it_has_rebooted():
+    (world,) = cluster()
+    world.conditions.output_problem, world.conditions.reboot_delay_us = lambda: "a line matches", lambda: 2 * SECOND_US
+    world.conditions.dice.choice = lambda values: values[0]  # the command exits at once
+    uid = start(world, max_parallel=1, reboots=True, keep_going=True, fail_on_output="^E:")
+    assert not world.run_until(lambda: sum(host.is_up for host in world.hosts) < 2, 80)
+    assert records(world, uid) == [("failed", "exit code 0, but a line matches")] * 3
+
+
+@pytest.mark.parametrize("meanwhile", ["a voter goes off", "the needed machine goes off", "the machine is paused"])
+def test_a_passed_check_starts_nothing_if_another_condition_has_ceased_to_hold(meanwhile):
+    world, nas = cluster(workers=("nas",))
+    target, other = (host for host in world.hosts[:3] if host is not led(world))
+    ask(world, commands.AssignTags(target.name, {"patch": "yes"}))
+    world.tags[target.node_id] = {"patch": "yes"}
+    world.conditions.passes, world.conditions.check_us = lambda _host: True, lambda: 15 * SECOND_US
+    uid = put(world, "job", "@every 30s", tags={"patch": "yes"}, only_if="check", needs=("nas",), reboots=True)
+    assert world.run_until(lambda: world.conditions.checks, 45)
+    edit(world, uid, schedule="@yearly")
+    if meanwhile == "the machine is paused":
+        ask(world, commands.SetPaused(paused=True, tag="patch=yes"))
+    else:
+        (other if meanwhile == "a voter goes off" else nas).crash()
+    world.run_for(40)
+    why = {"a voter goes off": "a majority of the other voters", "the needed machine goes off": "nas"}
+    assert records(world, uid) == [("armed", f"waiting for {why.get(meanwhile, 'the end of a pause')}")]
+    assert world.conditions.commands == []
+
+
+def test_only_the_machines_that_need_it_reboot_and_nobody_is_alerted():
+    world, a, _ = cluster(workers=("a", "b"))
+    world.conditions.passes = lambda host: host in (a, world.hosts[0])
+    uid = put(world, "job", "@manually", max_parallel=1, reboots=True, only_if="check", otherwise="skip")
+    child = put(world, "child", "@manually", parent_jobs=("job",), on_parent=True)
+    run_now(world, "job")
+    world.run_for(100)
+    ran = {"a": SUCCESS, "host0": SUCCESS}
+    rest = dict.fromkeys(("b", "host1", "host2"), ("skipped", "not needed: only_if (exit code 1)"))
+    assert (by_machine(world, uid), by_machine(world, child), alerts(world)) == (ran | rest, ran, [])
+    assert run_of(runs_of(world, uid), 0).status == "success"
+
+
+# How many runs wait
+
+
+@pytest.mark.parametrize(("catch_up", "kept"), [("skip", 0), ("latest", 1), ("all", 5)])
+def test_catch_up_limits_the_runs_of_a_paused_child(catch_up, kept):
+    (world,) = cluster(voters=1)
+    world.lasts_us, world.conditions.passes = 1000, lambda _host: True
+    put(world, "parent", "@manually")
+    job = {"catch_up": catch_up, "start_deadline_us": 10 * SECOND_US, "only_if": "check"}
+    child = put(world, "child", "@manually", parent_jobs=("parent",), paused_until=INDEFINITE_US, **job)
+    for _ in range(5):
+        run_now(world, "parent")
+        world.run_for(1)
+    world.run_for(70)
+    assert (len(records(world, child)), records(world, child).count(PAUSED)) == (5, kept)
+    edit(world, child, paused_until=0)
+    finish(world, child)
+    assert (records(world, child).count(SUCCESS), alerts(world)) == (kept, [])
+
+
+def test_one_run_of_a_rollout_waits_for_a_check_and_holds_no_lock():
+    world, a = cluster(voters=1, workers=("a",))
+    world.lasts_us, world.conditions.passes = 1000, lambda host: host is not a
+    uid = put(world, "job", "@every 3s", max_parallel=1, only_if="check", lock="db")
+    world.run_for(29)
+    assert [one.agent for one in runs_of(world, uid) if not one.status.final] == ["a"]
+    other = start(world, "other", lock="db", **on(a))
+    world.run_for(0.5)
+    assert records(world, other) == [SUCCESS]
+
+
+@pytest.mark.parametrize("concurrency", ["forbid", "queue", "replace"])
+def test_one_manual_run_waits_for_a_machine_if_runs_must_not_overlap(concurrency):
+    world, nas = cluster(voters=1, workers=("nas",))
+    nas.crash()
+    world.run_for(3)
+    uid = put(world, "job", "@manually", tags={"role": "server"}, needs=("nas",), concurrency=concurrency)
+    for _ in range(4):
+        world.ask(commands.RunJob("job"))
+        world.run_for(1)
+    nas.start()
+    world.run_for(20)
+    assert (records(world, uid).count(SUCCESS), len(world.conditions.commands)) == (1, 1)
+
+
+@pytest.mark.parametrize("condition", [{"needs": ("nas",)}, {"only_if": "check"}])
+def test_a_run_is_replaced_only_by_one_that_can_start(condition):
+    world, nas = cluster(voters=1, workers=("nas",))
+    world.lasts_us, world.conditions.passes = HOUR_US, lambda _host: nas.is_up
+    uid = start(world, tags={"role": "server"}, concurrency="replace", **condition)
+    nas.crash()
+    world.run_for(3)
+    run_now(world, "job")
+    world.run_for(10)
+    assert [status for status, _ in records(world, uid)] == ["running", "armed"]
+    nas.start()
+    world.run_for(20)
+    assert [status for status, _ in records(world, uid)] == ["killed", "running"]
+
+
+# Child jobs
+
+
+@pytest.mark.parametrize(("deadline_s", "then"), [(3600, [SUCCESS]), (20, [])])
+def test_a_child_follows_a_lost_parent_that_turns_out_to_have_succeeded(deadline_s, then):
+    world, laptop = cluster(voters=1, workers=("laptop",))
+    world.lasts_us = 5 * SECOND_US
+    put(world, "parent", "@manually", **on(laptop))
+    more = {"parent_jobs": ("parent",), "tags": {"role": "server"}, "start_deadline_us": deadline_s * SECOND_US}
+    child, always = put(world, "child", "@manually", **more), put(world, "always", "@manually", when="always", **more)
+    run_now(world, "parent")
+    world.run_for(1)
+    began_us = world.true_wall_us
+    world.split([laptop], [led(world)])
+    world.run_for(140)
+    world.heal()
+    world.run_for(40)
+    assert records(world, child) == [("skipped", "parent failed: parent"), *then]
+    [once] = runs_of(world, always)
+    assert began_us < once.scheduled_wall_us < began_us + 140 * SECOND_US
+
+
+def test_the_children_of_a_missed_run_are_skipped_without_more_alerts():
+    world, nas = cluster(voters=1, workers=("nas",))
+    nas.crash()
+    world.run_for(3)
+    put(world, "parent", "@manually", tags={"role": "server"}, needs=("nas",), start_deadline_us=5 * SECOND_US)
+    child = put(world, "child", "@manually", parent_jobs=("parent",))
+    grandchild = put(world, "grandchild", "@manually", parent_jobs=("child",))
+    run_now(world, "parent")
+    world.run_for(80)
+    assert records(world, child) == [("skipped", "parent failed: parent did not run")]
+    assert records(world, grandchild) == [("skipped", "parent failed: child did not run")]
+    assert [occasion for occasion, _ in alerts(world)] == ["missed"]
+
+
+def late_on_a(job):
+    """Returns a cluster in which a scheduled run has succeeded except on `a`, and a function that lets it run there."""
+    world, a = cluster(voters=1, workers=("a",))
+    world.conditions.passes = lambda host: host is not a
+    if "only_if" not in job:
+        a.crash()
+        world.run_for(3)
+    uid = put(world, "job", "@every 60s", **job)
+    return world, uid, lambda: setattr(world.conditions, "passes", lambda _host: True) if a.is_up else a.start()
+
+
+@pytest.mark.parametrize("job", [{"max_parallel": 1}, {"only_if": "check"}])
+def test_a_child_starts_once_after_the_last_machine(job):
+    world, _, release = late_on_a(job)
+    child = put(world, "child", "@manually", parent_jobs=("job",), tags={"role": "server"})
+    world.run_for(70)
+    assert (len(world.conditions.commands), records(world, child)) == (1, [])
+    release()
+    world.run_for(20)
+    assert (len(world.conditions.commands), records(world, child)) == (2, [SUCCESS])
+
+
+@pytest.mark.parametrize("job", [{"max_parallel": 1}, {"only_if": "check"}, {}])
+def test_an_ephemeral_job_stays_until_its_last_machine_has_run(job):
+    world, uid, release = late_on_a(job | {"ephemeral": True})
+    world.run_for(70)
+    assert sorted(status for status, _ in records(world, uid)) == ["armed", "success"]
+    release()
+    world.run_for(20)
+    assert uid not in led(world).agent.state.jobs
+
+
+# Rollouts
+
+
+def test_a_failure_on_one_machine_is_not_retried_on_another_one_of_the_run():
+    world, a, _ = cluster(voters=1, workers=("a", "b"))
+    world.conditions.fails = lambda host: host is a
+    uid = start(world, max_parallel=1, retries=1, retry_on="other", keep_going=True)
+    world.run_for(10)
+    assert [host.name for host in world.conditions.commands] == ["a", "a", "b", "host0"]
+    assert run_of(runs_of(world, uid), 0).status == "failed"
+
+
+def test_an_edit_does_not_stop_the_manual_rollout_of_a_disabled_job():
+    world, *_ = cluster(voters=1, workers=("a", "b"))
+    uid = start(world, max_parallel=1, disabled=True)
+    edit(world, uid, owner="ops")
+    finish(world, uid)
+    assert records(world, uid) == [SUCCESS] * 3
+
+
+def test_a_rollout_that_meets_its_blackout_says_so_and_is_no_success():
+    world, _ = cluster(voters=1, workers=("a",))
+    world.lasts_us = 20 * SECOND_US
+    with changed("meshcron.core.leader.waiting.decisions.STALL_US", 30 * SECOND_US):
+        job = {"max_parallel": 1, "blackout": ("08:01-09:00",), "start_deadline_us": SECOND_US}
+        uid = put(world, "job", "50 0 8 * * *", **job)
+        world.run_for(75)
+        why = "waiting for the end of blackout 08:01-09:00"
+        assert by_machine(world, uid) == {"a": SUCCESS, "host0": ("armed", why)}
+        world.run_for(100)
+    assert alerts(world) == [("missed", f"gave up {why} after 30 s")]
+    assert run_of(runs_of(world, uid), 0).status == "skipped"
+
+
+# The order of catch-ups
+
+
+def order_of(world, uids):
+    started = sorted((one.started_wall_us, name) for name, uid in uids.items() for one in runs_of(world, uid))
+    return [name for _, name in started], [(at_us - started[0][0]) // SECOND_US for at_us, _ in started]
+
+
+@pytest.mark.parametrize("off", ["the machine", "the cluster", "the machine, and then the leader"])
+def test_a_machine_catches_up_in_the_order_of_the_scheduled_times(off):
+    world, pi = cluster(workers=("pi",))
+    world.lasts_us = 4 * SECOND_US
+    times = {"off": "0,40", "on": "20,59"}
+    uids = {name: put(world, name, f"{at} 1 8 * * *", catch_up="all", **on(pi)) for name, at in times.items()}
+    for host in (hosts := world.hosts if off == "the cluster" else [pi]):
+        host.crash()
+    world.run_for(200)
+    for host in hosts:
+        host.start()
+    world.run_for(3)
+    if "leader" in off:
+        fail_over(world)
+    world.run_for(100)
+    names, seconds = order_of(world, uids)
+    assert names == ["off", "on", "off", "on"]
+    assert all(later - earlier >= 4 for earlier, later in pairwise(seconds))
+
+
+@pytest.mark.parametrize(("deadline_us", "between"), [(HOUR_US, (19, 21)), (2 * MINUTE_US, (0, 18))])
+def test_a_catch_up_waits_no_longer_than_its_original_distance_and_its_deadline_allow(deadline_us, between):
+    world, pi = cluster(voters=1, workers=("pi",))
+    world.lasts_us = HOUR_US
+    uids = {"dump": put(world, "dump", "0 1 8 * * *", **on(pi))}
+    uids["upload"] = put(world, "upload", "20 1 8 * * *", start_deadline_us=deadline_us, **on(pi))
+    pi.crash()
+    world.run_for(125)
+    pi.start()
+    world.run_for(60)
+    names, (_, seconds) = order_of(world, uids)
+    assert (names, between[0] <= seconds <= between[1]) == (["dump", "upload"], True), seconds
