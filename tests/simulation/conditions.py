@@ -76,7 +76,8 @@ class Conditions:
         return any(run.has_machine and run.trigger == "manual" for run in state.waiting.values())
 
     def ordered(self, agent, execution):
-        """23: a rollout never has more executions ordered than `max_parallel`."""
+        """23: a rollout never has more executions ordered than `max_parallel`, except for the one check that decides
+        whether to replace them."""
         job = agent.state.definition(execution.uid, execution.revision)
         if job is None or not job.has_conditions:
             return
@@ -84,7 +85,9 @@ class Conditions:
         state = agent.state.jobs.get(execution.uid)
         if job.max_parallel and state and state.revision == execution.revision:
             self.world.happened["took its turn"] += 1
-            assert len(state.open_ids) <= job.max_parallel, f"23: {job.name} is ordered on {len(state.open_ids)} hosts"
+            has_check = any(agent.state.open[id_].is_check for id_ in state.open_ids)
+            count = len(state.open_ids) - (has_check and job.concurrency == "replace")
+            assert count <= job.max_parallel, f"23: {job.name} is ordered on {count} hosts"
 
     def started(self, host, execution_id):
         """Return the exit code and the duration of a process, or None if it is an ordinary one.

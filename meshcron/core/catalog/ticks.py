@@ -91,7 +91,7 @@ class Ticks:
             return True
         member = self._state.members.get(item.targets[0]) if item.targets else None
         is_check = bool(member and state.job.only_if and not owed.has_passed(member.node_id, item.due_cluster_us))
-        return is_check and self._state.has_other_run(state, owed.run_id)
+        return is_check and self._state.may_check_early(state, owed.run_id)
 
     def _tick_holds(self, state: JobState, revision: int, epoch: int, tick_wall_us: int) -> bool:
         return state.revision == revision and state.epoch == epoch and tick_wall_us > state.cursor_wall_us

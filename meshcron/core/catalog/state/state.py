@@ -457,6 +457,10 @@ class State(PendingIndex):
             return True
         return any(self.open[id_].run_id != run_id for id_ in state.open_ids)
 
+    def may_check_early(self, state: JobState, run_id: str) -> bool:
+        """Whether a check of a run may start beside the run that it is to replace. Only one does at a time."""
+        return self.has_other_run(state, run_id) and not any(self.open[id_].is_check for id_ in state.open_ids)
+
     def replaces_late(self, job: Job) -> bool:
         """Whether a new run first waits for its conditions, and kills the previous one only when it can start."""
         return job.concurrency == "replace" and job.has_conditions and self.has_one_waiting_model

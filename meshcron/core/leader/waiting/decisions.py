@@ -156,8 +156,7 @@ class Decisions:
             return []
         if not state.job.only_if or run.has_passed(machine.node_id, self._clock.cluster_us(now)):
             return list(stop_entries(ids, run_ids - {run.run_id}))
-        may_check = not any(one.is_check for one in others) and self._state.has_other_run(state, run.run_id)
-        return [self._start(state, run, machine, now)] if may_check else []
+        return [self._start(state, run, machine, now)] if self._state.may_check_early(state, run.run_id) else []
 
     # Starting
 
