@@ -76,7 +76,15 @@ def decisive(executions: Iterable[Item], attempt_of: Callable[[Item], Attempt]) 
     Skipped ones count only if there are no others, or if they are gaps in what would be a success.
     """
     every = list(executions)
-    ran = last_attempts((one for one in every if attempt_of(one).status != "skipped"), attempt_of)
+    started = {(one.machine, one.number) for one in map(attempt_of, every) if one.status != "skipped"}
+
+    def as_counted(item: Item) -> Attempt:
+        """A skipped attempt that its machine has repeated counts, or the repeat would replace another's failure."""
+        one = attempt_of(item)
+        is_repeated = one.status == "skipped" and (one.machine, one.number + 1) in started
+        return one._replace(status="lost") if is_repeated else one
+
+    ran = last_attempts((one for one in every if as_counted(one).status != "skipped"), as_counted)
     is_success = all(attempt_of(one).status == "success" for one in ran)
     return [one for one in every if ran and is_success and attempt_of(one).is_gap] or ran or every
 

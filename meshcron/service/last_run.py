@@ -98,7 +98,7 @@ class LastRuns:
 
 def summary(executions: Sequence[Execution]) -> LastRun:
     """The worst outcome of a run. A failure that another attempt followed does not count."""
-    counted = (each for each in executions if _ran(each) or each.is_gap)
+    counted = (each for each in executions if each.status.final)
     left = decisive(counted, lambda each: Attempt(each.attempt, each.node_id, each.status, each.is_gap))
     if not any(map(_ran, executions)):
         return LastRun()

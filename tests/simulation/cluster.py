@@ -804,6 +804,8 @@ class Cluster:
         status counts: the late result of a lost execution decides nothing."""
         self.told: dict[str, Execution] = {}
         """The newest record of each execution, by id."""
+        self.revisions: dict[tuple[str, str], int] = {}
+        """The revision of the job for which the machines of each run were chosen, by cluster and run id."""
         self.probes: set[str] = set()
         """The checks that may overlap other runs: they precede a replacement, or the leader has given them up."""
         self.alone: set[str] = set()
@@ -1293,10 +1295,12 @@ class Cluster:
         job = agent.state.definition(told.uid, told.revision)
         if job is not None and job.concurrency != "allow":
             self.alone.add(told.id)
+        first_revision = self.revisions.setdefault((agent.state.cluster, told.run_id), told.revision)
         for value in ((job.tags if job is not None else None) or {}).values():
             most = value.partition(":")[2]
             targets = {one.node_id for one in known.values()}
-            enough = not most or told.attempt > 1 or is_named_run(told.run_id) or len(targets) <= int(most)
+            is_chosen = told.attempt == 1 and not is_named_run(told.run_id) and told.revision == first_revision
+            enough = not most or not is_chosen or len(targets) <= int(most)
             assert enough, f"7: {told.run_id} is for {len(targets)} agents, wanted are {most}"
         if told.attempt == 1:
             return

@@ -106,25 +106,26 @@ class Promises(Conditions):
         checked_us = self._checked_us.get((told.run_id, told.index, told.node_id), 0)
         assert not job.only_if or self._is_recent(checked_us, CHECKED_US), f"30: the check of {job.name} is outdated"
         if job.max_parallel and told.uid not in self.reshaped:
-            busy = self._busy(told)
+            busy = {one.agent for one in self._busy(told)}
             assert len(busy) < job.max_parallel, f"31: {job.name} starts beside {sorted(busy)}"
 
     def _busy(self, starting):
-        """The other hosts on which a job's command runs or is about to reboot, unless it was given up for lost."""
+        """A job's other commands that run or are about to reboot, unless they were given up for lost."""
         world = self.world
         ids = [id_ for host in world.hosts for id_ in host.processes]
         ids += [id_ for host, (id_, _) in self._rebooting.items() if host.is_up and self._is_rebooting(host)]
         others = (world.told[id_] for id_ in ids if id_ != starting.id)
         theirs = (one for one in others if one.uid == starting.uid and not one.is_check)
         counted = (one for one in theirs if one.status is not Status.LOST)
-        return {one.agent for one in counted if not one.reason.startswith("the machine")}
+        return [one for one in counted if not one.reason.startswith("the machine")]
 
     def will_reboot(self, host, told):
         """24: a voter reboots only while the other voters form a majority. A sole voter goes last."""
         world, leader = self.world, self.world.leader()
         voters = (leader or host).agent.ledger.voters
         if host.node_id in voters and len(voters) == 1 and told.uid not in self.reshaped:
-            assert not (busy := self._busy(told)), f"24: the sole voter reboots before {sorted(busy)}"
+            busy = [one.agent for one in self._busy(told) if one.run_id == told.run_id]
+            assert not busy, f"24: the sole voter reboots before {busy}"
         elif host.node_id in voters and len(voters) > 1 and world.etcd is None:
             others = [one for one in world.hosts if one.node_id in voters and one is not host]
             staying = [one for one in others if self._is_recent(self._up_us[one]) and not self._is_rebooting(one)]

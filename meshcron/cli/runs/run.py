@@ -60,8 +60,8 @@ def run(
     """Run a job now.
 
     The job runs on the machines that match its tags, or on those given with --on. With --wait, the exit code is that of
-    the job: 124 after a timeout, 128 + n if signal n killed it, and 1 if it was lost or skipped. With several machines,
-    the first non-zero code is used.
+    the job: 124 after a timeout, 128 + n if signal n killed it, and 1 if it was lost or skipped (but 0 with
+    --otherwise skip). With several machines, the first non-zero code is used.
     """
     try:
         response = _start(client, name, env, agents)

@@ -28,6 +28,20 @@ def test_every_agent_knows_who_changed_a_job(cluster):
     assert entrance.call("GET", f"{path}&who=nobody") == []
 
 
+def test_a_client_that_drops_fields_is_warned_and_recorded(cluster):
+    """A client for Dkron reads a job, and writes back the fields that it knows."""
+    entrance = cluster.followers[0]
+    entrance.add("rolling", "true", max_parallel=1, reboots=True, lock="patch", owner="ops")
+    stored = entrance.call("GET", "/v1/jobs/rolling")
+    known = {key: stored[key] for key in ("name", "schedule", "executor", "executor_config")} | {"owner": ""}
+    (warning,) = entrance.call("POST", "/v1/jobs", known)["warnings"]
+    assert warning.endswith("the fields that were not given: lock, max_parallel, reboots")
+    record, _created = entrance.call("GET", "/v1/audit?name=rolling")
+    dropped = {"lock": ["patch", None], "max_parallel": [1, None], "reboots": [True, None]}
+    assert record["fields"] == dropped | {"owner": ["ops", None]}
+    assert "warnings" not in entrance.call("POST", "/v1/jobs", known)
+
+
 def test_the_command_line_reports_its_unix_user(cluster):
     """A follower passes the name on to the leader. Only root can have been started by sudo."""
     entrance = cluster.followers[0]

@@ -21,6 +21,8 @@ from meshcron.domain.results import Attempt, decisive, worst
         (["1 a failed", "2 a running"], "running"),
         (["1 a killed", "1 b success"], "killed"),
         (["1 a skipped", "1 b success"], "success"),
+        (["1 a skipped", "2 a success"], "success"),
+        (["1 a skipped", "2 a success", "1 b failed"], "failed"),
         (["1 a skipped"], "skipped"),
     ],
 )

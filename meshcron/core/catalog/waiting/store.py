@@ -216,7 +216,10 @@ class WaitingStore:
             since_us = self.replace_older(state, run.node_id, run.scheduled_wall_us, down_until_us=run.due_cluster_us)
             if since_us and run.since_us == run.due_cluster_us:
                 run = replace(run, since_us=since_us)
-            if state.job.catch_up == "latest" and (newer := self._rivals(state, run.node_id)):
+            keeps_one = state.job.catch_up == "latest" or (
+                state.job.catch_up == "skip" and self._state.has_one_waiting_model
+            )
+            if keeps_one and (newer := self._rivals(state, run.node_id)):
                 why = REPLACED
                 if run.not_before_us:  # it has returned from its check, during which the next run became due
                     self.store(replace(newer[-1], since_us=min(run.since_us, newer[-1].since_us)))

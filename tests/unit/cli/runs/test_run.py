@@ -77,6 +77,14 @@ def test_run_that_starts_nowhere(cli: Any, agent: Any) -> None:
     assert cli("run", "hello").exit_code == 0
 
 
+def test_a_run_that_is_not_needed_is_no_error(cli: Any, agent: Any) -> None:
+    agent.jobs["hello"] = job()
+    agent.executions = [execution(status="skipped", reason="not needed: only_if (exit code 1)", exit_code=None)]
+    result = cli("run", "hello")
+    assert (result.exit_code, result.stdout) == (0, '"hello" was skipped: not needed: only_if (exit code 1)\n')
+    assert cli("run", "hello", "--wait").exit_code == 0
+
+
 def test_run_says_for_whom_it_waits(cli: Any, agent: Any) -> None:
     """Another job holds the lock. With --wait it is a remark, as the output still comes."""
     agent.jobs["hello"] = job(wait_reason="lock db is held by backup on db1")

@@ -1,0 +1,88 @@
+"""Removes a rule for each of the invariants 28 to 33 from the source. The seeds that combine options must notice."""
+
+from __future__ import annotations
+
+import re
+from functools import partial
+
+import pytest
+
+from meshcron.core.catalog.children import Children
+from meshcron.core.catalog.fold import Fold
+from meshcron.core.catalog.waiting.store import WaitingStore
+from meshcron.core.leader.waiting.obstacles import Obstacles
+from meshcron.core.runner.reboots import RebootWaits
+from tests.simulation.test_combinations import combined, lived_through
+from tests.simulation.test_mutations import Mutation, mutate, why_broken
+
+
+def seeds_from(first):
+    """The first seed breaks today. The others keep a change of the seeds from hiding the mutation."""
+    for seed in combined(range(first, first + 120)):
+        print(seed)
+        lived_through(seed)
+
+
+MUTATIONS = (
+    Mutation(
+        "a run that waits has a record",
+        WaitingStore,
+        "store",
+        "self._fold.rows.append(ExecutionRow(waiting_execution(self._state, run)))",
+        "pass",
+        partial(seeds_from, 0),
+        "^28: ",
+    ),
+    Mutation(
+        "catch_up limits the runs of a paused child",
+        WaitingStore,
+        "explain",
+        "self._limit_children(state, run.node_id)",
+        "pass",
+        partial(seeds_from, 0),
+        "^29: ",
+    ),
+    Mutation(
+        "the needed machines are looked at again after the check",
+        Obstacles,
+        "_needed_machines",
+        "if not job.needs:",
+        "if not job.needs or run.passed_us:",
+        partial(seeds_from, 0),
+        "^30: ",
+    ),
+    Mutation(
+        "a command that has failed may still reboot",
+        RebootWaits,
+        "result",
+        'item.kind == "failed":',
+        "not (item.reason.startswith(HELD) or _may_have_rebooted(item)):",
+        partial(seeds_from, 0),
+        "^31: ",
+    ),
+    Mutation(
+        "a machine that missed a run with conditions is a gap",
+        Fold,
+        "with_gap",
+        "if is_gap else final",
+        "if False else final",
+        partial(seeds_from, 0),
+        "^32: ",
+    ),
+    Mutation(
+        "children start after the last machine",
+        Children,
+        "applied",
+        "state.jobs.get(before.uid), state.is_open(run_id)",
+        "state.jobs.get(before.uid), bool(state.run_open.get(run_id))",
+        partial(seeds_from, 0),
+        "^33: ",
+    ),
+)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("mutation", MUTATIONS, ids=lambda one: one.rule.replace(" ", "_"))
+def test_a_rule_taken_out_is_missed(mutation, monkeypatch):
+    mutate(monkeypatch, mutation.where, mutation.method, mutation.old, mutation.new)
+    assert re.search(mutation.breaks, why_broken(mutation.story)), mutation.rule

@@ -1,0 +1,58 @@
+"""A waiting run comes back from its row as it was, and is stored in the shortest form that has its values."""
+
+from __future__ import annotations
+
+import json
+from random import Random
+
+import pytest
+from msgspec.structs import replace
+
+from meshcron.domain.model import AWAITS_AGENT
+from meshcron.formats.pending import Join, Progress, WaitingRun
+from meshcron.formats.pending_rows import row_of, value_of
+
+RUN = WaitingRun(
+    key="away|e1", kind="away", uid=7, run_id="7-0-60", trigger="catch_up", scheduled_wall_us=60, due_cluster_us=50
+)
+
+DETAILS = {
+    "env": {"A": 'é "[1]"'},
+    "index": 3,
+    "revision": 2,
+    "since_us": 40,
+    "not_before_us": 70,
+    "paused_us": 55,
+    "excused_us": 5,
+    "passed_us": 58,
+    "tried": ("n1", "n2"),
+    "is_unneeded": True,
+}
+
+
+@pytest.mark.parametrize("reason", [AWAITS_AGENT, "waiting for nas"])
+def test_any_combination_of_details_comes_back(reason):
+    dice = Random(1)
+    for _ in range(200):
+        run = replace(RUN, reason=reason, **{name: one for name, one in DETAILS.items() if dice.random() < 0.3})
+        assert value_of(row_of(run)) == run
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        replace(RUN, kind="child"),
+        replace(RUN, kind="retry", env=DETAILS["env"]),
+        Join(7, ("a", "b")),
+        Progress(uid=7, run_id="7-0-60", active_us=5, has_failed=True, node_ids=("n1",)),
+        Progress(uid=7, run_id="7-0-60", targets=("n1",), lost=("e1",), missed_wall_us=60, reported="failed"),
+    ],
+)
+def test_other_values_come_back(value):
+    assert value_of(row_of(value)) == value
+
+
+def test_a_row_has_only_what_its_protocol_knows():
+    details = (AWAITS_AGENT, 0), ("waiting for nas", 0), ("waiting for nas", 58)
+    rows = [row_of(replace(RUN, reason=reason, passed_us=passed_us)) for reason, passed_us in details]
+    assert [len(json.loads(row.env)) for row in rows] == [4, 6, 11]
