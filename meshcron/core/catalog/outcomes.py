@@ -165,7 +165,7 @@ class LostExecutions:
         final = replace(reported, reason="; ".join(part for part in (reported.reason, WAS_LOST + lost.reason) if part))
         if late.is_counted:
             ended = self._away.record(state, final, item, cluster_us)
-            final = ended if ended and ended.is_gap else final
+            final = ended if ended and ended.is_gap and self._state.has_one_waiting_model else final
             self._children.corrected(final, cluster_us, is_awaited=ended is None and state.job.has_conditions)
         else:  # another attempt has already followed
             self._fold.rows.append(ExecutionRow(final))

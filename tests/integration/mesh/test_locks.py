@@ -54,10 +54,8 @@ def test_a_run_by_hand_says_for_whom_it_waits(cluster: RealCluster, tmp_path: Pa
     cluster.agents[0].call("POST", "/v1/jobs/holder/run")
     answer = cluster.agents[1].call("POST", "/v1/jobs/waiter/run")
     assert answer["wait_reason"] == f"lock held is held by holder on {first}"
-    found = wait_for(lambda: cluster.leader.executions("waiter"), "the record of the run")
-    assert [(one["status"], one["reason"]) for one in found] == [
-        ("skipped", f"lock held was held by holder on {first}")
-    ]
+    skipped = [("skipped", f"lock held was held by holder on {first}")]
+    wait_for(lambda: [(one["status"], one["reason"]) for one in cluster.leader.executions("waiter")] == skipped)
     (tmp_path / "go").touch()
     for name in ("waiter", "holder"):
         cluster.leader.call("DELETE", f"/v1/jobs/{name}")

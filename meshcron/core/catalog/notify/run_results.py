@@ -80,11 +80,12 @@ class RunTracker:
         """Add finished executions to their run's record. Returns the run's result if it is new or has changed."""
         state, records = self._state, self._state.run_results
         run = records.runs.get(run.run_id, run)  # another run in this entry may have superseded the record
+        has_gaps = state.has_one_waiting_model
         for one in ended:
-            run = run.add(one.final, is_missed=problem_of(one.final, state.protocol) == "missed")
+            run = run.add(one.final, is_missed=problem_of(one.final, state.protocol) == "missed", has_gaps=has_gaps)
         job = ended[0].job if ended else state.jobs.get(run.uid)
         is_open = state.is_open(run.run_id)
-        final = None if is_open else run.decisive(one.final for one in ended)
+        final = None if is_open else run.decisive((one.final for one in ended), has_gaps=has_gaps)
         result = None
         if job and final and (kind := kind_of(final)) != run.reported and not (can_change and kind == Status.SKIPPED):
             if not run.reported and kind != Status.SKIPPED:

@@ -34,10 +34,11 @@ class RunResult(Struct, frozen=True, omit_defaults=True, kw_only=True):
     reported: str = ""
     """The last result that was reported, as returned by `kind_of`; empty if none was reported."""
 
-    def add(self, final: Execution, *, is_missed: bool) -> RunResult:
+    def add(self, final: Execution, *, is_missed: bool, has_gaps: bool) -> RunResult:
         """Return a copy of this record with the outcome of `final` added. `final` has finished and will not be retried.
 
-        An execution that was skipped counts only if it was missed (`is_missed`), or is a gap.
+        An execution that was skipped counts only if it was missed (`is_missed`), or is a gap. Before protocol 5
+        there are none (`has_gaps`).
         """
         examples, lost = dict(self.examples), tuple(one for one in self.lost if one != final.id)
         status = outcome_of(final)
@@ -47,11 +48,11 @@ class RunResult(Struct, frozen=True, omit_defaults=True, kw_only=True):
             examples.pop(Status.LOST.value, None)
         if status is not Status.SKIPPED or is_missed:
             examples.setdefault(status.value, replace(final, env=None))
-        if status is Status.SKIPPED and final.is_gap and (is_missed or Status.SKIPPED.value not in examples):
+        if has_gaps and status is Status.SKIPPED and final.is_gap and (is_missed or status.value not in examples):
             examples[status.value] = replace(final, env=None)
         return replace(self, examples=examples, lost=lost)
 
-    def decisive(self, just_ended: Iterable[Execution]) -> Execution | None:
+    def decisive(self, just_ended: Iterable[Execution], *, has_gaps: bool) -> Execution | None:
         """Return the execution that determines the run's result: one with the worst status, preferably from
         `just_ended`.
 
@@ -60,7 +61,7 @@ class RunResult(Struct, frozen=True, omit_defaults=True, kw_only=True):
         if not self.examples:
             return None
         result, skipped = worst(self.examples), self.examples.get(Status.SKIPPED.value)
-        if result == Status.SUCCESS and skipped and skipped.is_gap:
+        if has_gaps and result == Status.SUCCESS and skipped and skipped.is_gap:
             return skipped
         recent = [one for one in just_ended if one.status == result != Status.SKIPPED]
         return recent[-1] if recent else self.examples[result]

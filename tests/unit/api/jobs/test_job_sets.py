@@ -60,6 +60,7 @@ EVERY_FIELD: dict[str, Any] = {
     "needs": ["nas", "007"],
     "wake": True,
     "only_if": "test -e '/a: b'",
+    "otherwise": "skip",
     "max_parallel": 2,
     "keep_going": True,
     "on_parent": True,
