@@ -84,10 +84,10 @@ ORDER BY scheduled_wall_us, rowid LIMIT :limit OFFSET :offset;
 SELECT max(idx) FROM executions INDEXED BY executions_by_job WHERE uid = :uid;
 
 -- name: execution_by_public_id
--- One execution by the parts of its public ID; `none` stands for no agent.
+-- One execution by the parts of its public ID; `none` stands for no agent, or for the one that a queued run has got since.
 SELECT :columns FROM executions INDEXED BY executions_by_job WHERE uid = :uid AND idx = :index
 AND scheduled_wall_us >= :second * 1000000 AND scheduled_wall_us < (:second + 1) * 1000000
-AND (agent = :agent OR (agent = '' AND :agent = 'none')) ORDER BY rowid;
+AND (agent = :agent OR :agent = 'none') ORDER BY rowid;
 
 -- name: execution_by_id
 -- One execution by its internal ID.

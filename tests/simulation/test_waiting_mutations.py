@@ -17,9 +17,8 @@ from tests.simulation.test_mutations import Mutation, mutate, why_broken
 
 
 def seeds_from(first):
-    """The first seed breaks today. The others keep a change of the seeds from hiding the mutation."""
-    for seed in combined(range(first, first + 120)):
-        print(seed)
+    """The first seed breaks at once. If the seeds change, a later one does: move `first` to it."""
+    for seed in combined(range(first, first + 1000)):
         lived_through(seed)
 
 
@@ -39,7 +38,7 @@ MUTATIONS = (
         "explain",
         "self._limit_children(state, run.node_id)",
         "pass",
-        partial(seeds_from, 0),
+        partial(seeds_from, 448),
         "^29: ",
     ),
     Mutation(
@@ -48,7 +47,7 @@ MUTATIONS = (
         "_needed_machines",
         "if not job.needs:",
         "if not job.needs or run.passed_us:",
-        partial(seeds_from, 0),
+        partial(seeds_from, 800),
         "^30: ",
     ),
     Mutation(
@@ -57,7 +56,7 @@ MUTATIONS = (
         "result",
         'item.kind == "failed":',
         "not (item.reason.startswith(HELD) or _may_have_rebooted(item)):",
-        partial(seeds_from, 0),
+        partial(seeds_from, 256),
         "^31: ",
     ),
     Mutation(
@@ -75,7 +74,7 @@ MUTATIONS = (
         "applied",
         "state.jobs.get(before.uid), state.is_open(run_id)",
         "state.jobs.get(before.uid), bool(state.run_open.get(run_id))",
-        partial(seeds_from, 0),
+        partial(seeds_from, 16),
         "^33: ",
     ),
 )

@@ -10,7 +10,7 @@ from meshcron.cli.base.client import RETRY_SECONDS, Client, url_path
 from meshcron.cli.base.failures import NOT_FOUND, Failure
 from meshcron.cli.base.options import ID, NAME, RAW, with_client, with_screen
 from meshcron.cli.base.screen import Screen
-from meshcron.cli.jobs.jobs import get_job
+from meshcron.cli.jobs.jobs import SKIPPED, get_job
 from meshcron.cli.runs.executions import (
     OPEN,
     PAGE_SIZE,
@@ -37,8 +37,7 @@ def output(client: Client, screen: Screen, name: str, execution_id: str | None, 
 
     Prints the last run of the job NAME, or the run or execution with this ID. An ID alone is enough. If the run used
     several machines, a failed one is preferred. --json prints the execution with its output; with --follow, it first
-    waits until the execution has finished. A run that waits for a condition, or a rollout, is followed on all its
-    machines.
+    waits until the execution has finished. A run that waits is followed on all its machines.
     """
     if (run := named_run(client, name, execution_id)) is not None:
         if not run:
@@ -46,8 +45,8 @@ def output(client: Client, screen: Screen, name: str, execution_id: str | None, 
         name, execution_id = run[0]["job_name"], execution_of_run(client, screen, run, follow=follow)
     elif is_id_alone(client, name, execution_id):
         name, execution_id = job_of_any(client, name), name
-    if follow and not execution_id and not screen.as_json and (run_id := _waiting_run(client, name)):
-        follow_run(client, screen, get_job(client, name), run_id, raw=raw)
+    if follow and not screen.as_json and (run_id := _waiting_run(client, name, execution_id)):
+        follow_run(client, screen, get_job(client, name) | {"wait_reason": ""}, run_id, raw=raw)  # none is printed yet
         return
     chosen = execution_id or last_execution(client, screen, name, follow=follow)
     if follow or not screen.as_json:
@@ -63,8 +62,14 @@ def output(client: Client, screen: Screen, name: str, execution_id: str | None, 
         screen.data(found)
 
 
-def _waiting_run(client: Client, name: str) -> str:
-    """The id of the newest run of a job, if it waits for a condition or for its turn on some machine; otherwise ""."""
-    found = executions(client, name, {"_start": 0, "_end": PAGE_SIZE, "_order": "DESC"})
+def _waiting_run(client: Client, name: str, execution_id: str | None) -> str:
+    """The id of the run to follow, if it waits: that of the execution, or else the job's newest. Otherwise ""."""
+    try:
+        found = executions(client, name, {"_start": 0, "_end": PAGE_SIZE, "_order": "DESC"})
+    except Failure:
+        if execution_id:  # its job may have been removed
+            return ""
+        raise
+    found = [each for each in found if each["status"] != SKIPPED and execution_id in (None, each["id"])]
     newest = (each for each in found if each["run_id"] == found[0]["run_id"])
     return next((str(each["run_id"]) for each in newest if awaits_condition(each)), "")

@@ -84,6 +84,8 @@ class Fold:
         self.index = 0
         self.marked_failed: set[str] = set()
         """The ids of the runs whose open executions this entry has already marked with `run_failed`."""
+        self._reused: set[int] = set()
+        """The numbers that this entry has passed on to a new record."""
         self.given_up: set[str] = set()
         """The ids of the runs that may have ended or lost their lock without a result."""
         self.ended: list[Ended] = []
@@ -93,7 +95,7 @@ class Fold:
 
     def begin(self, index: int) -> None:
         self.rows, self.applied, self.index, self.marked_failed, self.given_up = [], Applied(), index, set(), set()
-        self.ended, self.stored = [], 0
+        self.ended, self.stored, self._reused = [], 0, set()
 
     def execution_number(self) -> int:
         """Allocate the sequence number (`index`) of a new execution, which sorts after those of earlier log entries."""
@@ -133,6 +135,14 @@ class Fold:
         self.rows.append(row_of(value))
         self.applied.touched.add(value.uid)
 
+    def number_after(self, run: WaitingRun | None) -> int:
+        """Return the number of a new record. The first one of a run that has waited takes over the number of the record
+        that showed it, so that the ID which users have seen stays valid."""
+        if run is None or not run.index or run.index in self._reused:
+            return self.execution_number()
+        self._reused.add(run.index)
+        return run.index
+
     def drop_pending(self, value: Pending) -> None:
         """Remove a value. A run without a machine loses its record, because each machine gets a new one."""
         self.given_up.add(value.run_id)
@@ -160,20 +170,20 @@ class Fold:
         attempt: int = 1,
         status: Status = Status.SKIPPED,
         node_id: str = "",
-        owed_key: str = "",
+        run: WaitingRun | None = None,
         index: int = 0,
     ) -> None:
         """Store one history record for the `count` runs between two times that did not take place.
 
         With `node_id`, the record concerns only that agent. With `index`, it extends that existing record.
 
-        If the skipped run was pending, `owed_key` is its key. The key becomes part of the record's id, which keeps ids
-        unique when one entry skips several retries of a run on the same agent.
+        If the skipped run has waited, pass it as `run`. The record keeps its number. Its key becomes part of the id,
+        which keeps ids unique when one entry skips several retries of a run on the same agent.
         """
         state.recorded += not index
-        index = index or self.execution_number()
+        index = index or self.number_after(run)
         member = self.state.member_of(node_id)
-        ended = f"{run_id}#{index}|{owed_key}" if owed_key else f"{run_id}#{index}"
+        ended = f"{run_id}#{index}|{run.key}" if run else f"{run_id}#{index}"
         record = Execution(
             id=execution_id(self.state.cluster, ended, node_id, attempt),
             node_id=node_id,
@@ -214,9 +224,7 @@ class Fold:
             self.applied.closed.append(final)
             self.ends(state, final)
             return
-        self.record_skip(
-            state, at, at, 1, reason, run.run_id, run.trigger, run.attempt, status, run.node_id, owed_key=run.key
-        )
+        self.record_skip(state, at, at, 1, reason, run.run_id, run.trigger, run.attempt, status, run.node_id, run)
 
     def release_locks(self) -> None:
         """Release the locks held by the runs that this entry has finished."""

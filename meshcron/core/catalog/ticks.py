@@ -115,7 +115,7 @@ class Ticks:
                 id=self._id(item, run_id, member.node_id, owed),
                 uid=item.uid,
                 run_id=run_id,
-                index=self._fold.execution_number(),
+                index=self._fold.number_after(owed),
                 revision=item.revision,
                 attempt=item.attempt,
                 trigger=item.trigger,
@@ -142,7 +142,7 @@ class Ticks:
         waiting = [number for number in item.down if number in self._state.members and number not in item.targets]
         if waiting and self._away.waits(state, item.trigger):
             for number in waiting:
-                self._away.wait(state, item, run_id, number)
+                self._away.wait(state, item, run_id, number, owed)
             item = replace(item, down=())
             if item.held:
                 self._record_down(state, item, run_id, owed)
@@ -158,10 +158,10 @@ class Ticks:
         down = [(reason, members[number].node_id) for reason, number in named if number in members]
         if not item.targets and not down:
             down = [("agent down" if item.down else item.reason, owed.node_id if owed else "")]
-        at, key = item.tick_wall_us, owed.key if owed else ""
+        at = item.tick_wall_us
         for reason, node_id in down:
             self._fold.record_skip(
-                state, at, at, 1, reason, run_id, item.trigger, item.attempt, node_id=node_id, owed_key=key
+                state, at, at, 1, reason, run_id, item.trigger, item.attempt, node_id=node_id, run=owed
             )
 
     def _id(self, item: Intent, run_id: str, node_id: str, owed: WaitingRun | None) -> str:

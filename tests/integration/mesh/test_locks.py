@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.agent.real_agent import until_there, wait_for
+from tests.integration.agent.real_agent import meshcron, until_there, wait_for
 from tests.integration.mesh.real_cluster import RealCluster
 
 COMMAND = "echo begin $MESHCRON_EXECUTION >> {file}; sleep 0.4; echo end $MESHCRON_EXECUTION >> {file}"
@@ -59,3 +59,21 @@ def test_a_run_by_hand_says_for_whom_it_waits(cluster: RealCluster, tmp_path: Pa
     (tmp_path / "go").touch()
     for name in ("waiter", "holder"):
         cluster.leader.call("DELETE", f"/v1/jobs/{name}")
+
+
+def test_the_id_of_a_waiting_run_stays_valid(cluster: RealCluster, tmp_path: Path) -> None:
+    """It can be killed and followed, although the run has no machine yet."""
+    leader, options = cluster.leader, {"lock": "ids", "tags": {"meshcron.host": cluster.leader.name}}
+    leader.add("blocker", until_there(tmp_path / "go"), "@manually", **options)
+    leader.add("queued", "echo done", "@manually", **options)
+    for name in ("blocker", "queued", "queued"):
+        leader.call("POST", f"/v1/jobs/{name}/run")
+    killed, kept = (one["id"] for one in leader.executions("queued"))
+    here = {"MESHCRON_DATA_DIR": str(leader.folder)}
+    assert meshcron("kill", "queued", killed, **here).stdout == f"Canceled {killed}, which was waiting.\n"
+    leader.add("opener", f"sleep 2; touch {tmp_path / 'go'}", "@manually", tags=options["tags"])
+    leader.call("POST", "/v1/jobs/opener/run")
+    assert meshcron("output", "-f", "queued", kept, **here).stdout == "done\n"
+    assert meshcron("output", "queued", kept, **here).stdout == "done\n"
+    for name in ("queued", "blocker", "opener"):
+        leader.call("DELETE", f"/v1/jobs/{name}")

@@ -142,15 +142,15 @@ class WaitingStore:
             and state.job.catch_up != "skip"
         )
 
-    def wait(self, state: JobState, item: Intent, run_id: str, number: int) -> None:
-        """Make a run wait for the offline member with this member number."""
+    def wait(self, state: JobState, item: Intent, run_id: str, number: int, before: WaitingRun | None) -> None:
+        """Make a run wait for the offline member with this member number. It may have waited `before`."""
         member = self._state.members[number]
         trigger: Trigger = "catch_up" if item.trigger == "schedule" else item.trigger
         execution = Execution(
             id=execution_id(self._state.cluster, run_id, member.node_id, item.attempt),
             uid=item.uid,
             run_id=run_id,
-            index=self._fold.execution_number(),
+            index=self._fold.number_after(before),
             revision=item.revision,
             attempt=item.attempt,
             trigger=trigger,
