@@ -137,6 +137,8 @@ def test_make_a_job_and_change_it(page: Page, with_script: bool) -> None:
     page.get_by_role("link", name="Settings").click()
     page.get_by_role("link", name="View the audit log").click()
     expect(page.locator(".audit li", has_text=f"changed the job {name}")).to_contain_text("30 2 * * * → 30 5 * * *")
+    page.get_by_role("searchbox", name="Name").fill("bad")  # other tests may have moved it to the second page
+    page.get_by_role("button", name="Filter").click()
     expect(page.locator(".audit li", has_text="added the job bad")).to_contain_text("<script>alert(1)</script>")
 
 
