@@ -1257,10 +1257,12 @@ class Cluster:
                 f"7: {told.run_id} runs on {told.agent}, no {key}={wanted}"
             )
 
-    def _note_lock(self, state, ordered: Execution) -> None:
-        """An execution has the lock of its job, unless an edit has changed that since its run began."""
+    def _note_exclusion(self, state, ordered: Execution) -> None:
+        """An execution has the concurrency policy of its job, and its lock unless that has changed during the run."""
         if (job := state.definition(ordered.uid, ordered.revision)) is None:
             return
+        if job.concurrency != "allow":
+            self.alone.add(ordered.id)
         if self.locks.setdefault(ordered.run_id, job.lock) != job.lock:
             self.locks[ordered.run_id] = ""
         self.locks[ordered.id] = self.locks[ordered.run_id]
@@ -1276,7 +1278,7 @@ class Cluster:
             self._check_tags(agent, told)
             self.ordered[told.id] = len(self.ordered)
             self.conditions.ordered(agent, told)
-            self._note_lock(agent.state, told)
+            self._note_exclusion(agent.state, told)
         ends = told.status.final and (told.id not in known or not known[told.id].status.final)
         if self.etcd is not None and told.reason == "recovered":
             ends = True  # a result that only etcd had before its restore is lost, and the run may be repeated
@@ -1293,8 +1295,6 @@ class Cluster:
         if not opens:
             return
         job = agent.state.definition(told.uid, told.revision)
-        if job is not None and job.concurrency != "allow":
-            self.alone.add(told.id)
         first_revision = self.revisions.setdefault((agent.state.cluster, told.run_id), told.revision)
         for value in ((job.tags if job is not None else None) or {}).values():
             most = value.partition(":")[2]
