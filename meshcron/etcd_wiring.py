@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from meshcron.config import Config
 from meshcron.core.timing import LAN, SLOW
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 from meshcron.errors import WrongConfiguration
 from meshcron.files import is_inside
 from meshcron.net.keys import SYSTEM_FILE, VARIABLE, ClusterKey, FoundKey, find_key

@@ -8,7 +8,7 @@ from functools import cache
 from zoneinfo import ZoneInfo
 
 from meshcron.core.schedule.schedule import parse
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 
 SCHEDULES = re.split(
     r" *[|\n] *",

@@ -59,10 +59,10 @@ class NextCatalog(Catalog):
     def _route(self, entry: Entry) -> object:
         match cast("Any", entry):
             case Remark(text):
-                self._fold.rows.append(MetaRow("remark", text))
+                self._context.rows.append(MetaRow("remark", text))
                 return None
             case SignedNoop(signed=signed) if signed:
-                self._fold.rows.append(MetaRow("signed", signed))
+                self._context.rows.append(MetaRow("signed", signed))
         return super()._route(entry)
 
 
@@ -83,7 +83,7 @@ class NextAgent(Agent):
         signed = SignedNoop(
             self.clock.cluster_us(turn.now), turn.now.wall_us, self.clock.offset_us, f"term {self.ledger.term}"
         )
-        leading = self.leadership.ours
+        leading = self.leadership.term
         if leading is None or not leading.ready:
             return
         wanted = [signed, cast("Entry", Remark(f"term {self.ledger.term}"))]

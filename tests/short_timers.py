@@ -12,7 +12,7 @@ from meshcron import cli, wiring
 from meshcron.core.leader import member_changes
 from meshcron.core.members import ring
 from meshcron.core.timing import SLOW
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 
 VOTER_SECONDS = 1
 """How long a member must be stable before it votes. The real value is 10."""

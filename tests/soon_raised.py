@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 from tests import short_timers
 
 if __name__ == "__main__":

@@ -40,7 +40,8 @@ from meshcron.api.base.ping_body import PingBody
 from meshcron.api.base.router import RouteMatch, Router
 from meshcron.api.base.streams import ApiStream
 from meshcron.api.runs.pings import UNAVAILABLE
-from meshcron.domain.model import JOB_BYTES_MAX, SECOND_US
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import JOB_BYTES_MAX
 from meshcron.errors import InvalidRequest, MeshcronError, OutcomeUnknown, TooLarge
 from meshcron.formats.api_constants import without_ping_secret
 from meshcron.service.admin.resources import KINDS

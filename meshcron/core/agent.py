@@ -33,7 +33,8 @@ from meshcron.core.settings import Settings
 from meshcron.core.shared import Shared
 from meshcron.core.timing import earliest
 from meshcron.core.turn import Turn
-from meshcron.domain.model import SECOND_US, Instant
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Instant
 from meshcron.errors import NewerProtocol
 from meshcron.formats import entries, ledger_messages, messages
 from meshcron.formats.messages import Endpoint, Hello, MemberInfo
@@ -255,7 +256,7 @@ class Agent:
         if not self.ledger.leads:
             self.leadership.end(turn)
         self._advance(turn)
-        if self.leadership.ours is not None:
+        if self.leadership.term is not None:
             self.ledger.send(turn, self.known.log_holders(), self.clock.cluster_us(turn.now))
         self.leadership.end_turn(turn)
         leader = self.leader
@@ -277,7 +278,7 @@ class Agent:
             self.runner.next_wakeup(),
             self._handshake.next_wakeup(now),
             self._heartbeats.next_wakeup(),
-            self.leadership.ours.next_wakeup(now) if self.leadership.ours is not None else None,
+            self.leadership.term.next_wakeup(now) if self.leadership.term is not None else None,
         )
         return latest if wish is None or wish > latest else wish
 
@@ -308,7 +309,7 @@ class Agent:
             case events.PeerGone():
                 self.ring.gone(event.node_id)
                 self.ledger.gone(event.node_id, turn)
-                self._judge(turn)
+                self._detect_failures(turn)
             case events.Found():
                 self._handshake.found(event, turn)
             case events.HelloHeard():
@@ -321,12 +322,12 @@ class Agent:
                 self._snapshot_arrived(event, turn)
             case events.Delivered():
                 self._no_quorum.delivered(event.id, event.result, turn)
-                if self.leadership.ours is not None:
-                    self.leadership.ours.delivered(event.id, event.result, turn.now)
+                if self.leadership.term is not None:
+                    self.leadership.term.delivered(event.id, event.result, turn.now)
             case events.TagsChanged():
                 self.known.tags = event.tags
-                if self.leadership.ours is not None:
-                    self.leadership.ours.candidate_changed(turn)
+                if self.leadership.term is not None:
+                    self.leadership.term.candidate_changed(turn)
             case events.Stopping():
                 self._stop(turn)
             case events.EndpointChanged():
@@ -334,8 +335,8 @@ class Agent:
                 self._handshake.moved(turn)
             case events.InterfacesChanged():
                 self.known.facts = self.known.facts | {MAC_TAG: event.text}
-                if self.leadership.ours is not None:
-                    self.leadership.ours.candidate_changed(turn)
+                if self.leadership.term is not None:
+                    self.leadership.term.candidate_changed(turn)
             case events.Resumed():
                 self.known.awake_boot_us = turn.now.boot_us
             case _:
@@ -343,8 +344,8 @@ class Agent:
 
     def _stop(self, turn: Turn) -> None:
         self.runner.hand_back_all(turn)
-        if self.leadership.ours is not None:
-            self.leadership.ours.candidate_changed(turn)
+        if self.leadership.term is not None:
+            self.leadership.term.candidate_changed(turn)
         self._heartbeats.announce(turn)
 
     def _propose(self, calls: Iterable[events.Proposed], turn: Turn) -> None:
@@ -376,21 +377,21 @@ class Agent:
                 if self.can_vote(sender):
                     self.known.take_change(message)
             case messages.Admit():
-                if self.leadership.ours is not None and self.can_vote(sender):
+                if self.leadership.term is not None and self.can_vote(sender):
                     self.known.learn(message.profile)
-                    self.leadership.ours.admit(message, turn)
+                    self.leadership.term.admit(message, turn)
             case messages.RunAck():
-                if self.leadership.ours is not None:
-                    self.leadership.ours.run_ack(sender, message, turn)
+                if self.leadership.term is not None:
+                    self.leadership.term.run_ack(sender, message, turn)
             case messages.StopAck():
-                if self.leadership.ours is not None:
-                    self.leadership.ours.stop_ack(sender, message)
+                if self.leadership.term is not None:
+                    self.leadership.term.stop_ack(sender, message)
             case messages.StartedReport():
-                if self.leadership.ours is not None:
-                    self.leadership.ours.started(sender, message, turn)
+                if self.leadership.term is not None:
+                    self.leadership.term.started(sender, message, turn)
             case messages.Result():
-                if self.leadership.ours is not None:
-                    self.leadership.ours.result(sender, message)
+                if self.leadership.term is not None:
+                    self.leadership.term.result(sender, message)
             case _:
                 return  # handled by the runtime (Call, Reply, snapshot chunks) or by the join port
 
@@ -419,25 +420,25 @@ class Agent:
     def _woke(self, turn: Turn) -> None:
         self.runner.woke(turn)
         self.ledger.woke(turn)
-        if self.leadership.ours is not None:
-            self.leadership.ours.woke(turn)
+        if self.leadership.term is not None:
+            self.leadership.term.woke(turn)
         self._handshake.woke(turn)
         beat_boot_us = self._heartbeats.next_wakeup()
         if beat_boot_us is not None and turn.now.boot_us >= beat_boot_us:
-            self._judge(turn)
+            self._detect_failures(turn)
             self._heartbeats.keep_time(turn)
         self._merging.woke(turn)
 
-    def _judge(self, turn: Turn) -> None:
-        if self.leadership.judge(turn):
+    def _detect_failures(self, turn: Turn) -> None:
+        if self.leadership.detect_failures(turn):
             self._heartbeats.beat(turn)
 
     def _advance(self, turn: Turn) -> None:
         """Apply committed entries. On the leader, also propose the entries that are due."""
         if self.ledger.has_committed():
             self._apply_slice(turn)
-        if self.leadership.ours is not None:
-            self.leadership.ours.decide(turn)
+        if self.leadership.term is not None:
+            self.leadership.term.decide(turn)
         self.ledger.cut(turn)
         self._erasure.advance(turn)
 
@@ -465,7 +466,7 @@ class Agent:
         if isinstance(committed.entry, entries.Formed):
             self._handshake.formed(turn)
         self._merging.applied(turn)
-        if self.leadership.ours is None and isinstance(committed.entry, entries.Noop | entries.Intents):
+        if self.leadership.term is None and isinstance(committed.entry, entries.Noop | entries.Intents):
             self.clock.offset_us = committed.entry.wall_offset_us
         self.leadership.applied(committed, applied, rows, turn)
 
@@ -505,8 +506,8 @@ class Agent:
     def check(self) -> None:
         """Assert the invariants that must hold after every event."""
         self.runner.check()
-        if self.leadership.ours is not None:
-            self.leadership.ours.check()
+        if self.leadership.term is not None:
+            self.leadership.term.check()
         self._catalog.check()
 
 

@@ -11,7 +11,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
-from meshcron.domain.model import SECOND_US, Instant
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Instant
 
 STEP_US = SECOND_US // 2
 """A clock difference above this is committed as a step. Smaller differences are slewed."""

@@ -12,7 +12,7 @@ from meshcron.core.members.ring import PAUSE_BEATS, to_hear
 from meshcron.core.members.roster_changes import change_since
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 from meshcron.formats.ledger_messages import Fence
 from meshcron.formats.messages import Heartbeat, MemberInfo, RosterChange, RosterNews
 from meshcron.formats.protocol import Change
@@ -203,15 +203,15 @@ class Heartbeats:
             if beat.outage is not None and self._known.can_vote(sender):
                 self._outages.add(beat.outage, turn)
         restarted = before is None or before.profile.incarnation != beat.profile.incarnation
-        ours = self._leadership.ours
-        if ours is not None and ours.ready and (silent or restarted):
-            ours.heard_again(sender, turn, restarted=restarted)
-        if ours is not None and beat.stopping and not (before and before.stopping):
-            ours.candidate_changed(turn)
+        term = self._leadership.term
+        if term is not None and term.ready and (silent or restarted):
+            term.heard_again(sender, turn, restarted=restarted)
+        if term is not None and beat.stopping and not (before and before.stopping):
+            term.candidate_changed(turn)
         if beat.leader == sender and self._known.can_vote(sender) and beat.fence >= self._fencing.fence:
             self._settings.protocol_schema.refuse_newer(beat.protocol)
             self._leadership.claims_leadership(sender, beat.protocol)
-            if ours is None:
+            if term is None:
                 self._ring.adopt_failed(beat.failed, turn.now.boot_us)
                 self._digest.asked_index = beat.digest_index
                 self._clock.see_term(turn.now, (beat.fence.generation, beat.fence.term))
@@ -236,7 +236,7 @@ class Heartbeats:
         alike = [
             beat for beat in beats if (beat.profile.version, beat.profile.protocol) == (ours.version, ours.protocol)
         ]
-        verdict = self._digest.judge(alike, voters)
+        verdict = self._digest.compare(alike, voters)
         if verdict.odd:
             turn.at_once(Alarm("rows_differ", DIVERGED))
             self._start_over("its data differs from that of the other replicas", turn)

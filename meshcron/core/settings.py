@@ -5,7 +5,8 @@ from __future__ import annotations
 from msgspec import Struct
 
 from meshcron.core.timing import LAN, Timing
-from meshcron.domain.model import MINUTE_US, LedgerKind, Token
+from meshcron.domain.constants import MINUTE_US
+from meshcron.domain.model import LedgerKind, Token
 from meshcron.formats.messages import Endpoint
 from meshcron.formats.protocol import PROTOCOL_SCHEMA, ProtocolSchema
 

@@ -10,7 +10,7 @@ from itertools import pairwise
 
 from msgspec import Struct
 
-from meshcron.domain.model import MINUTE_US, SECOND_US
+from meshcron.domain.constants import MINUTE_US, SECOND_US
 
 RANGES_MAX = 8
 """The maximum number of past ranges that a job remembers. Beyond that, the two closest ranges are merged."""

@@ -7,7 +7,8 @@ from collections.abc import Mapping
 import msgspec
 from msgspec import Struct
 
-from meshcron.domain.model import DAY_US, Resource, ResourceKind
+from meshcron.domain.constants import DAY_US
+from meshcron.domain.model import Resource, ResourceKind
 
 NAME = "last"
 

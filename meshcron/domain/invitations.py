@@ -8,7 +8,8 @@ from typing import Literal
 import msgspec
 from msgspec import Struct
 
-from meshcron.domain.model import DAY_US, HOUR_US, Member, Resource
+from meshcron.domain.constants import DAY_US, HOUR_US
+from meshcron.domain.model import Member, Resource
 
 LIFETIME_US = HOUR_US
 LIFETIME_MAX_US = 30 * DAY_US

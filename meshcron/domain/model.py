@@ -15,15 +15,13 @@ from typing import Literal
 
 from msgspec import UNSET, Struct, UnsetType, field
 
-from meshcron.domain.constants import DAY_US as DAY_US  # noqa: PLC0414 - an export
-from meshcron.domain.constants import DEFAULT_START_DEADLINE_US
-from meshcron.domain.constants import HOUR_US as HOUR_US  # noqa: PLC0414 - an export
-from meshcron.domain.constants import MINUTE_US as MINUTE_US  # noqa: PLC0414 - an export
-from meshcron.domain.constants import OUTPUT_TAIL_BYTES as OUTPUT_TAIL_BYTES  # noqa: PLC0414 - an export
-from meshcron.domain.constants import RANKS as RANKS  # noqa: PLC0414 - an export
-from meshcron.domain.constants import ROLES as ROLES  # noqa: PLC0414 - an export
-from meshcron.domain.constants import SECOND_US as SECOND_US  # noqa: PLC0414 - an export
-from meshcron.domain.constants import Role as Role  # noqa: PLC0414 - an export
+from meshcron.domain.constants import (
+    DEFAULT_START_DEADLINE_US,
+    HOUR_US,
+    MINUTE_US,
+    SECOND_US,
+    Role,
+)
 from meshcron.domain.notices import NotifyRule, Receiver
 from meshcron.domain.reasons import WAITING
 
@@ -215,7 +213,7 @@ class Job(Struct, frozen=True, omit_defaults=True, kw_only=True):
 
     @property
     def is_rollout(self) -> bool:
-        """Whether the machines of a run take turns."""
+        """Whether a run goes through its machines in steps."""
         return bool(self.max_parallel or self.reboots)
 
     @property

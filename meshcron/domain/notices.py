@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping
 from typing import Literal, get_args
 
-from msgspec import Struct
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 JobEvent = Literal["failure", "recovery", "missed", "late", "long", "success", "output"]
@@ -127,7 +127,7 @@ class Notice(Struct, frozen=True, omit_defaults=True, kw_only=True):
     for each job that failed or was skipped, with `status` and `count`.
     """
 
-    occasion: EventType
+    event: EventType = field(name="occasion")
     job: str
     at_wall_us: int
     run_id: str = ""

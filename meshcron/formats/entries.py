@@ -225,7 +225,7 @@ class Intent(Struct, frozen=True, array_like=True):
     next_wall_us: int = UNCHANGED
     run_id: str = ""
     """The id of the run; "" = derive it from (uid, epoch, tick)."""
-    owed_key: str = ""
+    pending_key: str = ""
     """The key of the pending run that this intent consumes. If that row no longer exists, the intent has no effect."""
     reason: str = ""
     env: dict[str, str] | None = None
@@ -234,7 +234,7 @@ class Intent(Struct, frozen=True, array_like=True):
     held: tuple[int, ...] = ()
     """Selected members that are paused. Each gets a `skipped` record with `reason`. Since protocol 3."""
     waits: str = ""
-    """The new reason of the run `owed_key`, which keeps waiting. Before protocol 5, only for jobs with conditions."""
+    """The new reason of the run `pending_key`, which keeps waiting. Before protocol 5, the job has conditions."""
 
 
 class Intents(AuditedEntry, frozen=True, tag="intents", omit_defaults=True):
@@ -318,7 +318,7 @@ class Queued(AuditedEntry, frozen=True, tag="queued", kw_only=True, omit_default
     kind: Literal["queued", "replace", "lock"]
     trigger: Trigger = "schedule"
     run_id: str = ""
-    owed_key: str = ""
+    pending_key: str = msgspec.field(name="owed_key", default="")
     """The key of the pending child run that this entry replaces. If that row no longer exists, the entry has no
     effect."""
     env: dict[str, str] | None = None
@@ -473,7 +473,7 @@ class OverdueItem(Struct, frozen=True, array_like=True):
     """An unfinished execution that is late to start or is running unusually long. `reason` says by how much."""
 
     execution_id: str
-    occasion: Literal["late", "long"]
+    event: Literal["late", "long"]
     reason: str
 
 

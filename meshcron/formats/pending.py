@@ -9,7 +9,8 @@ from typing import Literal
 
 from msgspec import Struct
 
-from meshcron.domain.model import AWAITS_AGENT, CATCH_UP_TRIGGERS, SECOND_US, Execution, Trigger
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import AWAITS_AGENT, CATCH_UP_TRIGGERS, Execution, Trigger
 from meshcron.domain.reasons import WAITING_FOR_TURN, WAITING_FOR_VOTERS, WAITING_TO_START
 
 PASSED_US = 10 * SECOND_US
@@ -60,7 +61,7 @@ class WaitingRun(Struct, frozen=True, kw_only=True):
         return self.kind in ("away", "turn")
 
     @property
-    def is_turn(self) -> bool:
+    def is_rollout_step(self) -> bool:
         """Whether it belongs to a rollout, and its machine was online when the run was due."""
         return self.kind == "turn"
 
@@ -99,9 +100,9 @@ class WaitingRun(Struct, frozen=True, kw_only=True):
         return self.reason == AWAITS_AGENT
 
     @property
-    def awaits_turn(self) -> bool:
+    def awaits_only_rollout(self) -> bool:
         """Whether nothing but the rest of its rollout holds it back."""
-        return self.is_turn and self.reason in (WAITING_TO_START, WAITING_FOR_TURN, WAITING_FOR_VOTERS)
+        return self.is_rollout_step and self.reason in (WAITING_TO_START, WAITING_FOR_TURN, WAITING_FOR_VOTERS)
 
     @property
     def catches_up(self) -> bool:

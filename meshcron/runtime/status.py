@@ -30,9 +30,9 @@ from meshcron.core.schedule.calendars import running_out
 from meshcron.core.schedule.job_schedule import job_schedule
 from meshcron.domain.backups import last_backup_us
 from meshcron.domain.commands import PutJob, RunCounts
-from meshcron.domain.constants import INDEFINITE_US
+from meshcron.domain.constants import INDEFINITE_US, SECOND_US
 from meshcron.domain.diagnosis import TRY_DOCTOR, AgentWarning, EtcdHealth, Subject, tcp_ports
-from meshcron.domain.model import SECOND_US, Condition, Execution, Instant, Job, Status, effective_tags
+from meshcron.domain.model import Condition, Execution, Instant, Job, Status, effective_tags
 from meshcron.domain.notices import Delivery
 from meshcron.errors import InvalidRequest
 from meshcron.formats.ledger_messages import generation_number
@@ -420,7 +420,7 @@ class AgentStatus:
         Until a leader is known, this is the local time.
         """
         clock, now = self._agent.clock, self._now()
-        return clock.cluster_us(now) + self._agent.state.clock[2] if clock.running else now.wall_us
+        return clock.cluster_us(now) + self._agent.state.clock.offset_us if clock.running else now.wall_us
 
     def why_waiting(self, execution: Execution) -> str:
         """Return why a due execution has not started, or "" if it is not waiting or belongs to another agent."""

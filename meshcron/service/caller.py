@@ -7,7 +7,7 @@ from typing import Literal
 
 from msgspec import Struct
 
-from meshcron.domain.model import RANKS, Role
+from meshcron.domain.constants import RANKS, Role
 from meshcron.errors import Forbidden
 
 ANONYMOUS = "anybody"

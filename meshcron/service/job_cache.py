@@ -12,7 +12,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from meshcron.cache import Cache
-from meshcron.domain.model import MINUTE_US, Execution, Job
+from meshcron.domain.constants import MINUTE_US
+from meshcron.domain.model import Execution, Job
 from meshcron.domain.results import FAILURES
 from meshcron.errors import MeshcronError, UnknownExecution
 from meshcron.pacing import paced

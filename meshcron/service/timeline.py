@@ -10,8 +10,9 @@ from typing import NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
+from meshcron.domain.constants import HOUR_US, MINUTE_US, SECOND_US
 from meshcron.domain.excerpts import Excerpt, excerpt_of, last_line
-from meshcron.domain.model import HOUR_US, MINUTE_US, SECOND_US, Execution, Status
+from meshcron.domain.model import Execution, Status
 from meshcron.domain.reasons import reworded
 from meshcron.domain.results import FAILURES, Attempt, decisive, worst
 

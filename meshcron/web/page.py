@@ -15,7 +15,7 @@ from urllib.parse import parse_qsl
 
 from meshcron.api.access.auth import Need
 from meshcron.api.base.handler import Handler
-from meshcron.domain.model import RANKS, Role
+from meshcron.domain.constants import RANKS, Role
 from meshcron.errors import Forbidden, InvalidRequest, Unauthenticated
 from meshcron.service.cluster_views import ALIVE, FAILED, AgentView, MemberView
 from meshcron.service.forwarder import ForwardedResponse

@@ -8,7 +8,7 @@ from statistics import median_low
 from types import MappingProxyType
 from typing import NamedTuple
 
-from meshcron.domain.model import DAY_US, HOUR_US
+from meshcron.domain.constants import DAY_US, HOUR_US
 from meshcron.domain.results import FAILURES
 from meshcron.pacing import paced
 from meshcron.service.job_cache import JobCache

@@ -110,7 +110,7 @@ class Ring:
         self._later(LAN.beat_us, self._leads)
         leader = self.peers[0]
         leader.ring.discount_own_pause(self.now_us)
-        leader.ring.judge(self.nodes, SECOND_US, self.now_us)
+        leader.ring.detect_failures(self.nodes, SECOND_US, self.now_us)
         self._say(leader)
 
     def _keep_time(self, peer: Peer) -> None:
@@ -161,7 +161,7 @@ class Ring:
 
     def _told(self, peer: Peer, gone: str) -> None:
         peer.ring.gone(gone)
-        if peer.info.node_id == self.leader and peer.ring.judge(self.nodes, SECOND_US, self.now_us):
+        if peer.info.node_id == self.leader and peer.ring.detect_failures(self.nodes, SECOND_US, self.now_us):
             self._say(peer)
 
     # the fault

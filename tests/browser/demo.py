@@ -26,11 +26,9 @@ from meshcron.core.leader.scheduling.scheduler import next_tick
 from meshcron.core.schedule import schedule as grammar
 from meshcron.core.schedule.job_schedule import job_schedule
 from meshcron.domain.audit import Note, Record
+from meshcron.domain.constants import DAY_US, HOUR_US, SECOND_US
 from meshcron.domain.model import (
     AWAITS_AGENT,
-    DAY_US,
-    HOUR_US,
-    SECOND_US,
     Condition,
     Execution,
     Job,

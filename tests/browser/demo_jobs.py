@@ -5,7 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
-from meshcron.domain.model import DAY_US, HOUR_US, MINUTE_US, SECOND_US, Job
+from meshcron.domain.constants import DAY_US, HOUR_US, MINUTE_US, SECOND_US
+from meshcron.domain.model import Job
 from meshcron.service.job_metadata import with_source
 from tests.unit.api import api_fake
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 from playwright.sync_api import Browser, Page, expect
 
-from meshcron.domain.model import HOUR_US
+from meshcron.domain.constants import HOUR_US
 from tests.browser.conftest import overview
 from tests.browser.past import make_older
 from tests.integration.agent.real_agent import RealAgent

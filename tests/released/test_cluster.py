@@ -12,7 +12,7 @@ import pytest
 
 from meshcron.core.members.ring import CUT_OFF_BEATS
 from meshcron.core.timing import LAN
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 from meshcron.formats.protocol import JOB_FIELDS
 from tests.integration.agent.real_agent import meshcron, wait_for
 from tests.integration.mesh.real_cluster import FORM_SECONDS, RealCluster, Watch

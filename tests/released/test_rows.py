@@ -14,7 +14,7 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.core.catalog.catalog import Catalog
-from meshcron.core.catalog.fold import Applied
+from meshcron.core.catalog.entry_context import Applied
 from meshcron.core.catalog.state.state import State
 from meshcron.core.ledger.interface import Committed
 from meshcron.domain.model import Job

@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING
 
 from meshcron.core.catalog.state.state import State
 from meshcron.core.schedule.job_schedule import job_schedule
-from meshcron.domain.model import HOUR_US, MINUTE_US, SECOND_US, Execution, Status
+from meshcron.domain.constants import HOUR_US, MINUTE_US, SECOND_US
+from meshcron.domain.model import Execution, Status
 from meshcron.domain.reasons import WAITING_FOR_TURN, WAITING_TO_START
 from meshcron.formats.protocol import Change
 from meshcron.formats.rows import ExecutionRow, JobRow, MetaRow, Row

@@ -37,7 +37,8 @@ from meshcron.core.members.places import hosts_of, normalized_heartbeat, seen_at
 from meshcron.core.settings import Settings
 from meshcron.core.timing import Timing
 from meshcron.domain import commands, notices
-from meshcron.domain.model import SECOND_US, Ending, Execution, Instant, Launch, Member, Status, is_named_run
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Ending, Execution, Instant, Launch, Member, Status, is_named_run
 from meshcron.domain.notices import SOMETIMES_OFFLINE, SendResult
 from meshcron.formats import entries, ledger_messages, messages
 from meshcron.formats.messages import Endpoint, MemberInfo
@@ -498,14 +499,14 @@ class Host:
             ready = [one for one in self.held if getattr(one, "after", 0) <= self.durable]
             self.held = [one for one in self.held if getattr(one, "after", 0) > self.durable]
             self.perform(ready)
-        self._check_queues()
+        self._review_queues()
         self.set_wake()
 
-    def _check_queues(self) -> None:
+    def _review_queues(self) -> None:
         """17: every queue of this agent is bounded."""
         if self._agent is None:
             return
-        runner, ours = self.agent.runner, self.agent.leadership.ours
+        runner, term = self.agent.runner, self.agent.leadership.term
         waiting = {
             "effects": len(self.held),
             "groups of rows": len(self.unwritten),
@@ -515,18 +516,18 @@ class Host:
             "remembered": len(runner._seen),
             "to be forgotten": len(runner._forgettable),
         }
-        if ours is not None:
-            waiting["orders"] = len(ours._dispatch._pending)
-            waiting["repetitions"] = len(ours._dispatch._resend)
-            waiting["unsent"] = len(ours._dispatch._unsent)
-            locks = ours._scheduler.waiting._obstacles.locks
+        if term is not None:
+            waiting["orders"] = len(term._dispatch._pending)
+            waiting["repetitions"] = len(term._dispatch._resend)
+            waiting["unsent"] = len(term._dispatch._unsent)
+            locks = term._scheduler.waiting._obstacles.locks
             waiting["runs that want a lock"] = max(len(locks._wanted), sum(map(len, locks._waiting.values())))
         assert max(waiting.values()) <= WAITING_MAX, f"17: at {self.name} wait {waiting}"
         if self.agent.ledger.leads:
             for one in self.agent.ledger._replication._progress.values():
                 assert len(one.in_flight) <= IN_FLIGHT_MAX, f"17: {len(one.in_flight)} appends are on their way"
-        if ours is not None:
-            specs = ours._dispatch._specs.keys()
+        if term is not None:
+            specs = term._dispatch._specs.keys()
             assert specs <= self.agent.state.open_of.keys(), f"17: the leader keeps Specs of what is over: {specs}"
 
     def set_wake(self) -> None:
@@ -1244,7 +1245,7 @@ class Cluster:
         in between, and the leader has not heard that agent, so it does not know the agent's tags."""
         before = self.records.get((agent.state.cluster, told.run_id, told.attempt - 1), {}).values()
         edited = any(one.node_id == told.node_id and one.revision != told.revision for one in before)
-        leads = agent.leadership.ours
+        leads = agent.leadership.term
         return edited and not (leads and any(one.node_id == told.node_id for one in leads._intents.candidates))
 
     def _check_tags(self, agent: Agent, told: Execution) -> None:
@@ -1318,9 +1319,9 @@ class Cluster:
                     crc = self.chains.setdefault((*life, index, rows[index].term), rows[index].crc)
                     assert crc == rows[index].crc, f"3: entry {index} of term {rows[index].term} differs on {host.name}"
             if host.build is Agent:
-                self._check_fold(agent, life)
+                self._check_replay(agent, life)
 
-    def _check_fold(self, agent: Agent, life: tuple[str, int]) -> None:
+    def _check_replay(self, agent: Agent, life: tuple[str, int]) -> None:
         log, state = agent.ledger._raft.log, agent.state
         if life not in self.folds and log.base_index == 0:
             self.folds[life] = Catalog(fresh := State.load(Disk().load())), fresh

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections import Counter
 
 from meshcron.domain import commands
-from meshcron.domain.model import SECOND_US, History, Job
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import History, Job
 
 DEADLINE_US = 20 * SECOND_US
 

@@ -15,7 +15,8 @@ from typing import TYPE_CHECKING
 import msgspec
 from msgspec import Struct
 
-from meshcron.domain.model import SECOND_US, Execution
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Execution
 from meshcron.formats.entries import CHAIN_START, chain
 from meshcron.formats.etcd_values import RECOVERING, Head, LeaderRecord
 from meshcron.formats.rows import Loaded, LogRow

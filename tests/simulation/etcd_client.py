@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from meshcron.core import effects, events
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 from meshcron.formats.etcd_values import Head, LeaderRecord, StoredSnapshot
 from meshcron.formats.rows import LogRow
 from tests.simulation.etcd import Etcd, RejectedError, SnapshotChunk, Value, chunk_key, log_key

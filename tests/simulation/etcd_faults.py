@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from meshcron.core.catalog.catalog import Catalog
 from meshcron.core.catalog.state.state import State
 from meshcron.core.ledger.interface import Committed
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 from meshcron.formats import entries
 from meshcron.formats.etcd_values import MOVED, RECOVERING, Head
 from meshcron.formats.ledger_messages import next_generation

@@ -10,7 +10,8 @@ from functools import partial
 import msgspec
 
 from meshcron.domain import commands
-from meshcron.domain.model import HOUR_US, MINUTE_US, SECOND_US, Concurrency, Job
+from meshcron.domain.constants import HOUR_US, MINUTE_US, SECOND_US
+from meshcron.domain.model import Concurrency, Job
 from meshcron.errors import Conflict
 from tests.simulation.cluster import Cluster, Host, Weather, own_dice
 from tests.simulation.networks import Networks

@@ -36,7 +36,7 @@ def check_all(world: Cluster, leader: Host, settled_us: int, steady: Iterable[st
     check_batches(world)
     check_same_everywhere(world, leader)
     check_logs(world.hosts)
-    check_fold(leader)
+    check_replay(leader)
     if world.etcd is None:
         check_rosters(leader)
     else:
@@ -188,7 +188,7 @@ def check_logs(hosts: list[Host]) -> None:
             assert crc == row.crc, f"3: entry {index} of term {row.term} differs on {host.name}"
 
 
-def check_fold(leader: Host) -> None:
+def check_replay(leader: Host) -> None:
     """5: applying the log again gives the same state. Checked only if the log is complete."""
     state, disk = leader.agent.state, leader.disk
     if 1 not in disk.log or not state.applied[0]:
@@ -254,6 +254,6 @@ def check_forgotten(host: Host) -> None:
 
 def check_dispatched(host: Host) -> None:
     """17: nothing is open, so a leader waits for nothing, and has nothing to send."""
-    if (ours := host.agent.leadership.ours) is not None:
+    if (ours := host.agent.leadership.term) is not None:
         waiting = [len(one) for one in (ours._dispatch._pending, ours._dispatch._resend, ours._dispatch._unsent)]
         assert not any(waiting), f"17: the leader {host.name} still waits for {waiting} answers"

@@ -18,7 +18,8 @@ from meshcron.core.agent import Agent
 from meshcron.core.events import Event
 from meshcron.core.members.ring import PAUSE_BEATS, PREDECESSORS
 from meshcron.core.settings import Settings
-from meshcron.domain.model import SECOND_US, Instant, Member
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Instant, Member
 from meshcron.formats import messages
 from meshcron.formats.ledger_messages import Append, Appended
 from meshcron.formats.messages import Endpoint, Heartbeat, Profile

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 
-from meshcron.domain.model import SECOND_US, Status
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Status
 from meshcron.domain.reasons import Reason, reason_of
 from meshcron.service.timeline import run_of
 from tests.simulation.conditions import Conditions
@@ -58,9 +59,9 @@ class Promises(Conditions):
         for host in world.hosts:
             self._up_us[host] = world.now_us if host.is_up else self._up_us[host]
             self._unpaused_us[host] = self._unpaused_us[host] if self.is_paused(host) else world.now_us
-        if leader is not self._leader or not (leader and leader.agent.leadership.ours.ready):
+        if leader is not self._leader or not (leader and leader.agent.leadership.term.ready):
             self._leader, self._waiting_us = leader, {}
-        elif not leader.agent.leadership.ours._cold:
+        elif not leader.agent.leadership.term._cold:
             rows = [row for row in leader.disk.tables["owed"].values() if row.kind in WAITING_KINDS]
             self._check_shown(leader, rows)
             self._check_bounded(leader, rows)

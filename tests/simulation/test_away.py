@@ -8,7 +8,8 @@ from datetime import UTC, datetime
 import pytest
 
 from meshcron.core.timing import LAN, Timing
-from meshcron.domain.model import HOUR_US, SECOND_US, Execution, Status
+from meshcron.domain.constants import HOUR_US, SECOND_US
+from meshcron.domain.model import Execution, Status
 from meshcron.formats import messages
 from tests.simulation.cluster import SHORT, Cluster, Host
 from tests.simulation.test_scripts import armed_at, at_end, changed, grown, led, put, runs_of, voters_are

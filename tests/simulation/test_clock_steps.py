@@ -6,7 +6,8 @@ import pytest
 
 from meshcron.core.timing import SLOW
 from meshcron.domain import commands
-from meshcron.domain.model import HOUR_US, SECOND_US, Status
+from meshcron.domain.constants import HOUR_US, SECOND_US
+from meshcron.domain.model import Status
 from tests.simulation.clock_rules import check_jobs_go_on, follows_the_clocks
 from tests.simulation.cluster import Cluster
 from tests.simulation.test_cluster_seeds import FIXED_TIMES, form

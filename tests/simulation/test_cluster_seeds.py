@@ -25,7 +25,8 @@ from meshcron.core.catalog.state.state import State
 from meshcron.core.joining.addresses import PROBE_MAX_US
 from meshcron.core.timing import LAN, SLOW, Timing
 from meshcron.domain import commands
-from meshcron.domain.model import SECOND_US, Resource
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Resource
 from meshcron.domain.notices import Receiver
 from meshcron.formats.pending import WaitingRun
 from meshcron.formats.protocol import UNASKED
@@ -397,9 +398,9 @@ def _quiet(world: Cluster, faults: Faults) -> None:
         # A failed machine that is running again may need its longest backoff to find the others.
         is_searching = ago_us <= PROBE_MAX_US and any(one.node_id in leader.agent.ring.failed for one in world.hosts)
         dead = set() if is_searching else awaits_the_dead(leader, cluster_us)
-        owed = [one for one in state.waiting.values() if not one.is_checking and one.subject_id not in dead]
+        pending = [one for one in state.waiting.values() if not one.is_checking and one.subject_id not in dead]
         # After a step back of the clocks, what was due before it has a wall time that is still to come.
-        waits = [one for one in owed if one.scheduled_wall_us <= wall_us or 0 < one.due_cluster_us <= cluster_us]
+        waits = [one for one in pending if one.scheduled_wall_us <= wall_us or 0 < one.due_cluster_us <= cluster_us]
         if behind or any(one.due_cluster_us <= cluster_us for one in state.open.values()):
             return False
         # If its machine rejects it as late again, such an attempt becomes pending with the due time of its tick.
@@ -417,10 +418,10 @@ def _quiet(world: Cluster, faults: Faults) -> None:
     _wait(world, calm, DRAINED_S, "11: what was due before the quiet is not over", is_rollout_stalled)
 
 
-def _is_overtaken(state: State, owed: WaitingRun) -> bool:
+def _is_overtaken(state: State, pending: WaitingRun) -> bool:
     """Whether a run that makes up for an absence waits behind a queued tick. Later runs do not wait for it, so it
     starts only when the runs of its job become shorter than the time between two ticks."""
-    return owed.kind == "away" and state.has_queued("queued", owed.uid)
+    return pending.kind == "away" and state.has_queued("queued", pending.uid)
 
 
 def _told(world: Cluster, command: commands.Command) -> bool:

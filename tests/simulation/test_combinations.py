@@ -15,9 +15,9 @@ from msgspec.structs import replace
 from meshcron.core import effects
 from meshcron.core.schedule.calendars import calendar_body
 from meshcron.domain import commands
-from meshcron.domain.constants import INDEFINITE_US
+from meshcron.domain.constants import INDEFINITE_US, SECOND_US
 from meshcron.domain.job_fields import FIELDS
-from meshcron.domain.model import SECOND_US, Resource
+from meshcron.domain.model import Resource
 from meshcron.formats import entries
 from meshcron.formats.protocol import UNASKED
 from meshcron.formats.wake import MAC_TAG
@@ -178,7 +178,7 @@ def lived_through(seed, **how):
         day.promises.check_results(leader)
         invariants.check_once_a_tick(leader)
         invariants.check_recorded(leader.disk, day.world.pruned)
-        invariants.check_fold(leader)
+        invariants.check_replay(leader)
     return day.world
 
 

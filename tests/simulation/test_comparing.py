@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.core.agent import Agent
-from meshcron.core.catalog.fold import Fold
+from meshcron.core.catalog.entry_context import EntryContext
 from meshcron.core.catalog.state.state import JobState
 from meshcron.domain.model import Execution
 from tests.simulation.cluster import Cluster, Host
@@ -22,14 +22,14 @@ NOTICED_S = 70.0
 @contextmanager
 def miscounts(world: Cluster, host: Host) -> Iterator[None]:
     """From now on a machine adds one to each counter of successes that it computes."""
-    right = Fold.count
+    right = EntryContext.count
 
-    def wrong(fold: Fold, state: JobState, final: Execution) -> None:
-        right(fold, state, final)
-        state.success_count += host.is_up and fold.state is host.agent.state
+    def wrong(context: EntryContext, state: JobState, final: Execution) -> None:
+        right(context, state, final)
+        state.success_count += host.is_up and context.state is host.agent.state
 
     world.differ = True
-    with changed("meshcron.core.catalog.fold.Fold.count", wrong):
+    with changed("meshcron.core.catalog.entry_context.EntryContext.count", wrong):
         yield
 
 

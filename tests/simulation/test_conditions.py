@@ -8,7 +8,8 @@ import msgspec
 import pytest
 
 from meshcron.domain import commands
-from meshcron.domain.model import SECOND_US, Resource, Status
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Resource, Status
 from meshcron.domain.notices import Receiver
 from tests.simulation.cluster import Cluster
 from tests.simulation.test_scripts import ask, at_end, changed, led, put, run_now, runs_of, voters_are
@@ -52,7 +53,7 @@ def by_machine(world, uid):
 
 def alerts(world):
     sent = {message.id: message for message in world.notified}.values()
-    return [(notice.occasion, notice.reason) for message in sent for notice in message.notices]
+    return [(notice.event, notice.reason) for message in sent for notice in message.notices]
 
 
 def finish(world, uid, seconds=120):
@@ -177,7 +178,7 @@ def test_a_frequent_job_whose_check_never_passes_is_reported_as_missed():
     world.conditions.passes = lambda _host: False
     put(world, "job", only_if="check", start_deadline_us=5 * SECOND_US)
     world.run_for(8)
-    assert [occasion for occasion, _ in alerts(world)] == ["missed"]
+    assert [event for event, _ in alerts(world)] == ["missed"]
 
 
 def test_a_passed_check_that_is_reported_too_late_is_repeated():

@@ -12,7 +12,8 @@ import pytest
 from meshcron.core import effects, events
 from meshcron.core.agent import Agent
 from meshcron.domain import commands
-from meshcron.domain.model import SECOND_US, Job, Status
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Job, Status
 from meshcron.errors import OutcomeUnknown
 from meshcron.formats import ledger_messages
 from meshcron.formats.etcd_values import RESTORED, Head

@@ -10,7 +10,8 @@ from msgspec.structs import replace
 from meshcron.core import effects
 from meshcron.core.alerts.no_quorum import ON_ETCD
 from meshcron.domain import commands
-from meshcron.domain.model import FORGET_AFTER_TAG, SECOND_US, Member, Resource, Status, Token
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import FORGET_AFTER_TAG, Member, Resource, Status, Token
 from meshcron.formats.messages import REMOVED, other_ledger
 from meshcron.runtime.notify.text import _machine_lines
 from tests.checker import horizon_seconds
@@ -359,5 +360,5 @@ def test_an_outage_of_etcd_is_reported_as_such() -> None:
     world.etcd.stop()
     world.run_for(30)
     notices = [notice for message in world.notified for notice in message.notices]
-    assert [(one.occasion, one.offline, one.reason) for one in notices] == [("no_quorum", (), ON_ETCD)]
+    assert [(one.event, one.offline, one.reason) for one in notices] == [("no_quorum", (), ON_ETCD)]
     assert ON_ETCD in _machine_lines(notices[0], UTC)

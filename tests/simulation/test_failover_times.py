@@ -8,7 +8,8 @@ import pytest
 
 from meshcron.core.ledger.etcd_writer import RENEWALS_PER_LEASE
 from meshcron.domain import commands
-from meshcron.domain.model import SECOND_US, Job, Status
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Job, Status
 from tests.simulation.cluster import Cluster, Host
 from tests.simulation.etcd_faults import etcd_of
 from tests.simulation.test_etcd_members import on_etcd

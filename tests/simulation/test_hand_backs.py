@@ -7,7 +7,8 @@ import pytest
 from meshcron.core import events
 from meshcron.core.effects import Send
 from meshcron.domain import commands
-from meshcron.domain.model import SECOND_US, Status
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Status
 from meshcron.formats import messages
 from meshcron.formats.protocol import UNASKED
 from tests.simulation.cluster import Cluster

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from meshcron.domain import commands
-from meshcron.domain.model import HOUR_US, SECOND_US, Status
+from meshcron.domain.constants import HOUR_US, SECOND_US
+from meshcron.domain.model import Status
 from meshcron.formats import messages
 from tests.simulation.cluster import SHORT, Cluster
 from tests.simulation.test_scripts import ask, at_end, grown, led, put, run_now, runs_of, voters_are

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from meshcron.domain import commands
-from meshcron.domain.model import SECOND_US, Status
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Status
 from tests.simulation.test_scripts import START_BY_S, at_end, grown, led, put, runs_of, voters_are
 
 

@@ -8,7 +8,8 @@ from msgspec.structs import replace
 
 from meshcron.core import effects, events
 from meshcron.domain import commands
-from meshcron.domain.model import SECOND_US, Resource
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Resource
 from meshcron.domain.notices import MACHINE_EVENTS, QUORUM_RESTORED, SOMETIMES_OFFLINE, Receiver, SendResult
 from meshcron.formats.messages import Heartbeat
 from meshcron.runtime.status import AgentStatus
@@ -53,7 +54,7 @@ def add_receiver(world: Cluster, name: str, receiver: Receiver) -> None:
 def alerts(world: Cluster, seconds: float = REPORTED_S) -> list[str]:
     """Let time pass. Returns the messages since the last call."""
     world.run_for(seconds)
-    found = [", ".join(f"{one.occasion} {one.agent}" for one in message.notices) for message in world.notified]
+    found = [", ".join(f"{one.event} {one.agent}" for one in message.notices) for message in world.notified]
     world.notified.clear()
     return found
 
@@ -346,7 +347,7 @@ def status_of(host: Host) -> AgentStatus:
 
 def clock_alerts(world: Cluster, seconds: float = 70) -> list[str]:
     world.run_for(seconds)
-    found = [one.reason for message in world.notified for one in message.notices if one.occasion == "clock"]
+    found = [one.reason for message in world.notified for one in message.notices if one.event == "clock"]
     world.notified.clear()
     return found
 

@@ -10,7 +10,8 @@ import pytest
 from meshcron.core.agent import Agent
 from meshcron.core.members.descriptions import KEY
 from meshcron.core.turn import Turn
-from meshcron.domain.model import SECOND_US, Status
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Status
 from meshcron.formats.entries import ProtocolVersion
 from tests.simulation.cluster import Cluster, Host
 from tests.simulation.network import LAN, Card

@@ -7,7 +7,8 @@ import pytest
 
 from meshcron.core import effects
 from meshcron.domain import commands
-from meshcron.domain.model import SECOND_US, Job, Resource
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Job, Resource
 from meshcron.domain.notices import Receiver
 from meshcron.formats import entries
 from meshcron.formats.rows import ExecutionRow, LogRow
@@ -40,9 +41,9 @@ def outcome(world, uid):
         if not host.is_up:
             host.start()
     world.run_for(5)
-    invariants.check_fold(led(world))
+    invariants.check_replay(led(world))
     assert all(host.agent.state.monitors == led(world).agent.state.monitors for host in world.hosts)
-    alerts = [one.occasion for message in world.notified for one in message.notices if one.job]
+    alerts = [one.event for message in world.notified for one in message.notices if one.job]
     return [one.status.value for one in runs_of(world, uid)], alerts
 
 

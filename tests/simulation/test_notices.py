@@ -10,7 +10,8 @@ import pytest
 from meshcron.core import effects
 from meshcron.core.catalog.state.notice_queues import WAITING
 from meshcron.domain import commands
-from meshcron.domain.model import SECOND_US, Resource
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Resource
 from meshcron.domain.notices import Receiver
 from meshcron.formats import entries
 from meshcron.formats.rows import LogRow, MetaRow
@@ -74,7 +75,7 @@ def test_a_leader_that_dies_before_it_sends_costs_no_message(moment: Moment) -> 
     assert world.run_until(lambda: bool(world.notified), 30), f"nobody was told\n{world.describe()}"
     assert died
     at_end(world)
-    assert [[(one.occasion, one.job) for one in message.notices] for message in world.notified] == [
+    assert [[(one.event, one.job) for one in message.notices] for message in world.notified] == [
         [("failure", "backup")]
     ]
 
@@ -99,4 +100,4 @@ def test_without_a_death_each_message_is_sent_once() -> None:
     world.lasts_us = SECOND_US
     run_now(world, "backup")
     at_end(world)
-    assert [[one.occasion for one in message.notices] for message in world.notified] == [["failure"], ["recovery"]]
+    assert [[one.event for one in message.notices] for message in world.notified] == [["failure"], ["recovery"]]

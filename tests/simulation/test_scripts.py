@@ -19,18 +19,8 @@ from meshcron.core.ledger.ledger import RaftLedger
 from meshcron.core.timing import LAN, SLOW, Timing
 from meshcron.core.turn import Turn
 from meshcron.domain import commands
-from meshcron.domain.model import (
-    OUTPUT_TAIL_BYTES,
-    SECOND_US,
-    Execution,
-    History,
-    Job,
-    Member,
-    Resource,
-    Status,
-    Token,
-    execution_id,
-)
+from meshcron.domain.constants import OUTPUT_TAIL_BYTES, SECOND_US
+from meshcron.domain.model import Execution, History, Job, Member, Resource, Status, Token, execution_id
 from meshcron.domain.rotation import Rotation
 from meshcron.errors import Conflict, NoLeader, RefusedByMembers, UnknownJob
 from meshcron.formats import entries, ledger_messages, messages
@@ -39,7 +29,7 @@ from meshcron.formats.rows import SeenRow
 from meshcron.runtime.peers.forwarding import MeshForwarder
 from meshcron.runtime.status import ALIVE, FAILED, AgentInfo, AgentStatus
 from tests.simulation.cluster import SHORT, Cluster, Host, Weather, unlike
-from tests.simulation.invariants import check_bounds, check_fold, check_recorded, check_same_everywhere
+from tests.simulation.invariants import check_bounds, check_recorded, check_replay, check_same_everywhere
 from tests.simulation.test_cluster_seeds import keeps_its_promise
 from tests.simulation.world import unaccounted_ticks
 
@@ -357,7 +347,7 @@ def test_a_start_of_an_agent_runs_a_reboot_job_there_and_a_new_leader_is_no_star
     at_end(world)
 
 
-def test_a_start_that_only_the_dead_leader_has_recorded_is_owed_by_the_next_one() -> None:
+def test_a_start_that_only_the_dead_leader_has_recorded_is_pending_by_the_next_one() -> None:
     """The entry is committed and the leader dies before it decides the run: it runs once (P2)."""
     world = grown(7)
     uid = put(world, "boot", "@reboot", tags={"at": str(follower(world).number)})
@@ -751,7 +741,7 @@ def test_the_disks_of_all_hold_all_that_their_agents_know() -> None:
     assert state.paused
     assert state.calls.keys() == {"PutToken", "SetPaused", "RunJob"}
     check_same_everywhere(world, leader)
-    check_fold(leader)
+    check_replay(leader)
 
 
 def at_rest(seed: int) -> Cluster:
@@ -777,10 +767,10 @@ def test_what_is_over_is_forgotten() -> None:
 def test_a_leader_that_still_waits_is_told_of(what: str) -> None:
     """Whatever it would be that keeps something there."""
     world = at_rest(57)
-    ours = led(world).agent.leadership.ours
-    assert ours is not None
+    term = led(world).agent.leadership.term
+    assert term is not None
     left: dict[str, Any] = {"pending": {("x", False): None}, "resend": [(0, "x", False)], "unsent": ["x"]}
-    setattr(ours._dispatch, f"_{what}", left[what])
+    setattr(term._dispatch, f"_{what}", left[what])
     with pytest.raises(AssertionError, match=r"17: the leader host\d still waits"):
         check_bounds(world)
 
@@ -995,11 +985,11 @@ def test_a_call_whose_answer_is_lost_with_the_leader_is_done_once() -> None:
 
 
 @pytest.mark.parametrize("how", ["disabled", "killed", "deleted", "recovered"])
-def test_what_is_owed_to_three_agents_and_given_up_is_recorded_for_each(how: str) -> None:
+def test_what_is_pending_to_three_agents_and_given_up_is_recorded_for_each(how: str) -> None:
     """A run has failed on all three, and a person does not want its second attempts, or two of the three are gone for
     good. Of a deleted job nothing stays."""
     world = grown(47)
-    uid, run = owed_by_three(world)
+    uid, run = pending_by_three(world)
     if how == "disabled":
         put(world, "three", "@manually", retries=1, disabled=True)
     elif how == "killed":
@@ -1020,7 +1010,7 @@ def test_what_is_owed_to_three_agents_and_given_up_is_recorded_for_each(how: str
     at_end(world)
 
 
-def owed_by_three(world: Cluster) -> tuple[int, str]:
+def pending_by_three(world: Cluster) -> tuple[int, str]:
     """A job whose run has failed on three agents, which try again in ten minutes. Returns its uid and the run's id."""
     world.lasts_us = 3600 * SECOND_US
     uid = put(world, "three", "@manually", retries=1, retry_delay_us=600 * SECOND_US)

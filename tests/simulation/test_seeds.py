@@ -9,7 +9,8 @@ import pytest
 
 from meshcron.core.catalog.state.state import State
 from meshcron.domain import commands
-from meshcron.domain.model import SECOND_US, Job, Status
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Job, Status
 from tests.simulation.invariants import check_recorded
 from tests.simulation.replay import replayed
 from tests.simulation.world import World, unaccounted_ticks

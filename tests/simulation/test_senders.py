@@ -20,7 +20,8 @@ from meshcron.core.agent import Agent
 from meshcron.core.chunks import ENTRY_ITEMS_BYTES
 from meshcron.core.members.roster_changes import change_since
 from meshcron.domain import commands
-from meshcron.domain.model import OUTPUT_TAIL_BYTES, SECOND_US, Ending, Instant, Token
+from meshcron.domain.constants import OUTPUT_TAIL_BYTES, SECOND_US
+from meshcron.domain.model import Ending, Instant, Token
 from meshcron.formats import entries, ledger_messages, messages
 from meshcron.formats.entries import ENTRY_BYTES_MAX
 from meshcron.formats.ledger_messages import Fence
@@ -140,7 +141,7 @@ def scene() -> Scene:
 def power(agent: Agent) -> tuple[object, ...]:
     """What nobody without a say may move: who leads, what is in the log, what is known of executions, what the time is,
     who is a member, who has failed."""
-    voter, runner, leading = agent.ledger._raft, agent.runner, agent.leadership.ours
+    voter, runner, leading = agent.ledger._raft, agent.runner, agent.leadership.term
     return (
         (voter.term, voter.voted_for, voter.role, voter.leader, voter.voters, voter.log.last_index),
         (voter.commit_index, agent.state.applied, sorted(agent.state.open), agent.leader, agent.cluster),

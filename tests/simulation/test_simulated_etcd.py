@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 from meshcron.formats.entries import CHAIN_START, chain
 from meshcron.formats.etcd_values import Head, LeaderRecord
 from meshcron.formats.rows import LogRow

@@ -14,7 +14,8 @@ from meshcron.core.catalog.members import STANDING_CHANGES
 from meshcron.core.ledger.raft_state import ROLE_CHANGES
 from meshcron.core.runner.execution import SEEN_CHANGES
 from meshcron.domain import commands
-from meshcron.domain.model import SECOND_US, STATUS_CHANGES, Status
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import STATUS_CHANGES, Status
 from meshcron.formats import messages
 from tests.simulation import test_elections as elections
 from tests.simulation import test_monitors as monitors

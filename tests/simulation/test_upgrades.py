@@ -11,7 +11,8 @@ from meshcron.core.agent import Agent
 from meshcron.core.settings import Settings
 from meshcron.core.turn import Turn
 from meshcron.domain.commands import JobResponse, PutJob, PutResource, SetPaused
-from meshcron.domain.model import SECOND_US, Job, Resource
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Job, Resource
 from meshcron.domain.pauses import Paused
 from meshcron.errors import Conflict, NewerProtocol
 from meshcron.formats import entries

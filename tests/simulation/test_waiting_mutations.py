@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 
 from meshcron.core.catalog.children import Children
-from meshcron.core.catalog.fold import Fold
+from meshcron.core.catalog.entry_context import EntryContext
 from meshcron.core.catalog.waiting.store import WaitingStore
 from meshcron.core.leader.waiting.obstacles import Obstacles
 from meshcron.core.runner.reboots import RebootWaits
@@ -27,7 +27,7 @@ MUTATIONS = (
         "a run that waits has a record",
         WaitingStore,
         "store",
-        "self._fold.rows.append(ExecutionRow(waiting_execution(self._state, run)))",
+        "self._context.rows.append(ExecutionRow(waiting_execution(self._state, run)))",
         "pass",
         partial(seeds_from, 0),
         "^28: ",
@@ -61,7 +61,7 @@ MUTATIONS = (
     ),
     Mutation(
         "a machine that missed a run with conditions is a gap",
-        Fold,
+        EntryContext,
         "with_gap",
         "if is_gap else final",
         "if False else final",

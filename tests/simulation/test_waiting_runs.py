@@ -8,8 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.domain import commands
-from meshcron.domain.constants import INDEFINITE_US
-from meshcron.domain.model import HOUR_US, MINUTE_US, SECOND_US
+from meshcron.domain.constants import HOUR_US, INDEFINITE_US, MINUTE_US, SECOND_US
 from meshcron.service.timeline import run_of
 from tests.simulation.test_conditions import alerts, by_machine, cluster, fail_over, finish, records, start
 from tests.simulation.test_scripts import ask, changed, led, put, run_now, runs_of
@@ -172,7 +171,7 @@ def test_the_children_of_a_missed_run_are_skipped_without_more_alerts():
     world.run_for(80)
     assert records(world, child) == [("skipped", "parent failed: parent did not run")]
     assert records(world, grandchild) == [("skipped", "parent failed: child did not run")]
-    assert [occasion for occasion, _ in alerts(world)] == ["missed"]
+    assert [event for event, _ in alerts(world)] == ["missed"]
 
 
 def late_on_a(job):

@@ -9,7 +9,7 @@ import pytest
 
 from meshcron.core import effects, events
 from meshcron.domain import commands
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 from meshcron.errors import Conflict, NotFound
 from meshcron.formats.wake import MAC_TAG, interfaces_of
 from tests.simulation.cluster import Cluster

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from meshcron.core.catalog.catalog import Catalog
-from meshcron.core.catalog.fold import Applied
+from meshcron.core.catalog.entry_context import Applied
 from meshcron.core.catalog.members import standing
 from meshcron.core.catalog.state.state import State
 from meshcron.core.ledger.interface import Committed
@@ -79,7 +79,7 @@ def watched() -> Iterator[Changes]:
         remember(runner, one, its_turn)
 
     def applied(catalog: Catalog, committed: Committed) -> tuple[Applied, list[Row]]:
-        state = catalog._fold.state
+        state = catalog._context.state
         before = before_of(state)
         changed, rows = apply(catalog, committed)
         found.applied(state, before, rows)

@@ -20,7 +20,8 @@ from meshcron.core.events import Event, SnapshotArrived
 from meshcron.core.schedule import schedule as grammar
 from meshcron.core.settings import Settings
 from meshcron.domain import commands
-from meshcron.domain.model import SECOND_US, Ending, Execution, Instant, Job
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Ending, Execution, Instant, Job
 from meshcron.formats import rows
 from meshcron.formats.entries import chain
 from meshcron.formats.rows import BallotRow, Loaded, LogRow, MarkRow

@@ -16,7 +16,8 @@ from tornado.httputil import HTTPHeaders
 from meshcron.api.access.proxy import Proxies
 from meshcron.api.access.session import Tickets
 from meshcron.api.access.settings import ApiSettings
-from meshcron.domain.model import RANKS, Role, Token
+from meshcron.domain.constants import RANKS, Role
+from meshcron.domain.model import Token
 from meshcron.errors import Forbidden, TooManyAttempts, Unauthenticated
 from meshcron.service.admin.credentials import token_hash
 from meshcron.service.caller import ANONYMOUS, Caller

@@ -13,7 +13,7 @@ from msgspec import Struct
 from tornado.httputil import HTTPHeaders
 
 from meshcron.api.access.settings import ProxySettings
-from meshcron.domain.model import RANKS, Role
+from meshcron.domain.constants import RANKS, Role
 from meshcron.errors import Forbidden
 from meshcron.service.schema.bodies import printable
 from meshcron.systemd import how_to_add

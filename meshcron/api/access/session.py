@@ -13,7 +13,7 @@ import hmac
 import msgspec
 from msgspec import Struct
 
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 
 SESSION_US = 12 * 3600 * SECOND_US
 """How long a browser stays signed in: a working day."""

@@ -7,7 +7,7 @@ from urllib.parse import urlsplit
 
 from msgspec import Struct
 
-from meshcron.domain.model import Role
+from meshcron.domain.constants import Role
 
 BODY_BYTES_MAX = 1024 * 1024
 """The largest request body of any route."""

@@ -9,8 +9,8 @@ from contextlib import suppress
 
 from tornado.httputil import HTTPHeaders
 
+from meshcron.domain.constants import OUTPUT_TAIL_BYTES
 from meshcron.domain.excerpts import tail_text
-from meshcron.domain.model import OUTPUT_TAIL_BYTES
 
 KEPT_BYTES = 2 * (OUTPUT_TAIL_BYTES + 2)
 """Enough UTF-16 for more than the stored output, so that the handler sees that the output was cut."""

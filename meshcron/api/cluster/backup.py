@@ -12,7 +12,8 @@ from meshcron.api.base.operation import Section, operation
 from meshcron.api.base.parameters import IDEMPOTENCY_KEY
 from meshcron.domain.backups import last_backup_resource
 from meshcron.domain.commands import PutResource
-from meshcron.domain.model import MINUTE_US, Resource
+from meshcron.domain.constants import MINUTE_US
+from meshcron.domain.model import Resource
 from meshcron.errors import Conflict, InvalidRequest, NoLeader, OutcomeUnknown
 from meshcron.service.cluster_views import ALIVE
 from meshcron.service.schema import fields

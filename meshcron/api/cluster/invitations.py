@@ -8,8 +8,8 @@ from meshcron.api.base.context import Context
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import IDEMPOTENCY_KEY, LOCATION, PAGE
+from meshcron.domain.constants import DAY_US, SECOND_US
 from meshcron.domain.invitations import LIFETIME_MAX_US, LIFETIME_US, USES_MAX, Invitation, InvitationState
-from meshcron.domain.model import DAY_US, SECOND_US
 from meshcron.errors import InvalidRequest
 from meshcron.service.schema import fields
 from meshcron.service.schema.bodies import JsonObject

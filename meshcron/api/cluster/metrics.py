@@ -10,8 +10,9 @@ from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import TEXT, Section, operation
 from meshcron.api.base.parameters import Parameter
 from meshcron.domain.commands import JobView, RunCounts
+from meshcron.domain.constants import SECOND_US
 from meshcron.domain.diagnosis import EtcdHealth
-from meshcron.domain.model import SECOND_US, Status
+from meshcron.domain.model import Status
 from meshcron.domain.results import FAILURES
 from meshcron.formats.api_constants import MEMBER_STATUS
 from meshcron.pacing import batches

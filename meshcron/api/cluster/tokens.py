@@ -8,8 +8,8 @@ from typing import Annotated, NotRequired, TypedDict
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import IDEMPOTENCY_KEY, LOCATION, PAGE
-from meshcron.domain.constants import JOB_ROLE
-from meshcron.domain.model import RANKS, ROLES, Token
+from meshcron.domain.constants import JOB_ROLE, RANKS, ROLES
+from meshcron.domain.model import Token
 from meshcron.service.schema import forms
 from meshcron.service.schema.json_types import Duration, Name, Named, Time, about, one_of
 from meshcron.text.times import instant_text

@@ -9,7 +9,8 @@ from msgspec import Meta
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import END, START, TAGS, Parameter
-from meshcron.domain.model import HOUR_US, lowest_count
+from meshcron.domain.constants import HOUR_US
+from meshcron.domain.model import lowest_count
 from meshcron.pacing import paced
 from meshcron.service.cluster_views import fitting
 from meshcron.service.reads.upcoming import next_ticks

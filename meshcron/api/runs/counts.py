@@ -8,7 +8,7 @@ from typing import Annotated, TypedDict
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import Parameter
-from meshcron.domain.model import DAY_US, SECOND_US
+from meshcron.domain.constants import DAY_US, SECOND_US
 from meshcron.errors import InvalidRequest
 from meshcron.pacing import batches
 from meshcron.service.reads.counts import Count, Counting

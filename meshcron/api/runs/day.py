@@ -8,7 +8,7 @@ from typing import Annotated, NotRequired, TypedDict
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import END, START, TOTAL_COUNT, Parameter
-from meshcron.domain.model import DAY_US
+from meshcron.domain.constants import DAY_US
 from meshcron.errors import InvalidRequest
 from meshcron.pacing import paced
 from meshcron.service.reads.day import JobDay, day_of, jobs_of_day

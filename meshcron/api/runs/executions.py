@@ -15,7 +15,8 @@ from meshcron.api.runs import execution_list
 from meshcron.api.runs.counts import SINCE, UNTIL
 from meshcron.api.runs.execution_list import OUTPUT_SIZE_LIMIT, PAGE_ROWS
 from meshcron.api.runs.runs import KilledRunJson, kill_json
-from meshcron.domain.model import OUTPUT_TAIL_BYTES, Execution, Status
+from meshcron.domain.constants import OUTPUT_TAIL_BYTES
+from meshcron.domain.model import Execution, Status
 from meshcron.errors import InvalidRequest, NoLeader, UnknownExecution
 from meshcron.pacing import paced
 from meshcron.service.actions.jobs import clear_history

@@ -21,8 +21,8 @@ from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import TEXT, Method, Section, operation
 from meshcron.api.base.parameters import Parameter
 from meshcron.domain.commands import Ping
+from meshcron.domain.constants import OUTPUT_TAIL_BYTES
 from meshcron.domain.excerpts import tail_text
-from meshcron.domain.model import OUTPUT_TAIL_BYTES
 from meshcron.errors import NoLeader, NotFound, OutcomeUnknown, TooManyPings
 from meshcron.formats.api_constants import PING_PATH
 from meshcron.service.actions.monitors import record_ping, secret_hash

@@ -9,7 +9,8 @@ from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Section, operation
 from meshcron.api.base.parameters import Parameter
 from meshcron.api.runs.counts import DAYS_MAX, Outcomes, outcomes
-from meshcron.domain.model import DAY_US, MINUTE_US, SECOND_US, Status
+from meshcron.domain.constants import DAY_US, MINUTE_US, SECOND_US
+from meshcron.domain.model import Status
 from meshcron.service.cluster_views import ALIVE
 from meshcron.service.reads.counts import Counting
 from meshcron.service.schema.execution_json import JobTickJson

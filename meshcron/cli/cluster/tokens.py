@@ -13,7 +13,7 @@ from meshcron.cli.base.failures import JOB_FAILED, NOT_FOUND, Failure
 from meshcron.cli.base.groups import Group
 from meshcron.cli.base.options import filled, job_names, require_protocol, with_client, with_screen
 from meshcron.cli.base.screen import Screen
-from meshcron.domain.model import ROLES
+from meshcron.domain.constants import ROLES
 from meshcron.formats.protocol import Change
 
 Token = dict[str, Any]

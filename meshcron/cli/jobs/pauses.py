@@ -15,7 +15,8 @@ from meshcron.cli.base.failures import NOT_FOUND, USAGE, ApiFailure, Failure, un
 from meshcron.cli.base.options import filled, job_names, machine_names, pair, with_client, with_screen
 from meshcron.cli.base.screen import Screen, terminal_width
 from meshcron.cli.jobs.jobs import pause_end
-from meshcron.domain.model import FACT_PREFIX, SECOND_US
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import FACT_PREFIX
 from meshcron.domain.pauses import Paused, author
 
 NAMED_MAX = 3

@@ -16,7 +16,8 @@ from meshcron.core.effects import Deliver
 from meshcron.core.leader.leadership import Leadership
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
-from meshcron.domain.model import SECOND_US, Instant
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Instant
 from meshcron.domain.notices import NAMES_MAX, Message, Notice, Outage, SendResult, is_sometimes_offline
 from meshcron.formats.messages import Heartbeat
 
@@ -104,9 +105,7 @@ class NoQuorum:
             since_wall_us=since_wall_us,
             offline=offline,
         )
-        notice = Notice(
-            occasion="no_quorum", job="", agent=self._settings.name, at_wall_us=since_wall_us, offline=offline
-        )
+        notice = Notice(event="no_quorum", job="", agent=self._settings.name, at_wall_us=since_wall_us, offline=offline)
         if self._settings.ledger == "etcd":
             notice = replace(notice, reason=ON_ETCD)
         identity = f"{self._settings.node_id}|{receiver}|{now.wall_us}"

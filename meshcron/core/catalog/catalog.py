@@ -11,7 +11,7 @@ from typing import assert_never
 
 from meshcron.core.catalog.children import Children
 from meshcron.core.catalog.cluster import Cluster
-from meshcron.core.catalog.fold import Applied, DecideAgain, Fold
+from meshcron.core.catalog.entry_context import Applied, DecideAgain, EntryContext
 from meshcron.core.catalog.jobs import Jobs
 from meshcron.core.catalog.members import Members
 from meshcron.core.catalog.monitors import Monitors
@@ -39,41 +39,41 @@ class Catalog:
     """Applies committed log entries to `State`, by dispatching each to its handler. Nothing else modifies `State`."""
 
     def __init__(self, state: State) -> None:
-        fold = Fold(state)
-        children, self._stops = Children(fold), Stops(fold)
-        away = WaitingStore(fold, children)
-        self._fold, self._children = fold, children
-        self._jobs = Jobs(fold, self._stops)
-        self._outcomes = Outcomes(fold, self._jobs, LostExecutions(fold, children, away), children, away)
-        self._ticks = Ticks(fold, away)
-        self._members = Members(fold, self._outcomes)
-        self._monitors = Monitors(fold, self._outcomes, children)
-        self._pauses = Pauses(fold)
-        self._cluster = Cluster(fold, self._outcomes, self._pauses)
-        self._notifications = Notifications(fold)
+        context = EntryContext(state)
+        children, self._stops = Children(context), Stops(context)
+        away = WaitingStore(context, children)
+        self._context, self._children = context, children
+        self._jobs = Jobs(context, self._stops)
+        self._outcomes = Outcomes(context, self._jobs, LostExecutions(context, children, away), children, away)
+        self._ticks = Ticks(context, away)
+        self._members = Members(context, self._outcomes)
+        self._monitors = Monitors(context, self._outcomes, children)
+        self._pauses = Pauses(context)
+        self._cluster = Cluster(context, self._outcomes, self._pauses)
+        self._notifications = Notifications(context)
         self.run_counts: dict[int, RunCounts] = {}
 
     def apply(self, committed: Committed) -> tuple[Applied, list[Row]]:
         """Apply one committed entry to the state. Returns a summary of the changes and the rows to write."""
-        fold = self._fold
-        fold.begin(committed.index)
-        last_execution = fold.state.last_execution
+        context = self._context
+        context.begin(committed.index)
+        last_execution = context.state.last_execution
         try:
-            fold.applied.outcome = self._apply_once(committed.entry)
+            context.applied.outcome = self._apply_once(committed.entry)
         except MeshcronError as refused:
-            fold.applied.outcome = refused
-        stop_failed_rollouts(fold)
+            context.applied.outcome = refused
+        stop_failed_rollouts(context)
         succeeded = self._children.applied()
-        if succeeded and fold.state.has_one_waiting_model:
+        if succeeded and context.state.has_one_waiting_model:
             self._outcomes.end_ephemeral(succeeded)
-        fold.release_locks()
+        context.release_locks()
         self._notifications.applied(committed.entry)
-        count_runs(self.run_counts, fold, committed.entry)
-        if fold.state.last_execution != last_execution:
-            fold.rows.append(MetaRow("execution", str(fold.state.last_execution)))
-        fold.state.applied = committed.index, committed.term, committed.crc
-        fold.rows.append(MetaRow("applied", f"{committed.index} {committed.term} {committed.crc}"))
-        return fold.applied, fold.rows
+        count_runs(self.run_counts, context, committed.entry)
+        if context.state.last_execution != last_execution:
+            context.rows.append(MetaRow("execution", str(context.state.last_execution)))
+        context.state.applied = committed.index, committed.term, committed.crc
+        context.rows.append(MetaRow("applied", f"{committed.index} {committed.term} {committed.crc}"))
+        return context.applied, context.rows
 
     def _apply_once(self, entry: entries.Entry) -> object:
         """Apply an entry and return the response for the client. A repeated idempotency key returns the cached
@@ -81,18 +81,18 @@ class Catalog:
         once = entry.once if isinstance(entry, entries.Repeatable) else None
         if once is None:
             return self._route(entry)
-        if known := cached_response(self._fold.state, once):
+        if known := cached_response(self._context.state, once):
             return outcome_of(known)
         outcome = self._route(entry)
-        self._fold.rows += cache_response(self._fold.state, once, self._fold.index, outcome)
+        self._context.rows += cache_response(self._context.state, once, self._context.index, outcome)
         return outcome
 
     def _route(self, entry: entries.Entry) -> object:  # noqa: C901, PLR0912 - one arm a kind of entry
-        if self._fold.state.dissolved:
+        if self._context.state.dissolved:
             raise DecideAgain("this cluster is dissolved")
         match entry:
             case entries.Noop():
-                return self._fold.clock(entry.cluster_us, entry.wall_us, entry.wall_offset_us)
+                return self._context.clock(entry.cluster_us, entry.wall_us, entry.wall_offset_us)
             case entries.Formed():
                 return self._cluster.formed(entry)
             case entries.Recovered():
@@ -176,7 +176,7 @@ class Catalog:
 
     def check(self) -> None:
         """Assert the invariants that must hold after every entry."""
-        state = self._fold.state
+        state = self._context.state
         held: defaultdict[int, set[str]] = defaultdict(set)
         for id_, execution in state.open.items():
             held[execution.uid].add(id_)
@@ -214,12 +214,12 @@ def reason_label(reason: str) -> str:
     return LABELS.get(code, code.name.lower())
 
 
-def count_runs(counts: dict[int, RunCounts], fold: Fold, entry: entries.Entry) -> None:
+def count_runs(counts: dict[int, RunCounts], context: EntryContext, entry: entries.Entry) -> None:
     """Add the executions that an entry has finished to the counters for `/metrics`, which are keyed by job uid.
 
     The counters are in memory only. They restart from zero with the agent, as Prometheus expects.
     """
-    for ended in fold.ended:
+    for ended in context.ended:
         if ended.is_late:  # already counted as lost, and a counter never decreases
             continue
         final = ended.final
@@ -231,13 +231,13 @@ def count_runs(counts: dict[int, RunCounts], fold: Fold, entry: entries.Entry) -
         else:
             own.ended[final.status] = own.ended.get(final.status, 0) + ticks
         if problem_of(final, Change.EXACT_REASONS) == "missed":
-            own.missed_wall_us = max(final.scheduled_wall_us, final.until_wall_us, fold.state.clock[1])
+            own.missed_wall_us = max(final.scheduled_wall_us, final.until_wall_us, context.state.clock.wall_us)
         if final.started_wall_us and final.finished_wall_us:
             own.timed += 1
             own.took_us += max(0, final.finished_wall_us - final.started_wall_us)
         if final.started_wall_us and final.attempt == 1:
             own.started += 1
             own.late_us += max(0, final.started_wall_us - final.scheduled_wall_us)
-    for uid in fold.applied.touched:
-        if uid not in fold.state.jobs:
+    for uid in context.applied.touched:
+        if uid not in context.state.jobs:
             counts.pop(uid, None)

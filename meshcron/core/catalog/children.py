@@ -7,7 +7,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from meshcron.core.catalog.fold import Ended, Fold
+from meshcron.core.catalog.entry_context import Ended, EntryContext
 from meshcron.core.catalog.revisions import revise
 from meshcron.core.catalog.state.state import JobState
 from meshcron.domain.model import Execution, Job, Status, lowest_count
@@ -21,9 +21,9 @@ from meshcron.formats.rows import ExecutionRow
 class Children:
     """Keeps the Progress of the runs that need one, and creates the waiting runs of child jobs."""
 
-    def __init__(self, fold: Fold) -> None:
-        self._fold = fold
-        self._state = fold.state
+    def __init__(self, context: EntryContext) -> None:
+        self._context = context
+        self._state = context.state
         self._changed: dict[str, Progress] = {}
         """The progress of the runs that the current entry has changed, by run id."""
 
@@ -74,7 +74,7 @@ class Children:
                 lost=tuple(id_ for id_ in progress.lost if id_ != final.id),
             )
 
-    def turn_began(self, execution: Execution) -> None:
+    def rollout_step_began(self, execution: Execution) -> None:
         """Note that a machine of a rollout has started."""
         self._changed[execution.run_id] = replace(self._progress(execution), active_us=execution.due_cluster_us)
 
@@ -83,11 +83,11 @@ class Children:
 
         Returns the jobs of the runs that have ended with a success.
         """
-        fold, state, succeeded = self._fold, self._state, []
-        for one in fold.ended:
+        context, state, succeeded = self._context, self._state, []
+        for one in context.ended:
             if not one.is_late:
                 self._note(one)
-        for run_id in sorted(fold.given_up & state.progress.keys() - self._changed.keys()):
+        for run_id in sorted(context.given_up & state.progress.keys() - self._changed.keys()):
             if not state.is_open(run_id):
                 self._changed[run_id] = state.progress[run_id]
         changed, self._changed = self._changed, {}
@@ -95,9 +95,9 @@ class Children:
             job, is_open = state.jobs.get(before.uid), state.is_open(run_id)
             progress = self._reported(job, before) if job and not is_open else before
             if job and (is_open or self._may_change(job, progress)):
-                fold.add_pending(progress)
+                context.add_pending(progress)
             elif run_id in state.progress:
-                fold.drop_pending(progress)
+                context.drop_pending(progress)
             if job and before.reported != progress.reported == "success":
                 succeeded.append(job)
         return succeeded
@@ -151,7 +151,7 @@ class Children:
     def _trigger_children(self, state: JobState, run: Progress) -> None:
         """After a correction, only the children that need a success start, and only within their start deadline."""
         assert run.last is not None
-        at_us, now_wall_us = run.last.finished_wall_us, run.active_us + self._state.clock[2]
+        at_us, now_wall_us = run.last.finished_wall_us, run.active_us + self._state.clock.offset_us
         if self._state.has_one_waiting_model and not at_us:
             at_us = now_wall_us if run.active_us else run.last.scheduled_wall_us
         for child in (one for one in self._children(state) if not one.job.disabled):
@@ -173,33 +173,33 @@ class Children:
     def _skip(self, child: JobState, reason: str, parent_run: str, at_us: int, skipped: set[int]) -> None:
         skipped.add(child.uid)
         run_id = self._run_id(child, parent_run, "c")
-        self._fold.record_skip(child, at_us, at_us, 1, reason, run_id, "parent")
+        self._context.record_skip(child, at_us, at_us, 1, reason, run_id, "parent")
         self._show_skipped(child)
         self._skip_children(child, run_id, at_us, skipped)
 
     def _show_skipped(self, state: JobState) -> None:
         """Keep an earlier success from standing as the last result of a job."""
         state.last_status = Status.SKIPPED.value
-        self._fold.rows.append(state.state_row())
-        self._fold.applied.touched.add(state.uid)
+        self._context.rows.append(state.state_row())
+        self._context.applied.touched.add(state.uid)
 
     def _run_id(self, child: JobState, parent_run: str, letter: str) -> str:
-        return f"{child.uid}-{letter}{hashlib.sha256(f'{parent_run}|{self._fold.index}'.encode()).hexdigest()[:16]}"
+        return f"{child.uid}-{letter}{hashlib.sha256(f'{parent_run}|{self._context.index}'.encode()).hexdigest()[:16]}"
 
     def _mark_run_failed(self, run_id: str) -> None:
         """Set `run_failed` on the unfinished executions of a run, so that the last one knows that the run has failed.
 
         This is done only once per log entry. An entry that finishes executions never creates any, so none is missed.
         """
-        if run_id in self._fold.marked_failed:
+        if run_id in self._context.marked_failed:
             return
-        self._fold.marked_failed.add(run_id)
+        self._context.marked_failed.add(run_id)
         for id_ in sorted(self._state.run_open[run_id]):
             execution = self._state.open[id_]
             if not execution.run_failed:
                 marked = replace(execution, run_failed=True)
                 self._state.add_open(marked)
-                self._fold.rows.append(ExecutionRow(marked))
+                self._context.rows.append(ExecutionRow(marked))
 
     def _trigger_child(self, child: JobState, parent: Job, run: Progress, at_us: int) -> None:
         """Create a waiting run of a child job. With several parents, each must have finished since the child last
@@ -207,16 +207,16 @@ class Children:
         join, parents = self._state.joins.get(child.uid), set(child.job.parent_jobs)
         done = {*(join.parents if join else ()), parent.name} & parents
         if done != parents:
-            self._fold.add_pending(Join(child.uid, tuple(sorted(done))))
+            self._context.add_pending(Join(child.uid, tuple(sorted(done))))
             return
         if join:
-            self._fold.drop_pending(join)
+            self._context.drop_pending(join)
         final = run.last
         assert final is not None
         node_ids = " ".join(dict.fromkeys(run.node_ids or [final.node_id])) if child.job.on_parent else ""
         run_id = self._run_id(child, final.run_id, "p" if node_ids else "c")
         has_variables = self._state.protocol >= Change.PARENT_VARIABLES
-        self._fold.rows += self._state.wakes.inherit(final.run_id, run_id)
+        self._context.rows += self._state.wakes.inherit(final.run_id, run_id)
         waiting = WaitingRun(
             key=f"child|{run_id}",
             kind="child",
@@ -228,20 +228,20 @@ class Children:
             node_id=node_ids,
             env=_parent_env(parent, final, failed=run.is_failure) if has_variables else None,
         )
-        self._fold.add_pending(waiting)
+        self._context.add_pending(waiting)
 
 
-def rename_parent(fold: Fold, old: str, new: str) -> None:
+def rename_parent(context: EntryContext, old: str, new: str) -> None:
     """Make the children of a renamed job follow it. A child that waits for its other parents keeps its progress."""
 
     def renamed(names: Iterable[str]) -> list[str]:
         return list(dict.fromkeys(new if name == old else name for name in names))
 
-    for uid in sorted(fold.state.children.get(old, ())):
-        child = fold.state.jobs[uid]
-        revise(fold, child, replace(child.job, parent_jobs=tuple(renamed(child.job.parent_jobs))))
-        if join := fold.state.joins.get(uid):
-            fold.add_pending(Join(uid, tuple(sorted(renamed(join.parents)))))
+    for uid in sorted(context.state.children.get(old, ())):
+        child = context.state.jobs[uid]
+        revise(context, child, replace(child.job, parent_jobs=tuple(renamed(child.job.parent_jobs))))
+        if join := context.state.joins.get(uid):
+            context.add_pending(Join(uid, tuple(sorted(renamed(join.parents)))))
 
 
 def _parent_env(parent: Job, final: Execution, *, failed: bool) -> dict[str, str]:

@@ -5,13 +5,13 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from meshcron.core.catalog.fold import DecideAgain, Fold
+from meshcron.core.catalog.entry_context import DecideAgain, EntryContext
 from meshcron.core.catalog.outcomes import Outcomes
 from meshcron.core.catalog.pauses import Pauses
 from meshcron.core.catalog.secrets import NAMES_MAX, check_unused
 from meshcron.core.catalog.state import assigned_tags
 from meshcron.core.catalog.state.idempotency import mask_responses
-from meshcron.core.catalog.state.state import json_text, resource_key
+from meshcron.core.catalog.state.state import LoggedClock, json_text, resource_key
 from meshcron.domain.invitations import invitation_of
 from meshcron.domain.model import Member, Resource, Status
 from meshcron.errors import Conflict, NotFound
@@ -25,10 +25,10 @@ from meshcron.formats.rows import Drop, MemberRow, MetaRow, TokenRow
 class Cluster:
     """Applies the log entries that concern the cluster as a whole, and not a specific job or member."""
 
-    def __init__(self, fold: Fold, outcomes: Outcomes, pauses: Pauses) -> None:
-        self._fold = fold
+    def __init__(self, context: EntryContext, outcomes: Outcomes, pauses: Pauses) -> None:
+        self._context = context
         self._outcomes = outcomes
-        self._state = fold.state
+        self._state = context.state
         self._pauses = pauses
 
     def formed(self, entry: entries.Formed) -> object:
@@ -37,11 +37,11 @@ class Cluster:
         self._state.cluster = entry.cluster
         self._state.members[entry.member.number] = entry.member
         self._state.token_map.update({token.id: token for token in entry.tokens})
-        self._fold.rows += [MetaRow("cluster", entry.cluster), MemberRow(entry.member)]
-        self._fold.rows += [TokenRow(token) for token in entry.tokens]
+        self._context.rows += [MetaRow("cluster", entry.cluster), MemberRow(entry.member)]
+        self._context.rows += [TokenRow(token) for token in entry.tokens]
         self._state.last_number = entry.member.number
-        self._fold.rows.append(MetaRow("number", str(entry.member.number)))
-        self._fold.roster_changed()
+        self._context.rows.append(MetaRow("number", str(entry.member.number)))
+        self._context.roster_changed()
         return None
 
     def dissolve(self, entry: entries.Dissolve) -> object:
@@ -50,7 +50,7 @@ class Cluster:
         if not self._state.unused:
             raise DecideAgain("the cluster is in use")
         self._state.dissolved = entry.into
-        self._fold.rows.append(MetaRow("dissolved", entry.into))
+        self._context.rows.append(MetaRow("dissolved", entry.into))
         return None
 
     def protocol_version(self, entry: entries.ProtocolVersion) -> object:
@@ -58,18 +58,18 @@ class Cluster:
         if entry.protocol <= self._state.protocol:
             raise DecideAgain("the cluster already uses that protocol")
         self._state.protocol = entry.protocol
-        self._fold.rows.append(MetaRow("protocol", str(entry.protocol)))
-        self._fold.rows += mask_responses(self._state)
+        self._context.rows.append(MetaRow("protocol", str(entry.protocol)))
+        self._context.rows += mask_responses(self._state)
         if self._state.has_one_waiting_model:  # a rollout may now have to release its lock
-            self._fold.given_up.update(self._state.locks.runs)
+            self._context.given_up.update(self._state.locks.runs)
         return None
 
     def ledger_set(self, entry: entries.LedgerSet) -> object:
         """Record the cluster's ledger. A cluster on etcd never dissolves, because its agents would load it again."""
         self._state.ledger = entry.ledger
-        self._fold.rows.append(MetaRow("ledger", entry.ledger))
+        self._context.rows.append(MetaRow("ledger", entry.ledger))
         if entry.ledger == "etcd":
-            self._fold.use()
+            self._context.use()
         return None
 
     def recovered(self, entry: entries.Recovered) -> object:
@@ -78,11 +78,11 @@ class Cluster:
             self._lose_pending(run)  # before members are removed, so that the records have their names
         self._alone(entry.member)
         self._drop_invitations()  # the lost entries may include a use or a revocation
-        self._state.recovered, self._state.generation = (entry.until_wall_us, self._fold.index), entry.generation
-        self._fold.rows.append(MetaRow("recovered", f"{entry.until_wall_us} {self._fold.index}"))
-        self._fold.rows.append(MetaRow("generation", str(entry.generation)))
+        self._state.recovered, self._state.generation = (entry.until_wall_us, self._context.index), entry.generation
+        self._context.rows.append(MetaRow("recovered", f"{entry.until_wall_us} {self._context.index}"))
+        self._context.rows.append(MetaRow("generation", str(entry.generation)))
         items = tuple(ResultItem(execution_id=id_, kind="lost", reason="recovered") for id_ in sorted(self._state.open))
-        return self._outcomes.results(entries.Results(self._state.clock[0], items))
+        return self._outcomes.results(entries.Results(self._state.clock.cluster_us, items))
 
     def _alone(self, member: Member) -> None:
         """Make `member` the only voter, and remove all other members that may hold a copy of the log.
@@ -93,29 +93,33 @@ class Cluster:
         number, started = (old.number, old.started) if old else (self._state.last_number + 1, 0)
         member = replace(member, number=number, started=started)
         if old:
-            self._fold.rows += assigned_tags.rename(self._state, old.name, member.name)
+            self._context.rows += assigned_tags.rename(self._state, old.name, member.name)
         self._state.last_number = max(self._state.last_number, member.number)
         others = [one for one in self._state.members.values() if one.node_id != member.node_id]
         gone = tuple(sorted(one.node_id for one in others if one.can_vote or one.name == member.name))
         self._state.members = {one.number: one for one in [member, *others] if one.node_id not in gone}
-        self._fold.rows += [MemberRow(member), MetaRow("number", str(self._state.last_number)), Drop("members", gone)]
-        self._fold.drop_tokens_of(frozenset(gone))
-        self._fold.drop_descriptions()
-        self._fold.roster_changed()
+        self._context.rows += [
+            MemberRow(member),
+            MetaRow("number", str(self._state.last_number)),
+            Drop("members", gone),
+        ]
+        self._context.drop_tokens_of(frozenset(gone))
+        self._context.drop_descriptions()
+        self._context.roster_changed()
 
     def _lose_pending(self, run: WaitingRun) -> None:
         """Record a waiting run as lost during a recovery.
 
         Log entries that did not survive may have launched the run, so its result is unknown.
         """
-        self._fold.drop_pending(run)
+        self._context.drop_pending(run)
         state = self._state.jobs.get(run.uid)
         if state is None or run.is_checking:  # its check has the record
             return
         if run.is_retry:
-            self._fold.count_failed(state, run)
-        self._fold.record_pending(state, run, "recovered", Status.LOST)
-        self._fold.rows.append(state.state_row())
+            self._context.count_failed(state, run)
+        self._context.record_pending(state, run, "recovered", Status.LOST)
+        self._context.rows.append(state.state_row())
 
     def token_put(self, entry: entries.TokenPut) -> object:
         """Add an API token. Raises Conflict if its name is taken."""
@@ -125,9 +129,9 @@ class Cluster:
                 "name", f"a token named {entry.token.name!r} already exists", "choose another name or revoke it"
             )
         self._state.token_map[entry.token.id] = entry.token
-        self._fold.rows.append(TokenRow(entry.token))
+        self._context.rows.append(TokenRow(entry.token))
         if not entry.token.node_id:
-            self._fold.use()  # only a user's token marks the cluster as used, not an agent's local token
+            self._context.use()  # only a user's token marks the cluster as used, not an agent's local token
         return entry.token
 
     def token_revoke(self, entry: entries.TokenRevoke) -> object:
@@ -135,7 +139,7 @@ class Cluster:
         token = self._state.token_map.pop(entry.id, None)
         if token is None:
             raise NotFound("token", entry.id)
-        self._fold.rows.append(Drop("tokens", (entry.id,)))
+        self._context.rows.append(Drop("tokens", (entry.id,)))
         return token
 
     def resource_put(self, entry: entries.ResourcePut) -> Resource:
@@ -144,12 +148,12 @@ class Cluster:
         if resource.kind == "invitation":
             self._drop_invitations(expired_by_wall_us=invitation_of(resource).created_wall_us)
         else:
-            self._fold.use()
+            self._context.use()
         return self._store(resource)
 
     def _store(self, resource: Resource) -> Resource:
         self._state.resources[resource.kind, resource.name] = resource
-        self._fold.rows.append(MetaRow(resource_key(resource.kind, resource.name), json_text(resource)))
+        self._context.rows.append(MetaRow(resource_key(resource.kind, resource.name), json_text(resource)))
         return resource
 
     def invitation_use(self, entry: entries.InvitationUse) -> Resource:
@@ -171,7 +175,7 @@ class Cluster:
                 continue
             if expired_by_wall_us is None or invitation_of(one).expires_wall_us <= expired_by_wall_us:
                 del self._state.resources[kind, name]
-                self._fold.rows.append(Drop("meta", (resource_key(kind, name),)))
+                self._context.rows.append(Drop("meta", (resource_key(kind, name),)))
 
     def resource_delete(self, entry: entries.ResourceDelete) -> Resource:
         """Remove a resource. Raises NotFound, or Conflict if it is a secret or a calendar that jobs use."""
@@ -184,17 +188,19 @@ class Cluster:
         resource = self._state.resources.pop((entry.kind, entry.name), None)
         if resource is None:
             raise NotFound(entry.kind, entry.name)
-        self._fold.rows.append(Drop("meta", (resource_key(entry.kind, entry.name),)))
+        self._context.rows.append(Drop("meta", (resource_key(entry.kind, entry.name),)))
         return resource
 
     def clock_step(self, entry: entries.ClockStep) -> object:
         """Record a jump of the wall clock. A backward jump increments `State.epoch`, so that job schedules are
         reset."""
         backward = entry.to_offset_us < entry.from_offset_us
-        self._state.clock = entry.cluster_us, entry.wall_us, entry.to_offset_us, self._state.epoch + backward
-        self._fold.write_clock()
+        self._state.clock = LoggedClock(
+            entry.cluster_us, entry.wall_us, entry.to_offset_us, self._state.epoch + backward
+        )
+        self._context.write_clock()
         if backward and self._state.protocol < Change.DECIDED_TIMES:  # older leaders read this row
-            self._fold.rows.append(MetaRow("stepped", str(entry.from_offset_us - entry.to_offset_us)))
+            self._context.rows.append(MetaRow("stepped", str(entry.from_offset_us - entry.to_offset_us)))
         if backward:
             self._pauses.clock_stepped(entry.cluster_us + entry.from_offset_us, entry.cluster_us + entry.to_offset_us)
         return None

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from meshcron.core.catalog.children import rename_parent
-from meshcron.core.catalog.fold import DecideAgain, Fold
+from meshcron.core.catalog.entry_context import DecideAgain, EntryContext
 from meshcron.core.catalog.revisions import retire, revise
 from meshcron.core.catalog.secrets import check_stored
 from meshcron.core.catalog.state.state import DECIDED, JobState, job_row
@@ -26,10 +26,10 @@ idempotent retries, in a row that must fit into a message."""
 class Jobs:
     """Applies the log entries that create, replace, rename, delete and prune jobs."""
 
-    def __init__(self, fold: Fold, stops: Stops) -> None:
-        self._fold = fold
+    def __init__(self, context: EntryContext, stops: Stops) -> None:
+        self._context = context
         self._stops = stops
-        self._state = fold.state
+        self._state = context.state
 
     def put(self, entry: entries.JobPut) -> JobResponse:
         """Create or replace a job. Raises DecideAgain if the job changed after the entry was proposed."""
@@ -44,15 +44,15 @@ class Jobs:
         for name in entry.job.skip:
             if ("calendar", name) not in self._state.resources:
                 raise InvalidRequest("skip", f"no calendar named {name!r}", f"meshcron calendar set {name} FILE")
-        self._fold.use()
+        self._context.use()
         state = self._replaced(old, entry) if old else self._created(entry)
         self._state.add_job(state)
-        self._fold.rows += [job_row(state), state.state_row()]
+        self._context.rows += [job_row(state), state.state_row()]
         was_disabled = old is not None and old.job.disabled and self._state.has_one_waiting_model
         if state.job.disabled and not was_disabled:  # later runs are manual, and an edit does not cancel them
             self._stops.stop_armed(state)
             self._stops.drop_pending_of(state)
-        self._fold.applied.touched.add(state.uid)
+        self._context.applied.touched.add(state.uid)
         return JobResponse(
             self._state.view(state),
             created=old is None,
@@ -63,8 +63,8 @@ class Jobs:
     def _created(self, entry: entries.JobPut) -> JobState:
         return JobState(
             entry.job,
-            self._fold.index,
-            self._fold.index,
+            self._context.index,
+            self._context.index,
             entry.wall_us,
             self._state.epoch,
             entry.cursor_wall_us,
@@ -72,12 +72,12 @@ class Jobs:
         )
 
     def _replaced(self, old: JobState, entry: entries.JobPut) -> JobState:
-        retire(self._fold, old)
-        jump_cursor(self._fold, old, entry.cursor_wall_us, entry.cursor_wall_us)
+        retire(self._context, old)
+        jump_cursor(self._context, old, entry.cursor_wall_us, entry.cursor_wall_us)
         return replace(
             old,
             job=entry.job,
-            revision=self._fold.index,
+            revision=self._context.index,
             epoch=self._state.epoch,
             cursor_wall_us=entry.cursor_wall_us,
             next_wall_us=entry.next_wall_us,
@@ -90,8 +90,8 @@ class Jobs:
             raise DecideAgain("the job changed, or the name was taken meanwhile")
         job = state.job
         seed = "" if job.seed == entry.name else job.seed
-        revise(self._fold, state, replace(job, name=entry.name, schedule_seed=seed))
-        rename_parent(self._fold, job.name, entry.name)
+        revise(self._context, state, replace(job, name=entry.name, schedule_seed=seed))
+        rename_parent(self._context, job.name, entry.name)
         return JobResponse(self._state.view(state))
 
     def delete(self, entry: entries.JobDelete) -> JobResponse:
@@ -106,15 +106,15 @@ class Jobs:
             raise Conflict("name", f"other jobs run after {state.job.name!r}: {names}", "delete or change them first")
         still_open = self._named_open(state)
         self._state.remove_job(state.uid)
-        self._fold.rows += [DropHistory(state.uid, 0)]
+        self._context.rows += [DropHistory(state.uid, 0)]
         self._stops.drop_pending_of(state, quietly=True)
         self._stops.stop_armed(state)
         if state.open_ids:
             self._state.hidden[state.uid] = state
-            self._fold.rows.append(job_row(state, hidden=True))
+            self._context.rows.append(job_row(state, hidden=True))
         else:
             self.forget(state)
-        self._fold.applied.touched.add(state.uid)
+        self._context.applied.touched.add(state.uid)
         return JobResponse(view, open_executions=still_open)
 
     def _named_open(self, state: JobState) -> tuple[str, ...]:
@@ -126,9 +126,9 @@ class Jobs:
         for key in revisions:
             del self._state.revisions[key]
         keys: tuple[tuple[int, int], ...] = (*revisions, (state.uid, state.revision))
-        self._fold.rows += [Drop("jobs", keys), Drop("job_states", (state.uid,))]
+        self._context.rows += [Drop("jobs", keys), Drop("job_states", (state.uid,))]
         if state.decided.since_wall_us is not None:
-            self._fold.rows.append(Drop("meta", (f"{DECIDED}{state.uid}",)))
+            self._context.rows.append(Drop("meta", (f"{DECIDED}{state.uid}",)))
 
     def prune(self, entry: entries.Prune) -> object:
         """Delete the old execution records of a job. Raises UnknownJob."""
@@ -139,9 +139,9 @@ class Jobs:
         if entry.clear:
             for value in self._state.pending_for(entry.uid):
                 if isinstance(value, LateResult):
-                    self._fold.drop_pending(value)
+                    self._context.drop_pending(value)
             state.success_count = state.error_count = 0
             state.last_success_wall_us = state.last_error_wall_us = 0
             state.last_status = ""
-        self._fold.rows += [DropHistory(entry.uid, entry.keep_newest, entry.before_wall_us), state.state_row()]
+        self._context.rows += [DropHistory(entry.uid, entry.keep_newest, entry.before_wall_us), state.state_row()]
         return JobResponse(self._state.view(state))

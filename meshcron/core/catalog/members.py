@@ -6,12 +6,13 @@ from typing import Literal
 
 from msgspec.structs import replace
 
-from meshcron.core.catalog.fold import DecideAgain, Fold
+from meshcron.core.catalog.entry_context import DecideAgain, EntryContext
 from meshcron.core.catalog.outcomes import Outcomes
 from meshcron.core.catalog.state import assigned_tags
 from meshcron.core.catalog.state.state import JobState
 from meshcron.domain.commands import WakeResponse
-from meshcron.domain.model import SECOND_US, Member
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Member
 from meshcron.errors import Conflict, NotFound
 from meshcron.formats import entries
 from meshcron.formats.messages import ResultItem
@@ -65,10 +66,10 @@ EXPIRED_MAX = 256
 class Members:
     """Applies the log entries that add, update and remove members and change the voters."""
 
-    def __init__(self, fold: Fold, outcomes: Outcomes) -> None:
-        self._fold = fold
+    def __init__(self, context: EntryContext, outcomes: Outcomes) -> None:
+        self._context = context
         self._outcomes = outcomes
-        self._state = fold.state
+        self._state = context.state
 
     def put(self, entry: entries.MemberPut) -> Member:
         """Add or update a member. Raises Conflict or DecideAgain."""
@@ -92,20 +93,20 @@ class Members:
         if named and named.node_id != member.node_id:
             self._replace_silent(named, entry)
         if old:
-            self._fold.rows += assigned_tags.rename(self._state, old.name, member.name)
+            self._context.rows += assigned_tags.rename(self._state, old.name, member.name)
         self._state.members[member.number] = member
         self._state.last_number = max(self._state.last_number, member.number)
-        self._fold.rows += [
+        self._context.rows += [
             MemberRow(self._state.members[member.number]),
             MetaRow("number", str(self._state.last_number)),
         ]
         for token in entry.tokens:
             self._state.token_map[token.id] = token
-            self._fold.rows.append(TokenRow(token))
+            self._context.rows.append(TokenRow(token))
         if entry.expired:
             self._state.expired = (*self._state.expired, member.node_id)[-EXPIRED_MAX:]
-            self._fold.rows.append(MetaRow("expired", " ".join(self._state.expired)))
-        self._fold.roster_changed()
+            self._context.rows.append(MetaRow("expired", " ".join(self._state.expired)))
+        self._context.roster_changed()
         return self._state.members[member.number]
 
     def _replace_silent(self, old: Member, entry: entries.MemberPut) -> None:
@@ -117,19 +118,19 @@ class Members:
         if entry.replaces != old.number:
             raise Conflict("name", f"a machine named {old.name!r} already exists", "choose another name with --name")
         if old.leaving:
-            self._fold.rows += assigned_tags.forget(self._state, old.name)
+            self._context.rows += assigned_tags.forget(self._state, old.name)
         if not old.voter:
             self._drop(old, entry.cluster_us)
             return
         renamed = replace(old, name=f"{old.name}{NAME_TAKEN}{old.number}")
         self._state.members[old.number] = renamed
-        self._fold.rows.append(MemberRow(renamed))
+        self._context.rows.append(MemberRow(renamed))
 
     def describe(self, entry: entries.MemberTags) -> object:
         """Store the reported tags and host attributes of members. Agents that are no longer members are ignored."""
         for one in entry.items:
             if one.number in self._state.members:
-                self._fold.describe(one)
+                self._context.describe(one)
         return None
 
     def assign_tags(self, entry: entries.TagsAssigned) -> Member:
@@ -137,22 +138,22 @@ class Members:
         member = self._state.member_of(entry.node_id)
         if member is None:
             raise NotFound("member", entry.node_id)
-        self._fold.rows += assigned_tags.assign(self._state, member.name, entry.changes)
-        self._fold.roster_changed()  # the member list carries the tags to agents without the log
+        self._context.rows += assigned_tags.assign(self._state, member.name, entry.changes)
+        self._context.roster_changed()  # the member list carries the tags to agents without the log
         return member
 
     def wake(self, entry: entries.MachinesWake) -> WakeResponse | None:
         """Record the attempts to wake members. The response describes the first. Raises DecideAgain."""
         members = self._state.members
         for number in entry.online:
-            self._fold.rows += self._state.wakes.end(number)
+            self._context.rows += self._state.wakes.end(number)
         items = [item for item in entry.items if item.wake.number in members]
         if not items and entry.online:
             return None
         if not items:
             raise DecideAgain("the member was removed")
         for item in items:
-            self._fold.rows += self._state.wakes.put(item)
+            self._context.rows += self._state.wakes.put(item)
         first, senders = members[items[0].wake.number], filter(None, map(members.get, items[0].senders))
         return WakeResponse(first.name, first.node_id, tuple(sorted(one.name for one in senders)))
 
@@ -162,7 +163,7 @@ class Members:
         if member is None or entry.start <= member.started:
             raise DecideAgain("that start is known")
         self._state.members[entry.number] = replace(member, started=entry.start)
-        self._fold.rows.append(MemberRow(self._state.members[entry.number]))
+        self._context.rows.append(MemberRow(self._state.members[entry.number]))
         for uid in entry.uids:
             job = self._state.jobs.get(uid)
             if job is not None and not job.job.disabled:
@@ -173,9 +174,9 @@ class Members:
         key = f"reboot|{job.uid}|{member.number}"
         if before := self._state.waiting.get(key):
             if before.reason:
-                self._fold.drop_pending(before)  # with its record
-            self._fold.record_pending(job, before, "its agent has started anew")
-            self._fold.rows.append(job.state_row())
+                self._context.drop_pending(before)  # with its record
+            self._context.record_pending(job, before, "its agent has started anew")
+            self._context.rows.append(job.state_row())
         run_id = f"{job.uid}-b{member.number}-{entry.start}"
         tick_us = entry.wall_us // SECOND_US * SECOND_US
         run = WaitingRun(
@@ -188,7 +189,7 @@ class Members:
             due_cluster_us=entry.cluster_us,
             node_id=member.node_id,
         )
-        self._fold.add_pending(run)
+        self._context.add_pending(run)
 
     def remove(self, entry: entries.MemberRemove) -> Member:
         """Remove a member and its tokens, and record its unfinished executions as lost."""
@@ -198,19 +199,19 @@ class Members:
         if member.voter:
             raise DecideAgain("a voter leaves in two steps")
         self._drop(member, entry.cluster_us)
-        self._fold.rows += assigned_tags.forget(self._state, member.name)
+        self._context.rows += assigned_tags.forget(self._state, member.name)
         return member
 
     def _drop(self, member: Member, cluster_us: int) -> None:
         waiting = self._state.away.get(member.node_id, {}).values()
         for run in [self._state.waiting[key] for key in sorted(key for keys in waiting for key in keys)]:
-            self._fold.drop_pending(run)
-            self._fold.record_pending(self._state.jobs[run.uid], run, "its agent was removed")
+            self._context.drop_pending(run)
+            self._context.record_pending(self._state.jobs[run.uid], run, "its agent was removed")
         del self._state.members[member.number]
-        self._fold.rows.append(Drop("members", (member.node_id,)))
-        self._fold.drop_tokens_of(frozenset({member.node_id}))
-        self._fold.drop_descriptions()
-        self._fold.roster_changed()
+        self._context.rows.append(Drop("members", (member.node_id,)))
+        self._context.drop_tokens_of(frozenset({member.node_id}))
+        self._context.drop_descriptions()
+        self._context.roster_changed()
         open_there = sorted(id_ for id_, one in self._state.open.items() if one.node_id == member.node_id)
         items = tuple(ResultItem(execution_id=id_, kind="lost", reason="its agent was removed") for id_ in open_there)
         self._outcomes.results(entries.Results(cluster_us, items))
@@ -225,8 +226,8 @@ class Members:
             if votes != member.voter:
                 goes = member.leaving or (not votes and NAME_TAKEN in member.name)
                 self._state.members[number] = replace(member, voter=votes, leaving=goes)
-                self._fold.rows.append(MemberRow(self._state.members[number]))
-        self._fold.roster_changed()
+                self._context.rows.append(MemberRow(self._state.members[number]))
+        self._context.roster_changed()
         return None
 
     def hand_over(self, entry: entries.HandOver) -> object:
@@ -237,5 +238,5 @@ class Members:
         relapse = bool(last_us) and entry.cluster_us < last_us + 2 * hold_us
         hold_us = min(HOLD_DOWN_MAX_US, 2 * hold_us) if relapse else HOLD_DOWN_US
         self._state.hand_over = entry.cluster_us, hold_us
-        self._fold.rows.append(MetaRow("hand_over", f"{entry.cluster_us} {hold_us}"))
+        self._context.rows.append(MetaRow("hand_over", f"{entry.cluster_us} {hold_us}"))
         return None

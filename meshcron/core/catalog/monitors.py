@@ -8,13 +8,14 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from meshcron.core.catalog.children import Children
-from meshcron.core.catalog.fold import DecideAgain, Fold
+from meshcron.core.catalog.entry_context import DecideAgain, EntryContext
 from meshcron.core.catalog.outcomes import Outcomes
 from meshcron.core.catalog.state.monitors import MonitorState
 from meshcron.core.catalog.state.state import JobState
 from meshcron.domain.commands import JobResponse, Ping
+from meshcron.domain.constants import OUTPUT_TAIL_BYTES
 from meshcron.domain.excerpts import tail_text
-from meshcron.domain.model import OUTPUT_TAIL_BYTES, Ending, Execution, Status, execution_id, tick_run_id
+from meshcron.domain.model import Ending, Execution, Status, execution_id, tick_run_id
 from meshcron.errors import Conflict
 from meshcron.formats import entries
 from meshcron.formats.messages import ResultItem, ResultKind
@@ -49,9 +50,9 @@ def result_of(
 class Monitors:
     """Applies the log entries about monitors."""
 
-    def __init__(self, fold: Fold, outcomes: Outcomes, children: Children) -> None:
-        self._fold = fold
-        self._state = fold.state
+    def __init__(self, context: EntryContext, outcomes: Outcomes, children: Children) -> None:
+        self._context = context
+        self._state = context.state
         self._outcomes = outcomes
         self._children = children
 
@@ -65,10 +66,10 @@ class Monitors:
         """Revoke the URL of a deleted monitor and drop its open runs. Returns the response for the client."""
         if not response.view.job.is_monitor:
             return response
-        self._fold.rows += self._state.monitors.drop(response.view.uid)
+        self._context.rows += self._state.monitors.drop(response.view.uid)
         if hidden := self._state.hidden.get(response.view.uid):
             items = tuple(ResultItem(execution_id=id_, kind="killed") for id_ in sorted(hidden.open_ids))
-            self._outcomes.results(entries.Results(self._state.clock[0], items))
+            self._outcomes.results(entries.Results(self._state.clock.cluster_us, items))
         return replace(response, open_executions=())
 
     def url_set(self, entry: entries.PingUrlSet) -> JobResponse:
@@ -95,11 +96,11 @@ class Monitors:
         output = _appended(run.output_tail, ping.output)
         run = replace(run, output_tail=output, output_bytes=run.output_bytes + ping.output_bytes)
         self._state.add_open(run)
-        self._fold.rows.append(ExecutionRow(run))
+        self._context.rows.append(ExecutionRow(run))
         if entry.cursor_wall_us > state.cursor_wall_us:
             state.cursor_wall_us, state.next_wall_us = entry.cursor_wall_us, entry.next_wall_us
         if ping.signal in ("start", "log"):
-            self._fold.rows.append(state.state_row())
+            self._context.rows.append(state.state_row())
         else:
             self._outcomes.results(entries.Results(entry.cluster_us, (_reported(state, run, entry),)))
         return JobResponse(self._state.view(state), run_id=run.run_id)
@@ -122,17 +123,17 @@ class Monitors:
         )
         state.cursor_wall_us, state.next_wall_us = entry.to_wall_us, entry.next_wall_us
         state.recorded += 1
-        self._fold.applied.closed.append(final)
-        self._fold.applied.touched.add(state.uid)
-        self._fold.ends(state, final)
-        self._fold.count(state, final)
+        self._context.applied.closed.append(final)
+        self._context.applied.touched.add(state.uid)
+        self._context.ends(state, final)
+        self._context.count(state, final)
         self._children.run_ended(state, final, entry.cluster_us)
-        self._fold.rows += [ExecutionRow(final), state.state_row()]
+        self._context.rows += [ExecutionRow(final), state.state_row()]
         return None
 
     def _started(self, state: JobState, entry: entries.Pinged) -> Execution:
         return replace(
-            self._new_run(state, f"{state.uid}-x{self._fold.index}", entry.wall_us),
+            self._new_run(state, f"{state.uid}-x{self._context.index}", entry.wall_us),
             due_cluster_us=entry.cluster_us,
             started_wall_us=entry.wall_us,
             env={RID: entry.ping.rid} if entry.ping.rid else None,
@@ -143,10 +144,10 @@ class Monitors:
         monitor = self._state.monitors.by_uid[state.uid]
         self._keep(replace(monitor, output="", output_bytes=0))
         return Execution(
-            id=execution_id(self._state.cluster, f"{run_id}#{self._fold.index}", "", 1),
+            id=execution_id(self._state.cluster, f"{run_id}#{self._context.index}", "", 1),
             uid=state.uid,
             run_id=run_id,
-            index=self._fold.execution_number(),
+            index=self._context.execution_number(),
             revision=state.revision,
             attempt=1,
             trigger="ping",
@@ -159,7 +160,7 @@ class Monitors:
         )
 
     def _keep(self, monitor: MonitorState) -> None:
-        self._fold.rows += self._state.monitors.put(monitor)
+        self._context.rows += self._state.monitors.put(monitor)
 
 
 def open_run(runs: list[Execution], ping: Ping) -> Execution | None:

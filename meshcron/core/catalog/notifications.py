@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
-from meshcron.core.catalog.fold import Ended, Fold
+from meshcron.core.catalog.entry_context import Ended, EntryContext
 from meshcron.core.catalog.notify.machines import MachineReports
 from meshcron.core.catalog.notify.rules import Subscription, problem_of, subscriptions_of
 from meshcron.core.catalog.notify.run_results import Result, RunTracker
@@ -61,12 +61,12 @@ def _ping_of(decisive: Execution, track: Track, job: Job) -> EventType | None:
 class Notifications:
     """Inspects each applied log entry, and queues the notifications that result from it."""
 
-    def __init__(self, fold: Fold) -> None:
-        self._fold = fold
-        self._state = fold.state
-        self._runs = RunTracker(fold)
-        self._machines = MachineReports(fold)
-        self._streaks = Streaks(fold, self._keep)
+    def __init__(self, context: EntryContext) -> None:
+        self._context = context
+        self._state = context.state
+        self._runs = RunTracker(context)
+        self._machines = MachineReports(context)
+        self._streaks = Streaks(context, self._keep)
 
     def applied(self, entry: entries.Entry) -> None:
         """Queue the notifications that result from an entry that was just applied."""
@@ -74,31 +74,31 @@ class Notifications:
             self._receiver_changed(entry)
         if self._state.protocol < Change.NOTIFICATIONS:
             return
-        if self._state.down and self._state.roster_index == self._fold.index:
+        if self._state.down and self._state.roster_index == self._context.index:
             self._machines.forget_removed()
         if isinstance(entry, entries.ClockStep):
             for subscription, notice in self._machines.clock_stepped(entry):
                 self._add(subscription, notice, entry.cluster_us)
         if isinstance(entry, entries.JobPut):
             self._streaks.edited(entry)
-        may_pause = any(one.job.job.pause_after for one in self._fold.ended)
+        may_pause = any(one.job.job.pause_after for one in self._context.ended)
         if self._state.receivers or self._state.run_results.runs or may_pause:
             now_us = self._now_us(entry)
             results = self._runs.results() if self._state.protocol >= Change.WHOLE_RUNS else {}
             self._streaks.count(results.values())
             # Failures first: a run on several machines has not succeeded if it failed on any of them.
-            for one in sorted(self._fold.ended, key=lambda one: one.final.status is Status.SUCCESS):
+            for one in sorted(self._context.ended, key=lambda one: one.final.status is Status.SUCCESS):
                 self._ended(one, results.get(one.final.run_id), now_us)
             for result in results.values():
                 self._run_ended(result, now_us)
         state = self._state
-        for uid in sorted(uid for uid in self._fold.applied.touched if uid not in state.jobs):
-            self._fold.rows += state.run_results.forget(uid)
+        for uid in sorted(uid for uid in self._context.applied.touched if uid not in state.jobs):
+            self._context.rows += state.run_results.forget(uid)
             self._keep(Track(uid=uid))
 
     def _now_us(self, entry: entries.Entry) -> int:
         """Return the best estimate of the current cluster time that can be derived from an entry."""
-        last_us, _, offset_us, _ = self._state.clock
+        last_us, offset_us = self._state.clock.cluster_us, self._state.clock.offset_us
         if isinstance(entry, entries.Skip):
             return max(last_us, entry.to_wall_us - offset_us)
         return max(last_us, getattr(entry, "cluster_us", 0))
@@ -131,14 +131,14 @@ class Notifications:
             track, event_types = _succeeded(self._track(job), ["success"], now_us)
             self._notify(result.about, event_types, track, self._by_execution(subscriptions), now_us)
         track = self._track(job)
-        occasion = _ping_of(final, track, job.job)
+        event = _ping_of(final, track, job.job)
         for one in subscriptions:
             if one.receiver.digest and outcome is not Status.SKIPPED and result.previous in ("", Status.SUCCESS):
-                self._fold.rows += self._state.summaries.count(
+                self._context.rows += self._state.summaries.count(
                     one.name, job.uid, job.job.name, replace(final, status=outcome), is_new=not result.previous
                 )
-            if is_unbatched(one.receiver) and occasion and one.on and occasion in ("success", *one.on):
-                self._add(one, self._notice(result.about, occasion, track, now_us), now_us)
+            if is_unbatched(one.receiver) and event and one.on and event in ("success", *one.on):
+                self._add(one, self._notice(result.about, event, track, now_us), now_us)
 
     def _by_execution(self, subscriptions: list[Subscription]) -> list[Subscription]:
         """Return the subscriptions that are notified of each execution, and not only of the result of the whole run."""
@@ -158,7 +158,7 @@ class Notifications:
         is_counted = self._state.protocol < Change.WHOLE_RUNS or final.status is Status.SKIPPED
         for one in subscriptions:
             if one.receiver.digest and is_counted and not ended.is_late:
-                self._fold.rows += self._state.summaries.count(one.name, ended.job.uid, ended.job.job.name, final)
+                self._context.rows += self._state.summaries.count(one.name, ended.job.uid, ended.job.job.name, final)
         if final.started_wall_us:
             track = replace(track, unmatched=None)
         if final.status is Status.SUCCESS:
@@ -236,26 +236,26 @@ class Notifications:
         due_us = dict.fromkeys(event_types, now_us)
         for problem in PROBLEM_EVENTS.intersection(event_types):
             due_us[problem], track = track.next_report(problem, now_us)
-        if "failure" in event_types and ended.job.uid in self._fold.applied.revised:
+        if "failure" in event_types and ended.job.uid in self._context.applied.revised:
             due_us["failure"] = now_us  # the job was just paused, so no later failure would be reported
         if "recovery" in event_types:
             due_us["recovery"] = max(now_us, track.held_us())
         self._keep(track)
         for one in subscriptions:
-            occasion = next((occasion for occasion in event_types if occasion in one.on), None)
-            if occasion is not None:
-                self._add(one, self._notice(ended, occasion, track, now_us), due_us[occasion])
+            event = next((event for event in event_types if event in one.on), None)
+            if event is not None:
+                self._add(one, self._notice(ended, event, track, now_us), due_us[event])
 
-    def _notice(self, ended: Ended, occasion: EventType, track: Track, now_us: int) -> Notice:
+    def _notice(self, ended: Ended, event: EventType, track: Track, now_us: int) -> Notice:
         final = ended.final
-        at_us = final.scheduled_wall_us if occasion == "missed" else final.finished_wall_us
+        at_us = final.scheduled_wall_us if event == "missed" else final.finished_wall_us
         tick_us = (
-            at_us - self._state.clock[2] if occasion == "missed" and self._state.protocol >= Change.REMINDERS else 0
+            at_us - self._state.clock.offset_us if event == "missed" and self._state.protocol >= Change.REMINDERS else 0
         )
         return Notice(
-            occasion=occasion,
+            event=event,
             job=ended.job.job.name,
-            at_wall_us=at_us or now_us + self._state.clock[2],
+            at_wall_us=at_us or now_us + self._state.clock.offset_us,
             run_id=final.run_id,
             execution_id=final.public_id,
             agent=final.agent,
@@ -265,10 +265,10 @@ class Notifications:
             started_wall_us=final.started_wall_us,
             finished_wall_us=final.finished_wall_us,
             output_tail=final.output_tail,
-            count={"failure": track.failures, "missed": track.missed}.get(occasion, 1),
+            count={"failure": track.failures, "missed": track.missed}.get(event, 1),
             last_success_wall_us=ended.last_success_wall_us,
             not_before_us=tick_us if tick_us > now_us else 0,
-            paused_after=pausing_failures(ended.job.job) if occasion == "failure" else "",
+            paused_after=pausing_failures(ended.job.job) if event == "failure" else "",
         )
 
     # Unfinished runs
@@ -281,14 +281,14 @@ class Notifications:
             if execution is None or job is None:
                 continue
             track = self._track(job)
-            reported = (item.occasion, execution.run_id)
+            reported = (item.event, execution.run_id)
             if reported in track.watched:
                 continue
             still_open = [one for one in track.watched if one[1] in self._state.run_open]
             track = replace(track, watched=(*still_open, reported))
             about = Ended(job, replace(execution, reason=item.reason), job.last_success_wall_us)
             subscriptions = subscriptions_of(self._state.receivers, job.job)
-            self._notify(about, [item.occasion], track, subscriptions, entry.cluster_us)
+            self._notify(about, [item.event], track, subscriptions, entry.cluster_us)
         return None
 
     def summary_due(self, entry: entries.SummaryDue) -> object:
@@ -296,7 +296,7 @@ class Notifications:
         receiver = self._state.receivers.get(entry.receiver)
         if receiver is not None:
             notices, rows = self._state.summaries.close(entry.receiver, entry.wall_us)
-            self._fold.rows += rows
+            self._context.rows += rows
             if notices and receiver.to:
                 subscriptions = Subscription(entry.receiver, receiver, ("digest",), "")
                 self._add(subscriptions, notices[0], entry.cluster_us, tuple(notices[1:]))
@@ -327,14 +327,14 @@ class Notifications:
     # Storage
 
     def _add(self, subscriptions: Subscription, notice: Notice, due_us: int, rest: tuple[Notice, ...] = ()) -> None:
-        self._fold.stored += 1
-        number = self._fold.index * NUMBERS + self._fold.stored
+        self._context.stored += 1
+        number = self._context.index * NUMBERS + self._context.stored
         waiting = QueuedNotice(number, subscriptions.name, subscriptions.to, due_us, notice, rest)
         self._store(self._state.notices.add(waiting, alone=is_unbatched(subscriptions.receiver)))
 
     def _store(self, rows: Sequence[Row]) -> None:
-        self._fold.rows += rows
-        self._fold.applied.notified |= bool(rows)
+        self._context.rows += rows
+        self._context.applied.notified |= bool(rows)
 
     def _track(self, job: JobState) -> Track:
         return self._state.tracks.get(job.uid) or Track(uid=job.uid)
@@ -346,7 +346,7 @@ class Notifications:
             return
         if track == Track(uid=uid) or uid not in self._state.jobs:
             if tracks.pop(uid, None):
-                self._fold.rows.append(Drop("meta", (f"{TRACK}{uid}",)))
+                self._context.rows.append(Drop("meta", (f"{TRACK}{uid}",)))
             return
         tracks[uid] = track
-        self._fold.rows.append(MetaRow(f"{TRACK}{uid}", json_text(track)))
+        self._context.rows.append(MetaRow(f"{TRACK}{uid}", json_text(track)))

@@ -7,12 +7,13 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from meshcron.core.catalog.children import Children
-from meshcron.core.catalog.fold import Fold
+from meshcron.core.catalog.entry_context import EntryContext
 from meshcron.core.catalog.jobs import Jobs
 from meshcron.core.catalog.state.state import JobState
 from meshcron.core.catalog.waiting.checks import Checks
 from meshcron.core.catalog.waiting.store import WaitingStore
-from meshcron.domain.model import SECOND_US, STATUS_CHANGES, Execution, Job, Status
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import STATUS_CHANGES, Execution, Job, Status
 from meshcron.domain.pauses import is_muted
 from meshcron.domain.reasons import WAS_LOST, Reason, reason_of
 from meshcron.formats import entries
@@ -25,15 +26,17 @@ from meshcron.formats.rows import Drop, ExecutionRow
 class Outcomes:
     """Applies the log entries that report started, finished and lost executions."""
 
-    def __init__(self, fold: Fold, jobs: Jobs, late: LostExecutions, children: Children, away: WaitingStore) -> None:
-        self._fold = fold
+    def __init__(
+        self, context: EntryContext, jobs: Jobs, late: LostExecutions, children: Children, away: WaitingStore
+    ) -> None:
+        self._context = context
         self._away = away
         self._jobs = jobs
         self._late = late
-        self._retries = Retries(fold)
-        self._checks = Checks(fold, away)
+        self._retries = Retries(context)
+        self._checks = Checks(context, away)
         self._children = children
-        self._state = fold.state
+        self._state = context.state
 
     def started(self, entry: entries.Started) -> object:
         for item in entry.items:
@@ -41,7 +44,7 @@ class Outcomes:
             if execution and not execution.is_check and (execution.status, Status.RUNNING) in STATUS_CHANGES:
                 running = replace(execution, status=Status.RUNNING, reason="", started_wall_us=item.started_wall_us)
                 self._state.add_open(running)
-                self._fold.rows.append(ExecutionRow(running))
+                self._context.rows.append(ExecutionRow(running))
         return None
 
     def results(self, entry: entries.Results) -> object:
@@ -61,10 +64,10 @@ class Outcomes:
                 self._late.came(item, states, entry.cluster_us)
                 continue
             self._state.remove_open(execution)
-            self._fold.applied.closed.append(final)
-            self._fold.applied.touched.add(final.uid)
+            self._context.applied.closed.append(final)
+            self._context.applied.touched.add(final.uid)
             if hidden := self._state.hidden.get(final.uid):
-                self._fold.rows.append(Drop("executions", (final.id,)))
+                self._context.rows.append(Drop("executions", (final.id,)))
                 if not hidden.open_ids:
                     self._jobs.forget(hidden)
                 continue
@@ -77,14 +80,14 @@ class Outcomes:
             if final.status is Status.LOST and not (final.is_ping and protocol >= Change.NO_LATE_PINGS):
                 self._late.expect(final, counted=not again)
             if protocol >= Change.MUTED_MONITORS and is_muted(state.job, final.finished_wall_us):
-                self._fold.count(state, final)
+                self._context.count(state, final)
             elif not again:
                 if ended is not None:
-                    self._fold.ends(state, ended)
-                self._fold.count(state, final)
+                    self._context.ends(state, ended)
+                self._context.count(state, final)
                 self._children.run_ended(state, final, entry.cluster_us)
             state.recorded += 1
-        self._fold.rows += [state.state_row() for state in states.values()]
+        self._context.rows += [state.state_row() for state in states.values()]
         if not self._state.has_one_waiting_model:  # otherwise the outcome of the whole run decides (catalog.py)
             self.end_ephemeral(one for one in states.values() if one.last_status == Status.SUCCESS.value)
         return None
@@ -97,14 +100,14 @@ class Outcomes:
         member = self._state.member_of(move.node_id) or self._state.member_of(old.node_id)
         if member is None:
             return
-        id_ = self._fold.next_id(old.run_id, member.node_id, old.attempt, old.id)
+        id_ = self._context.next_id(old.run_id, member.node_id, old.attempt, old.id)
         new = replace(old, id=id_, node_id=member.node_id, agent=member.name)
         self._state.remove_open(old)
         self._state.add_open(new)
-        self._fold.rows += [Drop("executions", (old.id,)), ExecutionRow(new)]
-        self._fold.applied.moved.append(old)
-        self._fold.applied.opened.append(new)
-        self._fold.applied.touched.add(new.uid)
+        self._context.rows += [Drop("executions", (old.id,)), ExecutionRow(new)]
+        self._context.applied.moved.append(old)
+        self._context.applied.opened.append(new)
+        self._context.applied.touched.add(new.uid)
 
     def end_ephemeral(self, succeeded: Iterable[JobState]) -> None:
         """Delete those of the jobs that are ephemeral, and have no unfinished run and no child jobs."""
@@ -121,7 +124,7 @@ class Outcomes:
             return
         if (state.uid, revision) not in self._state.open_of:
             del self._state.revisions[state.uid, revision]
-            self._fold.rows.append(Drop("jobs", ((state.uid, revision),)))
+            self._context.rows.append(Drop("jobs", ((state.uid, revision),)))
 
 
 LATE_MAX = 1000
@@ -131,11 +134,11 @@ LATE_MAX = 1000
 class LostExecutions:
     """Tracks up to LATE_MAX lost executions, and corrects their records if their real results arrive later."""
 
-    def __init__(self, fold: Fold, children: Children, away: WaitingStore) -> None:
-        self._fold = fold
+    def __init__(self, context: EntryContext, children: Children, away: WaitingStore) -> None:
+        self._context = context
         self._away = away
         self._children = children
-        self._state = fold.state
+        self._state = context.state
 
     def expect(self, lost: Execution, *, counted: bool) -> None:
         """Track a lost execution, so that its record can be corrected if its agent returns with the result.
@@ -143,8 +146,8 @@ class LostExecutions:
         `counted` says whether the loss was added to the job's error count.
         """
         if len(self._state.late) >= LATE_MAX:
-            self._fold.drop_pending(self._state.late[self._state.late_order[0][1]])
-        self._fold.add_pending(LateResult(lost, counted))
+            self._context.drop_pending(self._state.late[self._state.late_order[0][1]])
+        self._context.add_pending(LateResult(lost, counted))
 
     def came(self, item: ResultItem, states: dict[int, JobState], cluster_us: int) -> None:
         """Correct the record of a lost execution when its real result arrives late.
@@ -159,7 +162,7 @@ class LostExecutions:
         if (reported := finished(lost, item)) is None:
             self._explain(late, item)
             return
-        self._fold.drop_pending(late)
+        self._context.drop_pending(late)
         if state is None:
             return
         final = replace(reported, reason="; ".join(part for part in (reported.reason, WAS_LOST + lost.reason) if part))
@@ -168,17 +171,17 @@ class LostExecutions:
             final = ended if ended and ended.is_gap and self._state.has_one_waiting_model else final
             self._children.corrected(final, cluster_us, is_awaited=ended is None and state.job.has_conditions)
         else:  # another attempt has already followed
-            self._fold.rows.append(ExecutionRow(final))
+            self._context.rows.append(ExecutionRow(final))
         rerun = self._state.waiting.get(retry_key(lost.id))
         if rerun is not None and final.status is Status.SUCCESS:
-            self._fold.drop_pending(rerun)
-            self._fold.applied.touched.add(state.uid)
-            self._fold.ends(state, final, is_late=True)
+            self._context.drop_pending(rerun)
+            self._context.applied.touched.add(state.uid)
+            self._context.ends(state, final, is_late=True)
             self._count_late(state, final)
             self._children.run_ended(state, final, cluster_us)
         elif late.is_counted:
             state.error_count = max(0, state.error_count - 1)
-            self._fold.ends(state, final, is_late=True)
+            self._context.ends(state, final, is_late=True)
             self._count_late(state, final)
         states[state.uid] = state
 
@@ -187,17 +190,17 @@ class LostExecutions:
         `lost`."""
         if self._state.protocol < Change.RESTART_REASONS or reason_of(item.reason) is not Reason.MACHINE_RESTARTED:
             return
-        self._fold.drop_pending(late)
+        self._context.drop_pending(late)
         if state := self._state.jobs.get(late.uid):
             reason = f"{item.reason}; {WAS_LOST}{late.lost.reason}"
-            self._fold.rows.append(ExecutionRow(replace(late.lost, reason=reason)))
-            self._fold.applied.touched.add(state.uid)
+            self._context.rows.append(ExecutionRow(replace(late.lost, reason=reason)))
+            self._context.applied.touched.add(state.uid)
 
     def _count_late(self, state: JobState, final: Execution) -> None:
         """Count a late result, without letting it override the status and timestamps of a run that finished more
         recently."""
         shown, success_us, error_us = state.last_status, state.last_success_wall_us, state.last_error_wall_us
-        self._fold.count(state, final)
+        self._context.count(state, final)
         if max(success_us, error_us) > (final.finished_wall_us or final.scheduled_wall_us):
             state.last_status = shown
         state.last_success_wall_us = max(state.last_success_wall_us, success_us)
@@ -245,8 +248,8 @@ RETRY_DELAY_MAX_US = 30 * 86_400 * SECOND_US
 class Retries:
     """Decides whether and when an execution is retried, and creates the pending run that the leader then launches."""
 
-    def __init__(self, fold: Fold) -> None:
-        self._fold = fold
+    def __init__(self, context: EntryContext) -> None:
+        self._context = context
 
     def decide(self, state: JobState, final: Execution, cluster_us: int) -> bool:
         """Schedule a retry of a finished execution if its job calls for one. Returns True if a retry was scheduled.
@@ -271,7 +274,7 @@ class Retries:
             node_id=final.node_id,
             env=final.env or None,
         )
-        self._fold.add_pending(retry)
+        self._context.add_pending(retry)
         return True
 
 

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from meshcron.core.catalog.fold import DecideAgain, Fold
+from meshcron.core.catalog.entry_context import DecideAgain, EntryContext
 from meshcron.core.catalog.state.notice_queues import receivers_of
 from meshcron.core.catalog.state.state import DRILL, PAUSED, json_text
-from meshcron.domain.model import HOUR_US, Status
+from meshcron.domain.constants import HOUR_US
+from meshcron.domain.model import Status
 from meshcron.domain.pauses import Paused
 from meshcron.errors import Conflict
 from meshcron.formats import entries
@@ -34,9 +35,9 @@ class Pauses:
     stored as a time range, which is checked whenever a run is scheduled.
     """
 
-    def __init__(self, fold: Fold) -> None:
-        self._fold = fold
-        self._state = fold.state
+    def __init__(self, context: EntryContext) -> None:
+        self._context = context
+        self._state = context.state
 
     def pause(self, entry: entries.Pause) -> bool:
         """Pause or resume scheduling. Returns whether the whole cluster is paused afterwards."""
@@ -46,7 +47,7 @@ class Pauses:
             self._pause_all(entry)
         else:
             self._resume_all(entry)
-        self._fold.applied.touched |= set(self._state.jobs)
+        self._context.applied.touched |= set(self._state.jobs)
         return self._state.paused
 
     def _pause_all(self, entry: entries.Pause) -> None:
@@ -62,7 +63,7 @@ class Pauses:
         part = self._state.paused_parts.get("")
         for execution in list(self._state.open.values()) if begins else ():
             if execution.status is Status.ARMED and execution.trigger != "manual":
-                self._fold.ask_stop(execution, kill=False, reason=part.words if part else "")
+                self._context.ask_stop(execution, kill=False, reason=part.words if part else "")
         self._write_pauses()
 
     def _resume_all(self, entry: entries.Pause) -> None:
@@ -78,7 +79,7 @@ class Pauses:
         if self._state.is_drill:
             self._state.is_drill = False
             self._state.receivers = receivers_of(one for _, one in sorted(self._state.resources.items()))
-            self._fold.rows.append(Drop("meta", (DRILL,)))
+            self._context.rows.append(Drop("meta", (DRILL,)))
         self._write_pauses()
 
     def _pause_tag(self, entry: entries.Pause) -> None:
@@ -124,12 +125,12 @@ class Pauses:
 
     def _write_pauses(self) -> None:
         instants = " ".join(f"{since} {until}" for since, until in self._state.pauses)
-        self._fold.rows.append(MetaRow("pause", f"{int(self._state.paused)} {instants}".rstrip()))
+        self._context.rows.append(MetaRow("pause", f"{int(self._state.paused)} {instants}".rstrip()))
 
     def _write_part(self, part: Paused) -> None:
         self._state.paused_parts[part.tag] = part
-        self._fold.rows.append(MetaRow(PAUSED + part.tag, json_text(part)))
+        self._context.rows.append(MetaRow(PAUSED + part.tag, json_text(part)))
 
     def _drop_part(self, tag: str) -> None:
         del self._state.paused_parts[tag]
-        self._fold.rows.append(Drop("meta", (PAUSED + tag,)))
+        self._context.rows.append(Drop("meta", (PAUSED + tag,)))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from meshcron.core.catalog.fold import Fold
+from meshcron.core.catalog.entry_context import EntryContext
 from meshcron.core.catalog.state.state import JobState
 from meshcron.domain.commands import StopResponse
 from meshcron.domain.model import Status
@@ -20,9 +20,9 @@ replacement."""
 class Stops:
     """Cancels executions and pending runs when a run is stopped, or a job is disabled or deleted."""
 
-    def __init__(self, fold: Fold) -> None:
-        self._fold = fold
-        self._state = fold.state
+    def __init__(self, context: EntryContext) -> None:
+        self._context = context
+        self._state = context.state
 
     def drop_pending_of(self, state: JobState, *, quietly: bool = False) -> None:
         """Cancel all pending runs of a job. They are recorded as `skipped`, except with `quietly` (for a deleted
@@ -32,24 +32,24 @@ class Stops:
                 self._cancel(state, value, quietly=quietly)
 
     def _cancel(self, state: JobState, value: Pending, *, quietly: bool = False) -> None:
-        self._fold.drop_pending(value)
-        self._fold.applied.touched.add(value.uid)
+        self._context.drop_pending(value)
+        self._context.applied.touched.add(value.uid)
         if not isinstance(value, WaitingRun) or value.is_checking:
             return
         if not quietly:
-            self._fold.record_pending(state, value, STOPPED)
+            self._context.record_pending(state, value, STOPPED)
             if value.is_retry:
-                self._fold.count_failed(state, value)
-            self._fold.rows.append(state.state_row())
+                self._context.count_failed(state, value)
+            self._context.rows.append(state.state_row())
         elif value.has_machine:
-            self._fold.rows.append(Drop("executions", (value.subject_id,)))
+            self._context.rows.append(Drop("executions", (value.subject_id,)))
 
     def stop_armed(self, state: JobState) -> None:
         """Cancel the executions of a job that have not started yet."""
         for id_ in sorted(state.open_ids):
             execution = self._state.open[id_]
             if execution.status is Status.ARMED:
-                self._fold.ask_stop(execution, kill=False)
+                self._context.ask_stop(execution, kill=False)
 
     def stop(self, entry: entries.StopEntry) -> StopResponse:
         """Stop executions, and cancel their retries and pending runs. Raises UnknownExecution if a request matches
@@ -57,15 +57,15 @@ class Stops:
         found = [self._state.open[id_] for id_ in entry.execution_ids if id_ in self._state.open]
         keys = {key(id_) for key in (retry_key, execution_key) for id_ in entry.execution_ids}
         keys.update(run.key for id_ in entry.run_ids for run in self._state.waiting_of(id_) if not run.is_checking)
-        owed = [self._state.waiting[key] for key in sorted(keys & self._state.waiting.keys())]
-        if entry.call and not found and not owed:
+        pending = [self._state.waiting[key] for key in sorted(keys & self._state.waiting.keys())]
+        if entry.call and not found and not pending:
             raise UnknownExecution(" ".join(entry.run_ids or entry.execution_ids))
         is_manual_kill = entry.kill and entry.call and self._state.protocol >= Change.MARKED_KILLS
         for execution in found:
-            self._fold.ask_stop(execution, kill=entry.kill, reason=STOPPED if is_manual_kill else entry.reason)
-        for row in owed:
+            self._context.ask_stop(execution, kill=entry.kill, reason=STOPPED if is_manual_kill else entry.reason)
+        for row in pending:
             if state := self._state.job_state(row.uid):
                 self._cancel(state, row)
-        of_runs = *entry.run_ids, *(one.run_id for one in found), *(row.run_id for row in owed)
+        of_runs = *entry.run_ids, *(one.run_id for one in found), *(row.run_id for row in pending)
         public_ids = tuple(execution.public_id for execution in found)
         return StopResponse(next(iter(of_runs), ""), public_ids)

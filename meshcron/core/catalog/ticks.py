@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from meshcron.core.catalog.fold import DecideAgain, Fold
+from meshcron.core.catalog.entry_context import DecideAgain, EntryContext
 from meshcron.core.catalog.state.lock_queue import may_queue
 from meshcron.core.catalog.state.state import DECIDED, JobState, json_text
 from meshcron.core.catalog.waiting.store import WaitingStore
@@ -18,80 +18,80 @@ from meshcron.formats.protocol import Change
 from meshcron.formats.rows import MetaRow
 
 
-def jump_cursor(fold: Fold, state: JobState, cursor_wall_us: int, since_wall_us: int) -> None:
+def jump_cursor(context: EntryContext, state: JobState, cursor_wall_us: int, since_wall_us: int) -> None:
     """Update a job's decided times, just before its cursor moves over times that it has not decided, or moves back."""
-    if fold.state.protocol < Change.DECIDED_TIMES or cursor_wall_us == state.cursor_wall_us:
+    if context.state.protocol < Change.DECIDED_TIMES or cursor_wall_us == state.cursor_wall_us:
         return
     state.decided = state.decided_after(cursor_wall_us, since_wall_us)
     if cursor_wall_us < state.created_wall_us and not state.decided.existed_cluster_us:
-        state.decided = replace(state.decided, existed_cluster_us=fold.state.clock[0])
-    fold.rows.append(MetaRow(f"{DECIDED}{state.uid}", json_text(state.decided)))
+        state.decided = replace(state.decided, existed_cluster_us=context.state.clock.cluster_us)
+    context.rows.append(MetaRow(f"{DECIDED}{state.uid}", json_text(state.decided)))
 
 
 class Ticks:
     """Applies scheduling entries: rechecks their preconditions, then creates executions or records of skipped runs."""
 
-    def __init__(self, fold: Fold, away: WaitingStore) -> None:
-        self._fold = fold
+    def __init__(self, context: EntryContext, away: WaitingStore) -> None:
+        self._context = context
         self._away = away
-        self._state = fold.state
+        self._state = context.state
 
     def intents(self, entry: entries.Intents) -> object:
         """Apply the leader's decisions to launch runs: create the executions of each decision that is still valid."""
-        self._fold.clock(entry.cluster_us, entry.wall_us, entry.wall_offset_us)
+        self._context.clock(entry.cluster_us, entry.wall_us, entry.wall_offset_us)
         outcome: object = DecideAgain("the job changed meanwhile")
         for item in entry.items:
             state = self._state.jobs.get(item.uid)
             if state is None or not self._holds(state, item):
                 continue
             run_id = item.run_id or (
-                manual_run_id(item.uid, self._fold.index, named=entry.named)
+                manual_run_id(item.uid, self._context.index, named=entry.named)
                 if item.trigger == "manual"
                 else tick_run_id(item.uid, item.epoch, item.tick_wall_us)
             )
-            owed = self._state.waiting[item.owed_key] if item.owed_key else None
-            if owed is not None and item.waits:
-                self._away.explain(state, owed, item.waits, entry.cluster_us)
+            pending = self._state.waiting[item.pending_key] if item.pending_key else None
+            if pending is not None and item.waits:
+                self._away.explain(state, pending, item.waits, entry.cluster_us)
                 continue
-            if owed is not None:
-                self._fold.drop_pending(owed)
-            self._launch(state, item, run_id, owed)
+            if pending is not None:
+                self._context.drop_pending(pending)
+            self._launch(state, item, run_id, pending)
             self._move(state, item.tick_wall_us, item.next_wall_us)
             outcome = JobResponse(self._state.view(state), run_id=run_id) if entry.call else None
         return outcome
 
     def _holds(self, state: JobState, item: Intent) -> bool:
         """Whether the leader's decision to launch a run (`item`) is still valid in the current state."""
-        if item.owed_key and item.owed_key not in self._state.waiting:
+        if item.pending_key and item.pending_key not in self._state.waiting:
             return False
         if item.next_wall_us != UNCHANGED and not self._tick_holds(state, item.revision, item.epoch, item.tick_wall_us):
             return False
         if item.targets and not any(number in self._state.members for number in item.targets):
             return False
-        owed = self._state.waiting.get(item.owed_key)
-        starts_nothing = owed is not None and not (item.targets or item.down) and self._state.has_one_waiting_model
+        pending = self._state.waiting.get(item.pending_key)
+        starts_nothing = pending is not None and not (item.targets or item.down) and self._state.has_one_waiting_model
         if item.revision != state.revision or (self._state.paused and item.trigger != "manual" and not starts_nothing):
             return False
-        if self._precedes_replacement(state, item, owed):
+        if self._precedes_replacement(state, item, pending):
             return True
         if not self._state.locks.allows(state.job, item):
             return False
-        if item.targets and owed is not None and owed.has_machine:
-            has_turn = not state.job.is_rollout or self._state.free_turns(state) > 0
-            return has_turn and not self._state.overlaps(state, owed)
+        if item.targets and pending is not None and pending.has_machine:
+            is_next = not state.job.is_rollout or self._state.free_rollout_steps(state) > 0
+            return is_next and not self._state.overlaps(state, pending)
         if state.job.concurrency == "allow" or not (item.targets or item.down):
             return True
         return not (state.open_ids if item.attempt > 1 else self._state.is_busy(state))
 
-    def _precedes_replacement(self, state: JobState, item: Intent, owed: WaitingRun | None) -> bool:
+    def _precedes_replacement(self, state: JobState, item: Intent, pending: WaitingRun | None) -> bool:
         """Whether a decision only makes a run wait or orders its check, beside the run that it is to replace."""
         if not self._state.replaces_late(state.job):
             return False
-        if owed is None or not owed.has_machine:
+        if pending is None or not pending.has_machine:
             return True
         member = self._state.members.get(item.targets[0]) if item.targets else None
-        is_check = bool(member and state.job.only_if and not owed.has_passed(member.node_id, item.due_cluster_us))
-        return is_check and self._state.may_check_early(state, owed.run_id)
+        is_check = bool(member and state.job.only_if and not pending.has_passed(member.node_id, item.due_cluster_us))
+        return is_check and self._state.may_check_early(state, pending.run_id)
 
     def _tick_holds(self, state: JobState, revision: int, epoch: int, tick_wall_us: int) -> bool:
         return state.revision == revision and state.epoch == epoch and tick_wall_us > state.cursor_wall_us
@@ -99,12 +99,12 @@ class Ticks:
     def _move(self, state: JobState, cursor_wall_us: int, next_wall_us: int) -> None:
         if next_wall_us != UNCHANGED:
             state.cursor_wall_us, state.next_wall_us = cursor_wall_us, next_wall_us
-        self._fold.rows.append(state.state_row())
-        self._fold.applied.touched.add(state.uid)
+        self._context.rows.append(state.state_row())
+        self._context.applied.touched.add(state.uid)
 
-    def _launch(self, state: JobState, item: Intent, run_id: str, owed: WaitingRun | None) -> None:
-        if owed is not None and owed.has_machine:
-            self._away.decided(state, item, owed)
+    def _launch(self, state: JobState, item: Intent, run_id: str, pending: WaitingRun | None) -> None:
+        if pending is not None and pending.has_machine:
+            self._away.decided(state, item, pending)
             return
         is_held = state.job.has_conditions or (item.trigger == "catch_up" and self._state.has_one_waiting_model)
         for number in item.targets:
@@ -112,10 +112,10 @@ class Ticks:
             if member is None:
                 continue  # the member has left; the precondition check found that another target remains
             execution = Execution(
-                id=self._id(item, run_id, member.node_id, owed),
+                id=self._id(item, run_id, member.node_id, pending),
                 uid=item.uid,
                 run_id=run_id,
-                index=self._fold.number_after(owed),
+                index=self._context.number_after(pending),
                 revision=item.revision,
                 attempt=item.attempt,
                 trigger=item.trigger,
@@ -129,46 +129,46 @@ class Ticks:
             if is_held:
                 self._away.hold(state, execution)
                 continue
-            self._fold.open(execution)
+            self._context.open(execution)
             if item.trigger in CATCH_UP_TRIGGERS:
                 self._away.replace_older(state, member.node_id, item.tick_wall_us)
         if item.targets and not is_held:
-            self._fold.rows += self._state.locks.take(state.uid, state.job, run_id)
+            self._context.rows += self._state.locks.take(state.uid, state.job, run_id)
         if item.down or item.held or not item.targets:
-            self._not_launched(state, item, run_id, owed)
+            self._not_launched(state, item, run_id, pending)
 
-    def _not_launched(self, state: JobState, item: Intent, run_id: str, owed: WaitingRun | None) -> None:
+    def _not_launched(self, state: JobState, item: Intent, run_id: str, pending: WaitingRun | None) -> None:
         """Handle the machines of a run that are offline or paused, or a run without machines."""
         waiting = [number for number in item.down if number in self._state.members and number not in item.targets]
         if waiting and self._away.waits(state, item.trigger):
             for number in waiting:
-                self._away.wait(state, item, run_id, number, owed)
+                self._away.wait(state, item, run_id, number, pending)
             item = replace(item, down=())
             if item.held:
-                self._record_down(state, item, run_id, owed)
+                self._record_down(state, item, run_id, pending)
         else:
-            self._record_down(state, item, run_id, owed)
-        if owed is not None and owed.is_retry and not item.targets:
-            self._fold.count_failed(state, owed)
+            self._record_down(state, item, run_id, pending)
+        if pending is not None and pending.is_retry and not item.targets:
+            self._context.count_failed(state, pending)
 
-    def _record_down(self, state: JobState, item: Intent, run_id: str, owed: WaitingRun | None) -> None:
+    def _record_down(self, state: JobState, item: Intent, run_id: str, pending: WaitingRun | None) -> None:
         """Record a run as skipped on each of its offline or paused machines, or just once if no machine matches."""
         members = self._state.members
         named = [("agent down", number) for number in item.down] + [(item.reason, number) for number in item.held]
         down = [(reason, members[number].node_id) for reason, number in named if number in members]
         if not item.targets and not down:
-            down = [("agent down" if item.down else item.reason, owed.node_id if owed else "")]
+            down = [("agent down" if item.down else item.reason, pending.node_id if pending else "")]
         at = item.tick_wall_us
         for reason, node_id in down:
-            self._fold.record_skip(
-                state, at, at, 1, reason, run_id, item.trigger, item.attempt, node_id=node_id, run=owed
+            self._context.record_skip(
+                state, at, at, 1, reason, run_id, item.trigger, item.attempt, node_id=node_id, run=pending
             )
 
-    def _id(self, item: Intent, run_id: str, node_id: str, owed: WaitingRun | None) -> str:
+    def _id(self, item: Intent, run_id: str, node_id: str, pending: WaitingRun | None) -> str:
         """Return the id of a run's execution on the machine `node_id`."""
-        if owed is None or not owed.is_retry:
+        if pending is None or not pending.is_retry:
             return execution_id(self._state.cluster, run_id, node_id, item.attempt)
-        return self._fold.next_id(run_id, node_id, item.attempt, owed.subject_id)
+        return self._context.next_id(run_id, node_id, item.attempt, pending.subject_id)
 
     def skip(self, entry: entries.Skip) -> object:
         state = self._state.jobs.get(entry.uid)
@@ -176,7 +176,7 @@ class Ticks:
             raise DecideAgain("the job changed meanwhile")
         record = entry.joins or entries.Joined(0, entry.from_wall_us, 0)
         run_id = tick_run_id(entry.uid, entry.epoch, record.from_wall_us)
-        self._fold.record_skip(
+        self._context.record_skip(
             state,
             record.from_wall_us,
             entry.to_wall_us,
@@ -188,7 +188,7 @@ class Ticks:
             index=record.index,
         )
         if entry.late:
-            jump_cursor(self._fold, state, entry.to_wall_us, entry.to_wall_us + 1)
+            jump_cursor(self._context, state, entry.to_wall_us, entry.to_wall_us + 1)
         self._move(state, entry.to_wall_us, entry.next_wall_us)
         return None
 
@@ -199,15 +199,15 @@ class Ticks:
         scheduled = entry.next_wall_us != UNCHANGED
         if scheduled and not self._tick_holds(state, entry.revision, entry.epoch, entry.tick_wall_us):
             raise DecideAgain("the tick is decided")
-        if entry.owed_key and entry.owed_key not in self._state.waiting:
+        if entry.pending_key and entry.pending_key not in self._state.waiting:
             raise DecideAgain("the pending run is already resolved")
         due_cluster_us = self._wanted_since(entry)
-        if entry.owed_key:
-            self._fold.drop_pending(self._state.waiting[entry.owed_key])
+        if entry.pending_key:
+            self._context.drop_pending(self._state.waiting[entry.pending_key])
         run_id = entry.run_id or (
             tick_run_id(entry.uid, entry.epoch, entry.tick_wall_us)
             if scheduled
-            else manual_run_id(entry.uid, self._fold.index, named=entry.named)
+            else manual_run_id(entry.uid, self._context.index, named=entry.named)
         )
         reason = WAITING_FOR_LOCK + state.job.lock if entry.kind == "lock" else WAITING_FOR_PREVIOUS
         run = WaitingRun(
@@ -233,9 +233,9 @@ class Ticks:
         """
         if entry.kind != "lock":
             return 0
-        if entry.owed_key:
-            return self._state.waiting[entry.owed_key].due_cluster_us
-        return entry.tick_wall_us - self._state.clock[2]
+        if entry.pending_key:
+            return self._state.waiting[entry.pending_key].due_cluster_us
+        return entry.tick_wall_us - self._state.clock.offset_us
 
     def reseat(self, entry: entries.Reseat) -> object:
         """Move jobs to a new clock epoch, or forward over ticks that were decided before the clock was set back."""
@@ -246,6 +246,6 @@ class Ticks:
             passes = self._state.protocol >= Change.DECIDED_TIMES and cursor_wall_us > state.cursor_wall_us
             if state.epoch < epoch or passes:
                 state.epoch = epoch
-                jump_cursor(self._fold, state, cursor_wall_us, cursor_wall_us + 1)
+                jump_cursor(self._context, state, cursor_wall_us, cursor_wall_us + 1)
                 self._move(state, cursor_wall_us, next_wall_us)
         return None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 
 PROBE_MIN_US = SECOND_US // 4
 PROBE_MAX_US = 15 * SECOND_US

@@ -20,7 +20,8 @@ from meshcron.core.joining.addresses import (
 from meshcron.core.ledger.voters import SMALL
 from meshcron.core.members.places import hosts_of
 from meshcron.core.turn import Turn
-from meshcron.domain.model import SECOND_US, Instant
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Instant
 from meshcron.formats.messages import REMOVED, Endpoint, Hello, Profile, Refused, Wait
 
 SEARCH_US = 2 * SECOND_US

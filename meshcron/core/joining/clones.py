@@ -13,7 +13,7 @@ from meshcron.core.effects import Alarm
 from meshcron.core.members.ring import SUSPECT_BEATS, Ring
 from meshcron.core.timing import Timing
 from meshcron.core.turn import Turn
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 from meshcron.formats.messages import Profile, Refused
 
 PROOF_US = 3 * SECOND_US
@@ -51,7 +51,7 @@ class Clones:
         """Return a challenge string. A peer that echoes it proves that its join request is fresh."""
         return f"{self._start_id}-{now_boot_us}"
 
-    def judge(self, profile: Profile, echo: str, now_boot_us: int) -> CloneCheck:
+    def classify(self, profile: Profile, echo: str, now_boot_us: int) -> CloneCheck:
         """Check whether the sender of a join request is a duplicate of a running agent, and return the verdict.
 
         - "": the sender is no duplicate.
@@ -62,7 +62,7 @@ class Clones:
         if not profile.start_id:
             return ""
         if profile.node_id == self._node_id:
-            return self._judge_own(profile)
+            return self._classify_own(profile)
         beat = self._ring.beat_of(profile.node_id)
         if beat is None or beat.profile.start_id in ("", profile.start_id):
             return ""
@@ -74,8 +74,8 @@ class Clones:
             return ""
         return "copy" if now_boot_us - self._since.get(profile.start_id, now_boot_us) >= self._proof_us else "waits"
 
-    def _judge_own(self, profile: Profile) -> CloneCheck:
-        """Return the verdict of `judge` for a sender that has this agent's own node id.
+    def _classify_own(self, profile: Profile) -> CloneCheck:
+        """Return the result of `classify` for a sender that has this agent's own node id.
 
         Of the two processes, the one that started later must exit. The verdict is "copy" if the sender started later,
         and "waits" if this agent did. This agent then exits when it gets the response to its own join request.
@@ -87,7 +87,7 @@ class Clones:
     def is_ours(self, profile: Profile) -> bool:
         """Whether this agent is a copy: `profile` is from a running agent with the same node id that started
         earlier."""
-        return profile.node_id == self._node_id and self._judge_own(profile) == "waits"
+        return profile.node_id == self._node_id and self._classify_own(profile) == "waits"
 
     def _is_fresh(self, echo: str, now_boot_us: int) -> bool:
         start_id, _, at_us = echo.rpartition("-")
@@ -98,7 +98,7 @@ class Clones:
         if len(self._since) >= REMEMBERED:
             del self._since[next(iter(self._since))]
         self._since.setdefault(profile.start_id, turn.now.boot_us)
-        if profile.start_id in self._reported or self.judge(profile, echo, turn.now.boot_us) != "copy":
+        if profile.start_id in self._reported or self.classify(profile, echo, turn.now.boot_us) != "copy":
             return
         if len(self._reported) < REMEMBERED:
             self._reported.add(profile.start_id)

@@ -22,7 +22,8 @@ from meshcron.core.members.places import hosts_of
 from meshcron.core.members.ring import UNHEARD_US
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
-from meshcron.domain.model import SECOND_US, Instant
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Instant
 from meshcron.formats import messages
 from meshcron.formats.ledger_messages import Fence
 from meshcron.formats.messages import (
@@ -124,7 +125,7 @@ class Handshake:
         leader = self._leadership.leader
         beat = self._ring.beat_of(leader)
         claims_leadership = beat is not None and beat.leader == leader and self._known.is_heard(leader, now)
-        return claims_leadership or self._leadership.ours is not None
+        return claims_leadership or self._leadership.term is not None
 
     def next_wakeup(self, now: Instant) -> int | None:
         """Return the monotonic time of the next join request, or of the decision to form a cluster."""
@@ -211,7 +212,7 @@ class Handshake:
         if self._etcd is not None and not hello.cluster:
             hello = replace(hello, cluster=INQUIRY, unused=True)  # admission is requested in `ledger_seen`
         members = len(self._known.roster())
-        pause_us = SECOND_US if self._leadership.ours is not None else outsider_pause_us(members, is_led=not unled)
+        pause_us = SECOND_US if self._leadership.term is not None else outsider_pause_us(members, is_led=not unled)
         self._admission.probe(
             hello,
             is_reachable,
@@ -278,11 +279,11 @@ class Handshake:
         member = self._known.member(hello.profile.node_id)
         if why := self._rejection_reason(hello, member):
             return Refused(why)
-        judged = self._clones.judge(hello.profile, hello.echo, now.boot_us)
-        if judged == "copy":
+        finding = self._clones.classify(hello.profile, hello.echo, now.boot_us)
+        if finding == "copy":
             return refusal(hello.profile.name)
-        if judged:
-            nonce = self._clones.nonce(now.boot_us) if judged == "unproven" else ""
+        if finding:
+            nonce = self._clones.nonce(now.boot_us) if finding == "unproven" else ""
             return Wait(profile, ours, SUSPECTED, nonce=nonce)
         if member is not None and theirs in ("", ours):
             return self._welcome(profile, now)
@@ -373,7 +374,7 @@ class Handshake:
             why = "its cluster was recovered without it: start with an empty data directory"
             return Refused(why, cluster=self._known.cluster, generation=generation)
         # After a wipe on etcd, the whole member list may be out of date. Only the leader knows who was removed.
-        may_be_wiped = self._known.ledger == "etcd" and self._leadership.ours is None
+        may_be_wiped = self._known.ledger == "etcd" and self._leadership.term is None
         if may_be_wiped or hello.roster_index > self._known.roster_index:
             why = "this agent does not know it"
             return Wait(self._known.profile(), self._known.cluster, why, unused=False, gates=self._admitting_gates())
@@ -393,7 +394,7 @@ class Handshake:
             else:
                 self._admission.heard_newcomer(profile, hello.remembers, turn.now.boot_us)
             return
-        if self._clones.judge(profile, hello.echo, turn.now.boot_us):
+        if self._clones.classify(profile, hello.echo, turn.now.boot_us):
             self._clones.met(profile, hello.echo, turn)
             return
         member = self._known.member(profile.node_id)
@@ -418,9 +419,9 @@ class Handshake:
     def _forward_admit(self, request: messages.Admit, turn: Turn) -> None:
         """Forward an admission request to the leader, or handle it directly if this agent is the leader."""
         leader = self._leadership.leader
-        if self._leadership.ours is not None:
+        if self._leadership.term is not None:
             self._known.learn(request.profile)
-            self._leadership.ours.admit(request, turn)
+            self._leadership.term.admit(request, turn)
         elif leader and self._settings.can_vote:
             turn.at_once(Send(leader, request))
 
@@ -438,7 +439,7 @@ class Handshake:
             self._suspected_by.discard(message.profile.node_id)
         match message:
             case Welcome() as welcome:
-                if self._clones.judge(welcome.profile, "", turn.now.boot_us):
+                if self._clones.classify(welcome.profile, "", turn.now.boot_us):
                     return  # a suspected copy: ignore its address; it is rejected when it sends its own join request
                 self._admission.answered(event.host, event.port, welcome.profile, turn, cluster=welcome.cluster)
                 self._handle_welcome(welcome, event.host, turn)

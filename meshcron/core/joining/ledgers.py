@@ -13,7 +13,7 @@ from meshcron.core.joining.addresses import PROBE_MIN_US
 from meshcron.core.joining.admission import GATES_MAX
 from meshcron.core.joining.clones import SUSPECTED
 from meshcron.core.turn import Turn
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 from meshcron.formats.messages import Hello, Wait, Welcome
 
 INQUIRY = "~inquiry"

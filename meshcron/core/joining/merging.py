@@ -9,7 +9,8 @@ from meshcron.core.leader.leadership import Leadership
 from meshcron.core.ledger.voters import SMALL
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
-from meshcron.domain.model import SECOND_US, Instant
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Instant
 from meshcron.formats import entries, ledger_messages
 from meshcron.formats.ledger_messages import Fence
 from meshcron.formats.messages import Wait
@@ -151,7 +152,7 @@ class Merging:
     def applied(self, turn: Turn) -> None:
         """After each applied entry, schedule this agent's exit if the cluster is dissolved. The leader leaves last."""
         if self._state.dissolved and not self._leave_boot_us:
-            self._leave_boot_us = turn.now.boot_us + (DISSOLVE_GRACE_US if self._leadership.ours is not None else 1)
+            self._leave_boot_us = turn.now.boot_us + (DISSOLVE_GRACE_US if self._leadership.term is not None else 1)
 
     def woke(self, turn: Turn) -> None:
         if self._leave_boot_us and turn.now.boot_us >= self._leave_boot_us:

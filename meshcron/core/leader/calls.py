@@ -6,7 +6,7 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
-from meshcron.core.catalog.fold import DecideAgain
+from meshcron.core.catalog.entry_context import DecideAgain
 from meshcron.core.catalog.state.audit_log import note_of
 from meshcron.core.catalog.state.idempotency import cached_response, outcome_of
 from meshcron.core.effects import Respond
@@ -16,7 +16,7 @@ from meshcron.core.ledger.interface import Log
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
 from meshcron.domain import commands
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 from meshcron.errors import MeshcronError, NoLeader, OutcomeUnknown, PreconditionFailed
 from meshcron.formats import entries
 

@@ -8,7 +8,8 @@ from meshcron.core.clocks import AGREE_US, NOTIFY_US, SKEW_CHECKS, SkewDetector,
 from meshcron.core.effects import Alarm
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
-from meshcron.domain.model import SECOND_US, Instant
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Instant
 from meshcron.formats import entries
 from meshcron.formats.protocol import Change
 from meshcron.text.clocks import no_agreement, wrong_clock

@@ -12,7 +12,8 @@ from collections.abc import Iterable, Mapping
 from meshcron.core.catalog.members import NAME_TAKEN
 from meshcron.core.ledger.interface import VoterHealth
 from meshcron.core.ledger.voters import LAG_MAX, SIZES
-from meshcron.domain.model import SECOND_US, Member
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Member
 
 STABLE_US = SECOND_US
 """How long a member must be continuously online before it becomes a voter. A bad choice endangers no majority."""

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from meshcron.core.catalog.fold import Applied
+from meshcron.core.catalog.entry_context import Applied
 from meshcron.core.catalog.state.state import State
 from meshcron.core.chunks import ENTRY_ITEMS_BYTES, json_bytes
 from meshcron.core.effects import Respond
@@ -35,7 +35,8 @@ from meshcron.core.leader.wake.waker import Waker
 from meshcron.core.ledger.interface import Committed, Log
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
-from meshcron.domain.model import SECOND_US, Instant, Member, effective_tags
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Instant, Member, effective_tags
 from meshcron.domain.notices import SendResult
 from meshcron.errors import NoLeader
 from meshcron.formats import entries
@@ -172,10 +173,10 @@ class LeaderTerm:
                 self._machine_watch.watch(self._intents.candidates, turn.now.boot_us - self._led_boot_us, turn)
                 self._waker.watch(turn)
 
-    def judge(self, turn: Turn) -> bool:
+    def detect_failures(self, turn: Turn) -> bool:
         """Recompute the set of failed members. Returns True if the set changed."""
         nodes = frozenset(member.node_id for member in self._state.members.values())
-        changed = self._ring.judge(nodes, self._led_boot_us, turn.now.boot_us)
+        changed = self._ring.detect_failures(nodes, self._led_boot_us, turn.now.boot_us)
         if self.ready:
             self._update_candidates(turn)
         return changed

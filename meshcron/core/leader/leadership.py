@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from meshcron.core.catalog.fold import Applied
+from meshcron.core.catalog.entry_context import Applied
 from meshcron.core.effects import Respond
 from meshcron.core.leader.calls import WriteRequest
 from meshcron.core.leader.first_entries import ledger_entries, self_admission
@@ -29,7 +29,7 @@ class Leadership:
         self._runner = shared.runner
         self._fencing = shared.runner.fencing
         self._known = shared.known
-        self.ours: LeaderTerm | None = None
+        self.term: LeaderTerm | None = None
         """The state of this agent's current term as the leader; None while it is not the leader."""
         self.led_boot_us = 0
         """When this agent last knew of a reachable leader."""
@@ -54,13 +54,13 @@ class Leadership:
     @property
     def leading(self) -> bool:
         """Whether this agent is the leader and ready to accept writes."""
-        return self.ours is not None and self.ours.ready
+        return self.term is not None and self.term.ready
 
     @property
     def leader(self) -> str:
         """The node id of the current leader; "" if this agent knows of none."""
-        if self.ours is not None:
-            return self._settings.node_id if self.ours.ready else ""
+        if self.term is not None:
+            return self._settings.node_id if self.term.ready else ""
         if self._ledger.voters and self._known.is_replica:
             return self._ledger.leader
         return self._leader_hint
@@ -98,7 +98,8 @@ class Leadership:
         entries."""
         self._ledger.lead(turn)
         waiting = self._ledger.waiting_entries()
-        reading = self._state.clock[:3]
+        logged = self._state.clock
+        reading = logged.cluster_us, logged.wall_us, logged.offset_us
         for entry in waiting:
             if isinstance(entry, entries.Noop | entries.Intents):
                 reading = entry.cluster_us, entry.wall_us, entry.wall_offset_us
@@ -111,7 +112,7 @@ class Leadership:
         if not self._state.cluster and self._settings.ledger == "embedded":
             self._fencing.enter(formed.cluster if formed else self._settings.cluster, 0, turn)
         generation = self._fencing.fence.generation
-        self.ours = LeaderTerm(self._shared)
+        self.term = LeaderTerm(self._shared)
         first: list[entries.Entry] = []
         if self._settings.ledger == "etcd" or self.is_recovering():
             first += ledger_entries(self._settings, self._state, waiting)
@@ -124,7 +125,7 @@ class Leadership:
             self._known.forget_news()
         elif self._settings.ledger == "etcd" and not self.is_recovering() and self._is_newcomer():
             first += self_admission(member, self._settings, self._state, self._clock.cluster_us(turn.now))
-        self.ours.open(turn, first)
+        self.term.open(turn, first)
 
     def _is_newcomer(self) -> bool:
         """Whether this agent's state is that of a cluster to which this node id has never belonged."""
@@ -143,36 +144,36 @@ class Leadership:
 
     def end(self, turn: Turn) -> None:
         """End this agent's term as the leader, if it has one."""
-        if self.ours is not None:
-            self.ours.end(turn)
-            self.ours = None
+        if self.term is not None:
+            self.term.end(turn)
+            self.term = None
             self._clock.follow(turn.now)
 
     def propose(self, call: WriteRequest, turn: Turn) -> None:
         """Pass a client's write request to the current LeaderTerm, or respond with an error if this agent is not
         leader."""
-        if self.ours is not None:
-            self.ours.propose_call(call, turn)
+        if self.term is not None:
+            self.term.propose_call(call, turn)
         elif self.leader:
             turn.at_once(Respond(call.call_id, NotLeader("this agent is not the leader")))
         else:
             turn.at_once(Respond(call.call_id, NoLeader("no leader at the moment; try again")))
 
-    def judge(self, turn: Turn) -> bool:
+    def detect_failures(self, turn: Turn) -> bool:
         """On the leader, recompute the set of failed members. Returns True if the set changed."""
-        return self.ours is not None and self.ours.judge(turn)
+        return self.term is not None and self.term.detect_failures(turn)
 
     def applied(self, committed: Committed, applied: Applied, rows: list[Row], turn: Turn) -> None:
         """Pass an applied entry to the current LeaderTerm. If that is not ready yet, start it once the state is
         current."""
-        if self.ours is None:
+        if self.term is None:
             return
-        if self.ours.ready:
-            self.ours.applied(committed, applied, rows, turn)
+        if self.term.ready:
+            self.term.applied(committed, applied, rows, turn)
         elif committed.index >= self._ledger.first_index and self._is_current():
             if self._settings.ledger == "etcd":  # this agent may have just admitted itself
                 self.enter_cluster(turn)
-            self.ours.begin(turn)
+            self.term.begin(turn)
 
     def _is_current(self) -> bool:
         """Whether the applied state lists this agent as a member, and includes the latest manual recovery, if any.

@@ -10,7 +10,8 @@ from meshcron.core.catalog.members import NAME_TAKEN
 from meshcron.core.leader.placement.selector import Candidate
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
-from meshcron.domain.model import SECOND_US, Member
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Member
 from meshcron.domain.notices import Outage, is_sometimes_offline
 from meshcron.formats import entries
 

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 
 from msgspec.structs import replace
 
-from meshcron.core.catalog.fold import Applied, DecideAgain
+from meshcron.core.catalog.entry_context import Applied, DecideAgain
 from meshcron.core.catalog.members import NAME_TAKEN
 from meshcron.core.leader.etcd_voters import etcd_voters
 from meshcron.core.leader.placement.selector import Candidate
@@ -19,7 +19,8 @@ from meshcron.core.ledger.voters import barred_from_voting, is_ready, next_voter
 from meshcron.core.settings import Settings
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
-from meshcron.domain.model import FORGET_AFTER_TAG, SECOND_US, Member, Role, Token
+from meshcron.domain.constants import SECOND_US, Role
+from meshcron.domain.model import FORGET_AFTER_TAG, Member, Token
 from meshcron.domain.notices import is_sometimes_offline
 from meshcron.domain.rotation import rotation_of
 from meshcron.formats import entries

@@ -17,7 +17,8 @@ from meshcron.core.ledger.interface import Log
 from meshcron.core.schedule import schedule as grammar
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
-from meshcron.domain.model import HOUR_US, MINUTE_US, SECOND_US, Execution, Instant, Resource, Status
+from meshcron.domain.constants import HOUR_US, MINUTE_US, SECOND_US
+from meshcron.domain.model import Execution, Instant, Resource, Status
 from meshcron.domain.notices import Receiver, SendResult
 from meshcron.domain.pauses import is_muted
 from meshcron.errors import InvalidSchedule
@@ -193,10 +194,10 @@ class Notifier:
             self._to_check = list(self._state.open)
         some, self._to_check = self._to_check[:CHECKS_MAX], self._to_check[CHECKS_MAX:]
         still_open = (self._state.open[id_] for id_ in some if id_ in self._state.open)
-        if found := [item for one in still_open if (item := self._judge(one, now_us))]:
+        if found := [item for one in still_open if (item := self._overdue_item(one, now_us))]:
             self._ledger.propose(entries.Overdue(now_us, tuple(found)), turn)
 
-    def _judge(self, execution: Execution, now_us: int) -> OverdueItem | None:
+    def _overdue_item(self, execution: Execution, now_us: int) -> OverdueItem | None:
         """Return a report if an open execution is late to start or running unusually long. Each run is reported
         once."""
         job = self._state.jobs.get(execution.uid)
@@ -217,15 +218,15 @@ class Notifier:
         why = f"runs for {_words(took_us)}, and usually takes {_words(usual_us)}" if is_long else ""
         return self._report_once(execution, "long", why)
 
-    def _report_once(self, execution: Execution, occasion: Literal["late", "long"], why: str) -> OverdueItem | None:
-        job, about = self._state.jobs.get(execution.uid), (occasion, execution.run_id)
+    def _report_once(self, execution: Execution, event: Literal["late", "long"], why: str) -> OverdueItem | None:
+        job, about = self._state.jobs.get(execution.uid), (event, execution.run_id)
         if not why or job is None or about in self._overdue:
             return None
         track = self._state.tracks.get(execution.uid)
-        if (track and about in track.watched) or not wants(self._state, job.job, occasion):
+        if (track and about in track.watched) or not wants(self._state, job.job, event):
             return None
         self._overdue.add(about)
-        return OverdueItem(execution.id, occasion, why)
+        return OverdueItem(execution.id, event, why)
 
     def _summaries(self, turn: Turn) -> None:
         """Propose the daily summaries that are due."""

@@ -13,7 +13,7 @@ from meshcron.core.catalog.state.lock_queue import WAITING_MAX
 from meshcron.core.catalog.state.state import JobState, State
 from meshcron.core.clocks import ClusterClock
 from meshcron.core.leader.placement.intents import IntentBuilder
-from meshcron.core.leader.placement.overlap import OVERLAP, judge, queue_entries
+from meshcron.core.leader.placement.overlap import OVERLAP, apply_policy, queue_entries
 from meshcron.core.leader.scheduling.monitors import check_monitor, ping_entries, position_after_edit
 from meshcron.core.leader.scheduling.scheduler import Scheduler, next_new_tick
 from meshcron.core.leader.wake.waker import Waker
@@ -263,7 +263,7 @@ class Proposals:
         if state.job.is_monitor:
             raise Conflict("name", f"{command.name!r} is a monitor: it runs elsewhere", "start it on its own machine")
         node_ids = " ".join(self._online_node_id(name, state.job) for name in dict.fromkeys(command.on))
-        verdict = judge(self._state, state)
+        verdict = apply_policy(self._state, state)
         if verdict.what == "run":
             return [self._manual(state, command, now, call, node_ids)]
         if verdict.what == "skip":

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from meshcron.core.catalog.fold import Applied
+from meshcron.core.catalog.entry_context import Applied
 from meshcron.core.catalog.state.state import JobState
 from meshcron.core.ledger.interface import Log
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
-from meshcron.domain.model import DAY_US, SECOND_US
+from meshcron.domain.constants import DAY_US, SECOND_US
 from meshcron.formats import entries
 
 PRUNE_EVERY_US = 6 * 3600 * SECOND_US

@@ -16,7 +16,8 @@ from meshcron.core.leader.scheduling.hand_backs import HandBacks
 from meshcron.core.ledger.interface import Log
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
-from meshcron.domain.model import OUTPUT_TAIL_BYTES, Status
+from meshcron.domain.constants import OUTPUT_TAIL_BYTES
+from meshcron.domain.model import Status
 from meshcron.formats import entries
 from meshcron.formats.messages import Result, ResultItem, StartedItem, StartedReport
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from meshcron.core.timing import Timing
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 
 RESPONSE_FACTOR = 4
 """The election timeout is this multiple of the slowest recent response time."""

@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from meshcron.core.clocks import agreed_wall_us
 from meshcron.core.ledger.interface import Membership
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 from meshcron.formats.entries import chain
 from meshcron.formats.etcd_values import MOVED, OUTLIVED, RECOVERING, Head
 from meshcron.formats.rows import LogRow
@@ -74,7 +74,7 @@ Verdict = Literal["usable", "unformed", "replace", "closed", "rolled_back", "out
 """
 
 
-def judge(head: Head | None, rows: Sequence[LogRow], known: Expectation) -> Verdict:
+def verify(head: Head | None, rows: Sequence[LogRow], known: Expectation) -> Verdict:
     """Compare the head, and the entries after the agent's commit index, with what the agent knew before the read."""
     ours = known.membership
     if head is None or not (head.index or head.closed):

@@ -18,8 +18,8 @@ from meshcron.core.ledger.etcd_checks import (
     Expectation,
     Position,
     is_left_open,
-    judge,
     trusted_walls,
+    verify,
     why_closed,
 )
 from meshcron.core.ledger.etcd_writer import EtcdWriter
@@ -29,7 +29,8 @@ from meshcron.core.ledger.replication import DISK_STALLED
 from meshcron.core.settings import Settings
 from meshcron.core.timing import MS, earliest
 from meshcron.core.turn import Turn
-from meshcron.domain.model import SECOND_US, Instant
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Instant
 from meshcron.formats.etcd_values import OUTLIVED, RECOVERING, RESTORED, Head, LeaderRecord
 from meshcron.formats.messages import Heartbeat
 from meshcron.formats.rows import LogRow
@@ -268,7 +269,7 @@ class EtcdElection:
             self.step_down("its key in etcd has expired or was taken", turn)
         elif writer is not None and head is not None and head.closed == writer.head.closed == RECOVERING:
             return
-        verdict = judge(head, read.rows, self._expectation)
+        verdict = verify(head, read.rows, self._expectation)
         if verdict == "usable" and head is not None and head.generation == self._rolled_back_generation:
             verdict = "rolled_back"
         if verdict in ("usable", "unformed", "replace"):

@@ -15,7 +15,7 @@ from meshcron.core.events import EtcdFailed, EtcdResponse, EtcdWritten, LeaseRen
 from meshcron.core.ledger.etcd_checks import WORKER_AHEAD
 from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.turn import Turn
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 from meshcron.formats.etcd_values import LeaderRecord, StoredSnapshot
 from meshcron.formats.ledger_messages import Fence
 from meshcron.formats.messages import Heartbeat

@@ -11,7 +11,8 @@ from collections.abc import Collection, Mapping
 
 from meshcron.core.ledger.interface import VoterHealth
 from meshcron.core.timing import Timing
-from meshcron.domain.model import SECOND_US, Member
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Member
 from meshcron.formats.messages import MemberInfo
 
 FRESH_BEATS = 2

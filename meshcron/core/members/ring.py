@@ -85,7 +85,7 @@ class Ring:
         """Whether, since it started, this agent has been the leader or a leader has confirmed a connection to it."""
         self.started_boot_us = 0
         self._woke_boot_us = 0
-        self._judged_boot_us = 0
+        self._detected_boot_us = 0
         self._overloaded_until_boot_us = 0
 
     def start(self, now_boot_us: int) -> None:
@@ -201,7 +201,7 @@ class Ring:
         return node_id in self._gone
 
     def is_missing(self, node_id: str, now_boot_us: int) -> bool:
-        """Whether a monitored member is down, judged only by this agent's own observations."""
+        """Whether a monitored member is down, based only on this agent's own observations."""
         if node_id in self._gone:
             return True
         patience_us = ALONE_BEATS * self._timing.beat_us if node_id in self._heard else UNHEARD_US
@@ -236,12 +236,12 @@ class Ring:
 
     # Failure decisions of the leader
 
-    def judge(self, node_ids: frozenset[str], led_boot_us: int, now_boot_us: int) -> bool:
+    def detect_failures(self, node_ids: frozenset[str], led_boot_us: int, now_boot_us: int) -> bool:
         """Recompute the set of failed members, on the leader. Returns True if the set changed."""
-        beat_us, judged_us = self._timing.beat_us, max(self._judged_boot_us, led_boot_us)
-        if len(node_ids) > SMALL and now_boot_us - judged_us > 2 * beat_us:
+        beat_us, detected_us = self._timing.beat_us, max(self._detected_boot_us, led_boot_us)
+        if len(node_ids) > SMALL and now_boot_us - detected_us > 2 * beat_us:
             self._overloaded_until_boot_us = now_boot_us + OVERLOADED_BEATS * beat_us
-        self._judged_boot_us = now_boot_us
+        self._detected_boot_us = now_boot_us
         others = node_ids - {self._node_id}
         online = {one for one in others if self.is_heard(one, now_boot_us)}
         for node_id in online.intersection(self._suspected_boot_us):

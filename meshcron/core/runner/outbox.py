@@ -6,7 +6,7 @@ from collections import OrderedDict
 from itertools import islice
 
 from meshcron.core.chunks import MESSAGE_ITEMS_BYTES, chunked, json_bytes
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 from meshcron.formats.messages import ResultItem
 
 RESEND_US = SECOND_US

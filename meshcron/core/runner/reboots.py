@@ -1,6 +1,6 @@
 """Holds back the result of a command that reboots the machine, until the machine has rebooted or it is too late.
 
-Even a command that has failed may have started a reboot, so its machine keeps its turn for a while.
+Even a command that has failed may have started a reboot, so its machine keeps its place in the rollout for a while.
 The held result is stored like any other, so it survives the reboot.
 """
 
@@ -9,8 +9,8 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from meshcron.core.runner.execution import LocalExecution
-from meshcron.domain.constants import REBOOT_TIMEOUT_US
-from meshcron.domain.model import SECOND_US, Ending, Instant
+from meshcron.domain.constants import REBOOT_TIMEOUT_US, SECOND_US
+from meshcron.domain.model import Ending, Instant
 from meshcron.domain.reasons import Reason, reason_of
 from meshcron.formats.messages import ResultItem
 from meshcron.text.durations import spaced

@@ -37,7 +37,8 @@ from meshcron.core.runner.reboots import HELD, RebootWaits
 from meshcron.core.runner.slot_queue import SlotQueue
 from meshcron.core.runner.specs import Specs, launch_of, spec_digest
 from meshcron.core.turn import Turn
-from meshcron.domain.model import SECOND_US, Barrier, Spec
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Barrier, Spec
 from meshcron.domain.reasons import NO_EXIT_STATUS
 from meshcron.formats.messages import (
     AGENT_WAS_AWAY,

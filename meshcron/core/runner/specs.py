@@ -10,7 +10,8 @@ import msgspec
 from msgspec.structs import replace
 
 from meshcron.core.turn import Turn
-from meshcron.domain.model import SECOND_US, Barrier, Job, Launch, Limits, SealedSecret, Spec
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Barrier, Job, Launch, Limits, SealedSecret, Spec
 from meshcron.formats.messages import Order
 from meshcron.formats.rows import Drop, SpecRow
 from meshcron.text.sizes import size_bytes

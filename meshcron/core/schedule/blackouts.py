@@ -9,7 +9,7 @@ from functools import lru_cache
 from msgspec import Struct
 
 from meshcron.core.schedule.wall_clock import DAY_S, EPOCH_ORDINAL, EPOCH_WEEKDAY, wall_clock
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 from meshcron.errors import InvalidRequest
 
 WEEKDAYS = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")

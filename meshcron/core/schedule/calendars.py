@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from meshcron.core.schedule.date_lists import EXAMPLES, read_date_list
 from meshcron.core.schedule.wall_clock import DAY_S, EPOCH_ORDINAL, wall_clock
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 from meshcron.errors import InvalidRequest
 
 NAME_CHARS_MAX = 60

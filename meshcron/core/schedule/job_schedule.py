@@ -9,7 +9,8 @@ from hashlib import sha256
 from meshcron.core.schedule.schedule import Schedule, parse
 from meshcron.core.schedule.schedule_forms import period_words
 from meshcron.core.schedule.wall_clock import DAY_S, EPOCH_WEEKDAY, wall_clock
-from meshcron.domain.model import SECOND_US, Job
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Job
 
 WEEK_DAYS = 7
 

@@ -31,7 +31,7 @@ from meshcron.core.schedule.wall_clock import (
     wall_clock,
 )
 from meshcron.core.schedule.words import clock_values, cron_words
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 from meshcron.errors import InvalidSchedule
 
 TEXT_CHARACTERS_MAX: Final = 256

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from meshcron.core.schedule.cron import CronToken
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 from meshcron.text import times
 from meshcron.text.durations import UNITS_NS, in_words, parts
 

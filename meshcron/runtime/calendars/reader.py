@@ -10,7 +10,7 @@ from contextlib import suppress
 import msgspec
 
 from meshcron.core.schedule.calendars import calendar_body, day_of, is_icalendar
-from meshcron.domain.model import HOUR_US
+from meshcron.domain.constants import HOUR_US
 from meshcron.errors import InvalidRequest
 
 CPU_SECONDS_MAX = 4

@@ -3,7 +3,7 @@
 from datetime import UTC
 from email.utils import parsedate_to_datetime
 
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 from meshcron.domain.notices import SendResult
 
 RETRY_AFTER_SECONDS_MAX = 24 * 60 * 60

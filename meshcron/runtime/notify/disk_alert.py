@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Mapping
 
 from msgspec.structs import replace
 
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 from meshcron.domain.notices import Message, Notice, Receiver, SendResult
 from meshcron.runtime.tasks import Tasks
 
@@ -33,7 +33,7 @@ class DiskAlert:
 
     def __init__(self, agent: str, data_dir: str) -> None:
         self._notice = Notice(
-            occasion="disk_full", job="", agent=agent, at_wall_us=0, reason=ADVICE.format(data_dir=data_dir)
+            event="disk_full", job="", agent=agent, at_wall_us=0, reason=ADVICE.format(data_dir=data_dir)
         )
         self._receivers: Callable[[], Mapping[str, Receiver]] = dict
         self._deliver: Deliver

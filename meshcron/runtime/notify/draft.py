@@ -37,7 +37,7 @@ class Draft(Struct, frozen=True):
 
     def severity(self) -> Literal["failure", "warning", "success", "info"]:
         """Return the Apprise notification type for the most serious event in the message."""
-        events = {notice.occasion for notice in self.message.notices}
+        events = {notice.event for notice in self.message.notices}
         if events & {"failure", "missed", "machine_down", "no_quorum", "disk_full"}:
             return "failure"
         if events & {"late", "long", "clock"}:

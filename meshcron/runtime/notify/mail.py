@@ -20,7 +20,7 @@ from typing import TypeVar
 import structlog
 from msgspec import Struct
 
-from meshcron.domain.model import HOUR_US, SECOND_US
+from meshcron.domain.constants import HOUR_US, SECOND_US
 from meshcron.domain.notices import Message, Receiver
 from meshcron.errors import InvalidRequest
 from meshcron.runtime.notify import Undelivered, is_permanent_smtp, sendmail, smtp
@@ -92,7 +92,7 @@ class Mailer:
 
         Stops at the first temporary failure.
         """
-        if message.notices[0].occasion == "test":
+        if message.notices[0].event == "test":
             return  # a test may run at the same time as a retry
         for progress in list(self._unfinished.values()):
             old = progress.draft.message
@@ -114,7 +114,7 @@ class Mailer:
         progress.accepted.update(one for one in pending if one not in refusals)
         progress.rejected |= {one: reply for one, reply in refusals.items() if is_permanent_smtp(reply[0])}
         is_deferred = bool(refusals.keys() - progress.rejected.keys())
-        if is_deferred and progress.accepted and message.notices[0].occasion != "test":
+        if is_deferred and progress.accepted and message.notices[0].event != "test":
             self._unfinished[message.id] = progress
         else:
             self._unfinished.pop(message.id, None)

@@ -13,8 +13,9 @@ from zoneinfo import ZoneInfo
 from msgspec import Struct
 from msgspec.structs import replace
 
+from meshcron.domain.constants import SECOND_US
 from meshcron.domain.excerpts import excerpt_of
-from meshcron.domain.model import SECOND_US, Status
+from meshcron.domain.model import Status
 from meshcron.domain.notices import MACHINE_EVENTS, EventType, Message, Notice, no_success
 from meshcron.domain.reasons import reworded
 from meshcron.text.durations import short
@@ -105,9 +106,7 @@ class Formatter:
         whole = self._whole(message, zone)
         if bytes_max is None or size(whole.text) <= bytes_max:
             return whole
-        text = (
-            whole.text if message.notices[0].occasion in {"test", "digest"} else self._brief(message, zone, bytes_max)
-        )
+        text = whole.text if message.notices[0].event in {"test", "digest"} else self._brief(message, zone, bytes_max)
         return RenderedMessage(whole.title, shortened(text, bytes_max))
 
     def _brief(self, message: Message, zone: tzinfo, bytes_max: int) -> str:
@@ -129,11 +128,11 @@ class Formatter:
 
     def _whole(self, message: Message, zone: tzinfo) -> RenderedMessage:
         notices = message.notices
-        if notices[0].occasion == "test":
+        if notices[0].event == "test":
             agent = one_line(notices[0].agent)
             text = f"{agent} can reach the receiver {message.receiver}. Notifications about jobs arrive here.\n"
             return RenderedMessage(f"Test from {agent}", text)
-        if notices[0].occasion == "digest":
+        if notices[0].event == "digest":
             return self._summary(notices, zone)
         return RenderedMessage(title(notices), self._details(message, zone))
 
@@ -151,7 +150,7 @@ class Formatter:
     def url(self, notice: Notice) -> str:
         """Return the URL of the notice's run, job or machines page, or "" if the web UI is not reachable."""
         page = self._page()
-        if page and notice.occasion in MACHINE_EVENTS:
+        if page and notice.event in MACHINE_EVENTS:
             return f"{page}/ui/agents"
         if not page or not notice.job:
             return ""
@@ -196,7 +195,7 @@ class Formatter:
         for name in map(one_line, notice.unknown_machines):
             yield f"No machine is named {name}."
             yield f"If it was renamed or replaced: meshcron members reassign {name} NEW_NAME"
-        if notice.occasion == "failure" and (error := excerpt_of(notice.output_tail).error):
+        if notice.event == "failure" and (error := excerpt_of(notice.output_tail).error):
             yield f"Error: {one_line(error)}"
         if notice.started_wall_us and notice.finished_wall_us:
             yield f"When: {stamp(began, zone)}, for {short(notice.finished_wall_us - began)}"
@@ -211,7 +210,7 @@ class Formatter:
         output = notice.output_tail if output_max is None else last_part(notice.output_tail, output_max)
         lines = [plain(line) for line in output.strip("\n").splitlines()]
         shown = lines if is_alone else lines[-LINES_OF_MANY:]
-        if shown and notice.occasion != "recovery":
+        if shown and notice.event != "recovery":
             yield from ("", "Last lines of its output:", *(f"{INDENT}{line}" for line in shown), "")
         if more := self._more(notice):
             yield more
@@ -228,7 +227,7 @@ def title(notices: tuple[Notice, ...]) -> str:
     """Build a one-line title for all notices, such as `backup failed on db1` or `3 jobs failed, 2 jobs recovered`."""
     by_event: defaultdict[EventType, list[Notice]] = defaultdict(list)
     for notice in notices:
-        by_event[notice.occasion].append(notice)
+        by_event[notice.event].append(notice)
     return ", ".join(map(_shared_headline, by_event.values()))
 
 
@@ -237,7 +236,7 @@ def _shared_headline(notices: list[Notice]) -> str:
     last = notices[-1]
     subjects, machines = {one.job or one.agent for one in notices}, {one.agent for one in notices if one.agent}
     if len(subjects) > 1:
-        return f"{len(subjects)} {PLURAL_HEADLINES[last.occasion]}"
+        return f"{len(subjects)} {PLURAL_HEADLINES[last.event]}"
     if len(machines) > 1:
         status = last.status if all(one.status == last.status for one in notices) else ""
         return headline(replace(last, agent=counted(len(machines), "machine"), status=status))
@@ -247,15 +246,15 @@ def _shared_headline(notices: list[Notice]) -> str:
 def _machine_lines(notice: Notice, zone: tzinfo) -> Iterator[str]:
     """Yield the lines that follow the headline of a machine event."""
     when, offline = stamp(notice.at_wall_us, zone), one_line(", ".join(notice.offline))
-    if notice.occasion == "disk_full":
+    if notice.event == "disk_full":
         yield from (f"When: {when}", notice.reason)
         return
-    if notice.occasion == "clock":
+    if notice.event == "clock":
         yield from (f"Reason: {one_line(notice.reason)}", f"When: {when}")
         return
-    if notice.occasion == "machine_down":
+    if notice.event == "machine_down":
         yield f"No contact since: {when}"
-    elif notice.occasion == "machine_up":
+    elif notice.event == "machine_up":
         took = f", after {short(notice.at_wall_us - notice.started_wall_us)}" if notice.started_wall_us else ""
         yield f"When: {when}{took}"
         if notice.reason:
@@ -301,12 +300,12 @@ def _counted_job(notice: Notice) -> str:
 
 def headline(notice: Notice) -> str:
     """Format a notice's headline, such as `backup failed on db1`."""
-    summary = HEADLINES[notice.occasion]
+    summary = HEADLINES[notice.event]
     if not notice.job:
         return one_line(summary.replace("{machine}", notice.agent or "each machine"))
-    if notice.occasion == "failure":
+    if notice.event == "failure":
         summary = ENDED.get(notice.status, summary)
-    where = f" on {notice.agent}" if notice.agent and notice.occasion != "recovery" else ""
+    where = f" on {notice.agent}" if notice.agent and notice.event != "recovery" else ""
     return one_line(summary.replace("{job}", notice.job) + where + (" and is paused" if notice.paused_after else ""))
 
 

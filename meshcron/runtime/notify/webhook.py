@@ -12,7 +12,8 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from urllib.parse import parse_qsl, urlencode, urlsplit
 
-from meshcron.domain.model import SECOND_US, Status
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Status
 from meshcron.domain.notices import MACHINE_EVENTS, Notice, Receiver
 from meshcron.runtime.notify import Undelivered
 from meshcron.runtime.notify.connections import place
@@ -72,7 +73,7 @@ def signature(key: str, message_id: str, seconds: str, body: bytes) -> str:
 async def send_ping(http: HttpClient, receiver: Receiver, draft: Draft) -> None:
     """Report a message to a monitoring service. An unknown URL is taken for Healthchecks. Raises Undelivered."""
     notice, title = draft.message.notices[-1], shortened(draft.render().title, TITLE_BYTES_MAX)
-    is_up = notice.occasion == "test" or not _endpoint(notice)  # only Healthchecks has a ping that changes nothing
+    is_up = notice.event == "test" or not _endpoint(notice)  # only Healthchecks has a ping that changes nothing
     match ping_service(receiver.to):
         case "Uptime Kuma":
             query = {"status": "up" if is_up else "down", "msg": title}
@@ -103,11 +104,11 @@ def _endpoint(notice: Notice) -> str:
 
     It is empty for a success, `fail` for a failure, and `log` for an event that must not change the check's status.
     """
-    if notice.occasion in {"test", "clock"}:
+    if notice.event in {"test", "clock"}:
         return "log"
-    if notice.occasion == "machine_up":
+    if notice.event == "machine_up":
         return "log" if notice.offline else ""
-    is_success = notice.occasion in {"success", "recovery"} or notice.status == Status.SUCCESS
+    is_success = notice.event in {"success", "recovery"} or notice.status == Status.SUCCESS
     return "" if is_success else "fail"
 
 
@@ -148,7 +149,7 @@ def _time(wall_us: int) -> str | None:
 def _notice(notice: Notice, url: str) -> dict[str, object]:
     machine = {"jobs": notice.jobs, "job_count": notice.job_count, "offline": notice.offline}
     return {
-        "occasion": notice.occasion,
+        "occasion": notice.event,
         "job": notice.job,
         "at": _time(notice.at_wall_us),
         "agent": notice.agent,
@@ -164,7 +165,7 @@ def _notice(notice: Notice, url: str) -> dict[str, object]:
         "execution_id": notice.execution_id,
         "url": url,
         **({"paused": True} if notice.paused_after else {}),
-        **(machine if notice.occasion in MACHINE_EVENTS else {}),
+        **(machine if notice.event in MACHINE_EVENTS else {}),
     }
 
 
@@ -184,7 +185,7 @@ def _values(draft: Draft, bytes_max: int | None) -> dict[str, str]:
         "text": rendered.text,
         "id": message.id,
         "job": joined(job for notice in notices for job in (notice.job, *notice.jobs)),
-        "occasion": joined(notice.occasion for notice in notices),
+        "occasion": joined(notice.event for notice in notices),
         "agent": joined(notice.agent for notice in notices),
         "status": joined(notice.status for notice in notices),
         "reason": joined(notice.reason for notice in notices),

@@ -9,7 +9,7 @@ from ipaddress import ip_address
 
 import structlog
 
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 from meshcron.formats.messages import WakeUp
 from meshcron.formats.wake import interfaces_of, interfaces_text
 from meshcron.net.address import is_address

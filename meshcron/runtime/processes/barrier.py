@@ -22,7 +22,8 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from meshcron.domain.model import SECOND_US, Barrier
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Barrier
 from meshcron.runtime.processes.host import syscalls
 from meshcron.runtime.processes.host.libc_spawn import FileActions, posix_spawn
 from meshcron.runtime.processes.trampoline import NOT_STARTED, STARTED, WAITING, Wait, read_status

@@ -13,7 +13,8 @@ from typing import Protocol
 
 import structlog
 
-from meshcron.domain.model import MINUTE_US, Execution
+from meshcron.domain.constants import MINUTE_US
+from meshcron.domain.model import Execution
 from meshcron.pacing import BUDGET_SECONDS, batches
 from meshcron.runtime.processes.directories import ExecutionFiles
 

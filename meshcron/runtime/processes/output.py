@@ -23,8 +23,8 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from meshcron.domain.constants import OUTPUT_TAIL_BYTES
 from meshcron.domain.excerpts import tail_text
-from meshcron.domain.model import OUTPUT_TAIL_BYTES
 
 BLOCK_BYTES = 4096
 """Holes are aligned to this size, because file systems free only whole blocks."""

@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from meshcron.core.events import Event, ProcessCancelled, ProcessLost, ProcessStarted
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 from meshcron.domain.reasons import MACHINE_RESTARTED, NO_EXIT_STATUS
 from meshcron.runtime.processes.barrier import boot_us, claim_not_started, opened_boot_us
 from meshcron.runtime.processes.directories import ExecutionDirectories

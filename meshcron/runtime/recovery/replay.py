@@ -90,7 +90,7 @@ def skipping_rows(data_dir: Path, loaded: Loaded, node_id: str, wall_us: int) ->
     if applied.state.generation >= generation:
         return ()  # an earlier release began this recovery, and has recorded it
     last, term, crc = applied.state.applied
-    index = last + SKIPPED_ENTRIES_MIN + max(0, wall_us - applied.state.clock[1]) // ENTRY_US
+    index = last + SKIPPED_ENTRIES_MIN + max(0, wall_us - applied.state.clock.wall_us) // ENTRY_US
     marker.begin_recovery(data_dir, replace(begun, index=index))
     moved = MetaRow("applied", f"{index} {term} {crc}"), digest.moved_row(loaded.meta, index)
     return (*applied.rows, *moved, LogCut(index, erase=True))

@@ -9,7 +9,8 @@ from datetime import UTC, datetime
 from typing import NamedTuple, cast
 
 from meshcron.domain.commands import PutJob
-from meshcron.domain.model import SECOND_US, Job
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Job
 from meshcron.errors import Conflict, InvalidRequest
 from meshcron.pacing import paced
 from meshcron.service.actions.crontab_environment import CronEnvironment, outdated, with_umask_in_command

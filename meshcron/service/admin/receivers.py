@@ -75,7 +75,7 @@ class Receivers(Resources):
         if receiver.kind == "mail" and not (to or receiver.to):
             why = f"{name} has no address: it sends mail to the owner of each job"
             raise InvalidRequest("to", why, "specify an address for the test")
-        notice = Notice(occasion="test", job="", at_wall_us=self._wall_clock_us(), agent=self._agent)
+        notice = Notice(event="test", job="", at_wall_us=self._wall_clock_us(), agent=self._agent)
         message = Message(id=new_id(), receiver=name, to=to, notices=(notice,))
         return await self._send(message, self._keyring.decrypted(name, receiver))
 

@@ -7,7 +7,8 @@ from collections.abc import Callable
 from msgspec import UNSET, Struct
 
 from meshcron.domain.commands import PutToken, RevokeToken
-from meshcron.domain.model import Role, Token
+from meshcron.domain.constants import Role
+from meshcron.domain.model import Token
 from meshcron.errors import InvalidRequest
 from meshcron.service.admin.credentials import new_id, new_secret, token_hash
 from meshcron.service.caller import Caller

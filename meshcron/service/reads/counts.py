@@ -8,7 +8,8 @@ from collections.abc import Iterator, Mapping
 
 from msgspec import Struct
 
-from meshcron.domain.model import HOUR_US, Status
+from meshcron.domain.constants import HOUR_US
+from meshcron.domain.model import Status
 from meshcron.domain.results import FAILURES
 from meshcron.pacing import paced
 from meshcron.service.last_run import LastRuns

@@ -11,12 +11,12 @@ from meshcron.service.service import Service
 
 def with_unknown_machines(service: Service, message: Message) -> Message:
     """A message whose notices of missed runs list those names."""
-    if not any(one.occasion == "missed" for one in message.notices):
+    if not any(one.event == "missed" for one in message.notices):
         return message
     known = {member.name for member in service.cluster.member_views()}
 
     def completed(notice: Notice) -> Notice:
-        stored = service.catalog.named(notice.job) if notice.occasion == "missed" else None
+        stored = service.catalog.named(notice.job) if notice.event == "missed" else None
         named = named_machines(stored.job.tags, stored.job.needs) if stored else set()
         return replace(notice, unknown_machines=tuple(sorted(named - known)))
 

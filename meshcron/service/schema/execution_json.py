@@ -6,7 +6,8 @@ from typing import Annotated, NotRequired, TypedDict
 
 from msgspec import Meta
 
-from meshcron.domain.model import OUTPUT_TAIL_BYTES, Execution, Status, Trigger, run_group
+from meshcron.domain.constants import OUTPUT_TAIL_BYTES
+from meshcron.domain.model import Execution, Status, Trigger, run_group
 from meshcron.service.schema.json_types import Time, about, one_of
 from meshcron.text.times import instant_text
 

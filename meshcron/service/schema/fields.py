@@ -11,8 +11,8 @@ import unicodedata
 from collections.abc import Callable, Mapping
 from typing import TypeVar
 
+from meshcron.domain.constants import SECOND_US
 from meshcron.domain.field_types import LINE_CHARS_MAX
-from meshcron.domain.model import SECOND_US
 from meshcron.errors import InvalidRequest
 from meshcron.service.schema.bodies import JsonObject, kind, printable
 from meshcron.text import values

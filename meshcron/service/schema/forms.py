@@ -13,10 +13,10 @@ from typing import Any
 
 import msgspec
 
-from meshcron.domain.constants import JOB_ROLE
+from meshcron.domain.constants import JOB_ROLE, RANKS, ROLES
 from meshcron.domain.field_types import Map, Object, Time
 from meshcron.domain.job_fields import BLANK_JOB, FIELDS, MONITOR_KEYS, default_of, keys_of
-from meshcron.domain.model import JOB_BYTES_MAX, RANKS, ROLES, Job
+from meshcron.domain.model import JOB_BYTES_MAX, Job
 from meshcron.errors import InvalidRequest, MissingField, TooLarge
 from meshcron.formats.api_constants import MANUALLY
 from meshcron.service.admin.tokens import TokenForm

@@ -11,7 +11,8 @@ from typing import ClassVar
 
 from msgspec import Struct
 
-from meshcron.domain.model import DAY_US, HOUR_US, MINUTE_US, Execution, Status
+from meshcron.domain.constants import DAY_US, HOUR_US, MINUTE_US
+from meshcron.domain.model import Execution, Status
 from meshcron.domain.results import FAILURES
 from meshcron.errors import InvalidRequest
 from meshcron.pacing import paced

@@ -13,7 +13,7 @@ from meshcron.api.access.proxy import scheme
 from meshcron.api.access.session import LINK_US, SESSION_US
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Section, operation
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 from meshcron.errors import Forbidden, Unauthenticated
 from meshcron.service.admin.credentials import new_id, token_hash
 from meshcron.service.forwarder import ForwardedResponse

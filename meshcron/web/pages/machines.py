@@ -7,7 +7,8 @@ from itertools import groupby
 from math import cos, pi, sin
 from typing import ClassVar
 
-from meshcron.domain.model import DAY_US, FACT_PREFIX, MINUTE_US, Execution, Status
+from meshcron.domain.constants import DAY_US, MINUTE_US
+from meshcron.domain.model import FACT_PREFIX, Execution, Status
 from meshcron.domain.notices import is_sometimes_offline
 from meshcron.domain.pauses import Paused
 from meshcron.domain.results import FAILURES

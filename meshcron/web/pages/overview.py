@@ -7,8 +7,8 @@ from typing import ClassVar
 
 from msgspec import Struct, structs
 
-from meshcron.domain.constants import INDEFINITE_US
-from meshcron.domain.model import DAY_US, Execution, Job, Status
+from meshcron.domain.constants import DAY_US, INDEFINITE_US
+from meshcron.domain.model import Execution, Job, Status
 from meshcron.domain.pauses import pausing_failures
 from meshcron.domain.reasons import reworded, waiting_text
 from meshcron.domain.results import FAILURES

@@ -9,8 +9,9 @@ from typing import ClassVar
 from msgspec import Struct
 
 from meshcron.domain.commands import JobView
+from meshcron.domain.constants import OUTPUT_TAIL_BYTES
 from meshcron.domain.excerpts import error_at
-from meshcron.domain.model import OUTPUT_TAIL_BYTES, Execution, Status, is_named_run
+from meshcron.domain.model import Execution, Status, is_named_run
 from meshcron.domain.reasons import ROLLOUT_FAILED, reworded, waiting_text
 from meshcron.domain.results import FAILURES
 from meshcron.errors import Conflict, NoLeader

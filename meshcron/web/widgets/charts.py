@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Container, Sequence
 
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 from meshcron.domain.results import FAILURES
 from meshcron.service.timeline import RunSummary
 from meshcron.web.widgets.links import run_url

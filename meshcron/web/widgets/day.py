@@ -6,7 +6,7 @@ from collections.abc import Container, Iterable, Iterator, Sequence
 from math import inf
 from typing import NamedTuple
 
-from meshcron.domain.model import DAY_US, HOUR_US, MINUTE_US
+from meshcron.domain.constants import DAY_US, HOUR_US, MINUTE_US
 from meshcron.service.timeline import (
     BAND_RUNS_MIN,
     Mark,

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from datetime import UTC, datetime, tzinfo
 
-from meshcron.domain.constants import INDEFINITE_US
-from meshcron.domain.model import DAY_US, SECOND_US, Job
+from meshcron.domain.constants import DAY_US, INDEFINITE_US, SECOND_US
+from meshcron.domain.model import Job
 from meshcron.domain.pauses import Paused, author
 from meshcron.errors import InvalidRequest
 from meshcron.service.schema.bodies import printable

@@ -12,7 +12,7 @@ import pytest
 from meshcron.cli.files import crontabs
 from meshcron.core.schedule.cron import read_fields
 from meshcron.core.schedule.schedule import parse
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 from meshcron.text.cron.crontab import read
 from meshcron.text.cron.crontab_schedules import FIELDS, Range
 from tests.programs import required

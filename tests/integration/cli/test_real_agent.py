@@ -153,7 +153,7 @@ def test_run_wait_outlives_an_attempt_that_never_started(cli: Cli) -> None:
 
 
 def test_run_wait_of_a_disabled_job_waits_for_no_retry(cli: Cli) -> None:
-    """A disabled job is owed none: the command ends with the first attempt."""
+    """A disabled job is pending none: the command ends with the first attempt."""
     add(cli, "asleep", "--retries", "1", "--retry-delay", "1h", "--disabled", command="exit 5")
     assert cli("run", "asleep", "--wait").returncode == 5
 

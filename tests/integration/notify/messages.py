@@ -8,7 +8,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 from meshcron.domain.notices import Message, Notice, Receiver, SendResult
 from meshcron.runtime.notify.sender import Sender
 from meshcron.runtime.tasks import Tasks
@@ -19,7 +19,7 @@ NOW_US = 1_893_456_000 * SECOND_US
 """2030-01-01T00:00:00Z."""
 
 FAILED = Notice(
-    occasion="failure",
+    event="failure",
     job="backup",
     at_wall_us=NOW_US,
     run_id="r1",

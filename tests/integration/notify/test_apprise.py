@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 from meshcron.domain.notices import EventType, Receiver
 from meshcron.runtime.notify import through_apprise
 from meshcron.runtime.notify.draft import Draft
@@ -83,7 +83,7 @@ def test_output_is_not_taken_for_html(form: str) -> None:
 )
 def test_the_type_is_that_of_the_worst_event(events: list[EventType], expected: str) -> None:
     """Services choose a colour, an icon or a priority by the type."""
-    notices = tuple(replace(FAILED, occasion=event) for event in events)
+    notices = tuple(replace(FAILED, event=event) for event in events)
     with Hook() as hook:
         assert send(Receiver(kind="apprise", to=hook.url.replace("http", "json", 1)), notices=notices) == ""
     assert json.loads(hook.requests[0].body)["type"] == expected

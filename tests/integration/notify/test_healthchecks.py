@@ -13,7 +13,7 @@ from tests.integration.notify.loopback import Hook
 from tests.integration.notify.messages import FAILED, NOW_US, attempt, send
 from tests.integration.notify.services import Healthchecks, UptimeKuma
 
-TEST = Notice(occasion="test", job="", at_wall_us=NOW_US, agent="db1")
+TEST = Notice(event="test", job="", at_wall_us=NOW_US, agent="db1")
 
 
 @pytest.mark.parametrize("path", [Healthchecks.UUID, f"{Healthchecks.UUID}/", f"{Healthchecks.SLUG}?create=1"])
@@ -29,7 +29,7 @@ def test_the_output_of_a_successful_run_is_no_failure() -> None:
     """Before protocol 4, a job whose rule has the event type `output` stores such a notice."""
     check = Healthchecks()
     with Hook(check) as hook:
-        notice = replace(FAILED, occasion="output", status="success", exit_code=0)
+        notice = replace(FAILED, event="output", status="success", exit_code=0)
         assert send(Receiver(kind="ping", to=hook.url + check.UUID), notices=(notice,)) == ""
     assert check.status == "up"
 
@@ -52,7 +52,7 @@ def test_uptime_kuma_gets_the_status_in_the_query(query: str) -> None:
     monitor = UptimeKuma()
     with Hook(monitor) as hook:
         receiver = Receiver(kind="ping", to=hook.url + monitor.PATH + query)
-        for notice in (FAILED, replace(FAILED, occasion="success", status="success"), TEST):
+        for notice in (FAILED, replace(FAILED, event="success", status="success"), TEST):
             assert send(receiver, notices=(notice,)) == ""
         assert "Monitor not found" in send(Receiver(kind="ping", to=f"{hook.url}/api/push/other"))
     assert monitor.beats == [

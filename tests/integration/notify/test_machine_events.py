@@ -8,15 +8,15 @@ from urllib.parse import unquote_plus
 import pytest
 from msgspec.structs import replace
 
-from meshcron.domain.model import MINUTE_US
+from meshcron.domain.constants import MINUTE_US
 from meshcron.domain.notices import FORMATS, QUORUM_RESTORED, Notice, Receiver
 from tests.integration.notify import services
 from tests.integration.notify.loopback import Hook, Mailbox
 from tests.integration.notify.messages import FAILED, NOW_US, send
 
-DOWN = Notice(occasion="machine_down", job="", agent="db1", at_wall_us=NOW_US, jobs=("backup", "sync"), job_count=5)
-UP = Notice(occasion="machine_up", job="", agent="db1", at_wall_us=NOW_US + 7 * MINUTE_US, started_wall_us=NOW_US)
-NO_QUORUM = replace(DOWN, occasion="no_quorum", agent="web1", offline=("db1", "db2"), job_count=2)
+DOWN = Notice(event="machine_down", job="", agent="db1", at_wall_us=NOW_US, jobs=("backup", "sync"), job_count=5)
+UP = Notice(event="machine_up", job="", agent="db1", at_wall_us=NOW_US + 7 * MINUTE_US, started_wall_us=NOW_US)
+NO_QUORUM = replace(DOWN, event="no_quorum", agent="web1", offline=("db1", "db2"), job_count=2)
 RESTORED = replace(UP, reason=QUORUM_RESTORED, offline=("db2",))
 
 

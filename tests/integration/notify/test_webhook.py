@@ -10,7 +10,7 @@ import json
 import pytest
 from msgspec.structs import replace
 
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 from meshcron.domain.notices import Receiver
 from tests.integration.notify.loopback import Hook, free_port
 from tests.integration.notify.messages import FAILED, attempt, send
@@ -81,7 +81,7 @@ def test_a_ping_says_whether_it_is_good() -> None:
     with Hook() as hook:
         check = Receiver(kind="ping", to=f"{hook.url}/uuid?create=1")
         assert send(check) == ""
-        assert send(check, notices=(replace(FAILED, occasion="success"),)) == ""
+        assert send(check, notices=(replace(FAILED, event="success"),)) == ""
     assert [got.path for got in hook.requests] == ["/uuid/fail?create=1", "/uuid?create=1"]
     assert hook.requests[0].body.decode().startswith("backup failed on db1.\nReason: exit code 2\n")
 

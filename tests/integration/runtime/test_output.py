@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from meshcron.domain.model import OUTPUT_TAIL_BYTES
+from meshcron.domain.constants import OUTPUT_TAIL_BYTES
 from meshcron.runtime.processes import output
 
 Play = Callable[..., None]

@@ -42,17 +42,15 @@ from meshcron.domain.commands import (
     WakeMember,
     WakeResponse,
 )
+from meshcron.domain.constants import RANKS, SECOND_US, Role
 from meshcron.domain.diagnosis import EtcdHealth
 from meshcron.domain.model import (
-    RANKS,
-    SECOND_US,
     Condition,
     Execution,
     Job,
     Member,
     Resource,
     ResourceKind,
-    Role,
     Selection,
     Status,
     Token,

@@ -8,7 +8,8 @@ import msgspec
 import pytest
 
 from meshcron.domain.commands import JobResponse
-from meshcron.domain.model import SECOND_US, Execution, Status
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Execution, Status
 from meshcron.service.last_run import LastRun, summary
 from meshcron.service.service import Service
 from tests.unit.api.api_client import Client

@@ -7,7 +7,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from meshcron.domain.model import HOUR_US, MINUTE_US, SECOND_US, Status
+from meshcron.domain.constants import HOUR_US, MINUTE_US, SECOND_US
+from meshcron.domain.model import Status
 from meshcron.service.job_cache import RUNS_MAX
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import NOW_US, FakeCluster

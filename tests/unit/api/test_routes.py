@@ -25,8 +25,9 @@ from meshcron.api.base.router import Route
 from meshcron.api.routes import HTTP_ERRORS, ROUTES, STATUS, error_response, make_app
 from meshcron.api.runs.execution_list import COLUMNS as EXECUTION_COLUMNS
 from meshcron.api.server import ApiServer, serve
+from meshcron.domain.constants import RANKS, Role
 from meshcron.domain.invitations import Invitation
-from meshcron.domain.model import RANKS, Resource, Role, Status
+from meshcron.domain.model import Resource, Status
 from meshcron.errors import MeshcronError
 from meshcron.service.actions.monitors import secret_hash
 from tests.unit.api.api_client import Client

@@ -8,10 +8,11 @@ from typing import Any, Literal
 import msgspec
 
 from meshcron.core.catalog.catalog import Catalog
-from meshcron.core.catalog.fold import Applied
+from meshcron.core.catalog.entry_context import Applied
 from meshcron.core.catalog.state.state import State
 from meshcron.core.ledger.interface import Committed
-from meshcron.domain.model import SECOND_US, Execution, Job, Trigger
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Execution, Job, Trigger
 from meshcron.formats import entries
 from meshcron.formats.entries import UNCHANGED, Entry, Intent
 from meshcron.formats.messages import ResultItem, ResultKind
@@ -92,7 +93,7 @@ class Book:
         revision: int = 0,
         epoch: int = 0,
         run_id: str = "",
-        owed_key: str = "",
+        pending_key: str = "",
         reason: str = "",
         env: dict[str, str] | None = None,
         down: tuple[int, ...] = (),
@@ -112,7 +113,7 @@ class Book:
             targets,
             second(tick + 1) if moves else UNCHANGED,
             run_id,
-            owed_key,
+            pending_key,
             reason,
             env,
             down,
@@ -121,12 +122,12 @@ class Book:
     def launch(self, tick: int, name: str = "job", **how: Any) -> Applied:
         return self.apply(self.intents(self.intent(tick, name, **how)))
 
-    def launch_owed(self, key: str, **how: Any) -> Applied:
-        """Launch what is owed under this key."""
-        return self.apply(self.intents(self.owed_intent(key, **how)))
+    def launch_pending(self, key: str, **how: Any) -> Applied:
+        """Launch what is pending under this key."""
+        return self.apply(self.intents(self.pending_intent(key, **how)))
 
-    def owed_intent(self, key: str, **how: Any) -> Intent:
-        """The decision to launch what is owed under this key."""
+    def pending_intent(self, key: str, **how: Any) -> Intent:
+        """The decision to launch what is pending under this key."""
         row = self.state.waiting[key]
         name = self.state.jobs[row.uid].job.name
         return self.intent(
@@ -136,7 +137,7 @@ class Book:
             attempt=row.attempt,
             moves=False,
             run_id=row.run_id,
-            owed_key=key,
+            pending_key=key,
             env=None if row.has_machine else row.env,
             **how,
         )
@@ -191,7 +192,7 @@ class Book:
     # results
 
     @property
-    def owed(self) -> list[WaitingRun]:
+    def waiting(self) -> list[WaitingRun]:
         """The runs that wait, by key."""
         return [run for _, run in sorted(self.state.waiting.items())]
 

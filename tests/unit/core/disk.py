@@ -7,7 +7,8 @@ from collections.abc import Sequence
 from typing import Any
 
 from meshcron.core.catalog.state.state import State
-from meshcron.domain.model import SECOND_US, Ending, Execution, Member, Token
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Ending, Execution, Member, Token
 from meshcron.formats import rows
 from meshcron.formats.rows import BallotRow, Loaded, MarkRow
 from meshcron.store.shapes import BY_TABLE, SHAPES

@@ -13,7 +13,8 @@ from meshcron.core.effects import Effect, Persist
 from meshcron.core.runner.runner import Runner
 from meshcron.core.runner.specs import spec_digest
 from meshcron.core.turn import Turn
-from meshcron.domain.model import SECOND_US, Instant, Spec
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Instant, Spec
 from meshcron.formats.ledger_messages import Fence
 from meshcron.formats.messages import Ack, Order, Result, ResultAck, ResultItem, Run, RunAck, Stop, StopAck, StopItem
 from tests.fits import assert_fits

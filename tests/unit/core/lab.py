@@ -17,7 +17,8 @@ from meshcron.core.effects import Effect
 from meshcron.core.events import Event
 from meshcron.core.settings import Settings
 from meshcron.domain import commands, notices
-from meshcron.domain.model import SECOND_US, Ending, Execution, Instant, Job, Launch
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Ending, Execution, Instant, Job, Launch
 from meshcron.formats import rows
 from meshcron.formats.ledger_messages import next_generation
 from meshcron.formats.messages import Message

@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import ClassVar
 
 from meshcron.domain import commands
-from meshcron.domain.model import SECOND_US, Job
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Job
 from tests.unit.core.lab import Lab
 
 NAMES = "abc"

@@ -10,7 +10,8 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from meshcron.core.catalog.state.state import JobState
-from meshcron.domain.model import SECOND_US, Execution, Resource, Token
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Execution, Resource, Token
 from meshcron.domain.notices import DEFAULT_EVENTS, NotifyRule, Receiver
 from meshcron.formats import entries
 from meshcron.formats.messages import AGENT_WAS_AWAY, ResultKind, StartedItem
@@ -33,7 +34,7 @@ class RandomLog:
         self._data = data
 
     def write(self, steps: int) -> None:
-        acts = [self._put, self._launch, self._launch, self._launch_owed, self._launch_owed, self._end, self._end]
+        acts = [self._put, self._launch, self._launch, self._launch_pending, self._launch_pending, self._end, self._end]
         acts += [self._end, self._started, self._delete, self._stop, self._pause, self._prune, self._skip, self._queue]
         acts += [
             self._speak,
@@ -117,9 +118,9 @@ class RandomLog:
         )
         self.book.apply(self.book.intents(intent))
 
-    def _launch_owed(self) -> None:
-        if rows := self.book.owed:
-            self.book.launch_owed(self._of(rows).key, targets=self._of(((1,), (1, 2))))
+    def _launch_pending(self) -> None:
+        if rows := self.book.waiting:
+            self.book.launch_pending(self._of(rows).key, targets=self._of(((1,), (1, 2))))
 
     def _skip(self) -> None:
         if job := self._job():
@@ -191,12 +192,12 @@ class RandomLog:
         self.book.apply(entries.ProtocolVersion(self._of((2, 3))))
 
     def _step_clock(self) -> None:
-        offset = self.book.state.clock[2]
+        offset = self.book.state.clock.offset_us
         to = offset + self._of((-60, 60)) * SECOND_US
         self.book.apply(entries.ClockStep(second(self.book.index), second(self.book.index), offset, to))
 
     def _noop(self) -> None:
-        self.book.apply(entries.Noop(second(self.book.index), second(self.book.index), self.book.state.clock[2]))
+        self.book.apply(entries.Noop(second(self.book.index), second(self.book.index), self.book.state.clock.offset_us))
 
     def _change_roster(self) -> None:
         change = self._of((2, 3))
@@ -247,7 +248,16 @@ class RandomLog:
             self.book.apply(entries.ProtocolVersion(4))
         self._receiver()
         self._put()
-        acts = [self._launch, self._launch, self._end, self._end, self._end, self._launch_owed, self._skip, self._put]
+        acts = [
+            self._launch,
+            self._launch,
+            self._end,
+            self._end,
+            self._end,
+            self._launch_pending,
+            self._skip,
+            self._put,
+        ]
         acts += [self._notice_try, self._notice_outcome, self._overdue, self._summary, self._receiver, self._delete]
         return acts
 

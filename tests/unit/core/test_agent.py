@@ -12,7 +12,8 @@ from hypothesis import strategies as st
 from meshcron.core import effects, events
 from meshcron.core.catalog.state.state import State
 from meshcron.domain import commands
-from meshcron.domain.model import SECOND_US, History, Job, Resource, Token
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import History, Job, Resource, Token
 from meshcron.errors import NoLeader
 from meshcron.formats import entries
 from meshcron.formats.entries import ENTRY_BYTES_MAX

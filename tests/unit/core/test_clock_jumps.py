@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from meshcron.domain import commands
-from meshcron.domain.model import SECOND_US, Job
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Job
 from meshcron.errors import InvalidRequest
 from meshcron.formats.protocol import Change
 from tests.unit.core.disk import START_WALL_US, second

@@ -9,7 +9,8 @@ from hypothesis import strategies as st
 from meshcron.core.clocks import AGREE_US, SKEW_CHECKS, ClusterClock, SkewDetector, StepDetector, agreed_wall_us
 from meshcron.core.events import Woke
 from meshcron.domain import commands
-from meshcron.domain.model import SECOND_US, Instant, Job
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Instant, Job
 from tests.unit.core.disk import BOOT_US, START_WALL_US, second
 from tests.unit.core.lab import Lab
 

@@ -10,7 +10,8 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.domain import commands
-from meshcron.domain.model import SECOND_US, History, Job
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import History, Job
 from meshcron.errors import NoLeader
 from meshcron.formats import entries
 from meshcron.formats.messages import Run, StartedItem, StartedReport
@@ -24,7 +25,7 @@ from tests.unit.runtime.scripted import World, story
 
 
 @pytest.mark.slow
-def test_many_owed_runs_of_one_moment_are_cut_into_entries() -> None:
+def test_many_pending_runs_of_one_moment_are_cut_into_entries() -> None:
     lab = Lab().start()
     lab.put(schedule="@manually", retries=1, retry_delay_us=3600 * SECOND_US)
     for _ in range(2000):
@@ -88,7 +89,7 @@ def test_a_backoff_that_overflows() -> None:
     for _ in range(160):
         book.end(execution, success=False)
         (key,) = book.pending
-        (execution,) = book.launch_owed(key).opened
+        (execution,) = book.launch_pending(key).opened
 
 
 def test_an_edit_during_a_long_catch_up_loses_no_tick() -> None:
@@ -245,8 +246,8 @@ def test_manual_runs_leave_nothing_behind_in_the_scheduler() -> None:
         lab.run()
         lab.end_all()
     lab.advance(400)
-    assert lab.agent.leadership.ours is not None
-    assert len(lab.agent.leadership.ours._scheduler._heap) <= 10
+    assert lab.agent.leadership.term is not None
+    assert len(lab.agent.leadership.term._scheduler._heap) <= 10
 
 
 def test_a_call_after_close_ends() -> None:

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from meshcron.domain import commands
-from meshcron.domain.model import SECOND_US, is_named_run, manual_run_id
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import is_named_run, manual_run_id
 from meshcron.errors import Conflict, InvalidRequest
 from meshcron.formats.messages import Admit
 from tests.unit.core.lab import Lab

@@ -22,18 +22,10 @@ from meshcron.core.leader.scheduling import reboots, scheduler
 from meshcron.core.leader.wake import waker
 from meshcron.core.ledger.voters import SIZES
 from meshcron.domain.commands import Ping
+from meshcron.domain.constants import OUTPUT_TAIL_BYTES
 from meshcron.domain.field_types import LINE_CHARS_MAX
 from meshcron.domain.invitations import Use
-from meshcron.domain.model import (
-    JOB_BYTES_MAX,
-    OUTPUT_TAIL_BYTES,
-    RESOURCE_BYTES_MAX,
-    Ending,
-    Job,
-    Member,
-    Resource,
-    Token,
-)
+from meshcron.domain.model import JOB_BYTES_MAX, RESOURCE_BYTES_MAX, Ending, Job, Member, Resource, Token
 from meshcron.domain.notices import NAMES_MAX, Outage
 from meshcron.formats import entries
 from meshcron.formats.entries import ENTRY_BYTES_MAX, Entry, Intent
@@ -192,7 +184,7 @@ LARGEST: dict[type[Any], list[Entry]] = {
             kind="replace",
             trigger="catch_up",
             run_id=RUN,
-            owed_key=f"child|{RUN}",
+            pending_key=f"child|{RUN}",
             env=ENV,
             node_id=TEXT,
             call=CALL,

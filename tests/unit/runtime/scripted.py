@@ -11,7 +11,8 @@ from meshcron.core import effects
 from meshcron.core.agent import Agent
 from meshcron.core.effects import Effect
 from meshcron.core.events import Event
-from meshcron.domain.model import SECOND_US, Instant, Launch, Limits
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Instant, Launch, Limits
 from meshcron.formats.messages import GateMessage, Hello, Message, Refused
 from meshcron.formats.rows import Row
 from meshcron.runtime.driver import Driver

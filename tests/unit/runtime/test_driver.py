@@ -13,7 +13,7 @@ from meshcron.core import effects, events
 from meshcron.core.effects import Effect
 from meshcron.core.events import Event
 from meshcron.domain import commands
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 from meshcron.domain.notices import Message, Notice, Receiver, SendResult
 from meshcron.errors import OutcomeUnknown
 from meshcron.formats.messages import Endpoint, Hello, Profile, Refused, ResultAck
@@ -86,7 +86,7 @@ def test_each_effect_on_the_network_is_performed() -> None:
 def test_a_notification_goes_to_the_deliverer() -> None:
     """While there is none, the core hears that the try failed."""
     receiver = Receiver(kind="webhook", to="http://localhost/")
-    message = Message(id="m", receiver="ops", notices=(Notice(occasion="failure", job="backup", at_wall_us=1),))
+    message = Message(id="m", receiver="ops", notices=(Notice(event="failure", job="backup", at_wall_us=1),))
 
     def tell(world: World) -> None:
         sent = []

@@ -13,7 +13,8 @@ from meshcron.core import events
 from meshcron.core.agent import Agent
 from meshcron.core.schedule.calendars import calendar_body, day_of
 from meshcron.domain import commands
-from meshcron.domain.model import SECOND_US, Condition, Job, Resource
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Condition, Job, Resource
 from meshcron.domain.notices import Delivery
 from meshcron.errors import InvalidSchedule
 from meshcron.formats.ledger_messages import Fence

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from meshcron.domain.commands import RunCounts
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 from meshcron.formats import entries
 from meshcron.formats.messages import AGENT_WAS_AWAY
 from meshcron.service.missed_run import MissedRuns

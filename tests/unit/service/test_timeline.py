@@ -6,7 +6,8 @@ from typing import Any
 
 import pytest
 
-from meshcron.domain.model import HOUR_US, MINUTE_US, SECOND_US, Execution, Status
+from meshcron.domain.constants import HOUR_US, MINUTE_US, SECOND_US
+from meshcron.domain.model import Execution, Status
 from meshcron.service.timeline import bands, marks, runs_of, usual_us
 
 NOW_US = 1_893_456_000 * SECOND_US

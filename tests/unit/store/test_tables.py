@@ -32,18 +32,18 @@ def test_everything_is_loaded_in_key_order(agent: Any, build: Any) -> None:
     """Whatever the order in which it was written."""
     jobs = [JobRow(uid, revision, f"j{uid}", "{}", revision == 2, False, 5) for uid in (3, 1) for revision in (2, 1)]
     states = [JobStateRow(uid, 1, 2, 3, 4, 5, 6, 7, "success", 8) for uid in (3, 1)]
-    owed = [PendingRow(key, 1, "child", "r", 1, "parent", 1, 2, "n", "") for key in "ba"]
+    pending = [PendingRow(key, 1, "child", "r", 1, "parent", 1, 2, "n", "") for key in "ba"]
     members = [Member(node_id=node, name=node, number=n, voter=n == 1) for n, node in enumerate("ba")]
     tokens = [Token(id=key, name=key, role="viewer", sha256="s", created_wall_us=1) for key in "ba"]
     calls = [CallRow(key, 3, 4, "paused", "true") for key in "ba"]
     seen = [SeenRow(key, "ended", 1, 2, 3, 4, 5, key == "a", "{}", "{}") for key in "ba"]
     specs = [SpecRow(key, "{}") for key in "ba"]
-    agent.write(*jobs, *states, *owed, *map(MemberRow, members), *map(TokenRow, tokens), *calls, *seen, *specs)
+    agent.write(*jobs, *states, *pending, *map(MemberRow, members), *map(TokenRow, tokens), *calls, *seen, *specs)
     agent.stop()
     loaded = agent.start().loaded
     assert loaded.jobs == jobs[::-1]
     assert loaded.job_states == states[::-1]
-    assert (loaded.owed, loaded.members, loaded.tokens) == (owed[::-1], members[::-1], tokens[::-1])
+    assert (loaded.owed, loaded.members, loaded.tokens) == (pending[::-1], members[::-1], tokens[::-1])
     assert loaded.calls == calls[::-1]
     assert (loaded.seen, loaded.specs) == (seen[::-1], specs[::-1])
 

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 from meshcron.service.schema.fields import duration
 from meshcron.text.durations import go_format
 from meshcron.text.times import LAST, NEVER, WALL_US_MAX, instant_text, instant_us

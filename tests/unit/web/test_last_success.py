@@ -7,7 +7,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from meshcron.domain.model import HOUR_US, Status
+from meshcron.domain.constants import HOUR_US
+from meshcron.domain.model import Status
 from meshcron.domain.notices import Message, Notice
 from meshcron.runtime.notify.text import Formatter
 from meshcron.service.last_success import with_last_successes
@@ -21,7 +22,7 @@ def mail(cluster):
     """The notice about the last execution, as the catalog stores it and as it is sent."""
     final, view = cluster.rows[-1], cluster.views["backup"]
     stored = Notice(
-        occasion="failure",
+        event="failure",
         job="backup",
         at_wall_us=final.finished_wall_us,
         run_id=final.run_id,

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from meshcron.domain.model import HOUR_US, Status
+from meshcron.domain.constants import HOUR_US
+from meshcron.domain.model import Status
 from tests.unit.api.test_last_run import run
 from tests.unit.web.test_offline import last_cell
 from tests.unit.web.test_pages import page, words

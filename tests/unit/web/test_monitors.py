@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import re
 
+from meshcron.domain.constants import MINUTE_US
 from meshcron.domain.job_fields import BLANK_JOB
-from meshcron.domain.model import MINUTE_US, Status
+from meshcron.domain.model import Status
 from meshcron.service.actions.monitors import secret_hash
 from tests.unit.web.pages.test_edit import fields, new_form
 from tests.unit.web.test_pages import EVIL, page

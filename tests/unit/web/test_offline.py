@@ -6,7 +6,8 @@ import re
 
 import pytest
 
-from meshcron.domain.model import AWAITS_AGENT, HOUR_US, MINUTE_US, SECOND_US, Status
+from meshcron.domain.constants import HOUR_US, MINUTE_US, SECOND_US
+from meshcron.domain.model import AWAITS_AGENT, Status
 from tests.unit.api.api_fake import NOW_US
 from tests.unit.api.test_last_run import run
 from tests.unit.web.test_pages import page, words

@@ -8,7 +8,8 @@ from urllib.parse import quote
 import pytest
 
 from meshcron.domain.commands import DeleteJob, PutJob, RunJob, StopRun
-from meshcron.domain.model import SECOND_US, Status
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Status
 from meshcron.errors import NoLeader
 from tests.unit.api.api_fake import NOW_US, FakeCluster
 from tests.unit.web.conftest import Browser, Visit

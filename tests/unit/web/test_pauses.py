@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from meshcron.domain.constants import INDEFINITE_US
-from meshcron.domain.model import HOUR_US, SECOND_US
+from meshcron.domain.constants import HOUR_US, INDEFINITE_US, SECOND_US
 from meshcron.domain.pauses import Paused
 from meshcron.web.widgets.text import Times
 from tests.unit.api.api_fake import NOW_US, FakeCluster

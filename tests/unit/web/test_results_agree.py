@@ -7,7 +7,8 @@ from itertools import product
 
 import pytest
 
-from meshcron.domain.model import HOUR_US, Status
+from meshcron.domain.constants import HOUR_US
+from meshcron.domain.model import Status
 from meshcron.web.pages import machines
 from tests.unit.api.test_last_run import run
 from tests.unit.web.test_pages import page, words

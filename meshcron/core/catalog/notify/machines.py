@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator, Sequence
 
 from msgspec.structs import replace
 
-from meshcron.core.catalog.fold import Fold
+from meshcron.core.catalog.entry_context import EntryContext
 from meshcron.core.catalog.notify.rules import Subscription, subscriptions_of
 from meshcron.core.catalog.state.state import DOWN, OUTAGE_CLOSED, WRONG_CLOCKS, State, json_text
 from meshcron.core.clocks import NOTIFY_US
@@ -71,9 +71,9 @@ class MachineReports:
     """Applies `MachineStates` entries. Machines are identified by name, so a reinstalled machine counts as back
     online."""
 
-    def __init__(self, fold: Fold) -> None:
-        self._fold = fold
-        self._state = fold.state
+    def __init__(self, context: EntryContext) -> None:
+        self._context = context
+        self._state = context.state
 
     def apply(self, entry: entries.MachineStates) -> Iterator[Addressed]:
         """Record which machines went offline or came back, and yield the notices about changes that are new."""
@@ -83,12 +83,12 @@ class MachineReports:
         down = {name: since for name, since in entry.down if name in names and name not in was_down}
         for name, since_wall_us in down.items():
             state.down[name] = since_wall_us
-            self._fold.rows.append(MetaRow(f"{DOWN}{name}", str(since_wall_us)))
+            self._context.rows.append(MetaRow(f"{DOWN}{name}", str(since_wall_us)))
         self._forget([name for name in entry.up if name in was_down])
         impact, offline = Impact(state, state.down), tuple(sorted(state.down))[:NAMES_MAX]
         for name in entry.up:
             notice = Notice(
-                occasion="machine_up",
+                event="machine_up",
                 job="",
                 agent=name,
                 at_wall_us=entry.wall_us,
@@ -98,7 +98,7 @@ class MachineReports:
             )
             yield from self._addressed(notice, impact.jobs_of(name), state.receivers if name in was_down else informed)
         for name, since_wall_us in down.items():
-            notice = Notice(occasion="machine_down", job="", agent=name, at_wall_us=since_wall_us)
+            notice = Notice(event="machine_down", job="", agent=name, at_wall_us=since_wall_us)
             yield from self._addressed(notice, impact.jobs_of(name), state.receivers.keys() - informed)
         if entry.clocks:
             yield from self._clocks(entry)
@@ -108,17 +108,17 @@ class MachineReports:
         state, known = self._state, self._state.wrong_clocks
         wrong = (known - {name for name, _ in entry.clocks}) | {name for name, problem in entry.clocks if problem}
         state.wrong_clocks = wrong
-        self._fold.rows.append(MetaRow(WRONG_CLOCKS, json_text(sorted(wrong))))
+        self._context.rows.append(MetaRow(WRONG_CLOCKS, json_text(sorted(wrong))))
         for name, problem in entry.clocks:
             if problem and name not in known:
-                notice = Notice(occasion="clock", job="", agent=name, at_wall_us=entry.wall_us, reason=problem)
+                notice = Notice(event="clock", job="", agent=name, at_wall_us=entry.wall_us, reason=problem)
                 yield from self._addressed(notice, [], state.receivers)
 
     def clock_stepped(self, entry: entries.ClockStep) -> Iterator[Addressed]:
         """Yield the notices about a large step of the cluster's wall time."""
         by_us = entry.to_offset_us - entry.from_offset_us
         if self._state.protocol >= Change.CLOCK_EVENTS and abs(by_us) >= NOTIFY_US:
-            notice = Notice(occasion="clock", job="", at_wall_us=entry.wall_us, reason=clocks.step(by_us))
+            notice = Notice(event="clock", job="", at_wall_us=entry.wall_us, reason=clocks.step(by_us))
             yield from self._addressed(notice, [], self._state.receivers)
 
     def _close_outage(self, entry: entries.MachineStates) -> set[str]:
@@ -126,7 +126,7 @@ class MachineReports:
         if entry.outage is None or entry.outage.number <= self._state.outage_closed:
             return set()
         self._state.outage_closed = entry.outage.number
-        self._fold.rows.append(MetaRow(OUTAGE_CLOSED, str(entry.outage.number)))
+        self._context.rows.append(MetaRow(OUTAGE_CLOSED, str(entry.outage.number)))
         return set(entry.outage.receivers)
 
     def _addressed(self, notice: Notice, jobs: list[Job], names: Collection[str]) -> Iterator[Addressed]:
@@ -136,7 +136,7 @@ class MachineReports:
         each owner sees only their own jobs.
         """
         for name, receiver in sorted(self._state.receivers.items()):
-            if name not in names or notice.occasion not in receiver.on:
+            if name not in names or notice.event not in receiver.on:
                 continue
             by_address: dict[str, list[Job]] = defaultdict(list)
             if receiver.to:
@@ -155,4 +155,4 @@ class MachineReports:
     def _forget(self, names: list[str]) -> None:
         for name in names:
             del self._state.down[name]
-            self._fold.rows.append(Drop("meta", (f"{DOWN}{name}",)))
+            self._context.rows.append(Drop("meta", (f"{DOWN}{name}",)))

@@ -48,6 +48,6 @@ def problem_of(final: Execution, protocol: int) -> Literal["failure", "missed", 
     return results.problem_of(final, reason_of if protocol >= Change.EXACT_REASONS else prefix_reason_of)
 
 
-def wants(state: State, job: Job, occasion: EventType) -> bool:
+def wants(state: State, job: Job, event: EventType) -> bool:
     """Whether any receiver subscribes to this event type for a job."""
-    return any(occasion in one.on for one in subscriptions_of(state.receivers, job))
+    return any(event in one.on for one in subscriptions_of(state.receivers, job))

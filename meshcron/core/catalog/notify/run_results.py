@@ -13,7 +13,7 @@ from functools import cache
 from msgspec import Struct
 from msgspec.structs import replace
 
-from meshcron.core.catalog.fold import Ended, Fold
+from meshcron.core.catalog.entry_context import Ended, EntryContext
 from meshcron.core.catalog.notify.rules import problem_of, subscriptions_of
 from meshcron.core.catalog.state.notice_runs import RunResult, kind_of
 from meshcron.domain.model import Execution, Status
@@ -34,22 +34,22 @@ class Result(Struct, frozen=True):
 class RunTracker:
     """Updates the per-run records (state/notice_runs.py) as executions finish, and detects new results."""
 
-    def __init__(self, fold: Fold) -> None:
-        self._fold = fold
-        self._state = fold.state
+    def __init__(self, context: EntryContext) -> None:
+        self._context = context
+        self._state = context.state
 
     def results(self) -> dict[str, Result]:
         """Record the executions that the current entry has finished. Returns the new and changed run results, by run
         id."""
-        records, fold = self._state.run_results, self._fold
+        records, context = self._state.run_results, self._context
         ended: defaultdict[str, list[Ended]] = defaultdict(list)
-        for one in fold.ended:
+        for one in context.ended:
             ended[one.final.run_id].append(one)
         runs: dict[str, RunResult | None] = {}
-        for final in (*fold.applied.closed, *(one.final for one in fold.ended)):
+        for final in (*context.applied.closed, *(one.final for one in context.ended)):
             if final.run_id not in runs:
                 runs[final.run_id] = records.runs.get(final.run_id) or self._new_record(final, ended[final.run_id])
-        runs |= {run_id: records.runs[run_id] for run_id in sorted(fold.given_up) if run_id in records.runs}
+        runs |= {run_id: records.runs[run_id] for run_id in sorted(context.given_up) if run_id in records.runs}
         undecided = cache(self._undecided)
         results = {}
         for run_id, run in runs.items():
@@ -73,7 +73,7 @@ class RunTracker:
         """Return the ids of a job's runs whose result can still change, because of an offline machine or a lost
         execution."""
         values = self._state.pending.get(uid, {}).values()
-        waiting = (one for one in values if isinstance(one, WaitingRun) and one.has_machine and not one.is_turn)
+        waiting = (one for one in values if isinstance(one, WaitingRun) and one.has_machine and not one.is_rollout_step)
         return {one.run_id for one in waiting} | {one.run_id for one in values if isinstance(one, LateResult)}
 
     def _update(self, run: RunResult, ended: Sequence[Ended], *, can_change: bool) -> Result | None:
@@ -89,10 +89,10 @@ class RunTracker:
         result = None
         if job and final and (kind := kind_of(final)) != run.reported and not (can_change and kind == Status.SKIPPED):
             if not run.reported and kind != Status.SKIPPED:
-                self._fold.rows += records.supersede(run.uid)
+                self._context.rows += records.supersede(run.uid)
             if not (run.is_stale and kind == Status.SUCCESS):
                 about = next((one for one in ended if one.final is final), None)
                 result = Result(about or Ended(job, final, job.last_success_wall_us), bool(about), run.reported)
             run = replace(run, reported=kind)
-        self._fold.rows += records.put(run) if is_open or can_change else records.drop(run.run_id)
+        self._context.rows += records.put(run) if is_open or can_change else records.drop(run.run_id)
         return result

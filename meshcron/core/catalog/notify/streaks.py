@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 
 from msgspec.structs import replace
 
-from meshcron.core.catalog.fold import Fold
+from meshcron.core.catalog.entry_context import EntryContext
 from meshcron.core.catalog.notify.rules import problem_of
 from meshcron.core.catalog.notify.run_results import Result
 from meshcron.core.catalog.revisions import revise
@@ -25,9 +25,9 @@ from meshcron.formats import entries
 class Streaks:
     """Maintains `Track.streak`. `keep` stores a job's track."""
 
-    def __init__(self, fold: Fold, keep: Callable[[Track], None]) -> None:
-        self._fold = fold
-        self._state = fold.state
+    def __init__(self, context: EntryContext, keep: Callable[[Track], None]) -> None:
+        self._context = context
+        self._state = context.state
         self._keep = keep
 
     def edited(self, entry: entries.JobPut) -> None:
@@ -41,7 +41,7 @@ class Streaks:
         successes = [result.about for result in results if result.about.final.status is Status.SUCCESS]
         failures = [
             one
-            for one in self._fold.ended
+            for one in self._context.ended
             if one.job.job.pause_after and not one.is_late and problem_of(one.final, self._state.protocol) == "failure"
         ]
         for one in sorted(successes + failures, key=lambda one: one.final.finished_wall_us or INDEFINITE_US):
@@ -53,7 +53,7 @@ class Streaks:
     def _failed(self, state: JobState, run_id: str) -> None:
         streak = tuple(dict.fromkeys((*self._track(state).streak, run_id)))
         if len(streak) >= state.job.pause_after:
-            revise(self._fold, state, paused_by_failures(state.job, len(streak)))
+            revise(self._context, state, paused_by_failures(state.job, len(streak)))
             streak = ()
         self._store(state, streak)
 

@@ -20,7 +20,8 @@ from meshcron.core.catalog.state.state import State, json_text
 from meshcron.core.ledger.interface import Committed
 from meshcron.domain import commands
 from meshcron.domain.audit import KEY, VIA, Note, Record, key_of
-from meshcron.domain.model import SECOND_US, Job
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Job
 from meshcron.domain.pauses import pausing_failures
 from meshcron.formats import entries
 from meshcron.formats.protocol import Change
@@ -132,7 +133,7 @@ def with_revisions(record: Record | None, committed: Committed, state: State, re
     """
     if record is None:
         first, *others = (state.jobs[uid].job for uid in revised)
-        wall_us = max(state.clock[0], getattr(committed.entry, "cluster_us", 0)) + state.clock[2]
+        wall_us = max(state.clock.cluster_us, getattr(committed.entry, "cluster_us", 0)) + state.clock.offset_us
         detail = "; also ".join([f"after {pausing_failures(first)}", *(job.name for job in others)])
         record = Record(committed.index, Note("meshcron@", wall_us, "job.pause", first.name, detail[:DETAIL_CHARS_MAX]))
     return replace(record, revised=revised)

@@ -12,7 +12,7 @@ from collections.abc import Collection, Mapping, Sequence
 
 from msgspec import Struct, msgpack
 
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 from meshcron.formats.messages import Heartbeat
 from meshcron.formats.rows import MetaRow, Row
 
@@ -103,7 +103,7 @@ class Digest:
         comparison."""
         return beat.digest not in (0, self.compared) and beat.digest_index == self.asked_index and bool(self.compared)
 
-    def judge(self, beats: Collection[Heartbeat], voters: frozenset[str]) -> Comparison:
+    def compare(self, beats: Collection[Heartbeat], voters: frozenset[str]) -> Comparison:
         """Compare this agent's checksum with those in `beats`, the last heartbeats of the voters that run the same
         build."""
         ours = self.compared

@@ -11,7 +11,8 @@ from msgspec.structs import replace
 from meshcron.core.catalog.state.notice_queues import receivers_of
 from meshcron.core.catalog.state.state import State
 from meshcron.domain.commands import JobResponse, StopResponse, WakeResponse
-from meshcron.domain.model import SECOND_US, Member, Resource, Token
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Member, Resource, Token
 from meshcron.domain.notices import masked
 from meshcron.formats.entries import Once
 from meshcron.formats.protocol import Change

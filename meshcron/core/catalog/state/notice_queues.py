@@ -18,7 +18,8 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from meshcron.domain.model import MINUTE_US, SECOND_US, Resource
+from meshcron.domain.constants import MINUTE_US, SECOND_US
+from meshcron.domain.model import Resource
 from meshcron.domain.notices import Delivery, EventType, Message, Notice, Receiver
 from meshcron.formats.rows import Drop, MetaRow, Row
 
@@ -134,7 +135,7 @@ class Queue(Struct):
         return min(map(self._notice_due_us, self.untaken()), default=None)
 
     def _notice_due_us(self, one: QueuedNotice) -> int:
-        return max(one.due_cluster_us, self.head.calm_us if one.notice.occasion in PROBLEM_EVENTS else 0)
+        return max(one.due_cluster_us, self.head.calm_us if one.notice.event in PROBLEM_EVENTS else 0)
 
     def untaken(self) -> Iterable[QueuedNotice]:
         """Return the queued notices that are not part of the current message, oldest first."""
@@ -237,7 +238,7 @@ class NoticeQueues(Struct):
         if tick_us := one.notice.not_before_us:
             # A deferred notice never replaces one that can be sent earlier. Otherwise frequent ticks would delay the
             # message forever.
-            older = [old for old in older if old.notice.occasion == one.notice.occasion]
+            older = [old for old in older if old.notice.event == one.notice.event]
             if any(max(old.due_cluster_us, old.notice.not_before_us) < tick_us for old in older):
                 return rows
         if older:
@@ -298,7 +299,7 @@ class NoticeQueues(Struct):
                 omitted=0,
                 tries=0,
                 first_us=now_us,
-                calm_us=now_us + BATCH_US if any(one.occasion in PROBLEM_EVENTS for one in some) else head.calm_us,
+                calm_us=now_us + BATCH_US if any(one.event in PROBLEM_EVENTS for one in some) else head.calm_us,
             )
         pause_us = min(RETRY_MAX_US, RETRY_US << min(head.tries, 20))
         tried = replace(head, is_trying=True, tries=head.tries + 1, tried_us=now_us, next_us=now_us + pause_us)
@@ -343,9 +344,9 @@ class NoticeQueues(Struct):
 
 def _next_batch(waiting: list[Notice], *, alone: bool) -> list[Notice]:
     """Select the notices for the next message. A daily summary is always sent as its own message."""
-    if alone or waiting[0].occasion == "digest":
+    if alone or waiting[0].event == "digest":
         return waiting[:1]
-    return list(takewhile(lambda one: one.occasion != "digest", waiting))[:WAITING_MAX]
+    return list(takewhile(lambda one: one.event != "digest", waiting))[:WAITING_MAX]
 
 
 def _supersedes(old: Notice, new: Notice, *, alone: bool) -> bool:
@@ -354,4 +355,4 @@ def _supersedes(old: Notice, new: Notice, *, alone: bool) -> bool:
         return False
     if alone:
         return True
-    return old.occasion == new.occasion and old.agent == new.agent and new.occasion in PROBLEM_EVENTS | {"recovery"}
+    return old.event == new.event and old.agent == new.agent and new.event in PROBLEM_EVENTS | {"recovery"}

@@ -8,7 +8,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from meshcron.domain.model import DAY_US, HOUR_US, MINUTE_US
+from meshcron.domain.constants import DAY_US, HOUR_US, MINUTE_US
 from meshcron.domain.notices import EventType
 
 REPEAT_MIN_US = MINUTE_US

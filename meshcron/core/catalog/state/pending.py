@@ -41,10 +41,10 @@ class PendingIndex:
         self.away: dict[str, dict[int, set[str]]] = {}
         """The keys of the waiting executions, by node id and job uid."""
         self.waiting_count = 0
-        self.turns: Counter[str] = Counter()
+        self.rollout_steps: Counter[str] = Counter()
         """How many executions of each rollout wait, by run id."""
         self.rollouts: dict[int, set[str]] = {}
-        """The ids of the runs in `turns`, by job uid."""
+        """The ids of the runs in `rollout_steps`, by job uid."""
         self.retrying: Counter[int] = Counter()
         """The number of waiting retries of each job."""
         self.retrying_runs: Counter[str] = Counter()
@@ -92,7 +92,7 @@ class PendingIndex:
         self._count(run, 1)
         if run.has_machine:
             self.away.setdefault(run.node_id, {}).setdefault(run.uid, set()).add(run.key)
-        if run.is_turn:
+        if run.is_rollout_step:
             self.rollouts.setdefault(run.uid, set()).add(run.run_id)
 
     def _remove_waiting(self, run: WaitingRun) -> None:
@@ -103,13 +103,13 @@ class PendingIndex:
             _discard(self.away[run.node_id], run.uid, run.key)
             if not self.away[run.node_id]:
                 del self.away[run.node_id]
-        if run.is_turn and run.run_id not in self.turns:
+        if run.is_rollout_step and run.run_id not in self.rollout_steps:
             _discard(self.rollouts, run.uid, run.run_id)
 
     def _count(self, run: WaitingRun, change: int) -> None:
         self.waiting_count += change * run.has_machine
         count(self.awaited, run.run_id, change * (not run.awaits_agent))
-        count(self.turns, run.run_id, change * run.is_turn)
+        count(self.rollout_steps, run.run_id, change * run.is_rollout_step)
         count(self.retrying, run.uid, change * run.is_retry)
         count(self.retrying_runs, run.run_id, change * run.is_retry)
         count(self.locks.waiting, run.uid, change * run.wants_lock)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Collection
+from typing import NamedTuple
 
 import msgspec
 
@@ -151,6 +152,17 @@ def json_text(value: object) -> str:
     return _encoder.encode(value).decode()
 
 
+class LoggedClock(NamedTuple):
+    """The last clock reading in the log."""
+
+    cluster_us: int = 0
+    wall_us: int = 0
+    offset_us: int = 0
+    """The offset of wall time from cluster time."""
+    epoch: int = 0
+    """How often the clock was set back."""
+
+
 class State(PendingIndex):
     """The complete replicated state of the cluster, with indexes for lookups."""
 
@@ -159,8 +171,7 @@ class State(PendingIndex):
         self.cluster = ""
         self.applied: tuple[int, int, int] = (0, 0, 0)
         """The index, term and chained CRC of the last applied entry."""
-        self.clock: tuple[int, int, int, int] = (0, 0, 0, 0)
-        """The last committed (cluster time, wall clock, wall time offset, clock epoch)."""
+        self.clock = LoggedClock()
         self.paused = False
         self.pauses: tuple[tuple[int, int], ...] = ()
         """The (from, until) wall times of the last cluster pause, and of earlier ones with unprocessed ticks, oldest
@@ -207,7 +218,7 @@ class State(PendingIndex):
         self.last_number = 0
         """The highest member number assigned so far. Numbers are never reused."""
         self.last_execution = 0
-        """The highest number assigned to an execution; 0 before protocol 4 (`Fold.execution_number`)."""
+        """The highest number assigned to an execution; 0 before protocol 4 (`EntryContext.execution_number`)."""
         self.hand_over: tuple[int, int] = (0, 0)
         """The cluster time of the last leadership transfer, and the minimum time until the next one."""
         self.unused = True
@@ -239,7 +250,7 @@ class State(PendingIndex):
     @property
     def epoch(self) -> int:
         """The clock epoch: the number of times that the cluster's wall clock has been set back."""
-        return self.clock[3]
+        return self.clock.epoch
 
     # Loading
 
@@ -290,7 +301,7 @@ class State(PendingIndex):
             self.applied = int(index), int(term), int(crc)
         if "clock" in meta:
             cluster_us, wall_us, offset_us, epoch = meta["clock"].split()
-            self.clock = int(cluster_us), int(wall_us), int(offset_us), int(epoch)
+            self.clock = LoggedClock(int(cluster_us), int(wall_us), int(offset_us), int(epoch))
         descriptions = [_description.decode(text) for key, text in meta.items() if key.startswith(DESCRIPTION)]
         self.described = {one.number: one for one in descriptions}
         self.assigned = {key[len(ASSIGNED) :]: _tags.decode(meta[key]) for key in meta if key.startswith(ASSIGNED)}
@@ -416,20 +427,20 @@ class State(PendingIndex):
 
     def is_open(self, run_id: str) -> bool:
         """Whether a run has an open execution, or waits for one."""
-        waits = self.awaited if self.has_one_waiting_model else self.turns
+        waits = self.awaited if self.has_one_waiting_model else self.rollout_steps
         return self._is_active(run_id) or run_id in waits
 
     def _is_active(self, run_id: str) -> bool:
         return bool(self.run_open.get(run_id)) or run_id in self.retrying_runs
 
     def keeps_lock(self, run_id: str) -> bool:
-        """Whether a run keeps its lock. It does from a check to its command, and from one turn to the next."""
+        """Whether a run keeps its lock. It does from a check to its command, and between the steps of a rollout."""
         if self._is_active(run_id):
             return True
         has_begun = self.active_us(run_id) > 0
         if not self.has_one_waiting_model:
-            return has_begun and run_id in self.turns
-        return any(run.passed_us or (has_begun and run.awaits_turn) for run in self.waiting_of(run_id))
+            return has_begun and run_id in self.rollout_steps
+        return any(run.passed_us or (has_begun and run.awaits_only_rollout) for run in self.waiting_of(run_id))
 
     def machines_of(self, run_id: str) -> set[str]:
         """Return the node ids of the machines that have a part in an unfinished run."""
@@ -437,8 +448,8 @@ class State(PendingIndex):
         running = {self.open[id_].node_id for id_ in self.run_open.get(run_id, ())}
         return running.union((run.node_id for run in self.waiting_of(run_id)), progress.targets if progress else ())
 
-    def free_turns(self, state: JobState) -> int:
-        """Return on how many more machines a job may start now. A machine that waits for a retry keeps its turn."""
+    def free_rollout_steps(self, state: JobState) -> int:
+        """Return on how many more machines a job may start now. A machine that waits for a retry keeps its place."""
         return (state.job.max_parallel or len(self.members)) - len(state.open_ids) - self.retrying[state.uid]
 
     def overlaps(self, state: JobState, run: WaitingRun) -> bool:
@@ -448,7 +459,7 @@ class State(PendingIndex):
         """
         if state.job.concurrency == "allow":
             return False
-        other_rollout = not run.is_turn and self.rollouts.get(state.uid, set()) - {run.run_id}
+        other_rollout = not run.is_rollout_step and self.rollouts.get(state.uid, set()) - {run.run_id}
         return bool(other_rollout) or self.has_other_run(state, run.run_id)
 
     def has_other_run(self, state: JobState, run_id: str) -> bool:
@@ -559,7 +570,7 @@ class State(PendingIndex):
 
     def deliveries(self) -> list[Delivery]:
         """Return the status of the last notification delivery attempt for each address."""
-        return self.notices.deliveries(self.clock[2])
+        return self.notices.deliveries(self.clock.offset_us)
 
     def tokens(self) -> list[Token]:
         """Return all API tokens, oldest first."""

@@ -108,7 +108,7 @@ def _notices(head: Summary, jobs: list[JobCount], wall_us: int) -> list[Notice]:
 
     def of(job: str, status: str, count: int, reason: str) -> Notice:
         return Notice(
-            occasion="digest",
+            event="digest",
             job=job,
             at_wall_us=wall_us,
             status=status,

@@ -8,12 +8,13 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from meshcron.core.catalog.fold import Fold
+from meshcron.core.catalog.entry_context import EntryContext
 from meshcron.core.catalog.state.state import JobState
 from meshcron.core.catalog.stops import STOPPED
 from meshcron.core.catalog.waiting.store import WaitingStore, never_started, not_caught_up, ready_reason
+from meshcron.domain.constants import SECOND_US
 from meshcron.domain.excerpts import last_line
-from meshcron.domain.model import CHECK_INTERVAL_US, CHECK_TIMEOUT_US, SECOND_US, Execution, Status, execution_id
+from meshcron.domain.model import CHECK_INTERVAL_US, CHECK_TIMEOUT_US, Execution, Status, execution_id
 from meshcron.domain.reasons import WAITING_FOR_CHECK, Reason, reason_of
 from meshcron.formats.messages import ResultItem
 from meshcron.formats.pending import WaitingRun, check_key, execution_key
@@ -33,10 +34,10 @@ ANSWERS_NO = range(1, 126)
 class Checks:
     """Handles the results that do not finish an execution of a job with conditions."""
 
-    def __init__(self, fold: Fold, waiting: WaitingStore) -> None:
-        self._fold = fold
+    def __init__(self, context: EntryContext, waiting: WaitingStore) -> None:
+        self._context = context
         self._waiting = waiting
-        self._state = fold.state
+        self._state = context.state
 
     def intercept(self, execution: Execution, item: ResultItem, cluster_us: int) -> ResultItem | None:
         """Return the result with which an open execution finishes, or None if its record continues."""
@@ -55,7 +56,7 @@ class Checks:
     def _checked(self, check: Execution, item: ResultItem, cluster_us: int) -> ResultItem | None:
         run, state = self._state.waiting.get(check_key(check.id)), self._state.jobs.get(check.uid)
         if run is not None:
-            self._fold.drop_pending(run)
+            self._context.drop_pending(run)
         if run is None or state is None or check.stop or self._state.member_of(check.node_id) is None:
             if item.kind == "lost" and not check.stop:  # the cluster was recovered, or the machine was removed
                 return replace(item, started_wall_us=0)
@@ -88,15 +89,15 @@ class Checks:
     def _start_at_once(self, state: JobState, check: Execution, cluster_us: int) -> None:
         start_by_us = cluster_us + check.start_by_cluster_us - check.due_cluster_us
         command = replace(check, id=self._retire(check), due_cluster_us=cluster_us, start_by_cluster_us=start_by_us)
-        self._waiting.start(command, is_turn=state.job.is_rollout)
+        self._waiting.start(command, is_rollout_step=state.job.is_rollout)
 
     def _retire(self, execution: Execution) -> str:
         """Remove an open execution without a trace, and return a new id for its record."""
         self._state.remove_open(execution)
-        self._fold.rows.append(Drop("executions", (execution.id,)))
-        self._fold.applied.moved.append(execution)
-        self._fold.applied.touched.add(execution.uid)
-        self._fold.given_up.add(execution.run_id)
+        self._context.rows.append(Drop("executions", (execution.id,)))
+        self._context.applied.moved.append(execution)
+        self._context.applied.touched.add(execution.uid)
+        self._context.given_up.add(execution.run_id)
         after = f"{execution.run_id}|after|{execution.id}"
         return execution_id(self._state.cluster, after, execution.node_id, execution.attempt)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from meshcron.core.catalog.fold import Fold
+from meshcron.core.catalog.entry_context import EntryContext
 from meshcron.core.catalog.state.notice_runs import outcome_of
 from meshcron.core.catalog.state.state import AGENTS_NAMED_MAX, JobState
 from meshcron.domain.model import Execution, Status
@@ -12,33 +12,35 @@ from meshcron.domain.reasons import ROLLOUT_FAILED
 from meshcron.formats.rows import ExecutionRow
 
 
-def stop_failed_rollouts(fold: Fold) -> None:
+def stop_failed_rollouts(context: EntryContext) -> None:
     """Skip the rest of each rollout in which the current entry has recorded a final failure.
 
     The failure's reason names the machines that were left alone, so that its notification does too.
     """
-    for at, ended in enumerate(list(fold.ended)):
+    for at, ended in enumerate(list(context.ended)):
         job, final = ended.job.job, ended.final
-        if not job.is_rollout or job.keep_going or ended.is_late or ended.job.uid not in fold.state.jobs:
+        if not job.is_rollout or job.keep_going or ended.is_late or ended.job.uid not in context.state.jobs:
             continue
-        if outcome_of(final) not in (Status.SUCCESS, Status.SKIPPED) and (names := _skip_rest(fold, ended.job, final)):
+        if outcome_of(final) not in (Status.SUCCESS, Status.SKIPPED) and (
+            names := _skip_rest(context, ended.job, final)
+        ):
             where = ", ".join(names) if len(names) <= AGENTS_NAMED_MAX else f"{len(names)} machines"
             final = replace(final, reason="; ".join(filter(None, (final.reason, f"not started on {where}"))))
-            fold.ended[at] = replace(ended, final=final)
-            fold.rows.append(ExecutionRow(final))
+            context.ended[at] = replace(ended, final=final)
+            context.rows.append(ExecutionRow(final))
 
 
-def _skip_rest(fold: Fold, job: JobState, failed: Execution) -> list[str]:
+def _skip_rest(context: EntryContext, job: JobState, failed: Execution) -> list[str]:
     """Skip the waiting executions of a run, and cancel its checks. Returns the names of their machines."""
-    state, reason, nodes = fold.state, ROLLOUT_FAILED + (failed.agent or "another machine"), set()
+    state, reason, nodes = context.state, ROLLOUT_FAILED + (failed.agent or "another machine"), set()
     for run in state.waiting_for(job.uid):
         if run.run_id == failed.run_id and run.has_machine:
-            fold.drop_pending(run)
-            fold.record_pending(job, run, reason)
+            context.drop_pending(run)
+            context.record_pending(job, run, reason)
             nodes.add(run.node_id)
     for id_ in sorted(state.run_open.get(failed.run_id, ())):
         execution = state.open[id_]
         if execution.status is Status.ARMED and not execution.stop:
-            fold.ask_stop(execution, kill=False, reason=reason)
+            context.ask_stop(execution, kill=False, reason=reason)
             nodes |= {execution.node_id} if execution.is_check else set()  # a command may have started already
     return sorted(one.name for one in state.members.values() if one.node_id in nodes)

@@ -5,13 +5,13 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from meshcron.core.catalog.children import Children
-from meshcron.core.catalog.fold import Fold, waiting_execution
+from meshcron.core.catalog.entry_context import EntryContext, waiting_execution
 from meshcron.core.catalog.state.state import JobState, State
+from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import (
     AWAITS_AGENT,
     CATCH_UP_TRIGGERS,
     CHECK_PREFIX,
-    SECOND_US,
     Execution,
     Job,
     Trigger,
@@ -60,7 +60,7 @@ def predates_step(state: State, scheduled_wall_us: int, due_cluster_us: int) -> 
     """Whether the clock has stepped back since a run was scheduled."""
     return (
         state.protocol >= Change.WAITS_AFTER_STEPS
-        and scheduled_wall_us - state.clock[2] > due_cluster_us + AHEAD_MAX_US
+        and scheduled_wall_us - state.clock.offset_us > due_cluster_us + AHEAD_MAX_US
     )
 
 
@@ -127,10 +127,10 @@ def _kept(job: Job) -> tuple[int, str]:
 class WaitingStore:
     """Creates, updates and resolves the waiting runs."""
 
-    def __init__(self, fold: Fold, children: Children) -> None:
-        self._fold = fold
+    def __init__(self, context: EntryContext, children: Children) -> None:
+        self._context = context
         self._children = children
-        self._state = fold.state
+        self._state = context.state
 
     # A run begins to wait
 
@@ -150,7 +150,7 @@ class WaitingStore:
             id=execution_id(self._state.cluster, run_id, member.node_id, item.attempt),
             uid=item.uid,
             run_id=run_id,
-            index=self._fold.number_after(before),
+            index=self._context.number_after(before),
             revision=item.revision,
             attempt=item.attempt,
             trigger=trigger,
@@ -197,15 +197,15 @@ class WaitingStore:
         """
         tick_us, due_us = execution.scheduled_wall_us, execution.due_cluster_us
         is_own = execution.trigger in ("parent", "retry") or predates_step(self._state, tick_us, due_us)
-        return due_us if is_own else tick_us - self._state.clock[2]
+        return due_us if is_own else tick_us - self._state.clock.offset_us
 
     def store(self, run: WaitingRun) -> None:
         """Store a waiting run, and its record if it has a reason."""
         if run.reason and not run.index:
-            run = replace(run, index=self._fold.execution_number())
-        self._fold.add_pending(run)
+            run = replace(run, index=self._context.execution_number())
+        self._context.add_pending(run)
         if run.reason:
-            self._fold.rows.append(ExecutionRow(waiting_execution(self._state, run)))
+            self._context.rows.append(ExecutionRow(waiting_execution(self._state, run)))
 
     # How many runs wait
 
@@ -228,14 +228,14 @@ class WaitingStore:
         elif len(self._state.away.get(run.node_id, {}).get(run.uid, ())) >= TICKS_MAX:
             why = TOO_MANY_TICKS
         if why or self._state.waiting_count >= WAITING_MAX:
-            self._fold.record_pending(state, run, _crowded_out(run, why or TOO_MANY))
+            self._context.record_pending(state, run, _crowded_out(run, why or TOO_MANY))
         else:
             self.store(run)
 
     def _is_limited(self, run: WaitingRun) -> bool:
-        """Whether an execution counts as waiting. It does not if it is about to start, or only waits for its turn in a
+        """Whether an execution counts as waiting. It does not if it is about to start, or only waits for the rest of a
         rollout that has begun."""
-        is_next = run.awaits_turn if self._state.has_one_waiting_model else run.is_turn
+        is_next = run.awaits_only_rollout if self._state.has_one_waiting_model else run.is_rollout_step
         return not run.passed_us and not (is_next and self._state.active_us(run.run_id))
 
     def _is_one_too_many(self, state: JobState, run: WaitingRun) -> bool:
@@ -283,11 +283,11 @@ class WaitingStore:
         keep, reason = _kept(state.job)
         for run in [run for run in waiting if run.node_id == node_ids][: -keep - 1] or waiting[:-TICKS_MAX]:
             self._skip(state, run, _crowded_out(run, reason))
-        self._fold.rows.append(state.state_row())
+        self._context.rows.append(state.state_row())
 
     def _skip(self, state: JobState, run: WaitingRun, reason: str) -> None:
-        self._fold.drop_pending(run)
-        self._fold.record_pending(state, run, reason)
+        self._context.drop_pending(run)
+        self._context.record_pending(state, run, reason)
 
     # The leader's decisions
 
@@ -297,7 +297,7 @@ class WaitingStore:
         if self._state.has_one_waiting_model:
             is_paused = reason == WAITING_FOR_PAUSE and run.trigger not in ("schedule", "catch_up")
             run = replace(run, passed_us=0, excused_us=run.excused_at(cluster_us), paused_us=cluster_us * is_paused)
-            self._fold.given_up.add(run.run_id)  # it may lose its lock, or no longer be awaited
+            self._context.given_up.add(run.run_id)  # it may lose its lock, or no longer be awaited
         self.store(run)
         if run.is_triggered and reason == WAITING_FOR_PAUSE:
             self._limit_children(state, run.node_id)
@@ -306,7 +306,7 @@ class WaitingStore:
         """Order the check or the command of a waiting execution, or skip it."""
         member = self._state.members.get(item.targets[0]) if item.targets else None
         if member is None:
-            self._fold.record_pending(state, run, item.reason)
+            self._context.record_pending(state, run, item.reason)
             return
         execution = replace(
             waiting_execution(self._state, run),
@@ -319,8 +319,11 @@ class WaitingStore:
         if state.job.only_if and not run.has_passed(member.node_id, item.due_cluster_us):
             self._start_check(execution, run)
         else:
-            self.start(execution, is_turn=run.is_turn or (state.job.is_rollout and self._state.has_one_waiting_model))
-        self._fold.rows += self._state.locks.take(state.uid, state.job, execution.run_id)
+            self.start(
+                execution,
+                is_rollout_step=run.is_rollout_step or (state.job.is_rollout and self._state.has_one_waiting_model),
+            )
+        self._context.rows += self._state.locks.take(state.uid, state.job, execution.run_id)
 
     def _start_check(self, execution: Execution, run: WaitingRun) -> None:
         """Order the job's `only_if` command. The check takes over the record, and checks.py handles its result."""
@@ -328,15 +331,17 @@ class WaitingStore:
         check = replace(execution, id=CHECK_PREFIX + execution.id[len(CHECK_PREFIX) :], reason=reason)
         run = replace(run, excused_us=run.excused_at(check.due_cluster_us), paused_us=0, passed_us=0)
         tried = () if check.node_id in run.tried else run.tried
-        self._fold.add_pending(replace(run, key=check_key(check.id), kind="check", node_id=check.node_id, tried=tried))
-        self._fold.rows.append(Drop("executions", (execution.id,)))
-        self._fold.open(check)
+        self._context.add_pending(
+            replace(run, key=check_key(check.id), kind="check", node_id=check.node_id, tried=tried)
+        )
+        self._context.rows.append(Drop("executions", (execution.id,)))
+        self._context.open(check)
 
-    def start(self, execution: Execution, *, is_turn: bool) -> None:
+    def start(self, execution: Execution, *, is_rollout_step: bool) -> None:
         """Order the job's own command for an execution that has waited."""
-        self._fold.open(replace(execution, reason=""))
-        if is_turn:
-            self._children.turn_began(execution)
+        self._context.open(replace(execution, reason=""))
+        if is_rollout_step:
+            self._children.rollout_step_began(execution)
 
     # An order that never started
 
@@ -357,10 +362,10 @@ class WaitingStore:
         if why:
             final = replace(final, reason=final.reason.replace(item.reason, why, 1))
         if why or not waits:
-            final = self._fold.with_gap(state, final)
-            self._fold.rows.append(ExecutionRow(final))
+            final = self._context.with_gap(state, final)
+            self._context.rows.append(ExecutionRow(final))
             return final
-        self._fold.rows.append(ExecutionRow(final))
+        self._context.rows.append(ExecutionRow(final))
         is_awaited = state.job.has_conditions and self._state.has_one_waiting_model
         reason = WAITING_TO_START if is_awaited else AWAITS_AGENT
         self.put(state, self._waiting_run(self._next_attempt(final), reason))
@@ -370,8 +375,8 @@ class WaitingStore:
         attempt = final.attempt + 1
         return replace(
             final,
-            id=self._fold.next_id(final.run_id, final.node_id, attempt, final.id),
-            index=self._fold.execution_number(),
+            id=self._context.next_id(final.run_id, final.node_id, attempt, final.id),
+            index=self._context.execution_number(),
             attempt=attempt,
             trigger="catch_up" if final.trigger == "schedule" else final.trigger,
         )

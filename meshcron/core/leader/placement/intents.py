@@ -12,7 +12,8 @@ from meshcron.core.clocks import ClusterClock
 from meshcron.core.leader.placement.neighbors import Neighbors
 from meshcron.core.leader.placement.quiet_times import Quiet, QuietTimes
 from meshcron.core.leader.placement.selector import Candidate, Selected, matches, select
-from meshcron.domain.model import SECOND_US, Instant, Job, Trigger, lowest_count
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Instant, Job, Trigger, lowest_count
 from meshcron.formats import entries
 from meshcron.formats.entries import UNCHANGED, Intent
 
@@ -87,7 +88,7 @@ class IntentBuilder:
         attempt: int = 1,
         next_wall_us: int = UNCHANGED,
         run_id: str = "",
-        owed_key: str = "",
+        pending_key: str = "",
         env: dict[str, str] | None = None,
         node_id: str = "",
         named: bool = False,
@@ -125,7 +126,7 @@ class IntentBuilder:
             targets,
             next_wall_us,
             run_id,
-            owed_key,
+            pending_key,
             paused[held[0]].reason if held else "" if targets or down else nobody,
             env,
             tuple(number for number in down if number not in paused) if held else down,

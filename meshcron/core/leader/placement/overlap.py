@@ -48,7 +48,7 @@ def may_arm(state: State, job: JobState) -> bool:
     return may_run(state, job) and not is_contended(state, job.job)
 
 
-def judge(state: State, job: JobState) -> RunDecision:
+def apply_policy(state: State, job: JobState) -> RunDecision:
     """Decide whether a run that is due now starts, waits or is skipped, by the job's concurrency policy and lock."""
     if may_arm(state, job) or state.replaces_late(job.job):
         return RunDecision("run")
@@ -65,11 +65,11 @@ def judge(state: State, job: JobState) -> RunDecision:
 def queue_entries(state: State, job: JobState, waiting: entries.Queued) -> Iterable[Entry]:
     """Yield the log entries that queue a run.
 
-    With `concurrency: replace`, the first entries kill the job's open executions and cancel its retries and turns.
+    With `concurrency: replace`, the first entries kill the job's open executions and cancel its retries and rollouts.
     If the leader fails between two of these entries, the job stays busy, and the next leader stops the rest.
     """
     if waiting.kind == "replace":
-        run_ids = {run.run_id for run in state.waiting_for(job.uid) if run.is_retry or run.is_turn}
+        run_ids = {run.run_id for run in state.waiting_for(job.uid) if run.is_retry or run.is_rollout_step}
         yield from stop_entries(job.open_ids, run_ids)
     yield waiting
 

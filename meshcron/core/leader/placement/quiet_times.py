@@ -10,7 +10,7 @@ from collections.abc import Iterable
 
 from msgspec import Struct
 
-from meshcron.core.catalog.fold import Applied
+from meshcron.core.catalog.entry_context import Applied
 from meshcron.core.catalog.state.state import JobState, State
 from meshcron.core.leader.placement.overlap import STOPS_MAX
 from meshcron.core.leader.placement.selector import Candidate

@@ -20,7 +20,8 @@ from meshcron.core.leader.scheduling.scheduler import COUNT_MOST, next_tick
 from meshcron.core.schedule.job_schedule import job_schedule
 from meshcron.core.schedule.schedule import Schedule
 from meshcron.domain import commands
-from meshcron.domain.model import MINUTE_US, Execution, Instant, Job
+from meshcron.domain.constants import MINUTE_US
+from meshcron.domain.model import Execution, Instant, Job
 from meshcron.domain.reasons import NO_PING
 from meshcron.errors import InvalidRequest, NotFound
 from meshcron.formats import entries

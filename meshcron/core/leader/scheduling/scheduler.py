@@ -19,7 +19,7 @@ from meshcron.core.chunks import ENTRY_ITEMS_BYTES, chunked, json_bytes
 from meshcron.core.clocks import ClusterClock
 from meshcron.core.leader.placement.availability import Availability
 from meshcron.core.leader.placement.intents import IntentBuilder
-from meshcron.core.leader.placement.overlap import judge, may_arm, queue_entries
+from meshcron.core.leader.placement.overlap import apply_policy, may_arm, queue_entries
 from meshcron.core.leader.placement.quiet_times import Quiet
 from meshcron.core.leader.waiting.decisions import Decisions
 from meshcron.core.leader.waiting.obstacles import Obstacles
@@ -27,8 +27,8 @@ from meshcron.core.leader.waiting.queue import WaitingRuns
 from meshcron.core.schedule.job_schedule import job_schedule
 from meshcron.core.schedule.schedule import Schedule
 from meshcron.core.tick_rules import REPEAT_US, Decided, existed_since, overtaken_until, repeated_until
-from meshcron.domain.constants import INDEFINITE_US
-from meshcron.domain.model import SECOND_US, Instant, Job, Trigger
+from meshcron.domain.constants import INDEFINITE_US, SECOND_US
+from meshcron.domain.model import Instant, Job, Trigger
 from meshcron.formats import entries
 from meshcron.formats.entries import Entry, Intent, Seat
 from meshcron.formats.protocol import Change
@@ -295,7 +295,7 @@ class Scheduler:
     ) -> list[Entry]:
         """Launch the run scheduled for `tick`, or queue or skip it if the job's concurrency policy or lock blocks
         it."""
-        verdict = judge(self._state, state)
+        verdict = apply_policy(self._state, state)
         if verdict.what == "run":
             intents.append(self._tick_intent(state, tick, now, trigger))
             self._intents.decided(intents[-1:])

@@ -12,7 +12,7 @@ from itertools import dropwhile
 from msgspec import Struct
 
 from meshcron.core.catalog.state.state import State
-from meshcron.core.leader.waiting.check_queue import CheckQueue
+from meshcron.core.leader.waiting.review_queue import ReviewQueue
 from meshcron.domain.constants import INDEFINITE_US
 from meshcron.domain.model import Execution
 from meshcron.formats.pending import WaitingRun, execution_key
@@ -38,8 +38,8 @@ def _rank(place: Place) -> tuple[int, str]:
 class CatchUpOrder:
     """The line of each machine. Each new leader rebuilds them."""
 
-    def __init__(self, state: State, checks: CheckQueue) -> None:
-        self._checks = checks
+    def __init__(self, state: State, reviews: ReviewQueue) -> None:
+        self._reviews = reviews
         self._lines: dict[str, list[Place]] = {}
         self._places: dict[str, Place] = {}
         """By execution id."""
@@ -100,7 +100,7 @@ class CatchUpOrder:
     def _call_next(self, line: list[Place]) -> None:
         """Have the first run that has not begun looked at. When it begins, it calls the next."""
         if first := next(dropwhile(lambda place: place.begun_us is not None, line), None):
-            self._checks.add(execution_key(first.execution_id), 0)
+            self._reviews.add(execution_key(first.execution_id), 0)
 
     def until_us(self, run: WaitingRun) -> int:
         """Return the cluster time until which a run waits for the earlier ones, unless they finish first."""

@@ -13,10 +13,11 @@ from meshcron.core.catalog.state.state import JobState, State
 from meshcron.core.catalog.waiting.store import not_caught_up, not_needed, too_late
 from meshcron.core.clocks import ClusterClock
 from meshcron.core.leader.placement.intents import NO_MATCH, IntentBuilder
-from meshcron.core.leader.placement.overlap import judge, queue_entries, stop_entries
+from meshcron.core.leader.placement.overlap import apply_policy, queue_entries, stop_entries
 from meshcron.core.leader.placement.selector import Candidate, Selected, matches
 from meshcron.core.leader.waiting.obstacles import Obstacle, Obstacles
-from meshcron.domain.model import HOUR_US, SECOND_US, Instant, Job, is_named_run
+from meshcron.domain.constants import HOUR_US, SECOND_US
+from meshcron.domain.model import Instant, Job, is_named_run
 from meshcron.domain.reasons import GAVE_UP, WAITING_FOR_CHECK, WAITING_FOR_LOCK, WAITING_FOR_PREVIOUS
 from meshcron.formats import entries
 from meshcron.formats.entries import UNCHANGED, Entry, Intent
@@ -46,7 +47,7 @@ class Decisions:
         self._obstacles = obstacles
         self._spread = spread
 
-    def decide(self, state: JobState, run: WaitingRun, now: Instant, *, has_turn: bool = False) -> list[Decision]:
+    def decide(self, state: JobState, run: WaitingRun, now: Instant, *, is_next: bool = False) -> list[Decision]:
         """Return what to propose about a run. Nothing means that it keeps waiting for the same reason."""
         self._obstacles.forget(run.key)
         is_parked = self._state.paused and run.trigger != "manual"
@@ -57,7 +58,7 @@ class Decisions:
             return [self._skip(state, run, now, reason)]
         if run.is_triggered and not run.reason and (queued := self._queue_or_skip(state, run, now)):
             return queued
-        obstacle = self._obstacles.first(state, run, machine, now, has_turn=has_turn)
+        obstacle = self._obstacles.first(state, run, machine, now, is_next=is_next)
         if obstacle and obstacle.is_absence and not _may_wait(state.job, run):
             return [self._skip(state, run, now, not_caught_up(obstacle.reason))]
         until_us, expired = (0, "") if is_parked else self._deadline(state, run, obstacle, now)
@@ -66,7 +67,7 @@ class Decisions:
         if obstacle is None:
             return [self._start(state, run, machine, now)]
         if next_us := min(filter(None, (until_us, obstacle.until_us)), default=0):
-            self._obstacles.checks.add(run.key, next_us)
+            self._obstacles.reviews.add(run.key, next_us)
         is_replacing = machine and obstacle.reason == WAITING_FOR_PREVIOUS and self._state.replaces_late(state.job)
         if machine and is_replacing and (replacing := self._replace(state, run, machine, now)):
             return replacing
@@ -102,7 +103,7 @@ class Decisions:
             return (until_us, self._obstacles.locks.too_late(state)) if for_lock else (0, "")
         if obstacle is None and run.has_passed(run.node_id, now_us):
             return 0, ""
-        active_us = self._state.active_us(run.run_id) if run.is_turn else 0
+        active_us = self._state.active_us(run.run_id) if run.is_rollout_step else 0
         if not active_us:
             return until_us, too_late(job, run.reason)
         running = (self._state.open[id_] for id_ in self._state.run_open.get(run.run_id, ()))
@@ -125,12 +126,12 @@ class Decisions:
 
     def _queue_or_skip(self, state: JobState, run: WaitingRun, now: Instant) -> list[Decision]:
         """Apply the job's concurrency policy and lock to a new child or `@reboot` run, as to a scheduled one."""
-        verdict = judge(self._state, state)
+        verdict = apply_policy(self._state, state)
         if verdict.what == "run" or self._state.paused or self._obstacles.quiet_time(state, run, None, now):
             return []
         if verdict.what == "skip":
             return [self._skip(state, run, now, verdict.reason)]
-        self._obstacles.checks.hold(run.uid, run.key)
+        self._obstacles.reviews.hold(run.uid, run.key)
         queued = entries.Queued(
             uid=state.uid,
             revision=state.revision,
@@ -140,7 +141,7 @@ class Decisions:
             kind=verdict.what,
             trigger=run.trigger,
             run_id=run.run_id,
-            owed_key=run.key,
+            pending_key=run.key,
             env=run.env,
             node_id=run.node_id,
         )
@@ -151,7 +152,9 @@ class Decisions:
         others = [one for one in map(self._state.open.__getitem__, state.open_ids) if one.run_id != run.run_id]
         victims = [one for one in others if one.due_cluster_us < run.due_cluster_us and not one.is_check]
         older = (one for one in self._state.waiting_for(state.uid) if one.scheduled_wall_us < run.scheduled_wall_us)
-        run_ids = {one.run_id for one in older if one.is_retry or (one.is_turn and self._state.active_us(one.run_id))}
+        run_ids = {
+            one.run_id for one in older if one.is_retry or (one.is_rollout_step and self._state.active_us(one.run_id))
+        }
         if not (ids := {one.id for one in victims if one.stop != "kill"}) and not run_ids:
             return []
         if not state.job.only_if or run.has_passed(machine.node_id, self._clock.cluster_us(now)):
@@ -183,7 +186,7 @@ class Decisions:
         return intent
 
     def _intent(self, state: JobState, run: WaitingRun, now: Instant, due_us: int, selected: Selected | None) -> Intent:
-        self._obstacles.checks.hold(run.uid, run.key)  # to look again if the entry has no effect
+        self._obstacles.reviews.hold(run.uid, run.key)  # to look again if the entry has no effect
         return self._intents.build(
             state,
             now,
@@ -192,7 +195,7 @@ class Decisions:
             trigger=run.trigger,
             attempt=run.attempt,
             run_id=run.run_id,
-            owed_key=run.key,
+            pending_key=run.key,
             env=None if run.has_machine else run.env,
             node_id=run.node_id,
             named=is_named_run(run.run_id),

@@ -9,17 +9,17 @@ from meshcron.core.catalog.state.state import JobState, State
 from meshcron.core.catalog.waiting.store import is_unbound, may_move
 from meshcron.core.leader.placement.intents import IntentBuilder
 from meshcron.core.leader.placement.selector import Candidate, matches
-from meshcron.core.leader.waiting.check_queue import CHECKS_PER_TURN, CheckQueue
+from meshcron.core.leader.waiting.review_queue import REVIEWS_PER_TURN, ReviewQueue
 from meshcron.formats.pending import WaitingRun
 
 
 class Machines:
     """The members as the waiting runs see them. A run whose machine stays offline costs one look, at its deadline."""
 
-    def __init__(self, state: State, intents: IntentBuilder, checks: CheckQueue) -> None:
+    def __init__(self, state: State, intents: IntentBuilder, reviews: ReviewQueue) -> None:
         self._state = state
         self._intents = intents
-        self._checks = checks
+        self._reviews = reviews
         self._changed: deque[str] = deque(state.away)
         """The node ids of the machines whose runs must be queued. There may be thousands, so this spans several
         turns."""
@@ -44,14 +44,14 @@ class Machines:
             self._changed += sorted(((self._online.keys() ^ before) & self._state.away.keys()) - set(self._changed))
             self._queue(self.watching if self._online.keys() - before else ())
         looks = 0
-        while self._changed and looks < CHECKS_PER_TURN:
+        while self._changed and looks < REVIEWS_PER_TURN:
             for keys in self._state.away.get(self._changed.popleft(), {}).values():
                 self._queue(keys)
                 looks += len(keys)
 
     def _queue(self, keys: Iterable[str]) -> None:
         for key in keys:
-            self._checks.add(key, self._state.waiting[key].due_cluster_us)
+            self._reviews.add(key, self._state.waiting[key].due_cluster_us)
 
     def is_online(self, name: str) -> bool:
         return name in self.named and self.named[name].node_id in self._online

@@ -13,11 +13,12 @@ from meshcron.core.leader.placement.overlap import may_run
 from meshcron.core.leader.placement.quiet_times import Quiet
 from meshcron.core.leader.placement.selector import Candidate
 from meshcron.core.leader.waiting.catch_up_order import CatchUpOrder
-from meshcron.core.leader.waiting.check_queue import CheckQueue
 from meshcron.core.leader.waiting.locks import LockQueue
 from meshcron.core.leader.waiting.machines import Machines
+from meshcron.core.leader.waiting.review_queue import ReviewQueue
 from meshcron.core.leader.waiting.rollouts import Rollouts
-from meshcron.domain.model import AWAITS_AGENT, MINUTE_US, SECOND_US, Instant, Job
+from meshcron.domain.constants import MINUTE_US, SECOND_US
+from meshcron.domain.model import AWAITS_AGENT, Instant, Job
 from meshcron.domain.reasons import (
     WAITING_FOR_CHECK,
     WAITING_FOR_EARLIER,
@@ -66,10 +67,10 @@ class Obstacles:
         self._intents = intents
         self._availability = availability
         self._missed_wall_us = missed_wall_us
-        self.checks = CheckQueue()
+        self.reviews = ReviewQueue()
         self.locks = LockQueue(state)
-        self.machines = Machines(state, intents, self.checks)
-        self.order = CatchUpOrder(state, self.checks)
+        self.machines = Machines(state, intents, self.reviews)
+        self.order = CatchUpOrder(state, self.reviews)
         self.rollouts = Rollouts(state, availability)
         self._not_before: dict[str, int] = {}
         """The end of the backoff of each run that was declined repeatedly, in cluster time."""
@@ -94,7 +95,7 @@ class Obstacles:
         return run.due_cluster_us or min(run.scheduled_wall_us - self._clock.offset_us, self._now_us)
 
     def first(
-        self, state: JobState, run: WaitingRun, machine: Candidate | None, now: Instant, *, has_turn: bool
+        self, state: JobState, run: WaitingRun, machine: Candidate | None, now: Instant, *, is_next: bool
     ) -> Obstacle | None:
         """Return the first thing that keeps a run from starting. If there is none, its lock is reserved."""
         if self._state.paused and run.trigger != "manual":
@@ -110,7 +111,7 @@ class Obstacles:
             or self._delay(state.job, run, machine)
             or self._overlap(state, run)
             or self._lock(state, run)
-            or self._turn(state, run, now, has_turn=has_turn)
+            or self._rollout_step(state, run, now, is_next=is_next)
         )
 
     def _absence(self, job: Job, run: WaitingRun) -> Obstacle:
@@ -118,7 +119,9 @@ class Obstacles:
         if job.wake:
             self.machines.watching.add(run.key)
             return self._asleep([name])
-        is_awaited = job.has_conditions and not run.awaits_agent if self._state.has_one_waiting_model else run.is_turn
+        is_awaited = (
+            job.has_conditions and not run.awaits_agent if self._state.has_one_waiting_model else run.is_rollout_step
+        )
         return Obstacle(f"waiting for {name}" if is_awaited else AWAITS_AGENT, is_absence=True)
 
     def quiet_time(self, state: JobState, run: WaitingRun, machine: Candidate | None, now: Instant) -> Quiet | None:
@@ -198,7 +201,7 @@ class Obstacles:
             overlaps = not may_run(self._state, state)
         if not overlaps:
             return None
-        self.checks.hold(run.uid, run.key)
+        self.reviews.hold(run.uid, run.key)
         return Obstacle(WAITING_FOR_PREVIOUS)
 
     def _lock(self, state: JobState, run: WaitingRun) -> Obstacle | None:
@@ -207,11 +210,11 @@ class Obstacles:
         self.locks.wait(state.job.lock, run.key)
         return Obstacle(WAITING_FOR_LOCK + state.job.lock)
 
-    def _turn(self, state: JobState, run: WaitingRun, now: Instant, *, has_turn: bool) -> Obstacle | None:
+    def _rollout_step(self, state: JobState, run: WaitingRun, now: Instant, *, is_next: bool) -> Obstacle | None:
         if not state.job.is_rollout:
             return None
         reason = WAITING_FOR_VOTERS if run.reason == WAITING_FOR_VOTERS else WAITING_FOR_TURN
-        if has_turn and not (reason := self.rollouts.obstacle(state, run, now)):
+        if is_next and not (reason := self.rollouts.obstacle(state, run, now)):
             return None
         self.rollouts.add(run, self.machines.name_of(run))
-        return Obstacle(reason, self._now_us + POLL_US if has_turn else 0)
+        return Obstacle(reason, self._now_us + POLL_US if is_next else 0)

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Container, Iterable
 
 from meshcron.core.catalog.state.state import State
-from meshcron.core.leader.waiting.check_queue import CHECKS_PER_TURN
 from meshcron.core.leader.waiting.decisions import Decision, Decisions
 from meshcron.core.leader.waiting.obstacles import Obstacles
+from meshcron.core.leader.waiting.review_queue import REVIEWS_PER_TURN
 from meshcron.domain.model import Instant, lowest_count
 from meshcron.formats import entries
 from meshcron.formats.rows import Drop, JobRow, PendingRow, Row
@@ -23,7 +23,7 @@ class WaitingRuns:
         self._state = state
         self._obstacles = obstacles
         self._decisions = decisions
-        self._checks = obstacles.checks
+        self._reviews = obstacles.reviews
         self._requeue(key for key, run in state.waiting.items() if not run.awaits_agent)
 
     def applied(self, entry: entries.Entry, rows: list[Row]) -> None:
@@ -33,7 +33,7 @@ class WaitingRuns:
                 self._requeue([row.key])
             elif isinstance(row, Drop) and row.table == "owed":
                 for key in map(str, row.keys):
-                    self._checks.remove(key)
+                    self._reviews.remove(key)
                     self._obstacles.forget(key)
             elif isinstance(row, JobRow) and row.current:
                 self._requeue(self._state.pending.get(row.uid, ()))
@@ -43,17 +43,17 @@ class WaitingRuns:
 
     def touched(self, uid: int) -> None:
         """Look again at the runs that wait for a change to a job. Call after applying an entry about the job."""
-        self._requeue(self._checks.release(uid))
+        self._requeue(self._reviews.release(uid))
 
     def _requeue(self, keys: Iterable[str]) -> None:
         """A run whose check has passed goes first, before anything else can get in its way."""
         for key in keys:
             if (run := self._state.waiting.get(key)) and not run.is_checking:
-                self._checks.add(key, 0 if run.passed_us else self._obstacles.due_us(run))
+                self._reviews.add(key, 0 if run.passed_us else self._obstacles.due_us(run))
 
     def next_cluster_us(self) -> int | None:
         """Return the cluster time of the next look: 0 if one is due immediately, None if none is scheduled."""
-        return 0 if self._obstacles.machines.is_behind else self._checks.next_cluster_us()
+        return 0 if self._obstacles.machines.is_behind else self._reviews.next_cluster_us()
 
     def is_due(self, cluster_us: int) -> bool:
         next_us = self.next_cluster_us()
@@ -68,29 +68,29 @@ class WaitingRuns:
         cluster_us = self._obstacles.begin_turn(now)
         self._requeue(self._obstacles.locks.freed(undecided))
         moving: set[str] = set()  # two retries of a run must not choose the same machine
-        for _ in range(CHECKS_PER_TURN):
-            if not (key := self._checks.take(cluster_us)):
+        for _ in range(REVIEWS_PER_TURN):
+            if not (key := self._reviews.take(cluster_us)):
                 break
             if not (run := self._state.waiting.get(key)) or not (state := self._state.jobs.get(run.uid)):
                 continue
             if run.uid in undecided or run.run_id in moving:
-                self._checks.hold(run.uid, key)
+                self._reviews.hold(run.uid, key)
                 continue
             decisions = self._decisions.decide(state, run, now)
             found += [(run.uid, one) for one in decisions]
             if decisions and run.is_retry and lowest_count(state.job.tags) > 1:
                 moving.add(run.run_id)
         if not self.is_due(cluster_us):
-            self._take_turns(now, undecided, found)
+            self._start_rollout_steps(now, undecided, found)
         return found
 
-    def _take_turns(self, now: Instant, undecided: Container[int], found: list[tuple[int, Decision]]) -> None:
+    def _start_rollout_steps(self, now: Instant, undecided: Container[int], found: list[tuple[int, Decision]]) -> None:
         """Start the next machines of each rollout. All runs that are due must have been looked at."""
-        rollouts, most = self._obstacles.rollouts, len(found) + CHECKS_PER_TURN
+        rollouts, most = self._obstacles.rollouts, len(found) + REVIEWS_PER_TURN
         for state in rollouts.jobs(undecided):
-            free = self._state.free_turns(state)
+            free = self._state.free_rollout_steps(state)
             while free > 0 and len(found) < most and (run := rollouts.first(state.uid)):
-                decisions = self._decisions.decide(state, run, now, has_turn=True)
+                decisions = self._decisions.decide(state, run, now, is_next=True)
                 found += [(run.uid, one) for one in decisions]
                 free -= any(isinstance(one, entries.Intent) and one.targets for one in decisions)
                 if rollouts.has(run):  # the others must not overtake it

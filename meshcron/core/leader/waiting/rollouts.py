@@ -1,4 +1,4 @@
-"""Orders the machines of a rollout (`max_parallel`, `reboots`), and decides when it is the next one's turn."""
+"""Orders the machines of a rollout (`max_parallel`, `reboots`), and decides when the next one may start."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from meshcron.formats.pending import WaitingRun
 
 
 class Rollouts:
-    """The executions that wait for nothing but their turn. Each new leader rebuilds these queues."""
+    """The executions that wait only for their rollout. Each new leader rebuilds these queues."""
 
     def __init__(self, state: State, availability: Availability) -> None:
         self._state = state
@@ -23,7 +23,7 @@ class Rollouts:
         self._epoch = state.epoch
         """The clock epoch in which the sort keys were computed."""
         self._ordered: dict[str, int] = {}
-        """The machines that got their turn in an entry that is not applied yet, with the uid of the job."""
+        """The machines that were ordered in an entry that is not applied yet, with the uid of the job."""
 
     def add(self, run: WaitingRun, machine: str) -> None:
         """Queue an execution on the machine with this name.

@@ -9,7 +9,8 @@ from meshcron.core.catalog.waiting.store import may_move
 from meshcron.core.clocks import ClusterClock
 from meshcron.core.leader.placement.intents import IntentBuilder
 from meshcron.core.leader.placement.selector import Candidate, matches
-from meshcron.domain.model import MINUTE_US, Instant, tick_run_id
+from meshcron.domain.constants import MINUTE_US
+from meshcron.domain.model import Instant, tick_run_id
 
 AHEAD_US = 3 * MINUTE_US
 """How long before a tick its machines are woken, so that they have time to boot."""

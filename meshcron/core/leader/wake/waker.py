@@ -18,7 +18,8 @@ from meshcron.core.leader.waiting.rollouts import rebooting
 from meshcron.core.leader.wake.demands import Demands
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
-from meshcron.domain.model import MINUTE_US, SECOND_US, Instant, Member
+from meshcron.domain.constants import MINUTE_US, SECOND_US
+from meshcron.domain.model import Instant, Member
 from meshcron.errors import Conflict, NoLeader
 from meshcron.formats import entries
 from meshcron.formats.messages import WakeUp

@@ -11,7 +11,7 @@ import pytest
 from meshcron.api.access import auth
 from meshcron.api.access.auth import WRONG_TOKENS_MAX, Authenticator, Throttle, secret_of
 from meshcron.api.access.settings import ApiSettings
-from meshcron.domain.model import RANKS
+from meshcron.domain.constants import RANKS
 from meshcron.errors import Forbidden, TooManyAttempts, Unauthenticated
 from meshcron.service.admin import credentials
 from meshcron.service.admin.credentials import token_hash

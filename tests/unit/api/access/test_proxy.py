@@ -7,7 +7,7 @@ from tornado.httputil import HTTPHeaders
 
 from meshcron.api.access.auth import Authenticator
 from meshcron.api.access.settings import ApiSettings, ProxySettings
-from meshcron.domain.model import Role
+from meshcron.domain.constants import Role
 from meshcron.errors import Forbidden, Unauthenticated
 from tests.unit.api.api_fake import NODE_ID, NOW_US, FakeCluster
 

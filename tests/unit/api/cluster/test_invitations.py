@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from meshcron.domain.constants import HOUR_US
 from meshcron.domain.invitations import invitation_of
-from meshcron.domain.model import HOUR_US
 from meshcron.formats.invitation_code import parse_code
 from meshcron.vault import public_key_of
 from tests.unit.api.api_client import Client

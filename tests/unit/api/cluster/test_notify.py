@@ -142,7 +142,7 @@ def test_a_test_says_how_each_agent_fared(admin: Client, cluster: FakeCluster) -
         ],
     }
     [(message, receiver)] = cluster.tried
-    assert (message.receiver, message.to, message.notices[0].occasion) == ("owner", "ann@example.org", "test")
+    assert (message.receiver, message.to, message.notices[0].event) == ("owner", "ann@example.org", "test")
     assert receiver.kind == "mail"
     assert admin("POST", "/v1/notify/none/test").status == 404
 

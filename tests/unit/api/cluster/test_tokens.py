@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from meshcron.domain.commands import PutToken
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 from meshcron.service.admin.credentials import token_hash
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import NOW_US, FakeCluster

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from meshcron.domain.commands import SetPaused
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 from meshcron.text.times import instant_text
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import SECRETS, FakeCluster

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from meshcron.domain.model import HOUR_US, MINUTE_US, SECOND_US
+from meshcron.domain.constants import HOUR_US, MINUTE_US, SECOND_US
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import NOW_US, FakeCluster
 

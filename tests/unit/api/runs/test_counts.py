@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from meshcron.domain.model import HOUR_US, MINUTE_US, SECOND_US, Status
+from meshcron.domain.constants import HOUR_US, MINUTE_US, SECOND_US
+from meshcron.domain.model import Status
 from meshcron.service.reads import counts
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import NOW_US, FakeCluster

@@ -12,7 +12,8 @@ from meshcron.api.runs import executions
 from meshcron.api.runs.execution_list import PAGE_ROWS
 from meshcron.api.runs.executions import OUTPUT_SHOWN_MAX
 from meshcron.domain.commands import StopRun
-from meshcron.domain.model import SECOND_US, Execution, Status
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Execution, Status
 from meshcron.errors import NoLeader, UnknownExecution
 from meshcron.runtime.peers.forwarding import OUTPUT_BYTES_MAX
 from meshcron.service.forwarder import ForwardedResponse

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from meshcron.domain.commands import DeleteJob, PutJob, RunJob
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 from meshcron.errors import Conflict
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import SECRETS, FakeCluster

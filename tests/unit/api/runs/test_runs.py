@@ -241,7 +241,7 @@ def owes_a_retry(book: Book) -> str:
 
 def retry_runs(book: Book) -> str:
     run_id = owes_a_retry(book)
-    book.launch_owed(book.owed[0].key)
+    book.launch_pending(book.waiting[0].key)
     return run_id
 
 
@@ -259,7 +259,7 @@ def disabled(book: Book) -> str:
 def retry_moved(book: Book) -> str:
     book.put(retries=1, retry_on="other")
     run_id = fail(book).run_id
-    book.end(book.launch_owed(book.owed[0].key, targets=(2,)).opened[0])
+    book.end(book.launch_pending(book.waiting[0].key, targets=(2,)).opened[0])
     return run_id
 
 
@@ -274,7 +274,7 @@ def queued(book: Book) -> str:
     book.put(concurrency="queue")
     book.launch(1)
     book.queue(2, moves=False)
-    return book.owed[0].run_id
+    return book.waiting[0].run_id
 
 
 def one_of_two_runs(book: Book) -> str:
@@ -300,7 +300,7 @@ def one_of_two_runs(book: Book) -> str:
     ],
 )
 def test_the_end_of_a_run(story: Story, goes_on: bool) -> None:
-    """It goes on while the catalog holds something of it that is open or owed; no guess from its records."""
+    """It goes on while the catalog holds something of it that is open or pending; no guess from its records."""
     book, cluster = Book(members=2), FakeCluster()
     run_id = story(book)
     service = Service(

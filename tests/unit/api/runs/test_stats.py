@@ -9,7 +9,8 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.api.runs.stats import midnight_us
-from meshcron.domain.model import HOUR_US, SECOND_US, Status
+from meshcron.domain.constants import HOUR_US, SECOND_US
+from meshcron.domain.model import Status
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import NOW_US, FakeCluster
 

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from meshcron.cli.cluster import tokens
-from meshcron.domain.model import ROLES
+from meshcron.domain.constants import ROLES
 
 
 def test_add_prints_the_secret_alone(cli: Any, agent: Any) -> None:

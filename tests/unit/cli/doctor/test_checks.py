@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from meshcron.cli.base import times
 from meshcron.cli.doctor import cluster, network
 from meshcron.cli.doctor.findings import CHECKS
+from meshcron.domain.constants import DAY_US
 from meshcron.domain.diagnosis import AgentWarning, Diagnosis, EtcdEndpoint, EtcdHealth, MachineReport, PortResult
-from meshcron.domain.model import DAY_US
 from meshcron.domain.notices import Receiver
 from meshcron.runtime.doctor.survey import Neighbor, Survey
 from meshcron.text.receivers import kind_warnings

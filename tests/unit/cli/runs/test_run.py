@@ -207,7 +207,7 @@ def test_a_retry_that_succeeds_is_a_success(cli: Any, agent: Any, first: dict[st
 
 
 def test_a_retry_that_is_not_to_be_is_not_waited_for(cli: Any, agent: Any) -> None:
-    """The job is disabled, so nothing is owed, whatever its retries say: the command ends."""
+    """The job is disabled, so nothing is pending, whatever its retries say: the command ends."""
     script(agent, lambda: agent.executions.append(execution(status="failed", exit_code=4)))
     agent.jobs["hello"] |= {"retries": 3, "disabled": True}
     assert cli("run", "hello", "--wait").exit_code == 4

@@ -11,7 +11,8 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from meshcron.domain.model import SECOND_US, Resource, Status, Token
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Resource, Status, Token
 from meshcron.errors import Conflict, NotFound, UnknownJob
 from meshcron.formats import entries
 from meshcron.formats.messages import StartedItem
@@ -150,7 +151,7 @@ def test_a_step_back_forgets_pauses_that_are_over(book: Book) -> None:
 
 
 def test_the_end_of_a_pause_touches_every_job(book: Book) -> None:
-    """Ticks and owed runs that waited are looked at again."""
+    """Ticks and pending runs that waited are looked at again."""
     book.put("one")
     book.put("two")
     book.apply(entries.Pause(True, second(1)))

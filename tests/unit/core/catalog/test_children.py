@@ -36,8 +36,8 @@ def test_a_child_runs_when_its_parent_ended_so(book: Book, when: str, kind: str,
     """A skipped run has no children: it never ran."""
     book.put("child", parent_jobs=("job",), when=when)
     book.end(book.launch(1).opened[0], kind, success=success, at=60)  # type: ignore[arg-type]
-    owed = [(row.kind, row.uid, row.due_cluster_us) for row in book.owed]
-    assert owed == ([("child", book.uid("child"), second(60))] if runs else [])
+    pending = [(row.kind, row.uid, row.due_cluster_us) for row in book.waiting]
+    assert pending == ([("child", book.uid("child"), second(60))] if runs else [])
 
 
 def test_a_child_is_launched_under_the_run_of_its_parent(book: Book) -> None:
@@ -47,7 +47,7 @@ def test_a_child_is_launched_under_the_run_of_its_parent(book: Book) -> None:
     for tick in (1, 2):
         book.end(book.launch(tick).opened[0])
         (key,) = book.pending
-        (opened,) = book.launch_owed(key).opened
+        (opened,) = book.launch_pending(key).opened
         runs.add(opened.run_id)
         assert (opened.trigger, opened.attempt) == ("parent", 1)
     assert len(runs) == 2
@@ -59,9 +59,9 @@ def test_a_child_waits_for_the_last_attempt() -> None:
     book.put(retries=1)
     book.put("child", parent_jobs=("job",), when="always")
     book.end(book.launch(1).opened[0], success=False)
-    (row,) = book.owed
+    (row,) = book.waiting
     assert row.kind == "retry"
-    book.end(book.launch_owed(row.key).opened[0])
+    book.end(book.launch_pending(row.key).opened[0])
     assert [row.kind for row in book.pending.values()] == ["child"]
 
 
@@ -87,14 +87,14 @@ def test_a_child_waits_for_the_retry_of_another_agent() -> None:
     one, other = book.launch(1, targets=(1, 2)).opened
     book.end(one, success=False)
     book.end(other)
-    (row,) = book.owed
+    (row,) = book.waiting
     assert (row.kind, row.node_id) == ("retry", one.node_id)
-    book.end(book.launch_owed(row.key, targets=(1,)).opened[0])
-    assert [row.kind for row in book.owed] == ["child"]
+    book.end(book.launch_pending(row.key, targets=(1,)).opened[0])
+    assert [row.kind for row in book.waiting] == ["child"]
 
 
 def test_a_disabled_child_does_not_run(book: Book) -> None:
-    """Nor is it owed for later."""
+    """Nor is it pending for later."""
     book.put("child", parent_jobs=("job",), disabled=True)
     book.end(book.launch(1).opened[0])
     assert book.pending == {}
@@ -113,7 +113,7 @@ def test_a_child_of_two_parents_waits_for_both() -> None:
         book.end(book.launch(tick, "right").opened[0])
         (row,) = book.pending.values()
         assert (row.kind, row.uid) == ("child", book.uid("child"))
-        book.end(book.launch_owed(row.key).opened[0])
+        book.end(book.launch_pending(row.key).opened[0])
         assert book.pending == {}
 
 
@@ -125,13 +125,13 @@ def test_children_of_children(book: Book) -> None:
     for name in ("second", "third"):
         (row,) = book.pending.values()
         assert row.uid == book.uid(name)
-        book.end(book.launch_owed(row.key).opened[0])
+        book.end(book.launch_pending(row.key).opened[0])
     assert book.pending == {}
 
 
 def told(book: Book) -> dict[str, str]:
-    """What the owed run of a child will find in its environment."""
-    (row,) = book.owed
+    """What the pending run of a child will find in its environment."""
+    (row,) = book.waiting
     found = row.env or {}
     return {name.removeprefix("MESHCRON_PARENT"): value for name, value in found.items()}
 
@@ -142,7 +142,7 @@ def test_a_child_learns_of_its_parent(book: Book) -> None:
     first = book.launch(1).opened[0]
     book.end(first, success=False)
     assert told(book) == {}
-    book.launch_owed(book.owed[0].key)
+    book.launch_pending(book.waiting[0].key)
     book.apply(entries.ProtocolVersion(3))
     second_run = book.launch(2).opened[0]
     book.end(second_run, success=False)

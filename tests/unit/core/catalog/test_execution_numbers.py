@@ -36,5 +36,7 @@ def test_two_retries_that_move_to_one_machine_have_different_ids():
     book.put(retries=1, retry_on="other")
     for execution in book.launch(1, targets=(1, 2)).opened:
         book.end(execution, success=False)
-    first, second = book.apply(book.intents(*(book.owed_intent(row.key, targets=(3,)) for row in book.owed))).opened
+    first, second = book.apply(
+        book.intents(*(book.pending_intent(row.key, targets=(3,)) for row in book.waiting))
+    ).opened
     assert first.public_id != second.public_id

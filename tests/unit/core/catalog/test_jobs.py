@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from meshcron.core.catalog import jobs
-from meshcron.core.catalog.fold import Applied, DecideAgain
+from meshcron.core.catalog.entry_context import Applied, DecideAgain
 from meshcron.domain.commands import JobResponse
 from meshcron.domain.model import Job
 from meshcron.errors import Conflict
@@ -159,7 +159,7 @@ def test_disabling_stops_what_is_armed_and_leaves_what_runs(book: Book) -> None:
     assert book.records == [(1, "success", ""), (2, "skipped", "")]
 
 
-def test_disabling_turns_owed_runs_into_records(book: Book) -> None:
+def test_disabling_turns_pending_runs_into_records(book: Book) -> None:
     """A retry and a queued run: each ends as skipped, with the reason (P2)."""
     book.put(retries=3, concurrency="queue")
     book.end(book.launch(1).opened[0], success=False)
@@ -268,7 +268,7 @@ def test_a_job_with_children_cannot_be_deleted(book: Book) -> None:
     answer(book.apply(entries.JobDelete(2, 2)))
 
 
-def test_deleting_drops_what_is_owed(book: Book) -> None:
+def test_deleting_drops_what_is_pending(book: Book) -> None:
     """Its history goes, so there is nothing to record."""
     book.put(retries=3)
     book.end(book.launch(1).opened[0], success=False)

@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from meshcron.core.catalog.fold import DecideAgain
+from meshcron.core.catalog.entry_context import DecideAgain
 from meshcron.core.catalog.members import standing
 from meshcron.core.catalog.state.state import State
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 from meshcron.errors import Conflict, NotFound
 from meshcron.formats import entries
 from tests.unit.core.book import Book

@@ -41,8 +41,8 @@ def waiting(book: Book) -> dict[tuple[str, str], list[Notice]]:
 
 
 def told(book: Book, name: str = "ops", to: str = "") -> list[tuple[str, str]]:
-    """What a receiver is told: (occasion, agent)."""
-    return [(one.occasion, one.agent) for one in waiting(book).get((name, to), [])]
+    """What a receiver is told: (event, agent)."""
+    return [(one.event, one.agent) for one in waiting(book).get((name, to), [])]
 
 
 def run(book: Book, tick: int, *codes: int) -> list[Execution]:
@@ -108,7 +108,7 @@ def test_a_tick_that_did_not_start_is_missed(book: Book, reason: str) -> None:
     book.put()
     for tick in (1, 2, 3):
         book.launch(tick, targets=(), reason=reason)
-    assert [(one.occasion, one.count, one.at_wall_us) for one in waiting(book)["ops", ""]] == [
+    assert [(one.event, one.count, one.at_wall_us) for one in waiting(book)["ops", ""]] == [
         ("missed", 3, second(3)),
     ]
 
@@ -120,8 +120,8 @@ def test_a_machine_that_makes_up_for_its_runs_has_missed_none(book: Book) -> Non
     for tick in (1, 2):
         book.apply(book.intents(replace(book.intent(tick, targets=()), down=(1,))))
     assert waiting(book) == {}
-    (away,) = book.owed
-    book.launch_owed(away.key, targets=(), reason="agent down for longer than start_deadline (1h)")
+    (away,) = book.waiting
+    book.launch_pending(away.key, targets=(), reason="agent down for longer than start_deadline (1h)")
     assert told(book) == [("missed", "agent1")]
 
 
@@ -131,7 +131,7 @@ def test_an_order_that_came_to_a_machine_too_late_is_made_up_for(book: Book) -> 
     book.put()
     (execution,) = book.launch(1).opened
     book.apply(entries.Results(second(5), (ResultItem(execution_id=execution.id, kind="skipped", reason=AWAY),)))
-    assert [row.kind for row in book.owed] == ["away"]
+    assert [row.kind for row in book.waiting] == ["away"]
     assert waiting(book) == {}
 
 
@@ -168,8 +168,8 @@ def test_a_retry_that_cannot_start_is_a_failure(book: Book) -> None:
     book.put(retries=1)
     run(book, 1, 1)
     assert waiting(book) == {}
-    (owed,) = book.owed
-    book.launch_owed(owed.key, targets=(), reason=NO_MATCH)
+    (pending,) = book.waiting
+    book.launch_pending(pending.key, targets=(), reason=NO_MATCH)
     assert told(book) == [("failure", "agent1")]
 
 

@@ -9,7 +9,8 @@ from msgspec.structs import replace
 
 from meshcron.core.catalog.outcomes import RERUNS_MAX
 from meshcron.domain.commands import StopResponse
-from meshcron.domain.model import SECOND_US, Job, Status
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Job, Status
 from meshcron.errors import UnknownExecution
 from meshcron.formats import entries
 from meshcron.formats.messages import ResultItem, StartedItem
@@ -31,13 +32,13 @@ def counters(book: Book, name: str = "job") -> tuple[int, int, str]:
     return view.success_count, view.error_count, view.last_status
 
 
-def fail_until_nothing_is_owed(book: Book) -> int:
+def fail_until_nothing_is_pending(book: Book) -> int:
     """Let each attempt fail; how many there were."""
     book.end(book.launch(1).opened[0], success=False)
     attempts = 1
-    while book.owed:
-        (row,) = book.owed
-        book.end(book.launch_owed(row.key).opened[0], success=False)
+    while book.waiting:
+        (row,) = book.waiting
+        book.end(book.launch_pending(row.key).opened[0], success=False)
         attempts += 1
     return attempts
 
@@ -143,7 +144,7 @@ def test_a_failed_attempt_owes_the_next_one_after_its_delay() -> None:
         assert (row.run_id, row.node_id, row.scheduled_wall_us) == (execution.run_id, execution.node_id, second(1))
         waits.append(row.due_cluster_us - second(at))
         assert row.env == {"A": "1"}
-        (execution,) = book.launch_owed(row.key).opened
+        (execution,) = book.launch_pending(row.key).opened
     assert waits == [10 * SECOND_US, 20 * SECOND_US, 40 * SECOND_US]
     assert execution.attempt == 4
 
@@ -153,7 +154,7 @@ def test_there_are_as_many_attempts_as_allowed(retries: int) -> None:
     """One more than `retries`; only the last decides the run."""
     book = Book()
     book.put(retries=retries)
-    assert fail_until_nothing_is_owed(book) == retries + 1
+    assert fail_until_nothing_is_pending(book) == retries + 1
     assert counters(book) == (0, 1, "failed")
     assert len({one.id for one in book.disk.executions()}) == retries + 1
 
@@ -166,9 +167,9 @@ def test_no_backoff_is_too_large(delay_us: int) -> None:
     execution = book.launch(1).opened[0]
     for _ in range(170):
         book.end(execution, success=False)
-        (row,) = book.owed
+        (row,) = book.waiting
         assert 0 <= row.due_cluster_us < 2**63
-        (execution,) = book.launch_owed(row.key).opened
+        (execution,) = book.launch_pending(row.key).opened
 
 
 def test_a_failed_run_whose_retry_is_stopped_has_failed() -> None:
@@ -187,13 +188,13 @@ def test_a_retry_without_an_agent_is_recorded_as_that_attempt() -> None:
     book = Book()
     book.put(retries=1)
     book.end(book.launch(1).opened[0], success=False)
-    (row,) = book.owed
-    book.launch_owed(row.key, targets=(), reason="nobody")
+    (row,) = book.waiting
+    book.launch_pending(row.key, targets=(), reason="nobody")
     assert [(one.attempt, one.status) for one in book.disk.executions()] == [(1, "failed"), (2, "skipped")]
     assert counters(book) == (0, 1, "failed")
 
 
-def owed_on_three(**job: Any) -> Book:
+def pending_on_three(**job: Any) -> Book:
     """A run has failed on three agents, and each will try again."""
     book = Book(members=3)
     book.put(retries=2, **job)
@@ -220,7 +221,7 @@ DISABLED = entries.JobPut(
 )
 def test_a_retry_that_is_given_up_is_recorded_for_each_agent(entry: entries.Entry, status: str) -> None:
     """One entry ends those of all of them, with a record each (P2)."""
-    book = owed_on_three()
+    book = pending_on_three()
     book.apply(entry)
     given_up = [one for one in book.disk.executions() if one.attempt == 2]
     assert sorted((one.agent, one.status.value) for one in given_up) == [
@@ -233,14 +234,14 @@ def test_a_retry_that_is_given_up_is_recorded_for_each_agent(entry: entries.Entr
 
 def test_of_a_deleted_job_no_retry_is_recorded() -> None:
     """Its records go, too."""
-    book = owed_on_three()
+    book = pending_on_three()
     book.apply(entries.JobDelete(book.uid(), book.uid()))
     assert (book.records, book.pending) == ([], {})
 
 
 def test_a_retry_of_an_agent_that_is_gone_is_recorded_under_its_node_id() -> None:
     """Its name is somebody else's by then, or nobody's."""
-    book = owed_on_three()
+    book = pending_on_three()
     book.apply(entries.MemberRemove(2, second(8)))
     book.apply(DISABLED)
     given_up = [(one.node_id[0], one.agent) for one in book.disk.executions() if one.attempt == 2]
@@ -250,11 +251,11 @@ def test_a_retry_of_an_agent_that_is_gone_is_recorded_under_its_node_id() -> Non
 @pytest.mark.parametrize("met", [False, True])
 def test_retries_that_nobody_can_run_are_recorded_one_by_one(met: bool) -> None:
     """Also where those of two agents have met on one before, which fails."""
-    book = owed_on_three(retry_on="other")
+    book = pending_on_three(retry_on="other")
     if met:
-        for one in [one for row in book.owed for one in book.launch_owed(row.key, targets=(3,)).opened]:
+        for one in [one for row in book.waiting for one in book.launch_pending(row.key, targets=(3,)).opened]:
             book.end(one, success=False)
-    intents = [book.owed_intent(row.key, targets=(), reason="nobody") for row in book.owed]
+    intents = [book.pending_intent(row.key, targets=(), reason="nobody") for row in book.waiting]
     book.apply(book.intents(*intents))
     assert [(one.status, one.reason) for one in book.disk.executions()][-3:] == [(Status.SKIPPED, "nobody")] * 3
 
@@ -265,7 +266,7 @@ def test_fail_then_ok_is_a_success() -> None:
     book.put(retries=2)
     book.end(book.launch(1).opened[0], success=False)
     (key,) = book.pending
-    book.end(book.launch_owed(key).opened[0])
+    book.end(book.launch_pending(key).opened[0])
     assert counters(book) == (1, 0, "success")
     assert book.pending == {}
 
@@ -276,7 +277,7 @@ def test_what_did_not_fail_is_not_tried_again(kind: str) -> None:
     book = Book()
     book.put(retries=5)
     book.end(book.launch(1).opened[0], kind)  # type: ignore[arg-type]
-    assert book.owed == []
+    assert book.waiting == []
 
 
 def test_retries_of_two_agents_may_meet_on_a_third() -> None:
@@ -285,7 +286,7 @@ def test_retries_of_two_agents_may_meet_on_a_third() -> None:
     book.put(retries=1, retry_on="other")
     for execution in book.launch(1, targets=(1, 2)).opened:
         book.end(execution, success=False)
-    opened = [one for row in book.owed for one in book.launch_owed(row.key, targets=(3,)).opened]
+    opened = [one for row in book.waiting for one in book.launch_pending(row.key, targets=(3,)).opened]
     assert [(one.agent, one.attempt) for one in opened] == [("agent3", 2), ("agent3", 2)]
     assert len({one.id for one in book.disk.executions()}) == 4
     assert len({one.run_id for one in book.disk.executions()}) == 1
@@ -299,7 +300,7 @@ def test_a_retry_that_moved_and_stays_is_not_taken_for_one_that_never_moved() ->
     for execution in book.launch(1, targets=(1, 2)).opened:
         book.end(execution, success=False)
     for _ in range(2):
-        opened = [one for row in book.owed for one in book.launch_owed(row.key, targets=(2,)).opened]
+        opened = [one for row in book.waiting for one in book.launch_pending(row.key, targets=(2,)).opened]
         assert [one.agent for one in opened] == ["agent2", "agent2"]
         for execution in opened:
             book.end(execution, success=False)
@@ -332,10 +333,10 @@ def test_a_lost_run_runs_again_where_the_job_says_so() -> None:
     book.put(on_lost="rerun")
     book.end(book.launch(1).opened[0], "lost")
     lost = 1
-    while book.owed:
-        (row,) = book.owed
+    while book.waiting:
+        (row,) = book.waiting
         assert row.due_cluster_us == second(50)
-        book.end(book.launch_owed(row.key).opened[0], "lost")
+        book.end(book.launch_pending(row.key).opened[0], "lost")
         lost += 1
     assert lost == RERUNS_MAX + 1
     assert counters(book) == (0, 1, "lost")
@@ -363,12 +364,12 @@ def test_the_truth_may_be_a_failure(book: Book) -> None:
     book.put("child", parent_jobs=("job",), when="always")
     execution = book.launch(1).opened[0]
     book.apply(entries.Results(second(5), (ResultItem(execution_id=execution.id, kind="lost", reason="gone"),)))
-    owed = book.owed
+    pending = book.waiting
     failed = ResultItem(execution_id=execution.id, kind="ended", reason="exit code 3", success=False)
     book.apply(entries.Results(second(9), (failed,)))
     assert book.records == [(1, "failed", "exit code 3; was lost: gone")]
     assert counters(book) == (0, 1, "failed")
-    assert book.owed == owed
+    assert book.waiting == pending
 
 
 def test_the_truth_comes_once(book: Book) -> None:
@@ -401,8 +402,8 @@ def test_the_truth_takes_back_a_rerun_that_never_came() -> None:
     book.put(on_lost="rerun")
     execution = book.launch(1).opened[0]
     book.end(execution, "lost")
-    (rerun,) = book.owed
-    book.launch_owed(rerun.key, targets=(), reason="agent down")
+    (rerun,) = book.waiting
+    book.launch_pending(rerun.key, targets=(), reason="agent down")
     assert counters(book) == (0, 1, "failed")
     book.end(execution, success=True, at=90)
     assert counters(book) == (1, 0, "success")
@@ -427,9 +428,9 @@ def test_a_success_cancels_the_rerun_that_waits() -> None:
     book.put("child", parent_jobs=("job",))
     execution = book.launch(1).opened[0]
     book.end(execution, "lost")
-    assert [row.kind for row in book.owed] == ["retry"]
+    assert [row.kind for row in book.waiting] == ["retry"]
     assert book.end(execution, success=True, at=90).touched >= {book.uid()}
-    assert [row.kind for row in book.owed] == ["child"]
+    assert [row.kind for row in book.waiting] == ["child"]
     assert counters(book) == (1, 0, "success")
 
 
@@ -440,8 +441,8 @@ def test_a_failure_leaves_the_rerun_that_waits() -> None:
     execution = book.launch(1).opened[0]
     book.end(execution, "lost")
     book.end(execution, success=False, at=90)
-    (rerun,) = book.owed
-    book.end(book.launch_owed(rerun.key).opened[0], at=95)
+    (rerun,) = book.waiting
+    book.end(book.launch_pending(rerun.key).opened[0], at=95)
     assert counters(book) == (1, 0, "success")
 
 
@@ -501,7 +502,7 @@ def test_a_kill_outranks_a_stop(book: Book, asked: tuple[bool, bool], stop: str)
 
 
 def test_stopping_a_run_ends_its_retry(book: Book) -> None:
-    """What is owed becomes skipped, with the attempt that will not come."""
+    """What is pending becomes skipped, with the attempt that will not come."""
     book.put(retries=3)
     first = book.launch(1).opened[0]
     book.end(first, success=False)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from meshcron.core.catalog.fold import DecideAgain
+from meshcron.core.catalog.entry_context import DecideAgain
 from meshcron.domain.model import Status
 from meshcron.domain.pauses import Paused
 from meshcron.formats import entries

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from meshcron.core.catalog.fold import DecideAgain
+from meshcron.core.catalog.entry_context import DecideAgain
 from meshcron.core.schedule.job_schedule import job_schedule
 from meshcron.core.schedule.schedule import next_n
 from meshcron.domain import commands
-from meshcron.domain.model import HOUR_US
+from meshcron.domain.constants import HOUR_US
 from meshcron.errors import Conflict, PreconditionFailed, UnknownJob
 from meshcron.formats import entries
 from tests.unit.core.book import Book
@@ -50,14 +50,14 @@ def test_history_and_open_and_pending_runs_stay(book):
     first, second_ = book.launch(1, targets=(1, 2)).opened
     book.end(first, success=False)
     book.queue(2, "lock")
-    before = book.records, book.owed, dict(book.state.open)
+    before = book.records, book.waiting, dict(book.state.open)
     book.apply(renaming(book))
-    assert (book.uid("new"), (book.records, book.owed, book.state.open)) == (uid, before)
+    assert (book.uid("new"), (book.records, book.waiting, book.state.open)) == (uid, before)
     assert book.state.lock_holder("db") == "new on agent2"
     book.restart()
     book.end(second_)
-    book.end(book.launch_owed(f"retry|{first.id}").opened[0])
-    [started] = [row for row in book.owed if row.kind == "child"]
+    book.end(book.launch_pending(f"retry|{first.id}").opened[0])
+    [started] = [row for row in book.waiting if row.kind == "child"]
     assert (started.env["MESHCRON_PARENT"], book.state.revisions) == ("new", {})
 
 
@@ -71,7 +71,7 @@ def test_a_child_of_two_parents_remembers_the_one_that_has_finished(book):
     book.put()
     assert book.state.job_view("job").dependents == ()
     book.end(book.launch(1, "other").opened[0])
-    assert [row.kind for row in book.owed] == ["child"]
+    assert [row.kind for row in book.waiting] == ["child"]
 
 
 @pytest.mark.parametrize("meanwhile", ["job", "new"])

@@ -9,7 +9,8 @@ from meshcron.core.catalog.waiting.store import REPLACED
 from meshcron.core.leader.placement.intents import NO_MATCH
 from meshcron.core.leader.placement.overlap import OVERLAP
 from meshcron.domain.commands import DeleteJob
-from meshcron.domain.model import SECOND_US, Status
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Status
 from tests.unit.core.disk import second
 from tests.unit.core.lab import Lab
 

@@ -37,7 +37,7 @@ def sent(book: Book, name: str = "check") -> list[tuple[str, str]]:
     found: list[tuple[str, str]] = []
     while (queue := book.state.notices.queues.get((name, ""))) and queue.waiting:
         book.apply(entries.NoticeTry(second(1_000_000), ((name, ""),)))
-        found += [(one.occasion, one.agent) for one in queue.message().notices]
+        found += [(one.event, one.agent) for one in queue.message().notices]
         book.apply(entries.NoticeOutcome(second(1_000_000), ((queue.head.message, name, "", ""),)))
     return found
 
@@ -81,13 +81,13 @@ def test_the_ping_waits_for_a_retry(book: Book, retry: str, event: str) -> None:
     book.put(retries=1)
     opened = run(book, 1, 1, 0)
     assert sent(book) == []
-    (owed,) = book.owed
+    (pending,) = book.waiting
     if retry == "stop":
         book.apply(entries.StopEntry((), (opened[0].run_id,), kill=False))
     elif retry == "not started":
-        book.launch_owed(owed.key, targets=(), reason=NO_MATCH)
+        book.launch_pending(pending.key, targets=(), reason=NO_MATCH)
     else:
-        end(book, book.launch_owed(owed.key).opened[0], retry)
+        end(book, book.launch_pending(pending.key).opened[0], retry)
     assert sent(book) == [(event, "agent1")]
     assert book.state.run_results.jobs == {}
 
@@ -120,8 +120,8 @@ def test_an_offline_machine_pings_only_if_it_changes_the_result(
     end(book, book.launch(1, down=(2,)).opened[0], online)
     assert len(sent(book)) == 1
     sent(book, "ops")
-    (away,) = book.owed
-    end(book, book.launch_owed(away.key, targets=(2,)).opened[0], later)
+    (away,) = book.waiting
+    end(book, book.launch_pending(away.key, targets=(2,)).opened[0], later)
     assert (sent(book), sent(book, "ops"), book.state.run_results.jobs) == (pings, [], {})
 
 
@@ -213,7 +213,7 @@ def test_the_daily_summary_has_a_failed_catch_up_run(book: Book) -> None:
     book.apply(entries.SummaryDue("daily", second(0), second(0)))
     book.put()
     end(book, book.launch(1, down=(2,)).opened[0], "success")
-    end(book, book.launch_owed(book.owed[0].key, targets=(2,)).opened[0], "failed")
+    end(book, book.launch_pending(book.waiting[0].key, targets=(2,)).opened[0], "failed")
     assert book.state.summaries.heads["daily"].runs == 1
     assert [one.failed for one in book.state.summaries.jobs.values()] == [1]
 

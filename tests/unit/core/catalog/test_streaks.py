@@ -68,7 +68,7 @@ def test_only_the_last_attempt_counts(book, success, by):
     book.put(pause_after=1, retries=1)
     run(book, 1, 1)
     assert pause(book) == ""
-    book.end(book.launch_owed(book.owed[0].key).opened[0], success=success)
+    book.end(book.launch_pending(book.waiting[0].key).opened[0], success=success)
     assert pause(book) == by
 
 

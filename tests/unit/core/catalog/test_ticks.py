@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from meshcron.core.catalog.fold import DecideAgain
+from meshcron.core.catalog.entry_context import DecideAgain
 from meshcron.domain.commands import JobResponse
 from meshcron.domain.model import execution_id
 from meshcron.formats import entries
@@ -77,7 +77,7 @@ def test_a_manual_run_of_an_edited_job_is_nothing(book: Book) -> None:
     book.put(command="new", cursor=1)
     manual = book.launch(2, trigger="manual", moves=False, revision=revision)
     assert isinstance(manual.outcome, DecideAgain)
-    assert book.launch_owed(key, revision=revision).opened == []
+    assert book.launch_pending(key, revision=revision).opened == []
     assert list(book.pending) == [key]
 
 
@@ -162,17 +162,17 @@ def test_a_run_that_waits_for_its_retry_is_not_over() -> None:
     book.end(book.launch(1).opened[0], success=False)
     (key,) = book.pending
     assert book.launch(2).opened == []
-    assert [one.attempt for one in book.launch_owed(key).opened] == [2]
+    assert [one.attempt for one in book.launch_pending(key).opened] == [2]
 
 
-def test_what_is_owed_is_launched_once(book: Book) -> None:
+def test_what_is_pending_is_launched_once(book: Book) -> None:
     """The intent consumes the row; a copy of it finds none."""
     book.put(retries=1)
     first = book.launch(1).opened[0]
     book.end(first, success=False)
     (key,) = book.pending
     retry = book.intents(
-        book.intent(1, trigger="retry", attempt=2, moves=False, run_id=first.run_id, owed_key=key),
+        book.intent(1, trigger="retry", attempt=2, moves=False, run_id=first.run_id, pending_key=key),
     )
     assert [(one.run_id, one.attempt) for one in book.apply(retry).opened] == [(first.run_id, 2)]
     assert book.pending == {}
@@ -242,7 +242,7 @@ def test_a_skip_that_saw_another_job_is_nothing(book: Book, uid: int, revision: 
 # ---- queued and replacing runs
 
 
-def test_a_queued_tick_is_owed(book: Book) -> None:
+def test_a_queued_tick_is_pending(book: Book) -> None:
     """It has its run id already, and the cursor is past it."""
     applied = book.queue(1)
     (row,) = book.pending.values()
@@ -250,7 +250,7 @@ def test_a_queued_tick_is_owed(book: Book) -> None:
     assert cursor(book) == (1_000_000, 2_000_000)
     assert isinstance(applied.outcome, JobResponse)
     assert applied.outcome.run_id == row.run_id == f"{book.uid()}-0-{second(1) // 10**6}"
-    opened = book.launch_owed(row.key).opened
+    opened = book.launch_pending(row.key).opened
     assert [one.run_id for one in opened] == [row.run_id]
 
 
@@ -282,7 +282,7 @@ def test_what_waits_survives_an_edit(book: Book) -> None:
     book.queue(1)
     book.put(command="new", cursor=1)
     (key,) = book.pending
-    (opened,) = book.launch_owed(key).opened
+    (opened,) = book.launch_pending(key).opened
     assert opened.revision == book.state.jobs[book.uid()].revision
 
 

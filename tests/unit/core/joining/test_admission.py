@@ -24,7 +24,8 @@ from meshcron.core.joining.admission import (
 )
 from meshcron.core.joining.merging import Party, meets
 from meshcron.core.turn import Turn
-from meshcron.domain.model import SECOND_US, Instant
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Instant
 from meshcron.formats.messages import Endpoint, Hello, Profile
 
 GATES = 30

@@ -8,7 +8,8 @@ from meshcron.core.joining.clones import PROOF_US, CloneCheck, Clones
 from meshcron.core.members.ring import Ring
 from meshcron.core.timing import LAN
 from meshcron.core.turn import Turn
-from meshcron.domain.model import SECOND_US, Instant
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Instant
 from meshcron.formats.ledger_messages import Fence
 from meshcron.formats.messages import Endpoint, Heartbeat, Profile
 
@@ -54,7 +55,7 @@ def copies() -> Clones:
 
 
 @pytest.mark.parametrize(
-    ("profile", "judged"),
+    ("profile", "finding"),
     [
         (start(7, "a"), ""),
         (start(7, "b"), "copy"),
@@ -69,28 +70,28 @@ def copies() -> Clones:
         (start(2, "b", "own"), "waits"),
     ],
 )
-def test_what_a_start_shows(copies: Clones, profile: Profile, judged: CloneCheck) -> None:
+def test_what_a_start_shows(copies: Clones, profile: Profile, finding: CloneCheck) -> None:
     """One number is given once; a higher one may be a restart, a lower one an old message."""
-    assert copies.judge(profile, "", NOW_US) == judged
+    assert copies.classify(profile, "", NOW_US) == finding
 
 
 @pytest.mark.parametrize(
-    ("echo", "judged"), [("", "unproven"), ("theirs-1", "unproven"), ("mine-x", "unproven"), ("mine-1", "unproven")]
+    ("echo", "finding"), [("", "unproven"), ("theirs-1", "unproven"), ("mine-x", "unproven"), ("mine-1", "unproven")]
 )
-def test_an_echo_that_proves_nothing(copies: Clones, echo: str, judged: CloneCheck) -> None:
+def test_an_echo_that_proves_nothing(copies: Clones, echo: str, finding: CloneCheck) -> None:
     """None at all, another gate's, none of ours, one from long ago."""
-    assert copies.judge(start(6, "b"), echo, NOW_US) == judged
+    assert copies.classify(start(6, "b"), echo, NOW_US) == finding
 
 
 def test_a_fresh_echo_proves_a_lower_number(copies: Clones) -> None:
     """It was said after what the gate said."""
-    assert copies.judge(start(6, "b"), copies.nonce(NOW_US - SECOND_US), NOW_US) == "copy"
+    assert copies.classify(start(6, "b"), copies.nonce(NOW_US - SECOND_US), NOW_US) == "copy"
 
 
 def test_a_restart_is_let_in_once_the_earlier_start_is_silent(copies: Clones) -> None:
     """Four beats."""
     copies.met(start(8, "b"), "", Turn(Instant(NOW_US, 0)))
-    assert copies.judge(start(8, "b"), "", NOW_US + 2 * SECOND_US) == ""
+    assert copies.classify(start(8, "b"), "", NOW_US + 2 * SECOND_US) == ""
 
 
 def test_an_earlier_start_that_is_heard_on_shows_a_copy() -> None:
@@ -101,8 +102,8 @@ def test_an_earlier_start_that_is_heard_on_shows_a_copy() -> None:
     for at_us in range(NOW_US, NOW_US + 2 * PROOF_US, LAN.beat_us):
         beat(ring, start(7, "a"), at_us)
         turn = Turn(Instant(at_us, 0))
-        judged = copies.judge(start(8, "b"), "", at_us)
-        assert judged == ("copy" if at_us - NOW_US >= PROOF_US else "waits")
+        finding = copies.classify(start(8, "b"), "", at_us)
+        assert finding == ("copy" if at_us - NOW_US >= PROOF_US else "waits")
         copies.met(start(8, "b"), "", turn)
         told += turn.close(0)[1]
     assert len(told) == 1

@@ -6,7 +6,8 @@ from meshcron.core.effects import SendJoinRequest
 from meshcron.core.joining.clones import SUSPECTED
 from meshcron.core.joining.ledgers import EtcdJoining
 from meshcron.core.turn import Turn
-from meshcron.domain.model import SECOND_US, Instant
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Instant
 from meshcron.formats.messages import Hello, Wait
 from tests.unit.core.joining.test_clones import start
 

@@ -9,7 +9,8 @@ import pytest
 from meshcron.core.chunks import json_bytes
 from meshcron.core.leader.dispatch import order_bytes
 from meshcron.domain import commands
-from meshcron.domain.model import JOB_BYTES_MAX, SECOND_US
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import JOB_BYTES_MAX
 from meshcron.formats.ledger_messages import Fence
 from meshcron.formats.messages import (
     Ack,
@@ -171,9 +172,9 @@ def test_a_spec_is_kept_while_something_of_its_revision_is_open(lab: Lab) -> Non
 
 def specs(lab: Lab) -> set[str]:
     """The commands that the leader has at hand."""
-    ours = lab.agent.leadership.ours
-    assert ours is not None
-    return {spec.command for _, spec in ours._dispatch._specs.values()}
+    term = lab.agent.leadership.term
+    assert term is not None
+    return {spec.command for _, spec in term._dispatch._specs.values()}
 
 
 @pytest.mark.parametrize("lost", [Run, RunAck])

@@ -8,7 +8,8 @@ import msgspec
 import pytest
 
 from meshcron.domain.commands import DeleteResource, PutJob, PutResource
-from meshcron.domain.model import MINUTE_US, SECOND_US, Job, Resource
+from meshcron.domain.constants import MINUTE_US, SECOND_US
+from meshcron.domain.model import Job, Resource
 from meshcron.domain.notices import Message, NotifyRule, Receiver, SendResult
 from meshcron.errors import Conflict, InvalidRequest
 from tests.unit.core.disk import second
@@ -41,8 +42,8 @@ def fail(lab: Lab, *names: str, code: int = 1) -> None:
 
 
 def told(message: Message) -> list[tuple[str, str, int]]:
-    """What a message says: (occasion, job, count)."""
-    return [(one.occasion, one.job, one.count) for one in message.notices]
+    """What a message says: (event, job, count)."""
+    return [(one.event, one.job, one.count) for one in message.notices]
 
 
 def heard(lab: Lab) -> list[tuple[int, list[tuple[str, str, int]]]]:
@@ -309,7 +310,7 @@ def test_a_ping_tells_of_each_run_by_itself(lab: Lab) -> None:
     for code in (1, 1, 0, 1):
         fail(lab, "backup", "other", code=code)
     assert [told(one)[0][:2] for _, one in lab.notified] == [
-        (occasion, job) for occasion in ("failure", "failure", "success", "failure") for job in ("backup", "other")
+        (event, job) for event in ("failure", "failure", "success", "failure") for job in ("backup", "other")
     ]
 
 
@@ -356,7 +357,7 @@ def test_a_tick_is_not_missed_before_it_is_due(lab: Lab, kind: str, schedule: st
     lab.advance(117)
     fail(lab, "other", code=0)
     lab.advance(10)
-    missed = [(at, one) for at, message in lab.notified for one in message.notices if one.occasion == "missed"]
+    missed = [(at, one) for at, message in lab.notified for one in message.notices if one.event == "missed"]
     assert missed
     assert [one for at, one in missed if second(at) < one.at_wall_us] == []
     assert "other" in [one.job for _, message in lab.notified for one in message.notices]

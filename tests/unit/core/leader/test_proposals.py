@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from meshcron.domain import commands
-from meshcron.domain.model import SECOND_US, Job, Token
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Job, Token
 from meshcron.errors import (
     Conflict,
     InvalidRequest,
@@ -406,7 +407,7 @@ def test_one_execution_is_killed_or_its_retry_given_up(lab: Lab) -> None:
 
 
 def test_a_run_that_waits_for_its_retry_is_stopped(lab: Lab) -> None:
-    """There is no process: what is owed becomes skipped."""
+    """There is no process: what is pending becomes skipped."""
     put(lab, retries=3, retry_delay_us=60 * SECOND_US)
     run_id = lab.run()
     lab.end_all(code=1)

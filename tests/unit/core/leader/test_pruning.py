@@ -6,7 +6,8 @@ import pytest
 
 from meshcron.core.leader import pruning
 from meshcron.domain import commands
-from meshcron.domain.model import MINUTE_US, History
+from meshcron.domain.constants import MINUTE_US
+from meshcron.domain.model import History
 from tests.unit.core.lab import Lab
 
 

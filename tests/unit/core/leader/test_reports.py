@@ -9,7 +9,7 @@ from meshcron.core.leader.placement.intents import IntentBuilder
 from meshcron.core.leader.reports import ID_CHARS_MAX, REASON_CHARS_MAX, Reports, bounded, may_report, owner
 from meshcron.core.leader.scheduling.hand_backs import HandBacks
 from meshcron.core.turn import Turn
-from meshcron.domain.model import OUTPUT_TAIL_BYTES
+from meshcron.domain.constants import OUTPUT_TAIL_BYTES
 from meshcron.formats.entries import Results
 from meshcron.formats.messages import Result, ResultItem
 from tests.unit.core.disk import NODE, ending

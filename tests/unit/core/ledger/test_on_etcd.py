@@ -16,7 +16,8 @@ from meshcron.core.ledger.on_etcd import EtcdLedger
 from meshcron.core.settings import NOWHERE, Settings
 from meshcron.core.timing import LAN, MS
 from meshcron.core.turn import Turn
-from meshcron.domain.model import SECOND_US, Instant, Member
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Instant, Member
 from meshcron.formats import entries
 from meshcron.formats.etcd_values import MOVED, RECOVERING, RESTORED, Head, LeaderRecord, StoredSnapshot
 from meshcron.formats.ledger_messages import Append, Appended, Fence, TakeOver

@@ -16,7 +16,8 @@ from meshcron.core.ledger.replication import IN_FLIGHT_MAX, LEARNER_TIMEOUT_US, 
 from meshcron.core.timing import LAN
 from meshcron.core.turn import Turn
 from meshcron.domain import commands
-from meshcron.domain.model import SECOND_US, Instant, Job
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Instant, Job
 from meshcron.errors import NoLeader
 from meshcron.formats import entries
 from meshcron.formats.entries import CHAIN_START, chain

@@ -66,11 +66,11 @@ def test_a_failed_member_stays_failed_when_a_new_member_has_not_heard_it_either(
     ring, members = Ring("a", LAN), frozenset("abc")
     ring.start(0)
     ring.heartbeat(beat(0), 0)
-    ring.judge(frozenset("ab"), 0, 2000 * MS)
-    ring.judge(frozenset("ab"), 0, 3000 * MS)
+    ring.detect_failures(frozenset("ab"), 0, 2000 * MS)
+    ring.detect_failures(frozenset("ab"), 0, 3000 * MS)
     assert ring.failed == {"b"}
     ring.heartbeat(replace(beat(0), profile=replace(beat(0).profile, node_id="c"), unheard=unheard), 3000 * MS)
-    ring.judge(members, 0, 3100 * MS)
+    ring.detect_failures(members, 0, 3100 * MS)
     assert ring.failed == failed
 
 
@@ -80,7 +80,7 @@ def failed_after_ms(members: int, check_ms: int) -> int:
     ring.start(0)
     ring.heartbeat(beat(0), 0)
     for now_ms in range(0, 60_000, check_ms):
-        ring.judge(node_ids, 0, now_ms * MS)
+        ring.detect_failures(node_ids, 0, now_ms * MS)
         if "b" in ring.failed:
             return now_ms
     raise AssertionError

@@ -9,7 +9,8 @@ from meshcron.core import events
 from meshcron.core.effects import CancelProcess, Persist, Send
 from meshcron.core.runner.early_starts import LEAD_US, WAITING_MAX
 from meshcron.core.runner.specs import spec_digest
-from meshcron.domain.model import SECOND_US, Ending, Limits
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Ending, Limits
 from meshcron.formats.messages import AGENT_WAS_AWAY, StopAck
 from tests.unit.core.hand import SPEC, Hand, order
 

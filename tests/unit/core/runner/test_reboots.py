@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from meshcron.domain import commands
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 from tests.unit.core.lab import Lab
 
 

@@ -12,7 +12,8 @@ from hypothesis import strategies as st
 
 from meshcron.core.schedule.job_schedule import job_schedule
 from meshcron.core.schedule.schedule import next_n
-from meshcron.domain.model import MINUTE_US, SECOND_US, Job
+from meshcron.domain.constants import MINUTE_US, SECOND_US
+from meshcron.domain.model import Job
 
 ZONE = "Europe/Berlin"
 

@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from meshcron.domain.model import DAY_US, SECOND_US
+from meshcron.domain.constants import DAY_US, SECOND_US
 from meshcron.domain.notices import EventType, Message, Notice
 from meshcron.runtime.notify.text import Formatter, headline, ordinal, plain
 
 NOW_US = 1_893_456_000 * SECOND_US
 """2030-01-01T00:00:00Z."""
 
-FAILED = Notice(occasion="failure", job="backup", at_wall_us=NOW_US, agent="db1")
+FAILED = Notice(event="failure", job="backup", at_wall_us=NOW_US, agent="db1")
 
 
 def rendered(*notices: Notice, page: str = "", timezone: str = "") -> tuple[str, str]:
@@ -25,7 +25,7 @@ def test_several_notices_are_one_message() -> None:
     output = "1\n2\n3\n4\n"
     title, text = rendered(
         replace(FAILED, reason="no space", output_tail=output, execution_id="x1"),
-        Notice(occasion="recovery", job="mail", at_wall_us=NOW_US),
+        Notice(event="recovery", job="mail", at_wall_us=NOW_US),
         replace(FAILED, job="sync", count=3),
         timezone="Europe/Berlin",
     )
@@ -56,7 +56,7 @@ def test_several_notices_are_one_message() -> None:
 def test_a_summary_names_what_did_not_go_well() -> None:
     """First the number of all runs. The reason stands beside each job."""
     day = Notice(
-        occasion="digest", job="", at_wall_us=NOW_US, count=82, started_wall_us=NOW_US - DAY_US, finished_wall_us=NOW_US
+        event="digest", job="", at_wall_us=NOW_US, count=82, started_wall_us=NOW_US - DAY_US, finished_wall_us=NOW_US
     )
     assert rendered(day)[0] == "Summary: 82 runs, all succeeded"
     failed = replace(day, job="backup", status="failed", count=3, reason="no space")
@@ -76,7 +76,7 @@ def test_a_summary_names_what_did_not_go_well() -> None:
 
 
 @pytest.mark.parametrize(
-    ("occasion", "status", "said"),
+    ("event", "status", "said"),
     [
         ("failure", "timeout", "backup timed out on db1"),
         ("failure", "lost", "backup was lost on db1"),
@@ -84,14 +84,14 @@ def test_a_summary_names_what_did_not_go_well() -> None:
         ("long", "running", "backup is taking longer than usual on db1"),
     ],
 )
-def test_the_headline_says_what_happened(occasion: EventType, status: str, said: str) -> None:
+def test_the_headline_says_what_happened(event: EventType, status: str, said: str) -> None:
     """In the words of the pages."""
-    assert headline(replace(FAILED, occasion=occasion, status=status)) == said
+    assert headline(replace(FAILED, event=event, status=status)) == said
 
 
 def test_a_test_says_who_sends_it() -> None:
     """Each agent that may lead sends one."""
-    assert rendered(Notice(occasion="test", job="", at_wall_us=NOW_US, agent="db1")) == (
+    assert rendered(Notice(event="test", job="", at_wall_us=NOW_US, agent="db1")) == (
         "Test from db1",
         "db1 can reach the receiver ops. Notifications about jobs arrive here.\n",
     )
@@ -124,7 +124,7 @@ def test_ordinals() -> None:
 
 def test_the_title_of_a_summary_counts_skipped_jobs() -> None:
     """No job failed, but a job was skipped. The title must not say that all went well."""
-    day = Notice(occasion="digest", job="", at_wall_us=NOW_US, count=82)
+    day = Notice(event="digest", job="", at_wall_us=NOW_US, count=82)
     skipped = replace(day, job="sync", status="skipped", count=3, reason="agent down")
     assert rendered(day, skipped)[0] == "Summary: 82 runs, 1 job skipped"
 
@@ -138,25 +138,25 @@ def test_the_error_line_is_named_even_if_the_output_is_shortened(count, bytes_ma
 
 
 def test_a_title_counts_jobs_and_not_their_machines() -> None:
-    missed = replace(FAILED, occasion="missed")
+    missed = replace(FAILED, event="missed")
     everywhere = [replace(missed, agent=agent) for agent in ("n1", "n2", "n3")]
     others = [replace(missed, job=job) for job in ("a", "b", "c")]
-    down = [Notice(occasion="machine_down", job="", at_wall_us=NOW_US, agent=agent) for agent in ("n1", "n2")]
+    down = [Notice(event="machine_down", job="", at_wall_us=NOW_US, agent=agent) for agent in ("n1", "n2")]
     assert rendered(*everywhere, *others, *down)[0] == "4 jobs did not run, 2 machines are offline"
     assert rendered(*everywhere)[0] == "backup did not run on 3 machines"
     assert rendered(FAILED, replace(FAILED, agent="db2", status="timeout"))[0] == "backup failed on 2 machines"
-    assert rendered(*[replace(FAILED, occasion="success")] * 2)[0] == "backup succeeded on db1"
-    assert rendered(*[replace(FAILED, occasion="recovery", agent=one) for one in "ab"])[0] == "backup recovered"
+    assert rendered(*[replace(FAILED, event="success")] * 2)[0] == "backup succeeded on db1"
+    assert rendered(*[replace(FAILED, event="recovery", agent=one) for one in "ab"])[0] == "backup recovered"
     assert rendered(down[0], down[0])[0] == "n1 is offline"
 
 
 @pytest.mark.parametrize(("agent", "title"), [("n2", "Check the clock of n2"), ("", "Check the clock of each machine")])
 def test_a_wrong_clock(agent, title):
-    notice = Notice(occasion="clock", job="", at_wall_us=NOW_US, agent=agent, reason="it is wrong")
+    notice = Notice(event="clock", job="", at_wall_us=NOW_US, agent=agent, reason="it is wrong")
     text = f"{title}.\nReason: it is wrong\nWhen: Tue 1 Jan, 00:00 UTC\nRead more: meshcron status\n"
     assert rendered(notice) == (title, text)
 
 
 def test_a_skipped_run_refers_to_the_history_because_it_has_no_output():
-    missed = replace(FAILED, occasion="missed", status="skipped", execution_id="x1")
+    missed = replace(FAILED, event="missed", status="skipped", execution_id="x1")
     assert rendered(missed)[1].endswith("Read more: meshcron history backup\n")

@@ -19,7 +19,7 @@ from meshcron.runtime.peers.rpc import TEST_RECEIVER, RemoteCalls, RpcResponse
 from tests.unit import virtual_time
 
 RECEIVER = Receiver(kind="webhook", to="https://example.org/")
-MESSAGE = Message(id="m", receiver="ops", notices=(Notice(occasion="test", job="", at_wall_us=1, agent="one"),))
+MESSAGE = Message(id="m", receiver="ops", notices=(Notice(event="test", job="", at_wall_us=1, agent="one"),))
 
 
 def member(name: str, *, voter: bool = True) -> MemberInfo:

@@ -10,7 +10,8 @@ from typing import Any, NamedTuple
 import pytest
 
 from meshcron import pacing
-from meshcron.domain.model import SECOND_US, Execution, Status
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Execution, Status
 from meshcron.runtime.processes.cleanup import (
     CAP_SWEEP_SECONDS,
     FIRST_SWEEP_SECONDS,

@@ -11,8 +11,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from meshcron.domain.constants import OUTPUT_TAIL_BYTES
 from meshcron.domain.excerpts import tail_text
-from meshcron.domain.model import OUTPUT_TAIL_BYTES
 from meshcron.runtime.processes.output import OUTPUT_BYTES_MIN, OutputFile, Punch, punch_hole, read_output
 
 CAP = OUTPUT_BYTES_MIN

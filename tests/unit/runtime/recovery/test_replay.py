@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 
 from meshcron.domain import commands
-from meshcron.domain.model import SECOND_US, Job
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Job
 from meshcron.runtime.recovery import marker
 from meshcron.runtime.recovery.marker import Recovery
 from meshcron.runtime.recovery.replay import skipping_rows
@@ -44,7 +45,7 @@ def test_every_recovery_skips_indexes_and_keeps_the_log(
     """The replicas' checksums can still be compared afterwards."""
     last = max(lab.disk.log)
     marker.begin_recovery(tmp_path, Recovery(why))
-    wall_us = lab.agent.state.clock[1] + age_seconds * SECOND_US
+    wall_us = lab.agent.state.clock.wall_us + age_seconds * SECOND_US
     lab.disk.write(skipping_rows(tmp_path, lab.disk.load(), NODE, wall_us))
     start(lab, tmp_path)
     assert min(lab.disk.log) == last + skipped + 1

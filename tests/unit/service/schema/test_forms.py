@@ -10,7 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from meshcron.domain.model import SECOND_US, History, Job, Limits
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import History, Job, Limits
 from meshcron.domain.notices import NotifyRule
 from meshcron.errors import InvalidRequest, TooLarge
 from meshcron.service.schema import forms, views

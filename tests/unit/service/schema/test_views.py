@@ -13,7 +13,8 @@ from hypothesis import strategies as st
 from meshcron.api.cluster.members import member_json
 from meshcron.api.cluster.status import status_json
 from meshcron.api.cluster.tokens import token_json
-from meshcron.domain.model import SECOND_US, Execution, Status, Token
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Execution, Status, Token
 from meshcron.formats.protocol import PROTOCOL
 from meshcron.service.schema import views
 from meshcron.service.schema.execution_json import execution_json, last_bytes

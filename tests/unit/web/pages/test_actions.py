@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from meshcron.domain.model import RANKS, Status
+from meshcron.domain.constants import RANKS
+from meshcron.domain.model import Status
 from tests.unit.web.test_pages import page
 
 ACTIONS = [

@@ -7,8 +7,8 @@ from urllib.parse import quote
 import pytest
 
 from meshcron.domain.audit import Note, Record
-from meshcron.domain.constants import INDEFINITE_US
-from meshcron.domain.model import DAY_US, Job
+from meshcron.domain.constants import DAY_US, INDEFINITE_US
+from meshcron.domain.model import Job
 from meshcron.formats.api_constants import UNIX_USER
 from meshcron.web.pages.audit import COUNT
 from meshcron.web.widgets.text import Times

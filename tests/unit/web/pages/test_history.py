@@ -7,7 +7,8 @@ import time
 
 import pytest
 
-from meshcron.domain.model import HOUR_US, SECOND_US, Status
+from meshcron.domain.constants import HOUR_US, SECOND_US
+from meshcron.domain.model import Status
 from meshcron.web.pages.history import HALF_HOUR_US
 from tests.unit.api.api_fake import NOW_US, FakeCluster
 from tests.unit.web.conftest import Browser

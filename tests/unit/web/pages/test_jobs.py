@@ -7,8 +7,7 @@ import re
 import pytest
 from msgspec.structs import replace
 
-from meshcron.domain.constants import INDEFINITE_US
-from meshcron.domain.model import HOUR_US, MINUTE_US, SECOND_US
+from meshcron.domain.constants import HOUR_US, INDEFINITE_US, MINUTE_US, SECOND_US
 from meshcron.service.job_metadata import SOURCE
 from meshcron.web.pages import jobs
 from tests.unit.api.api_fake import NOW_US

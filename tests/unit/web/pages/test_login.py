@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from meshcron.api.access.session import LINK_US, SESSION_US
-from meshcron.domain.model import Role
+from meshcron.domain.constants import Role
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import SECRETS, FakeCluster
 from tests.unit.web.conftest import Browser, Visit

@@ -8,8 +8,9 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.domain.commands import RemoveMember, WakeMember
+from meshcron.domain.constants import HOUR_US
 from meshcron.domain.diagnosis import EtcdEndpoint, EtcdHealth
-from meshcron.domain.model import HOUR_US, Status
+from meshcron.domain.model import Status
 from meshcron.web.pages.machines import ring, summary
 from tests.unit.api.api_fake import NOW_US, FakeCluster
 from tests.unit.web.test_pages import EVIL, page, words

@@ -8,7 +8,8 @@ from html import unescape
 import pytest
 from msgspec.structs import replace
 
-from meshcron.domain.model import DAY_US, HOUR_US, MINUTE_US, SECOND_US, Status
+from meshcron.domain.constants import DAY_US, HOUR_US, MINUTE_US, SECOND_US
+from meshcron.domain.model import Status
 from tests.unit.api.api_fake import NOW_US
 from tests.unit.web.test_pages import fail, page, words
 

@@ -7,7 +7,7 @@ import re
 import pytest
 from msgspec.structs import replace
 
-from meshcron.domain.model import DAY_US, SECOND_US
+from meshcron.domain.constants import DAY_US, SECOND_US
 from meshcron.service.admin.credentials import token_hash
 from meshcron.service.admin.secrets import secret_of
 from meshcron.vault import Vault

@@ -7,7 +7,8 @@ from random import Random
 
 from msgspec.structs import replace
 
-from meshcron.domain.model import SECOND_US, Status
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Status
 from meshcron.service.reads.chains import JOBS_MAX
 from meshcron.web.widgets.chain import Cell, layout
 from tests.unit.api.api_fake import NOW_US

@@ -7,7 +7,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from meshcron.domain.model import HOUR_US
+from meshcron.domain.constants import HOUR_US
 from meshcron.service.timeline import Window
 from meshcron.web.widgets import day
 from meshcron.web.widgets.text import Times

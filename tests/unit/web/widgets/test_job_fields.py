@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from meshcron.domain.model import SECOND_US, History, Job, Limits
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import History, Job, Limits
 from meshcron.domain.notices import NotifyRule
 from meshcron.errors import InvalidRequest
 from meshcron.service.schema.forms import job_patch

@@ -7,7 +7,8 @@ from zoneinfo import ZoneInfo
 import pytest
 from msgspec.structs import replace
 
-from meshcron.domain.model import DAY_US, HOUR_US, MINUTE_US, SECOND_US, Job
+from meshcron.domain.constants import DAY_US, HOUR_US, MINUTE_US, SECOND_US
+from meshcron.domain.model import Job
 from meshcron.web.widgets.text import Times, exit_text, plural, schedule_words, span, took
 
 NOW_US = 1_797_559_920 * SECOND_US

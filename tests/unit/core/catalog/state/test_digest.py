@@ -129,7 +129,7 @@ def test_who_is_alone_with_its_rows_is_odd(voters: str, said: dict[str, str], di
     one.pick_index(COMPARE_US)
     told = {"ours": one.compared, "other": one.compared ^ 1, "third": one.compared ^ 2, "": 0}
     beats = [beat(node_id, 1, told[what]) for node_id, what in said.items()]
-    assert one.judge(beats, frozenset(voters)) == Comparison(frozenset(differ), odd)
+    assert one.compare(beats, frozenset(voters)) == Comparison(frozenset(differ), odd)
     assert any(one.differs_from(heard) for heard in beats) == bool(differ)
 
 
@@ -138,5 +138,5 @@ def test_what_was_said_of_another_entry_is_not_compared() -> None:
     one = fed([A], [B])
     one.pick_index(COMPARE_US)
     old = [beat("b", 1, 7), beat("c", 1, 7)]
-    assert one.judge(old, frozenset("abc")) == Comparison()
+    assert one.compare(old, frozenset("abc")) == Comparison()
     assert not one.differs_from(old[0])

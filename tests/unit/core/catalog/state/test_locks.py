@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from meshcron.core.catalog.fold import DecideAgain
+from meshcron.core.catalog.entry_context import DecideAgain
 from meshcron.core.catalog.state.locks import Holder
 from meshcron.core.catalog.state.state import holder_text
 from meshcron.formats import entries
@@ -48,7 +48,7 @@ def test_nobody_else_gets_in_before_the_last_execution_has_ended(book: Book) -> 
     assert len(book.launch(2, "report").opened) == 1
 
 
-def test_a_retry_that_is_owed_keeps_the_lock(book: Book) -> None:
+def test_a_retry_that_is_pending_keeps_the_lock(book: Book) -> None:
     """Also when the job has another lock by then. The retry needs none of the others."""
     first, last = sorted(book.state.open.values(), key=lambda one: one.agent)
     book.end(first, success=False)
@@ -56,8 +56,8 @@ def test_a_retry_that_is_owed_keeps_the_lock(book: Book) -> None:
     assert holder_text(book.state, "db") == "backup on agent1"
     book.put("backup", cursor=1, lock="files", retries=1)
     assert book.launch(2, "report").opened == []
-    (retry,) = book.owed
-    (again,) = book.launch_owed(retry.key).opened
+    (retry,) = book.waiting
+    (again,) = book.launch_pending(retry.key).opened
     assert set(holders(book)) == {"db"}
     book.end(again)
     assert holders(book) == {}
@@ -96,11 +96,11 @@ def test_a_retry_that_is_given_up_frees_the_lock(book: Book) -> None:
 def test_a_waiting_run_says_for_whom_it_waits(book: Book) -> None:
     """Only while it does."""
     book.queue(2, "lock", name="report")
-    (row,) = book.owed
+    (row,) = book.waiting
     assert (row.key, row.due_cluster_us) == (f"lock|{row.run_id}", second(2))
     assert book.state.wait_reasons(row.uid) == {row.run_id: "lock db is held by backup on agent1, agent2"}
     for execution in list(book.state.open.values()):
         book.end(execution)
     assert book.state.wait_reasons(row.uid) == {}
-    book.launch_owed(row.key)
-    assert (book.owed, holders(book)["db"].run_id) == ([], row.run_id)
+    book.launch_pending(row.key)
+    assert (book.waiting, holders(book)["db"].run_id) == ([], row.run_id)

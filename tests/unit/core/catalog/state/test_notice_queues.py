@@ -12,8 +12,8 @@ from meshcron.core.catalog.state.notice_queues import (
 from meshcron.domain.notices import EventType, Notice
 
 
-def add(queues: NoticeQueues, number: int, to: str = "", occasion: EventType = "success") -> None:
-    notice = Notice(occasion=occasion, job="backup", at_wall_us=number)
+def add(queues: NoticeQueues, number: int, to: str = "", event: EventType = "success") -> None:
+    notice = Notice(event=event, job="backup", at_wall_us=number)
     queues.add(QueuedNotice(number, "ops", to, number, notice), alone=False)
 
 
@@ -57,12 +57,12 @@ def test_an_address_that_is_not_used_is_forgotten() -> None:
 def test_a_daily_summary_is_a_message_of_its_own() -> None:
     """What waits before and after it goes in other messages."""
     queues = NoticeQueues()
-    occasions: list[EventType] = ["success", "output", "digest", "success"]
-    for number, occasion in enumerate(occasions):
-        add(queues, number, occasion=occasion)
+    events: list[EventType] = ["success", "output", "digest", "success"]
+    for number, event in enumerate(events):
+        add(queues, number, event=event)
     queue, sent = queues.queues["ops", ""], []
     while queue.waiting:
         queues.begin_attempt(("ops", ""), 1, "c", alone=False)
-        sent.append([one.occasion for one in queue.message().notices])
+        sent.append([one.event for one in queue.message().notices])
         queues.end_attempt(queue.head.message, ("ops", ""), 1, "")
     assert sent == [["success", "output"], ["digest"], ["success"]]

@@ -20,8 +20,8 @@ def rollout(**job):
 
 
 def take_turn(book, number):
-    [row] = [row for row in book.owed if row.is_turn and row.node_id == member(number).node_id]
-    book.launch(1, moves=False, run_id=row.run_id, owed_key=row.key, targets=(number,))
+    [row] = [row for row in book.waiting if row.is_rollout_step and row.node_id == member(number).node_id]
+    book.launch(1, moves=False, run_id=row.run_id, pending_key=row.key, targets=(number,))
 
 
 def running(book):
@@ -50,7 +50,7 @@ def test_a_check_does_not_wait_again_after_a_recovery():
     assert running(book).is_check
     book.apply(entries.Recovered(member(1), second(9), 1))
     assert [status for _, status, _ in book.records] == ["lost"] * 3
-    assert (book.owed, len(book.state.late)) == ([], 1)
+    assert (book.waiting, len(book.state.late)) == ([], 1)
 
 
 @pytest.mark.parametrize("only_if", ["", "true"])

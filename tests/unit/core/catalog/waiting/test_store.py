@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from meshcron.core.catalog.waiting import store
-from meshcron.domain.model import AWAITS_AGENT, SECOND_US, Trigger, execution_id
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import AWAITS_AGENT, Trigger, execution_id
 from meshcron.formats import entries
 from meshcron.formats.messages import AGENT_WAS_AWAY
 from meshcron.formats.pending import WaitingRun
@@ -29,7 +30,7 @@ def miss(book: Book, tick: int, **how: object) -> None:
 
 
 def waiting(book: Book) -> list[WaitingRun]:
-    return [row for row in book.owed if row.kind == "away"]
+    return [row for row in book.waiting if row.kind == "away"]
 
 
 @pytest.mark.parametrize(("protocol", "catch_up"), [(2, "latest"), (3, "skip")])
@@ -54,17 +55,17 @@ def test_a_run_waits_and_starts_once_under_its_own_id() -> None:
     assert book.state.waits_for(book.uid()) == [member(2).name]
     book.restart()
     assert len(book.state.open) == 1
-    started = book.launch_owed(row.key, targets=(2,))
+    started = book.launch_pending(row.key, targets=(2,))
     assert [(one.id, one.agent, one.reason) for one in started.opened] == [(id_, member(2).name, "")]
     assert waiting(book) == []
-    assert book.launch(9, moves=False, owed_key=row.key, targets=(2,)).opened == []
+    assert book.launch(9, moves=False, pending_key=row.key, targets=(2,)).opened == []
     assert book.records == [(1, "armed", ""), (1, "armed", "")]
 
 
 def test_a_run_that_is_given_up_has_one_record() -> None:
     book = opened()
     miss(book, 1)
-    book.launch_owed(waiting(book)[0].key, targets=(), reason="too late")
+    book.launch_pending(waiting(book)[0].key, targets=(), reason="too late")
     assert sorted(book.records) == [(1, "armed", ""), (1, "skipped", "too late")]
 
 
@@ -131,9 +132,9 @@ def test_it_starts_beside_its_own_run_and_no_other() -> None:
     first = next(iter(book.state.open.values()))
     book.end(first)
     book.launch(2, targets=(1,))
-    assert book.launch_owed(row.key, targets=(2,)).opened == []
+    assert book.launch_pending(row.key, targets=(2,)).opened == []
     book.end(next(iter(book.state.open.values())))
-    assert len(book.launch_owed(row.key, targets=(2,)).opened) == 1
+    assert len(book.launch_pending(row.key, targets=(2,)).opened) == 1
 
 
 def test_an_order_that_never_started_is_made_up_as_the_next_attempt() -> None:
@@ -207,7 +208,7 @@ def test_a_child_that_waits_keeps_what_it_was_told() -> None:
     book = opened()
     miss(book, 1, trigger="parent", moves=False, env={"MESHCRON_PARENT": "dump"})
     book.restart()
-    (started,) = book.launch_owed(waiting(book)[0].key, targets=(2,)).opened
+    (started,) = book.launch_pending(waiting(book)[0].key, targets=(2,)).opened
     assert (started.trigger, started.env) == ("parent", {"MESHCRON_PARENT": "dump"})
 
 
@@ -217,7 +218,7 @@ def test_a_run_takes_the_lock_of_its_job_when_it_starts() -> None:
     book.launch(1, targets=(), down=(2,))
     assert book.state.locks.holders == {}
     (row,) = waiting(book)
-    book.launch_owed(row.key, targets=(2,))
+    book.launch_pending(row.key, targets=(2,))
     assert book.state.locks.holders["db"].run_id == row.run_id
     book.end(next(iter(book.state.open.values())))
     assert book.state.locks.holders == {}

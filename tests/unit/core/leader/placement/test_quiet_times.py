@@ -6,8 +6,8 @@ import pytest
 
 from meshcron.core.schedule.calendars import calendar_body
 from meshcron.domain import commands
-from meshcron.domain.constants import INDEFINITE_US
-from meshcron.domain.model import MINUTE_US, Job, Resource, Status
+from meshcron.domain.constants import INDEFINITE_US, MINUTE_US
+from meshcron.domain.model import Job, Resource, Status
 from meshcron.errors import Conflict, InvalidRequest
 from tests.unit.core.disk import second
 from tests.unit.core.lab import Lab

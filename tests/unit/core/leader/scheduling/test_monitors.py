@@ -19,7 +19,8 @@ from meshcron.domain.commands import (
     SetPingUrl,
     StopRun,
 )
-from meshcron.domain.model import OUTPUT_TAIL_BYTES, SECOND_US, History, Job
+from meshcron.domain.constants import OUTPUT_TAIL_BYTES, SECOND_US
+from meshcron.domain.model import History, Job
 from meshcron.domain.notices import NotifyRule
 from meshcron.errors import Conflict, InvalidRequest, NotFound
 from meshcron.formats.messages import Run
@@ -59,7 +60,7 @@ def ping(lab, at, signal="end", output="", **more):
 
 
 def alerts(lab):
-    return [notice.occasion for _, message in lab.notified for notice in message.notices]
+    return [notice.event for _, message in lab.notified for notice in message.notices]
 
 
 def test_a_missing_ping_alerts_once_after_the_grace_time_and_the_next_ping_recovers(lab):

@@ -7,7 +7,8 @@ from collections import Counter
 import pytest
 
 from meshcron.domain import commands
-from meshcron.domain.model import SECOND_US, Job
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Job
 from meshcron.errors import InvalidRequest
 from meshcron.formats import entries
 from meshcron.formats.entries import ENTRY_BYTES_MAX
@@ -120,7 +121,7 @@ def test_no_matching_agent(lab: Lab) -> None:
     assert lab.records() == [(tick, "skipped", "no agent matches its tags") for tick in (1, 2, 3)]
 
 
-# ---- what is owed
+# ---- what is pending
 
 
 def test_a_retry_starts_after_its_delay(lab: Lab) -> None:
@@ -148,7 +149,7 @@ def test_a_child_starts_at_once(lab: Lab) -> None:
     assert (lab.only("child").trigger, len(lab.launches)) == ("parent", 2)
 
 
-def test_what_is_owed_survives_a_restart(lab: Lab) -> None:
+def test_what_is_pending_survives_a_restart(lab: Lab) -> None:
     """A retry and a child, decided by the next session."""
     lab.put("parent", schedule="@manually", retries=1, retry_delay_us=10 * SECOND_US)
     lab.put("child", schedule="@manually", parent_jobs=("parent",))
@@ -386,7 +387,7 @@ def test_a_restart_of_the_agent_is_no_reboot(lab: Lab) -> None:
 
 
 def test_a_new_term_is_no_start(lab: Lab) -> None:
-    """A run is owed to a start of an agent, and to each one once, however often anybody begins to lead."""
+    """A run is pending to a start of an agent, and to each one once, however often anybody begins to lead."""
     lab.put(schedule="@reboot")
     lab.crash()
     lab.advance(1)

@@ -12,7 +12,8 @@ from meshcron.core.events import Event
 from meshcron.core.leader.scheduling.scheduler import SLICE
 from meshcron.core.schedule.schedule import CronSchedule
 from meshcron.domain import commands
-from meshcron.domain.model import SECOND_US, History, Instant, Job
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import History, Instant, Job
 from tests.unit.core.disk import second
 from tests.unit.core.lab import Lab
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 from tests.unit.core.disk import second
 from tests.unit.core.lab import Lab
 
@@ -110,7 +110,7 @@ def test_replace_waits_for_a_run_that_does_not_die() -> None:
 
 @pytest.mark.parametrize("policy", ["forbid", "queue"])
 def test_a_tick_between_two_attempts_does_not_run(policy: str) -> None:
-    """The run is not over while its retry is owed."""
+    """The run is not over while its retry is pending."""
     lab = busy(policy, retries=1, retry_delay_us=8 * SECOND_US)
     lab.end_all(code=1)
     lab.advance_to(21)

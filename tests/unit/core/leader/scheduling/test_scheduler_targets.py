@@ -12,7 +12,8 @@ from meshcron.core.clocks import ClusterClock
 from meshcron.core.leader.placement.intents import IntentBuilder
 from meshcron.core.leader.placement.selector import Candidate
 from meshcron.core.leader.scheduling.scheduler import Scheduler
-from meshcron.domain.model import SECOND_US, Execution, Instant
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Execution, Instant
 from meshcron.formats import entries
 from meshcron.formats.entries import Intent
 from tests.unit.core.book import Book

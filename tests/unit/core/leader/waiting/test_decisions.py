@@ -10,12 +10,12 @@ from msgspec.structs import replace
 from meshcron.core.clocks import ClusterClock
 from meshcron.core.leader.placement.intents import IntentBuilder
 from meshcron.core.leader.placement.selector import Candidate
-from meshcron.core.leader.waiting.check_queue import CHECKS_PER_TURN
 from meshcron.core.leader.waiting.decisions import Decisions
 from meshcron.core.leader.waiting.obstacles import Obstacles
 from meshcron.core.leader.waiting.queue import WaitingRuns
-from meshcron.domain.constants import INDEFINITE_US
-from meshcron.domain.model import SECOND_US, Instant
+from meshcron.core.leader.waiting.review_queue import REVIEWS_PER_TURN
+from meshcron.domain.constants import INDEFINITE_US, SECOND_US
+from meshcron.domain.model import Instant
 from meshcron.formats import entries
 from meshcron.formats.entries import Intent
 from meshcron.formats.messages import AGENT_WAS_AWAY
@@ -167,11 +167,11 @@ def test_it_waits_for_the_lock_of_its_job() -> None:
 def test_one_turn_looks_at_so_many() -> None:
     """The next turn goes on."""
     leader = Leader()
-    for name in map(str, range(CHECKS_PER_TURN + 1)):
+    for name in map(str, range(REVIEWS_PER_TURN + 1)):
         leader.book.put(name, start_deadline_us=DEADLINE_US)
         leader.book.launch(1, name, targets=(), down=(2,))
     leader.lead()
-    assert len(leader.decide(100.5)) == CHECKS_PER_TURN
+    assert len(leader.decide(100.5)) == REVIEWS_PER_TURN
     assert leader.away.is_due(second(101))
     assert len(leader.look(101)) == 2
     assert not leader.away.is_due(second(101))
@@ -179,12 +179,12 @@ def test_one_turn_looks_at_so_many() -> None:
 
 def test_looks_that_are_not_needed_are_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
     """A job of every second whose machine is off for a month."""
-    monkeypatch.setattr("meshcron.core.leader.waiting.check_queue.STALE_MAX", 10)
+    monkeypatch.setattr("meshcron.core.leader.waiting.review_queue.STALE_MAX", 10)
     leader = Leader()
     for tick in range(2, 100):
         leader.apply(leader.book.intents(leader.book.intent(tick, targets=(), down=(2,))))
         leader.decide(100, 2)
-    assert len(leader.away._checks) <= 2 + 10 + 1
+    assert len(leader.away._reviews) <= 2 + 10 + 1
 
 
 def test_a_job_that_is_gone_is_looked_at_no_more() -> None:

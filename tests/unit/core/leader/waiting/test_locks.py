@@ -6,7 +6,7 @@ import pytest
 
 from meshcron.core.catalog.state.lock_queue import WAITING_MAX
 from meshcron.domain import commands
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.constants import SECOND_US
 from meshcron.errors import Conflict
 from tests.unit.core.lab import Lab
 

@@ -7,7 +7,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from meshcron.core.catalog.state.idempotency import expire_responses
-from meshcron.core.catalog.state.state import JobState, State, description_key, json_text
+from meshcron.core.catalog.state.state import JobState, LoggedClock, State, description_key, json_text
 from meshcron.domain.model import Execution, Status, Trigger, execution_id
 from meshcron.domain.reasons import Reason, reason_of
 from meshcron.errors import MeshcronError
@@ -74,7 +74,7 @@ def waiting_execution(state: State, run: WaitingRun) -> Execution:
     )
 
 
-class Fold:
+class EntryContext:
     """The context for applying one log entry. After `begin`, the handlers add to `rows` and `applied`."""
 
     def __init__(self, state: State) -> None:
@@ -259,9 +259,11 @@ class Fold:
 
     def clock(self, cluster_us: int, wall_us: int, offset_us: int) -> object:
         """Store the clock readings that an entry carries, and expire cached responses. Cluster time never decreases."""
-        self.state.clock = max(cluster_us, self.state.clock[0]), wall_us, offset_us, self.state.epoch
+        self.state.clock = LoggedClock(
+            max(cluster_us, self.state.clock.cluster_us), wall_us, offset_us, self.state.epoch
+        )
         self.write_clock()
-        self.rows += expire_responses(self.state, self.state.clock[0])
+        self.rows += expire_responses(self.state, self.state.clock.cluster_us)
         return None
 
     def write_clock(self) -> None:

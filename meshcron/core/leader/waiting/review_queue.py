@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import heapq
 
-CHECKS_PER_TURN = 100
+REVIEWS_PER_TURN = 100
 """The maximum number of waiting runs that are looked at while handling one event."""
 
 STALE_MAX = 1000
 """The heap is rebuilt when its stale items exceed the number of queued runs by this many."""
 
 
-class CheckQueue:
+class ReviewQueue:
     """A priority queue of the keys of waiting runs, by cluster time. Each run is in it at most once.
 
     Whoever takes a run from the queue and lets it wait must say when to look at it again: at a time, after a change to
