@@ -15,7 +15,8 @@ COPY conf /src/conf
 COPY meshcron /src/meshcron
 # EXTRAS=notify includes Apprise.
 ARG EXTRAS=
-RUN python3 -m venv /opt/meshcron && /opt/meshcron/bin/pip install --no-cache-dir "/src${EXTRAS:+[$EXTRAS]}"
+RUN python3 -m venv /opt/meshcron \
+    && /opt/meshcron/bin/pip install --no-cache-dir --constraint /src/conf/constraints.txt "/src${EXTRAS:+[$EXTRAS]}"
 # With this file, messages advise a new image instead of pip.
 RUN touch /opt/meshcron/container-image
 

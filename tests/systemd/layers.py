@@ -16,6 +16,7 @@ from pathlib import Path
 CHECKOUT = Path(__file__).parents[2]
 SCRIPT = Path(__file__).with_name("machines.sh")
 CACHE = Path(os.environ.get("MACHINES_CACHE") or CHECKOUT / ".machines")
+CONSTRAINTS = CHECKOUT / "conf/constraints.txt"
 SITE_PACKAGES = "opt/meshcron/lib/python3.11/site-packages"
 
 LAUNCHER = """#!/opt/meshcron/bin/python3
@@ -59,9 +60,10 @@ def wheels():
 
     def build(root):
         options = ["--quiet", "--dest", root / "wheels", "--python-version", "3.11", "--only-binary", ":all:"]
+        options += ["--constraint", CONSTRAINTS]
         subprocess.run([sys.executable, "-m", "pip", "download", *options, "setuptools", *wanted], check=True)
 
-    return cached("wheels", wanted, build)
+    return cached("wheels", (wanted, CONSTRAINTS.read_text()), build)
 
 
 def dependencies():
@@ -80,7 +82,7 @@ def dependencies():
         command = ["bash", "-ec", script, "-", debian(), root, wheels(), *requirements()]
         subprocess.run(["unshare", "--mount", *command], check=True)
 
-    return cached("dependencies", requirements(), build)
+    return cached("dependencies", (requirements(), CONSTRAINTS.read_text()), build)
 
 
 def sources(root):
