@@ -17,6 +17,8 @@ COPY meshcron /src/meshcron
 ARG EXTRAS=
 RUN python3 -m venv /opt/meshcron \
     && /opt/meshcron/bin/pip install --no-cache-dir --constraint /src/conf/constraints.txt "/src${EXTRAS:+[$EXTRAS]}"
+COPY scripts/licences /src/scripts/
+RUN /src/scripts/licences /opt/meshcron >/opt/meshcron/THIRD-PARTY-NOTICES && cp /src/LICENSE /opt/meshcron/
 # With this file, messages advise a new image instead of pip.
 RUN touch /opt/meshcron/container-image
 

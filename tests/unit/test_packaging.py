@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import subprocess
 import tomllib
+import venv
 from pathlib import Path
 
 import pytest
@@ -30,3 +32,29 @@ def test_each_installer_uses_the_pinned_versions(installer: str) -> None:
     """A quick check: the tests in tests/systemd run the installers."""
     words = (ROOT / installer).read_text().replace('"', "").split()
     assert words[words.index("--constraint") + 1].endswith("/conf/constraints.txt")
+
+
+def notices(directory: Path, files: dict[str, str]) -> subprocess.CompletedProcess[str]:
+    """Run scripts/licences on an environment with one package, which has these files in its metadata."""
+    venv.create(directory, symlinks=True)
+    [packages] = directory.glob("lib/*/site-packages")
+    files = files | {"METADATA": "Name: sample\nVersion: 1.0\nLicense-Expression: MIT\n"}
+    files["RECORD"] = "".join(f"sample-1.0.dist-info/{name},,\n" for name in files)
+    for name, text in files.items():
+        file = packages / "sample-1.0.dist-info" / name
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_text(text)
+    return subprocess.run([ROOT / "scripts/licences", directory], capture_output=True, text=True, check=False)
+
+
+def test_the_notices_have_each_licence_file_of_a_package(tmp_path: Path) -> None:
+    """A wheel also has the licences of the native libraries in it."""
+    done = notices(tmp_path, {"licenses/COPYING": "own terms", "licenses/native/libfoo.txt": "other terms"})
+    texts = "\n--- licenses/COPYING\n\nown terms\n\n--- native/libfoo.txt\n\nother terms\n"
+    assert (done.returncode, done.stdout.partition("=\n")[2]) == (0, f"sample 1.0\nLicense-Expression: MIT\n{texts}")
+
+
+def test_a_package_without_a_licence_file_stops_the_build(tmp_path: Path) -> None:
+    """The error names the package."""
+    done = notices(tmp_path, {})
+    assert (done.returncode, done.stderr.partition(".")[0]) == (1, "sample has no licence file")
