@@ -13,6 +13,9 @@ from tests.stalls import Stalls
 
 pytest_plugins = ["tests.ledgers"]
 
+# A failed assertion in these helpers shows its values, as in a test.
+pytest.register_assert_rewrite("tests.simulation.scenes")
+
 # An example is not wrong for being slow: how long it takes is the machine's affair, and Hypothesis gives it 200 ms.
 settings.register_profile("random", derandomize=False, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 # Each run tries the same examples. `--hypothesis-profile random` searches for new ones.

@@ -8,7 +8,7 @@ from meshcron.domain import commands
 from meshcron.domain.model import Member, Status
 from meshcron.errors import InvalidRequest, NotFound
 from tests.simulation.cluster import Cluster, Host
-from tests.simulation.test_scripts import ask, follower, grown, led, put, run_now, runs_of, standing, voters_are
+from tests.simulation.scenes import ask, follower, grown, led, put, run_now, runs_of, standing, voters_are
 
 pytestmark = pytest.mark.slow
 

@@ -12,7 +12,7 @@ from meshcron.domain.constants import HOUR_US, SECOND_US
 from meshcron.domain.model import Execution, Status
 from meshcron.formats import messages
 from tests.simulation.cluster import SHORT, Cluster, Host
-from tests.simulation.test_scripts import armed_at, at_end, changed, grown, led, put, runs_of, voters_are
+from tests.simulation.scenes import armed_at, at_end, changed, grown, led, put, runs_of, voters_are
 
 HOUR_S = 3600
 

@@ -12,7 +12,7 @@ from meshcron.formats.ledger_messages import Append, Appended
 from meshcron.formats.messages import Message
 from meshcron.formats.rows import LogRow
 from tests.simulation.cluster import Cluster, Host
-from tests.simulation.test_scripts import at_end, grown, led, put, runs_of
+from tests.simulation.scenes import at_end, grown, led, put, runs_of
 
 both_ledgers = pytest.mark.parametrize("on_etcd", [False, True], ids=["embedded", "etcd"])
 

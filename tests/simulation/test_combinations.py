@@ -25,8 +25,8 @@ from tests.simulation import invariants, options
 from tests.simulation.cluster import Cluster, own_dice
 from tests.simulation.promises import Promises
 from tests.simulation.replay import replayed
+from tests.simulation.scenes import changed
 from tests.simulation.test_cluster_seeds import FIRST, SCALED, SEEDS, formed, scaled
-from tests.simulation.test_scripts import changed
 
 COMBINED_EVERY = 4
 """One seed in this many also runs this story."""

@@ -13,7 +13,7 @@ from meshcron.core.catalog.entry_context import EntryContext
 from meshcron.core.catalog.state.state import JobState
 from meshcron.domain.model import Execution
 from tests.simulation.cluster import Cluster, Host
-from tests.simulation.test_scripts import START_BY_S, at_end, changed, follower, grown, led, put, voters_are
+from tests.simulation.scenes import START_BY_S, at_end, changed, follower, grown, led, put, voters_are
 
 NOTICED_S = 70.0
 """Rows are compared each 60 s, and the next beats tell."""

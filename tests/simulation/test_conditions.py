@@ -12,7 +12,7 @@ from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Resource, Status
 from meshcron.domain.notices import Receiver
 from tests.simulation.cluster import Cluster
-from tests.simulation.test_scripts import ask, at_end, changed, led, put, run_now, runs_of, voters_are
+from tests.simulation.scenes import ask, at_end, changed, led, put, run_now, runs_of, voters_are
 
 pytestmark = pytest.mark.slow
 

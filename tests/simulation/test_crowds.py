@@ -10,7 +10,7 @@ from meshcron.core import effects
 from meshcron.core.agent import Agent
 from meshcron.formats import messages
 from tests.simulation.cluster import Cluster, Host
-from tests.simulation.test_scripts import grown, led, voters_are
+from tests.simulation.scenes import grown, led, voters_are
 from tests.simulation.test_upgrades import Older, install
 
 SECONDS = 8

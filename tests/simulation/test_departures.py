@@ -7,7 +7,7 @@ import pytest
 from meshcron.domain import commands
 from meshcron.domain.notices import SOMETIMES_OFFLINE
 from meshcron.runtime.status import DISMISSED
-from tests.simulation.test_scripts import ask, follower, grown, led, standing
+from tests.simulation.scenes import ask, follower, grown, led, standing
 
 pytestmark = pytest.mark.slow
 

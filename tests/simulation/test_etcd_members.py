@@ -17,8 +17,8 @@ from meshcron.runtime.notify.text import _machine_lines
 from tests.checker import horizon_seconds
 from tests.simulation.cluster import Cluster, Host
 from tests.simulation.invariants import check_once_a_tick
+from tests.simulation.scenes import ask, at_end, follower, grown, led, put, runs_of, voters_are
 from tests.simulation.test_machine_alerts import OPS, add_receiver
-from tests.simulation.test_scripts import ask, at_end, follower, grown, led, put, runs_of, voters_are
 
 pytestmark = pytest.mark.slow
 

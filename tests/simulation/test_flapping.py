@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.simulation.test_scripts import at_end, grown, led, put
+from tests.simulation.scenes import at_end, grown, led, put
 
 CUTS = 4
 UP_SECONDS = 0.7

@@ -12,7 +12,7 @@ from meshcron.domain.model import Status
 from meshcron.formats import messages
 from meshcron.formats.protocol import UNASKED
 from tests.simulation.cluster import Cluster
-from tests.simulation.test_scripts import ask, at_end, follower, led, put, runs_of, voters_are
+from tests.simulation.scenes import ask, at_end, follower, led, put, runs_of, voters_are
 
 pytestmark = pytest.mark.slow
 

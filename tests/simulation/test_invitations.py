@@ -5,7 +5,7 @@ from meshcron.domain.invitations import Invitation, Use, invitation_of
 from meshcron.errors import Conflict, NotFound
 from meshcron.formats import entries
 from meshcron.formats.protocol import PROTOCOL_SCHEMA
-from tests.simulation.test_scripts import ask, grown, led
+from tests.simulation.scenes import ask, grown, led
 from tests.unit.core.lab import Lab
 
 INVITATION = Invitation(credential="ab" * 32, fingerprint="f", uses=1, created_wall_us=0, expires_wall_us=100)

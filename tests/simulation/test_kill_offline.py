@@ -9,7 +9,7 @@ from meshcron.domain.constants import HOUR_US, SECOND_US
 from meshcron.domain.model import Status
 from meshcron.formats import messages
 from tests.simulation.cluster import SHORT, Cluster
-from tests.simulation.test_scripts import ask, at_end, grown, led, put, run_now, runs_of, voters_are
+from tests.simulation.scenes import ask, at_end, grown, led, put, run_now, runs_of, voters_are
 
 pytestmark = pytest.mark.slow
 

@@ -7,7 +7,7 @@ import pytest
 from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Status
-from tests.simulation.test_scripts import START_BY_S, at_end, grown, led, put, runs_of, voters_are
+from tests.simulation.scenes import START_BY_S, at_end, grown, led, put, runs_of, voters_are
 
 
 def test_two_jobs_with_one_lock_are_run_in_the_same_instant() -> None:

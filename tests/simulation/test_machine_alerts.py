@@ -14,7 +14,7 @@ from meshcron.domain.notices import MACHINE_EVENTS, QUORUM_RESTORED, SOMETIMES_O
 from meshcron.formats.messages import Heartbeat
 from meshcron.runtime.status import AgentStatus
 from tests.simulation.cluster import Cluster, Host
-from tests.simulation.test_scripts import ask, at_end, changed, follower, grown, led, put, voters_are
+from tests.simulation.scenes import ask, at_end, changed, follower, grown, led, put, voters_are
 from tests.unit.runtime.test_status import FACTS
 
 pytestmark = pytest.mark.slow

@@ -15,7 +15,7 @@ from meshcron.domain.model import Status
 from meshcron.formats.entries import ProtocolVersion
 from tests.simulation.cluster import Cluster, Host
 from tests.simulation.network import LAN, Card
-from tests.simulation.test_scripts import at_end, follower, grown, led, put, runs_of, voters_are
+from tests.simulation.scenes import at_end, follower, grown, led, put, runs_of, voters_are
 
 
 def restart_all_but(world: Cluster, dead: Host) -> None:

@@ -13,7 +13,7 @@ from meshcron.domain.notices import Receiver
 from meshcron.formats import entries
 from meshcron.formats.rows import ExecutionRow, LogRow
 from tests.simulation import invariants
-from tests.simulation.test_scripts import ask, grown, led, runs_of
+from tests.simulation.scenes import ask, grown, led, runs_of
 
 pytestmark = pytest.mark.slow
 

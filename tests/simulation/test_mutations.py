@@ -46,21 +46,33 @@ from meshcron.core.runner import outbox, runner
 from meshcron.core.runner.fencing import FenceState
 from meshcron.core.runner.slot_queue import SlotQueue
 from tests.next_build import TOO_OLD
+from tests.simulation import test_absent_agents as absent_agents
 from tests.simulation import test_addresses as addresses
 from tests.simulation import test_clock_steps as clock_steps
 from tests.simulation import test_cluster_seeds as seeds
+from tests.simulation import test_cluster_time as cluster_time
 from tests.simulation import test_comparing as comparing
+from tests.simulation import test_disks as disks
 from tests.simulation import test_elections as elections
+from tests.simulation import test_failure_detection as failure_detection
 from tests.simulation import test_flapping as flapping
+from tests.simulation import test_formation as formation
+from tests.simulation import test_identities as identities
+from tests.simulation import test_leader_crashes as leader_crashes
+from tests.simulation import test_leadership as leadership
 from tests.simulation import test_locks as locks
-from tests.simulation import test_scripts as scripts
+from tests.simulation import test_member_settings as member_settings
+from tests.simulation import test_membership as membership
+from tests.simulation import test_orders as orders
+from tests.simulation import test_races as races
+from tests.simulation import test_recovery as recovery
 from tests.simulation import test_senders as senders
 from tests.simulation import test_upgrades as upgrades
 
 
 def unnamed(story: Callable[[int], None], seconds: int) -> None:
     """A story whose orders do not name the start of the agent that they are for: another rule would refuse them."""
-    with scripts.nobody_names_the_start():
+    with orders.nobody_names_the_start():
         story(seconds)
 
 
@@ -119,7 +131,7 @@ MUTATIONS = (
         "_as_reported",
         "reported.can_vote and (member.can_vote or member.voter)",
         "reported.can_vote",
-        scripts.test_a_worker_that_says_it_may_vote_stays_a_worker,
+        member_settings.test_a_worker_that_says_it_may_vote_stays_a_worker,
         "a worker may vote because it says so",
     ),
     Mutation(
@@ -128,7 +140,7 @@ MUTATIONS = (
         "_watch_settings",
         "reported = replace(reported, can_vote=reported.can_vote or member.can_vote)",
         "pass",
-        scripts.test_a_voter_that_wants_no_vote_gives_up_its_seat_first,
+        member_settings.test_a_voter_that_wants_no_vote_gives_up_its_seat_first,
         "the right to vote before the seat",
     ),
     Mutation(
@@ -137,7 +149,7 @@ MUTATIONS = (
         "may_be_replica",
         "self._settings.can_vote or (ours is not None and ours.can_vote)",
         "self._settings.can_vote",
-        scripts.test_a_majority_that_wants_no_vote_stays_until_it_is_not_needed,
+        member_settings.test_a_majority_that_wants_no_vote_stays_until_it_is_not_needed,
         "18: no leader",
     ),
     Mutation(
@@ -209,7 +221,7 @@ MUTATIONS = (
         "vote",
         "turn.after_writes(Send(sender, reply))",
         "turn.at_once(Send(sender, reply))",
-        scripts.test_the_leader_dies_while_a_process_runs,
+        leader_crashes.test_the_leader_dies_while_a_process_runs,
         "before the vote is durable",
     ),
     Mutation(
@@ -245,7 +257,7 @@ MUTATIONS = (
         "_watch_roster",
         "self._proposing or not self._ledger.roster_may_change() or",
         "",
-        scripts.test_who_votes_changes_once_the_last_change_is_committed,
+        membership.test_who_votes_changes_once_the_last_change_is_committed,
         "13: who votes changes before the last change is committed",
     ),
     Mutation(
@@ -254,7 +266,7 @@ MUTATIONS = (
         "_watch_roster",
         "if voters is not None:",
         "if voters is not None and (voters := voters | set(health)):",
-        scripts.test_one_voter_becomes_three_and_then_five_while_it_works,
+        membership.test_one_voter_becomes_three_and_then_five_while_it_works,
         "13: more than one voter changed at once",
     ),
     Mutation(
@@ -272,7 +284,7 @@ MUTATIONS = (
         "_answer",
         "turn.after_writes(Send(",
         "turn.at_once(Send(",
-        scripts.test_the_leader_dies_while_a_process_runs,
+        leader_crashes.test_the_leader_dies_while_a_process_runs,
         "acknowledges \\d+, holds \\d+",
     ),
     Mutation(
@@ -281,7 +293,7 @@ MUTATIONS = (
         "_answer",
         "min(match, raft.durable_index) if ok else match",
         "match",
-        scripts.test_slow_disks_of_followers_take_no_lease,
+        leadership.test_slow_disks_of_followers_take_no_lease,
         "acknowledges \\d+, holds \\d+",
     ),
     Mutation(
@@ -308,7 +320,7 @@ MUTATIONS = (
         "has_committed",
         "return self.applied_index < self.commit_index",
         'return self.applied_index < (self.log.last_index if self.role == "leader" else self.commit_index)',
-        scripts.test_the_leader_dies_before_the_intent_is_on_a_majority,
+        leader_crashes.test_the_leader_dies_before_the_intent_is_on_a_majority,
         "4: entry .* is committed, 0 disks hold it",
     ),
     Mutation(
@@ -317,7 +329,7 @@ MUTATIONS = (
         "intents",
         "state = self._state.jobs.get(item.uid)",
         "state = self._state.job_state(item.uid)",
-        scripts.test_a_job_that_is_deleted_before_it_is_run_is_not_run,
+        races.test_a_job_that_is_deleted_before_it_is_run_is_not_run,
         "a deleted job runs",
     ),
     Mutation(
@@ -326,7 +338,7 @@ MUTATIONS = (
         "_holds",
         "item.revision != state.revision or",
         "",
-        scripts.test_a_job_that_is_edited_before_it_is_run_runs_as_edited,
+        races.test_a_job_that_is_edited_before_it_is_run_runs_as_edited,
         "it runs as it was before the edit",
     ),
     Mutation(
@@ -335,7 +347,7 @@ MUTATIONS = (
         "_tick_holds",
         "and tick_wall_us > state.cursor_wall_us",
         "",
-        scripts.test_a_tick_that_is_decided_twice_runs_once,
+        races.test_a_tick_that_is_decided_twice_runs_once,
         "10: the cursor of job tick fell",
     ),
     Mutation(
@@ -344,7 +356,7 @@ MUTATIONS = (
         "_holds",
         "return not (state.open_ids if item.attempt > 1 else self._state.is_busy(state))",
         "return True",
-        scripts.test_two_people_run_a_job_in_the_same_instant,
+        races.test_two_people_run_a_job_in_the_same_instant,
         "overlap under forbid",
     ),
     Mutation(
@@ -362,7 +374,7 @@ MUTATIONS = (
         "_holds",
         ' or (self._state.paused and item.trigger != "manual" and not starts_nothing)',
         "",
-        partial(scripts.test_a_tick_of_a_time_that_is_over_is_decided_anew, "paused"),
+        partial(races.test_a_tick_of_a_time_that_is_over_is_decided_anew, "paused"),
         "a cursor goes ahead by a decision that is void",
     ),
     Mutation(
@@ -371,7 +383,7 @@ MUTATIONS = (
         "_tick_holds",
         "state.epoch == epoch and ",
         "",
-        partial(scripts.test_a_tick_of_a_time_that_is_over_is_decided_anew, "stepped"),
+        partial(races.test_a_tick_of_a_time_that_is_over_is_decided_anew, "stepped"),
         "a cursor goes ahead by a decision that is void",
     ),
     Mutation(
@@ -380,7 +392,7 @@ MUTATIONS = (
         "dissolve",
         "if not self._state.unused:",
         "if False:",
-        scripts.test_a_cluster_that_is_used_in_the_instant_of_its_end_goes_on,
+        races.test_a_cluster_that_is_used_in_the_instant_of_its_end_goes_on,
         "a cluster with a job dissolves",
     ),
     Mutation(
@@ -389,7 +401,7 @@ MUTATIONS = (
         "remove",
         "if member.voter:",
         "if False:",
-        scripts.test_who_becomes_a_voter_meanwhile_is_not_removed,
+        races.test_who_becomes_a_voter_meanwhile_is_not_removed,
         "a voter is removed in one step",
     ),
     Mutation(
@@ -398,7 +410,7 @@ MUTATIONS = (
         "lost",
         'kind="lost"',
         'kind="failed"',
-        scripts.test_only_a_run_that_is_lost_may_be_overlapped_by_one_that_forbids_it,
+        races.test_only_a_run_that_is_lost_may_be_overlapped_by_one_that_forbids_it,
         "16: .* overlaps .*, which is failed",
     ),
     Mutation(
@@ -407,7 +419,7 @@ MUTATIONS = (
         "_apply_once",
         "self._context.rows += cache_response(self._context.state, once, self._context.index, outcome)",
         "pass",
-        scripts.test_a_call_whose_answer_is_lost_with_the_leader_is_done_once,
+        races.test_a_call_whose_answer_is_lost_with_the_leader_is_done_once,
         "a repeated call ran twice",
     ),
     Mutation(
@@ -416,7 +428,7 @@ MUTATIONS = (
         "_respond",
         "turn.after_writes(Respond(call.call_id, outcome))",
         "turn.at_once(Respond(call.call_id, outcome))",
-        partial(scripts.test_who_has_answered_reads_its_write_after_a_crash, "job"),
+        partial(races.test_who_has_answered_reads_its_write_after_a_crash, "job"),
         "14: host. reads .*, and has answered for",
     ),
     Mutation(
@@ -425,7 +437,7 @@ MUTATIONS = (
         "_pause_all",
         "self._state.paused = True",
         "pass",
-        partial(scripts.test_who_has_answered_reads_its_write_after_a_crash, "pause"),
+        partial(races.test_who_has_answered_reads_its_write_after_a_crash, "pause"),
         "14: host. says that paused=True is written",
     ),
     Mutation(
@@ -434,7 +446,7 @@ MUTATIONS = (
         "_remove_member",
         "replace(member, leaving=True)",
         "member",
-        partial(scripts.test_who_has_answered_reads_its_write_after_a_crash, "member"),
+        partial(races.test_who_has_answered_reads_its_write_after_a_crash, "member"),
         "14: host. says that .* are on their way out",
     ),
     Mutation(
@@ -443,7 +455,7 @@ MUTATIONS = (
         "_pause_all",
         "self._write_pauses()",
         "pass",
-        scripts.test_the_disks_of_all_hold_all_that_their_agents_know,
+        races.test_the_disks_of_all_hold_all_that_their_agents_know,
         r"5: the rows on the disk of host. are other \['paused', 'pauses'\]",
     ),
     Mutation(
@@ -452,7 +464,7 @@ MUTATIONS = (
         "token_put",
         "self._context.rows.append(TokenRow(entry.token))",
         "pass",
-        scripts.test_the_disks_of_all_hold_all_that_their_agents_know,
+        races.test_the_disks_of_all_hold_all_that_their_agents_know,
         r"5: the rows on the disk of host. are other \['token_map'\]",
     ),
     Mutation(
@@ -461,7 +473,7 @@ MUTATIONS = (
         "__init__",
         "self._seen = {row.execution_id: LocalExecution.from_row(row) for row in loaded.seen}",
         "self._seen = {}",
-        scripts.test_an_agent_and_its_leader_crash_while_a_process_runs,
+        races.test_an_agent_and_its_leader_crash_while_a_process_runs,
         "6: .* started twice",
     ),
     Mutation(
@@ -470,7 +482,7 @@ MUTATIONS = (
         "_start",
         "turn.write(seen.row())",
         "pass",
-        scripts.test_an_agent_that_crashes_after_each_step_of_a_run_starts_it_once,
+        races.test_an_agent_that_crashes_after_each_step_of_a_run_starts_it_once,
         "8: a start that was not written down as one",
     ),
     Mutation(
@@ -479,7 +491,7 @@ MUTATIONS = (
         "_start",
         "turn.after_writes(StartProcess(",
         "turn.at_once(StartProcess(",
-        scripts.test_an_agent_that_crashes_after_each_step_of_a_run_starts_it_once,
+        races.test_an_agent_that_crashes_after_each_step_of_a_run_starts_it_once,
         "8: a start that was not written down as one",
     ),
     Mutation(
@@ -488,7 +500,7 @@ MUTATIONS = (
         "run",
         "turn.after_writes(Send(sender, RunAck(self.fencing.fence, acks)))",
         "turn.at_once(Send(sender, RunAck(self.fencing.fence, acks)))",
-        scripts.test_an_agent_that_crashes_after_each_step_of_a_run_starts_it_once,
+        races.test_an_agent_that_crashes_after_each_step_of_a_run_starts_it_once,
         "accepts before it is written down",
     ),
     Mutation(
@@ -497,7 +509,7 @@ MUTATIONS = (
         "_accept",
         "order.start_by_cluster_us <= self.fencing.mark_cluster_us",
         "False",
-        partial(unnamed, scripts.a_copy_hangs, 150),
+        partial(unnamed, orders.a_copy_hangs, 150),
         "6: .* started twice",
     ),
     Mutation(
@@ -506,7 +518,7 @@ MUTATIONS = (
         "run",
         "message.fence < self.fencing.fence",
         "False",
-        scripts.test_an_order_of_an_old_leader_is_stale,
+        orders.test_an_order_of_an_old_leader_is_stale,
         "9: an order of .* is obeyed",
     ),
     Mutation(
@@ -515,7 +527,7 @@ MUTATIONS = (
         "stop",
         "message.fence < self.fencing.fence",
         "False",
-        scripts.test_a_kill_of_an_old_leader_is_stale,
+        orders.test_a_kill_of_an_old_leader_is_stale,
         "9: an order of .* is obeyed",
     ),
     Mutation(
@@ -529,7 +541,7 @@ MUTATIONS = (
         return Ack(execution_id=order.execution_id, state="stale")
     self.highest = index
     seen = self._seen.get(order.execution_id)""",
-        scripts.test_an_order_that_another_one_overtakes_is_obeyed,
+        orders.test_an_order_that_another_one_overtakes_is_obeyed,
         "an order of the living leader is refused",
     ),
     Mutation(
@@ -538,7 +550,7 @@ MUTATIONS = (
         "result_ack",
         "heapq.heappush(self._forgettable, (seen.start_by_cluster_us, execution_id))",
         'del self._seen[execution_id]; turn.write(Drop("seen", (execution_id,)))',
-        scripts.test_an_order_repeated_after_its_result_starts_nothing,
+        orders.test_an_order_repeated_after_its_result_starts_nothing,
         "6: .* started twice",
     ),
     Mutation(
@@ -547,7 +559,7 @@ MUTATIONS = (
         "result_ack",
         "heapq.heappush(self._forgettable, (seen.start_by_cluster_us, execution_id))",
         "pass",
-        scripts.test_what_is_over_is_forgotten,
+        races.test_what_is_over_is_forgotten,
         "17: host. remembers for ever what is over",
     ),
     Mutation(
@@ -556,7 +568,7 @@ MUTATIONS = (
         "result_ack",
         "(seen.start_by_cluster_us, execution_id)",
         "(seen.start_by_cluster_us + 60_000_000, execution_id)",
-        scripts.test_what_is_over_is_forgotten,
+        races.test_what_is_over_is_forgotten,
         "17: host. remembers .* for too long",
     ),
     Mutation(
@@ -565,7 +577,7 @@ MUTATIONS = (
         "_fire",
         "self._busy < self._slots and started",
         "started",
-        scripts.test_an_agent_starts_no_more_than_it_has_slots,
+        absent_agents.test_an_agent_starts_no_more_than_it_has_slots,
         "17: 3 processes of host0 in 2 slots",
     ),
     Mutation(
@@ -574,7 +586,7 @@ MUTATIONS = (
         "_wait",
         "if seen.incarnation == self._incarnation:",
         "if True:",
-        scripts.test_what_waits_for_a_slot_waits_no_longer_than_start_by_after_a_restart,
+        absent_agents.test_what_waits_for_a_slot_waits_no_longer_than_start_by_after_a_restart,
         "it starts after start_by",
     ),
     Mutation(
@@ -583,7 +595,7 @@ MUTATIONS = (
         "lead",
         ", *(mark - now.boot_us for mark in marks_us))",
         ")",
-        scripts.test_after_a_cold_start_cluster_time_is_past_all_that_a_majority_has_seen,
+        cluster_time.test_after_a_cold_start_cluster_time_is_past_all_that_a_majority_has_seen,
         "cluster time has fallen below a mark",
     ),
     Mutation(
@@ -592,7 +604,7 @@ MUTATIONS = (
         "opened",
         "len(theirs) < PUBLISH_MIN or theirs[0].env",
         "len(theirs) < PUBLISH_MIN",
-        scripts.test_the_parameters_of_a_run_are_told_to_its_agents_only,
+        orders.test_the_parameters_of_a_run_are_told_to_its_agents_only,
         "a run's parameters are published",
     ),
     Mutation(
@@ -601,7 +613,7 @@ MUTATIONS = (
         "_send_orders",
         "MESSAGE_ITEMS_BYTES, ORDERS",
         "1 << 40, ORDERS",
-        scripts.test_what_piles_up_while_an_agent_hears_nothing_arrives_all_the_same,
+        orders.test_what_piles_up_while_an_agent_hears_nothing_arrives_all_the_same,
         "17: a Run that no peer takes",
     ),
     Mutation(
@@ -610,7 +622,7 @@ MUTATIONS = (
         "_send_orders",
         "self._bytes_with_spec if with_specs else order_bytes",
         "order_bytes",
-        scripts.test_what_piles_up_while_an_agent_hears_nothing_arrives_all_the_same,
+        orders.test_what_piles_up_while_an_agent_hears_nothing_arrives_all_the_same,
         "17: a Run that no peer takes",
     ),
     Mutation(
@@ -619,7 +631,7 @@ MUTATIONS = (
         "take",
         "json_bytes, MESSAGE_ITEMS_BYTES",
         "json_bytes, 1 << 40",
-        scripts.test_what_piles_up_while_an_agent_hears_nothing_arrives_all_the_same,
+        orders.test_what_piles_up_while_an_agent_hears_nothing_arrives_all_the_same,
         "17: a Result that no peer takes",
     ),
     Mutation(
@@ -628,7 +640,7 @@ MUTATIONS = (
         "_publish_orders",
         "tuple(some))",
         "tuple(some), tuple(self._specs[one.uid, one.revision][1] for one in some))",
-        scripts.test_the_parameters_of_a_run_are_told_to_its_agents_only,
+        orders.test_the_parameters_of_a_run_are_told_to_its_agents_only,
         "a job's command is published",
     ),
     Mutation(
@@ -637,7 +649,7 @@ MUTATIONS = (
         "should_form",
         "len(forming) + 1 < self._expect",
         "False",
-        scripts.test_of_three_that_expect_each_other_nobody_forms_a_cluster_alone,
+        formation.test_of_three_that_expect_each_other_nobody_forms_a_cluster_alone,
         "two of three that are expected form a cluster",
     ),
     Mutation(
@@ -646,7 +658,7 @@ MUTATIONS = (
         "send",
         "and len(one.in_flight) < IN_FLIGHT_MAX",
         "",
-        scripts.test_slow_disks_of_followers_take_no_lease,
+        leadership.test_slow_disks_of_followers_take_no_lease,
         "17: 17 appends are on their way",
     ),
     Mutation(
@@ -655,7 +667,7 @@ MUTATIONS = (
         "_stop_one",
         'if seen is None or seen.state == "accepted":',
         'if seen is not None and seen.state == "accepted":',
-        scripts.test_a_stop_that_overtakes_its_order_is_obeyed,
+        orders.test_a_stop_that_overtakes_its_order_is_obeyed,
         "P2: .* was stopped and starts",
     ),
     Mutation(
@@ -664,7 +676,7 @@ MUTATIONS = (
         "outlived",
         "if generation <= self._fencing.fence.generation:",
         "if True:",
-        scripts.test_a_survivor_goes_on_alone_and_the_dead_come_back_as_newcomers,
+        recovery.test_a_survivor_goes_on_alone_and_the_dead_come_back_as_newcomers,
         "the old generation lives on",
     ),
     Mutation(
@@ -691,7 +703,7 @@ MUTATIONS = (
         "is_recovering",
         "max(recorded) < self._settings.generation",
         "self._settings.generation > 0",
-        scripts.test_an_agent_recovered_once_leads_again_like_any_other,
+        recovery.test_an_agent_recovered_once_leads_again_like_any_other,
         "it has thrown the others out once more",
     ),
     Mutation(
@@ -700,7 +712,7 @@ MUTATIONS = (
         "enter",
         "Fence(generation, 0)",
         "self.fence",
-        scripts.test_a_worker_follows_a_recovery,
+        recovery.test_a_worker_follows_a_recovery,
         "orders of the old generation still count",
     ),
     Mutation(
@@ -709,7 +721,7 @@ MUTATIONS = (
         "_snapshot_arrived",
         "self.ledger.holds(event.index, event.term)",
         "False",
-        scripts.test_a_snapshot_that_comes_late_takes_nothing_back,
+        disks.test_a_snapshot_that_comes_late_takes_nothing_back,
         "acknowledged entries are thrown away",
     ),
     Mutation(
@@ -718,7 +730,7 @@ MUTATIONS = (
         "append",
         "match=raft.commit_index",
         "match=0",
-        scripts.test_a_follower_far_behind_gets_a_snapshot,
+        disks.test_a_follower_far_behind_gets_a_snapshot,
         "the follower gets nothing after its snapshot",
     ),
     Mutation(
@@ -727,7 +739,7 @@ MUTATIONS = (
         "appended",
         "0 <= message.last_index < raft.log.base_index",
         "False",
-        scripts.test_a_follower_that_dies_before_its_snapshot_is_durable_gets_another_one,
+        disks.test_a_follower_that_dies_before_its_snapshot_is_durable_gets_another_one,
         "the follower gets nothing",
     ),
     Mutation(
@@ -736,7 +748,7 @@ MUTATIONS = (
         "why_step_down",
         "now_us > self._lease_until_us()",
         "False",
-        scripts.test_a_leader_cut_off_says_so_at_once,
+        leadership.test_a_leader_cut_off_says_so_at_once,
         "a write waits at a leader without a lease",
     ),
     Mutation(
@@ -745,7 +757,7 @@ MUTATIONS = (
         "why_step_down",
         "now_us > self._lease_until_us()",
         "False",
-        scripts.test_a_leader_that_was_stopped_finds_its_lease_void_before_it_acts,
+        leadership.test_a_leader_that_was_stopped_finds_its_lease_void_before_it_acts,
         "it speaks as leader of its old term",
     ),
     Mutation(
@@ -763,7 +775,7 @@ MUTATIONS = (
         "appended",
         "one.acked_sent_us, one.promised_us = message.sent_boot_us, message.patience_us",
         "one.acked_sent_us, one.promised_us = turn.now.boot_us, message.patience_us",
-        scripts.test_a_leader_whose_answers_come_late_stops_before_another_one_leads,
+        leadership.test_a_leader_whose_answers_come_late_stops_before_another_one_leads,
         "lead in the same instant",
     ),
     Mutation(
@@ -826,7 +838,7 @@ MUTATIONS = (
         "_has_failed",
         "node_id not in confirmed",
         "False",
-        scripts.test_a_member_that_only_the_leader_does_not_hear_has_not_failed,
+        failure_detection.test_a_member_that_only_the_leader_does_not_hear_has_not_failed,
         "the leader alone says that a member has failed",
     ),
     Mutation(
@@ -835,7 +847,7 @@ MUTATIONS = (
         "_list_candidates",
         "self._cold = early and bool(unheard)",
         "self._cold = False",
-        partial(scripts.test_after_a_cold_start_ticks_wait_for_those_that_still_start, comes_back=True),
+        partial(failure_detection.test_after_a_cold_start_ticks_wait_for_those_that_still_start, comes_back=True),
         "ticks of an agent that may still start are decided",
     ),
     Mutation(
@@ -853,7 +865,7 @@ MUTATIONS = (
         "_start_pre_vote",
         'raft.become("asking")',
         "return self._campaign(turn)",
-        partial(scripts.test_a_cut_between_two_of_three_changes_no_term, middle_leads=False),
+        partial(leadership.test_a_cut_between_two_of_three_changes_no_term, middle_leads=False),
         "terms rise",
     ),
     Mutation(
@@ -880,7 +892,7 @@ MUTATIONS = (
         "enter",
         "if self.cluster:",
         "if False:",
-        scripts.test_a_worker_obeys_the_cluster_that_took_the_place_of_its_own,
+        formation.test_a_worker_obeys_the_cluster_that_took_the_place_of_its_own,
         "no order is obeyed",
     ),
     Mutation(
@@ -889,7 +901,7 @@ MUTATIONS = (
         "hand_over",
         "self._state.hand_over = entry.cluster_us, hold_us",
         "self._state.hand_over = entry.cluster_us, (hold_us := 0)",
-        scripts.test_an_agent_that_flaps_is_not_handed_the_lead_each_time,
+        membership.test_an_agent_that_flaps_is_not_handed_the_lead_each_time,
         "15: heirs are told twice within a hold-down",
     ),
     Mutation(
@@ -898,7 +910,7 @@ MUTATIONS = (
         "_has_lost",
         "return 0 <= message.last_index < one.match_index",
         "return False and 0 <= message.last_index < one.match_index",
-        scripts.test_a_follower_whose_disk_went_back_votes_no_more,
+        identities.test_a_follower_whose_disk_went_back_votes_no_more,
         "4: entry .* was committed twice, differently",
     ),
     Mutation(
@@ -907,7 +919,7 @@ MUTATIONS = (
         "_accept",
         'if seen is not None or order.start_id not in ("", self.start_id):',
         "if False:",
-        scripts.test_a_copy_that_hears_the_orders_obeys_none,
+        identities.test_a_copy_that_hears_the_orders_obeys_none,
         "the copy takes orders that are not for it",
     ),
     Mutation(
@@ -916,7 +928,7 @@ MUTATIONS = (
         "resume",
         "self._unconfirmed.add(seen.execution_id)",
         "self._queue.add(seen.order.due_cluster_us, seen.execution_id)",
-        scripts.test_a_copy_made_while_orders_are_armed_starts_none_of_them,
+        identities.test_a_copy_made_while_orders_are_armed_starts_none_of_them,
         "6: .* started twice",
     ),
     Mutation(
@@ -934,7 +946,7 @@ MUTATIONS = (
         "_rejection_reason",
         "member.voter and not hello.cluster",
         "False",
-        scripts.test_a_voter_that_has_its_identity_alone_is_let_in_by_nobody,
+        identities.test_a_voter_that_has_its_identity_alone_is_let_in_by_nobody,
         "committed twice, differently",
     ),
     Mutation(
@@ -943,7 +955,7 @@ MUTATIONS = (
         "_has_lost",
         " and message.sent_boot_us > one.matched_boot_us",
         "",
-        scripts.test_late_answers_accuse_nobody,
+        identities.test_late_answers_accuse_nobody,
         "a disk is accused",
     ),
     Mutation(
@@ -952,7 +964,7 @@ MUTATIONS = (
         "heard_again",
         "if pending.node_id == node_id",
         "if False",
-        scripts.test_an_agent_that_is_back_gets_its_orders_at_once,
+        absent_agents.test_an_agent_that_is_back_gets_its_orders_at_once,
         "within a beat and a repetition",
     ),
     Mutation(
@@ -961,7 +973,7 @@ MUTATIONS = (
         "lost",
         "if cluster_us <= start_by_us",
         "if False",
-        scripts.test_what_may_still_start_is_not_lost,
+        absent_agents.test_what_may_still_start_is_not_lost,
         "it may still start, and is taken for lost",
     ),
     Mutation(
@@ -970,7 +982,7 @@ MUTATIONS = (
         "lost",
         "if timeout_us and cluster_us <=",
         "if False and cluster_us <=",
-        scripts.test_what_may_still_run_until_its_timeout_is_not_lost,
+        absent_agents.test_what_may_still_run_until_its_timeout_is_not_lost,
         "it may still run, and is taken for lost",
     ),
     Mutation(
@@ -979,7 +991,7 @@ MUTATIONS = (
         "lost",
         " + GRACE_US + self._lost_us",
         "",
-        scripts.test_what_may_still_run_until_its_timeout_is_not_lost,
+        absent_agents.test_what_may_still_run_until_its_timeout_is_not_lost,
         "it may still run, and is taken for lost",
     ),
     Mutation(
@@ -988,7 +1000,7 @@ MUTATIONS = (
         "decide",
         "final.attempt <= job.retries",
         "final.attempt <= max(job.retries, RERUNS_MAX)",
-        scripts.test_only_a_failure_within_the_retries_is_tried_again,
+        absent_agents.test_only_a_failure_within_the_retries_is_tried_again,
         "12: 1 times attempt 3 of .*, 0 before it allow one",
     ),
     Mutation(
@@ -997,7 +1009,7 @@ MUTATIONS = (
         "decide",
         "{Status.FAILED, Status.TIMEOUT}",
         "{Status.FAILED, Status.TIMEOUT, Status.SKIPPED}",
-        scripts.test_only_a_failure_within_the_retries_is_tried_again,
+        absent_agents.test_only_a_failure_within_the_retries_is_tried_again,
         "12: 1 times attempt 2 of .*, 0 before it allow one",
     ),
     Mutation(
@@ -1006,7 +1018,7 @@ MUTATIONS = (
         "_apply_slice",
         "self.leadership.leading and not led",
         "False",
-        scripts.test_a_new_leader_says_so_at_once,
+        leadership.test_a_new_leader_says_so_at_once,
         "the worker has not heard who leads",
     ),
     Mutation(
@@ -1015,7 +1027,7 @@ MUTATIONS = (
         "_load",
         "self._decided[one.number]",
         "0",
-        scripts.test_ticks_that_are_due_together_are_spread_over_idle_agents,
+        absent_agents.test_ticks_that_are_due_together_are_spread_over_idle_agents,
         "one agent has most to do",
     ),
     Mutation(
@@ -1024,7 +1036,7 @@ MUTATIONS = (
         "watch",
         "agreed_wall_us(",
         MEAN,
-        scripts.test_one_voter_s_clock_an_hour_ahead_moves_nothing,
+        cluster_time.test_one_voter_s_clock_an_hour_ahead_moves_nothing,
         "right clocks are called wrong",
     ),
     Mutation(
@@ -1096,7 +1108,7 @@ MUTATIONS = (
         "watch",
         "agreed_wall_us(",
         MEAN,
-        scripts.test_two_clocks_that_disagree_are_not_averaged,
+        cluster_time.test_two_clocks_that_disagree_are_not_averaged,
         "two clocks are averaged",
     ),
     Mutation(
@@ -1105,7 +1117,7 @@ MUTATIONS = (
         "discount_own_pause",
         "if pause_us > 0:",
         "if False:",
-        scripts.test_an_agent_that_stood_still_accuses_nobody,
+        absent_agents.test_an_agent_that_stood_still_accuses_nobody,
         "it accuses others of its own silence",
     ),
     Mutation(
@@ -1114,7 +1126,7 @@ MUTATIONS = (
         "admit",
         "message.gate_key in rotation_of(self._state.resources).retired",
         "False",
-        scripts.test_a_gate_with_a_rotated_key_admits_nobody,
+        membership.test_a_gate_with_a_rotated_key_admits_nobody,
         "the old key admits a newcomer",
     ),
     Mutation(
@@ -1123,7 +1135,7 @@ MUTATIONS = (
         "admit",
         "0 <= message.roster_index < self._removed_index",
         "False",
-        scripts.test_a_knock_that_hung_lets_nobody_back_in,
+        membership.test_a_knock_that_hung_lets_nobody_back_in,
         "who was removed is let in again",
     ),
     Mutation(
@@ -1132,7 +1144,7 @@ MUTATIONS = (
         "_claimed",
         "hello.remembers if hello.remembers == self._known.cluster else hello.cluster",
         "hello.cluster",
-        scripts.test_a_worker_that_was_removed_while_it_was_down_stays_away,
+        membership.test_a_worker_that_was_removed_while_it_was_down_stays_away,
         "who was removed is let in again",
     ),
     Mutation(
@@ -1141,7 +1153,7 @@ MUTATIONS = (
         "_refused",
         "self._admission.heard_of_cluster(turn.now.boot_us)",
         "pass",
-        partial(not_joined, scripts.test_who_is_refused_forms_no_cluster_of_its_own),
+        partial(not_joined, membership.test_who_is_refused_forms_no_cluster_of_its_own),
         "it was a cluster of its own, and began anew",
     ),
     Mutation(
@@ -1150,7 +1162,7 @@ MUTATIONS = (
         "_ready_boot_us",
         "REJOIN_SEARCH_US if self._remembers() else SEARCH_US",
         "SEARCH_US",
-        scripts.test_who_is_back_before_the_others_waits_for_its_cluster,
+        membership.test_who_is_back_before_the_others_waits_for_its_cluster,
         "it has formed another one",
     ),
     Mutation(
@@ -1159,7 +1171,7 @@ MUTATIONS = (
         "remembered",
         " or self._known.is_forming()",
         "",
-        scripts.test_who_forms_a_cluster_on_a_slow_disk_is_waited_for,
+        membership.test_who_forms_a_cluster_on_a_slow_disk_is_waited_for,
         "another one is formed meanwhile",
     ),
     Mutation(
@@ -1168,7 +1180,7 @@ MUTATIONS = (
         "heard_newcomer",
         "profile.can_vote and (not remembers or bool(self._remembers()))",
         "profile.can_vote",
-        scripts.test_who_looks_for_its_own_cluster_keeps_nobody_from_forming_one,
+        membership.test_who_looks_for_its_own_cluster_keeps_nobody_from_forming_one,
         "18: no leader",
     ),
     Mutation(
@@ -1177,7 +1189,7 @@ MUTATIONS = (
         "elected",
         "self._fencing.enter(formed.cluster if formed else self._settings.cluster, 0, turn)",
         "pass",
-        scripts.test_a_former_worker_that_forms_a_cluster_obeys_itself,
+        membership.test_a_former_worker_that_forms_a_cluster_obeys_itself,
         "no order is obeyed",
     ),
     Mutation(
@@ -1186,7 +1198,7 @@ MUTATIONS = (
         "_wait",
         "heapq.heappush(self._given_up, (until, execution_id))",
         "pass",
-        scripts.test_an_agent_that_stood_still_starts_what_is_in_time_and_says_what_is_not,
+        absent_agents.test_an_agent_that_stood_still_starts_what_is_in_time_and_says_what_is_not,
         "what is too late starts all the same",
     ),
     Mutation(

@@ -16,7 +16,7 @@ from meshcron.domain.notices import Receiver
 from meshcron.formats import entries
 from meshcron.formats.rows import LogRow, MetaRow
 from tests.simulation.cluster import DELIVERY_US, Cluster, Host
-from tests.simulation.test_scripts import ask, at_end, grown, led, put, run_now
+from tests.simulation.scenes import ask, at_end, grown, led, put, run_now
 
 Moment = Callable[[effects.Effect], bool]
 

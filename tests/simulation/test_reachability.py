@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.formats.messages import Heartbeat
-from tests.simulation.test_scripts import follower, grown, led, standing
+from tests.simulation.scenes import follower, grown, led, standing
 
 REMEDY = "a firewall may block the connection. Try: meshcron doctor"
 

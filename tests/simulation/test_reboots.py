@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.simulation.test_scripts import at_end, follower, grown, put, runs_of
+from tests.simulation.scenes import at_end, follower, grown, put, runs_of
 
 
 def test_a_restart_of_an_agent_is_no_reboot_of_its_machine() -> None:

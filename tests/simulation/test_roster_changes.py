@@ -14,7 +14,7 @@ from meshcron.formats.messages import RosterChange, RosterNews
 from tests.simulation.cluster import Cluster, Host
 from tests.simulation.many_members import SETTLE_SECONDS, Crowd, costs
 from tests.simulation.network import LAN, Card
-from tests.simulation.test_scripts import ask, grown, led
+from tests.simulation.scenes import ask, grown, led
 from tests.simulation.test_upgrades import Older, install
 
 pytestmark = pytest.mark.slow

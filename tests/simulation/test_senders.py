@@ -30,7 +30,7 @@ from meshcron.formats.protocol import PROTOCOL
 from meshcron.net import codec
 from tests.fits import assert_fits
 from tests.simulation.cluster import Cluster, Host
-from tests.simulation.test_scripts import ask, at_end, grown, led, put, run_now
+from tests.simulation.scenes import ask, at_end, grown, led, put, run_now
 
 Sender = Literal["stranger", "removed", "worker", "usurper", "learner", "voter", "old_leader", "leader"]
 """A node id nobody knows (what no key and a wrong key come to) · a removed member · a worker · a worker that claims to

@@ -6,7 +6,7 @@ import pytest
 
 from meshcron.domain.notices import SOMETIMES_OFFLINE
 from tests.simulation.cluster import Cluster
-from tests.simulation.test_scripts import at_end, grown, led, put
+from tests.simulation.scenes import at_end, grown, led, put
 
 SLEEPS = {SOMETIMES_OFFLINE: "true"}
 

@@ -7,7 +7,7 @@ import pytest
 from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Status
-from tests.simulation.test_scripts import ask, at_end, follower, grown, led, put
+from tests.simulation.scenes import ask, at_end, follower, grown, led, put
 
 pytestmark = pytest.mark.slow
 

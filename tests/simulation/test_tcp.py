@@ -9,7 +9,7 @@ import pytest
 from meshcron.core.timing import LAN, SLOW, Timing
 from meshcron.formats import ledger_messages
 from tests.simulation.cluster import Cluster, Host, Weather
-from tests.simulation.test_scripts import follower, grown, led
+from tests.simulation.scenes import follower, grown, led
 
 
 class Pair:

@@ -17,9 +17,16 @@ from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import STATUS_CHANGES, Status
 from meshcron.formats import messages
+from tests.simulation import scenes
+from tests.simulation import test_absent_agents as absent_agents
+from tests.simulation import test_disks as disks
 from tests.simulation import test_elections as elections
+from tests.simulation import test_leadership as leadership
+from tests.simulation import test_member_settings as member_settings
+from tests.simulation import test_membership as membership
 from tests.simulation import test_monitors as monitors
-from tests.simulation import test_scripts as scripts
+from tests.simulation import test_orders as orders
+from tests.simulation import test_recovery as recovery
 from tests.simulation import test_start_barriers as barriers
 from tests.simulation.cluster import Cluster, Host
 from tests.simulation.watching import Change, watched
@@ -37,33 +44,33 @@ NEVER: dict[str, dict[Change, str]] = {
 
 def statuses(world: Cluster, uid: int) -> set[Status]:
     """Of all records of a job."""
-    return {one.status for one in scripts.runs_of(world, uid)}
+    return {one.status for one in scenes.runs_of(world, uid)}
 
 
 def jobs_of_every_ending(world: Cluster, where: Host) -> dict[str, int]:
     """Jobs whose commands last for as long as the story wants, and one that is stopped by its timeout."""
     world.lasts_us = 3600 * SECOND_US
     tags = {"at": str(where.number)}
-    uids = {name: scripts.put(world, name, "@manually", tags=tags) for name in ("ends", "fails", "is killed")}
-    return uids | {"times out": scripts.put(world, "times out", "@manually", tags=tags, timeout_us=SECOND_US)}
+    uids = {name: scenes.put(world, name, "@manually", tags=tags) for name in ("ends", "fails", "is killed")}
+    return uids | {"times out": scenes.put(world, "times out", "@manually", tags=tags, timeout_us=SECOND_US)}
 
 
 def ended(world: Cluster, where: Host, uids: dict[str, int]) -> None:
     """Each runs, and ends in its own way."""
-    runs = {name: scripts.run_now(world, name) for name in uids}
+    runs = {name: scenes.run_now(world, name) for name in uids}
     world.run_for(0.05)
     ids = {process.run: id_ for id_, process in where.processes.items()}
     where.end(ids[runs["ends"]], 0, None)
     where.end(ids[runs["fails"]], 1, None)
-    scripts.ask(world, commands.StopRun(runs["is killed"]))
+    scenes.ask(world, commands.StopRun(runs["is killed"]))
     world.run_for(2)
     assert not where.processes
 
 
 def every_ending_story() -> None:
     """A process ends in each way: its start was heard of, or only its end, or it counts as lost by then."""
-    world = scripts.grown(71)
-    where = scripts.follower(world)
+    world = scenes.grown(71)
+    where = scenes.follower(world)
     uids = jobs_of_every_ending(world, where)
     wanted = {"ends": "success", "fails": "failed", "is killed": "killed", "times out": "timeout"}
     ended(world, where, uids)
@@ -82,16 +89,16 @@ def every_ending_story() -> None:
     world.heal()
     world.run_for(5)
     assert {name: statuses(world, uid) for name, uid in uids.items()} == {k: {v} for k, v in wanted.items()}
-    scripts.at_end(world)
+    scenes.at_end(world)
 
 
 def nothing_starts_story(away_s: float) -> None:
     """An order that comes too late; an agent that was away when it was due, and is back before or after that is lost;
     a tick that a pause stops. Newer protocols start such runs again."""
-    world = scripts.grown(72, unasked=2)
-    where = scripts.follower(world)
-    with scripts.changed("meshcron.core.leader.placement.intents.START_WINDOW_US", 2 * SECOND_US):
-        uid = scripts.put(world, "tick", "* * * * * *", tags={"at": str(where.number)}, concurrency="allow")
+    world = scenes.grown(72, unasked=2)
+    where = scenes.follower(world)
+    with scenes.changed("meshcron.core.leader.placement.intents.START_WINDOW_US", 2 * SECOND_US):
+        uid = scenes.put(world, "tick", "* * * * * *", tags={"at": str(where.number)}, concurrency="allow")
         world.run_for(5)
         world.hold = lambda source, to, message: to is where and isinstance(message, messages.Run)
         world.run_for(6)
@@ -102,19 +109,19 @@ def nothing_starts_story(away_s: float) -> None:
         world.run_for(away_s)
         where.start()
         world.run_for(8)
-        scripts.ask(world, commands.SetPaused(paused=True))
+        scenes.ask(world, commands.SetPaused(paused=True))
         world.run_for(5)
-        scripts.ask(world, commands.SetPaused(paused=False))
-    reasons = {one.reason for one in scripts.runs_of(world, uid)}
+        scenes.ask(world, commands.SetPaused(paused=False))
+    reasons = {one.reason for one in scenes.runs_of(world, uid)}
     assert {"late", "stopped"} <= reasons, reasons
-    scripts.at_end(world)
+    scenes.at_end(world)
 
 
 def a_crash_between_start_and_pid_story() -> None:
     """The process was over before its agent came back: it never was seen running."""
-    world = scripts.grown(73)
-    where = scripts.follower(world)
-    uid = scripts.put(world, "short", "@manually", tags={"at": str(where.number)})
+    world = scenes.grown(73)
+    where = scenes.follower(world)
+    uid = scenes.put(world, "short", "@manually", tags={"at": str(where.number)})
     world.lasts_us = 1000
 
     def crash(host: Host, effect: effects.Effect) -> bool:
@@ -126,21 +133,21 @@ def a_crash_between_start_and_pid_story() -> None:
         return False
 
     world.tap = crash
-    scripts.run_now(world, "short")
+    scenes.run_now(world, "short")
     world.run_for(1)
     where.start()
     world.run_for(3)
     assert statuses(world, uid) == {Status.SUCCESS}
-    scripts.at_end(world)
+    scenes.at_end(world)
 
 
 def who_has_no_vote_goes_story() -> None:
     """A learner leaves; another one is not there when its cluster is recovered."""
-    world = scripts.grown(74, 4)
-    leader = scripts.led(world)
+    world = scenes.grown(74, 4)
+    leader = scenes.led(world)
     voters = leader.agent.ledger.voters
     learner = next(host for host in world.hosts if host.node_id not in voters)
-    scripts.ask(world, commands.RemoveMember(learner.name))
+    scenes.ask(world, commands.RemoveMember(learner.name))
     world.run_for(5)
     assert leader.agent.state.member_of(learner.node_id) is None
     world.add().start()
@@ -149,7 +156,7 @@ def who_has_no_vote_goes_story() -> None:
     for host in world.hosts:
         if host.is_up:
             host.crash()
-    scripts.recover(leader)
+    scenes.recover(leader)
     world.run_for(5)
     assert leader.agent.leading
     assert len(leader.agent.state.members) == 1
@@ -158,15 +165,15 @@ def who_has_no_vote_goes_story() -> None:
 STORIES: tuple[Callable[[], None], ...] = (
     lambda: elections.tell("without_the_own_disk"),
     lambda: elections.tell("stale_vote_is_refused"),
-    scripts.test_a_leader_cut_off_says_so_at_once,
-    scripts.test_a_stop_that_overtakes_its_order_is_obeyed,
-    scripts.test_a_late_result_turns_lost_into_the_truth,
-    scripts.test_a_member_that_leaves_gives_up_its_seat_first,
-    scripts.test_a_machine_with_a_new_disk_takes_its_old_name_and_then_its_seat,
-    scripts.test_a_worker_with_a_new_disk_is_one_member,
-    scripts.test_a_voter_that_wants_no_vote_gives_up_its_seat_first,
-    scripts.test_a_process_that_ran_across_a_recovery_is_recorded_as_lost_and_then_as_it_was,
-    scripts.test_a_worker_follows_a_recovery,
+    leadership.test_a_leader_cut_off_says_so_at_once,
+    orders.test_a_stop_that_overtakes_its_order_is_obeyed,
+    absent_agents.test_a_late_result_turns_lost_into_the_truth,
+    membership.test_a_member_that_leaves_gives_up_its_seat_first,
+    disks.test_a_machine_with_a_new_disk_takes_its_old_name_and_then_its_seat,
+    disks.test_a_worker_with_a_new_disk_is_one_member,
+    member_settings.test_a_voter_that_wants_no_vote_gives_up_its_seat_first,
+    recovery.test_a_process_that_ran_across_a_recovery_is_recorded_as_lost_and_then_as_it_was,
+    recovery.test_a_worker_follows_a_recovery,
     barriers.test_a_broken_barrier_costs_no_run,
     every_ending_story,
     lambda: nothing_starts_story(3),

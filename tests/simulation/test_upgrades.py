@@ -21,7 +21,7 @@ from meshcron.formats.protocol import FIRST, PROTOCOL_SCHEMA, ProtocolSchema, pr
 from meshcron.formats.rows import Loaded
 from tests.next_build import NEXT, TOO_OLD, NextAgent
 from tests.simulation.cluster import SHORT, Cluster, Host
-from tests.simulation.test_scripts import ask, at_end, follower, grown, led, put, voters_are
+from tests.simulation.scenes import ask, at_end, follower, grown, led, put, voters_are
 
 FAIL_OVER_US = 1_500_000
 WHOLE_US = 4 * SECOND_US

@@ -11,7 +11,7 @@ from tests.integration.mesh.real_cluster import RealCluster, Watch, until_anothe
 from tests.integration.mesh.relay import HERE, Delay, Relay, free_ports
 
 FAR = Delay(0.15, 0.40, jitter=0.05)
-"""As the simulator has it (test_scripts.py, far_away): 150 to 450 ms each way."""
+"""As the simulator has it (test_orders.py, far_away): 150 to 450 ms each way."""
 
 
 FAR_SECONDS = 15

@@ -1,0 +1,111 @@
+"""Cluster time when the clocks of the voters are wrong or disagree."""
+
+from __future__ import annotations
+
+import pytest
+
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Status
+from tests.simulation.scenes import (
+    FAIL_OVER_US,
+    at_end,
+    changed,
+    follower,
+    grown,
+    led,
+    put,
+    run_now,
+    runs_of,
+)
+
+
+@pytest.mark.slow
+def test_one_voter_s_clock_an_hour_ahead_moves_nothing() -> None:
+    """The median of the voters' clocks holds, whether a follower or the leader is wrong, and the wrong one is named."""
+    for seed in (40, 41):
+        world = grown(seed)
+        wrong = led(world) if seed == 40 else follower(world)
+        put(world, "tick", tags={"at": str(next(one.number for one in world.hosts if one not in (wrong, led(world))))})
+        world.run_for(3)
+        wrong.turn_clock(3_600 * SECOND_US)
+        world.run_for(10)
+        assert not world.alarms["clock_step"], "the time of all follows one wrong clock"
+        assert world.alarms["clock_wrong"] == 1, "right clocks are called wrong"
+        led(world).crash()
+        world.run_for(5)
+        assert not world.alarms["clock_step"]
+        assert led(world).agent.state.epoch == 0
+        at_end(world)
+        assert max(abs(late) for late in world.late_us.values()) < FAIL_OVER_US
+
+
+def test_two_clocks_that_disagree_are_not_averaged() -> None:
+    """Nobody knows which one is right: wall time is kept as it is, with an alarm."""
+    world = grown(42)
+    dead = follower(world)
+    put(world, "tick", tags={"at": str(led(world).number)})
+    dead.crash()
+    world.run_for(3)
+    follower(world, 0 if follower(world) is not dead else 1).turn_clock(20 * SECOND_US)
+    world.run_for(20)
+    assert max(abs(late) for late in world.late_us.values()) < 100_000, "all ticks follow one wrong clock"
+    assert world.alarms["clocks_disagree"], "two clocks are averaged"
+    at_end(world)
+
+
+def test_after_a_cold_start_cluster_time_is_past_all_that_a_majority_has_seen() -> None:
+    """All machines were off, and their clocks are an hour behind: what was committed last does not tell how late it had
+    become, but the marks do. Below them every order would be too late."""
+    world = grown(77)
+    put(world, "once", "@manually")
+    with changed("meshcron.core.leader.placement.intents.START_WINDOW_US", 10 * SECOND_US):
+        run_now(world, "once")
+        world.run_for(40)
+    for host in world.hosts:
+        host.crash()
+        host.turn_clock(-3_600 * SECOND_US)
+    _, seen_us, _ = sorted(host.disk.mark.cluster_us for host in world.hosts)  # of any two votes one has seen it
+    for host in world.hosts:
+        host.start()
+    leader = led(world, 10)
+    assert leader.agent.clock.cluster_us(leader.now()) >= seen_us > 0, "cluster time has fallen below a mark"
+    at_end(world)
+
+
+def test_all_clocks_an_hour_back_open_a_new_epoch() -> None:
+    """A majority agrees: wall time steps, cluster time does not; each job goes on, no tick of an epoch runs twice."""
+    world = grown(43)
+    uid = put(world, "tick", tags={"role": "web:1"})
+    every = put(world, "every", "@every 2s", tags={"role": "web:1"})
+    world.run_for(5)
+    leader = led(world)
+    cluster_us = leader.agent.clock.cluster_us(leader.now())
+    for host in world.hosts:
+        host.turn_clock(-3_600 * SECOND_US)
+    world.run_for(10)
+    assert world.alarms["clock_step"] == 1
+    assert led(world) is leader
+    assert leader.agent.state.epoch == 1
+    assert 9 * SECOND_US < leader.agent.clock.cluster_us(leader.now()) - cluster_us < 11 * SECOND_US
+    for job in (uid, every):
+        after = [one.scheduled_wall_us for one in runs_of(world, job) if one.run_id.startswith(f"{job}-1-")]
+        assert len(after) >= (6 if job == uid else 3)
+        assert len(after) == len(set(after))
+        assert max(after) <= leader.now().wall_us + 3 * SECOND_US
+    at_end(world)
+
+
+def test_all_clocks_an_hour_ahead_are_a_gap_and_no_storm() -> None:
+    """The ticks between were missed: the catch-up policy decides, as after an outage."""
+    world = grown(44)
+    uid = put(world, "tick", tags={"role": "web:1"}, catch_up="latest")
+    world.run_for(5)
+    for host in world.hosts:
+        host.turn_clock(3_600 * SECOND_US)
+    before = len(world.starts)
+    world.run_for(10)
+    assert led(world).agent.state.epoch == 0
+    assert len(world.starts) - before <= 10 + 3 + 11, "what is recent runs late, no more"
+    (gap,) = [one for one in runs_of(world, uid) if one.status is Status.SKIPPED]
+    assert gap.until_wall_us - gap.scheduled_wall_us > 3_500 * SECOND_US
+    at_end(world)

@@ -1,0 +1,249 @@
+"""Followers with new disks or outdated logs, and the snapshots that they get."""
+
+from __future__ import annotations
+
+import pytest
+
+from meshcron.core import effects
+from meshcron.core.events import Proposed
+from meshcron.domain import commands
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Status
+from meshcron.formats import ledger_messages
+from tests.simulation.cluster import Cluster, Host
+from tests.simulation.scenes import (
+    START_BY_S,
+    at_end,
+    changed,
+    follower,
+    grown,
+    led,
+    put,
+    run_now,
+    runs_of,
+    single_steps,
+    voters_are,
+)
+from tests.simulation.test_cluster_seeds import keeps_its_promise
+
+
+@pytest.mark.slow
+def test_a_machine_with_a_new_disk_takes_its_old_name_and_then_its_seat() -> None:
+    """The old identity keeps its vote until a majority has replaced it; nobody votes in its name. Then it is gone."""
+    with changed("meshcron.core.ledger.voters.DEAD_US", 40 * SECOND_US):
+        world = grown(17)
+        put(world, "tick", tags={"role": "web:1"}, start_deadline_us=20 * SECOND_US)
+        machine = follower(world)
+        gone = machine.node_id
+        machine.crash()
+        machine.wipe()
+        machine.start()
+        world.run_for(32)
+        names = {one.name: one for one in led(world).agent.state.members.values()}
+        assert names[machine.name].node_id == machine.node_id
+        assert gone in led(world).agent.ledger.voters, "its seat is another matter"
+        assert world.run_until(lambda: led(world).agent.ledger.voters == {one.node_id for one in world.hosts}, 30)
+        world.run_for(3)
+        assert len(led(world).agent.state.members) == 3
+        single_steps(world)
+        world.run_for(START_BY_S)
+        at_end(world)
+
+
+def test_a_worker_with_a_new_disk_is_one_member() -> None:
+    """It has no seat to give up: with its name the old identity is gone in one entry, and what was open on it is lost,
+    not open for a minute more, nor its ticks recorded twice from then on."""
+    world = grown(17)
+    machine = world.add({"at": "3"}, can_vote=False)
+    machine.start()
+    voters_are(world, 3)
+    world.run_for(2)
+    world.lasts_us = 3600 * SECOND_US
+    uid = put(world, "long", "@manually", tags={"at": "3"}, timeout_us=7200 * SECOND_US)
+    run_now(world, "long")
+    assert world.run_until(lambda: bool(machine.processes), 3)
+    world.run_for(1)
+    machine.crash()
+    machine.wipe()
+    machine.processes.clear()
+    machine.start()
+    assert world.run_until(lambda: led(world).agent.state.member_of(machine.node_id) is not None, 40), world.describe()
+    assert [one.name for one in led(world).agent.state.members.values()].count(machine.name) == 1
+    assert len(led(world).agent.state.members) == 4
+    world.run_for(1)
+    assert [(one.status, one.reason) for one in runs_of(world, uid)] == [(Status.LOST, "its agent was removed")]
+    at_end(world)
+
+
+def left_behind(seed: int) -> tuple[Cluster, Host]:
+    """Three vote and a job runs each second; one of them has heard nothing for 25 s. Where logs are short the others
+    have forgotten what it lacks."""
+    world = grown(seed)
+    put(world, "tick")
+    lagging = follower(world)
+    world.split([lagging])
+    world.run_for(25)
+    return world, lagging
+
+
+def test_a_follower_far_behind_gets_a_snapshot() -> None:
+    """The leader has forgotten the entries it lacks: the catalog as a whole, and the log from there on."""
+    with changed("meshcron.core.ledger.log.KEPT_ENTRIES", 10):
+        world, lagging = left_behind(18)
+        sent: list[str] = []
+
+        def tap(host: Host, effect: effects.Effect) -> bool:
+            if isinstance(effect, effects.SendSnapshot):
+                sent.append(effect.to)
+            return False
+
+        world.tap = tap
+        world.heal()
+        world.run_for(3)
+        assert sent == [lagging.node_id], "the follower gets nothing after its snapshot but another one"
+        ours, theirs = led(world).agent.state, lagging.agent.state
+        assert theirs.applied[0] >= ours.applied[0] - 3, "the follower gets nothing after its snapshot"
+        lagging.crash()
+        lagging.start()
+        at_end(world)
+
+
+def test_a_follower_that_dies_before_its_snapshot_is_durable_gets_another_one() -> None:
+    """It has said that it has all of it, and starts anew with the log that it had before."""
+    with changed("meshcron.core.ledger.log.KEPT_ENTRIES", 10):
+        world, lagging = left_behind(52)
+        lost: list[Host] = []
+
+        def tap(host: Host, effect: effects.Effect) -> bool:
+            if isinstance(effect, effects.InstallSnapshot) and not lost:
+                lost.append(host)
+                world.later(2000, host.crash)
+                return True
+            return False
+
+        world.tap = tap
+        world.heal()
+        world.run_for(1)
+        assert lost == [lagging]
+        lagging.start()
+        world.run_for(4)
+        assert lagging.agent.state.applied[0] >= led(world).agent.state.applied[0] - 3, "the follower gets nothing"
+        at_end(world)
+
+
+@pytest.mark.slow
+def test_a_snapshot_that_takes_too_long_is_followed_by_another() -> None:
+    """Meanwhile the leader's log was cut beyond it: there is nothing to go on with."""
+    with changed("meshcron.core.ledger.log.KEPT_ENTRIES", 10):
+        world, lagging = left_behind(51)
+        sent: list[str] = []
+
+        def tap(host: Host, effect: effects.Effect) -> bool:
+            if isinstance(effect, effects.SendSnapshot):
+                sent.append(effect.to)
+                if len(sent) == 1:
+                    lagging.pause(20 * SECOND_US)
+            return False
+
+        world.tap = tap
+        world.heal()
+        world.run_for(24)
+        assert len(sent) > 1
+        assert lagging.agent.state.applied[0] >= led(world).agent.state.applied[0] - 3, world.describe()
+        at_end(world)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [4, 13, 17])
+def test_seeds_whose_followers_lack_too_much_of_a_short_log(seed: int) -> None:
+    """Two such were stuck for ever, and so would these be if what a follower says to a snapshot did not count."""
+    with changed("tests.simulation.test_cluster_seeds.uses_tcp", lambda _seed: False):  # they need lost messages
+        assert keeps_its_promise(seed).happened["snapshot"]
+
+
+def test_a_snapshot_that_comes_late_takes_nothing_back() -> None:
+    """What the follower has acknowledged behind it was counted: it stays (Raft, 7: retain what follows)."""
+    world = grown(49)
+    leader = led(world)
+    follows, away = (host for host in world.hosts if host is not leader)
+    world.run_for(1)
+    world.split([away])
+    world.hold = lambda source, to, message: to is follows and isinstance(message, ledger_messages.Append)
+    for paused in (True, False):
+        leader.give(Proposed(f"pause-{paused}", commands.SetPaused(paused=paused)))
+    both = list(world.hung)
+    assert len(both) == 2
+    world.hung = both[:1]
+    world.release()
+    world.run_for(0.02)
+    assert world.answers["pause-True"] is True
+    world.send_snapshot(leader, effects.SendSnapshot(follows.node_id, leader.agent.ledger.term))
+    world.hung = both[1:]
+    world.release()
+    world.run_for(0.0015)
+    last = follows.agent.ledger.last_index
+    world.run_for(0.1)
+    assert follows.agent.ledger.last_index >= last, "acknowledged entries are thrown away"
+    assert world.answers["pause-False"] is False
+    leader.crash()
+    at_end(world)
+    assert not led(world).agent.state.paused
+
+
+def test_a_follower_with_other_entries_takes_over_the_leader_s() -> None:
+    """What a cut-off leader wrote alone is replaced; its caller had been told that the outcome is unknown."""
+    world = grown(19)
+    put(world, "tick", tags={"role": "web:1"})
+    world.run_for(2)
+    old = led(world)
+    world.split([old])
+    before = old.agent.ledger.last_index
+    old.give(Proposed("alone", commands.SetPaused(paused=True)))
+    world.run_for(0.3)
+    assert old.agent.ledger.last_index > before
+    world.run_for(3)
+    assert "outcome" in str(world.answers["alone"]).lower() or "leader" in str(world.answers["alone"]).lower()
+    world.heal()
+    world.run_for(3)
+    assert not old.agent.state.paused
+    at_end(world)
+
+
+def test_of_two_machines_both_have_what_a_person_was_told() -> None:
+    """One votes, and the other one is a warm learner: its copy is waited for, for 50 ms. After two writes that it did
+    not get in time it is not, until it has caught up; then it is again."""
+    world = Cluster(31)
+    first, second = world.add(), world.add()
+    first.start()
+    world.run_for(4)
+    second.start()
+    voters_are(world, 1)
+    world.run_for(15)
+    told: list[tuple[bool, int]] = []
+    asked_us = 0
+
+    def tap(host: Host, effect: effects.Effect) -> bool:
+        if isinstance(effect, effects.Respond):
+            told.append((second.disk.last_index >= host.agent.ledger.commit_index, world.now_us - asked_us))
+        return False
+
+    world.tap = tap
+
+    def writes(count: int) -> None:
+        nonlocal asked_us
+        told.clear()
+        for at in range(count):
+            asked_us = world.now_us
+            put(world, f"job{at}", "@manually")
+
+    writes(20)
+    assert all(both and took_us < 20_000 for both, took_us in told), told
+    second.pause(2 * SECOND_US)
+    writes(6)
+    late = [took_us >= 50_000 for _, took_us in told]
+    assert (sum(late), late[-3:]) == (2, [False] * 3), told
+    assert all(took_us < 60_000 for _, took_us in told), told
+    world.run_for(5)
+    writes(5)
+    assert all(both for both, _ in told), told
+    at_end(world)

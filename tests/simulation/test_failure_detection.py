@@ -1,0 +1,155 @@
+"""When a silent member counts as failed, and what waits for that decision."""
+
+from __future__ import annotations
+
+import pytest
+
+from meshcron.core.timing import SLOW
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Status
+from meshcron.formats import messages
+from meshcron.runtime.status import FAILED
+from tests.simulation.cluster import Cluster, Host
+from tests.simulation.scenes import (
+    at_end,
+    changed,
+    follower,
+    grown,
+    led,
+    put,
+    run_now,
+    runs_of,
+    standing,
+    voters_are,
+)
+
+
+def test_a_death_that_only_the_leader_has_seen_is_a_verdict() -> None:
+    """Its power failed, and all others were restarted since: they have never heard it, and after ten seconds say so."""
+    world = Cluster(62)
+    for _ in range(3):
+        world.add().start()
+    dead = world.add(can_vote=False)
+    dead.start()
+    voters_are(world, 3)
+    followers = [follower(world), follower(world, 1)]
+    world.split([dead])
+    for host in followers:
+        host.crash()
+    world.run_for(0.05)
+    for host in followers:
+        host.start()
+    assert world.run_until(lambda: dead.node_id in led(world).agent.ring.failed, 15), world.describe()
+
+
+def test_a_rerun_does_not_wait_for_an_agent_that_nobody_alive_has_heard() -> None:
+    """It died, all others were restarted, and then its run is lost: the rerun is recorded as `agent down` at once."""
+    world = Cluster(63)
+    for _ in range(3):
+        world.add().start()
+    dead = world.add({"role": "worker"}, can_vote=False)
+    dead.start()
+    voters_are(world, 3)
+    uid = put(world, "rerun", "@every 24h", tags={"role": "worker"}, on_lost="rerun")
+    world.lasts_us = 3_600 * SECOND_US
+    with changed("meshcron.core.leader.placement.intents.START_WINDOW_US", 6 * SECOND_US):
+        run_now(world, "rerun")
+        world.run_for(1)
+        world.split([dead])
+        for host in world.hosts[:3]:
+            host.crash()
+        for host in world.hosts[:3]:
+            host.start()
+        world.run_for(25)
+    assert [one.reason for one in runs_of(world, uid) if one.status is Status.SKIPPED] == ["agent down"]
+    assert not led(world).agent.state.open
+
+
+@pytest.mark.slow
+def test_a_member_that_only_the_leader_does_not_hear_has_not_failed() -> None:
+    """Its beats do not reach the leader (PUB may drop them), and all else does: the others hear it and do not agree, so
+    that it goes on getting its runs."""
+    world = grown(64, hosts=4)
+    leader = led(world)
+    unheard = follower(world, 2)
+    uid = put(world, "tick", tags={"at": str(unheard.number)})
+    world.lasts_us = SECOND_US // 2
+    world.hold = lambda source, target, message: (
+        source is unheard and target is leader and isinstance(message, messages.Heartbeat)
+    )
+    for _ in range(40):
+        world.run_for(0.1)
+        assert unheard.node_id not in leader.agent.ring.failed, "the leader alone says that a member has failed"
+    assert unheard.node_id in leader.agent.ring.suspects([unheard.node_id], leader.now().boot_us)
+    at_end(world)
+    assert {one.reason for one in runs_of(world, uid)} == {""}
+
+
+@pytest.mark.parametrize("comes_back", [True, False])
+def test_after_a_cold_start_ticks_wait_for_those_that_still_start(comes_back: bool) -> None:
+    """All machines were off, and the one that runs the job starts last. The leader decides no tick before it has heard
+    that agent, for ten seconds at most. After that it records the ticks as `agent down`."""
+    world = grown(65)
+    world.lasts_us = SECOND_US // 2
+    late = follower(world)
+    uid = put(world, "tick", tags={"at": str(late.number)})
+    world.run_for(3)
+    known = {one.id for one in runs_of(world, uid)}
+    for host in world.hosts:
+        host.crash()
+    for host in world.hosts:
+        if host is not late:
+            host.start()
+    world.run_for(5)
+    led(world)
+    nobody = [one.reason for one in runs_of(world, uid) if one.id not in known]
+    assert not nobody, f"ticks of an agent that may still start are decided: {nobody}"
+    if comes_back:
+        late.start()
+        at_end(world)
+        assert {one.reason for one in runs_of(world, uid)} == {""}
+    else:
+        world.run_for(7)
+        assert "agent down" in {one.reason.partition(":")[0] for one in runs_of(world, uid)}
+
+
+def test_slow_beats_are_fresh_enough_to_vote() -> None:
+    """Three whose beats come a second apart, each at a time of its own: all three vote."""
+    world = Cluster(3, SLOW)
+    for _ in range(3):
+        world.add().start()
+        world.run_for(0.37)
+    voters_are(world, 3)
+
+
+def failed_at(host: Host) -> set[str]:
+    """Whom an agent shows as failed."""
+    return {one.name for one in standing(host).member_views() if one.status == FAILED}
+
+
+def test_who_has_no_leader_says_who_is_missing() -> None:
+    """Two of three voters die, one of them the leader: nobody is left to give a verdict, and each tells what it hears
+    itself, a worker as well. Then they are back."""
+    world = grown(64)
+    worker = world.add(can_vote=False)
+    worker.start()
+    assert world.run_until(lambda: len(standing(worker).member_views()) == 4, 10)
+    world.run_for(5)
+    left = follower(world)
+    dead = [host for host in world.hosts[:3] if host is not left]
+    world.split(*([host] for host in dead))  # their power fails: no connection is closed
+    names = {host.name for host in dead}
+    world.run_for(9)  # a bad link is as silent now and then
+    assert failed_at(left) == failed_at(worker) == set()
+    world.run_for(1.5)
+    assert failed_at(left) == failed_at(worker) == names
+    world.run_for(15)
+    lost = ", ".join(sorted(names))
+    said = f"no majority of the voters: no contact with {lost} for 25 s; if they are permanently gone: "
+    assert standing(left).why_not_ready() == said + "meshcron recover"
+    assert standing(worker).why_not_ready() == said + "meshcron recover on a replica"
+    world.heal()
+    world.run_for(8)
+    assert failed_at(left) == failed_at(worker) == set()
+    assert standing(left).why_not_ready() is standing(worker).why_not_ready() is None
+    at_end(world)

@@ -1,0 +1,234 @@
+"""How a cluster forms, and how an unused cluster dissolves into another."""
+
+from __future__ import annotations
+
+import pytest
+
+from meshcron.core.events import Proposed
+from meshcron.core.timing import LAN
+from meshcron.domain import commands
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Job, Status
+from meshcron.errors import NoLeader
+from tests.simulation.cluster import Cluster
+from tests.simulation.scenes import (
+    at_end,
+    follower,
+    grown,
+    led,
+    obey_in_a_higher_term,
+    put,
+    runs_of,
+    single_steps,
+    voters_are,
+)
+
+
+@pytest.mark.parametrize("away_s", [5, 40])
+def test_a_voter_cut_off_from_a_cluster_that_lives_stays_with_it(away_s: float) -> None:
+    """It meets another cluster of its key meanwhile: for a moment, or for long and with a job of its own cluster's."""
+    world = grown(70)
+    cut_off = follower(world)
+    stranger = world.add()
+    world.cuts |= {pair for host in world.hosts for pair in ((host, stranger), (stranger, host))}
+    if away_s > 30:
+        put(world, "ours", "@every 1h")
+    world.split([cut_off])
+    stranger.start()
+    world.run_for(5)
+    stranger.give(Proposed("put", commands.PutJob(Job(name="mine", schedule="@every 1h", command="true"))))
+    world.run_for(1)
+    before = cut_off.node_id
+    world.cuts -= {(cut_off, stranger), (stranger, cut_off)}
+    world.run_for(away_s)
+    assert cut_off.node_id == before
+
+
+def test_two_clusters_formed_in_the_same_instant_become_one() -> None:
+    """Neither saw the other; both are unused: the one with the larger id dissolves into the other."""
+    world = Cluster(20)
+    one, other = world.add(), world.add()
+    world.cuts |= {(one, other), (other, one)}
+    one.start()
+    other.start()
+    world.run_for(5)
+    clusters = {host.agent.cluster for host in world.hosts}
+    assert len(clusters) == 2
+    world.heal()
+    world.run_for(20)
+    assert {host.agent.cluster for host in world.hosts} == {min(clusters)}
+    assert len(led(world).agent.state.members) == 2
+    at_end(world)
+
+
+def test_a_worker_that_heard_nothing_of_the_end_of_its_cluster_follows() -> None:
+    """It holds no log, so nobody tells it; the machine whose cluster it was in belongs to the other one by now."""
+    world = Cluster(52)
+    one, other = world.add(), world.add()
+    workers = [world.add(can_vote=False) for _ in range(2)]
+    world.split([one, workers[0]], [other, workers[1]])
+    for host in world.hosts:
+        host.start()
+    world.run_for(8)
+    clusters = {host.agent.cluster for host in world.hosts}
+    assert len(clusters) == 2
+    assert all(clusters)
+    world.heal()
+    world.run_for(30)
+    assert {host.agent.cluster for host in world.hosts} == {min(clusters)}
+    assert len(led(world).agent.state.members) == 4
+    at_end(world)
+
+
+def test_a_worker_obeys_the_cluster_that_took_the_place_of_its_own() -> None:
+    """All others were installed anew: the terms of the new cluster begin at 1, and what was obeyed in the old one says
+    nothing there. Nor do the clocks: the old one was an hour ahead."""
+    world = Cluster(76)
+    for at in range(3):
+        world.add({"at": str(at)}).turn_clock(3_600 * SECOND_US)
+    worker = world.add({"role": "worker"}, can_vote=False)
+    for host in world.hosts:
+        host.start()
+    voters_are(world, 3)
+    obey_in_a_higher_term(world, worker)
+    for host in world.hosts:
+        host.crash()
+        if host is not worker:
+            host.wipe()
+            host.turn_clock(-3_600 * SECOND_US)
+    for host in world.hosts:
+        host.start()
+    voters_are(world, 3)
+    uid = put(world, "tock", tags={"role": "worker"}, concurrency="allow")
+    world.run_for(6)
+    assert led(world).agent.ledger.term <= 2
+    assert [one for one in runs_of(world, uid) if one.status is Status.SUCCESS], "no order is obeyed"
+    at_end(world)
+
+
+def test_a_worker_cut_off_stays_with_its_cluster() -> None:
+    """Another cluster of its key answers, and its own is silent: it was not dissolved, so it waits."""
+    world = Cluster(53)
+    home, worker, away = world.add(), world.add(can_vote=False), world.add()
+    world.split([home, worker], [away])
+    for host in world.hosts:
+        host.start()
+    world.run_for(8)
+    cluster, node_id = worker.agent.cluster, worker.node_id
+    assert cluster == home.agent.cluster != away.agent.cluster
+    world.cuts.clear()
+    world.split([home], [worker, away])
+    world.run_for(60)
+    assert (worker.agent.cluster, worker.node_id) == (cluster, node_id)
+
+
+def test_a_used_cluster_absorbs_an_unused_one_whatever_their_ids() -> None:
+    """And a job that was put is never given up for a cluster without any."""
+    for seed in (21, 22):
+        world = Cluster(seed)
+        one, other = world.add(), world.add()
+        world.cuts |= {(one, other), (other, one)}
+        one.start()
+        world.run_for(5)
+        put(world, "mine", tags={"role": "web:1"})
+        other.start()
+        world.run_for(5)
+        world.heal()
+        world.run_for(20)
+        assert one.agent.cluster == other.agent.cluster
+        assert sorted(led(world).agent.state.uids) == ["mine"]
+        at_end(world)
+
+
+def test_who_asks_a_cluster_that_goes_over_is_refused_at_once() -> None:
+    """Its leader stays 3 s more, and nothing takes effect any more: it had decided the call anew with each entry, as
+    fast as the disk wrote, and at the end could not tell whether the job was written."""
+    world = Cluster(24)
+    one, other = world.add(), world.add()
+    world.cuts |= {(one, other), (other, one)}
+    for host in (one, other):
+        host.start()
+    world.run_for(5)
+    world.heal()
+    assert world.run_until(lambda: any(host.agent.state.dissolved for host in world.hosts), 20)
+    (old,) = (host for host in world.hosts if host.agent.state.dissolved)
+    last = old.agent.ledger.last_index
+    old.give(Proposed("put", commands.PutJob(Job(name="mine", schedule="@every 1h", command="true"))))
+    world.run_for(1)
+    assert isinstance(world.answers["put"], NoLeader)
+    assert old.agent.ledger.last_index == last
+
+
+def test_two_used_clusters_do_not_merge() -> None:
+    """Both hold somebody's jobs: a person decides, and is told on both."""
+    world = Cluster(23)
+    one, other = world.add(), world.add()
+    world.cuts |= {(one, other), (other, one)}
+    for host in (one, other):
+        host.start()
+    world.run_for(5)
+    for host in (one, other):
+        job = Job(name="mine", schedule="@every 1h", command="true")
+        host.give(Proposed(f"put-{host.number}", commands.PutJob(job)))
+    world.run_for(1)
+    world.heal()
+    world.run_for(20)
+    assert one.agent.cluster != other.agent.cluster
+    assert world.alarms["two_clusters"] == 2
+
+
+def started_together(seed: int, hosts: int) -> Cluster:
+    """Nobody forms a cluster before it has looked around; 0.7 s after that each hears all."""
+    world = Cluster(seed, LAN)
+    for at in range(hosts):
+        world.add({"at": str(at)})
+    for host in world.hosts:
+        host.start()
+    world.run_for(1.99)
+    assert world.leader() is None
+    nodes = [host.node_id for host in world.hosts]
+
+    def all_hear_all() -> bool:
+        agents = [(host.agent, host.now()) for host in world.hosts]
+        known = all(len(agent.roster()) == hosts for agent, _ in agents)
+        return known and all(agent.is_heard(one, now) for one in nodes for agent, now in agents)
+
+    assert world.run_until(all_hear_all, 0.71), world.describe()
+    return world
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_three_agents_started_together_are_soon_members_and_voters(seed: int) -> None:
+    """The one that forms calls the others; ten seconds after they were first heard all three vote. No change of who
+    votes waits for a look that comes by chance."""
+    world = started_together(seed, 3)
+    began_us = world.now_us
+    assert world.run_until(lambda: all(len(host.agent.ledger.voters) == 3 for host in world.hosts), 10.1)
+    assert world.now_us - began_us > 9 * SECOND_US, "nobody votes before it was heard for long enough"
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_eight_agents_started_together_are_members_as_soon(seed: int) -> None:
+    """They all knock in the same instant and are admitted one after the other, none of them at its next knock."""
+    started_together(seed, 8)
+
+
+def test_of_three_that_expect_each_other_nobody_forms_a_cluster_alone() -> None:
+    """Two wait for the third however long it takes. Then the lowest id forms one, votes alone, and lets the others in;
+    those vote as in any cluster, once they have been heard for a while."""
+    world = Cluster(51)
+    for _ in range(3):
+        world.add().expect = 3
+    *early, late = world.hosts
+    for host in early:
+        host.start()
+    world.run_for(60)
+    assert not any(host.agent.cluster for host in early), "two of three that are expected form a cluster"
+    late.start()
+    voters_are(world, 3, 10)
+    world.run_for(0.05)  # the last change of the voters is on its way to the disk, where the steps are read
+    assert {host.agent.cluster for host in world.hosts} == {led(world).agent.cluster}
+    first, *_ = steps = single_steps(world)
+    assert [len(voters) for voters in steps] == [1, 2, 3]
+    assert first == {min(host.node_id for host in world.hosts)}
+    at_end(world)

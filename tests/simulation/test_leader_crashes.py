@@ -1,0 +1,213 @@
+"""The leader crashes at each step of a run, and around the start of an agent that has a @reboot job."""
+
+from __future__ import annotations
+
+from meshcron.core import effects
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Status, execution_id
+from meshcron.formats import entries, ledger_messages, messages
+from tests.simulation.cluster import Host
+from tests.simulation.scenes import (
+    FAIL_OVER_US,
+    at_end,
+    changed,
+    follower,
+    grown,
+    led,
+    put,
+    run_now,
+    runs_of,
+)
+
+
+def intents_in(effect: effects.Effect) -> list[entries.Intent]:
+    """The decisions that an Append carries."""
+    if not isinstance(effect, effects.Send) or not isinstance(effect.message, ledger_messages.Append):
+        return []
+    found = [entries.decode(body) for body in effect.message.payload]
+    return [item for entry in found if isinstance(entry, entries.Intents) for item in entry.items]
+
+
+def test_the_leader_dies_before_the_intent_is_on_a_majority() -> None:
+    """Nobody else knows of the decision: the next leader takes it again, with the same id, late by the fail-over."""
+    world = grown(1)
+    target = follower(world)
+    uid = put(world, "tick", tags={"at": str(target.number)})
+    world.run_for(5)
+    old = led(world)
+    died: list[entries.Intent] = []
+
+    def tap(host: Host, effect: effects.Effect) -> bool:
+        intents = intents_in(effect)
+        if host is old and not died and intents:
+            died.extend(intents)
+            host.crash()
+        return bool(died) and host is old and not host.is_up
+
+    world.tap = tap
+    world.run_for(3)
+    assert died
+    assert led(world) is not old
+    world.run_for(6)
+    run_id = f"{uid}-0-{died[0].tick_wall_us // SECOND_US}"
+    same_id = execution_id(led(world).agent.cluster, run_id, target.node_id, 1)
+    assert world.starts[same_id] == 1
+    at_end(world)
+    assert max(world.late_us.values()) < FAIL_OVER_US
+
+
+def test_the_leader_dies_after_the_commit_and_before_the_order() -> None:
+    """The next one finds the intent open and sends the order; new to the agent, it runs once."""
+    world = grown(2)
+    target = follower(world)
+    put(world, "tick", tags={"at": str(target.number)})
+    world.run_for(5)
+    old = led(world)
+    died: list[str] = []
+
+    def tap(host: Host, effect: effects.Effect) -> bool:
+        message = getattr(effect, "message", None)
+        if host is old and not died and isinstance(message, messages.Run):
+            died.extend(order.execution_id for order in message.orders)
+            host.crash()
+            return True
+        return False
+
+    world.tap = tap
+    world.run_for(8)
+    assert died
+    assert led(world) is not old
+    assert all(world.starts[one] == 1 for one in died)
+    at_end(world)
+    assert max(world.late_us.values()) < FAIL_OVER_US
+
+
+def test_the_leader_dies_after_the_order_and_before_its_answer() -> None:
+    """The next one orders it again and hears that it is known."""
+    world = grown(3)
+    target = follower(world)
+    put(world, "tick", tags={"at": str(target.number)})
+    world.run_for(5)
+    old = led(world)
+    accepted: list[str] = []
+    known: list[str] = []
+
+    def tap(host: Host, effect: effects.Effect) -> bool:
+        message = getattr(effect, "message", None)
+        if host is not target or not isinstance(message, messages.RunAck):
+            return False
+        known.extend(ack.execution_id for ack in message.acks if ack.state == "known" and ack.execution_id in accepted)
+        if not accepted:
+            accepted.extend(ack.execution_id for ack in message.acks if ack.state == "accepted")
+            if accepted:
+                old.crash()
+                return True
+        return False
+
+    world.tap = tap
+    world.run_for(8)
+    assert accepted
+    assert known
+    assert all(world.starts[one] == 1 for one in accepted)
+    at_end(world)
+
+
+def test_the_leader_dies_while_a_process_runs() -> None:
+    """The next one waits; the result comes from the agent's outbox."""
+    world = grown(4)
+    target = follower(world)
+    uid = put(world, "long", "@every 1h", tags={"at": str(target.number)})
+    world.lasts_us = 4 * SECOND_US
+    run_id = run_now(world, "long")
+    assert world.run_until(lambda: bool(target.processes), 2)
+    old = led(world)
+    old.crash()
+    world.run_for(6)
+    record = next(one for one in runs_of(world, uid) if one.run_id == run_id)
+    assert record.status is Status.SUCCESS
+    assert led(world) is not old
+    at_end(world)
+
+
+def test_the_leader_dies_after_the_result_is_committed_and_before_its_answer() -> None:
+    """The agent says it again and is answered by the next leader; the record does not change."""
+    world = grown(5)
+    target = follower(world)
+    uid = put(world, "short", "@every 1h", tags={"at": str(target.number)})
+    world.lasts_us = 1000
+    old = led(world)
+    died: list[str] = []
+    acknowledged: list[str] = []
+
+    def tap(host: Host, effect: effects.Effect) -> bool:
+        message = getattr(effect, "message", None)
+        if not isinstance(message, messages.ResultAck):
+            return False
+        if host is old:
+            died.extend(message.execution_ids)
+            host.crash()
+            return True
+        acknowledged.extend(message.execution_ids)
+        return False
+
+    world.tap = tap
+    run_now(world, "short")
+    world.run_for(5)
+    assert died
+    assert set(died) <= set(acknowledged)
+    assert [one.status for one in runs_of(world, uid)] == [Status.SUCCESS]
+    assert not target.agent.runner._outbox
+    at_end(world)
+
+
+def test_a_start_of_an_agent_runs_a_reboot_job_there_and_a_new_leader_is_no_start() -> None:
+    """Each start is one run, on the agent that started, whoever leads and however often (P1): the run's id was once
+    made of the leader and its session, so the second term of a session started the ids of the first again."""
+    world = grown(7)
+    uid = put(world, "boot", "@reboot")
+    world.run_for(5)
+    assert not runs_of(world, uid)
+    # its agent soon forgets what it has run
+    with changed("meshcron.core.leader.placement.intents.START_WINDOW_US", 3 * SECOND_US):
+        one = follower(world)
+        one.crash()
+        world.run_for(2)
+        one.start()
+        world.run_for(5)
+        assert [run.node_id for run in runs_of(world, uid)] == [one.node_id]
+        for _ in range(4):  # at least one of three leads twice in one session
+            led(world).pause(2 * SECOND_US)
+            world.run_for(8)
+        old = led(world)
+        old.crash()
+        world.run_for(5)
+        assert [run.node_id for run in runs_of(world, uid)] == [one.node_id]
+        old.start()
+        world.run_for(8)
+    assert [run.node_id for run in runs_of(world, uid)] == [one.node_id, old.node_id]
+    assert {run.status for run in runs_of(world, uid)} <= {Status.SUCCESS, Status.FAILED}
+    at_end(world)
+
+
+def test_a_start_that_only_the_dead_leader_has_recorded_is_pending_by_the_next_one() -> None:
+    """The entry is committed and the leader dies before it decides the run: it runs once (P2)."""
+    world = grown(7)
+    uid = put(world, "boot", "@reboot", tags={"at": str(follower(world).number)})
+    one, old = follower(world), led(world)
+    one.crash()
+    world.run_for(2)
+
+    def tap(host: Host, effect: effects.Effect) -> bool:
+        if host is old and any(row.kind == "reboot" for row in old.agent.state.waiting.values()):
+            world.tap = None
+            old.crash()
+            return True
+        return False
+
+    world.tap = tap
+    one.start()
+    assert world.run_until(lambda: not old.is_up, 30)
+    world.run_for(10)
+    assert [run.node_id for run in runs_of(world, uid)] == [one.node_id]
+    assert runs_of(world, uid)[0].status in (Status.SUCCESS, Status.FAILED)
+    at_end(world)

@@ -1,0 +1,208 @@
+"""Who leads during cuts, pauses and delays, and when a lease ends."""
+
+from __future__ import annotations
+
+import pytest
+
+from meshcron.core import effects
+from meshcron.core.events import Proposed
+from meshcron.domain import commands
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Job
+from meshcron.formats import ledger_messages, messages
+from tests.simulation.cluster import Host
+from tests.simulation.scenes import (
+    STOPPED_SECONDS,
+    at_end,
+    follower,
+    grown,
+    led,
+    put,
+)
+
+
+def test_a_bully_that_answers_and_stays_mute_blocks_nobody() -> None:
+    """It says that it stands and never does: the asker waits one timeout and goes on."""
+    world = grown(10)
+    old = led(world)
+    others = sorted((host for host in world.hosts if host is not old), key=lambda host: host.node_id)
+    bully = others[-1]
+
+    def tap(host: Host, effect: effects.Effect) -> bool:
+        return host is bully and isinstance(
+            getattr(effect, "message", None), ledger_messages.Vote | ledger_messages.PreVote
+        )
+
+    world.tap = tap
+    old.crash()
+    world.run_for(3.5)
+    assert world.leader() is others[0], world.describe()
+    at_end(world)
+
+
+@pytest.mark.parametrize("deaf", [True, False])
+def test_a_leader_cut_in_one_direction_makes_way(deaf: bool) -> None:
+    """One that hears nobody, or that nobody hears, stops by its own lease; the others choose another one."""
+    world = grown(11 + deaf)
+    put(world, "tick", tags={"role": "web:1"})
+    world.run_for(4)
+    old = led(world)
+    for other in world.hosts:
+        if other is not old:
+            world.cuts.add((other, old) if deaf else (old, other))
+    world.run_for(0.65)
+    assert not old.agent.leading, "its lease is over before anybody else can lead"
+    world.run_for(2.5)
+    assert led(world) is not old
+    at_end(world)
+
+
+@pytest.mark.parametrize("middle_leads", [True, False])
+def test_a_cut_between_two_of_three_changes_no_term(middle_leads: bool) -> None:
+    """A hears B and C, B and C do not hear each other: whoever leads keeps its term, and keeps it when it heals."""
+    world = grown(13)
+    leader = led(world)
+    one, other = (host for host in world.hosts if host is not leader)
+    ends = (one, other) if middle_leads else (leader, other)
+    world.cuts |= {ends, ends[::-1]}
+    term = leader.agent.ledger.term
+    world.run_for(30)
+    assert leader.agent.leading
+    assert max(host.agent.ledger.term for host in world.hosts) == term, f"terms rise\n{world.describe()}"
+    world.heal()
+    world.run_for(3)
+    assert leader.agent.leading
+    assert leader.agent.ledger.term == term
+    at_end(world)
+
+
+def test_a_new_leader_says_so_at_once() -> None:
+    """A worker holds no log, so no Append tells it: it hears one beat in the moment in which the new leader may act,
+    and the next one a beat later. Three times, for a beat that was due anyhow would do as well."""
+    world = grown(14)
+    worker = world.add(can_vote=False)
+    worker.start()
+    world.run_for(5)
+    beats: list[int] = []
+    old = led(world)
+
+    def tap(host: Host, effect: effects.Effect) -> bool:
+        said = effect.message if isinstance(effect, effects.Publish) else None
+        if isinstance(said, messages.Heartbeat) and said.leader == host.node_id and host is not old:
+            beats.append(world.now_us)
+        return False
+
+    world.tap = tap
+    for _ in range(3):
+        old.crash()
+        beats.clear()
+        while world.leader() is None:
+            world.run_for(0.001)
+        began_us = world.now_us
+        world.run_for(0.005)
+        assert worker.agent.leader == led(world).node_id, "the worker has not heard who leads"
+        world.run_for(0.2)
+        assert [at_us - began_us <= 0 for at_us in beats] == [True]
+        old.start()
+        world.run_for(8)
+        old = led(world)
+    at_end(world)
+
+
+def test_a_leader_that_was_stopped_finds_its_lease_void_before_it_acts() -> None:
+    """SIGSTOP for 10 s: another one leads within 1.3 s. What waited in its sockets is read by a follower; it gives no
+    order of its old term."""
+    world = grown(14)
+    put(world, "tick", concurrency="forbid")
+    world.run_for(4)
+    old = led(world)
+    term = old.agent.ledger.term
+    old.pause(10 * SECOND_US)
+    said: list[object] = []
+
+    def tap(host: Host, effect: effects.Effect) -> bool:
+        message = getattr(effect, "message", None)
+        if host is old and isinstance(message, messages.Run) and message.fence.term <= term:
+            said.append(message)
+        if host is old and isinstance(message, ledger_messages.Append) and message.term <= term:
+            said.append(message)
+        return False
+
+    world.tap = tap
+    assert world.run_until(lambda: world.leader() is not old, STOPPED_SECONDS), "6: no new leader in time"
+    world.run_for(11)
+    assert not said, "it speaks as leader of its old term"
+    assert not old.paused_until_us
+    at_end(world)
+
+
+def test_a_leader_whose_answers_come_late_stops_before_another_one_leads() -> None:
+    """It is cut off, and answers to what it sent before hang in a queue and come in one after the other. They tell how
+    long ago it was heard, not that it is: the others wait no longer than from then on."""
+    world = grown(52)
+    old = led(world)
+    world.hold = lambda _source, target, message: target is old and isinstance(message, ledger_messages.Appended)
+    world.run_for(0.3)
+    world.split([old])
+    hung, world.hung = world.hung, []
+    assert len(hung) >= 6
+    for _ in range(6):
+        world.run_for(0.1)
+        hung.pop(0)()
+        for _ in range(20):
+            world.run_for(0.01)
+            leaders = [host.name for host in world.hosts if host.agent.ledger.leads]
+            assert len(leaders) <= 1, f"{leaders} lead in the same instant"
+    assert led(world) is not old
+    at_end(world)
+
+
+def test_slow_disks_of_followers_take_no_lease() -> None:
+    """Writes without a pause, and disks that answer after up to 1.5 s: each answer to an entry waits for them. That the
+    leader is heard does not, and it leads on. For ten seconds, with fifty writes a second, every one of them done."""
+    world = grown(28)
+    leader = led(world)
+    term = leader.agent.ledger.term
+    for host in world.hosts:
+        host.slow_disk = host is not leader
+    calls = []
+    for at in range(500):
+        calls.append(world.ask(commands.PutJob(Job(name=f"job{at}", schedule="@manually", command="true"))))
+        world.run_for(0.02)
+        assert world.leader() is leader, world.describe()
+    assert leader.agent.ledger.term == term
+    world.run_for(5)
+    assert all(isinstance(world.answers[call], commands.JobResponse) for call in calls)
+    assert not world.alarms["stepped_down"]
+    at_end(world)
+
+
+def test_a_minority_decides_nothing() -> None:
+    """The leader alone on its side of a cut: it answers that it cannot, and what it wrote last may never be."""
+    world = grown(15, 5)
+    put(world, "tick", tags={"role": "web:1"})
+    world.run_for(3)
+    old = led(world)
+    partner = follower(world)
+    world.split([old, partner])
+    old.give(Proposed("late", commands.SetPaused(paused=True)))
+    world.run_for(4)
+    assert not isinstance(world.answers.get("late"), bool)
+    assert not old.agent.leading
+    new = led(world)
+    assert new not in (old, partner)
+    assert not new.agent.state.paused
+    at_end(world)
+
+
+def test_a_leader_cut_off_says_so_at_once() -> None:
+    """No lease, no leader: people hear 503 instead of waiting for a majority that does not come."""
+    world = grown(16)
+    old = led(world)
+    world.split([old])
+    world.run_for(0.7)
+    old.give(Proposed("write", commands.SetPaused(paused=True)))
+    world.run_for(0.1)
+    assert "write" in world.answers, "a write waits at a leader without a lease"
+    assert not old.agent.leading
+    at_end(world)

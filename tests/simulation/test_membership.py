@@ -1,0 +1,576 @@
+"""Members join, leave and are removed, and the votes and the leadership move with them."""
+
+from __future__ import annotations
+
+from itertools import pairwise
+
+import msgspec
+import pytest
+
+from meshcron.core import effects
+from meshcron.core.events import Found, JoinResponded, MessageReceived
+from meshcron.domain import commands
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Resource, Status
+from meshcron.domain.rotation import Rotation
+from meshcron.errors import RefusedByMembers
+from meshcron.formats import entries, ledger_messages, messages
+from meshcron.runtime.peers.forwarding import MeshForwarder
+from tests.simulation.cluster import Cluster, Host
+from tests.simulation.scenes import (
+    _all_members,
+    ask,
+    at_end,
+    changed,
+    follower,
+    grown,
+    led,
+    obey_in_a_higher_term,
+    put,
+    run_now,
+    runs_of,
+    single_steps,
+    standing,
+    voters_are,
+    works,
+)
+
+
+def test_one_voter_becomes_three_and_then_five_while_it_works() -> None:
+    """One change at a time, each committed before the next; ticks go on."""
+    world = Cluster(24)
+    first = world.add()
+    first.start()
+    world.run_for(4)
+    put(world, "tick", tags={"role": "web:1"})
+    for _ in range(2):
+        for host in (world.add(), world.add()):
+            host.start()
+        voters_are(world, len(world.hosts))
+    assert [len(one) for one in single_steps(world)] == [1, 2, 3, 4, 5]
+    at_end(world)
+    assert max(world.late_us.values()) < 200_000
+
+
+def test_who_votes_changes_once_the_last_change_is_committed() -> None:
+    """The disks of those that are to vote take seconds for what makes them voters: the leader waits for it. Until then
+    a majority of the roster before may elect somebody who knows of no change."""
+    world = Cluster(67)
+    leader = world.add()
+    leader.start()
+    world.run_for(4)
+
+    def tap(host: Host, effect: effects.Effect) -> bool:
+        message = getattr(effect, "message", None)
+        bodies = message.payload if isinstance(message, ledger_messages.Append) else ()
+        if any(isinstance(entries.decode(body), entries.Roster) for body in bodies):
+            for other in world.hosts[1:]:
+                other.hanging_disk = True
+        return False
+
+    world.tap = tap
+    for host in (world.add(), world.add()):
+        host.start()
+    assert world.run_until(lambda: len(leader.agent.ledger.voters) == 2, 20)
+    world.run_for(1.5)  # the leader looks several times
+    assert len(leader.agent.ledger.voters) == 2
+    voters_are(world, 3)
+    single_steps(world)
+    at_end(world)
+
+
+def test_a_new_member_runs_what_matches_it_before_its_first_beat() -> None:
+    """Its tags are known from its knock: a run of the instant in which it is admitted finds it."""
+    world = grown(61, 2)
+    world.lasts_us = 2_000
+    uid = put(world, "new", "@every 1h", tags={"at": "2"})
+    new = world.add({"role": "web", "at": "2"})
+    new.start()
+    leader = led(world)
+    assert world.run_until(lambda: leader.agent.state.member_of(new.node_id) is not None, 20), world.describe()
+    assert leader.agent.ring.beat_of(new.node_id) is None
+    run_now(world, "new")
+    world.run_for(5)
+    assert [(one.agent, one.status) for one in runs_of(world, uid)] == [(new.name, Status.SUCCESS)]
+    at_end(world)
+
+
+@pytest.mark.slow
+def test_a_member_that_leaves_gives_up_its_seat_first() -> None:
+    """Its place is taken by a learner; it gets no new run, ends the one that it has, and is removed then."""
+    world = grown(25, 4)
+    leader = led(world)
+    leaving, uid = one_that_leaves(world, lasts_s=30)
+    assert world.run_until(lambda: leaving.node_id not in leader.agent.ledger.voters, 10), world.describe()
+    world.run_for(5)
+    assert leader.agent.state.member_of(leaving.node_id) is not None, "what is open on it has not ended"
+    run_now(world, "long")
+    world.run_for(1)
+    assert [one.reason for one in runs_of(world, uid) if one.status is Status.SKIPPED] == ["no agent matches its tags"]
+    assert world.run_until(lambda: leader.agent.state.member_of(leaving.node_id) is None, 30), world.describe()
+    world.run_for(2)
+    assert len(leader.agent.ledger.voters) == 3
+    assert [one.status for one in runs_of(world, uid)] == [Status.SUCCESS, Status.SKIPPED]
+    single_steps(world)
+    leaving.crash()
+    at_end(world, restart=False)
+
+
+def one_that_leaves(world: Cluster, lasts_s: int) -> tuple[Host, int]:
+    """A voter that runs a command of so many seconds is asked to go, and the uid of that job."""
+    leader = led(world)
+    voters = leader.agent.ledger.voters
+    leaving = next(host for host in world.hosts if host is not leader and host.node_id in voters)
+    uid = put(world, "long", "@every 1h", tags={"at": str(leaving.number)}, timeout_us=7200 * SECOND_US)
+    put(world, "tick", tags={"role": "web:1"})
+    world.lasts_us = lasts_s * SECOND_US
+    run_now(world, "long")
+    assert world.run_until(lambda: bool(leaving.processes), 3)
+    world.lasts_us = 2_000
+    ask(world, commands.RemoveMember(leaving.name))
+    return leaving, uid
+
+
+def test_a_member_that_leaves_is_not_waited_for_without_end() -> None:
+    """Its command runs for an hour: after ten minutes it is removed, and the run counts as lost."""
+    with changed("meshcron.core.leader.member_changes.DRAIN_US", 20 * SECOND_US):
+        world = grown(25, 4)
+        leaving, uid = one_that_leaves(world, lasts_s=3600)
+        world.run_for(18)
+        assert led(world).agent.state.member_of(leaving.node_id) is not None
+        world.run_for(10)
+        assert led(world).agent.state.member_of(leaving.node_id) is None
+        assert [(one.status, one.reason) for one in runs_of(world, uid)] == [(Status.LOST, "its agent was removed")]
+        leaving.crash()
+        at_end(world, restart=False)
+
+
+def test_a_gate_with_a_rotated_key_admits_nobody() -> None:
+    """A member that missed a rotation passes a newcomer on to the leader. With the new key it gets in."""
+    world = grown(91, 3)
+    ask(world, commands.PutResource(Rotation("new", {"old": "vault"}).as_resource()))
+    known = follower(world).agent.known
+    profile = msgspec.structs.replace(known.profile(), node_id="f" * 32, name="newcomer", public_key="k" * 40)
+    admitted = []
+    for key in ("old", "new"):
+        led(world).give(MessageReceived(follower(world).node_id, messages.Admit(profile, gate_key=key)))
+        world.run_for(1)
+        admitted.append(led(world).agent.state.member_of(profile.node_id) is not None)
+    assert admitted == [False, True], "the old key admits a newcomer"
+
+
+def test_an_order_that_is_dropped_for_lack_of_the_new_key_runs_late() -> None:
+    """The agents drop orders that name their key for three seconds, as runtime/peers/mesh.py does until they switch."""
+    world = grown(91, 3)
+    ask(world, commands.PutResource(Rotation("new", {"old": "vault"}).as_resource()))
+    ask(world, commands.PutResource(Resource("secret", "PASSWORD", "{}")))
+    uid, leader = put(world, "secretive", "@manually", secrets={"PASSWORD": "variable"}), led(world)
+
+    def drop(_: Host, effect: effects.Effect) -> bool:
+        named = getattr(getattr(effect, "message", None), "retired_keys", ())
+        return "old" in named and isinstance(effect, effects.Send) and effect.to != leader.node_id
+
+    world.tap = drop
+    run_now(world, "secretive")
+    world.run_for(3)
+    assert [one.status for one in runs_of(world, uid)].count(Status.ARMED) == 2
+    world.tap = lambda *_: False
+    world.run_for(10)
+    assert [bool(one.started_wall_us) for one in runs_of(world, uid)] == [True] * 3
+    at_end(world)
+
+
+def test_a_knock_that_hung_lets_nobody_back_in() -> None:
+    """A gate's word to the leader comes when its newcomer was a member, and was removed: also at the next leader."""
+    world = grown(91, 4)
+    leaving = next(host for host in world.hosts if host.node_id not in led(world).agent.ledger.voters)
+    beat = led(world).agent.ring.beat_of(leaving.node_id)
+    assert beat is not None
+    hung = messages.Admit(beat.profile, None, led(world).agent.state.roster_index)
+    ask(world, commands.RemoveMember(leaving.name))
+    assert world.run_until(lambda: led(world).agent.state.member_of(leaving.node_id) is None, 20), world.describe()
+    leaving.crash()
+    for _ in range(2):
+        leader = led(world)
+        leader.give(MessageReceived(follower(world).node_id, hung))
+        world.run_for(1)
+        assert leader.agent.state.member_of(leaving.node_id) is None, "who was removed is let in again"
+        leader.crash()
+        assert world.run_until(lambda: world.leader() is not None, 10)
+        world.run_for(1)
+        leader.start()
+    at_end(world, restart=False)
+
+
+def test_a_worker_that_was_removed_while_it_was_down_stays_away() -> None:
+    """It holds no log, and cannot know: but it remembers whose orders it obeyed, and is refused by that."""
+    world = grown(92, 3)
+    worker = world.add({"role": "worker"}, can_vote=False)
+    worker.start()
+    assert world.run_until(lambda: led(world).agent.state.member_of(worker.node_id) is not None, 20), world.describe()
+    world.run_for(2)
+    worker.crash()
+    ask(world, commands.RemoveMember(worker.name))
+    assert world.run_until(lambda: led(world).agent.state.member_of(worker.node_id) is None, 20), world.describe()
+    worker.start()
+    world.run_for(10)
+    assert led(world).agent.state.member_of(worker.node_id) is None, "who was removed is let in again"
+    assert standing(worker).why_not_ready() == REMOVED
+    worker.crash()
+    worker.wipe()
+    worker.start()
+    assert world.run_until(lambda: led(world).agent.state.member_of(worker.node_id) is not None, 20), world.describe()
+    at_end(world, restart=False)
+
+
+def test_a_worker_of_before_a_recovery_that_starts_again_joins_as_a_new_one() -> None:
+    """It was admitted by entries that the survivor did not have, and was down when the cluster went on without them."""
+    world = grown(93, 3)
+    survivor = follower(world)
+    survivor.crash()
+    worker = world.add({"role": "worker"}, can_vote=False)
+    worker.start()
+    assert world.run_until(lambda: led(world).agent.state.member_of(worker.node_id) is not None, 20), world.describe()
+    world.run_for(2)
+    for host in world.hosts:
+        if host is not survivor:
+            host.crash()
+    node_id, survivor.recovers = worker.node_id, True
+    survivor.start()
+    led(world, 20)
+    worker.start()
+    assert world.run_until(lambda: _all_members(world, led(world)), 30), world.describe()
+    assert worker.node_id != node_id
+    at_end(world, restart=False)
+
+
+def test_who_is_refused_forms_no_cluster_of_its_own() -> None:
+    """It is not announced, so nobody knocks at its gate and holds it back. If it formed one, that would dissolve into
+    the other, and it would begin anew: a removed one as a member, one with a name in use for ever."""
+    world = grown(94, 3)
+    put(world, "tick")
+    other, gate = world.add(), led(world).endpoint
+    other.name, node_id = follower(world).name, other.node_id
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(world, "announce", lambda host: None)
+        other.start()
+    other.give(Found(gate.host, gate.gate_port, "", joined=True))
+    world.run_for(20)
+    assert other.node_id == node_id, "it was a cluster of its own, and began anew"
+    assert not other.agent.cluster
+    assert "is alive; choose another name" in (standing(other).why_not_ready() or "")
+    other.crash()
+    at_end(world, restart=False)
+
+
+@pytest.mark.slow
+def test_who_is_back_before_the_others_waits_for_its_cluster() -> None:
+    """It may vote, and is none of the eight that hold the log. Alone it would form a cluster, dissolve it once the
+    others are there, and be somebody else: what it ran would be lost."""
+    world = grown(96, 10)
+    leader = led(world)
+    first = next(host for host in world.hosts if not host.agent.ledger.votes and not host.agent.state.cluster)
+    uid = put(world, "long", "@every 1h", tags={"at": str(first.number)})
+    world.lasts_us = 30 * SECOND_US
+    run_now(world, "long")
+    assert world.run_until(lambda: bool(first.processes), 5)
+    node_id, cluster = first.node_id, leader.agent.cluster
+    for host in world.hosts:
+        host.crash()
+    first.start()
+    world.run_for(20)
+    assert not first.agent.cluster, "it has formed another one"
+    for host in world.hosts:
+        if host is not first:
+            host.start()
+    assert world.run_until(lambda: first.is_up and first.agent.cluster == cluster, 30), world.describe()
+    world.run_for(30)
+    assert first.node_id == node_id
+    assert [one.status for one in runs_of(world, uid)] in ([Status.SUCCESS], [Status.FAILED])
+    at_end(world)
+
+
+def test_who_forms_a_cluster_on_a_slow_disk_is_waited_for() -> None:
+    """Its first entry takes seconds to be durable; the other one, which has looked around for longer, hears of it."""
+    world = Cluster(98)
+    first, second = world.add(), world.add()
+    first.node_id, second.node_id = sorted((first.node_id, second.node_id))
+    ids = {first.node_id, second.node_id}
+    first.hanging_disk = True
+    second.start()
+    world.run_for(1)
+    first.start()
+    assert world.run_until(lambda: first.agent.ledger.leads, 20)
+    assert not first.agent.cluster
+    world.run_for(1)
+    assert not second.agent.ledger.leads, "another one is formed meanwhile"
+    first.hanging_disk = False
+    voters_are(world, 1, 20)
+    assert {host.node_id for host in world.hosts} == ids
+    at_end(world)
+
+
+def test_who_looks_for_its_own_cluster_keeps_nobody_from_forming_one() -> None:
+    """All that held the log have new disks. They wait for the lowest node id to form one, but not for this one's, which
+    is lower: it is let in."""
+    world = grown(97, 10)
+    first = next(host for host in world.hosts if not host.agent.ledger.votes and not host.agent.state.cluster)
+    old = first.agent.cluster
+    for host in world.hosts:
+        host.crash()
+        if host is not first:
+            host.wipe()
+    first.start()
+    world.run_for(3)
+    for host in world.hosts[:4]:
+        if host is not first:
+            host.node_id = "f" * 8 + host.node_id[8:]
+            host.start()
+    assert world.leader() is None
+    led(world, 10)
+    assert world.run_until(lambda: first.is_up and first.agent.cluster not in ("", old), 30), world.describe()
+    at_end(world)
+
+
+def test_a_former_worker_that_forms_a_cluster_obeys_itself() -> None:
+    """What it obeyed in another one had higher terms."""
+    world = grown(95, 3)
+    worker = world.add({"role": "worker"}, can_vote=False)
+    worker.start()
+    voters_are(world, 3)
+    obey_in_a_higher_term(world, worker)
+    for host in world.hosts:
+        host.crash()
+    worker.can_vote = True
+    worker.start()
+    with changed("meshcron.core.joining.admission.REJOIN_SEARCH_US", 5 * SECOND_US):
+        assert led(world, 20) is worker
+    uid = put(world, "tock", tags={"role": "worker"}, concurrency="allow")
+    world.run_for(6)
+    assert worker.agent.ledger.term <= 2
+    assert [one for one in runs_of(world, uid) if one.status is Status.SUCCESS], "no order is obeyed"
+    at_end(world, restart=False)
+
+
+def test_a_dead_member_that_is_sent_away_is_removed_at_once() -> None:
+    """Nobody can say what became of what is open on it: that is lost."""
+    world = grown(25, 4)
+    leaving, uid = one_that_leaves(world, lasts_s=3600)
+    leaving.crash()
+    assert world.run_until(lambda: led(world).agent.state.member_of(leaving.node_id) is None, 20), world.describe()
+    world.run_for(1)
+    assert [(one.status, one.reason) for one in runs_of(world, uid)] == [(Status.LOST, "its agent was removed")]
+    at_end(world, restart=False)
+
+
+def test_a_voter_that_leaves_does_not_take_the_last_majority_along() -> None:
+    """Two of five are gone for good when a third is sent away: a learner takes its seat before it goes."""
+    world = grown(54, 6)
+    leader = led(world)
+    voters = [host for host in world.hosts if host.node_id in leader.agent.ledger.voters and host is not leader]
+    for host in voters[:2]:
+        host.crash()
+    world.run_for(3)
+    ask(world, commands.RemoveMember(voters[2].name))
+    assert world.run_until(lambda: led(world).agent.state.member_of(voters[2].node_id) is None, 30), world.describe()
+    voters[2].crash()
+    world.run_for(5)
+    ask(world, commands.SetPaused(paused=True))
+    single_steps(world)
+    at_end(world, restart=False)
+
+
+def others_of(host: Host) -> MeshForwarder:
+    """What its API asks who leads."""
+    return MeshForwarder(host.agent, host.node_id, None, "", auth_on=True, index_on_disk=lambda: 0)  # type: ignore[arg-type]
+
+
+REMOVED = "this agent is no longer a member: it was removed from this cluster; start with an empty data directory"
+REMOVED_S = 8
+"""An agent asks why it hears no leader once an election would be over (handshake.NO_LEADER_US)."""
+
+
+@pytest.mark.parametrize("can_vote", [True, False], ids=["voter", "worker"])
+def test_a_removed_member_says_so(can_vote: bool) -> None:
+    """Of itself, and to whoever wants it to do something; also after it was started again."""
+    world = grown(51, 3)
+    leaving = world.add(can_vote=can_vote)
+    leaving.start()
+    assert world.run_until(lambda: standing(leaving).why_not_ready() is None, 10)
+    if can_vote:
+        leaving = next(one for one in world.hosts if one is not led(world))
+    ask(world, commands.RemoveMember(leaving.name))
+    assert world.run_until(lambda: led(world).agent.state.member_of(leaving.node_id) is None, 40), world.describe()
+    world.hold = lambda source, target, message: target is leaving  # the others' sockets let it in no more
+    assert world.run_until(lambda: standing(leaving).why_not_ready() == REMOVED, REMOVED_S)
+    with pytest.raises(RefusedByMembers, match="it was removed from this cluster"):
+        others_of(leaving).where()
+    leaving.crash()
+    leaving.start()
+    assert world.run_until(lambda: standing(leaving).why_not_ready() == REMOVED, REMOVED_S)
+    leaving.crash()
+    at_end(world, restart=False)
+
+
+def test_a_member_that_one_refuses_believes_the_leader() -> None:
+    """One that lags behind does not know it yet, and says at its gate that it was removed: nothing is told of that
+    while a leader is heard, and what was told without one is taken back."""
+    world = grown(52, 3)
+    host = follower(world)
+    no = JoinResponded("elsewhere", 1, messages.Refused("it was removed from this cluster"))
+    host.give(no)
+    assert standing(host).why_not_ready() is None
+    leader = led(world)
+    world.split([host])
+    world.run_for(5)
+    host.give(no)
+    assert standing(host).why_not_ready() == "a member refuses this agent: it was removed from this cluster"
+    world.heal()
+    world.run_for(3)
+    assert world.leader() is leader
+    assert standing(host).why_not_ready() is None
+    assert others_of(host).where()
+
+
+def test_a_leader_that_leaves_hands_over_first() -> None:
+    """Ticks go on under another one while it goes."""
+    world = grown(50, 4)
+    leaving = led(world)
+    put(world, "tick", tags={"at": str(follower(world).number)})
+    world.run_for(3)
+    ask(world, commands.RemoveMember(leaving.name))
+    world.run_for(20)
+    leader = led(world)
+    assert leader is not leaving
+    assert leader.agent.state.member_of(leaving.node_id) is None
+    assert len(leader.agent.ledger.voters) == 3
+    single_steps(world)
+    leaving.crash()
+    at_end(world, restart=False)
+    assert max(world.late_us.values()) < 300_000
+
+
+def hand_overs(world: Cluster) -> list[int]:
+    """Cluster times of the hand-overs in the log."""
+    log = led(world).disk.log
+    found = (entries.decode(log[index].body) for index in sorted(log))
+    return [entry.cluster_us for entry in found if isinstance(entry, entries.HandOver)]
+
+
+def test_a_voter_of_higher_priority_is_handed_the_lead() -> None:
+    """The hand-over comes 30 s after the voter has joined, and ticks stay on time."""
+    world = Cluster(26)
+    for priority in (100, 100, 200):
+        world.add(priority=priority)
+    favoured = world.hosts[2]
+    for host in world.hosts[:2]:
+        host.start()
+    world.run_for(4)
+    favoured.start()
+    started_us = world.now_us
+    voters_are(world, 3)
+    put(world, "tick", tags={"role": "web:1"})
+    assert world.run_until(lambda: world.leader() is favoured, 32), "no hand-over"
+    assert 30 <= (world.now_us - started_us) / SECOND_US <= 31.5  # joining, and the leader's periodic check
+    assert len(hand_overs(world)) == 1
+    at_end(world)
+    assert max(world.late_us.values()) < 300_000, "the old leader stopped first, and ticks were armed"
+
+
+@pytest.mark.slow
+def test_an_agent_that_flaps_is_not_handed_the_lead_each_time() -> None:
+    """The second hand-over comes when the hold-down of five minutes ends, however often the agent restarts."""
+    world = Cluster(27)
+    for priority in (100, 100, 200):
+        world.add(priority=priority)
+    for host in world.hosts:
+        host.start()
+    voters_are(world, 3)
+    favoured = world.hosts[2]
+    for _ in range(7):
+        favoured.crash()
+        world.run_for(5)
+        favoured.start()
+        world.run_for(40)
+    assert len(hand_overs(world)) == 1, "15: one hand-over is expected within the hold-down"
+    assert world.run_until(lambda: world.leader() is favoured, 30), "no hand-over after the hold-down"
+    first_us, second_us = hand_overs(world)
+    assert 300 <= (second_us - first_us) / SECOND_US <= 301
+    at_end(world)
+
+
+def strangers_lead(world: Cluster, cut_off: Host) -> list[Host]:
+    """While one agent is cut off, two more voters join, and one of them leads. No discovery tells it of them, nor them
+    of it: multicast does not pass, or was asked long ago. Returns the two."""
+    world.split([cut_off])
+    world.run_for(2)
+    new = [world.add({"role": "web"}, priority=200) for _ in range(2)]
+    strangers = {one.name for one in new}
+
+    def tap(host: Host, effect: effects.Effect) -> bool:
+        ends = {host.name, effect.host} if isinstance(effect, effects.SendJoinRequest) else set()
+        return cut_off.name in ends and bool(strangers & ends)
+
+    world.tap = tap
+    for host in new:
+        host.start()
+
+    def five() -> bool:
+        leader = world.leader()
+        return leader is not None and len(leader.agent.ledger.voters) == 5
+
+    assert world.run_until(five, 60), world.describe()
+    led(world).pause(3 * SECOND_US)
+    world.run_for(5)
+    assert led(world) in new
+    return new
+
+
+def test_a_voter_cut_off_while_the_voters_changed_finds_the_leader_it_does_not_know() -> None:
+    """Its old peers hold the log, hear that it lacks a change of the members, and tell it whom to listen to. Who votes
+    it learns from the log alone, which can reach it then."""
+    world = grown(4)
+    cut_off = follower(world)
+    strangers_lead(world, cut_off)
+    voters = cut_off.agent.ledger.voters
+    told: dict[str, list[int]] = {}
+
+    def hold(source: Host, target: Host, message: messages.Message) -> bool:
+        if isinstance(message, messages.RosterNews) and target is cut_off:
+            told.setdefault(source.name, []).append(world.now_us)
+            assert cut_off.agent.ledger.voters == voters, "hearsay changes who votes"
+        return False
+
+    world.hold = hold
+    world.tap = lambda _host, effect: isinstance(
+        effect, effects.SendJoinRequest
+    )  # whom one hears one does not knock at
+    world.heal()
+    assert world.run_until(lambda: cut_off.agent.leader == led(world).node_id, 4), world.describe()
+    assert told.keys() & {host.name for host in world.hosts[:3]}, "none of those that it knows tells it"
+    for times in told.values():
+        assert all(later - earlier >= 0.99 * SECOND_US for earlier, later in pairwise(times)), "once a second by each"
+    at_end(world)
+    assert cut_off.agent.ledger.voters == led(world).agent.ledger.voters
+
+
+@pytest.mark.slow
+def test_a_worker_asks_at_another_worker_s_gate_who_leads() -> None:
+    """It comes back where it reaches none of those that led when it was cut off: the one whom it hears holds no log and
+    tells nothing by itself, but its gate answers."""
+    world = grown(4)
+    old = list(world.hosts)
+    cut_off, near = (world.add({"role": role}, can_vote=False) for role in ("cut off", "near"))
+    for host in (cut_off, near):
+        host.start()
+    voters_are(world, 3)
+    world.run_for(2)
+    world.lasts_us = 1000
+    uid = put(world, "there", tags={"role": "cut off"})
+    strangers_lead(world, cut_off)
+    world.heal()
+    world.cuts |= {pair for host in old for pair in ((cut_off, host), (host, cut_off))}
+    assert world.run_until(lambda: cut_off.agent.leader == led(world).node_id, 30), world.describe()
+    world.run_for(10)
+    works(world, uid)
+    at_end(world)

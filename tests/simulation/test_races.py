@@ -1,0 +1,419 @@
+"""Crashes and concurrent changes at the instant when a run or a write is decided."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager
+from typing import Any
+
+import msgspec
+import pytest
+
+from meshcron.core import effects
+from meshcron.core.ledger.ledger import RaftLedger
+from meshcron.core.turn import Turn
+from meshcron.domain import commands
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Job, Status, Token
+from meshcron.errors import Conflict, UnknownJob
+from meshcron.formats import entries, messages
+from tests.simulation.cluster import Cluster, Host
+from tests.simulation.invariants import check_bounds, check_replay, check_same_everywhere
+from tests.simulation.scenes import (
+    ask,
+    at_end,
+    changed,
+    follower,
+    grown,
+    led,
+    once,
+    put,
+    recover,
+    run_now,
+    runs_of,
+    voters_are,
+)
+
+
+def test_an_agent_and_its_leader_crash_while_a_process_runs() -> None:
+    """The next leader orders it again, the next session of the agent knows: it runs once, and is adopted."""
+    world = grown(46)
+    target = follower(world)
+    uid = put(world, "long", "@every 1h", tags={"at": str(target.number)})
+    world.lasts_us = 6 * SECOND_US
+    run_now(world, "long")
+    assert world.run_until(lambda: bool(target.processes), 2)
+    world.run_for(0.5)
+    old = led(world)
+    target.crash()
+    old.crash()
+    world.run_for(0.2)
+    target.start()
+    world.run_for(4)
+    assert led(world) is not old
+    world.run_for(6)
+    assert [one.status for one in runs_of(world, uid)] == [Status.SUCCESS]
+    assert list(world.starts.values()) == [1]
+    at_end(world)
+
+
+@pytest.mark.parametrize("what", ["job", "pause", "member"])
+def test_who_has_answered_reads_its_write_after_a_crash(what: str) -> None:
+    """It crashes in the instant after its answer, and the others hold the entry, too: back again it still knows."""
+    world = grown(54)
+    put(world, "tick", "@every 1h")
+    old = led(world)
+    wanted: dict[str, commands.Command] = {
+        "job": commands.PutJob(Job(name="tick", schedule="@every 2h", command="true")),
+        "pause": commands.SetPaused(paused=True),
+        "member": commands.RemoveMember(follower(world).node_id),
+    }
+
+    def tap(host: Host, effect: effects.Effect) -> bool:
+        if isinstance(effect, effects.Respond):
+            world.later(1, host.crash)
+            world.later(2, host.start)
+            world.tap = None
+        return False
+
+    world.tap = tap
+    answer = ask(world, wanted[what])
+    assert not isinstance(answer, Exception), answer
+    assert old.starts_taken == 2
+    world.run_for(1)
+    at_end(world)
+
+
+def test_the_disks_of_all_hold_all_that_their_agents_know() -> None:
+    """Jobs and runs, and also a pause, a token, a call that may be repeated."""
+    world = grown(55)
+    put(world, "tick")
+    token = Token(id="t1", name="somebody", role="admin", sha256="0" * 64, created_wall_us=1)
+    for command in (commands.PutToken(token), commands.SetPaused(paused=True), commands.RunJob("tick")):
+        call = world.ask(command, key=type(command).__name__)
+        assert world.run_until(lambda call=call: call in world.answers, 5), "no answer to a write"  # type: ignore[misc]
+        assert not isinstance(world.answers[call], Exception), world.answers[call]
+    world.run_for(2)
+    leader = led(world)
+    state = leader.agent.state
+    assert state.paused
+    assert state.calls.keys() == {"PutToken", "SetPaused", "RunJob"}
+    check_same_everywhere(world, leader)
+    check_replay(leader)
+
+
+def at_rest(seed: int) -> Cluster:
+    """Jobs have run, and all that was to be remembered of that is over."""
+    world = grown(seed)
+    with changed("meshcron.core.leader.placement.intents.START_WINDOW_US", 4 * SECOND_US):
+        put(world, "tick", start_deadline_us=2 * SECOND_US)
+        world.run_for(3)
+        ask(world, commands.SetPaused(paused=True))
+        world.run_for(7)
+        check_bounds(world)
+    return world
+
+
+def test_what_is_over_is_forgotten() -> None:
+    """By the agents that ran it, and by the leader, who has nothing to say any more."""
+    world = at_rest(56)
+    assert len(world.starts) > 6
+    assert not any(host.agent.runner._seen for host in world.hosts)
+
+
+@pytest.mark.parametrize("what", ["pending", "resend", "unsent"])
+def test_a_leader_that_still_waits_is_told_of(what: str) -> None:
+    """Whatever it would be that keeps something there."""
+    world = at_rest(57)
+    term = led(world).agent.leadership.term
+    assert term is not None
+    left: dict[str, Any] = {"pending": {("x", False): None}, "resend": [(0, "x", False)], "unsent": ["x"]}
+    setattr(term._dispatch, f"_{what}", left[what])
+    with pytest.raises(AssertionError, match=r"17: the leader host\d still waits"):
+        check_bounds(world)
+
+
+def test_two_people_run_a_job_in_the_same_instant() -> None:
+    """Both decisions stand in the log before either is applied: the second finds the first and is refused."""
+    world = grown(47)
+    put(world, "alone", "@every 1h", tags={"role": "web:1"}, concurrency="forbid")
+    calls = [world.ask(commands.RunJob("alone")) for _ in range(2)]
+    world.run_for(2)
+    first, second = (world.answers[call] for call in calls)
+    assert isinstance(first, commands.JobResponse)
+    assert isinstance(second, Conflict)
+    assert len(world.starts) == 1
+    at_end(world)
+
+
+def test_only_a_run_that_is_lost_may_be_overlapped_by_one_that_forbids_it() -> None:
+    """Its agent is cut off while it runs: the record says lost, which means that it may still run, and it does. Any
+    other word on it would say that it is over."""
+    world = grown(53)
+    workers = [world.add({"role": "db"}, can_vote=False) for _ in range(2)]
+    for worker in workers:
+        worker.start()
+    voters_are(world, 3)
+    world.lasts_us = 20 * SECOND_US
+    more = {"tags": {"role": "db:1"}, "concurrency": "forbid", "start_deadline_us": SECOND_US}
+    uid = put(world, "alone", "*/3 * * * * *", **more)
+    assert world.run_until(lambda: any(worker.processes for worker in workers), 5)
+    away = next(worker for worker in workers if worker.processes)
+    world.split([away], [host for host in world.hosts if host is not away])
+    assert world.run_until(lambda: all(worker.processes for worker in workers), 15), "the job waits for a lost run"
+    first = min((one for one in runs_of(world, uid) if one.node_id), key=lambda one: one.index)
+    assert (first.status, first.node_id) == (Status.LOST, away.node_id)
+    at_end(world)
+
+
+def test_a_job_that_is_deleted_before_it_is_run_is_not_run() -> None:
+    """Both stand in the log before either is applied. A process of it still runs, so that it is not forgotten yet."""
+    world = grown(48)
+    uid = put(world, "gone", "@every 1h", tags={"role": "web:1"})
+    world.lasts_us = 5 * SECOND_US
+    run_now(world, "gone")
+    world.run_for(1)
+    world.deletable.add("gone")
+    deleted, late = world.ask(commands.DeleteJob("gone")), world.ask(commands.RunJob("gone"))
+    world.run_for(2)
+    assert isinstance(world.answers[deleted], commands.JobResponse)
+    assert led(world).agent.state.hidden.keys() == {uid}
+    assert len(world.starts) == 1, "a deleted job runs"
+    assert isinstance(world.answers[late], UnknownJob)
+    at_end(world)
+
+
+def test_a_job_that_is_edited_before_it_is_run_runs_as_edited() -> None:
+    """Both stand in the log before either is applied: the run was decided for the definition that goes, and is decided
+    anew. A process still runs by that one, so that it is kept."""
+    world = grown(49)
+    uid = put(world, "edited", "@every 1h", tags={"role": "web:1"})
+    world.lasts_us = 5 * SECOND_US
+    run_now(world, "edited")
+    world.run_for(1)
+    world.ask(commands.PutJob(Job(name="edited", schedule="@every 1h", command="false", tags={"role": "web:1"})))
+    call = world.ask(commands.RunJob("edited"))
+    world.run_for(2)
+    answer = world.answers[call]
+    assert isinstance(answer, commands.JobResponse), answer
+    (run,) = [one for one in runs_of(world, uid) if one.run_id == answer.run_id]
+    assert run.revision == led(world).agent.state.jobs[uid].revision > uid, "it runs as it was before the edit"
+    at_end(world)
+
+
+def test_a_tick_that_is_decided_twice_runs_once() -> None:
+    """A leader that forgets what it has in the log: an entry comes again when its tick has long run."""
+    world = grown(50)
+    propose = RaftLedger.propose
+    decided: list[entries.Intents] = []
+
+    def again(ledger: RaftLedger, entry: entries.Entry, turn: Turn) -> int:
+        index = propose(ledger, entry, turn)
+        if isinstance(entry, entries.Intents):
+            decided.append(entry)
+            if len(decided) == 5:
+                propose(ledger, decided[0], turn)
+        return index
+
+    with changed("meshcron.core.ledger.ledger.RaftLedger.propose", again):
+        uid = put(world, "tick", tags={"role": "web:1"}, concurrency="allow")
+        world.run_for(6)
+        at_end(world)
+    assert len(decided) > 5
+    assert len(runs_of(world, uid)) > 5
+    assert set(world.starts.values()) == {1}
+
+
+def followed_by(found: Callable[[entries.Entry], entries.Entry | None]) -> AbstractContextManager[None]:
+    """Another entry stands in the log right behind one, before either is applied: decided a moment too early."""
+    propose_all = RaftLedger.propose_all
+
+    def more(ledger: RaftLedger, some: Sequence[entries.Entry], turn: Turn) -> int:
+        index = propose_all(ledger, some, turn)
+        for entry in some:
+            if another := found(entry):
+                propose_all(ledger, (another,), turn)
+        return index
+
+    return changed("meshcron.core.ledger.ledger.RaftLedger.propose_all", more)
+
+
+def a_minute_later(decided: entries.Intents) -> entries.Intents:
+    """The same decision about a tick that nobody has decided yet."""
+    minute_us = 60 * SECOND_US
+    items = tuple(
+        msgspec.structs.replace(
+            one,
+            tick_wall_us=one.tick_wall_us + minute_us,
+            next_wall_us=one.next_wall_us + minute_us,
+        )
+        for one in decided.items
+    )
+    return msgspec.structs.replace(decided, items=items)
+
+
+@pytest.mark.parametrize("what", ["paused", "stepped"])
+def test_a_tick_of_a_time_that_is_over_is_decided_anew(what: str) -> None:
+    """It was decided before everything was paused, or before all clocks went back by an hour, and stands behind that in
+    the log."""
+    world = grown(75)
+    uid = put(world, "tick", tags={"role": "web:1"}, concurrency="allow")
+    decided: list[entries.Intents] = []
+    late: list[entries.Intents] = []
+
+    def found(entry: entries.Entry) -> entries.Entry | None:
+        if isinstance(entry, entries.Intents):
+            decided.append(entry)
+        if not late and isinstance(entry, entries.Pause if what == "paused" else entries.Reseat):
+            late.append(a_minute_later(decided[-1]))
+            return late[0]
+        return None
+
+    with followed_by(found):
+        world.run_for(5)
+        if what == "paused":
+            ask(world, commands.SetPaused(paused=True))
+        else:
+            for host in world.hosts:
+                host.turn_clock(-3_600 * SECOND_US)
+        world.run_for(6)
+    assert late
+    leader = led(world)
+    ahead_us = leader.agent.state.jobs[uid].cursor_wall_us - leader.agent.clock.wall_us(leader.now())
+    assert ahead_us < 10 * SECOND_US, "a cursor goes ahead by a decision that is void"
+    ask(world, commands.SetPaused(paused=False))
+    at_end(world)
+
+
+def test_a_cluster_that_is_used_in_the_instant_of_its_end_goes_on() -> None:
+    """It was to dissolve into another one, and its first job stands before that in the log."""
+    world = grown(73)
+    cluster = led(world).agent.cluster
+    with followed_by(lambda entry: entries.Dissolve("f" * 32) if isinstance(entry, entries.JobPut) else None):
+        uid = put(world, "first", tags={"role": "web:1"})
+    world.run_for(3)
+    assert all(host.is_up and host.agent.cluster == cluster for host in world.hosts), "a cluster with a job dissolves"
+    assert runs_of(world, uid)
+    at_end(world)
+
+
+def test_who_becomes_a_voter_meanwhile_is_not_removed() -> None:
+    """Its removal was decided when it had no vote. Nobody would speak to it any more, and its vote would count."""
+    world = Cluster(74)
+    for _ in range(3):
+        world.add().start()
+
+    def found(entry: entries.Entry) -> entries.Entry | None:
+        if not isinstance(entry, entries.Roster) or len(entry.voters) != 2:
+            return None
+        state = led(world).agent.state
+        (number,) = (one.number for one in state.members.values() if one.node_id in entry.voters and not one.voter)
+        return entries.MemberRemove(number, 0)
+
+    with followed_by(found):
+        world.run_for(10)
+    assert len(led(world).agent.state.members) == 3, "a voter is removed in one step"
+    voters_are(world, 3)
+    at_end(world)
+
+
+def test_a_call_whose_answer_is_lost_with_the_leader_is_done_once() -> None:
+    """Committed, and the leader dies before it answers: repeated by way of another agent it gets the first answer."""
+    world = grown(60)
+    uid = put(world, "once", "@every 1h", tags={"role": "web:1"})
+    old = led(world)
+    first = world.ask(commands.RunJob("once"), key="key")
+
+    def tap(host: Host, effect: effects.Effect) -> bool:
+        if host is old and host.is_up and isinstance(effect, effects.Respond):
+            host.crash()
+        return host is old and not host.is_up
+
+    world.tap = tap
+    assert world.run_until(lambda: not old.is_up, 5)
+    world.tap = None
+    assert first not in world.answers
+    again = world.ask(commands.RunJob("once"), key="key") if led(world) is not old else ""
+    assert world.run_until(lambda: again in world.answers, 5)
+    answer = world.answers[again]
+    assert isinstance(answer, commands.JobResponse), answer
+    world.run_for(3)
+    assert [one.run_id for one in runs_of(world, uid)] == [answer.run_id], "a repeated call ran twice"
+    at_end(world)
+
+
+@pytest.mark.parametrize("how", ["disabled", "killed", "deleted", "recovered"])
+def test_what_is_pending_to_three_agents_and_given_up_is_recorded_for_each(how: str) -> None:
+    """A run has failed on all three, and a person does not want its second attempts, or two of the three are gone for
+    good. Of a deleted job nothing stays."""
+    world = grown(47)
+    uid, run = pending_by_three(world)
+    if how == "disabled":
+        put(world, "three", "@manually", retries=1, disabled=True)
+    elif how == "killed":
+        ask(world, commands.StopRun(run))
+    elif how == "deleted":
+        world.deletable.add("three")
+        ask(world, commands.DeleteJob("three"))
+    else:
+        survivor = led(world)
+        for host in world.hosts:
+            host.crash()
+        recover(survivor)
+        world.run_for(5)
+    world.run_for(1)
+    second = sorted((one.agent, one.status, one.reason) for one in runs_of(world, uid) if one.attempt == 2)
+    ended = (Status.LOST, "recovered") if how == "recovered" else (Status.SKIPPED, "stopped")
+    assert second == [(host.name, *ended) for host in world.hosts if how != "deleted"]
+    at_end(world)
+
+
+def pending_by_three(world: Cluster) -> tuple[int, str]:
+    """A job whose run has failed on three agents, which try again in ten minutes. Returns its uid and the run's id."""
+    world.lasts_us = 3600 * SECOND_US
+    uid = put(world, "three", "@manually", retries=1, retry_delay_us=600 * SECOND_US)
+    run = run_now(world, "three")
+    world.run_for(1)
+    for host in world.hosts:
+        (execution_id,) = host.processes
+        host.end(execution_id, 1, None)
+    world.run_for(1)
+    return uid, run
+
+
+def test_an_agent_that_crashes_after_each_step_of_a_run_starts_it_once() -> None:
+    """Whatever it had done, it knows: accepted, about to start, running, ended."""
+    steps = (effects.StartProcess, messages.RunAck, messages.StartedReport, messages.Result)
+    for seed, step in enumerate(steps, start=30):
+        world = grown(seed)
+        target = follower(world)
+        uid = put(world, "tick", "@every 1h", tags={"at": str(target.number)})
+        world.lasts_us = SECOND_US
+
+        def die(host: Host = target) -> None:
+            host.crash()
+            host.world.later(300_000, host.start)
+
+        crash = once(die)
+
+        def tap(
+            host: Host,
+            effect: effects.Effect,
+            target: Host = target,
+            step: type = step,
+            crash: Callable[[], None] = crash,
+        ) -> bool:
+            message = getattr(effect, "message", None)
+            shown = isinstance(effect, step) or isinstance(message, step)
+            if isinstance(message, messages.RunAck):
+                shown &= message.acks[0].state == "accepted"
+            if host is target and shown:
+                host.world.later(1, crash)  # it has left; nothing after it has
+            return False
+
+        world.tap = tap
+        run_now(world, "tick")
+        world.run_for(6)
+        assert [one.status for one in runs_of(world, uid)] == [Status.SUCCESS], step
+        assert list(world.starts.values()) == [1]
+        at_end(world)
