@@ -1,1 +1,4 @@
-"""meshcron: cron for a whole LAN, with nothing to configure."""
+"""meshcron: cron for a whole LAN, with nothing to configure.
+
+Start with `cli` for the commands, or with `core` for the decisions of an agent.
+"""

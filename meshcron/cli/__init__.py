@@ -1,4 +1,7 @@
-"""The command line. `main` is the console script. The module of a command is loaded when the command is used."""
+"""The command line, which loads the module of a command only when the command is used.
+
+Start with `main` below, the console script, and then the table of commands in `root.py`.
+"""
 
 from __future__ import annotations
 

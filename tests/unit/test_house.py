@@ -83,6 +83,12 @@ def test_every_module_has_a_docstring() -> None:
     assert not missing, "\n".join(missing)
 
 
+def test_every_package_has_a_docstring() -> None:
+    """Each directory of modules has an `__init__.py` that says what belongs there, and where to start reading."""
+    expected = {str(Path(name).with_name("__init__.py")) for name in SOURCES}
+    assert sorted(name for name in expected if not ast.get_docstring(parsed(SOURCES.get(name, "")))) == []
+
+
 def test_no_directory_has_too_many_modules() -> None:
     """Split a larger directory into packages. `__init__.py` and `__main__.py` do not count."""
     modules = Counter(str(file.parent) for file in map(Path, SOURCES) if file.stem not in {"__init__", "__main__"})

@@ -1,0 +1,4 @@
+"""Handlers for job definitions and schedules: jobs, monitors, calendars, pauses, import, export and apply.
+
+Start with `jobs.py`.
+"""

@@ -1,0 +1,1 @@
+"""Commands for jobs as files: `export`, `apply`, `edit` and `import`. Start with `apply.py`."""

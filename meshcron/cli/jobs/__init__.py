@@ -1,0 +1,1 @@
+"""Commands that define and show jobs, monitors, schedules, calendars and pauses. Start with `add.py`."""

@@ -1,4 +1,7 @@
-"""Sends notifications. This module defines the delivery error and classifies failures as temporary or permanent."""
+"""Sends notifications by mail, webhook or Apprise.
+
+Start with `sender.py`; this module defines the delivery error and classifies failures as temporary or permanent.
+"""
 
 from datetime import UTC
 from email.utils import parsedate_to_datetime

@@ -1,5 +1,6 @@
-"""The changes that a caller can request. The API and the web pages both call these functions.
+"""The changes to jobs and runs that the API and the web pages share; start with `jobs.py`.
 
-Each takes the service, the caller and validated values. `key` identifies a repeated request, which gets the result of
-the first one; "" = none. The route checks the caller's role; an action checks only what depends on its arguments.
+Each takes the service, the caller, validated values and a `key` that identifies a repeated request ("" = none), which
+gets the result of the first one; the route checks the caller's role, and an action checks only what depends on its
+arguments.
 """

@@ -1,1 +1,4 @@
-"""Queries that the API and the web pages share."""
+"""Queries that the API and the web pages share: upcoming ticks, timelines, dependencies, counts and the audit log.
+
+The modules are separate; `upcoming.py` is a typical one to start with.
+"""

@@ -1,1 +1,1 @@
-"""Crontabs and the environment of cron, for the import. Start with `crontab`."""
+"""Parses crontabs and reproduces the environment of cron, for the import. Start with `crontab.py`."""

@@ -1,1 +1,4 @@
-"""Decides where a run may start, and whether it may now. Both scheduling/ and waiting/ use it."""
+"""Decides where a run may start, and whether it may start now, for both `scheduling` and `waiting`.
+
+Start with `intents.py`.
+"""

@@ -1,1 +1,4 @@
-"""The leader's decisions about the runs that wait. core/catalog/waiting/ applies them."""
+"""The leader's decisions about the runs that wait, which `meshcron.core.catalog.waiting` applies.
+
+Start with `decisions.py`.
+"""
