@@ -1,4 +1,4 @@
-"""The values of the keys `head` and `leader` that a cluster keeps in etcd (core/ledger/DESIGN.md).
+"""The values of the keys `head` and `leader` that a cluster keeps in etcd (core/ledger/etcd/DESIGN.md).
 
 They are stored as encrypted JSON. A new field needs a default, so that older values can still be read.
 """
