@@ -1,4 +1,4 @@
-"""Invitations, which let a machine without the cluster key join (core/joining/DESIGN.md, Invitations)."""
+"""Invitations, which let a machine without the cluster key join (runtime/invitations/DESIGN.md)."""
 
 from __future__ import annotations
 
