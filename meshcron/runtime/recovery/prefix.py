@@ -1,8 +1,8 @@
 """The etcd side of `meshcron recover` and `meshcron restore`: inspects a cluster's prefix, and claims it.
 
 A recovery on etcd has two steps. The command closes the head with a claim, so that no other agent can lead. At its next
-start, the claiming agent replaces the data in etcd with its own, and opens the head (core/ledger/etcd/DESIGN.md). That step
-overwrites the prefix, so all checks against the loss of data are made here.
+start, the claiming agent replaces the data in etcd with its own, and opens the head (core/ledger/etcd/DESIGN.md).
+That step overwrites the prefix, so all checks against the loss of data are made here.
 """
 
 from __future__ import annotations
