@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from meshcron import wiring
+from meshcron.daemon import wiring
 from meshcron.formats.protocol import FIRST, PROTOCOL_SCHEMA
 from tests import short_timers
 

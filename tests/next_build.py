@@ -13,11 +13,11 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from meshcron import main
 from meshcron.core.agent import Agent
 from meshcron.core.catalog.catalog import Catalog
 from meshcron.core.settings import Settings
 from meshcron.core.turn import Turn
+from meshcron.daemon import assembly, checks
 from meshcron.errors import Conflict
 from meshcron.formats import entries
 from meshcron.formats.entries import Entry
@@ -96,5 +96,6 @@ class NextAgent(Agent):
 
 
 if __name__ == "__main__":
-    main.__dict__.update(PROTOCOL_SCHEMA=NEXT, Agent=NextAgent)
+    short_timers.override(checks, "PROTOCOL_SCHEMA", NEXT)
+    short_timers.override(assembly, "Agent", NextAgent)
     short_timers.main()

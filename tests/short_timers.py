@@ -8,10 +8,11 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from meshcron import cli, wiring
+from meshcron import cli
 from meshcron.core.leader import member_changes
 from meshcron.core.members import ring
 from meshcron.core.timing import SLOW
+from meshcron.daemon import wiring
 from meshcron.domain.constants import SECOND_US
 
 VOTER_SECONDS = 1

@@ -17,7 +17,7 @@ def main() -> None:
     """Run the command line on `sys.argv` and exit with its code."""
     is_agent = not AGENT_COMMANDS.isdisjoint(sys.argv[1:2])
     if is_agent:
-        # Systemd may ask for a reload in the first second of a start. Block HUP until main.py handles it, or
+        # Systemd may ask for a reload in the first second of a start. Block HUP until the daemon handles it, or
         # it would end the process. This comes first, because the imports take time.
         signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGHUP})
     gc.disable()  # imports make little garbage, and the search for it takes a tenth of a start; `root` enables it

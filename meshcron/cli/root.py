@@ -240,7 +240,7 @@ def root() -> None:
     with "meshcron ls". Every command has its own --help. The options --url, --token-file, --data-dir, --json and --utc
     can come before or after the command.
     """
-    # The command is imported now, and about to run. An agent imports more, so main.py enables its garbage collector.
+    # The command is imported now, and about to run. An agent imports more, so daemon/main.py enables the collector.
     ctx = click.get_current_context()
     if not gc.isenabled() and root.own_name(ctx, ctx.invoked_subcommand or "") != "up":
         gc.freeze()  # imported modules are never garbage

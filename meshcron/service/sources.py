@@ -1,4 +1,4 @@
-"""The Protocols through which the service reads the rest of the agent. `main` passes in the implementations."""
+"""The Protocols through which the service reads the rest of the agent. `daemon` passes in the implementations."""
 
 from __future__ import annotations
 

@@ -172,5 +172,5 @@ def test_service_leaves_the_jobs_alone() -> None:
 
 def test_a_start_pays_for_no_library_that_it_may_not_need() -> None:
     """It takes some MiB and tens of milliseconds: mDNS is for agents that look around."""
-    program = "import sys, meshcron.main; print('zeroconf' in sys.modules)"
+    program = "import sys, meshcron.daemon.main; print('zeroconf' in sys.modules)"
     assert subprocess.check_output([sys.executable, "-c", program], cwd=ROOT, text=True) == "False\n"

@@ -1,4 +1,4 @@
-"""Imports point inward: the core knows nothing of disk, net or clock, and nobody but `main` sees everything."""
+"""Imports point inward: the core knows nothing of disk, net or clock, and nobody but `daemon` sees everything."""
 
 from __future__ import annotations
 
@@ -83,15 +83,15 @@ ROOMS: dict[str, set[str]] = {
         "text.receivers",
         "text.yaml_text",
     },
-    "wiring": INNER
+    "daemon.wiring": INNER
     | {"api.access.settings", "core.settings", "core.timing", "store.files.directory", "config", "version"}
     | {"runtime.notify.sender", "runtime.peers.mesh", "runtime.peers.wake_on_lan", "runtime.status", "runtime.tasks"},
-    "etcd_wiring": INNER
+    "daemon.etcd_wiring": INNER
     | {"config", "core.agent", "files", "net.keys", "runtime.driver", "runtime.etcd", "runtime.tasks"}
     | {"core.timing", "runtime.recovery.prefix", "store.database", "store.writer", "text.etcd_url", "vault"},
     "cli": INNER
-    | {"cli", "main", "config", "files", "vault", "version", "core.schedule.schedule", "net.keys"}
-    | {"etcd_wiring", "runtime.doctor.survey", "runtime.invitations.newcomer"}
+    | {"cli", "config", "files", "vault", "version", "core.schedule.schedule", "net.keys"}
+    | {"daemon.etcd_wiring", "daemon.main", "daemon.offline", "runtime.doctor.survey", "runtime.invitations.newcomer"}
     | {
         "core.schedule.words",
         "systemd",
@@ -111,7 +111,7 @@ ROOMS: dict[str, set[str]] = {
     },
     "__main__": {"cli"},
 }
-"""What the modules of a room may import of ours. `main` is not here: it alone sees all."""
+"""What the modules of a room may import of ours. Only `daemon` sees all, except in its two wiring files."""
 
 WALLS: dict[str, str] = {
     "core.chunks": "",
@@ -180,7 +180,7 @@ LIBRARIES: dict[str, str] = {
     "recurring_ical_events": r"runtime/calendars/ics\.py",
     "sqlite3": r"store/.*",
     "tomlkit": r"cli/machine/config_file\.py",
-    "tornado": r"api/.*|web/.*|runtime/.*|main\.py|cli/root\.py",
+    "tornado": r"api/.*|web/.*|runtime/.*|cli/root\.py",
     "yaml": r"text/yaml_text\.py",
     "zeroconf": r"net/discovery\.py",
     "zmq": r"net/.*|cli/root\.py",
@@ -219,11 +219,15 @@ def test_imports_point_inward() -> None:
     offenders = []
     for file in FILES:
         inside = file.relative_to(ROOT / "meshcron")
-        room = inside.parts[0].removesuffix(".py")
+        room = dotted(file) if dotted(file) in ROOMS else inside.parts[0].removesuffix(".py")
         pure = room in INNER | {"core"} or dotted(file) in INNER
         for name in imports(file):
             top, _, ours = name.partition(".")
-            if top == "meshcron" and room != "main" and not f"{ours}.".startswith(tuple(f"{r}." for r in ROOMS[room])):
+            if (
+                top == "meshcron"
+                and room != "daemon"
+                and not f"{ours}.".startswith(tuple(f"{r}." for r in ROOMS[room]))
+            ):
                 offenders.append(f"{inside} imports {name}, which ROOMS does not allow")
             if top in LIBRARIES and not re.fullmatch(LIBRARIES[top], str(inside)):
                 offenders.append(f"{inside} imports {name}, which LIBRARIES does not allow")

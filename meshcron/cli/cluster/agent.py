@@ -61,7 +61,7 @@ def up(ctx: click.Context, /, print_unit: bool, print_config: bool, **flags: Any
     if print_unit:
         click.echo(shipped.unit(flags), nl=False)
         return
-    from meshcron.main import run  # noqa: PLC0415 - too slow to import for --help
+    from meshcron.daemon.main import run  # noqa: PLC0415 - too slow to import for --help
 
     with _without_restart(WrongConfiguration):
         ctx.exit(run(settings, lambda: load(flags)))
@@ -103,8 +103,8 @@ def recover(screen: Screen, /, salvage: bool, to: LedgerKind | None, without_etc
         raise Failure("--without-etcd needs --to embedded; to continue on a new etcd, name it in --ledger", USAGE)
     if to == "etcd" and settings.ledger is None:
         raise Failure('--to etcd needs the setting "ledger"; add it to the configuration of all replicas', USAGE)
-    from meshcron.main import recover as recover_cluster  # noqa: PLC0415 - as in `up`
-    from meshcron.main import salvage as salvage_files  # noqa: PLC0415 - as in `up`
+    from meshcron.daemon.offline import recover as recover_cluster  # noqa: PLC0415 - as in `up`
+    from meshcron.daemon.offline import salvage as salvage_files  # noqa: PLC0415 - as in `up`
 
     report = salvage_files(settings) if salvage else recover_cluster(settings, to, without_etcd=without_etcd)
     screen.result({"report": report.splitlines()}, lambda: click.echo(report))

@@ -157,7 +157,7 @@ class Examination:
         if self._report:
             yield from cluster.check_ledger(self._report)
         elif self._is_local and not self._record.runs and self._settings and self._settings.ledger:
-            from meshcron import etcd_wiring  # noqa: PLC0415 - loads much of the agent
+            from meshcron.daemon import etcd_wiring  # noqa: PLC0415 - loads much of the agent
 
             if key := machine.read_key(self._settings, self._record)[0]:
                 yield from cluster.check_etcd(etcd_wiring.examine(self._settings, key))

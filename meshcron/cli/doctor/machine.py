@@ -65,7 +65,7 @@ def read_key(settings: Config | None, record: AgentRecord) -> tuple[ClusterKey |
     try:
         found = find_key(named or (settings.key_file if settings else None), record.directory, os.environ)
         if settings and settings.ledger and not record.runs:
-            from meshcron.etcd_wiring import find_cluster_key  # noqa: PLC0415 - loads much of the agent
+            from meshcron.daemon.etcd_wiring import find_cluster_key  # noqa: PLC0415 - loads much of the agent
 
             found = find_cluster_key(settings, os.environ)
         has_started = (record.directory / LOCAL_FILE).exists()

@@ -60,7 +60,7 @@ def restore(
     settings = _settings(flags)
     passphrase = None if passphrase_file is None else read_passphrase(passphrase_file)
     key = None if key_file is None else read_key(key_file)
-    from meshcron.main import begin_restore  # noqa: PLC0415 - too slow to import for --help
+    from meshcron.daemon.offline import begin_restore  # noqa: PLC0415 - too slow to import for --help
 
     try:
         with _opened(file) as stream, closing(begin_restore(settings, stream, as_new_cluster=as_new_cluster)) as work:

@@ -120,13 +120,13 @@ def _keep(screen: Screen, data: Path, *, left: bool) -> None:
     if not left:
         screen.line(f'Kept the data in {data}. "meshcron install" continues with it.')
         return
-    from meshcron.main import quarantine_data_dir  # noqa: PLC0415 - imports the whole agent
+    from meshcron.daemon.offline import quarantine_data_dir  # noqa: PLC0415 - imports the whole agent
 
     screen.line(f'Kept the data in {quarantine_data_dir(data)}. "meshcron install" joins the cluster again.')
 
 
 def _purge(screen: Screen, data: Path) -> None:
-    from meshcron.main import delete_data  # noqa: PLC0415 - imports the whole agent
+    from meshcron.daemon.offline import delete_data  # noqa: PLC0415 - imports the whole agent
 
     if data.exists():
         delete_data(data)

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from meshcron.config import Config, Machine, load
+from meshcron.daemon.main import AgentProcess
 from meshcron.formats.rows import Loaded
-from meshcron.main import AgentProcess
 from meshcron.store.store import Store
 
 

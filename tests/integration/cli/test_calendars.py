@@ -74,5 +74,5 @@ def test_limits(monkeypatch, limit, value, text, why):
 
 
 def test_the_start_of_an_agent_does_not_import_the_libraries():
-    program = "import sys, meshcron.main; print({'icalendar', 'recurring_ical_events'} & sys.modules.keys())"
+    program = "import sys, meshcron.daemon.main; print({'icalendar', 'recurring_ical_events'} & sys.modules.keys())"
     assert subprocess.check_output([sys.executable, "-c", program], text=True) == "set()\n"

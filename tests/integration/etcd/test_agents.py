@@ -94,7 +94,5 @@ def test_etcd_has_everything_and_shows_nothing(tmp_path: Path) -> None:
 
 
 def test_an_agent_on_the_embedded_log_does_not_import_the_client() -> None:
-    code = (
-        "import sys, meshcron.main; print([name for name in sys.modules if name.startswith('meshcron.runtime.etcd')])"
-    )
+    code = "import sys, meshcron.daemon.main; print([name for name in sys.modules if '.runtime.etcd' in name])"
     assert subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout == "[]\n"

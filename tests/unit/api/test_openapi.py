@@ -63,7 +63,7 @@ def test_an_answer_that_drifts_is_noticed(viewer: Client, cluster: FakeCluster) 
 
 def test_a_start_does_not_load_it() -> None:
     """Most agents are never asked for the document."""
-    program = "import sys, meshcron.main; print('meshcron.api.openapi' in sys.modules)"
+    program = "import sys, meshcron.daemon.main; print('meshcron.api.openapi' in sys.modules)"
     assert subprocess.check_output([sys.executable, "-c", program], text=True) == "False\n"
 
 

@@ -60,7 +60,7 @@ def report(*args, **kwargs):
 
 import meshcron.cli.base.client
 meshcron.cli.base.client.Client.call = report
-sys.modules["meshcron.main"] = types.SimpleNamespace(run=report)
+sys.modules["meshcron.daemon.main"] = types.SimpleNamespace(run=report)
 meshcron.cli.main()
 """
 """The command line, which prints the state of the collector instead of sending a request or starting an agent."""

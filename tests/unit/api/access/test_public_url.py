@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from meshcron import config, wiring
+from meshcron import config
+from meshcron.daemon import wiring
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import NODE_ID, SECRETS
 from tests.unit.api.conftest import Serve

@@ -16,10 +16,10 @@ from meshcron.errors import DamagedStore, StartRefused
 
 
 class StandIn(ModuleType):
-    """In place of meshcron.main: remembers the configuration, ends as told."""
+    """In place of daemon/main.py and daemon/offline.py: remembers the configuration, ends as told."""
 
     def __init__(self) -> None:
-        super().__init__("meshcron.main")
+        super().__init__("meshcron.daemon.main")
         self.configs: list[Config] = []
         self.ending: int | Exception = 0
         self.reread: Callable[[], Config]
@@ -47,7 +47,8 @@ class StandIn(ModuleType):
 @pytest.fixture
 def main(monkeypatch: pytest.MonkeyPatch) -> StandIn:
     stand_in = StandIn()
-    monkeypatch.setitem(sys.modules, "meshcron.main", stand_in)
+    for module in ("main", "offline"):
+        monkeypatch.setitem(sys.modules, f"meshcron.daemon.{module}", stand_in)
     for variable in ("MESHCRON_URL", "MESHCRON_TOKEN"):
         monkeypatch.delenv(variable, raising=False)
     return stand_in

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from meshcron import wiring
 from meshcron.config import Config, Machine, load
 from meshcron.core.settings import Settings
 from meshcron.core.timing import LAN, SLOW
+from meshcron.daemon import wiring
 from meshcron.domain.model import Token
 from meshcron.formats.messages import Endpoint
 from meshcron.store.files.directory import Identity

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from meshcron.config import Config, Machine, load
+from meshcron.daemon.etcd_wiring import find_cluster_key
 from meshcron.errors import WrongConfiguration
-from meshcron.etcd_wiring import find_cluster_key
 from meshcron.net import keys
 from meshcron.net.keys import FoundKey
 from meshcron.runtime.credentials import new_key

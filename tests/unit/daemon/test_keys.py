@@ -1,4 +1,4 @@
-"""What main does besides building things: a key where there is none."""
+"""The cluster key at the start of an agent."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from meshcron.config import Config, Machine, load
-from meshcron.main import AgentProcess
+from meshcron.daemon.keys import Keys, existing_key
 from meshcron.net import keys
 
 
@@ -19,8 +19,8 @@ def test_only_a_key_made_now_invites(tmp_path: Path, monkeypatch: pytest.MonkeyP
     """A first start finds none and makes one; the second finds it."""
     monkeypatch.delenv("MESHCRON_KEY", raising=False)
     monkeypatch.setattr(keys, "SYSTEM_FILE", tmp_path / "none")
-    first, second = (AgentProcess(config(tmp_path), lambda: config(tmp_path)) for _ in range(2))
-    assert first._found_key() is None
-    made = first._new_key()
-    assert "another machine" in first._invitation
-    assert second._found_key() == made == (made.key, str(tmp_path / "cluster.key"), "")
+    assert existing_key(config(tmp_path)) is None
+    made = Keys(config(tmp_path), None)
+    assert "another machine" in made.invitation
+    assert existing_key(config(tmp_path)) == made.found == (made.key, str(tmp_path / "cluster.key"), "")
+    assert Keys(config(tmp_path), made.found).invitation == ""

@@ -1,0 +1,197 @@
+"""Builds the core and the components that perform its effects: processes, disk writer, mesh and etcd client."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import structlog
+from msgspec import Struct
+
+from meshcron.config import Config
+from meshcron.core.agent import Agent
+from meshcron.core.events import Event
+from meshcron.core.settings import Settings
+from meshcron.daemon import etcd_wiring, wiring
+from meshcron.daemon.keys import Keys
+from meshcron.daemon.rpc import RpcRouter
+from meshcron.domain.model import Token
+from meshcron.formats.messages import Endpoint
+from meshcron.formats.rows import Loaded
+from meshcron.net.keys import CurvePair
+from meshcron.runtime.credentials import (
+    admin_token,
+    local_token,
+    random_id,
+)
+from meshcron.runtime.driver import Driver, monotonic_seconds, now, wall_clock_us
+from meshcron.runtime.notify.disk_alert import DiskAlert
+from meshcron.runtime.peers.mesh import Mesh
+from meshcron.runtime.processes.cleanup import Cleanup
+from meshcron.runtime.processes.host.boot import first_start, this_boot
+from meshcron.runtime.processes.launch import RunAsPolicy
+from meshcron.runtime.processes.processes import Processes
+from meshcron.runtime.recovery import marker
+from meshcron.runtime.shutdown import Shutdown
+from meshcron.runtime.status import condition
+from meshcron.store.database import DATABASE
+from meshcron.store.errors import describe_error
+from meshcron.store.store import Store
+from meshcron.store.writer import Writer
+
+if TYPE_CHECKING:
+    from meshcron.runtime.etcd.performer import Performer
+
+
+START_ID_DIGITS = 12
+"""Hex digits in a start ID. 48 random bits are enough to distinguish the starts of one node ID."""
+
+log = structlog.get_logger("meshcron")
+
+
+class Context(Struct, frozen=True, kw_only=True):
+    """What exists before the components are built. The store is open."""
+
+    config: Config
+    data_dir: Path
+    store: Store
+    keys: Keys
+    shutdown: Shutdown
+    disk_alert: DiskAlert
+    rpc: RpcRouter
+    started_wall_us: int
+    open_files: int | None
+    """The soft limit on open files for jobs. With None, jobs inherit the agent's limit."""
+
+
+class Parts(Struct, frozen=True, kw_only=True):
+    """The components of an agent, built but not yet started."""
+
+    local: Token
+    endpoint: Endpoint
+    processes: Processes
+    writer: Writer
+    mesh: Mesh
+    agent: Agent
+    cleanup: Cleanup
+    driver: Driver
+    etcd: Performer | None
+
+
+def build(context: Context, loaded: Loaded) -> Parts:
+    """Build the components from the content of the database. This opens the ports of the mesh."""
+    identity, wall_us = context.store.identity, wall_clock_us()
+    local = local_token(context.data_dir, identity.node_id, wall_us)
+    driver: Driver
+
+    def happened(event: Event) -> None:
+        driver.handle(event)
+
+    def persisted(n: int) -> None:
+        driver.persisted(n)
+
+    processes, writer = _processes(context, happened), _writer(context, persisted)
+    mesh = _mesh(context, writer)
+    endpoint = mesh.open()
+    agent = Agent(_settings(context, loaded, local, wall_us, endpoint), loaded)
+    cleanup = _cleanup(context, agent, processes)
+    etcd = etcd_wiring.performer(context.config, context.keys.vault, writer)
+    driver = Driver(
+        agent,
+        identity.node_id,
+        writer,
+        processes,
+        mesh,
+        now=now,
+        on_halt=context.shutdown.halt,
+        on_start_over=context.shutdown.start_over,
+        etcd=etcd,
+    )
+    return Parts(
+        local=local,
+        endpoint=endpoint,
+        processes=processes,
+        writer=writer,
+        mesh=mesh,
+        agent=agent,
+        cleanup=cleanup,
+        driver=driver,
+        etcd=etcd,
+    )
+
+
+def _processes(context: Context, happened: Callable[[Event], None]) -> Processes:
+    return Processes(
+        context.data_dir / "executions",
+        happened,
+        policy=RunAsPolicy(tuple(context.config.run_as), context.config.no_new_privileges),
+        output_bytes_max=context.config.output_max_bytes,
+        wall_clock_us=wall_clock_us,
+        open_files=context.open_files,
+        vault=context.keys.vault,
+    )
+
+
+def _writer(context: Context, persisted: Callable[[int], None]) -> Writer:
+    def reserve_released() -> None:
+        log.error("the disk is full: the reserved space was released; free some space")
+        context.disk_alert.send(wall_clock_us(), random_id)
+
+    return Writer(
+        context.store,
+        on_persisted=persisted,
+        on_failure=lambda error: context.shutdown.halt(
+            f"cannot write to disk: {describe_error(error, context.data_dir)}"
+        ),
+        on_low_disk=reserve_released,
+        hop=asyncio.get_running_loop().call_soon_threadsafe,
+        clock=monotonic_seconds,
+    )
+
+
+def _mesh(context: Context, writer: Writer) -> Mesh:
+    identity = context.store.identity
+    return Mesh(
+        wiring.mesh_settings(context.config),
+        context.keys.key,
+        CurvePair(identity.public_key.encode(), identity.secret_key.encode()),
+        node_id=identity.node_id,
+        incarnation=context.store.start,
+        database=context.data_dir / DATABASE,
+        install=writer.install,
+        serve=context.rpc.serve,
+        condition=partial(condition, context.config.slots, context.started_wall_us),
+    )
+
+
+def _cleanup(context: Context, agent: Agent, processes: Processes) -> Cleanup:
+    return Cleanup(
+        processes,
+        context.store.tables.execution_by_id,
+        is_replica=lambda: agent.is_replica,
+        recovered_wall_us=lambda: agent.state.recovered[0],
+        orphan_age_us=context.config.output_orphan_age_us,
+        total_bytes_max=context.config.output_total_max_bytes,
+        wall_clock_us=wall_clock_us,
+    )
+
+
+def _settings(context: Context, loaded: Loaded, local: Token, wall_us: int, endpoint: Endpoint) -> Settings:
+    identity = context.store.identity
+    fresh = "cluster" not in loaded.meta
+    return wiring.core_settings(
+        context.config,
+        identity,
+        incarnation=context.store.start,
+        start_id=random_id()[:START_ID_DIGITS],
+        boot_start=first_start(context.data_dir, identity.node_id, context.store.start, this_boot()),
+        cluster=random_id(),
+        tokens=(admin_token(context.data_dir, wall_us), local) if fresh else (),
+        local=local,
+        generation=marker.opened_generation(context.data_dir, loaded, identity.node_id),
+        endpoint=endpoint,
+        made_key=context.keys.is_new,
+    )

@@ -1,0 +1,59 @@
+"""Opens the database at the start, and checks that the agent may continue with it."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from msgspec import Struct
+
+from meshcron.config import Config
+from meshcron.daemon import etcd_wiring
+from meshcron.errors import DamagedStore
+from meshcron.formats.protocol import PROTOCOL_SCHEMA
+from meshcron.formats.rows import Loaded
+from meshcron.net.keys import ClusterKey
+from meshcron.runtime.recovery import commands, marker, quarantine, start_checks
+from meshcron.store.store import Store
+
+
+class Rejoin(Struct, frozen=True):
+    """The decision to quarantine the database, and to join the cluster again with a new identity."""
+
+    why: str
+    is_damaged: bool = False
+
+
+async def open_database(config: Config, store: Store, key: ClusterKey | None) -> Loaded | Rejoin:
+    """Return the content of the database, or the reason to quarantine it. Raises StartRefused and OSError."""
+    data_dir = Path(config.data_dir)
+    interfaces = None if config.no_mdns else config.mdns_interface
+    try:
+        loaded = store.open(lambda: marker.create_identity(data_dir), adopt=config.adopt_data_dir)
+    except DamagedStore as damage:
+        return Rejoin(await _confirm_rejoin(config, store, damage, key, interfaces), is_damaged=True)
+    PROTOCOL_SCHEMA.refuse_newer_disk(loaded)
+    if why := await _why_obsolete(config, store.identity.node_id, loaded, key):
+        return Rejoin(why)
+    if marker.votes_elsewhere(data_dir, loaded):
+        await commands.require_reachable_replica(data_dir, loaded.meta["cluster"], key, config.join, interfaces)
+        return Rejoin("its cluster has other voters and continues without it")
+    return loaded
+
+
+async def _confirm_rejoin(
+    config: Config, store: Store, damage: DamagedStore, key: ClusterKey | None, interfaces: tuple[str, ...] | None
+) -> str:
+    """Return the reason to quarantine a damaged database. Raises StartRefused if it may still be needed."""
+    if config.ledger is None or key is None:
+        return await quarantine.confirm_rejoin(damage, store, key, config.join, interfaces)
+    store.directory.lock()  # the failed open has released the lock
+    with etcd_wiring.open_prefix(config, key) as prefix:
+        return start_checks.confirm_rejoin(damage, Path(config.data_dir), prefix)
+
+
+async def _why_obsolete(config: Config, node_id: str, loaded: Loaded, key: ClusterKey | None) -> str:
+    """Return the reason to quarantine a database that does not fit the ledger, or "". Raises StartRefused."""
+    if config.ledger is None or key is None:
+        return await start_checks.check_embedded(config, loaded, node_id, key)
+    with etcd_wiring.open_prefix(config, key) as prefix:
+        return start_checks.check_etcd(Path(config.data_dir), loaded, node_id, prefix)

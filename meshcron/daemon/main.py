@@ -1,0 +1,273 @@
+"""Runs an agent: starts its components in order, serves until shutdown, and closes them in reverse order."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import signal
+import socket
+import ssl
+import sys
+from collections.abc import Callable, Sequence
+from functools import partial
+from pathlib import Path
+
+import structlog
+
+from meshcron import systemd
+from meshcron.api.connection_limit import CONNECTIONS_MAX
+from meshcron.api.routes import make_ping_app
+from meshcron.api.server import ApiServer, close_server, listen, serve_on, tls
+from meshcron.config import Config
+from meshcron.core.events import Found, TagsChanged
+from meshcron.daemon import etcd_wiring, wiring
+from meshcron.daemon.assembly import Context, Parts, build
+from meshcron.daemon.checks import Rejoin, open_database
+from meshcron.daemon.keys import Keys, existing_key
+from meshcron.daemon.rpc import RpcRouter
+from meshcron.daemon.services import start_services
+from meshcron.errors import PortInUse, StartRefused
+from meshcron.net.throttled_log import ThrottledLog
+from meshcron.runtime.agent_file import prepare, update_config, withdraw
+from meshcron.runtime.driver import monotonic_seconds, wall_clock_us
+from meshcron.runtime.logs import configure_logs, print_line
+from meshcron.runtime.notify.disk_alert import DiskAlert
+from meshcron.runtime.processes.host.agent_limits import open_standard_streams, raise_limit, share
+from meshcron.runtime.readiness import Readiness
+from meshcron.runtime.recovery import marker, quarantine, voter_note
+from meshcron.runtime.recovery.replay import skip_lost_indexes
+from meshcron.runtime.reload import Reload
+from meshcron.runtime.shutdown import START_OVER, Shutdown
+from meshcron.runtime.status import AgentStatus
+from meshcron.runtime.tasks import Tasks
+from meshcron.store.errors import describe_error
+from meshcron.store.files.directory import machine_id
+from meshcron.store.store import Store
+from meshcron.text.values import Address
+
+SWITCH_SECONDS = 0.0005
+"""How long a thread may hold the GIL. At the default of 5 ms, a busy event loop turns 0.2 ms commits into 20-40 ms."""
+
+GC_THRESHOLDS = (7000, 1, 10)
+"""Garbage collector thresholds. At Python's default of 700, collections mostly scan requests that are still open."""
+
+HTTP_PARTS = 4
+"""HTTP connections get 1/HTTP_PARTS of the free file descriptors. Runs and the mesh need the rest."""
+
+PING_PARTS = 8
+PING_CONNECTIONS_MAX = 500
+"""The listener `ping_http` has a share of its own, so that its clients cannot take the connections of the API."""
+
+HANG_UP = frozenset({signal.SIGHUP})
+"""The signals to block from process start (cli/__init__.py) until the SIGHUP handler is installed."""
+
+log = structlog.get_logger("meshcron")
+
+
+def run(config: Config, reread: Callable[[], Config]) -> int:
+    """Run an agent until SIGTERM and return the exit code.
+
+    `reread` loads the configuration again on SIGHUP. Raises StartRefused if the operator has to act.
+    """
+    sys.setswitchinterval(SWITCH_SECONDS)
+    gc.freeze()  # imported modules are never garbage
+    gc.set_threshold(*GC_THRESHOLDS)
+    gc.enable()
+    open_standard_streams()
+    configure_logs(config.log_level, config.log_format)
+    for warning in config.warnings():
+        log.warning(warning)
+    open_files = raise_limit()
+    code, first = START_OVER, True
+    while code == START_OVER:
+        signal.pthread_sigmask(signal.SIG_BLOCK, HANG_UP)  # closing an event loop restores the default handler
+        quarantine.finish(Path(config.data_dir))
+        try:
+            code = asyncio.run(AgentProcess(config, reread, open_files=open_files).live())
+        except PortInUse as error:
+            if first:
+                raise
+            raise StartRefused(str(error)) from None  # our own socket may still be closing, so a restart helps
+        first = False
+    return code
+
+
+class AgentProcess:
+    """The lifecycle of an agent process: opens the data directory, starts the components and serves until shutdown."""
+
+    def __init__(self, config: Config, reread: Callable[[], Config], *, open_files: int | None = None) -> None:
+        """`open_files` is the soft limit on open files for jobs. With None, jobs inherit the agent's limit."""
+        self._config = config
+        self._open_files = open_files
+        self._data_dir = Path(config.data_dir)
+        self._store = Store(self._data_dir, machine_id())
+        self._reload = Reload(config, reread, self._report_config)
+        self._disk_alert = DiskAlert(config.name, str(self._data_dir))
+        self._shutdown: Shutdown
+        self._started_wall_us = wall_clock_us()
+        self._ping_sockets: Sequence[socket.socket] = ()
+
+    async def live(self) -> int:
+        """Start the agent, serve until shutdown, close everything, and return the exit code.
+
+        Invalid settings are rejected before anything in the data directory changes, except the lock file.
+        """
+        loop, config = asyncio.get_running_loop(), self._config
+        self._shutdown = Shutdown(loop)
+        loop.add_signal_handler(signal.SIGHUP, self._reload.hang_up)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, HANG_UP)  # a pending SIGHUP is delivered now
+        try:
+            self._store.directory.lock()
+            found = existing_key(config)
+            secured = tls(config.tls_cert, config.tls_key) if config.tls_cert else None
+            sockets = listen(config.http)
+            self._ping_sockets = listen(config.ping_http, "--ping-http") if config.ping_http else ()
+            loaded = await open_database(config, self._store, found.key if found else None)
+            if isinstance(loaded, Rejoin):
+                for one in sockets:
+                    one.close()
+                return self._start_over(loaded.why, loud=loaded.is_damaged)
+            context = self._context(Keys(config, found))
+            cluster = "" if marker.recovery(self._data_dir) else loaded.meta.get("cluster", "")
+            etcd_wiring.refuse_wrong_start(config, context.keys.vault, cluster)
+            loaded = skip_lost_indexes(self._store, loaded, wall_clock_us())
+            parts = build(context, marker.without_old_mark(self._data_dir, loaded))
+            del loaded  # free a copy of the catalog: this frame lives as long as the agent
+            return await self._with_store(context, parts, sockets, secured)
+        except OSError as error:
+            raise StartRefused(describe_error(error, self._data_dir)) from error
+        finally:
+            for one in self._ping_sockets:
+                one.close()
+            self._store.close()
+
+    def _context(self, keys: Keys) -> Context:
+        return Context(
+            config=self._config,
+            data_dir=self._data_dir,
+            store=self._store,
+            keys=keys,
+            shutdown=self._shutdown,
+            disk_alert=self._disk_alert,
+            rpc=RpcRouter(),
+            started_wall_us=self._started_wall_us,
+            open_files=self._open_files,
+        )
+
+    async def _with_store(
+        self, context: Context, parts: Parts, sockets: Sequence[socket.socket], secured: ssl.SSLContext | None
+    ) -> int:
+        """Start the components and serve.
+
+        The process manager and the writer start first, the API last; they close in reverse order.
+        """
+        parts.processes.start()
+        parts.writer.start()
+        parts.cleanup.start()
+        servers: list[ApiServer] = []
+        tasks = Tasks()
+        try:
+            self._start(parts)
+            app, status = start_services(context, parts, tasks)
+            serve = partial(serve_on, ssl_context=secured, say=ThrottledLog(monotonic_seconds).say)
+            servers.append(serve(app, sockets, connections_max=share(HTTP_PARTS, CONNECTIONS_MAX)))
+            if self._ping_sockets:
+                most = share(PING_PARTS, PING_CONNECTIONS_MAX)
+                servers.append(serve(make_ping_app(app), self._ping_sockets, connections_max=most))
+            return await self._serve(parts, context.keys, status, servers[0].port)
+        finally:
+            await tasks.close()
+            for server in servers:
+                await close_server(server)
+            await self._close(parts)
+            await self._disk_alert.close()
+
+    def _start(self, parts: Parts) -> None:
+        parts.driver.start()
+        parts.mesh.start(parts.driver, parts.agent.known.tags)
+        # Contact the remembered gates. If our address has changed, the others cannot find us without mDNS.
+        invited = voter_note.is_invited(self._data_dir)
+        for host, port in voter_note.gates(self._data_dir):
+            parts.driver.handle(Found(host, port, joined=invited))
+
+        def apply_tags(tags: dict[str, str]) -> None:
+            parts.driver.handle(TagsChanged(tags))
+            parts.mesh.listen_to(tags)
+
+        self._reload.start(apply_tags)
+
+    def _report_config(self) -> None:
+        try:
+            update_config(self._data_dir, self._reload.report())
+        except OSError as error:
+            log.warning("cannot record the reloaded configuration", why=describe_error(error, self._data_dir))
+
+    async def _serve(self, parts: Parts, keys: Keys, status: AgentStatus, port: int) -> int:
+        """Wait until the agent is ready, announce that, and serve until shutdown. Returns the exit code."""
+        url, node_id = self._url(port), self._store.identity.node_id
+
+        def prepared() -> Callable[[], None]:
+            certificate = self._config.tls_cert
+            names = wiring.api_names(self._config) | ({parts.endpoint.host} if self._config.page else set())
+            return prepare(
+                self._data_dir,
+                self._config.name,
+                node_id,
+                url,
+                parts.endpoint,
+                keys.found,
+                certificate,
+                names,
+                config=self._reload.report(),
+            )
+
+        def reachable(show: Callable[[], None]) -> None:
+            self._shutdown.listen()
+            show()
+            try:
+                systemd.notify_started()
+            except OSError as error:
+                log.warning("cannot notify systemd of the start", error=str(error))
+
+        readiness = Readiness(self._data_dir, parts.agent, parts.driver, status, parts.local)
+        await readiness.wait(self._shutdown, lambda: reachable(prepared()))
+        if not self._shutdown.decided:
+            show = prepared()  # write first, so that a full disk cannot fail the start after "ready" is printed
+            marker.drop(self._data_dir)
+            print_line(f"meshcron: ready at {url}/v1/ (agent {self._config.name}, data in {self._data_dir})")
+            if keys.invitation:
+                print_line(keys.invitation)
+            reachable(show)  # last, so that the start is complete when agent.json appears
+        gc.freeze()  # a garbage collection over 5,000 jobs would block the loop for 50 ms
+        code = await self._shutdown.code()
+        if code == 0:
+            await parts.driver.hand_back()
+        if self._shutdown.failure:
+            log.error(self._shutdown.failure)
+        return self._start_over(self._shutdown.restart_reason) if code == START_OVER else code
+
+    def _url(self, port: int) -> str:
+        host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(self._config.http.host, self._config.http.host)
+        return f"{'https' if self._config.tls_cert else 'http'}://{Address(host, port)}"
+
+    def _start_over(self, why: str, *, loud: bool = False) -> int:
+        gates = () if self._config.ledger else voter_note.gates(self._data_dir)  # etcd names the leader's gates
+        quarantined = quarantine.begin(self._data_dir, self._store.identity.node_id, why, gates)
+        if loud:
+            log.error(
+                "the database is damaged: this agent rejoins its cluster with a new identity",
+                why=why,
+                files=str(quarantined),
+            )
+        return START_OVER
+
+    async def _close(self, parts: Parts) -> None:
+        marker.mark_copy(self._data_dir, parts.agent)
+        await parts.driver.finish()
+        await parts.mesh.close()
+        if parts.etcd:
+            await parts.etcd.close()
+        parts.cleanup.close()
+        parts.processes.close()
+        await asyncio.get_running_loop().run_in_executor(None, parts.writer.close)
+        withdraw(self._data_dir)

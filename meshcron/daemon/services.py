@@ -1,0 +1,165 @@
+"""Builds what runs on top of a started core: the API, notifications, invitations, key rotation and diagnosis."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from meshcron.api.application import Api
+from meshcron.api.routes import make_app
+from meshcron.core.events import Delivered
+from meshcron.daemon import etcd_wiring, wiring
+from meshcron.daemon.assembly import Context, Parts
+from meshcron.daemon.keys import SESSION_KEY
+from meshcron.domain.notices import Message, Receiver
+from meshcron.files import LOCAL_FILE
+from meshcron.formats.rows import Row
+from meshcron.net.keys import GATE
+from meshcron.runtime.doctor.report import Reporter
+from meshcron.runtime.driver import monotonic_seconds, now, wall_clock_us
+from meshcron.runtime.encryption import keep_receivers_encrypted
+from meshcron.runtime.invitations.issuer import Issuer
+from meshcron.runtime.notify.sender import Sender
+from meshcron.runtime.peers.forwarding import MeshForwarder, read_here
+from meshcron.runtime.peers.key_rotation import KeyRotation
+from meshcron.runtime.peers.other_clusters import OtherClusters
+from meshcron.runtime.peers.receiver_tests import ReceiverTests
+from meshcron.runtime.processes.host.disk import DataDisk
+from meshcron.runtime.recovery import backup, voter_note
+from meshcron.runtime.status import AgentStatus
+from meshcron.runtime.tasks import Tasks
+from meshcron.service.keyring import Keyring
+from meshcron.service.last_success import with_last_successes
+from meshcron.service.reads.unknown_machines import with_unknown_machines
+from meshcron.service.service import Service
+from meshcron.store.database import DATABASE
+from meshcron.vault import LABEL, public_key_of
+from meshcron.web.routes import ROUTES
+
+
+def start_services(context: Context, parts: Parts, tasks: Tasks) -> tuple[Api, AgentStatus]:
+    """Build the services, start their background tasks, and accept RPCs. The caller serves the API over HTTP."""
+    config, keys, node_id = context.config, context.keys, context.store.identity.node_id
+    tasks.start("others", voter_note.keep_noted(context.data_dir, parts.agent, node_id, parts.mesh.remember))
+    tasks.start("other clusters", _other_clusters(context, parts).watch(context.shutdown.halt))
+    parts.mesh.accept_invitations(Issuer(parts.agent, lambda: keys.key, parts.driver.propose, wall_clock_us, tasks))
+    status = _status(context, parts, tasks)
+    service = _service(context, parts, status)
+    keyring = Keyring(service, keys.vault)
+    app: Api
+    rotation = KeyRotation(
+        agent=parts.agent,
+        identity=context.store.identity,
+        files=keys.files,
+        service=service,
+        keyring=keyring,
+        calls=parts.mesh.calls,
+        tasks=tasks,
+        use=lambda key: keys.switch(key, parts.mesh, status, app),
+        etcd=parts.etcd,
+    )
+    tasks.start("key rotation", rotation.watch())
+    tasks.start("encryption", keep_receivers_encrypted(parts.agent, keyring))
+    sender = wiring.sender(config, status.page_url, wall_clock_us, tasks, keyring.decrypted)
+    receiver_tests = _notify(context, parts, service, sender)
+    reporter = Reporter(parts.agent, status, parts.mesh, wiring.mesh_settings(config), now)
+    app = _api(context, parts, service, receiver_tests=receiver_tests, reporter=reporter, rotation=rotation)
+    context.rpc.open(
+        parts.agent, parts.processes, app, receiver_tests=receiver_tests, reporter=reporter, rotation=rotation
+    )
+    return app, status
+
+
+def _other_clusters(context: Context, parts: Parts) -> OtherClusters:
+    return OtherClusters(parts.agent, parts.mesh, context.keys.found.source)
+
+
+def _status(context: Context, parts: Parts, tasks: Tasks) -> AgentStatus:
+    node_id = context.store.identity.node_id
+    info = wiring.agent_info(context.config, node_id, context.keys.key.fingerprint, context.started_wall_us)
+    disk, others = DataDisk(context.data_dir), _other_clusters(context, parts)
+    etcd = etcd_wiring.watch(context.config, parts.etcd, parts.agent, tasks)
+    return AgentStatus(
+        parts.agent,
+        info,
+        now,
+        parts.mesh.refused,
+        disk,
+        others.warning,
+        parts.mesh.unreached_seconds,
+        etcd,
+        parts.mesh.connected_host,
+    )
+
+
+def _service(context: Context, parts: Parts, status: AgentStatus) -> Service:
+    return Service(
+        propose=parts.driver.propose,
+        catalog=parts.agent.state,
+        tables=context.store.tables,
+        cluster=status,
+        read_output=read_here(parts.processes),
+    )
+
+
+def _notify(context: Context, parts: Parts, service: Service, sender: Sender) -> ReceiverTests:
+    """Enable the delivery of notifications. Returns the object that sends test notifications."""
+
+    def deliver(message: Message, receiver: Receiver) -> None:
+        completed = with_unknown_machines(service, with_last_successes(service, message))
+        sender.begin(completed, receiver, lambda result: parts.driver.handle(Delivered(message.id, result)))
+
+    parts.driver.deliver_with(deliver)
+    context.disk_alert.deliver_with(lambda: parts.agent.state.receivers, sender.deliver)
+    return ReceiverTests(parts.agent, context.store.identity.node_id, parts.mesh.calls, sender.send)
+
+
+def _api(
+    context: Context,
+    parts: Parts,
+    service: Service,
+    *,
+    receiver_tests: ReceiverTests,
+    reporter: Reporter,
+    rotation: KeyRotation,
+) -> Api:
+    session_key = context.keys.key.derive(SESSION_KEY)
+    settings = wiring.api_settings(
+        context.config,
+        context.store.identity.node_id,
+        context.rpc.passing_secret,
+        session_key,
+        context.keys.key.derive(LABEL),
+    )
+    settings = replace(settings, gate_key=lambda: public_key_of(context.keys.key.derive(GATE)))
+    own_token = (context.data_dir / LOCAL_FILE).read_text(encoding="ascii").strip()
+    app = make_app(
+        service,
+        settings,
+        wall_clock_us=wall_clock_us,
+        monotonic=monotonic_seconds,
+        more_routes=ROUTES,
+        try_receiver=receiver_tests,
+        diagnose=reporter.diagnose,
+        vault=context.keys.vault,
+        rotator=rotation,
+        backup=lambda: backup.stream(
+            parts.agent, context.data_dir / DATABASE, context.keys.key, context.config.name, wall_clock_us
+        ),
+        forwarder=MeshForwarder(
+            parts.agent,
+            settings.node_id,
+            parts.mesh.calls,
+            own_token,
+            auth_on=settings.auth_on,
+            index_on_disk=lambda: parts.driver.index_on_disk,
+        ),
+    )
+
+    def written(rows: Sequence[Row]) -> None:
+        rotation.read_log()
+        app.context.changes.written(rows)
+
+    parts.driver.set_durable_callback(written)
+    return app
