@@ -5,7 +5,7 @@ docs/job-fields.md are derived from it. To add a field:
 
 1. Add an attribute with a default to `Job` in model.py.
 2. Add a row at the end of FIELDS, with the newest protocol version.
-3. Run `python -m tests.job_reference`.
+3. Run `scripts/manual`.
 4. Add a valid and an invalid value to tests/unit/service/schema/test_forms.py.
 """
 

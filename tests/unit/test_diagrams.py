@@ -8,11 +8,11 @@ from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.timing import LAN
 from meshcron.formats.protocol import PROTOCOL_SCHEMA
 from meshcron.formats.rows import BallotRow
-from tests import diagrams
+from tests.manual import diagrams
 
 
 def test_the_pages_show_the_tables() -> None:
-    """Each table is drawn on one page. `python -m tests.diagrams` updates the pages."""
+    """Each table is drawn on one page. `scripts/manual` updates the pages."""
     shown = []
     for path in diagrams.PAGES:
         page = path.read_text(encoding="utf-8")
@@ -23,7 +23,7 @@ def test_the_pages_show_the_tables() -> None:
 
 def test_a_change_of_a_table_changes_the_page() -> None:
     """The text between the marks is made, the rest is left alone."""
-    page = "before\n<!-- made from model.STATUS_CHANGES by tests/diagrams.py -->\nold\n<!-- end -->\nafter\n"
+    page = "before\n<!-- made from model.STATUS_CHANGES by scripts/manual -->\nold\n<!-- end -->\nafter\n"
     drawn = diagrams.drawn(page)
     assert "old" not in drawn
     assert drawn.startswith("before\n<!-- made")

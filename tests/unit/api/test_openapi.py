@@ -13,7 +13,7 @@ import pytest
 from meshcron.api import routes as app
 from meshcron.service.schema import forms
 from meshcron.service.schema.job_schema import JobInput
-from tests import api_reference
+from tests.manual import api_reference
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import FakeCluster
 from tests.unit.api.described import ROUTES, check, strict_document
@@ -28,7 +28,7 @@ def test_every_route_is_described_once() -> None:
 
 
 def test_the_table_of_routes_is_current() -> None:
-    """Update docs/api.md with `python -m tests.api_reference`."""
+    """Update docs/api.md with `scripts/manual`."""
     assert api_reference.PAGE.read_text(encoding="utf-8") == api_reference.page()
 
 

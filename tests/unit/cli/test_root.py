@@ -13,7 +13,7 @@ import click
 import pytest
 
 from meshcron.cli.root import ALIASES, COMMANDS, root
-from tests import cli_reference
+from tests.manual import cli_reference
 
 HEAVY = ("tornado", "zmq", "zeroconf", "asyncio", "msgspec", "croniter", "http.client", "subprocess", "hashlib")
 
@@ -161,7 +161,7 @@ def _run(script: str, **env: str) -> str:
 
 
 def test_the_reference_is_up_to_date() -> None:
-    """`python -m tests.cli_reference` regenerates it."""
+    """`scripts/manual` regenerates it."""
     assert cli_reference.PAGE.read_text(encoding="utf-8") == cli_reference.page()
 
 

@@ -15,7 +15,7 @@ from meshcron.errors import InvalidRequest
 from meshcron.formats.protocol import JOB_FIELDS, PROTOCOL
 from meshcron.service.schema import forms, job_json, views
 from meshcron.text import durations
-from tests import job_reference
+from tests.manual import job_reference
 
 FIRST_RELEASE = """name schedule command displayname timezone owner owner_email run_as_user disabled tags metadata
     processors executor_config concurrency on_lost retries retry_delay_us retry_backoff retry_on timeout_us env cwd
@@ -91,5 +91,5 @@ def test_a_row_is_enough_to_validate(kind, given, stored, wrong) -> None:
 
 
 def test_the_reference_is_current() -> None:
-    """Update it with: python -m tests.job_reference"""
+    """Update it with: scripts/manual"""
     assert job_reference.PAGE.read_text(encoding="utf-8") == job_reference.page()

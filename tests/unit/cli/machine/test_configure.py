@@ -16,7 +16,7 @@ from meshcron import config
 from meshcron.cli.cluster import shipped
 from meshcron.cli.machine import config_file, running_config
 from meshcron.cli.root import root
-from tests import config_reference
+from tests.manual import config_reference
 
 
 @pytest.fixture
@@ -176,5 +176,5 @@ def test_a_stale_pid_is_not_taken_for_the_agent(tmp_path: Path) -> None:
 
 
 def test_the_reference_is_up_to_date() -> None:
-    """Run `python -m tests.config_reference` after a change to the keys."""
+    """Run `scripts/manual` after a change to the keys."""
     assert config_reference.PAGE.read_text(encoding="utf-8") == config_reference.page()

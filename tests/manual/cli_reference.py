@@ -1,4 +1,4 @@
-"""Generates the tables of commands in docs/cli.md. `python -m tests.cli_reference` rewrites them."""
+"""Generates the tables of commands in docs/cli.md."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from meshcron.cli.jobs.job_options import settings
 from meshcron.cli.root import SECTIONS, root
 from meshcron.config import KEYS
 
-PAGE = Path(__file__).parents[1] / "docs" / "cli.md"
-START = "<!-- Generated: python -m tests.cli_reference -->\n"
+PAGE = Path(__file__).parents[2] / "docs" / "cli.md"
+START = "<!-- Generated: scripts/manual -->\n"
 END = "<!-- End of the generated part -->\n"
 
 JOB_OPTIONS = ("[job options](job-fields.md)", {one.opts[0] for one in click.command()(settings(lambda: None)).params})
@@ -61,7 +61,3 @@ def page() -> str:
     """The page with up-to-date tables."""
     text = PAGE.read_text(encoding="utf-8")
     return text[: text.index(START)] + START + reference() + text[text.index(END) :]
-
-
-if __name__ == "__main__":
-    PAGE.write_text(page(), encoding="utf-8")

@@ -1,4 +1,4 @@
-"""Generates the table of keys in docs/configuration.md. `python -m tests.config_reference` rewrites it.
+"""Generates the table of keys in docs/configuration.md.
 
 Names and defaults come from config.py. The descriptions are the comments in conf/meshcron.toml.
 """
@@ -11,9 +11,9 @@ from pathlib import Path
 
 from meshcron.config import FILE_KEYS
 
-ROOT = Path(__file__).parents[1]
+ROOT = Path(__file__).parents[2]
 PAGE = ROOT / "docs" / "configuration.md"
-MARK = "<!-- The rest of this page is generated: python -m tests.config_reference -->\n"
+MARK = "<!-- The rest of this page is generated: scripts/manual -->\n"
 
 
 def reference() -> str:
@@ -37,7 +37,3 @@ def reference() -> str:
 def page() -> str:
     """The page as it should be."""
     return PAGE.read_text(encoding="utf-8").partition(MARK)[0] + MARK + reference()
-
-
-if __name__ == "__main__":
-    PAGE.write_text(page(), encoding="utf-8")

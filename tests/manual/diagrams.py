@@ -1,7 +1,6 @@
 """The state diagrams of the DESIGN.md pages, made from the tables that the code uses.
 
-`python -m tests.diagrams` writes them between their marks. tests/unit/test_diagrams.py fails while a page differs from
-its table.
+`scripts/manual` writes them between their marks. tests/unit/test_diagrams.py fails while a page differs from its table.
 """
 
 from __future__ import annotations
@@ -16,9 +15,9 @@ from meshcron.core.ledger.raft_state import ROLE_CHANGES
 from meshcron.core.runner.execution import DEAD, SEEN_CHANGES
 from meshcron.domain.model import STATUS_CHANGES
 
-PAGES = sorted((Path(__file__).parents[1] / "meshcron").rglob("DESIGN.md"))
+PAGES = sorted((Path(__file__).parents[2] / "meshcron").rglob("DESIGN.md"))
 
-BLOCK = re.compile(r"(<!-- made from ([\w.]+) by tests/diagrams.py -->\n).*?(<!-- end -->)", re.DOTALL)
+BLOCK = re.compile(r"(<!-- made from ([\w.]+) by scripts/manual -->\n).*?(<!-- end -->)", re.DOTALL)
 
 Changes = Mapping[Any, str]
 """(old state, new state) -> what causes the change. None stands for "does not exist"."""
@@ -49,8 +48,3 @@ def _state(name: str | None) -> str:
 def drawn(page: str) -> str:
     """The page with its diagrams as the tables have them. Raises KeyError for a mark that names no table."""
     return BLOCK.sub(lambda found: found[1] + diagram(TABLES[found[2]]) + found[3], page)
-
-
-if __name__ == "__main__":
-    for path in PAGES:
-        path.write_text(drawn(path.read_text(encoding="utf-8")), encoding="utf-8")

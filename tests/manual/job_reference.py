@@ -1,4 +1,4 @@
-"""Generates the tables in docs/job-fields.md. `python -m tests.job_reference` updates them."""
+"""Generates the tables in docs/job-fields.md."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from meshcron.domain import field_types as types
 from meshcron.domain.field_types import Field, FieldType, Group
 from meshcron.domain.job_fields import default_text, in_group
 
-PAGE = Path(__file__).parents[1] / "docs" / "job-fields.md"
-MARK = "<!-- The rest of this page is generated: python -m tests.job_reference -->\n"
+PAGE = Path(__file__).parents[2] / "docs" / "job-fields.md"
+MARK = "<!-- The rest of this page is generated: scripts/manual -->\n"
 
 
 def type_name(kind: FieldType) -> str:
@@ -47,7 +47,3 @@ def page() -> str:
         lines += ["", f"## {group}", "", "| key | type | default | option | description |", "|---|---|---|---|---|"]
         lines += map(row, in_group(group))
     return PAGE.read_text(encoding="utf-8").partition(MARK)[0] + MARK + "\n".join(lines) + "\n"
-
-
-if __name__ == "__main__":
-    PAGE.write_text(page(), encoding="utf-8")

@@ -1,4 +1,4 @@
-"""Generates the table of routes in docs/api.md from the handlers. `python -m tests.api_reference` rewrites it."""
+"""Generates the table of routes in docs/api.md from the handlers."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from meshcron.api import routes as api
 from meshcron.api.base.operation import Section
 from meshcron.web import routes as web
 
-PAGE = Path(__file__).parents[1] / "docs" / "api.md"
-MARK = "<!-- The rest of this page is generated: python -m tests.api_reference -->\n"
+PAGE = Path(__file__).parents[2] / "docs" / "api.md"
+MARK = "<!-- The rest of this page is generated: scripts/manual -->\n"
 
 
 def reference() -> str:
@@ -29,7 +29,3 @@ def reference() -> str:
 def page() -> str:
     """The expected content of the page."""
     return PAGE.read_text(encoding="utf-8").partition(MARK)[0] + MARK + reference()
-
-
-if __name__ == "__main__":
-    PAGE.write_text(page(), encoding="utf-8")
