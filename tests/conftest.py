@@ -14,7 +14,17 @@ from tests.stalls import Stalls
 pytest_plugins = ["tests.ledgers"]
 
 # A failed assertion in these helpers shows its values, as in a test.
-pytest.register_assert_rewrite("tests.simulation.scenes")
+pytest.register_assert_rewrite(
+    "tests.integration.agent.commands",
+    "tests.integration.cli.real_api",
+    "tests.integration.mesh.replicas",
+    "tests.integration.net.strangers",
+    "tests.simulation.cluster_seeds",
+    "tests.simulation.combinations",
+    "tests.simulation.scenes",
+    "tests.systemd.clusters",
+    "tests.unit.cli.command_tree",
+)
 
 # An example is not wrong for being slow: how long it takes is the machine's affair, and Hypothesis gives it 200 ms.
 settings.register_profile("random", derandomize=False, deadline=None, suppress_health_check=[HealthCheck.too_slow])

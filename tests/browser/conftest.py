@@ -5,12 +5,14 @@ from __future__ import annotations
 import json
 import shutil
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 from playwright.sync_api import Browser, ConsoleMessage, Dialog, Page, Request, expect, sync_playwright
 
+from tests.browser.demo import DemoCluster, served, signed_in
 from tests.integration.agent.real_agent import RealAgent, meshcron
 
 WAIT_MS = 20_000
@@ -108,3 +110,16 @@ def page(request: pytest.FixtureRequest, agent: RealAgent, chromium: Browser) ->
 def with_script(request):
     """Whether `page` runs JavaScript. The page itself shows that only once its scripts are loaded."""
     return request.node.callspec.params["page"]
+
+
+@pytest.fixture
+def cluster() -> DemoCluster:
+    with ThreadPoolExecutor(1) as pool:  # it needs an event loop, and Playwright occupies the one of this thread
+        return pool.submit(DemoCluster).result()
+
+
+@pytest.fixture
+def phone(chromium: Browser, cluster: DemoCluster) -> Iterator[Page]:
+    options = {"viewport": {"width": 390, "height": 800}, "timezone_id": "Asia/Tokyo", "bypass_csp": True}
+    with served(cluster) as url, signed_in(chromium, url, **options) as page:
+        yield page

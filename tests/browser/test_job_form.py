@@ -2,31 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
-
 import pytest
 from msgspec.structs import replace
-from playwright.sync_api import Browser, Page, expect
+from playwright.sync_api import Page, expect
 
 from meshcron.domain.model import Limits
-from tests.browser.demo import DemoCluster, served, signed_in
+from tests.browser.demo import DemoCluster
 from tests.browser.screenshots import problems
 
 pytestmark = pytest.mark.browser
-
-
-@pytest.fixture
-def cluster() -> DemoCluster:
-    with ThreadPoolExecutor(1) as pool:  # it needs an event loop, and Playwright occupies the one of this thread
-        return pool.submit(DemoCluster).result()
-
-
-@pytest.fixture
-def phone(chromium: Browser, cluster: DemoCluster) -> Iterator[Page]:
-    options = {"viewport": {"width": 390, "height": 800}, "timezone_id": "Asia/Tokyo", "bypass_csp": True}
-    with served(cluster) as url, signed_in(chromium, url, **options) as page:
-        yield page
 
 
 def test_create_a_job(phone: Page, cluster: DemoCluster) -> None:

@@ -5,10 +5,6 @@ from __future__ import annotations
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.browser.test_job_form import cluster, phone
-
-__all__ = ["cluster", "phone"]
-
 pytestmark = pytest.mark.browser
 
 

@@ -9,8 +9,8 @@ import pytest
 from meshcron.domain import field_types as types
 from meshcron.domain.job_fields import FIELDS, default_of
 from meshcron.formats.protocol import UNASKED
+from tests.integration.agent.commands import cli
 from tests.integration.agent.real_agent import RealAgent, refusal, wait_for
-from tests.integration.agent.test_backup import cli
 from tests.integration.mesh.real_cluster import FORM_SECONDS, RealCluster
 from tests.released.releases import R_8034C91, OldAgent
 

@@ -23,7 +23,7 @@ from meshcron.formats.entries import Entry
 from meshcron.formats.protocol import JOB_FIELDS, PROTOCOL_SCHEMA
 from tests.integration.agent.real_agent import environment
 from tests.released.releases import R_AF03D821, Release
-from tests.simulation.test_combinations import log_at_protocol
+from tests.simulation.combinations import log_at_protocol
 from tests.unit.core.book import Book
 from tests.unit.core.random_log import RandomLog
 

@@ -14,7 +14,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parents[2]))
 
-from tests.simulation import test_cluster_seeds, test_combinations, test_seeds
+from tests.simulation import cluster_seeds, combinations, test_seeds
 
 PROGRESS_S = 30
 CHUNK = 10
@@ -23,14 +23,14 @@ CHUNK = 10
 
 def run_some(first: int, count: int, *, alone: bool, on_etcd: bool, whole: bool) -> tuple[list[tuple[int, str]], int]:
     """Run `count` seeds. Returns the failures (first line, or traceback if `whole`) and the number of events."""
-    story = test_seeds.keeps_its_promise if alone else partial(test_cluster_seeds.keeps_its_promise, on_etcd=on_etcd)
+    story = test_seeds.keeps_its_promise if alone else partial(cluster_seeds.keeps_its_promise, on_etcd=on_etcd)
     failed: list[tuple[int, str]] = []
     events = 0
     for seed in range(first, first + count):
         try:
             events += story(seed).events
-            if not alone and test_combinations.combined([seed]):
-                events += test_combinations.lived_through(seed, on_etcd=on_etcd).events
+            if not alone and combinations.combined([seed]):
+                events += combinations.lived_through(seed, on_etcd=on_etcd).events
         except Exception as failure:  # noqa: BLE001 - any exception is the seed's result
             line = f"{type(failure).__name__}: {failure}".splitlines()[0]
             failed.append((seed, traceback.format_exc() if whole else line))

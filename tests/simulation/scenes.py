@@ -12,7 +12,8 @@ import pytest
 
 from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
-from meshcron.domain.model import Execution, History, Job, Member, Status
+from meshcron.domain.model import Execution, History, Job, Member, Resource, Status
+from meshcron.domain.notices import MACHINE_EVENTS, Receiver
 from meshcron.formats import entries
 from meshcron.formats.protocol import UNASKED
 from meshcron.formats.rows import SeenRow
@@ -210,3 +211,11 @@ def recover(host: Host) -> None:
         host.crash()
     host.recovers = True
     host.start()
+
+
+OPS = Receiver(kind="webhook", to="http://localhost/", on=MACHINE_EVENTS)
+
+
+def add_receiver(world: Cluster, name: str, receiver: Receiver) -> None:
+    resource = Resource("receiver", name, msgspec.json.encode(receiver).decode())
+    assert isinstance(ask(world, commands.PutResource(resource)), Resource)

@@ -10,8 +10,8 @@ from meshcron.domain.constants import HOUR_US, SECOND_US
 from meshcron.domain.model import Status
 from tests.simulation.clock_rules import check_jobs_go_on, follows_the_clocks
 from tests.simulation.cluster import Cluster
+from tests.simulation.cluster_seeds import FIXED_TIMES, form
 from tests.simulation.scenes import ask, at_end, grown, led, put, run_now, runs_of
-from tests.simulation.test_cluster_seeds import FIXED_TIMES, form
 
 YEAR_S = 365 * 24 * 3600
 

@@ -9,9 +9,9 @@ import pytest
 from meshcron.core import effects
 from meshcron.core.agent import Agent
 from meshcron.formats import messages
+from tests.simulation.builds import Older, install
 from tests.simulation.cluster import Cluster, Host
 from tests.simulation.scenes import grown, led, voters_are
-from tests.simulation.test_upgrades import Older, install
 
 SECONDS = 8
 

@@ -11,6 +11,7 @@ from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Status
 from meshcron.formats import ledger_messages
 from tests.simulation.cluster import Cluster, Host
+from tests.simulation.cluster_seeds import keeps_its_promise
 from tests.simulation.scenes import (
     START_BY_S,
     at_end,
@@ -24,7 +25,6 @@ from tests.simulation.scenes import (
     single_steps,
     voters_are,
 )
-from tests.simulation.test_cluster_seeds import keeps_its_promise
 
 
 @pytest.mark.slow
@@ -157,7 +157,7 @@ def test_a_snapshot_that_takes_too_long_is_followed_by_another() -> None:
 @pytest.mark.parametrize("seed", [4, 13, 17])
 def test_seeds_whose_followers_lack_too_much_of_a_short_log(seed: int) -> None:
     """Two such were stuck for ever, and so would these be if what a follower says to a snapshot did not count."""
-    with changed("tests.simulation.test_cluster_seeds.uses_tcp", lambda _seed: False):  # they need lost messages
+    with changed("tests.simulation.cluster_seeds.uses_tcp", lambda _seed: False):  # they need lost messages
         assert keeps_its_promise(seed).happened["snapshot"]
 
 

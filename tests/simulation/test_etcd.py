@@ -21,9 +21,9 @@ from tests.simulation.cluster import Cluster, Host, applied_on
 from tests.simulation.etcd import Conditions, Keys
 from tests.simulation.etcd_client import RECORDS_KEPT
 from tests.simulation.etcd_faults import CLOSED_S, etcd_of, run_recover, stop_replicas
+from tests.simulation.etcd_scenes import members_become, on_etcd, wipe
 from tests.simulation.invariants import check_once_a_tick
 from tests.simulation.scenes import at_end, changed, follower, led, put, runs_of, voters_are
-from tests.simulation.test_etcd_members import members_become, on_etcd, wipe
 
 pytestmark = pytest.mark.slow
 

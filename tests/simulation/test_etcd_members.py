@@ -16,51 +16,14 @@ from meshcron.formats.messages import REMOVED, other_ledger
 from meshcron.runtime.notify.text import _machine_lines
 from tests.checker import horizon_seconds
 from tests.simulation.cluster import Cluster, Host
+from tests.simulation.etcd_scenes import members, members_become, on_etcd, wipe
 from tests.simulation.invariants import check_once_a_tick
-from tests.simulation.scenes import ask, at_end, follower, grown, led, put, runs_of, voters_are
-from tests.simulation.test_machine_alerts import OPS, add_receiver
+from tests.simulation.scenes import OPS, add_receiver, ask, at_end, follower, grown, led, put, runs_of, voters_are
 
 pytestmark = pytest.mark.slow
 
 BACK_SECONDS = 12
 """How soon after a restart with empty disks all agents are members and voters again."""
-
-
-def on_etcd(seed: int, hosts: int = 3, *, has_mdns: bool = False) -> Cluster:
-    """A cluster on etcd in which every host is a voter. Host n has the tag at=n."""
-    world = Cluster(seed, on_etcd=True)
-    for at in range(hosts):
-        host = world.add({"at": str(at)})
-        host.has_mdns, host.keeps_ports = has_mdns, True
-        host.start()
-    voters_are(world, hosts, seconds=8)
-    return world
-
-
-def wipe(*hosts: Host) -> None:
-    """Kill the agents together, and restart them with empty disks."""
-    for host in hosts:
-        host.crash()
-        host.wipe()
-    for host in hosts:
-        host.start()
-
-
-def members(world: Cluster) -> dict[str, str]:
-    """The node ids of the members by name, as the leader knows them."""
-    leader = world.leader()
-    return {one.name: one.node_id for one in leader.agent.state.members.values()} if leader else {}
-
-
-def members_become(world: Cluster, hosts: list[Host], seconds: float) -> None:
-    """Wait until exactly these hosts are members under their own names, and all follow the leader."""
-
-    def is_complete() -> bool:
-        leader = world.leader()
-        has_all = members(world) == {host.name: host.node_id for host in hosts}
-        return leader is not None and has_all and all(host.agent.leader == leader.node_id for host in hosts)
-
-    assert world.run_until(is_complete, seconds), f"the members are {sorted(members(world))}\n{world.describe()}"
 
 
 def remove(world: Cluster, host: Host) -> None:

@@ -18,7 +18,7 @@ from meshcron.core.ledger.on_etcd import CommittedReplication, EtcdLedger
 from tests.simulation import test_etcd as scenarios
 from tests.simulation import test_etcd_members as members
 from tests.simulation.etcd_client import Request
-from tests.simulation.test_mutations import Mutation, mutate, why_broken
+from tests.simulation.mutations import Mutation, mutate, why_broken
 
 MUTATIONS = (
     Mutation(

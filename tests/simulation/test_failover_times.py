@@ -12,8 +12,8 @@ from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Job, Status
 from tests.simulation.cluster import Cluster, Host
 from tests.simulation.etcd_faults import etcd_of
+from tests.simulation.etcd_scenes import on_etcd
 from tests.simulation.scenes import STOPPED_SECONDS, grown, led, put, runs_of
-from tests.simulation.test_etcd_members import on_etcd
 
 KILLED_SECONDS = 0.2
 """The goal after the leader's process is killed: its machine refuses connections, so nobody waits for a timeout."""

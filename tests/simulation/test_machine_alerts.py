@@ -2,20 +2,18 @@
 
 from __future__ import annotations
 
-import msgspec
 import pytest
 from msgspec.structs import replace
 
 from meshcron.core import effects, events
 from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
-from meshcron.domain.model import Resource
 from meshcron.domain.notices import MACHINE_EVENTS, QUORUM_RESTORED, SOMETIMES_OFFLINE, Receiver, SendResult
 from meshcron.formats.messages import Heartbeat
 from meshcron.runtime.status import AgentStatus
 from tests.simulation.cluster import Cluster, Host
-from tests.simulation.scenes import ask, at_end, changed, follower, grown, led, put, voters_are
-from tests.unit.runtime.test_status import FACTS
+from tests.simulation.scenes import OPS, add_receiver, ask, at_end, changed, follower, grown, led, put, voters_are
+from tests.unit.runtime.samples import FACTS
 
 pytestmark = pytest.mark.slow
 
@@ -25,8 +23,6 @@ DOWN_AFTER_S = 12
 REPORTED_S = DOWN_AFTER_S + 5
 
 NIGHTLY = "0 3 * * *"
-
-OPS = Receiver(kind="webhook", to="http://localhost/", on=MACHINE_EVENTS)
 
 
 def watched(size: int = 3, *, laptops: tuple[int, ...] = (), workers: tuple[int, ...] = ()) -> Cluster:
@@ -44,11 +40,6 @@ def watched(size: int = 3, *, laptops: tuple[int, ...] = (), workers: tuple[int,
     add_receiver(world, "ops", OPS)
     world.run_for(2)
     return world
-
-
-def add_receiver(world: Cluster, name: str, receiver: Receiver) -> None:
-    resource = Resource("receiver", name, msgspec.json.encode(receiver).decode())
-    assert isinstance(ask(world, commands.PutResource(resource)), Resource)
 
 
 def alerts(world: Cluster, seconds: float = REPORTED_S) -> list[str]:

@@ -6,14 +6,11 @@ mutation says so instead of passing.
 
 from __future__ import annotations
 
-import inspect
 import re
-import textwrap
 from collections.abc import Callable
 from functools import partial
 
 import pytest
-from msgspec import Struct
 
 from meshcron.core.agent import Agent
 from meshcron.core.catalog import catalog, cluster, members, ticks
@@ -68,6 +65,7 @@ from tests.simulation import test_races as races
 from tests.simulation import test_recovery as recovery
 from tests.simulation import test_senders as senders
 from tests.simulation import test_upgrades as upgrades
+from tests.simulation.mutations import Mutation, mutate, why_broken
 
 
 def unnamed(story: Callable[[int], None], seconds: int) -> None:
@@ -83,29 +81,6 @@ def not_joined(story: Callable[[], None]) -> None:
         story()
 
 
-class Mutation(Struct, frozen=True):
-    """A rule, how it is taken out, the story that breaks, and what the story says then."""
-
-    rule: str
-    where: type
-    method: str
-    old: str
-    new: str
-    story: Callable[[], None]
-    breaks: str
-
-
-def mutate(patch: pytest.MonkeyPatch, where: type, method: str, old: str, new: str) -> None:
-    """Replace one piece of a method's text."""
-    function = getattr(where, method)
-    source = textwrap.dedent(inspect.getsource(function))
-    assert source.count(old) == 1, f"{where.__name__}.{method} no longer reads {old!r}: write this mutation anew"
-    made: dict[str, object] = {}
-    text = "from __future__ import annotations\n" + source.replace(old, new)
-    exec(compile(text, f"<{method} without its rule>", "exec"), function.__globals__, made)
-    patch.setattr(where, method, made[method])
-
-
 def script(name: str) -> Callable[[], None]:
     """A file of data/ as a story."""
     return partial(elections.tell, name)
@@ -113,15 +88,6 @@ def script(name: str) -> Callable[[], None]:
 
 MEAN = "(lambda walls_us, voters: sum(walls_us) // len(walls_us) if 2 * len(walls_us) > voters else None)("
 """What the median of the voters' clocks is not."""
-
-
-def why_broken(story: Callable[[], None]) -> str:
-    """What the assertion says with which a story fails: its own words, none of what pytest adds about values."""
-    with pytest.raises(AssertionError) as failure:
-        story()
-    said = str(failure.value).partition("\n")[0]
-    assert not said.startswith("assert "), f"an assertion that gives no reason: {said}"
-    return said
 
 
 MUTATIONS = (

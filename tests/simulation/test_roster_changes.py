@@ -11,11 +11,11 @@ from msgspec.structs import replace
 from meshcron.core.effects import Effect, Send, SendJoinRequest
 from meshcron.domain import commands
 from meshcron.formats.messages import RosterChange, RosterNews
+from tests.simulation.builds import Older, install
 from tests.simulation.cluster import Cluster, Host
 from tests.simulation.many_members import SETTLE_SECONDS, Crowd, costs
 from tests.simulation.network import LAN, Card
 from tests.simulation.scenes import ask, grown, led
-from tests.simulation.test_upgrades import Older, install
 
 pytestmark = pytest.mark.slow
 

@@ -20,6 +20,7 @@ from meshcron.formats.entries import JobPut
 from meshcron.formats.protocol import FIRST, PROTOCOL_SCHEMA, ProtocolSchema, protocol_of
 from meshcron.formats.rows import Loaded
 from tests.next_build import NEXT, TOO_OLD, NextAgent
+from tests.simulation.builds import Older, install
 from tests.simulation.cluster import SHORT, Cluster, Host
 from tests.simulation.scenes import ask, at_end, follower, grown, led, put, voters_are
 
@@ -40,13 +41,6 @@ def news_on(host: Host) -> set[str]:
 def bodies_on(host: Host) -> bytes:
     """All entries on its disk."""
     return b"\n".join(row.body for row in host.disk.log.values())
-
-
-def install(host: Host, build: type[Agent]) -> None:
-    """Another version, and a restart as `systemctl restart` does it."""
-    host.crash()
-    host.build = build
-    host.start()
 
 
 def upgraded(world: Cluster, *hosts: Host) -> None:
@@ -237,13 +231,6 @@ def test_a_voter_that_is_away_is_waited_for() -> None:
     upgraded(world, away)
     assert [news_on(host) for host in world.hosts] == [NEWS] * 3
     at_end(world)
-
-
-class Older(Agent):
-    """A build of the first protocol."""
-
-    def __init__(self, settings: Settings, loaded: Loaded) -> None:
-        super().__init__(replace(settings, protocol_schema=ProtocolSchema(FIRST, entries.decode)), loaded)
 
 
 class Newer(Agent):

@@ -12,8 +12,8 @@ from meshcron.core.catalog.entry_context import EntryContext
 from meshcron.core.catalog.waiting.store import WaitingStore
 from meshcron.core.leader.waiting.obstacles import Obstacles
 from meshcron.core.runner.reboots import RebootWaits
-from tests.simulation.test_combinations import combined, lived_through
-from tests.simulation.test_mutations import Mutation, mutate, why_broken
+from tests.simulation.combinations import combined, lived_through
+from tests.simulation.mutations import Mutation, mutate, why_broken
 
 
 def seeds_from(first):

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from meshcron.domain import commands
 from meshcron.domain.constants import HOUR_US, INDEFINITE_US, MINUTE_US, SECOND_US
 from meshcron.service.timeline import run_of
+from tests.simulation.condition_scenes import alerts, by_machine, cluster, fail_over, finish, records, start
 from tests.simulation.scenes import ask, changed, led, put, run_now, runs_of
-from tests.simulation.test_conditions import alerts, by_machine, cluster, fail_over, finish, records, start
 
 pytestmark = pytest.mark.slow
 

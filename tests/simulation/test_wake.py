@@ -13,8 +13,8 @@ from meshcron.domain.constants import SECOND_US
 from meshcron.errors import Conflict, NotFound
 from meshcron.formats.wake import MAC_TAG, interfaces_of
 from tests.simulation.cluster import Cluster
+from tests.simulation.condition_scenes import fail_over, finish, records, start
 from tests.simulation.scenes import ask, at_end, changed, follower, led, put, run_now, runs_of, voters_are
-from tests.simulation.test_conditions import fail_over, finish, records, start
 
 pytestmark = pytest.mark.slow
 

@@ -5,20 +5,9 @@ from msgspec.structs import replace
 
 from meshcron.formats.invitation_code import parse_code
 from tests.integration.agent.real_agent import wait_for
+from tests.systemd.clusters import INSTALL, WITHOUT_MULTICAST, fingerprint, online
 
 pytestmark = [pytest.mark.systemd, pytest.mark.named]
-
-INSTALL = "/opt/meshcron/bin/meshcron install"
-WITHOUT_MULTICAST = "mkdir -p /etc/meshcron && echo 'no_mdns = true' >/etc/meshcron/meshcron.toml"
-
-
-def online(machine):
-    done = machine.attempt("meshcron members")
-    return sorted(line.split()[0] for line in done.stdout.splitlines() if "alive" in line or "online" in line)
-
-
-def fingerprint(machine):
-    return machine.json("meshcron key show --json")["fingerprint"]
 
 
 def test_a_used_expired_revoked_or_altered_invitation_admits_nobody(machines):

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.integration.agent.real_agent import wait_for
-from tests.systemd.test_invitations import INSTALL, WITHOUT_MULTICAST, fingerprint, online
+from tests.systemd.clusters import INSTALL, WITHOUT_MULTICAST, fingerprint, online
 
 pytestmark = [pytest.mark.systemd, pytest.mark.named]
 

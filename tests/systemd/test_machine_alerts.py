@@ -6,28 +6,13 @@ import time
 import pytest
 
 from tests.integration.agent.real_agent import wait_for
+from tests.systemd.clusters import DOWN_AFTER_S, cluster_of_three
 
 pytestmark = [pytest.mark.systemd, pytest.mark.named]
 
-DOWN_AFTER_S = 10
 
 QUIET_S = DOWN_AFTER_S + 5
 """How long a test waits for an alert that must not come."""
-
-
-def cluster_of_three(machines):
-    three = [machines.add_with_package() for _ in range(3)]
-    for machine in three:
-        machine.run("/opt/meshcron/bin/meshcron install --no-start")
-        machine.run(f"meshcron config set down_after {DOWN_AFTER_S}s")
-        if machine is not three[0]:
-            key = three[0].run("meshcron key show --secret")
-            machine.run("umask 077; cat >/etc/meshcron/cluster.key", stdin=key)
-        machine.run("meshcron install")
-    wait_for(lambda: three[0].json("meshcron status --json")["mesh"]["voters"] == 3, "three voters", 90)
-    three[0].run("meshcron add backup '30 2 * * *' -- true")
-    assert "machine_down" in three[0].run(f"meshcron notify add ops {machines.webhook.url}")
-    return three
 
 
 def test_one_alert_for_each_failure_and_one_for_each_return(machines):

@@ -8,7 +8,7 @@ import healthchecks_decorator
 import pytest
 
 from tests.integration.agent.real_agent import wait_for
-from tests.systemd.test_machine_alerts import cluster_of_three
+from tests.systemd.clusters import cluster_of_three
 
 pytestmark = [pytest.mark.systemd, pytest.mark.named]
 

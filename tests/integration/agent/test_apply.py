@@ -14,7 +14,7 @@ from meshcron.domain.model import Job
 from meshcron.service.schema.job_files import DERIVED
 from meshcron.service.schema.views import definition
 from tests.integration.agent.real_agent import RealAgent, environment, meshcron, wait_for
-from tests.unit.api.jobs.test_job_sets import EVERY_FIELD
+from tests.unit.api.samples import EVERY_FIELD
 
 pytestmark = pytest.mark.slow
 

@@ -13,32 +13,20 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from types import SimpleNamespace
 
 import pytest
-from click.testing import CliRunner
 from msgspec.structs import replace
 
-from meshcron.cli.root import root
 from meshcron.formats import backup
 from meshcron.net.keys import read_key
 from meshcron.runtime.credentials import new_key
 from meshcron.runtime.recovery import marker
 from meshcron.store import restored
+from tests.integration.agent.commands import cli, restore
 from tests.integration.agent.real_agent import RealAgent, contents, refusal, until_there, wait_for
 from tests.integration.agent.ticks import Ticks
 
 pytestmark = pytest.mark.slow
 
 PASSPHRASE = "correct h\u00f6rse"
-
-
-def cli(*words, code=0):
-    done = CliRunner().invoke(root, list(map(str, words)))
-    assert done.exit_code == code, done.output
-    assert "internal error" not in done.output
-    return done.output
-
-
-def restore(file, folder, *more, code=0):
-    return cli("restore", file, "--data-dir", folder, "--no-mdns", *more, code=code)
 
 
 @pytest.fixture

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from tests.integration.agent.commands import cli
 from tests.integration.agent.real_agent import wait_for
-from tests.integration.agent.test_backup import cli
 
 pytestmark = pytest.mark.slow
 

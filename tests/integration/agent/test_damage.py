@@ -12,23 +12,11 @@ import pytest
 
 from meshcron.store.files.wal import scan
 from tests.integration.agent import disk_failpoint
+from tests.integration.agent.disks import FRAME_BYTES, WAL_HEADER_BYTES, flip
 from tests.integration.agent.real_agent import RealAgent, contents, meshcron, refusal, until_there, wait_for
 from tests.integration.agent.ticks import Ticks
 
 pytestmark = pytest.mark.slow
-
-WAL_HEADER_BYTES = 32
-FRAME_BYTES = 24 + 4096
-"""A frame's header and its page: https://www.sqlite.org/fileformat2.html#walformat."""
-
-
-def flip(file: Path, offset: int, bit: int = 0) -> None:
-    """Flip one bit. Twice is as if nothing had happened."""
-    with file.open("r+b") as stream:
-        stream.seek(offset)
-        byte = stream.read(1)[0]
-        stream.seek(offset)
-        stream.write(bytes([byte ^ 1 << bit]))
 
 
 def refused_as_damaged(agent: RealAgent, file: Path) -> str:

@@ -13,41 +13,11 @@ from pathlib import Path
 import pytest
 
 from meshcron.store.store import RESERVE_BYTES
+from tests.integration.agent.disks import BLOCK, KIB, MIB, Disk
 from tests.integration.agent.real_agent import RealAgent, contents, refusal, wait_for
 from tests.integration.notify.loopback import Hook, Request
 
-KIB = 1024
-MIB = 1024 * KIB
-BLOCK = 4 * KIB
-
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting a tmpfs needs root")
-
-
-class Disk:
-    """A small file system, and a file that takes what is free of it."""
-
-    def __init__(self, mount: Path) -> None:
-        self.mount = mount
-        self._filler = mount / "filler"
-
-    @property
-    def free(self) -> int:
-        """Bytes."""
-        disk = os.statvfs(self.mount)
-        return disk.f_bavail * disk.f_frsize
-
-    def fill(self, leave: int = 0) -> None:
-        """Take all but so many bytes."""
-        with self._filler.open("ab") as file:
-            while self.free > leave:
-                try:
-                    os.write(file.fileno(), b"x" * min(MIB, max(BLOCK, self.free - leave)))
-                except OSError:
-                    return
-
-    def clear(self) -> None:
-        """Give it back."""
-        self._filler.unlink()
 
 
 @pytest.fixture

@@ -5,64 +5,15 @@ from __future__ import annotations
 import re
 import ssl
 import subprocess
-import threading
-from contextlib import contextmanager
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import psutil
 import pytest
 
 from meshcron.domain.excerpts import excerpt_of
-from tests.integration.agent.real_agent import ROOT, RealAgent, meshcron, wait_for
+from tests.integration.agent.http_site import agent, serving, site
+from tests.integration.agent.real_agent import ROOT, meshcron, wait_for
 
-
-class Site(BaseHTTPRequestHandler):
-    """`/STATUS?LOCATION` answers so, `/hang` never, `/short` in part, `/echo` with the request, all else with 200."""
-
-    def do_GET(self):
-        body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
-        self.server.asked.append((self.command, self.path, self.headers.get("Authorization"), body.decode()))
-        path, _, location = self.path[1:].partition("?")
-        if path == "hang":
-            self.rfile.read(1)  # until the caller is gone
-            return
-        self.send_response(int(path) if path.isdigit() else 200)
-        self.send_header("Location", location or self.path)
-        content = " ".join(self.server.asked[-1]).encode() if path.startswith("echo") else b"done"
-        self.send_header("Content-Length", "9" if path == "short" else str(len(content)))
-        self.end_headers()
-        self.wfile.write(content)
-
-    def do_POST(self):
-        self.do_GET()
-
-    def log_message(self, *_):
-        pass
-
-
-@contextmanager
-def serving(tls=None):
-    with ThreadingHTTPServer(("127.0.0.1", 0), Site) as server:
-        if tls:
-            server.socket = tls.wrap_socket(server.socket, server_side=True)
-        server.asked, server.url = [], f"http{'s' if tls else ''}://127.0.0.1:{server.server_port}"
-        threading.Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
-        yield server
-        server.shutdown()
-
-
-@pytest.fixture
-def site():
-    with serving() as server:
-        yield server
-
-
-@pytest.fixture(scope="module")
-def agent(tmp_path_factory):
-    real = RealAgent(tmp_path_factory.mktemp("http") / "data", "--tag", "role=web")
-    real.start()
-    yield real
-    real.stop()
+__all__ = ["agent", "site"]
 
 
 def outcome(agent, **config):

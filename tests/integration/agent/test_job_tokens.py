@@ -6,8 +6,8 @@ import pytest
 from click.testing import CliRunner
 
 from meshcron.cli.root import root
+from tests.integration.agent.commands import cli, restore
 from tests.integration.agent.real_agent import RealAgent
-from tests.integration.agent.test_backup import cli, restore
 from tests.unit.api.api_client import Client
 
 pytestmark = pytest.mark.slow

@@ -7,8 +7,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from tests.integration.agent.commands import cli
 from tests.integration.agent.real_agent import meshcron, until_there, wait_for
-from tests.integration.agent.test_backup import cli
 from tests.unit.api.api_client import Client
 from tests.unit.web.conftest import Browser
 

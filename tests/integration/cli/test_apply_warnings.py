@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.test_real_api import Cli, api, cli, data  # noqa: F401
+from tests.integration.cli.real_api import Cli, api, cli, data  # noqa: F401
 
 Apply = Callable[..., list[str]]
 HEAD = "name: a\nschedule: '@daily'\n"

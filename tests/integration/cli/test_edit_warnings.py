@@ -9,7 +9,7 @@ import pytest
 
 from tests.integration.agent.conftest import agent
 from tests.integration.agent.real_agent import until_there, wait_for
-from tests.integration.cli.test_reassign import cli
+from tests.integration.cli.agent_cli import cli
 
 __all__ = ["agent", "cli"]
 

@@ -11,7 +11,7 @@ import pytest
 from meshcron.cli.base.failures import JOB_FAILED, Failure
 from meshcron.cli.files import crontabs, import_jobs
 from meshcron.text.cron import cron_environment
-from tests.integration.cli.test_real_api import Cli, api, cli, data  # noqa: F401
+from tests.integration.cli.real_api import Cli, api, cli, data  # noqa: F401
 
 TEXT = b"# f\xfcr uns\r\nA=1\r\n  0 3 * * * tidy\r\n# 0 4 * * * old\r\n@daily report\r\n"
 

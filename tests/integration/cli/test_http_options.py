@@ -8,7 +8,7 @@ import pytest
 from click.testing import CliRunner
 
 from meshcron.cli.root import root
-from tests.integration.agent.test_http_jobs import agent, site
+from tests.integration.agent.http_site import agent, site
 
 __all__ = ["agent", "site"]
 

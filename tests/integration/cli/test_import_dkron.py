@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from tests.integration.cli.test_real_api import Cli, api, cli, data  # noqa: F401
+from tests.integration.cli.real_api import Cli, api, cli, data  # noqa: F401
 
 
 def job(name: str, **more: Any) -> dict[str, Any]:

@@ -11,7 +11,7 @@ import requests
 from click.testing import CliRunner
 
 from meshcron.cli.root import root
-from tests.integration.cli.test_real_api import api  # noqa: F401
+from tests.integration.cli.real_api import api  # noqa: F401
 
 MIB = "x" * 2**20
 ESCAPED = "#" + '"' * 600_000 + "\n"

@@ -6,26 +6,15 @@ import getpass
 import json
 
 import pytest
-from click.testing import CliRunner
 
-from meshcron.cli.root import root
 from tests.integration.agent.conftest import agent
 from tests.integration.agent.real_agent import wait_for
+from tests.integration.cli.agent_cli import cli
 from tests.integration.notify.loopback import Hook
 
-__all__ = ["agent"]
+__all__ = ["agent", "cli"]
 
 pytestmark = pytest.mark.slow
-
-
-@pytest.fixture
-def cli(agent):
-    def run(*args, code=0):
-        done = CliRunner().invoke(root, args, env={"MESHCRON_DATA_DIR": str(agent.folder)}, prog_name="meshcron")
-        assert done.exit_code == code, done.output
-        return done
-
-    return run
 
 
 def rename(agent, name):

@@ -4,24 +4,15 @@ from __future__ import annotations
 
 import json
 import shutil
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from tests.certificates import certificate
 from tests.integration.agent.real_agent import RealAgent, meshcron
 
 pytestmark = pytest.mark.skipif(shutil.which("openssl") is None, reason="openssl makes the certificate")
-
-
-def certificate(folder: Path, name: str = "DNS:web1.lan") -> tuple[Path, Path]:
-    """A certificate for one name, signed by itself, and its key."""
-    key, made = folder / "key.pem", folder / "cert.pem"
-    words = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 2 -subj /CN=web1.lan"
-    names = ["-addext", f"subjectAltName={name}", "-keyout", str(key), "-out", str(made)]
-    subprocess.run([*words.split(), *names], check=True, capture_output=True)
-    return made, key
 
 
 @pytest.fixture

@@ -26,7 +26,7 @@ from tests.integration.agent.real_agent import wait_for
 from tests.integration.mesh.real_cluster import three_voters
 from tests.integration.notify.loopback import Hook
 from tests.unit.web.conftest import Browser
-from tests.unit.web.test_pages import page
+from tests.unit.web.reading import page
 
 SEED = int(os.environ.get("MESHCRON_AGREEMENT_SEED", "1"))
 JOBS = 12

@@ -15,9 +15,8 @@ from meshcron.store.files.hard_state import HardStateFile
 from meshcron.store.files.wal import scan
 from meshcron.store.store import HARD_STATE
 from tests.integration.agent import disk_failpoint
+from tests.integration.agent.disks import FRAME_BYTES, MIB, WAL_HEADER_BYTES, Disk, flip
 from tests.integration.agent.real_agent import contents, meshcron, refusal, wait_for
-from tests.integration.agent.test_damage import FRAME_BYTES, WAL_HEADER_BYTES, flip
-from tests.integration.agent.test_full_disk import MIB, Disk
 from tests.integration.mesh.real_cluster import SHORT_TIMERS, MeshAgent, RealCluster, Watch
 
 DISK_BYTES = 40 * MIB

@@ -7,7 +7,7 @@ import pytest
 from tests.etcd import PREFIX, Etcd
 from tests.integration.agent.real_agent import meshcron, refusal, wait_for
 from tests.integration.mesh.real_cluster import MeshAgent, RealCluster, Watch
-from tests.integration.mesh.test_moving import start_replicas, stop_replicas
+from tests.integration.mesh.replicas import start_replicas, stop_replicas
 
 pytestmark = [pytest.mark.slow, pytest.mark.named]
 

@@ -10,8 +10,8 @@ from healthchecks_decorator import healthcheck
 
 from meshcron.api.application import BODY_DROPPED
 from tests.integration.agent.real_agent import RealAgent, refusal, wait_for
+from tests.integration.mesh.commands import cli
 from tests.integration.mesh.real_cluster import RealCluster
-from tests.integration.mesh.test_tags import cli
 from tests.unit.api.api_client import Client
 
 pytestmark = pytest.mark.slow

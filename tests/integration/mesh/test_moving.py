@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import json
-
 import pytest
 
 from tests.etcd import Etcd
 from tests.integration.agent.real_agent import meshcron, wait_for
 from tests.integration.mesh.real_cluster import RealCluster
+from tests.integration.mesh.replicas import start_replicas, stop_replicas, wait_for_addresses
 
 RUNS = 12
 """More records than the 10 of each job that a snapshot in etcd keeps."""
@@ -37,32 +36,6 @@ def add_history(cluster, replicas, runs):
     for agent in replicas:
         wait_for(lambda: [one["status"] for one in agent.executions("history")] == ["success"] * count)  # noqa: B023
     return contents(leader)
-
-
-def wait_for_addresses(agent):
-    """Wait until the agent has saved the addresses of both other voters. The file is missing until it knows one."""
-    file = agent.folder / "others"
-    wait_for(lambda: file.exists() and len(json.loads(file.read_text())["gates"]) == 2)
-
-
-def stop_replicas(cluster, replicas):
-    """Stop the followers, then the leader. Returns the leader."""
-    leader = cluster.leader
-    for agent in replicas:
-        wait_for_addresses(agent)
-    for agent in sorted(replicas, key=lambda agent: agent is leader):
-        assert agent.stop() == 0
-    return leader
-
-
-def start_replicas(cluster, first, replicas):
-    first.start()
-    for agent in replicas:
-        if agent is not first:
-            agent.spawn()
-    for agent in replicas:
-        agent.wait()
-    cluster.heal(voters=3)
 
 
 @pytest.mark.slow

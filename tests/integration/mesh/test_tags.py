@@ -6,11 +6,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from click.testing import CliRunner, Result
 
-from meshcron.cli.root import root
 from tests.integration.agent.real_agent import wait_for
-from tests.integration.mesh.real_cluster import MeshAgent, RealCluster
+from tests.integration.mesh.commands import cli
+from tests.integration.mesh.real_cluster import RealCluster
 
 pytestmark = pytest.mark.slow
 
@@ -24,10 +23,6 @@ def pair(folder: Path, ledger: str) -> Iterator[RealCluster]:
         yield cluster
     finally:
         cluster.close()
-
-
-def cli(agent: MeshAgent, line: str) -> Result:
-    return CliRunner().invoke(root, ["--data-dir", str(agent.folder), *line.split()])
 
 
 def test_an_admin_tags_a_worker(pair: RealCluster) -> None:

@@ -26,7 +26,7 @@ from meshcron.net.keys import GATE, GATE_CLIENT, ClusterKey, CurvePair, new_curv
 from meshcron.net.sockets.curve import LAN, SocketTimeouts, harden
 from meshcron.runtime.processes.host.agent_limits import raise_limit
 from tests.integration.net.net_stage import CLUSTER, HOST, inspected, linked, sample, stations, until
-from tests.integration.net.test_strangers import CUT_SECONDS, busy, calling, closed, noises
+from tests.integration.net.strangers import CUT_SECONDS, busy, calling, closed, noises
 from tests.stalls import Stalls
 
 KEY = ClusterKey(secrets.token_bytes(32))

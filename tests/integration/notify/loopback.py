@@ -16,7 +16,7 @@ from typing import Any, NamedTuple, Self
 from aiosmtpd.controller import Controller
 from aiosmtpd.smtp import AuthResult, Envelope, LoginPassword, Session
 
-from tests.integration.cli.test_tls import certificate
+from tests.certificates import certificate
 
 WAIT_SECONDS = 20.0
 """A message arrives within milliseconds; the machine of a test may be busy."""

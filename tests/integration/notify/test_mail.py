@@ -14,7 +14,7 @@ from aiosmtpd.smtp import SMTP
 from msgspec.structs import replace
 
 from meshcron.domain.notices import Receiver, SendResult
-from tests.integration.cli.test_tls import certificate
+from tests.certificates import certificate
 from tests.integration.notify.loopback import Mailbox, free_port
 from tests.integration.notify.messages import FAILED, MESSAGE, attempt, send, sender
 

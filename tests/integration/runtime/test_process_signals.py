@@ -9,30 +9,14 @@ import signal
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from meshcron.core.events import ProcessEnded
 from meshcron.runtime.processes.host.table import Table, process_stat
+from tests.integration.runtime.job_processes import Stage, alive, written
 
 Play = Callable[..., None]
-Stage = Any
-
-
-async def written(stage: Stage, path: Path, count: int = 1) -> list[int]:
-    """The pids that a job wrote into a file, once it has written that many."""
-
-    def lines() -> list[str]:
-        return path.read_text().split("\n")[:-1] if path.exists() else []
-
-    await stage.until(lambda: len(lines()) >= count)
-    return [int(line) for line in lines()]
-
-
-def alive(pid: int) -> bool:
-    stat = process_stat(pid)
-    return stat is not None and stat.state != "Z"
 
 
 def test_term_reaches_the_whole_group(play: Play, tmp_path: Path) -> None:

@@ -11,8 +11,8 @@ import pytest
 from meshcron.core.events import ProcessCancelled, ProcessLost
 from meshcron.runtime.processes import barrier, starts
 from meshcron.runtime.processes.host import syscalls
-from tests.integration.runtime.test_process_signals import alive, written
-from tests.integration.runtime.test_start_barrier import barrier as due_in
+from tests.integration.runtime.job_processes import alive, written
+from tests.integration.runtime.job_processes import barrier as due_in
 
 
 @pytest.fixture

@@ -15,7 +15,7 @@ import psutil
 import pytest
 
 from meshcron.core.events import ProcessCancelled, ProcessEnded, ProcessLost, ProcessStarted
-from meshcron.domain.model import Barrier, SealedSecret
+from meshcron.domain.model import SealedSecret
 from meshcron.domain.reasons import MACHINE_RESTARTED
 from meshcron.runtime.processes.barrier import boot_us
 from meshcron.runtime.processes.host.table import children
@@ -23,12 +23,9 @@ from meshcron.runtime.processes.launch import RunAsPolicy
 from meshcron.runtime.processes.secrets import directory_of, files_root
 from meshcron.vault import Vault
 from tests.integration.runtime.conftest import Play, Stage, wall_us
+from tests.integration.runtime.job_processes import barrier
 
 pytestmark = pytest.mark.slow
-
-
-def barrier(seconds: float, deadline: float = 60) -> Barrier:
-    return Barrier(boot_us() + int(seconds * 1e6), boot_us() + int(deadline * 1e6))
 
 
 def status(stage: Stage, execution_id: str = "a") -> list[str]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import random
-from typing import Any
 
 import pytest
 from hypothesis import given, seed
@@ -16,6 +15,7 @@ from meshcron.text.cron.crontab_schedules import FIELDS, Range, clock_change_dif
 from tests.debian_cron import SCHEDULES, STARTS, cron_ticks, our_ticks
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import FakeCluster
+from tests.unit.api.samples import imported
 
 
 def assert_as_cron(text: str, zone: str) -> None:
@@ -154,13 +154,6 @@ def test_any_text_is_read(pieces: list[str]) -> None:
 # ---- the jobs that they become
 
 BACKUP = "SHELL=/bin/bash\nMAILTO=me@example.org\nRATE=5\n0 3 * * * cd /srv && ./backup.sh --all%y\n"
-
-
-def imported(client: Client, text: str, **more: Any) -> list[dict[str, Any]]:
-    answer = client("POST", "/v1/import", {"crontab": text, "agent": "agent1", "timezone": "Europe/Berlin", **more})
-    assert answer.status == 200, answer.json
-    lines: list[dict[str, Any]] = answer.json["lines"]
-    return lines
 
 
 def test_a_job_runs_where_and_as_it_did(admin: Client, cluster: FakeCluster) -> None:

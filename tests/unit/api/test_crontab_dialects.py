@@ -16,7 +16,7 @@ from meshcron.core.schedule.schedule import parse
 from meshcron.text.cron import crontab
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import FakeCluster
-from tests.unit.api.test_crontab import imported
+from tests.unit.api.samples import imported
 
 ANACRONTAB = "SHELL=/bin/sh\n# period delay name command\n1\t5\tdaily\tnice tidy\n@monthly 15 cron.monthly report -a\n"
 

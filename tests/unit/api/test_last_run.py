@@ -14,25 +14,7 @@ from meshcron.service.last_run import LastRun, summary
 from meshcron.service.service import Service
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import NOW_US, FakeCluster
-
-AGENTS = {"one": "node-1", "two": "node-2", "six": "node-3"}
-
-
-def run(cluster: FakeCluster, name: str, run_id: str, **outcomes: Status) -> None:
-    """A run of a job, its agents in the order in which they ended; and the job's counters after it."""
-    for agent, status in outcomes.items():
-        ended = cluster.add_execution(name, status, run_id=run_id, agent=agent, node_id=AGENTS[agent])
-        view = cluster.views[name]
-        if status is Status.SUCCESS:
-            counted = {
-                "success_count": view.success_count + 1,
-                "last_success_wall_us": ended.finished_wall_us,
-            }
-        elif status.final:
-            counted = {"error_count": view.error_count + 1, "last_error_wall_us": ended.finished_wall_us}
-        else:
-            continue
-        cluster.views[name] = msgspec.structs.replace(view, last_status=str(status), **counted)
+from tests.unit.api.samples import run
 
 
 def test_one_of_three_machines_failed(admin: Client, cluster: FakeCluster) -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +13,7 @@ import pytest
 
 from meshcron.cli.root import ALIASES, COMMANDS, root
 from tests.manual import cli_reference
+from tests.unit.cli.command_tree import leaves
 
 HEAVY = ("tornado", "zmq", "zeroconf", "asyncio", "msgspec", "croniter", "http.client", "subprocess", "hashlib")
 
@@ -34,18 +34,6 @@ def test_every_command_has_help(cli: Any, name: str) -> None:
     assert result.exit_code == 0
     assert "Usage: meshcron" in result.stdout
     assert "\\b" not in result.stdout
-
-
-def leaves(command: click.Command, path: str = "") -> Iterator[tuple[str, click.Command]]:
-    """Every command that does something, with what one types for it."""
-    ctx = click.Context(command)
-    if isinstance(command, click.Group):
-        for name in command.list_commands(ctx):
-            found = command.get_command(ctx, name)
-            assert found is not None
-            yield from leaves(found, f"{path} {name}")
-    if not isinstance(command, click.Group) or command.invoke_without_command:
-        yield path.strip(), command
 
 
 @pytest.mark.parametrize(

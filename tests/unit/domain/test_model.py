@@ -10,7 +10,7 @@ from meshcron.domain.model import is_named_run, manual_run_id
 from meshcron.errors import Conflict, InvalidRequest
 from meshcron.formats.messages import Admit
 from tests.unit.core.lab import Lab
-from tests.unit.core.leader.test_proposals import profile
+from tests.unit.core.samples import profile
 
 
 @pytest.fixture

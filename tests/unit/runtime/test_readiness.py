@@ -23,7 +23,7 @@ from meshcron.runtime.shutdown import Shutdown
 from meshcron.runtime.status import AgentStatus
 from tests.unit.core.disk import NODE
 from tests.unit.core.lab import Lab
-from tests.unit.runtime.test_status import FACTS
+from tests.unit.runtime.samples import FACTS
 
 
 def wait(

@@ -20,20 +20,11 @@ from meshcron.errors import InvalidSchedule
 from meshcron.formats.ledger_messages import Fence
 from meshcron.formats.messages import Admit, Endpoint, Heartbeat, Profile, Stop
 from meshcron.formats.rows import MarkRow
-from meshcron.runtime.status import ALIVE, FAILED, LEAVING, AgentInfo, AgentStatus, host_attributes, unreached
+from meshcron.runtime.status import ALIVE, FAILED, LEAVING, AgentStatus, host_attributes, unreached
 from meshcron.version import version
 from tests.unit.core.disk import CLUSTER, NODE, START_WALL_US, second
 from tests.unit.core.lab import Lab
-
-FACTS = AgentInfo(
-    node_id=NODE,
-    name="one",
-    fingerprint="ab12",
-    slots=2,
-    machine={"meshcron.os": "linux"},
-    started_wall_us=START_WALL_US,
-    warnings=("the API is open",),
-)
+from tests.unit.runtime.samples import FACTS
 
 
 def standing(lab: Lab) -> AgentStatus:

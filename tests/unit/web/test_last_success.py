@@ -12,8 +12,8 @@ from meshcron.domain.model import Status
 from meshcron.domain.notices import Message, Notice
 from meshcron.runtime.notify.text import Formatter
 from meshcron.service.last_success import with_last_successes
-from tests.unit.api.test_last_run import run
-from tests.unit.web.test_pages import page, words
+from tests.unit.api.samples import run
+from tests.unit.web.reading import page, words
 
 OK, FAILED = Status.SUCCESS, Status.FAILED
 

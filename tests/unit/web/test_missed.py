@@ -6,9 +6,8 @@ import pytest
 
 from meshcron.domain.constants import HOUR_US
 from meshcron.domain.model import Status
-from tests.unit.api.test_last_run import run
-from tests.unit.web.test_offline import last_cell
-from tests.unit.web.test_pages import page, words
+from tests.unit.api.samples import run
+from tests.unit.web.reading import last_cell, page, words
 
 DEADLINE = "agent down for longer than start_deadline (30 s)"
 

@@ -8,8 +8,8 @@ from meshcron.domain.constants import MINUTE_US
 from meshcron.domain.job_fields import BLANK_JOB
 from meshcron.domain.model import Status
 from meshcron.service.actions.monitors import secret_hash
-from tests.unit.web.pages.test_edit import fields, new_form
-from tests.unit.web.test_pages import EVIL, page
+from tests.unit.web.job_form import fields, new_form
+from tests.unit.web.reading import EVIL, page
 
 
 def test_the_form_creates_a_monitor_and_ignores_the_hidden_inputs(admin, cluster):

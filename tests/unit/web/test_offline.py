@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import re
-
 import pytest
 
 from meshcron.domain.constants import HOUR_US, MINUTE_US, SECOND_US
 from meshcron.domain.model import AWAITS_AGENT, Status
 from tests.unit.api.api_fake import NOW_US
-from tests.unit.api.test_last_run import run
-from tests.unit.web.test_pages import page, words
+from tests.unit.api.samples import run
+from tests.unit.web.reading import last_cell, page
 
 MISSED = [(Status.ARMED, AWAITS_AGENT), (Status.SKIPPED, "agent down: a later run makes up for it"), (Status.ARMED, "")]
 """A run that will catch up, a run that a later one replaces, and a run that was ordered before the machine failed."""
@@ -22,12 +20,6 @@ def miss(cluster, status, reason):
     cluster.wall_us = NOW_US + HOUR_US + 2 * MINUTE_US
     times = {"scheduled_wall_us": cluster.wall_us - 20 * SECOND_US, "started_wall_us": 0, "finished_wall_us": 0}
     cluster.add_execution("backup", status, run_id="r2", agent="nas", node_id="node-9", reason=reason, **times)
-
-
-def last_cell(admin, query=""):
-    return words(
-        '<main id="main">' + re.search(r'<td class="state">.*?</td>', page(admin, f"/ui/jobs{query}"), re.DOTALL)[0]
-    )
 
 
 @pytest.mark.parametrize(("status", "reason"), MISSED)

@@ -13,30 +13,7 @@ from meshcron.domain.model import Status
 from meshcron.errors import NoLeader
 from tests.unit.api.api_fake import NOW_US, FakeCluster
 from tests.unit.web.conftest import Browser, Visit
-
-EVIL = '<script>alert("1")</script>'
-
-
-def page(browser: Browser, path: str) -> str:
-    """A page, which must be whole."""
-    answer = browser.get(path)
-    assert answer.status == 200, answer.body.decode()
-    return answer.body.decode()
-
-
-def words(html: str) -> str:
-    """What a person reads of it."""
-    return " ".join(re.sub(r"<[^>]*>", " ", html.partition('<main id="main">')[2]).split())
-
-
-def fail(cluster: FakeCluster, name: str, **more: object) -> str:
-    """A job whose last run failed. Returns the run."""
-    cluster.add_job(name)
-    found = cluster.add_execution(
-        name, Status.FAILED, exit_code=1, output_tail="copying\nno space left\n", output_bytes=22, **more
-    )
-    cluster.note_end(name, "failed", found.finished_wall_us)
-    return found.run_id
+from tests.unit.web.reading import EVIL, fail, page, words
 
 
 def test_empty_cluster(admin: Browser) -> None:

@@ -9,7 +9,7 @@ from meshcron.domain.pauses import Paused
 from meshcron.web.widgets.text import Times
 from tests.unit.api.api_fake import NOW_US, FakeCluster
 from tests.unit.web.conftest import Browser
-from tests.unit.web.test_pages import page, words
+from tests.unit.web.reading import page, words
 
 LATER = f"{Times(NOW_US).local(NOW_US + 3 * HOUR_US):%Y-%m-%dT%H:%M}"
 """As a browser sends a field of the type datetime-local."""

@@ -10,8 +10,8 @@ import pytest
 from meshcron.domain.constants import HOUR_US
 from meshcron.domain.model import Status
 from meshcron.web.pages import machines
-from tests.unit.api.test_last_run import run
-from tests.unit.web.test_pages import page, words
+from tests.unit.api.samples import run
+from tests.unit.web.reading import page, words
 
 SHOWN = {"success": "OK", "failed": "failed", "timeout": "timed out", "lost": "lost", "killed": "killed"}
 WORST_FIRST = ("failed", "timeout", "lost", "killed", "success")

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from meshcron.domain.notices import Delivery, ReceiverTestResult
-from tests.integration.cli.test_tls import certificate
+from tests.certificates import certificate
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import NOW_US, FakeCluster
 

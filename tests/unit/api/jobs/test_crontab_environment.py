@@ -10,7 +10,7 @@ from meshcron.service.actions.crontab_environment import with_umask_in_command
 from meshcron.text.cron.crontab import TAKEN_OVER
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import FakeCluster
-from tests.unit.api.test_crontab import imported
+from tests.unit.api.samples import imported
 
 ADD = "meshcron notify add cron-mail --kind mail --on output"
 

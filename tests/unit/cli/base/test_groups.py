@@ -7,8 +7,8 @@ import pytest
 
 from meshcron.cli.base.groups import COMMON_OPTIONS
 from meshcron.cli.root import root
+from tests.unit.cli.command_tree import leaves
 from tests.unit.cli.conftest import make_execution, make_job
-from tests.unit.cli.test_root import leaves
 
 LISTS = ("", "token", "secret", "calendar", "notify", "members")
 OF_AGENTS = [path for path, command in leaves(root) if any("--token-file" in one.opts for one in command.params)]

@@ -2,21 +2,19 @@
 
 from __future__ import annotations
 
-from typing import Any
-
-import msgspec
 import pytest
 from msgspec.structs import replace
 
 from meshcron.core.leader.placement.intents import NO_MATCH, NO_MEMBER
-from meshcron.domain.model import Execution, Resource
-from meshcron.domain.notices import Notice, NotifyRule, Receiver
+from meshcron.domain.model import Resource
+from meshcron.domain.notices import NotifyRule
 from meshcron.domain.reasons import reason_of
 from meshcron.domain.results import UNINTENDED
 from meshcron.formats import entries
 from meshcron.formats.messages import AGENT_WAS_AWAY as AWAY
 from meshcron.formats.messages import ResultItem
 from tests.unit.core.book import Book
+from tests.unit.core.catalog.notifying import add, run, waiting
 from tests.unit.core.disk import second
 
 
@@ -28,29 +26,9 @@ def book() -> Book:
     return book
 
 
-def add(book: Book, name: str = "ops", **fields: Any) -> None:
-    one = Receiver(**{"kind": "webhook", "to": "http://localhost/", **fields})
-    book.apply(entries.ResourcePut(Resource("receiver", name, msgspec.json.encode(one).decode())))
-
-
-def waiting(book: Book) -> dict[tuple[str, str], list[Notice]]:
-    """The notices that wait, by receiver and address."""
-    return {
-        address: [one.notice for one in queue.waiting.values()] for address, queue in book.state.notices.queues.items()
-    }
-
-
 def told(book: Book, name: str = "ops", to: str = "") -> list[tuple[str, str]]:
     """What a receiver is told: (event, agent)."""
     return [(one.event, one.agent) for one in waiting(book).get((name, to), [])]
-
-
-def run(book: Book, tick: int, *codes: int) -> list[Execution]:
-    """A run on as many agents as there are exit codes."""
-    opened = book.launch(tick, targets=tuple(range(1, len(codes) + 1))).opened
-    for execution, code in zip(opened, codes, strict=True):
-        book.end(execution, success=code == 0, at=tick)
-    return opened
 
 
 def test_nothing_is_stored_below_protocol_3() -> None:

@@ -16,7 +16,7 @@ from meshcron.formats import entries
 from meshcron.formats.messages import AGENT_WAS_AWAY
 from meshcron.service.last_run import summary
 from tests.unit.core.book import Book
-from tests.unit.core.catalog.test_notifications import add, run
+from tests.unit.core.catalog.notifying import add, run
 from tests.unit.core.disk import second
 
 OUTCOMES = ("success", "failed", "timeout", "lost", "killed", "skipped")

@@ -9,7 +9,7 @@ from meshcron.domain.notices import Message, NotifyRule
 from meshcron.formats import entries
 from meshcron.runtime.notify.text import Formatter
 from tests.unit.core.book import Book
-from tests.unit.core.catalog.test_notifications import add, run, waiting
+from tests.unit.core.catalog.notifying import add, run, waiting
 from tests.unit.core.disk import second
 from tests.unit.core.lab import Lab
 

@@ -11,22 +11,10 @@ from meshcron.core.turn import Turn
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Instant
 from meshcron.formats.ledger_messages import Fence
-from meshcron.formats.messages import Endpoint, Heartbeat, Profile
+from meshcron.formats.messages import Heartbeat, Profile
+from tests.unit.core.joining.starts import start
 
 NOW_US = 100 * SECOND_US
-
-
-def start(number: int, start_id: str, node_id: str = "other") -> Profile:
-    return Profile(
-        node_id=node_id,
-        name="one",
-        public_key="",
-        endpoint=Endpoint("", 0, 0, 0),
-        tags={},
-        facts={},
-        incarnation=number,
-        start_id=start_id,
-    )
 
 
 def beat(ring: Ring, profile: Profile, at_us: int) -> None:

@@ -9,7 +9,7 @@ from meshcron.core.turn import Turn
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Instant
 from meshcron.formats.messages import Hello, Wait
-from tests.unit.core.joining.test_clones import start
+from tests.unit.core.joining.starts import start
 
 
 def test_a_suspected_copy_asks_the_leader_until_it_has_decided():

@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-from typing import Any
-
-import msgspec
 import pytest
 
-from meshcron.domain.commands import DeleteResource, PutJob, PutResource
+from meshcron.domain.commands import DeleteResource, PutJob
 from meshcron.domain.constants import MINUTE_US, SECOND_US
 from meshcron.domain.model import Job, Resource
-from meshcron.domain.notices import Message, NotifyRule, Receiver, SendResult
+from meshcron.domain.notices import Message, NotifyRule, SendResult
 from meshcron.errors import Conflict, InvalidRequest
 from tests.unit.core.disk import second
 from tests.unit.core.lab import Lab
+from tests.unit.core.samples import receiver
 
 NEVER = "@manually"
 MINUTE = 60
@@ -25,13 +23,6 @@ def lab() -> Lab:
     lab.advance(2)
     receiver(lab)
     return lab
-
-
-def receiver(lab: Lab, name: str = "ops", **fields: Any) -> None:
-    """Somebody is told by a webhook."""
-    one = Receiver(**{"kind": "webhook", "to": "http://localhost/", **fields})
-    answer = lab.ask(PutResource(Resource("receiver", name, msgspec.json.encode(one).decode())))
-    assert isinstance(answer, Resource), answer
 
 
 def fail(lab: Lab, *names: str, code: int = 1) -> None:

@@ -18,9 +18,10 @@ from meshcron.errors import (
     UnknownExecution,
     UnknownJob,
 )
-from meshcron.formats.messages import Admit, Endpoint, Profile
+from meshcron.formats.messages import Admit
 from tests.unit.core.disk import second
 from tests.unit.core.lab import Lab
+from tests.unit.core.samples import profile
 
 
 @pytest.fixture
@@ -253,12 +254,6 @@ def test_tokens(lab: Lab) -> None:
 
 
 # ---- RemoveMember
-
-
-def profile(name: str, node_id: str) -> Profile:
-    return Profile(
-        node_id=node_id, name=name, public_key=name, endpoint=Endpoint("", 0, 0, 0), tags={}, facts={}, incarnation=1
-    )
 
 
 @pytest.mark.parametrize("by", ["another", "b" * 32])

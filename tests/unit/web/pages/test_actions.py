@@ -6,7 +6,7 @@ import pytest
 
 from meshcron.domain.constants import RANKS
 from meshcron.domain.model import Status
-from tests.unit.web.test_pages import page
+from tests.unit.web.reading import page
 
 ACTIONS = [
     ("/ui/jobs/a", "ask-delete", "editor"),

@@ -13,7 +13,7 @@ from meshcron.formats.api_constants import UNIX_USER
 from meshcron.web.pages.audit import COUNT
 from meshcron.web.widgets.text import Times
 from tests.unit.api.api_fake import NODE_ID, NOW_US
-from tests.unit.web.test_pages import page, words
+from tests.unit.web.reading import page, words
 
 LATER_US = NOW_US + DAY_US
 

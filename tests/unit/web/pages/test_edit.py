@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from html.parser import HTMLParser
 
 import pytest
 
@@ -13,45 +12,8 @@ from meshcron.errors import NoLeader
 from meshcron.web.widgets.job_fields import normalized
 from tests.unit.api.api_fake import FakeCluster
 from tests.unit.web.conftest import Browser, Visit
-from tests.unit.web.test_pages import EVIL, page, words
-
-HIDDEN = re.compile(r'<input type="hidden" name="(\w+)" value="([^"]*)">')
-
-
-class _Form(HTMLParser):
-    """Collects what a browser would submit (HTML standard, "constructing the entry list")."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.values: dict[str, str] = {}
-        self._select = self._area = ""
-
-    def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
-        given = {key: value or "" for key, value in attrs}
-        if tag == "input" and (given.get("type") != "checkbox" or "checked" in given):
-            self.values[given["name"]] = re.sub("[\r\n]", "", given["value"])
-        elif tag == "select":
-            self._select = given["name"]
-        elif tag == "option" and ("selected" in given or self._select not in self.values):
-            self.values[self._select] = given["value"]
-        elif tag == "textarea":
-            self._area = given["name"]
-
-    def handle_data(self, data: str) -> None:
-        if self._area:
-            self.values[self._area], self._area = re.sub("\r\n?", "\n", data).removeprefix("\n"), ""
-
-
-def fields(html: str) -> dict[str, str]:
-    """The values of the job form on a page."""
-    form = _Form()
-    form.feed(html[html.index('<form class="editor"') :].partition("</form>")[0])
-    return form.values
-
-
-def new_form(browser: Browser) -> dict[str, str]:
-    """A blank form in which the user has chosen all machines."""
-    return fields(page(browser, "/ui/new")) | {"on": "all"}
+from tests.unit.web.job_form import fields, new_form
+from tests.unit.web.reading import EVIL, page, words
 
 
 def test_new_job(admin: Browser, cluster: FakeCluster) -> None:

@@ -13,10 +13,10 @@ from meshcron.domain.model import Job
 from meshcron.service.schema.forms import job_form, job_patch
 from meshcron.web.widgets.job_fields import form_values, normalized, patch
 from tests.browser.demo import DemoCluster
-from tests.unit.api.jobs.test_job_sets import EVERY_FIELD
+from tests.unit.api.samples import EVERY_FIELD
 from tests.unit.web.conftest import Browser
-from tests.unit.web.pages.test_edit import fields, new_form
-from tests.unit.web.test_pages import page
+from tests.unit.web.job_form import fields, new_form
+from tests.unit.web.reading import page
 
 EDIT = "/ui/jobs/a/edit"
 BASE = {"name": "a", "schedule": "0 3 * * *", "command": "true"}

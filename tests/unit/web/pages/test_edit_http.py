@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from meshcron.service.schema.http_jobs import KEYS
-from tests.unit.web.pages.test_edit import fields, new_form
-from tests.unit.web.test_pages import EVIL, page
+from tests.unit.web.job_form import fields, new_form
+from tests.unit.web.reading import EVIL, page
 
 URL = "http://127.0.0.1:9/"
 NEW = {"name": "a", "schedule": "@daily", "executor": "http"}

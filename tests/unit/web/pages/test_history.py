@@ -12,7 +12,7 @@ from meshcron.domain.model import Status
 from meshcron.web.pages.history import HALF_HOUR_US
 from tests.unit.api.api_fake import NOW_US, FakeCluster
 from tests.unit.web.conftest import Browser
-from tests.unit.web.test_pages import page, words
+from tests.unit.web.reading import page, words
 
 
 def found(browser: Browser, query: str = "") -> list[str]:

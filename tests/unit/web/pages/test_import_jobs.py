@@ -7,8 +7,8 @@ import pytest
 from meshcron.errors import NoLeader
 from tests.unit.api.api_fake import FakeCluster
 from tests.unit.web.conftest import Browser, Visit
-from tests.unit.web.pages.test_edit import HIDDEN
-from tests.unit.web.test_pages import EVIL, page
+from tests.unit.web.job_form import HIDDEN
+from tests.unit.web.reading import EVIL, page
 
 PASTED = {
     "crontab": f"@daily one\r\n\r\n@daily two {EVIL}",

@@ -11,8 +11,7 @@ from meshcron.domain.constants import HOUR_US, INDEFINITE_US, MINUTE_US, SECOND_
 from meshcron.service.job_metadata import SOURCE
 from meshcron.web.pages import jobs
 from tests.unit.api.api_fake import NOW_US
-from tests.unit.web.pages.test_overview import listed, text
-from tests.unit.web.test_pages import page, words
+from tests.unit.web.reading import listed, page, text, words
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ from meshcron.domain.diagnosis import EtcdEndpoint, EtcdHealth
 from meshcron.domain.model import Status
 from meshcron.web.pages.machines import ring, summary
 from tests.unit.api.api_fake import NOW_US, FakeCluster
-from tests.unit.web.test_pages import EVIL, page, words
+from tests.unit.web.reading import EVIL, page, words
 
 
 def members(kinds):

@@ -10,10 +10,10 @@ import pytest
 from meshcron.domain.notices import Delivery, ReceiverTestResult
 from meshcron.errors import Conflict
 from meshcron.service.service import Service
-from tests.integration.cli.test_tls import certificate
+from tests.certificates import certificate
 from tests.unit.api.api_fake import NOW_US, FakeCluster
 from tests.unit.web.conftest import Browser, Visit
-from tests.unit.web.test_pages import page, words
+from tests.unit.web.reading import page, words
 
 PATH = "/ui/settings"
 

@@ -11,21 +11,13 @@ from msgspec.structs import replace
 from meshcron.domain.constants import DAY_US, HOUR_US, MINUTE_US, SECOND_US
 from meshcron.domain.model import Status
 from tests.unit.api.api_fake import NOW_US
-from tests.unit.web.test_pages import fail, page, words
-
-
-def text(html):
-    return " ".join(re.sub(r"<[^>]*>", " ", html).split())
+from tests.unit.web.reading import fail, listed, page, text, words
 
 
 def tiles(admin):
     """The link of each count, by its text."""
     counts = page(admin, "/ui/").partition('class="tiles"')[2].partition("</nav>")[0]
     return {text(inner): unescape(url) for url, inner in re.findall(r'href="(.*?)">(.*?)</a>', counts, re.DOTALL)}
-
-
-def listed(admin, url):
-    return re.findall(r'<td class="name"><a href="/ui/jobs/([^"]*)"', page(admin, url))
 
 
 def header(admin):

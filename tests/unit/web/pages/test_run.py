@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from meshcron.domain.audit import Note, Record
 from meshcron.domain.model import Job, Status
-from tests.unit.web.test_pages import EVIL, page, words
+from tests.unit.web.reading import EVIL, page, words
 
 BLANK = Job(name="", schedule="")
 

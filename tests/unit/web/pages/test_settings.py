@@ -13,7 +13,7 @@ from meshcron.service.admin.secrets import secret_of
 from meshcron.vault import Vault
 from tests.unit.api.api_fake import NODE_ID, NOW_US, SECRETS, FakeCluster
 from tests.unit.web.conftest import SETTINGS, Browser, Visit
-from tests.unit.web.test_pages import page, words
+from tests.unit.web.reading import page, words
 
 PATH = "/ui/settings"
 

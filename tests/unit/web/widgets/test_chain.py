@@ -12,7 +12,7 @@ from meshcron.domain.model import Status
 from meshcron.service.reads.chains import JOBS_MAX
 from meshcron.web.widgets.chain import Cell, layout
 from tests.unit.api.api_fake import NOW_US
-from tests.unit.web.test_pages import page, words
+from tests.unit.web.reading import page, words
 
 
 def test_layout_keeps_every_edge_and_adds_none():

@@ -11,10 +11,10 @@ from meshcron.service.job_metadata import SOURCE
 from meshcron.service.schema.forms import job_form
 from meshcron.web.widgets import job_yaml
 from tests.unit.api.api_fake import FakeCluster
-from tests.unit.api.jobs.test_job_sets import EVERY_FIELD
+from tests.unit.api.samples import EVERY_FIELD
 from tests.unit.web.conftest import Browser
-from tests.unit.web.pages.test_edit import fields, new_form
-from tests.unit.web.test_pages import page
+from tests.unit.web.job_form import fields, new_form
+from tests.unit.web.reading import page
 
 EDIT = "/ui/jobs/a/edit"
 

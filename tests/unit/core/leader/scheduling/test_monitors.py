@@ -26,7 +26,7 @@ from meshcron.errors import Conflict, InvalidRequest, NotFound
 from meshcron.formats.messages import Run
 from tests.unit.core.disk import contents, second
 from tests.unit.core.lab import Lab
-from tests.unit.core.leader.test_notifier import receiver
+from tests.unit.core.samples import receiver
 
 MINUTELY = "0 * * * * *"
 MISSED = "no ping within 10 s"

@@ -1,0 +1,51 @@
+"""Disk faults for real agents: flipped bits, and a small disk that fills up."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+WAL_HEADER_BYTES = 32
+FRAME_BYTES = 24 + 4096
+"""A frame's header and its page: https://www.sqlite.org/fileformat2.html#walformat."""
+
+
+def flip(file: Path, offset: int, bit: int = 0) -> None:
+    """Flip one bit. Twice is as if nothing had happened."""
+    with file.open("r+b") as stream:
+        stream.seek(offset)
+        byte = stream.read(1)[0]
+        stream.seek(offset)
+        stream.write(bytes([byte ^ 1 << bit]))
+
+
+KIB = 1024
+MIB = 1024 * KIB
+BLOCK = 4 * KIB
+
+
+class Disk:
+    """A small file system, and a file that takes what is free of it."""
+
+    def __init__(self, mount: Path) -> None:
+        self.mount = mount
+        self._filler = mount / "filler"
+
+    @property
+    def free(self) -> int:
+        """Bytes."""
+        disk = os.statvfs(self.mount)
+        return disk.f_bavail * disk.f_frsize
+
+    def fill(self, leave: int = 0) -> None:
+        """Take all but so many bytes."""
+        with self._filler.open("ab") as file:
+            while self.free > leave:
+                try:
+                    os.write(file.fileno(), b"x" * min(MIB, max(BLOCK, self.free - leave)))
+                except OSError:
+                    return
+
+    def clear(self) -> None:
+        """Give it back."""
+        self._filler.unlink()

@@ -1,0 +1,18 @@
+"""A fixture that runs the command line on the data directory of a real agent."""
+
+from __future__ import annotations
+
+import pytest
+from click.testing import CliRunner
+
+from meshcron.cli.root import root
+
+
+@pytest.fixture
+def cli(agent):
+    def run(*args, code=0):
+        done = CliRunner().invoke(root, args, env={"MESHCRON_DATA_DIR": str(agent.folder)}, prog_name="meshcron")
+        assert done.exit_code == code, done.output
+        return done
+
+    return run

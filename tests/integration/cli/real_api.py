@@ -1,0 +1,54 @@
+"""Fixtures: the real API in its own process over a cluster in memory, and the command line for it."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from click.testing import CliRunner, Result
+
+from meshcron.cli.root import root
+
+ROOT = Path(__file__).parents[3]
+PROGRAM = ROOT / "tests" / "unit" / "api" / "api_fake.py"
+
+Cli = Callable[..., Result]
+
+
+@pytest.fixture(scope="module")
+def api() -> Iterator[dict[str, str]]:
+    """Where the API is and a token of an admin; it ends when its standard input does."""
+    with subprocess.Popen(
+        [sys.executable, str(PROGRAM)],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        text=True,
+        env=os.environ | {"PYTHONPATH": str(ROOT)},
+    ) as process:
+        assert process.stdin is not None
+        assert process.stdout is not None
+        yield json.loads(process.stdout.readline())
+        process.stdin.close()
+        process.wait(10)
+
+
+@pytest.fixture
+def cli(api: dict[str, str]) -> Cli:
+    def run(*args: str, code: int = 0, token: str = "") -> Result:
+        env = {"MESHCRON_URL": api["url"], "MESHCRON_TOKEN": token or api["token"]}
+        result = CliRunner().invoke(root, args, env=env, prog_name="meshcron")
+        assert result.exit_code == code, result.output
+        assert "internal error" not in result.stderr
+        return result
+
+    return run
+
+
+def data(result: Result) -> Any:
+    return json.loads(result.stdout)

@@ -1,0 +1,31 @@
+"""Helpers for tests with real job processes: their pids, and their start barriers."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+from meshcron.domain.model import Barrier
+from meshcron.runtime.processes.barrier import boot_us
+from meshcron.runtime.processes.host.table import process_stat
+
+Stage = Any
+
+
+async def written(stage: Stage, path: Path, count: int = 1) -> list[int]:
+    """The pids that a job wrote into a file, once it has written that many."""
+
+    def lines() -> list[str]:
+        return path.read_text().split("\n")[:-1] if path.exists() else []
+
+    await stage.until(lambda: len(lines()) >= count)
+    return [int(line) for line in lines()]
+
+
+def alive(pid: int) -> bool:
+    stat = process_stat(pid)
+    return stat is not None and stat.state != "Z"
+
+
+def barrier(seconds: float, deadline: float = 60) -> Barrier:
+    return Barrier(boot_us() + int(seconds * 1e6), boot_us() + int(deadline * 1e6))

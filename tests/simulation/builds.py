@@ -1,0 +1,26 @@
+"""Simulated machines that run another build."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from meshcron.core.agent import Agent
+from meshcron.core.settings import Settings
+from meshcron.formats import entries
+from meshcron.formats.protocol import FIRST, ProtocolSchema
+from meshcron.formats.rows import Loaded
+from tests.simulation.cluster import Host
+
+
+def install(host: Host, build: type[Agent]) -> None:
+    """Another version, and a restart as `systemctl restart` does it."""
+    host.crash()
+    host.build = build
+    host.start()
+
+
+class Older(Agent):
+    """A build of the first protocol."""
+
+    def __init__(self, settings: Settings, loaded: Loaded) -> None:
+        super().__init__(replace(settings, protocol_schema=ProtocolSchema(FIRST, entries.decode)), loaded)

@@ -1,0 +1,453 @@
+"""Clusters under random faults from a seed (faults.py), then quiet, then the invariants (invariants.py).
+
+A seed is about 60 virtual seconds with the long times of the protocol divided by 20; one in a hundred has up to 50
+agents; one in fifty is 2 hours long with every time as it is in the product.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from meshcron.core.catalog.state.state import State
+from meshcron.core.joining.addresses import PROBE_MAX_US
+from meshcron.core.timing import LAN, SLOW, Timing
+from meshcron.domain import commands
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Resource
+from meshcron.domain.notices import Receiver
+from meshcron.formats.pending import WaitingRun
+from meshcron.formats.protocol import UNASKED
+from tests.simulation.clock_rules import check_jobs_go_on, follows_the_clocks
+from tests.simulation.cluster import Cluster, Weather, applied_on, own_dice
+from tests.simulation.etcd_faults import EtcdFaults
+from tests.simulation.faults import JUMP_CHANCE, POLICIES, ROLES, Faults, some_jobs
+from tests.simulation.invariants import awaits_the_dead, check_all, is_rollout_stalled
+from tests.simulation.networks import Networks
+
+SEEDS = int(os.environ.get("MESHCRON_SEEDS", "200"))
+FIRST = int(os.environ.get("MESHCRON_FIRST_SEED", "0"))
+
+LONG_EVERY = 50
+"""One seed in so many is 2 hours long."""
+
+LAN_EVERY = 3
+"""One in so many of those has the times of a LAN: with ten appends a second they take the longest, so three vote at
+most."""
+
+LONG_AGENTS_MAX = 5
+"""What they say to one another grows with the square: 2 hours of seven take a minute."""
+
+LONG_CRASH_CHANCES = (0, 0.0002, 0.001)
+"""How likely a machine crashes before an effect, during a burst of trouble in a long seed."""
+
+SILENT_CHANCE = 0.5
+"""How likely a crash is one that nobody sees: the power fails."""
+
+LARGE_EVERY = 100
+"""One seed in so many has up to 50 agents."""
+
+AGENTS_MAX = 50
+
+TCP_EVERY = 3
+"""One seed in this many uses TCP-like links (tcp.py). The others drop, duplicate and reorder messages."""
+
+CONDITIONS_EVERY = 7
+"""One seed in this many also has jobs that wait for machines and checks, and rollouts (conditions.py)."""
+
+JUMPS_EVERY = 5
+"""In one seed in this many, and in every other long one, clocks jump by seconds, hours and years."""
+
+FIXED_TIMES = ("* 0-59 0-23 * * *", "*/2 0-59 0-23 * * *", "*/3 0-59 0-23 * * *")
+LONG_FIXED_TIMES = ("0,10,20,30,40,50 0-23 * * *", "3,7,18,22,33,37,48,52 0-23 * * *")
+
+FOLLOWED_S = 20
+"""Within so much quiet the cluster's wall time follows the voters' clocks, even with the slow timing."""
+
+SCALE = 20
+"""The long times are divided by it: half a minute and more in the product."""
+
+LONG_TIMES_US = {
+    "meshcron.core.leader.member_changes.NAME_SILENCE_US": 30 * SECOND_US,
+    "meshcron.core.leader.member_changes.HAND_OVER_STABLE_US": 30 * SECOND_US,
+    "meshcron.core.leader.member_changes.DRAIN_US": 600 * SECOND_US,
+    "meshcron.core.leader.placement.intents.START_WINDOW_US": 120 * SECOND_US,
+    "meshcron.core.leader.waiting.decisions.STALL_US": 3600 * SECOND_US,
+    "meshcron.core.runner.reboots.AFTER_FAILURE_US": 70 * SECOND_US,
+    "meshcron.core.catalog.waiting.checks.CHECK_INTERVAL_US": 60 * SECOND_US,
+    "meshcron.core.ledger.voters.DEAD_US": 600 * SECOND_US,
+    "meshcron.core.joining.merging.LEADERLESS_US": 30 * SECOND_US,
+    "meshcron.core.catalog.state.idempotency.REPEAT_US": 600 * SECOND_US,
+    "meshcron.core.runner.specs.SPEC_KEPT_US": 3600 * SECOND_US,
+    "meshcron.core.runner.specs.SPEC_CHECK_US": 60 * SECOND_US,
+    "meshcron.core.joining.handshake.REFUSED_EVERY_US": 600 * SECOND_US,
+    "meshcron.core.joining.addresses.UNCONFIRMED_TTL_US": 75 * 60 * SECOND_US,
+    "meshcron.core.joining.addresses.CONFIRMED_TTL_US": 24 * 3600 * SECOND_US,
+    "meshcron.core.leader.pruning.PRUNE_EVERY_US": 6 * 3600 * SECOND_US,
+    "meshcron.core.catalog.state.digest.COMPARE_US": 60 * SECOND_US,
+    "meshcron.core.catalog.members.HOLD_DOWN_US": 300 * SECOND_US,
+    "meshcron.core.catalog.members.HOLD_DOWN_MAX_US": 3600 * SECOND_US,
+    "meshcron.core.catalog.pauses.REMEMBERED_US": 3600 * SECOND_US,
+    "meshcron.core.catalog.state.notice_queues.BATCH_US": 60 * SECOND_US,
+    "meshcron.core.catalog.state.notice_queues.RETRY_MAX_US": 3600 * SECOND_US,
+    "meshcron.core.catalog.state.notice_queues.GIVE_UP_US": 24 * 3600 * SECOND_US,
+    "meshcron.core.catalog.state.notice_tracks.REPEAT_MIN_US": 60 * SECOND_US,
+    "meshcron.core.catalog.state.notice_tracks.REPEAT_MAX_US": 12 * 3600 * SECOND_US,
+    "meshcron.core.catalog.state.notice_tracks.HEALTHY_US": 15 * 60 * SECOND_US,
+    "meshcron.core.leader.machine_watch.GRACE_US": 30 * SECOND_US,
+    "meshcron.core.leader.notifier.ANSWER_US": 600 * SECOND_US,
+    "meshcron.core.leader.notifier.LONG_LEAST_US": 60 * SECOND_US,
+    "meshcron.core.leader.etcd_voters.SILENT_US": 30 * SECOND_US,
+    "meshcron.core.ledger.etcd_writer.SNAPSHOT_RETRY_US": 30 * SECOND_US,
+}
+UNSCALED_US = {
+    **dict.fromkeys(
+        (
+            "meshcron.core.clocks.NOTIFY_US",
+            "meshcron.core.tick_rules.REPEAT_US",
+            "meshcron.core.leader.scheduling.scheduler.OLD_REPEAT_US",
+            "meshcron.core.ledger.etcd_checks.TRUSTED_US",
+        ),
+        "it is compared with steps of the clocks, which are not scaled",
+    ),
+    "meshcron.core.catalog.outcomes.RETRY_DELAY_MAX_US": "a bound of what a job may ask for",
+    "meshcron.core.leader.waiting.obstacles.BACKOFF_MAX_US": "the upper bound of a delay that starts at 1 s",
+    "meshcron.core.ledger.etcd_election.INSTALL_US": "it is for a disk that never finishes; a simulated one takes 5 s",
+    **dict.fromkeys(
+        (
+            "meshcron.core.leader.waiting.obstacles.WAKE_POLL_US",
+            "meshcron.core.leader.wake.demands.AHEAD_US",
+            "meshcron.core.leader.wake.waker.OFFLINE_US",
+            "meshcron.core.leader.wake.waker.POWER_ON_US",
+            "meshcron.core.leader.wake.waker.REPEAT_MAX_US",
+        ),
+        "only combinations.py wakes machines, and test_wake.py has the scenarios",
+    ),
+    "meshcron.core.leader.scheduling.monitors.EARLY_US": "an upper bound; half the time between two ticks is less",
+    "meshcron.core.catalog.pauses.FAR_WALL_US": "means never",
+    "meshcron.core.leader.dispatch.LAST_US": "means after all others",
+    "meshcron.core.alerts.cluster_log.CROWD_SILENCE_US": "it only decides when a line is logged",
+    "meshcron.core.joining.merging.NEARBY_US": "it only decides how long a warning is shown",
+    "meshcron.core.joining.admission.REJOIN_SEARCH_US": (
+        "whom it misses comes back in a seed; if not, that is for directed stories"
+    ),
+}
+"""Long times that stay as they are, and why."""
+
+SCALED = Timing(stable_us=LAN.stable_us // SCALE, lost_us=LAN.lost_us // SCALE)
+
+KEPT_ENTRIES = (20, 200, 10_000)
+"""So many entries a log keeps behind its catalog, by the seed: where they are few, who was away gets a snapshot."""
+
+SNAPSHOT_AFTER_BYTES = (2_000, 30_000, 8 * 1024 * 1024)
+"""The size of the log in etcd that leads to a snapshot, by the seed."""
+
+DEAD_US = (6 * SECOND_US, 30 * SECOND_US)
+"""When a silent voter is replaced, by the seed: soon, so that it happens during the trouble, or as all is scaled."""
+
+TROUBLE_S = 30
+LONG_TROUBLE_S = 7_000
+HOUR_US = 3_600 * SECOND_US
+"""So late messages come: in 2 hours as they stand, else scaled or within half a minute."""
+
+LED_S = 10
+"""Within so much quiet somebody leads."""
+
+DRAINED_S = 150
+"""Within so much quiet everything that was due during the trouble is over. The longest is a queue's backlog, and
+`on_lost: rerun` where the only agent that matches is gone: ten attempts, each given START_WINDOW_US."""
+
+PROTOCOLS = (1, 4, UNASKED, UNASKED, UNASKED)
+"""The protocols with which clusters start. The older ones stand for clusters that a release has formed."""
+
+POLL_US = SECOND_US // 2
+"""How often a seed checks a condition that it waits for."""
+
+SHORT_RUN_US = SECOND_US // 10
+"""Runs of this length leave every job idle between two ticks."""
+
+
+@contextmanager
+def scaled(seed: int) -> Iterator[None]:
+    """The long times of the protocol made short, so that a seed sees them in a minute, and its log, in some."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("meshcron.core.ledger.log.KEPT_ENTRIES", own_dice(seed, "kept entries").choice(KEPT_ENTRIES))
+        snapshot_bytes = own_dice(seed, "snapshots in etcd").choice(SNAPSHOT_AFTER_BYTES)
+        patch.setattr("meshcron.core.ledger.etcd_writer.SNAPSHOT_AFTER_BYTES", snapshot_bytes)
+        for target, us in LONG_TIMES_US.items() if not is_long(seed) else ():
+            patch.setattr(target, us // SCALE)
+        if not is_long(seed):
+            patch.setattr("meshcron.core.ledger.voters.DEAD_US", own_dice(seed, "dead").choice(DEAD_US))
+        yield
+
+
+def is_long(seed: int) -> bool:
+    """Whether it is 2 hours long, with every time as it is in the product."""
+    return seed % LONG_EVERY == LONG_EVERY - 1
+
+
+def has_jumps(seed: int) -> bool:
+    """Whether the seed's clocks jump back and forth."""
+    return seed // LONG_EVERY % 2 == 1 if is_long(seed) else seed % JUMPS_EVERY == 1
+
+
+def uses_tcp(seed: int) -> bool:
+    """Whether the seed's messages travel over TCP-like links."""
+    return seed % TCP_EVERY == 0
+
+
+def formed(world: Cluster) -> None:
+    """Everyone is a member, in one cluster, and as many vote as should."""
+    seconds = 60 + 2 * world.timing.stable_us // SECOND_US
+    hosts = world.hosts
+    sizes = (5, 3, 1) if world.etcd is None else (5, 4, 3, 2, 1)
+    wanted = next(size for size in sizes if size <= max(1, sum(host.can_vote for host in hosts)))
+
+    def ready() -> bool:
+        leader = world.leader()
+        if leader is None or not leader.is_up:
+            return False
+        if any(not host.is_up or host.agent.cluster != leader.agent.cluster for host in hosts):
+            return False  # two clusters may have met, with a word for the other one's agent on its way
+        members = {one.node_id for one in leader.agent.state.members.values()}
+        return members >= {host.node_id for host in hosts} and len(leader.agent.ledger.voters) == wanted
+
+    assert world.run_until(ready, seconds), f"no cluster of {wanted} voters after {seconds} s:\n{world.describe()}"
+
+
+def form(world: Cluster, *, voters: int, workers: int, spare: int = 0) -> None:
+    """All start at about the same time; some of them see each other only after each side has a cluster of its own.
+    `spare`: so many more may vote than have a seat."""
+    dice = world.random
+    Networks(world)
+    for at in range(voters + spare):
+        world.add({"role": dice.choice(ROLES) if at else "web"})
+    for _ in range(workers):
+        world.add({"role": dice.choice(ROLES)}, can_vote=False)
+    for host in world.hosts:
+        host.slots = dice.choice((4, 8))
+    apart = len(world.hosts) > 1 and dice.random() < 0.2
+    if apart:
+        hosts = dice.sample(world.hosts, len(world.hosts))
+        world.split(hosts[: len(hosts) // 2], hosts[len(hosts) // 2 :])
+    spread = dice.choice((0, 0.01, 0.5))
+    for host in world.hosts:
+        host.start()
+        world.run_for(spread * dice.random())
+    if apart:
+        world.run_for(dice.choice((2.0, 2.5, 4)))
+        world.cuts.clear()
+    formed(world)
+    leader = world.leader()
+    assert leader is not None
+    world.home = leader.agent.cluster
+
+
+def live_through(seed: int, *, on_etcd: bool = False) -> Cluster:
+    """A cluster forms, has trouble, then quiet. Everything follows from the seed."""
+    if is_long(seed):
+        return _two_hours(seed, on_etcd=on_etcd)
+    protocol = UNASKED if has_jumps(seed) else own_dice(seed, "protocol").choice(PROTOCOLS)
+    world = Cluster(seed, replace(SCALED, agreed_us=SECOND_US), on_etcd=on_etcd, unasked=protocol)
+    if uses_tcp(seed):
+        world.use_tcp()
+    dice = world.random
+    large = seed % LARGE_EVERY == LARGE_EVERY // 2
+    voters = 5 if large else dice.choice((1, 3, 3, 3, 5))
+    spare = own_dice(seed, "spare").choice((0, 1, 3, 6) if large else (0, 0, 1))
+    form(
+        world,
+        voters=voters,
+        spare=spare,
+        workers=dice.randrange(15, AGENTS_MAX - voters - spare + 1) if large else dice.choice((0, 0, 1, 3)),
+    )
+    schedules = ("*/10 * * * * *",) if large else ("* * * * * *", "*/2 * * * * *", "@every 3s")
+    schedules += FIXED_TIMES if has_jumps(seed) else ()
+    world.silent_chance = SILENT_CHANCE
+    some_jobs(world, schedules, deadlines_s=(3, 20, 3600))
+    if seed % CONDITIONS_EVERY == CONDITIONS_EVERY - 1:
+        world.conditions.add_jobs()
+    if own_dice(seed, "receiver").random() < 0.5:
+        receiver = Receiver(kind="webhook", to="http://localhost/", on=("failure", "recovery", "missed", "success"))
+        world.ask(commands.PutResource(Resource("receiver", "ops", msgspec.json.encode(receiver).decode())))
+    world.run_for(1)
+    if own_dice(seed, "upgrade").random() < 0.5:
+        world.unasked = UNASKED  # the protocol is raised during the faults, once a restarted agent leads
+    world.crash_chance = dice.choice((0, 0, 0.0002, 0.001))
+    straggle_us = dice.choice((30, 30, 3600 // SCALE)) * SECOND_US
+    hosts_max = AGENTS_MAX if large else len(world.hosts) + 2
+    kind = EtcdFaults if on_etcd else Faults
+    faults = kind(world, hosts_max=hosts_max, schedules=schedules, straggle_us=straggle_us, scale=SCALE)
+    faults.jump_chance = JUMP_CHANCE * has_jumps(seed)
+    ends = world.now_us + TROUBLE_S * SECOND_US
+    while world.now_us < ends:
+        world.run_for(dice.random() * 2)
+        faults.strike()
+    _quiet(world, faults)
+    return world
+
+
+def _two_hours(seed: int, *, on_etcd: bool) -> Cluster:
+    """Every time as in the product; trouble comes now and then, and goes before the next."""
+    dice_timing = LAN if seed // LONG_EVERY % LAN_EVERY == 0 else SLOW
+    world = Cluster(seed, dice_timing, on_etcd=on_etcd)
+    if uses_tcp(seed):
+        world.use_tcp()
+    dice = world.random
+    voters = dice.choice((1, 1, 3, 3) if dice_timing is LAN else (1, 3, 3, 5))
+    workers = 0 if dice_timing is LAN else dice.choice((0, 2))
+    form(world, voters=voters, workers=min(workers, LONG_AGENTS_MAX - voters))
+    schedules = ("*/5 * * * *", "@every 10m", "0 * * * *", "*/2 * * * *")
+    schedules += LONG_FIXED_TIMES if has_jumps(seed) else ()
+    world.silent_chance = SILENT_CHANCE
+    some_jobs(world, schedules, deadlines_s=(60, 3600))
+    kind = EtcdFaults if on_etcd else Faults
+    faults = kind(world, hosts_max=len(world.hosts) + 1, schedules=schedules, straggle_us=HOUR_US, scale=1)
+    faults.jump_chance = JUMP_CHANCE / 3 * has_jumps(seed)
+    late = own_dice(seed, "late")
+    ends = world.now_us + LONG_TROUBLE_S * SECOND_US
+    while world.now_us < ends:
+        world.crash_chance = dice.choice(LONG_CRASH_CHANCES)
+        for _ in range(dice.randrange(1, 8)):
+            faults.strike()
+            world.run_for(dice.random() * 10)
+        world.crash_chance = 0.0
+        if dice.random() < 0.7:
+            repair(world, faults)
+        if late.random() < 0.7:
+            world.weather = Weather(straggle=0.02, straggle_us=HOUR_US)
+        world.run_for(dice.random() * 600)
+    _quiet(world, faults)
+    return world
+
+
+def repair(world: Cluster, faults: Faults) -> None:
+    """All is as it should be again, and a leader is found: within 10 s, whatever the times are divided by."""
+    faults.end()
+    assert world.run_until(lambda: world.leader() is not None, LED_S), f"18: no leader\n{world.describe()}"
+
+
+def _quiet(world: Cluster, faults: Faults) -> None:
+    """All is repaired, and in bounded time everything due until then is decided and over."""
+    repair(world, faults)
+    world.healed_us = world.now_us
+    world.healed_steps = world.alarms["clock_step"]
+    _wait(world, lambda: _told(world, commands.SetPaused(paused=False)), 20, "18: nobody takes a write")
+
+    def calm() -> bool:
+        faults.replace_leavers()
+        leader = world.leader()
+        if leader is None or not leader.is_up or faults.leaving():
+            return False
+        clock, state, ago_us = leader.agent.clock, leader.agent.state, world.now_us - world.healed_us
+        wall_us, cluster_us = clock.wall_us(leader.now()) - ago_us, clock.cluster_us(leader.now()) - ago_us
+        behind = any(0 < one.next_wall_us <= wall_us for one in state.jobs.values())
+        # A failed machine that is running again may need its longest backoff to find the others.
+        is_searching = ago_us <= PROBE_MAX_US and any(one.node_id in leader.agent.ring.failed for one in world.hosts)
+        dead = set() if is_searching else awaits_the_dead(leader, cluster_us)
+        pending = [one for one in state.waiting.values() if not one.is_checking and one.subject_id not in dead]
+        # After a step back of the clocks, what was due before it has a wall time that is still to come.
+        waits = [one for one in pending if one.scheduled_wall_us <= wall_us or 0 < one.due_cluster_us <= cluster_us]
+        if behind or any(one.due_cluster_us <= cluster_us for one in state.open.values()):
+            return False
+        # If its machine rejects it as late again, such an attempt becomes pending with the due time of its tick.
+        if any(one.trigger == "catch_up" and one.attempt > 1 for one in state.open.values()):
+            return False
+        if waits:
+            if ago_us > DRAINED_S * SECOND_US // 2 and all(_is_overtaken(state, one) for one in waits):
+                world.lasts_us = SHORT_RUN_US
+            return False
+        world.settled_wall_us = wall_us
+        return True
+
+    world.run_for(6)
+    _wait(world, partial(follows_the_clocks, world), FOLLOWED_S, "25: schedules do not follow the clocks")
+    _wait(world, calm, DRAINED_S, "11: what was due before the quiet is not over", is_rollout_stalled)
+
+
+def _is_overtaken(state: State, pending: WaitingRun) -> bool:
+    """Whether a run that makes up for an absence waits behind a queued tick. Later runs do not wait for it, so it
+    starts only when the runs of its job become shorter than the time between two ticks."""
+    return pending.kind == "away" and state.has_queued("queued", pending.uid)
+
+
+def _told(world: Cluster, command: commands.Command) -> bool:
+    """Whether a write is taken; asked again until it is."""
+    call = world.ask(command)
+    world.run_for(1)
+    return not isinstance(world.answers.get(call, KeyError()), Exception)
+
+
+def _wait(world: Cluster, condition: Callable[[], bool], seconds: float, what: str, is_excused=None) -> None:
+    """Run until the condition holds. The time limit does not count while `is_excused(world)`."""
+    until = world.now_us + int(seconds * SECOND_US)
+    while not condition():
+        assert world.now_us < until, f"{what}\n{world.describe()}"
+        if is_excused and is_excused(world):
+            until += POLL_US
+        world.run_for(POLL_US / SECOND_US)
+
+
+def check(world: Cluster) -> None:
+    """People stop everything, what runs ends, and then the invariants hold that are seen at the end."""
+    _wait(world, lambda: _told(world, commands.SetPaused(paused=True)), 20, "18: nobody takes a write")
+
+    def still() -> bool:
+        leader = world.leader()
+        if leader is None or not leader.is_up:
+            return False
+        state = leader.agent.state
+        holders = [
+            host.agent.state.applied
+            for host in world.hosts
+            if host.is_up and host.node_id in leader.agent.known.log_holders()
+        ]
+        empty = not any(host.agent.runner._outbox for host in world.hosts if host.is_up)
+        return (
+            empty
+            and not state.open
+            and not world.conditions.has_manual_runs(state)
+            and all(applied == state.applied for applied in holders)
+        )
+
+    _wait(world, still, DRAINED_S, "11: something runs or waits for ever")
+    world.run_for(2)
+    _wait(world, lambda: _all_told(world), DRAINED_S, "somebody is not told of what happened")
+    _wait(world, still, LED_S, "18: no leader")  # a hand-over may fall into this very instant
+    written = world.run_until(lambda: _all_written(world) and still(), LED_S)
+    assert written, f"5: a disk never holds what its agent has applied\n{world.describe()}"
+    leader = world.leader()
+    assert leader is not None
+    stepped = leader.agent.state.epoch > 0 or world.alarms["clock_step"] > world.healed_steps
+    check_all(world, leader, world.settled_wall_us, POLICIES, accounted=not stepped and not has_jumps(world.seed))
+    check_jobs_go_on(world)
+
+
+def _all_written(world: Cluster) -> bool:
+    """Whether every disk has the last entry that its agent applied. Paused jobs still get a record for each tick."""
+    holders = [host for host in world.hosts if host.is_up and host.agent.is_replica]
+    return all(applied_on(host.disk) == host.agent.state.applied[0] for host in holders)
+
+
+def _all_told(world: Cluster) -> bool:
+    """Whether every notice that is due has reached its receiver."""
+    leader = world.leader()
+    if leader is None or not leader.is_up:
+        return False
+    now_us = leader.agent.clock.cluster_us(leader.now())
+    due_us = [queue.due_us(alone=False) for queue in leader.agent.state.notices.queues.values()]
+    world.happened["notified"] += len(world.notified)
+    return all(at_us is None or at_us > now_us for at_us in due_us)
+
+
+def keeps_its_promise(seed: int, *, on_etcd: bool = False) -> Cluster:
+    """The whole of one seed; raises AssertionError with the number of the invariant that does not hold."""
+    with scaled(seed):
+        check(world := live_through(seed, on_etcd=on_etcd))
+        return world

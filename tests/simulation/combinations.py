@@ -1,0 +1,200 @@
+"""Seeds whose jobs combine many options (options.py), while machines come and go and an operator intervenes.
+
+The faults are those of an ordinary day, so that promises.py can say what must happen.
+"""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from meshcron.core import effects
+from meshcron.core.schedule.calendars import calendar_body
+from meshcron.domain import commands
+from meshcron.domain.constants import INDEFINITE_US, SECOND_US
+from meshcron.domain.job_fields import FIELDS
+from meshcron.domain.model import Resource
+from meshcron.formats import entries
+from meshcron.formats.protocol import UNASKED
+from meshcron.formats.wake import MAC_TAG
+from tests.simulation import invariants, options
+from tests.simulation.cluster import Cluster, own_dice
+from tests.simulation.cluster_seeds import SCALED, formed, scaled
+from tests.simulation.promises import Promises
+from tests.simulation.scenes import changed
+
+COMBINED_EVERY = 4
+"""One seed in this many also runs this story."""
+
+TROUBLE_S = 70
+STALLED_S = 200
+STEP_S = 0.25
+
+RECEIVER = '{"kind": "webhook", "to": "http://localhost/", "on": ["failure", "recovery", "missed", "success"]}'
+
+
+def mac(host):
+    return f"02:00:00:00:00:{host.number:02x}"
+
+
+class Day:
+    """One or three voters and some workers, with the jobs of a seed."""
+
+    def __init__(self, seed, *, on_etcd=False, unasked=UNASKED, promises=Promises):
+        world = self.world = Cluster(seed, SCALED, on_etcd=on_etcd, unasked=unasked)
+        dice = self.dice = own_dice(seed, "day")
+        world.conditions = self.promises = promises(world, own_dice(seed, "conditions"))
+        world.silent_chance, world.tap, self._off = 0.5, self._wake, set()
+        voters = dice.choice((1, 3, 3))
+        for at in range(5):
+            host = world.add({"role": "web" if at else "db", "at": str(at)}, can_vote=at < voters)
+            host.boot_start, host.facts = 1, {MAC_TAG: f"{mac(host)}@192.0.2.0/24"}
+            self.promises.passing |= {host} if dice.random() < 0.75 else set()
+        for host in world.hosts:
+            host.start()
+        formed(world)
+        world.home = world.leader().agent.cluster
+        today = dice.random() < 0.2
+        self._ask(commands.PutResource(Resource("calendar", "holidays", calendar_body(f"2027-01-{15 + (not today)}"))))
+        self._ask(commands.PutResource(Resource("receiver", "ops", RECEIVER)))
+        for job in options.jobs_of(seed):
+            self._ask(commands.PutJob(job))
+            if job.is_monitor:
+                self._ask(commands.SetPingUrl(job.name, job.name))
+
+    def _ask(self, command):
+        self.world.ask(command)
+        self.run_for(STEP_S)
+
+    def run_for(self, seconds):
+        for _ in range(round(seconds / STEP_S)):
+            self.world.run_for(STEP_S)
+            self.promises.look()
+
+    def _wake(self, _host, effect):
+        is_packet = isinstance(effect, effects.SendMagicPackets)
+        for host in self.world.hosts if is_packet else ():
+            if mac(host) in effect.request.interfaces:
+                self.world.later(SECOND_US, lambda host=host: self._power_on(host))
+        return is_packet
+
+    def _power_on(self, host):
+        if host in self._off and not host.is_up:
+            self._off.remove(host)
+            host.start()
+
+    def _power_off(self, *hosts):
+        for host in (one for one in hosts if one.is_up):
+            host.crash()
+            self._off.add(host)
+            if self.dice.random() < 0.5:  # otherwise it sleeps, or only its agent has ended
+                host.processes.clear()
+                host.boot_start = host.starts_taken + 1
+            self.world.later(self.dice.choice((2, 12, 25)) * SECOND_US, lambda host=host: self._power_on(host))
+
+    def live(self):
+        for _ in range(TROUBLE_S):
+            self.strike()
+            self.run_for(1)
+
+    def strike(self):
+        """Something happens to a machine, or the operator acts."""
+        dice, leader, host = self.dice, self.world.leader(), self.dice.choice(self.world.hosts)
+        chance = dice.random()
+        if chance < 0.01:
+            self._power_off(*self.world.hosts)
+        elif chance < 0.15:
+            self._power_off(host)
+        elif chance < 0.25:
+            self.promises.passing ^= {host}
+        elif leader is not None and (jobs := list(leader.agent.state.jobs.values())):
+            self.world.ask(self._request(leader.agent.state, dice.choice(jobs), host))
+
+    def _request(self, state, chosen, host):
+        dice, job = self.dice, chosen.job
+        runs = sorted({one.run_id for one in self.world.leader().disk.executions.values() if not one.status.final})
+        requests = [
+            commands.PutJob(replace(job, paused_until=0 if job.paused_until else INDEFINITE_US)),
+            commands.PutJob(replace(job, disabled=not job.disabled)),
+            commands.PutJob(replace(job, owner=f"owner{self.world.events}")),
+            commands.RenameJob(job.name, f"{job.name}x"),
+            commands.SetPaused(paused=not state.paused and dice.random() < 0.3, allow_new_jobs=True),
+            commands.SetPaused(paused=not self.promises.is_paused(host), tag=f"at={host.tags['at']}"),
+            commands.StopRun(dice.choice(runs or [""])),
+            *[commands.RunJob(job.name, on=dice.choice(((), (), (host.name,))))] * 4,
+        ]
+        if job.is_monitor:
+            requests += [commands.RecordPing(job.name[:4], commands.Ping(one)) for one in ("start", "end", "fail")] * 3
+        elif dice.random() < 0.03:
+            self.promises.reshaped.add(chosen.uid)
+            return commands.PutJob(options.random_job(dice, job.name, list(job.parent_jobs)))
+        return dice.choice(requests)
+
+    def end(self):
+        """All machines return, and no job gets new runs. Those that wait must then start or be skipped."""
+        world = self.world
+        self.promises.passing = set(world.hosts)
+        idle_s = finished = 0
+        while idle_s < STALLED_S and finished < 10_000:
+            for host in world.hosts:
+                self._power_on(host)
+            self.run_for(1)
+            leader = world.leader()
+            if leader is not None and self._is_over(leader):
+                return leader
+            before, finished = finished, max(finished, sum(one.status.final for one in world.told.values()))
+            idle_s = idle_s + 1 if finished == before else 0
+        waiting = [one for one in world.leader().disk.executions.values() if not one.status.final]
+        raise AssertionError(f"28: a run never ends: {waiting[:1]} {list(world.leader().disk.tables['owed'])}")
+
+    def _is_over(self, leader):
+        state, paused = leader.agent.state, filter(self.promises.is_paused, self.world.hosts)
+        requests = [commands.SetPaused(paused=False)] if state.paused else []
+        requests += [commands.SetPaused(paused=False, tag=f"at={one.tags['at']}") for one in paused]
+        for job in (one.job for one in state.jobs.values()):
+            calm = replace(job, schedule="@manually", paused_until=0, pause_after=0, blackout=(), skip=(), jitter=0)
+            calm = replace(calm, grace_us=SECOND_US) if job.is_monitor else calm
+            requests += [commands.PutJob(calm)] if calm != job else []
+        for request in requests:
+            self.world.ask(request)
+        rows = leader.disk.tables["owed"].values()
+        is_idle = not state.open and all(row.kind in ("join", "late", "progress") for row in rows)
+        applied = {one.agent.state.applied for one in self.world.hosts if one.is_up and one.agent.is_replica}
+        is_whole = all(one.is_up for one in self.world.hosts) and len(applied) == 1
+        return not requests and is_idle and is_whole and all(one.status.final for one in leader.disk.history.values())
+
+
+def lived_through(seed, **how):
+    """Raises AssertionError with the number of the invariant that does not hold."""
+    with scaled(seed), changed("meshcron.core.leader.wake.waker.OFFLINE_US", 3 * SECOND_US):
+        day = Day(seed, **how)
+        day.live()
+        leader = day.end()
+        day.promises.check_results(leader)
+        invariants.check_once_a_tick(leader)
+        invariants.check_recorded(leader.disk, day.world.pruned)
+        invariants.check_replay(leader)
+    return day.world
+
+
+class NoPromises(Promises):
+    """Older protocols do not keep the promises."""
+
+    look = starts = will_reboot = lambda *_: None
+
+
+def log_at_protocol(seed, protocol):
+    """Returns the entries of a day on which the cluster stays at an old protocol."""
+    newer = [field.key for field in FIELDS if field.protocol > protocol]
+    with scaled(seed), pytest.MonkeyPatch.context() as patch:
+        patch.setattr("meshcron.core.ledger.log.KEPT_ENTRIES", 100_000)
+        patch.setattr(options, "CHANCES", options.CHANCES | dict.fromkeys(newer, 0))
+        day = Day(seed, unasked=protocol, promises=NoPromises)
+        day.live()
+        leader = day.end()
+    assert leader.agent.state.protocol == protocol
+    return [entries.decode(leader.disk.log[at].body) for at in range(1, leader.agent.state.applied[0] + 1)]
+
+
+def combined(seeds):
+    return [seed for seed in seeds if seed % COMBINED_EVERY == 0]

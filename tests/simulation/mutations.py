@@ -1,0 +1,42 @@
+"""Removes a rule from the source of a method, and reports why a scenario then fails."""
+
+from __future__ import annotations
+
+import inspect
+import textwrap
+from collections.abc import Callable
+
+import pytest
+from msgspec import Struct
+
+
+class Mutation(Struct, frozen=True):
+    """A rule, how it is taken out, the story that breaks, and what the story says then."""
+
+    rule: str
+    where: type
+    method: str
+    old: str
+    new: str
+    story: Callable[[], None]
+    breaks: str
+
+
+def mutate(patch: pytest.MonkeyPatch, where: type, method: str, old: str, new: str) -> None:
+    """Replace one piece of a method's text."""
+    function = getattr(where, method)
+    source = textwrap.dedent(inspect.getsource(function))
+    assert source.count(old) == 1, f"{where.__name__}.{method} no longer reads {old!r}: write this mutation anew"
+    made: dict[str, object] = {}
+    text = "from __future__ import annotations\n" + source.replace(old, new)
+    exec(compile(text, f"<{method} without its rule>", "exec"), function.__globals__, made)
+    patch.setattr(where, method, made[method])
+
+
+def why_broken(story: Callable[[], None]) -> str:
+    """What the assertion says with which a story fails: its own words, none of what pytest adds about values."""
+    with pytest.raises(AssertionError) as failure:
+        story()
+    said = str(failure.value).partition("\n")[0]
+    assert not said.startswith("assert "), f"an assertion that gives no reason: {said}"
+    return said

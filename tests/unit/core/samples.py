@@ -1,0 +1,26 @@
+"""A sample receiver and a sample profile, for the tests of the core."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+
+from meshcron.domain.commands import PutResource
+from meshcron.domain.model import Resource
+from meshcron.domain.notices import Receiver
+from meshcron.formats.messages import Endpoint, Profile
+from tests.unit.core.lab import Lab
+
+
+def receiver(lab: Lab, name: str = "ops", **fields: Any) -> None:
+    """Somebody is told by a webhook."""
+    one = Receiver(**{"kind": "webhook", "to": "http://localhost/", **fields})
+    answer = lab.ask(PutResource(Resource("receiver", name, msgspec.json.encode(one).decode())))
+    assert isinstance(answer, Resource), answer
+
+
+def profile(name: str, node_id: str) -> Profile:
+    return Profile(
+        node_id=node_id, name=name, public_key=name, endpoint=Endpoint("", 0, 0, 0), tags={}, facts={}, incarnation=1
+    )
