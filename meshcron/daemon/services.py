@@ -27,6 +27,7 @@ from meshcron.runtime.peers.other_clusters import OtherClusters
 from meshcron.runtime.peers.receiver_tests import ReceiverTests
 from meshcron.runtime.processes.host.disk import DataDisk
 from meshcron.runtime.recovery import backup, voter_note
+from meshcron.runtime.schedules import Schedules
 from meshcron.runtime.status import AgentStatus
 from meshcron.runtime.tasks import Tasks
 from meshcron.service.keyring import Keyring
@@ -99,6 +100,7 @@ def _service(context: Context, parts: Parts, status: AgentStatus) -> Service:
         catalog=parts.agent.state,
         tables=context.store.tables,
         cluster=status,
+        schedules=Schedules(parts.agent, now),
         read_output=read_here(parts.processes),
     )
 

@@ -1,7 +1,7 @@
 """Provides the API with this agent's view of the cluster: the agent itself, every member, and whether writes are
 accepted.
 
-It also reports why an execution is waiting, and validates and explains schedules.
+It also reports why an execution is waiting.
 """
 
 from __future__ import annotations
@@ -17,40 +17,24 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from meshcron.core.agent import Agent
-from meshcron.core.catalog.state.state import JobState
 from meshcron.core.clocks import AGREE_US, agreed_wall_us
-from meshcron.core.leader.placement.quiet_times import QuietTimes
-from meshcron.core.leader.scheduling.monitors import check_monitor
-from meshcron.core.leader.scheduling.scheduler import next_tick
 from meshcron.core.members.places import hosts_of
 from meshcron.core.members.ring import misses_heartbeats
-from meshcron.core.schedule import schedule as grammar
-from meshcron.core.schedule.blackouts import read_window
 from meshcron.core.schedule.calendars import running_out
-from meshcron.core.schedule.job_schedule import job_schedule
 from meshcron.domain.backups import last_backup_us
-from meshcron.domain.commands import PutJob, RunCounts
-from meshcron.domain.constants import INDEFINITE_US, SECOND_US
+from meshcron.domain.commands import RunCounts
+from meshcron.domain.constants import SECOND_US
 from meshcron.domain.diagnosis import TRY_DOCTOR, AgentWarning, EtcdHealth, Subject, tcp_ports
-from meshcron.domain.model import Condition, Execution, Instant, Job, Status, effective_tags
+from meshcron.domain.model import Condition, Execution, Instant, Status, effective_tags
 from meshcron.domain.notices import Delivery
-from meshcron.errors import InvalidRequest
 from meshcron.formats.ledger_messages import generation_number
 from meshcron.formats.messages import Endpoint, MemberInfo, Profile
-from meshcron.runtime.calendars.reader import CalendarReader
 from meshcron.service.cluster_views import ALIVE, FAILED, LEAVING, AgentView, MemberView
-from meshcron.service.sources import Explained
 from meshcron.text.clocks import no_agreement, wrong_clock
 from meshcron.text.values import Address
 from meshcron.version import version
 
 _PAGE = re.compile(r"(?P<scheme>https?)://(?P<host>[\w.-]*|\[[0-9a-f:.]+\]):(?P<port>[0-9]{1,5})", re.ASCII)
-
-LOOKS_MAX = 1000
-"""Maximum number of scheduled times and excluded periods examined to find a job's upcoming runs.
-
-That takes tens of milliseconds.
-"""
 
 CLOCKS_NAMED_MAX = 5
 """The maximum number of warnings about wrong clocks. `doctor` lists all."""
@@ -177,7 +161,6 @@ class AgentStatus:
         self._unreached_seconds = unreached_seconds
         self._etcd = etcd
         self._connected_host = connected_host
-        self._calendars = CalendarReader()
 
     def change_key(self, fingerprint: str) -> None:
         """Update the reported fingerprint after a rotation of the cluster key."""
@@ -431,64 +414,3 @@ class AgentStatus:
         if late_us < WAITING_US or agent.runner.running < slots:
             return ""
         return f"all {slots} slots of {execution.agent} are in use"
-
-    def check_job(self, command: PutJob) -> None:
-        """Raise InvalidSchedule if a job's schedule is invalid or never fires."""
-        job, now = command.job, self._now()
-        schedule = grammar.parse(
-            job.schedule,
-            timezone=job.timezone,
-            name=job.seed,
-            anchor_us=now.wall_us,
-            crontab_days=job.crontab_days,
-        )
-        for window in job.blackout:
-            read_window(window)
-        if job.weeks > 1 and not job.starts_at_wall_us:
-            raise InvalidRequest("weeks", "are counted from starts_at, which is missing", "a day of the first week")
-        old = self._agent.state.job_view(job.name)
-        check_monitor(command, old.job if old else None, schedule)
-        if old is None and command.from_file and schedule.kind == "at":
-            return
-        if old is None or old.job.schedule != job.schedule:
-            # A time in the past still runs if it is less than start_deadline ago.
-            grammar.check_fires(schedule, now.wall_us - (job.start_deadline_us if schedule.kind == "at" else 0))
-
-    def coming(self, name: str, count: int) -> tuple[int, ...]:
-        """Return a job's next `count` scheduled times, omitting those in blackouts, excluded calendar days and
-        pauses."""
-        state = self._agent.state.named(name)
-        return self._outside_quiet_times(state, count) if state else ()
-
-    def coming_of(self, job: Job, count: int) -> tuple[int, ...]:
-        """Return the times at which a job would run if it were saved now. Raises InvalidSchedule."""
-        wall_us, stored = self._now().wall_us, self._agent.state.named(job.name)
-        created_us = stored.created_wall_us if stored else wall_us
-        tick = next_tick(job_schedule(job, created_us), job, wall_us)
-        draft = JobState(job, 0, 0, created_us, self._agent.state.epoch, wall_us, tick)
-        return self._outside_quiet_times(draft, count)
-
-    def _outside_quiet_times(self, state: JobState, count: int) -> tuple[int, ...]:
-        quiet, schedule = QuietTimes(self._agent.state), job_schedule(state.job, state.created_wall_us)
-        found: list[int] = []
-        tick = state.next_wall_us
-        for _ in range(LOOKS_MAX):
-            if not tick or len(found) == count:
-                break
-            if why := quiet.of_job(state, tick):
-                tick = next_tick(schedule, state.job, why.until_wall_us - 1) if why.until_wall_us < INDEFINITE_US else 0
-            else:
-                found.append(tick)
-                tick = next_tick(schedule, state.job, tick)
-        return tuple(found)
-
-    async def read_calendar(self, text: str) -> tuple[str, tuple[str, ...]]:
-        """Convert a calendar file into its stored form, and return that with any warnings. Raises InvalidRequest."""
-        return await self._calendars.read(text, self._now().wall_us)
-
-    def explain(self, schedule: str, timezone: str, name: str, count: int, *, crontab_days: bool = False) -> Explained:
-        """Describe a schedule in words, and list its next `count` scheduled times. Raises InvalidSchedule."""
-        now = self._now()
-        parsed = grammar.parse(schedule, timezone=timezone, name=name, anchor_us=now.wall_us, crontab_days=crontab_days)
-        found = grammar.explain(parsed, now.wall_us, count)
-        return Explained(schedule, found.timezone, found.words, tuple(found.next_us), parsed.interval_us)

@@ -258,7 +258,9 @@ class JobCache:
             return ComingTicks(job.schedule, (), complete=True)
 
     def _explain(self, job: Job, count: int) -> Explained:
-        return self.service.cluster.explain(job.schedule, job.timezone, job.seed, count, crontab_days=job.crontab_days)
+        return self.service.schedules.explain(
+            job.schedule, job.timezone, job.seed, count, crontab_days=job.crontab_days
+        )
 
     def resolved(self, run: RunSummary, name: str) -> RunSummary:
         """Marks a failed run as resolved if a later run succeeded or a user acknowledged the failure."""

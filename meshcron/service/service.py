@@ -39,6 +39,7 @@ from meshcron.service.sources import (
     ClusterSource,
     JobAttributes,
     OutputChunk,
+    ScheduleSource,
     TableSource,
 )
 
@@ -55,7 +56,7 @@ STOP_POLL_SECONDS = 0.01
 
 
 class Service:
-    """Reads from `catalog` (memory), `tables` (disk) and `cluster` (this agent and its peers), and sends writes.
+    """Reads from `catalog` (memory), `tables` (disk), `cluster` (the agents) and `schedules`, and sends writes.
 
     Use a source directly for a simple lookup. The methods here combine or interpret their data.
     """
@@ -67,12 +68,14 @@ class Service:
         catalog: CatalogSource,
         tables: TableSource,
         cluster: ClusterSource,
+        schedules: ScheduleSource,
         read_output: Callable[[str, int, int], OutputChunk],
     ) -> None:
         self._propose = propose
         self.catalog = catalog
         self.tables = tables
         self.cluster = cluster
+        self.schedules = schedules
         self._read_output = read_output
         self._names: list[str] = []
         self._names_at = (0, 0, 0)
@@ -106,7 +109,7 @@ class Service:
         """
         if not self.allows_new_jobs() and command.job.listed and self.catalog.named(command.job.name) is None:
             raise SchedulesPaused("the cluster is paused and does not accept new jobs")
-        self.cluster.check_job(command)
+        self.schedules.check_job(command)
         return await self._wait_for_stops(await self.write(JobResponse, command, key))
 
     async def delete_job(self, command: DeleteJob, key: str = "") -> JobResponse:
@@ -129,7 +132,7 @@ class Service:
     def coming(self, job: Job, count: int) -> tuple[int, ...] | None:
         """A job's next ticks after pauses, blackouts, calendars and jitter. None if none of these applies."""
         leaves_out = job.blackout or job.skip or job.weeks > 1 or job.jitter or job.paused_until or self.catalog.paused
-        return self.cluster.coming(job.name, count) if leaves_out else None
+        return self.schedules.coming(job.name, count) if leaves_out else None
 
     def allows_new_jobs(self) -> bool:
         """False during a pause of the whole cluster that refuses new jobs, as Dkron's does."""

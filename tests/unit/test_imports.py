@@ -149,7 +149,8 @@ WALLS: dict[str, str] = {
     "runtime.processes": "core.events runtime.tasks",
     "runtime.shutdown": "",
     "runtime.calendars": "core.schedule",
-    "runtime.status": "runtime.calendars core.agent core.catalog core.clocks core.leader core.members core.schedule",
+    "runtime.schedules": "runtime.calendars core.agent core.catalog core.leader core.schedule",
+    "runtime.status": "core.agent core.catalog core.clocks core.leader core.members core.schedule",
     "runtime.credentials": "",
     "runtime.peers": (
         "core.agent core.effects core.events core.heartbeats core.leader core.members runtime.processes runtime.tasks "

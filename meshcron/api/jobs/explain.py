@@ -41,7 +41,7 @@ class ExplainHandler(Handler):
         schedule = query.text("schedule")
         if not schedule:
             raise InvalidRequest("schedule", "is missing", "e.g. ?schedule=0+30+*+*+*+*")
-        explained = self.context.service.cluster.explain(
+        explained = self.context.service.schedules.explain(
             fields.line()(schedule, "schedule"),
             fields.timezone(query.text("timezone") or "", "timezone"),
             fields.line()(query.text("name") or "", "name"),

@@ -180,7 +180,7 @@ class ImportPlan:
             return Planned(line.number, "left", {}, (f"stays with cron: {obstacle}",))
         body["name"] = same.name if same else self._free_name(line.command)
         job = with_source(forms.job_form(body), SOURCE)
-        service.cluster.check_job(PutJob(job=job))
+        service.schedules.check_job(PutJob(job=job))
         self._taken.add(job.name)
         if same and (same.timezone or "UTC") != (job.timezone or "UTC"):
             remarks.append(f"the stored job has the time zone {same.timezone or 'UTC'}, not {job.timezone or 'UTC'}")
@@ -218,7 +218,7 @@ class ImportPlan:
 def _origin(service: Service, body: JsonObject, own_agent: str) -> CrontabOrigin:
     agent = fields.line()(body.get("agent") or own_agent, "agent")
     zone = fields.timezone(body.get("timezone") or "", "timezone")
-    service.cluster.explain("@daily", zone, "", 0)  # rejects an unknown zone once, and not for each line
+    service.schedules.explain("@daily", zone, "", 0)  # rejects an unknown zone once, and not for each line
     facts = next((one.facts for one in service.cluster.member_views() if one.name == agent), None)
     return CrontabOrigin(
         agent=agent,

@@ -93,7 +93,7 @@ class JobSet:
             job = replace(job, paused_until=view.job.paused_until, paused_by=view.job.paused_by)
         if job.name in self._jobs:
             raise InvalidRequest("name", f"there are two jobs named {job.name!r}", "rename or remove one")
-        self._service.cluster.check_job(PutJob(job=job, from_file=True))
+        self._service.schedules.check_job(PutJob(job=job, from_file=True))
         self._check_resources(job)
         if view is None and not self._service.allows_new_jobs():
             raise InvalidRequest("name", "the cluster is paused and does not accept new jobs", "meshcron resume")

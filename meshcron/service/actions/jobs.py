@@ -156,7 +156,7 @@ def as_stored(job: Job, service: Service) -> Job:
     if not job.crontab_days:
         return job
     words = {
-        service.cluster.explain(job.schedule, job.timezone, job.seed, 0, crontab_days=days).words
+        service.schedules.explain(job.schedule, job.timezone, job.seed, 0, crontab_days=days).words
         for days in (False, True)
     }
     return replace(job, crontab_days=len(words) > 1)

@@ -17,6 +17,6 @@ class Calendars(Resources):
     async def put(self, caller: Caller, name: str, text: str, key: str = "") -> tuple[Resource, Sequence[str]]:
         """Creates or replaces a calendar from the text of a file. Also returns warnings. Raises InvalidRequest."""
         name = self.valid_name(name)
-        body, warnings = await self._service.cluster.read_calendar(text)
+        body, warnings = await self._service.schedules.read_calendar(text)
         self._check_size(len(msgspec.json.encode(Resource(self.KIND, name, body))))
         return await self._put(caller, name, body, key), warnings

@@ -299,12 +299,12 @@ class JobForm(Page):
         zone, schedule = fields.timezone(texts["timezone"], "timezone"), fields.line()(texts["schedule"], "schedule")
         service, days = self.context.service, texts["crontab_days"] == TRUE
         seed = texts["schedule_seed"] or texts["name"]
-        explained = service.cluster.explain(schedule, zone, seed, NEXT_RUNS_SHOWN, crontab_days=days)
+        explained = service.schedules.explain(schedule, zone, seed, NEXT_RUNS_SHOWN, crontab_days=days)
         if not any(texts[key] for key in SHIFTING_KEYS):
             return explained
         job = replace(job, name=texts["name"], schedule=schedule, timezone=zone, crontab_days=days)
         job = forms.with_fields(job, {key: json_value(INPUTS[key], texts[key]) for key in SHIFTING_KEYS})
-        return replace(explained, next_wall_us=service.cluster.coming_of(job, NEXT_RUNS_SHOWN))
+        return replace(explained, next_wall_us=service.schedules.coming_of(job, NEXT_RUNS_SHOWN))
 
     def _placements(self, chosen: str) -> dict[str, str]:
         """The choices of where a job runs, with their labels."""

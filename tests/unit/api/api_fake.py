@@ -578,6 +578,7 @@ class FakeCluster(FakeNotifications):
             catalog=self,
             tables=self,
             cluster=self,
+            schedules=self,
             read_output=self.read_output,
         )
 

@@ -1,4 +1,4 @@
-"""What an agent says of itself: its place, its members, whether it takes writes, what it thinks of a schedule."""
+"""What an agent says of itself: its place, its members, whether it takes writes."""
 
 from __future__ import annotations
 
@@ -13,16 +13,14 @@ from meshcron.core import events
 from meshcron.core.agent import Agent
 from meshcron.core.schedule.calendars import calendar_body, day_of
 from meshcron.domain import commands
-from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Condition, Job, Resource
 from meshcron.domain.notices import Delivery
-from meshcron.errors import InvalidSchedule
 from meshcron.formats.ledger_messages import Fence
 from meshcron.formats.messages import Admit, Endpoint, Heartbeat, Profile, Stop
 from meshcron.formats.rows import MarkRow
 from meshcron.runtime.status import ALIVE, FAILED, LEAVING, AgentStatus, host_attributes, unreached
 from meshcron.version import version
-from tests.unit.core.disk import CLUSTER, NODE, START_WALL_US, second
+from tests.unit.core.disk import CLUSTER, NODE, START_WALL_US
 from tests.unit.core.lab import Lab
 from tests.unit.runtime.samples import FACTS
 
@@ -291,64 +289,6 @@ def test_who_is_being_stopped_or_is_not_due_waits_for_no_slot() -> None:
     assert standing(lab).why_waiting(lab.only("later")) == ""
 
 
-# ---- schedules
-
-
-def put(schedule: str, **fields: object) -> commands.PutJob:
-    return commands.PutJob(Job(name="job", schedule=schedule, **fields))  # type: ignore[arg-type] # as the story says
-
-
-@pytest.mark.parametrize("schedule", ["@daily", "0 3 * * *", "@manually", "@reboot", "@at 2027-01-15T08:00:01Z"])
-def test_a_schedule_that_fires_passes(schedule: str) -> None:
-    """Or that something else than time fires."""
-    standing(Lab().start()).check_job(put(schedule))
-
-
-@pytest.mark.parametrize("schedule", ["0 0 30 2 *", "61 * * * *", "", "@at 2027-01-15T06:00:00Z"])
-def test_a_schedule_that_never_fires_is_refused(schedule: str) -> None:
-    """At save, not at night."""
-    with pytest.raises(InvalidSchedule):
-        standing(Lab().start()).check_job(put(schedule))
-
-
-def test_an_instant_a_little_behind_us_passes() -> None:
-    """By less than the job's start_deadline (api.md, Fields)."""
-    here = standing(Lab().start())
-    here.check_job(put("@at 2027-01-15T07:59:00Z"))
-    with pytest.raises(InvalidSchedule):
-        here.check_job(put("@at 2027-01-15T07:59:00Z", start_deadline_us=30 * SECOND_US))
-
-
-@pytest.mark.slow
-def test_a_job_whose_time_has_passed_can_still_be_edited() -> None:
-    """As long as its schedule stays the same."""
-    lab = Lab().start()
-    lab.put(schedule="@at 2027-01-15T08:00:05Z")
-    lab.advance_to(2 * 3600)
-    here = standing(lab)
-    here.check_job(put("@at 2027-01-15T08:00:05Z", command="new"))
-    with pytest.raises(InvalidSchedule):
-        here.check_job(put("@at 2027-01-15T08:00:06Z"))
-
-
-def test_a_schedule_is_explained() -> None:
-    """In words, with its next ticks in its own zone."""
-    found = standing(Lab().start()).explain("30 9 * * *", "Europe/Berlin", "job", 2)
-    assert (found.schedule, found.timezone) == ("30 9 * * *", "Europe/Berlin")
-    assert "09:30" in found.words
-    assert found.next_wall_us == (second(1800), second(1800 + 86_400))
-    with pytest.raises(InvalidSchedule):
-        standing(Lab().start()).explain("nonsense", "", "job", 2)
-
-
-def test_days_are_explained_as_the_job_has_them() -> None:
-    """The first Sunday of a month, as a crontab means it; else each of the first seven days, and each Sunday."""
-    here = standing(Lab().start())
-    ticks = [here.explain("0 0 1-7 * */7", "", "job", 2, crontab_days=days).next_wall_us for days in (True, False)]
-    assert ticks[0][1] - ticks[0][0] >= 28 * 86_400 * SECOND_US
-    assert ticks[1][1] - ticks[1][0] <= 7 * 86_400 * SECOND_US
-
-
 def test_a_receiver_that_is_not_reached_is_a_warning() -> None:
     """Once, also if it has several addresses. It ends with the next message that arrives."""
     failed = Delivery(receiver="ops", said="it is down", at_wall_us=1)
@@ -357,17 +297,6 @@ def test_a_receiver_that_is_not_reached_is_a_warning() -> None:
     assert list(unreached([good, failed, failed])) == [said]
     refused = Delivery(receiver="ops", said="400", at_wall_us=1, given_up=1)
     assert list(unreached([refused])) == ["the last notification to 'ops' failed: 400. Try: meshcron notify test ops"]
-
-
-def test_a_draft_of_a_job_leaves_out_its_calendars() -> None:
-    """Before anybody has stored it: it runs only when the fair is over."""
-    lab = Lab().start()
-    days = calendar_body("2000-01-01..2099-12-31")
-    assert isinstance(lab.ask(commands.PutResource(Resource("calendar", "fair", days))), Resource)
-    job = Job(name="draft", schedule="@daily", command="x")
-    first, *_ = standing(lab).coming_of(job, 3)
-    after_fair, *_ = standing(lab).coming_of(replace(job, skip=("fair",)), 3)
-    assert first < second(86_400) < after_fair == 4_102_444_800 * SECOND_US
 
 
 @pytest.mark.parametrize(("days_left", "verb"), [(31, ""), (30, "ends"), (0, "ends"), (-1, "ended")])

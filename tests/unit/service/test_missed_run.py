@@ -25,7 +25,12 @@ class Reader(FakeCluster):
         book.put(**{"start_deadline_us": 60 * SECOND_US, "catch_up": "skip", **fields})
         self.queries, self.has_metrics = 0, True
         service = Service(
-            propose=self.propose, catalog=book.state, tables=self, cluster=self, read_output=self.read_output
+            propose=self.propose,
+            catalog=book.state,
+            tables=self,
+            cluster=self,
+            schedules=self,
+            read_output=self.read_output,
         )
         self.missed_runs = MissedRuns(service)
 

@@ -308,6 +308,7 @@ def test_the_end_of_a_run(story: Story, goes_on: bool) -> None:
         catalog=book.state,
         tables=cluster,
         cluster=cluster,
+        schedules=cluster,
         read_output=cluster.read_output,
     )
     assert service.run_goes_on(run_id) is goes_on

@@ -1,0 +1,96 @@
+"""Validates and explains schedules for the API, and lists the upcoming runs of a job."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from meshcron.core.agent import Agent
+from meshcron.core.catalog.state.state import JobState
+from meshcron.core.leader.placement.quiet_times import QuietTimes
+from meshcron.core.leader.scheduling.monitors import check_monitor
+from meshcron.core.leader.scheduling.scheduler import next_tick
+from meshcron.core.schedule import schedule as grammar
+from meshcron.core.schedule.blackouts import read_window
+from meshcron.core.schedule.job_schedule import job_schedule
+from meshcron.domain.commands import PutJob
+from meshcron.domain.constants import INDEFINITE_US
+from meshcron.domain.model import Instant, Job
+from meshcron.errors import InvalidRequest
+from meshcron.runtime.calendars.reader import CalendarReader
+from meshcron.service.sources import Explained
+
+LOOKS_MAX = 1000
+"""Maximum number of scheduled times and excluded periods examined to find a job's upcoming runs.
+
+That takes tens of milliseconds.
+"""
+
+
+class Schedules:
+    """Evaluates schedules against the core's committed state. It is read-only."""
+
+    def __init__(self, agent: Agent, now: Callable[[], Instant]) -> None:
+        self._agent = agent
+        self._now = now
+        self._calendars = CalendarReader()
+
+    def check_job(self, command: PutJob) -> None:
+        """Raise InvalidSchedule if a job's schedule is invalid or never fires."""
+        job, now = command.job, self._now()
+        schedule = grammar.parse(
+            job.schedule,
+            timezone=job.timezone,
+            name=job.seed,
+            anchor_us=now.wall_us,
+            crontab_days=job.crontab_days,
+        )
+        for window in job.blackout:
+            read_window(window)
+        if job.weeks > 1 and not job.starts_at_wall_us:
+            raise InvalidRequest("weeks", "are counted from starts_at, which is missing", "a day of the first week")
+        old = self._agent.state.job_view(job.name)
+        check_monitor(command, old.job if old else None, schedule)
+        if old is None and command.from_file and schedule.kind == "at":
+            return
+        if old is None or old.job.schedule != job.schedule:
+            # A time in the past still runs if it is less than start_deadline ago.
+            grammar.check_fires(schedule, now.wall_us - (job.start_deadline_us if schedule.kind == "at" else 0))
+
+    def coming(self, name: str, count: int) -> tuple[int, ...]:
+        """Return a job's next `count` scheduled times, omitting those in blackouts, excluded calendar days and
+        pauses."""
+        state = self._agent.state.named(name)
+        return self._outside_quiet_times(state, count) if state else ()
+
+    def coming_of(self, job: Job, count: int) -> tuple[int, ...]:
+        """Return the times at which a job would run if it were saved now. Raises InvalidSchedule."""
+        wall_us, stored = self._now().wall_us, self._agent.state.named(job.name)
+        created_us = stored.created_wall_us if stored else wall_us
+        tick = next_tick(job_schedule(job, created_us), job, wall_us)
+        draft = JobState(job, 0, 0, created_us, self._agent.state.epoch, wall_us, tick)
+        return self._outside_quiet_times(draft, count)
+
+    def _outside_quiet_times(self, state: JobState, count: int) -> tuple[int, ...]:
+        quiet, schedule = QuietTimes(self._agent.state), job_schedule(state.job, state.created_wall_us)
+        found: list[int] = []
+        tick = state.next_wall_us
+        for _ in range(LOOKS_MAX):
+            if not tick or len(found) == count:
+                break
+            if why := quiet.of_job(state, tick):
+                tick = next_tick(schedule, state.job, why.until_wall_us - 1) if why.until_wall_us < INDEFINITE_US else 0
+            else:
+                found.append(tick)
+                tick = next_tick(schedule, state.job, tick)
+        return tuple(found)
+
+    async def read_calendar(self, text: str) -> tuple[str, tuple[str, ...]]:
+        """Convert a calendar file into its stored form, and return that with any warnings. Raises InvalidRequest."""
+        return await self._calendars.read(text, self._now().wall_us)
+
+    def explain(self, schedule: str, timezone: str, name: str, count: int, *, crontab_days: bool = False) -> Explained:
+        """Describe a schedule in words, and list its next `count` scheduled times. Raises InvalidSchedule."""
+        now = self._now()
+        parsed = grammar.parse(schedule, timezone=timezone, name=name, anchor_us=now.wall_us, crontab_days=crontab_days)
+        found = grammar.explain(parsed, now.wall_us, count)
+        return Explained(schedule, found.timezone, found.words, tuple(found.next_us), parsed.interval_us)

@@ -1,0 +1,85 @@
+"""The validation and explanation of schedules, and the upcoming runs of a job."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from meshcron.core.schedule.calendars import calendar_body
+from meshcron.domain import commands
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Job, Resource
+from meshcron.errors import InvalidSchedule
+from meshcron.runtime.schedules import Schedules
+from tests.unit.core.disk import second
+from tests.unit.core.lab import Lab
+
+
+def schedules(lab: Lab) -> Schedules:
+    return Schedules(lab.agent, lab.now)
+
+
+def put(schedule: str, **fields: object) -> commands.PutJob:
+    return commands.PutJob(Job(name="job", schedule=schedule, **fields))  # type: ignore[arg-type] # as the story says
+
+
+@pytest.mark.parametrize("schedule", ["@daily", "0 3 * * *", "@manually", "@reboot", "@at 2027-01-15T08:00:01Z"])
+def test_a_schedule_that_fires_passes(schedule: str) -> None:
+    """Or that something else than time fires."""
+    schedules(Lab().start()).check_job(put(schedule))
+
+
+@pytest.mark.parametrize("schedule", ["0 0 30 2 *", "61 * * * *", "", "@at 2027-01-15T06:00:00Z"])
+def test_a_schedule_that_never_fires_is_refused(schedule: str) -> None:
+    """At save, not at night."""
+    with pytest.raises(InvalidSchedule):
+        schedules(Lab().start()).check_job(put(schedule))
+
+
+def test_an_instant_a_little_behind_us_passes() -> None:
+    """By less than the job's start_deadline (api.md, Fields)."""
+    here = schedules(Lab().start())
+    here.check_job(put("@at 2027-01-15T07:59:00Z"))
+    with pytest.raises(InvalidSchedule):
+        here.check_job(put("@at 2027-01-15T07:59:00Z", start_deadline_us=30 * SECOND_US))
+
+
+@pytest.mark.slow
+def test_a_job_whose_time_has_passed_can_still_be_edited() -> None:
+    """As long as its schedule stays the same."""
+    lab = Lab().start()
+    lab.put(schedule="@at 2027-01-15T08:00:05Z")
+    lab.advance_to(2 * 3600)
+    here = schedules(lab)
+    here.check_job(put("@at 2027-01-15T08:00:05Z", command="new"))
+    with pytest.raises(InvalidSchedule):
+        here.check_job(put("@at 2027-01-15T08:00:06Z"))
+
+
+def test_a_schedule_is_explained() -> None:
+    """In words, with its next ticks in its own zone."""
+    found = schedules(Lab().start()).explain("30 9 * * *", "Europe/Berlin", "job", 2)
+    assert (found.schedule, found.timezone) == ("30 9 * * *", "Europe/Berlin")
+    assert "09:30" in found.words
+    assert found.next_wall_us == (second(1800), second(1800 + 86_400))
+    with pytest.raises(InvalidSchedule):
+        schedules(Lab().start()).explain("nonsense", "", "job", 2)
+
+
+def test_days_are_explained_as_the_job_has_them() -> None:
+    """The first Sunday of a month, as a crontab means it; else each of the first seven days, and each Sunday."""
+    here = schedules(Lab().start())
+    ticks = [here.explain("0 0 1-7 * */7", "", "job", 2, crontab_days=days).next_wall_us for days in (True, False)]
+    assert ticks[0][1] - ticks[0][0] >= 28 * 86_400 * SECOND_US
+    assert ticks[1][1] - ticks[1][0] <= 7 * 86_400 * SECOND_US
+
+
+def test_a_draft_of_a_job_leaves_out_its_calendars() -> None:
+    """Before anybody has stored it: it runs only when the fair is over."""
+    lab = Lab().start()
+    days = calendar_body("2000-01-01..2099-12-31")
+    assert isinstance(lab.ask(commands.PutResource(Resource("calendar", "fair", days))), Resource)
+    job = Job(name="draft", schedule="@daily", command="x")
+    first, *_ = schedules(lab).coming_of(job, 3)
+    after_fair, *_ = schedules(lab).coming_of(replace(job, skip=("fair",)), 3)
+    assert first < second(86_400) < after_fair == 4_102_444_800 * SECOND_US
