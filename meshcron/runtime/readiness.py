@@ -13,7 +13,6 @@ import structlog
 from meshcron.core.agent import Agent
 from meshcron.core.events import Proposed
 from meshcron.domain.commands import PutToken
-from meshcron.domain.diagnosis import TRY_DOCTOR
 from meshcron.domain.model import Token
 from meshcron.errors import StartRefused
 from meshcron.runtime.credentials import ADMIN_FILE
@@ -66,8 +65,7 @@ class Readiness:
             if not announced and waited > ANNOUNCE_SECONDS and not agent.stands_alone:
                 announce()
                 announced = True
-            why = self._status.why_no_writes()
-            is_blocked = why is not None and why.endswith(TRY_DOCTOR)
+            is_blocked, why = self._status.is_blocked(), self._status.why_no_writes()
             is_news = not logged or (is_blocked and not logged_blocked)
             if why and is_news and waited > LOG_WAIT_SECONDS and not agent.stands_alone:
                 log.info("not ready yet", why=why)

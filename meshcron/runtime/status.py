@@ -325,11 +325,8 @@ class AgentStatus:
     def why_no_writes(self) -> str | None:
         """Return why writes are not accepted, or None if this agent is the leader or is connected to one."""
         agent, now = self._agent, self._now()
-        if agent.refused:
-            return agent.refused
-        etcd = self._etcd()
-        if etcd and etcd.problem and (etcd.quota_exceeded or agent.leading or not agent.is_led(now)):
-            return etcd.problem  # otherwise only this follower may be affected, and the leader takes its writes
+        if problem := self._ledger_problem(now):
+            return problem
         if agent.leading:
             return None
         if blocked := self._blocked_connection(now):
@@ -338,7 +335,7 @@ class AgentStatus:
             return None if agent.ring.was_reached else "this agent is connecting to the leader"
         if agent.known.is_dismissed:
             return DISMISSED
-        if etcd:
+        if self._etcd():
             return "no leader at the moment" if agent.cluster else "this agent is looking for its cluster in etcd"
         if agent.known.ledger == "etcd":
             return 'no leader at the moment; if this lasts, run "meshcron status" on a machine that connects to etcd'
@@ -349,6 +346,20 @@ class AgentStatus:
             at = f" at {' and '.join(self._info.join)}" if self._info.join else ""
             return f"this agent is looking for a cluster{at}"
         return self._without_majority(now) or "no leader at the moment"
+
+    def is_blocked(self) -> bool:
+        """Whether `why_no_writes` reports a blocked connection to the leader."""
+        now = self._now()
+        return not (self._ledger_problem(now) or self._agent.leading) and bool(self._blocked_connection(now))
+
+    def _ledger_problem(self, now: Instant) -> str:
+        """Return why the cluster has refused this agent, or why etcd prevents its writes; otherwise ""."""
+        agent, etcd = self._agent, self._etcd()
+        if agent.refused:
+            return agent.refused
+        if etcd and etcd.problem and (etcd.quota_exceeded or agent.leading or not agent.is_led(now)):
+            return etcd.problem  # otherwise only this follower may be affected, and the leader takes its writes
+        return ""
 
     def _blocked_connection(self, now: Instant) -> str:
         """Return a message that names the blocked ports if this agent and a running leader cannot connect to each

@@ -13,7 +13,7 @@ from meshcron.cli.base.screen import Screen, pairs
 from meshcron.cli.base.times import local_zone
 from meshcron.cli.jobs.deadlines import better_deadline_us, short_deadline
 from meshcron.cli.jobs.jobs import EVERY_AGENT, LEFT, Job, is_monitor, when_it_runs, where
-from meshcron.cli.jobs.typed_schedule import parse_job, spoken, zone_matters
+from meshcron.cli.jobs.typed_schedule import parse_job, shows_local_time, spoken
 from meshcron.core.schedule.schedule import DEFAULT_TIMEZONE
 from meshcron.domain.model import DEFAULT_GRACE_US, OS_TAG, has_tags, lowest_count, tag_and_count, without_counts
 from meshcron.errors import InvalidSchedule
@@ -101,7 +101,7 @@ def _when(screen: Screen, job: Job) -> str:
     message = spoken(schedule, screen.now_us)
     here = local_zone(os.environ) or "ZONE"
     not_requested = not job["timezone"] and schedule.timezone == DEFAULT_TIMEZONE and "TZ=" not in job["schedule"]
-    if not_requested and " here" in message and zone_matters(schedule, screen.now_us):
+    if not_requested and shows_local_time(schedule, screen.now_us):
         message += f"; for local time add --tz {here}"
     return message
 

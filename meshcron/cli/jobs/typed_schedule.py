@@ -175,6 +175,14 @@ def spoken(schedule: Schedule, now_us: int) -> str:
     return ", ".join(filter(None, (f"{'at' if days else 'daily at'} {one_time} {zone}", _here(schedule, tick), days)))
 
 
+def shows_local_time(schedule: Schedule, now_us: int) -> bool:
+    """Whether `spoken` adds the local time to the time of the schedule."""
+    if not isinstance(schedule, CronSchedule) or not zone_matters(schedule, now_us):
+        return False
+    tick = schedule.next_after(now_us)
+    return tick is not None and bool(time_of_day(schedule.expression) and _here(schedule, tick))
+
+
 def _here(schedule: Schedule, tick: int) -> str:
     """The local time of a tick, and of a tick half a year later; "" if both equal the time in the schedule."""
     shown, later = _clock(tick), schedule.next_after(tick + times.HALF_A_YEAR_US)

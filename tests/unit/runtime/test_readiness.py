@@ -34,7 +34,7 @@ def wait(
 
     async def story() -> None:
         finish = Shutdown(asyncio.get_running_loop())
-        driver, standing = SimpleNamespace(handle=handle), SimpleNamespace(why_no_writes=why_not_ready)
+        driver, standing = SimpleNamespace(handle=handle), SimpleNamespace(why_no_writes=why_not_ready, is_blocked=bool)
         ready = Readiness(folder, cast("Any", agent), cast("Any", driver), cast("Any", standing), local)
         async with asyncio.timeout(10):
             await ready.wait(finish, lambda: announced.append("here"))
@@ -123,7 +123,7 @@ def test_an_end_meanwhile_ends_the_wait(tmp_path: Path, ending: str) -> None:
 
     async def story() -> None:
         finish = Shutdown(asyncio.get_running_loop())
-        standing = SimpleNamespace(why_no_writes=lambda: "no leader")
+        standing = SimpleNamespace(why_no_writes=lambda: "no leader", is_blocked=bool)
         local = local_token(tmp_path, NODE, 7)
         ready = Readiness(tmp_path, cast("Any", stuck(alone=False)), cast("Any", None), cast("Any", standing), local)
         waiting = asyncio.ensure_future(ready.wait(finish, lambda: pytest.fail("it is not ready")))
