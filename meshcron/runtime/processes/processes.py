@@ -1,4 +1,4 @@
-"""Runs job processes, and finds them again after an agent restart.
+"""Supervises job processes from their start to their exit.
 
 Each job runs in its own Unix session under a wrapper shell, called the trampoline (trampoline.py). This module works on
 the event loop's thread and reports through events. The decisions about what to start, when to signal and how to
@@ -16,15 +16,15 @@ from pathlib import Path
 
 from meshcron.core.events import Event, ProcessEnded, ProcessLost, ProcessStarted
 from meshcron.domain.model import Launch
-from meshcron.domain.reasons import MACHINE_RESTARTED, NO_EXIT_STATUS
+from meshcron.domain.reasons import NO_EXIT_STATUS
+from meshcron.runtime.processes.adoption import Adoptions
 from meshcron.runtime.processes.barrier import claim_not_started
 from meshcron.runtime.processes.directories import ExecutionDirectories, ExecutionFiles
-from meshcron.runtime.processes.host import syscalls
 from meshcron.runtime.processes.host.agent_limits import SHORTAGE_ERRORS, raise_priority
 from meshcron.runtime.processes.host.disk import DataDisk
 from meshcron.runtime.processes.host.memory import Excess, Limited, MemoryWatch
 from meshcron.runtime.processes.host.reaper import Reaper
-from meshcron.runtime.processes.host.table import Table, is_trampoline, process_stat
+from meshcron.runtime.processes.host.table import Table
 from meshcron.runtime.processes.kept_outputs import KeptOutputs
 from meshcron.runtime.processes.launch import Planner, RunAsPolicy, Tools, User
 from meshcron.runtime.processes.output import OUTPUT_BYTES_MIN, OutputFile
@@ -33,7 +33,7 @@ from meshcron.runtime.processes.search import verdict
 from meshcron.runtime.processes.secrets import remove_files
 from meshcron.runtime.processes.spawn import become_subreaper, guard_descriptors
 from meshcron.runtime.processes.starts import Starts
-from meshcron.runtime.processes.trampoline import read_status, shell_reports_deaths
+from meshcron.runtime.processes.trampoline import shell_reports_deaths
 from meshcron.runtime.processes.waiting import WaitingProcesses
 from meshcron.runtime.tasks import seconds_to_check
 from meshcron.vault import Vault
@@ -52,12 +52,6 @@ ENDS_SECONDS = 0.003
 
 WATCH_IDLE_SECONDS = 1.0
 """How often orphans are reaped while no job runs but the agent has children, such as a job's daemon."""
-
-START_LATE_TICKS = 100
-"""The tolerance, in clock ticks, by which a process's actual start time may be later than the recorded one.
-
-If the spawner could not read the start time, it recorded the time before the fork. A second is ample for a fork.
-"""
 
 STOP_GRACE_SECONDS = 10.0
 """How long a job that was being stopped may keep running after an agent restart, before it is killed."""
@@ -119,8 +113,14 @@ class Processes:
         """The deadline for handling exits in the current event loop iteration, or 0 if none has been handled yet."""
         self._loop: asyncio.AbstractEventLoop
         self._shell_reports: bool
-        self._adoptions: dict[str, asyncio.TimerHandle] = {}
-        """The timers of adoptions that must be retried."""
+        self._adoptions = Adoptions(
+            self._directories,
+            emit,
+            is_open=self._is_open,
+            open_output=self._open_output,
+            table=self._processes,
+            adopted=self._adopted,
+        )
 
     def start(self) -> None:
         """Create the directories, find the helper programs, and make the agent inherit the orphaned processes of jobs.
@@ -141,8 +141,7 @@ class Processes:
     def close(self) -> None:
         """Release all resources and stop emitting events. Jobs keep running, and the agent's next start reattaches to
         them."""
-        for adoption in self._adoptions.values():
-            adoption.cancel()
+        self._adoptions.close()
         self._starts.close()
         self._memory.close()
         if self._watch:
@@ -195,42 +194,9 @@ class Processes:
     ) -> None:
         """Reattach to a job that was started before the agent's restart. If the job has ended, emit its result
         instead."""
-        self._adoptions.pop(execution_id, None)
-        try:
-            self._adopt(execution_id, pid, process_start, memory_bytes, rebooted)
-        except OSError as error:
-            if error.errno not in SHORTAGE_ERRORS:
-                self._emit(ProcessLost(execution_id, f"what is left of it cannot be read: {error.strerror}"))
-                return
-            # Retry later, because the core does not ask again.
-            self._adoptions[execution_id] = self._loop.call_later(
-                WATCH_SECONDS, self.adopt, execution_id, pid, process_start, memory_bytes, rebooted
-            )
+        self._adoptions.adopt(execution_id, pid, process_start, memory_bytes, rebooted)
 
-    def _adopt(self, execution_id: str, pid: int, process_start: int, memory_bytes: int, rebooted: bool) -> None:
-        if self._is_open(execution_id):
-            return
-        try:
-            directory = self._directories.path(execution_id)
-            started_wall_us = (
-                Path(directory).stat().st_ctime_ns // 1000
-            )  # last changed when the directory was allocated
-        except (OSError, ValueError):
-            remove_files(execution_id)
-            why = "there is no trace of it: the agent ended before it started it"
-            # A new directory is not synced, so a reboot may have lost it.
-            self._emit(ProcessLost(execution_id, MACHINE_RESTARTED if rebooted else why))
-            return
-        status = read_status(Path(directory, "status"), execution_id)
-        stopped = self._directories.stop_mark(execution_id).exists()
-        process = self._find(execution_id, directory, pid, process_start) if status.code is None else None
-        if process is None:
-            session = pid if stopped and not rebooted else 0  # after a reboot, the PID belongs to another process
-            process = Process(execution_id, session, process_start, -1, self._open_output(directory), over=True)
-            if rebooted and status.is_interrupted():
-                process.why = MACHINE_RESTARTED
-        process.stopped, process.memory_bytes = stopped, memory_bytes
-        process.wait = status.wait
+    def _adopted(self, process: Process, started_wall_us: int) -> None:
         if process.over and not self._survives(process) and not self._is_being_searched(process):
             self._conclude(process, started_wall_us)
             return
@@ -239,25 +205,9 @@ class Processes:
         if process.wait:
             self._waiting.check(process)
         else:
-            self._emit(ProcessStarted(execution_id, process.pid, process.start, started_wall_us))
-        if stopped:  # the agent process that would have sent KILL has exited
-            self._loop.call_later(STOP_GRACE_SECONDS, self.signal, execution_id, True)
-
-    def _find(self, execution_id: str, directory: str, pid: int, process_start: int) -> Process | None:
-        """Return the running wrapper shell of an execution, or None if it is gone.
-
-        The result holds a pidfd if the kernel provides one. Otherwise `_look` polls the process.
-        """
-        pid = pid or self._processes().trampolines(self._directories.prefix).get(directory, 0)
-        stat = process_stat(pid) if pid else None
-        late = stat.start - process_start if stat and process_start else 0
-        # Also check the directory in its arguments: after a reboot another process may have the same PID and start
-        # time.
-        if stat is None or not 0 <= late <= START_LATE_TICKS or not is_trampoline(pid, directory):
-            return None
-        output = self._open_output(directory)
-        # The pidfd is opened last. It is optional, and must not take a descriptor that the checks above need.
-        return Process(execution_id, pid, stat.start, syscalls.try_pidfd_open(pid), output)
+            self._emit(ProcessStarted(process.execution_id, process.pid, process.start, started_wall_us))
+        if process.stopped:  # the agent process that would have sent KILL has exited
+            self._loop.call_later(STOP_GRACE_SECONDS, self.signal, process.execution_id, True)
 
     def _processes(self) -> Table:
         """Return the machine's process table, which is read at most once per event loop iteration."""

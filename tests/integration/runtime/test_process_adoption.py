@@ -17,10 +17,10 @@ import pytest
 
 from meshcron.core.events import ProcessEnded, ProcessLost, ProcessStarted
 from meshcron.runtime.processes import processes
+from meshcron.runtime.processes.adoption import START_LATE_TICKS
 from meshcron.runtime.processes.host.table import process_stat
 from meshcron.runtime.processes.launch import RunAsPolicy
 from meshcron.runtime.processes.output import OutputFile
-from meshcron.runtime.processes.processes import START_LATE_TICKS
 
 Play = Callable[..., None]
 Stage = Any
