@@ -7,7 +7,8 @@ directory is synced.
 from __future__ import annotations
 
 import os
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO
 
@@ -74,34 +75,58 @@ def sync_directory(directory: Path) -> None:
         os.close(descriptor)
 
 
+@contextmanager
+def _creating(path: Path) -> Iterator[IO[bytes]]:
+    """Open a new file with mode 0600, removing any existing file first. It is synced at the end of the block."""
+    path.unlink(missing_ok=True)
+    with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, PRIVATE_FILE_MODE), "wb") as stream:
+        yield stream
+        stream.flush()
+        os.fsync(stream.fileno())
+
+
 def write_new(path: Path, data: bytes) -> None:
     """Create, write and fsync a file with mode 0600, removing any existing file first. Raises OSError."""
-    path.unlink(missing_ok=True)
-    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, PRIVATE_FILE_MODE)
+    with _creating(path) as stream:
+        stream.write(data)
+
+
+def rename_durably(temporary: Path, path: Path) -> None:
+    """Rename a synced file to `path` in the same directory, and sync the directory. Raises OSError."""
+    temporary.replace(path)
+    sync_directory(path.parent)
+
+
+@contextmanager
+def replacing(path: Path, temporary: Path, *, durable: bool = True) -> Iterator[IO[bytes]]:
+    """Open `temporary` with mode 0600; at the end of the block it replaces `path` atomically. Raises OSError.
+
+    If the block fails, `temporary` is removed. Without `durable` the directory is not synced, so an error always means
+    that `path` is unchanged.
+    """
     try:
-        view = memoryview(data)
-        while view:
-            view = view[os.write(descriptor, view) :]
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
+        with _creating(temporary) as stream:
+            yield stream
+        temporary.replace(path)
+    except BaseException:
+        with suppress(OSError):
+            temporary.unlink()
+        raise
+    if durable:
+        sync_directory(path.parent)
 
 
-def replace_whole(path: Path, data: bytes, *, mode: int | None = None, owner: tuple[int, int] | None = None) -> None:
+def replace_whole(
+    path: Path, data: bytes, *, mode: int | None = None, owner: tuple[int, int] | None = None, suffix: str = "new"
+) -> None:
     """Replace a file atomically and durably: after a crash it has either the old or the new content. Raises OSError.
 
-    `mode` overrides the default of 0600. `owner` is the file's (uid, gid).
+    `mode` overrides the default of 0600. `owner` is the file's (uid, gid). `suffix` ends the temporary name; it
+    must be unique if other processes may replace the file at the same time.
     """
-    beside = path.with_name(path.name + ".new")
-    try:
-        write_new(beside, data)
+    with replacing(path, path.with_name(f"{path.name}.{suffix}")) as stream:
+        stream.write(data)
         if owner is not None:
-            os.chown(beside, *owner)
+            os.fchown(stream.fileno(), *owner)
         if mode is not None:
-            beside.chmod(mode)
-        beside.replace(path)
-    except OSError:
-        with suppress(OSError):
-            beside.unlink()
-        raise
-    sync_directory(path.parent)
+            os.fchmod(stream.fileno(), mode)

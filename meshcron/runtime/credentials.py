@@ -6,7 +6,6 @@ The local token is for the CLI on the agent's machine. This module also saves a 
 from __future__ import annotations
 
 import hashlib
-import os
 import secrets
 import shlex
 import stat
@@ -18,7 +17,7 @@ import structlog
 
 from meshcron.domain.model import Token
 from meshcron.errors import StartRefused
-from meshcron.files import LOCAL_FILE, sync_directory
+from meshcron.files import LOCAL_FILE, rename_durably, write_new
 from meshcron.net.keys import FILE_NAME, SYSTEM_FILE, VARIABLE, ClusterKey, FoundKey, new_curve_pair, read_key
 from meshcron.store.files.directory import NODE_FILE, Identity
 
@@ -157,14 +156,5 @@ def prepare_private(file: Path, text: str) -> Callable[[], None]:
     Only the first step needs disk space. Both raise OSError.
     """
     fresh = file.with_name(file.name + ".new")
-    descriptor = os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
-    with os.fdopen(descriptor, "w", encoding="utf-8") as stream:
-        stream.write(text)
-        stream.flush()
-        os.fsync(stream.fileno())
-
-    def rename() -> None:
-        fresh.rename(file)
-        sync_directory(file.parent)
-
-    return rename
+    write_new(fresh, text.encode())
+    return lambda: rename_durably(fresh, file)

@@ -19,7 +19,7 @@ from pathlib import Path
 import msgspec
 
 from meshcron.errors import StartRefused
-from meshcron.files import sync_directory, write_new
+from meshcron.files import rename_durably, write_new
 from meshcron.store.errors import damaged, describe_error
 from meshcron.store.files.page_sums import PageSums, pages_of
 from meshcron.store.files.wal import WalIndex, WalPosition, images
@@ -61,8 +61,7 @@ class Database:
         """Atomically create an empty database with the current schema. Raises OSError, sqlite3.Error."""
         beside = self.path.with_name(DATABASE + ".new")
         create_empty(beside, self.sums)
-        beside.replace(self.path)
-        sync_directory(self.path.parent)
+        rename_durably(beside, self.path)
 
     def open(self) -> None:
         """Open both connections, and migrate an older schema.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-import tempfile
+import secrets
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
@@ -16,7 +16,7 @@ from meshcron.cli.base.failures import JOB_FAILED, USAGE, Failure
 from meshcron.cli.base.inputs import input_name, read_input
 from meshcron.cli.base.options import needs_newer_leader, with_client, with_screen
 from meshcron.cli.base.screen import Screen, progress, warn
-from meshcron.files import SAVE_AS_UTF_8, saved_text, sync_directory
+from meshcron.files import SAVE_AS_UTF_8, replacing, saved_text
 from meshcron.formats.backup import MAGIC, BadBackup, Reader, file_of, seal_key
 from meshcron.net.keys import VARIABLE, ClusterKey, find_key, read_key
 from meshcron.text import invisible
@@ -127,19 +127,11 @@ def _key(client: Client, key_file: Path | None, fingerprint: str) -> ClusterKey:
 def _write(target: Path, parts: Iterable[bytes], report: Callable[[str], None]) -> int:
     """Replace a file atomically, with mode 0600. Returns its size. After an error the old file is unchanged."""
     try:
-        descriptor, name = tempfile.mkstemp(prefix=".meshcron-backup-", suffix=".partial", dir=target.parent)
-        try:
-            with os.fdopen(descriptor, "wb") as stream:
-                for part in parts:
-                    stream.write(part)
-                    report(f"Saving: {stream.tell():,} bytes")
-                size = stream.tell()
-                stream.flush()
-                os.fsync(descriptor)
-            Path(name).replace(target)
-        finally:
-            Path(name).unlink(missing_ok=True)
-        sync_directory(target.parent)
+        with replacing(target, target.parent / f".meshcron-backup-{secrets.token_hex(4)}.partial") as stream:
+            for part in parts:
+                stream.write(part)
+                report(f"Saving: {stream.tell():,} bytes")
+            size = stream.tell()
     except OSError as error:
         raise _unwritable(target, error) from None
     return size

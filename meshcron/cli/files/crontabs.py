@@ -11,7 +11,6 @@ import shlex
 import shutil
 import subprocess
 import time
-from contextlib import suppress
 from pathlib import Path
 from typing import cast
 
@@ -24,7 +23,7 @@ from meshcron.cli.base.inputs import read_input, too_large
 from meshcron.cli.base.screen import warn
 from meshcron.cli.files.job_files import decoded
 from meshcron.cli.jobs.typed_schedule import is_user
-from meshcron.files import write_new
+from meshcron.files import replacing
 from meshcron.formats.api_constants import OVER
 from meshcron.text.cron import cron_environment
 from meshcron.text.cron.crontab import TAKEN_OVER, read
@@ -229,15 +228,13 @@ def write_back(one: Crontab, text: str) -> None:
     path = Path(one.place).resolve()
     temporary = path.with_name(f".{path.name}.meshcron")  # cron reads no file with a dot
     try:
-        write_new(temporary, data)
-        shutil.copymode(path, temporary)
-        about = path.stat()
-        os.chown(temporary, about.st_uid, about.st_gid)
-        _copy_attributes(path, temporary)
-        temporary.replace(path)
+        with replacing(path, temporary, durable=False) as stream:
+            stream.write(data)
+            shutil.copymode(path, temporary)
+            about = path.stat()
+            os.chown(temporary, about.st_uid, about.st_gid)
+            _copy_attributes(path, temporary)
     except OSError as error:
-        with suppress(OSError):
-            temporary.unlink()
         raise Failure(f"{path}: {error.strerror}; the crontab is unchanged", JOB_FAILED) from None
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import stat
-import tempfile
 from contextlib import suppress
 from pathlib import Path
 
@@ -12,9 +11,9 @@ import structlog
 
 from meshcron.domain.rotation import KeyReport
 from meshcron.errors import StartRefused
-from meshcron.files import PRIVATE_DIRECTORY_MODE, sync_directory
+from meshcron.files import PRIVATE_DIRECTORY_MODE, replace_whole, sync_directory
 from meshcron.net.keys import FILE_NAME, OLD_KEYS, ROTATED_FILE, VARIABLE, ClusterKey, FoundKey, old_key_file, read_key
-from meshcron.runtime.credentials import write_private
+from meshcron.runtime.credentials import random_id, write_private
 
 log = structlog.get_logger("meshcron")
 
@@ -119,21 +118,7 @@ def _key_in(file: Path) -> ClusterKey | None:
 
 
 def _replace_text(file: Path, text: str) -> None:
-    """Replace a file atomically, keeping its owner and mode.
-
-    Several agents may share the file and replace it concurrently. So the temporary name is unique, unlike in
-    `files.replace_whole`.
-    """
-    before = file.stat()
-    descriptor, fresh = tempfile.mkstemp(prefix=f"{file.name}.", dir=file.parent)
-    try:
-        with os.fdopen(descriptor, "w", encoding="ascii") as stream:
-            os.fchown(descriptor, before.st_uid, before.st_gid)
-            os.fchmod(descriptor, stat.S_IMODE(before.st_mode))
-            stream.write(text)
-            stream.flush()
-            os.fsync(descriptor)
-        Path(fresh).rename(file)
-    finally:
-        Path(fresh).unlink(missing_ok=True)
-    sync_directory(file.parent)
+    """Replace a file atomically, keeping its owner and mode. Several agents may share the file."""
+    old = file.stat()
+    mode, owner = stat.S_IMODE(old.st_mode), (old.st_uid, old.st_gid)
+    replace_whole(file, text.encode(), mode=mode, owner=owner, suffix=random_id())
