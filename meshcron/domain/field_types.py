@@ -132,6 +132,8 @@ class Field(Struct, frozen=True):
     nullable: bool = False
     """Responses show null instead of zero."""
     read_only: bool = False
+    summary: str = ""
+    """The row on the job's page if the field is set, with a short label: "Jitter: up to {}". `{code}` is monospaced."""
 
     @property
     def name(self) -> str:

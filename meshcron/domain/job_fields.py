@@ -1,7 +1,7 @@
 """The table of job fields.
 
-Validation, JSON, OpenAPI, the options of `add` and `set`, YAML, the protocol check, the web form and
-docs/job-fields.md are derived from it. To add a field:
+Validation, JSON, OpenAPI, the options of `add` and `set`, YAML, the protocol check, the web form, the
+job's page and docs/job-fields.md are derived from it. To add a field:
 
 1. Add an attribute with a default to `Job` in model.py.
 2. Add a row at the end of FIELDS, with the newest protocol version.
@@ -239,7 +239,15 @@ FIELDS = (
         "The shell command or script to run. Unlike in a crontab, % has no special meaning.",
         required=True,
     ),
-    Field("owner", String(), Group.METADATA, "Owner", "The person or team responsible for the job.", "--owner NAME"),
+    Field(
+        "owner",
+        String(),
+        Group.METADATA,
+        "Owner",
+        "The person or team responsible for the job.",
+        "--owner NAME",
+        summary="Owner: {}",
+    ),
     Field(
         "owner_email",
         String("email"),
@@ -265,6 +273,7 @@ FIELDS = (
         "Run as this user. The agent's run_as setting must allow it.",
         "--user USER",
         unset="the agent's user",
+        summary="User: {}",
     ),
     Field(
         "disabled",
@@ -356,7 +365,7 @@ FIELDS = (
                 "allow": "start the new run anyway",
                 "forbid": "skip the new run",
                 "queue": "let one new run wait",
-                "replace": "stop it and start the new run",
+                "replace": "stop the previous run and start the new run",
             }
         ),
         Group.DEPENDENCIES,
@@ -431,6 +440,7 @@ FIELDS = (
         "Environment variables",
         "Variables to add to the environment of the job.",
         "--env K=V",
+        summary="Variables: {code}",
     ),
     Field(
         "cwd",
@@ -440,6 +450,7 @@ FIELDS = (
         "The directory in which the command runs.",
         "--cwd DIR",
         unset="the user's home directory",
+        summary="Directory: {code}",
     ),
     Field(
         "umask",
@@ -450,6 +461,7 @@ FIELDS = (
         "--umask MASK",
         protocol=4,
         unset=DEFAULT_UMASK,
+        summary="Umask: {code}",
     ),
     Field(
         "shell",
@@ -528,6 +540,7 @@ FIELDS = (
         "file with the value.",
         "--secret NAME[:file]",
         protocol=3,
+        summary="Secrets: {code}",
     ),
     Field(
         "paused_until",
@@ -579,6 +592,7 @@ FIELDS = (
         protocol=3,
         unset="no delay",
         nullable=True,
+        summary="Jitter: up to {}",
     ),
     Field(
         "starts_at",
@@ -608,6 +622,7 @@ FIELDS = (
         "A regular expression, such as ERROR|FATAL. A run fails if an output line matches, even with exit code 0.",
         "--fail-on-output REGEX",
         protocol=4,
+        summary="Fails on: output that matches {code}",
     ),
     Field(
         "needs",
@@ -617,6 +632,7 @@ FIELDS = (
         "Wait until these machines are online, at most until the start deadline.",
         "--needs MACHINE",
         protocol=4,
+        summary="Needs: {}",
     ),
     Field(
         "wake",
@@ -627,6 +643,7 @@ FIELDS = (
         "MESHCRON_WOKEN lists those that were woken.",
         "--wake/--no-wake",
         protocol=4,
+        summary="Wakes: its machines, if they are offline",
     ),
     Field(
         "only_if",
@@ -667,6 +684,7 @@ FIELDS = (
         "15 minutes after the command. A majority of the voters stays online.",
         "--reboots/--no-reboots",
         protocol=4,
+        summary="Reboots: succeeds when the machine is back",
     ),
     Field(
         "on_parent",

@@ -24,7 +24,7 @@ from meshcron.service.timeline import usual_us
 from meshcron.web.job_status import Statuses
 from meshcron.web.page import Page, unknown_action
 from meshcron.web.pages.run import machines_to_retry
-from meshcron.web.widgets import chain, charts, links, states, where
+from meshcron.web.widgets import chain, charts, job_summary, links, states, where
 from meshcron.web.widgets.form_fields import FormFields
 from meshcron.web.widgets.job_fields import variables
 from meshcron.web.widgets.markup import Markup, join, tag
@@ -69,6 +69,7 @@ class JobPage(Page):
             missed=missed,
             seen_missed=missed and seen_missed(job, missed.due_us),
             where=where,
+            job_summary=job_summary,
             reworded=reworded,
             receivers=notified_receivers(job, service.receivers()),
             paused=paused if paused and paused.covers(times.now_us) else None,
