@@ -22,6 +22,7 @@ from meshcron.domain.model import Token
 from meshcron.formats.messages import Endpoint
 from meshcron.formats.rows import Loaded
 from meshcron.net.keys import CurvePair
+from meshcron.runtime.cleanup import Cleanup
 from meshcron.runtime.credentials import (
     admin_token,
     local_token,
@@ -30,7 +31,6 @@ from meshcron.runtime.credentials import (
 from meshcron.runtime.driver import Driver, monotonic_seconds, now, wall_clock_us
 from meshcron.runtime.notify.disk_alert import DiskAlert
 from meshcron.runtime.peers.mesh import Mesh
-from meshcron.runtime.processes.cleanup import Cleanup
 from meshcron.runtime.processes.host.boot import first_start, this_boot
 from meshcron.runtime.processes.launch import RunAsPolicy
 from meshcron.runtime.processes.processes import Processes

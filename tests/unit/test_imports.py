@@ -147,6 +147,7 @@ WALLS: dict[str, str] = {
     "runtime.encryption": "core.agent runtime.tasks",
     "runtime.notify": "runtime.tasks",
     "runtime.processes": "core.events runtime.tasks",
+    "runtime.cleanup": "runtime.processes",
     "runtime.shutdown": "",
     "runtime.calendars": "core.schedule",
     "runtime.schedules": "runtime.calendars core.agent core.catalog core.leader core.schedule",

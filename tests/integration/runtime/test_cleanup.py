@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from meshcron.domain.model import Execution, Status
-from meshcron.runtime.processes.cleanup import Cleanup
+from meshcron.runtime.cleanup import Cleanup
 
 Play = Callable[..., None]
 Stage = Any

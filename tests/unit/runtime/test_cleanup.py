@@ -12,7 +12,7 @@ import pytest
 from meshcron import pacing
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Execution, Status
-from meshcron.runtime.processes.cleanup import (
+from meshcron.runtime.cleanup import (
     CAP_SWEEP_SECONDS,
     FIRST_SWEEP_SECONDS,
     LOOK_SECONDS,
