@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from typing import assert_never
 
 from meshcron.core import events
@@ -11,10 +11,10 @@ from meshcron.core.alerts.no_quorum import NoQuorum
 from meshcron.core.catalog.catalog import Catalog
 from meshcron.core.catalog.state.audit_log import AuditLog, record_of, with_revisions
 from meshcron.core.catalog.state.digest import Digest
-from meshcron.core.catalog.state.notice_queues import receivers_of
 from meshcron.core.catalog.state.state import State
 from meshcron.core.clocks import ClusterClock
 from meshcron.core.effects import Alarm, Effect, Halt, SendMagicPackets, StartOver
+from meshcron.core.erasure import Erasure
 from meshcron.core.events import Event
 from meshcron.core.heartbeats import Heartbeats
 from meshcron.core.joining.handshake import Handshake
@@ -38,8 +38,8 @@ from meshcron.domain.model import Instant
 from meshcron.errors import NewerProtocol
 from meshcron.formats import entries, ledger_messages, messages
 from meshcron.formats.messages import Endpoint, Hello, MemberInfo
-from meshcron.formats.protocol import Change, ProtocolSchema, protocol_of
-from meshcron.formats.rows import Loaded, LogRow
+from meshcron.formats.protocol import protocol_of
+from meshcron.formats.rows import Loaded
 from meshcron.formats.wake import MAC_TAG
 
 WAKE_MAX_US = SECOND_US
@@ -71,7 +71,16 @@ class Agent:
         self.ring = Ring(settings.node_id, settings.timing)
         self.runner = Runner(settings.node_id, settings.name, settings.incarnation, settings.slots, loaded, self.clock)
         self.runner.start_id = settings.start_id
-        host = AgentHost()
+        host = AgentHost(
+            settings,
+            self.state,
+            self.clock,
+            self.ring,
+            self.runner.fencing,
+            known=lambda: self.known,
+            handshake=lambda: self._handshake,
+            merging=lambda: self._merging,
+        )
         self.ledger = create_ledger(settings, loaded, self.state.applied, host)
         self._catalog = Catalog(self.state)
         self._audit = AuditLog(loaded.meta)
@@ -81,7 +90,9 @@ class Agent:
             f"{settings.version}/{settings.protocol_schema.protocol}", loaded.meta, self.state.applied[0]
         )
         """The running checksum of the rows that this agent has derived from the log."""
-        self.known = KnownMembers(settings, self.state, self.ledger, self.ring, lambda: self.runner.fencing.cluster)
+        self.known: KnownMembers = KnownMembers(
+            settings, self.state, self.ledger, self.ring, lambda: self.runner.fencing.cluster
+        )
         self._descriptions = Descriptions(loaded.meta, settings.timing.agreed_us)
         self.shared = Shared(
             settings=settings,
@@ -97,9 +108,8 @@ class Agent:
         )
         self.leadership = Leadership(self.shared)
         self._heartbeats = Heartbeats(self.shared, self.leadership, self.digest)
-        self._merging = Merging(self.shared, self.leadership)
-        self._handshake = Handshake(self.shared, self.leadership, self._merging)
-        host.attach(self.shared, self._handshake, self._merging)
+        self._merging: Merging = Merging(self.shared, self.leadership)
+        self._handshake: Handshake = Handshake(self.shared, self.leadership, self._merging)
         self._no_quorum = NoQuorum(self.shared, self.leadership)
         self._cluster_log = ClusterLog(self.shared)
         self._watched_boot_us = 0
@@ -148,7 +158,7 @@ class Agent:
     def stands_alone(self) -> bool:
         """Whether this agent is the only voter of an embedded log. In that case only a disk problem can prevent it
         from being the leader."""
-        return self._settings.ledger == "embedded" and self.ledger.voters == {self._settings.node_id}
+        return self._settings.traits.needs_majority and self.ledger.voters == {self._settings.node_id}
 
     @property
     def endpoint(self) -> Endpoint:
@@ -509,49 +519,3 @@ class Agent:
         if self.leadership.term is not None:
             self.leadership.term.check()
         self._catalog.check()
-
-
-class Erasure:
-    """Erases old unencrypted credentials of notification receivers from this agent's log.
-
-    The log normally keeps its last 10,000 entries, which can span years in a quiet cluster. So once no current receiver
-    has unencrypted credentials, each agent compacts its own log up to the last entry that contains any.
-    """
-
-    def __init__(
-        self, state: State, erase: Callable[[int, Turn], None], log: Iterable[LogRow], protocol_schema: ProtocolSchema
-    ) -> None:
-        """Find the last applied entry with unencrypted credentials in `log`, the entries loaded from disk.
-
-        `erase` is the function that compacts the log up to an index.
-        """
-        self._state = state
-        self._erase = erase
-        candidates = (row for row in log if row.index <= state.applied[0] and b"receiver" in row.body)
-        self._last_index = max(
-            (row.index for row in candidates if _is_plain(protocol_schema.decode(row.body))), default=0
-        )
-        self._is_pending = self._last_index > 0
-
-    def applying(self, committed: Committed) -> None:
-        """Note whether an entry adds or replaces unencrypted credentials. Call this before the entry is applied."""
-        if isinstance(committed.entry, entries.ResourcePut | entries.ResourceDelete):
-            if _is_plain(committed.entry):
-                self._last_index = committed.index
-            self._is_pending |= self._last_index == committed.index or self._state.has_plain_receivers
-
-    def advance(self, turn: Turn) -> None:
-        """Compact the log once all receivers are encrypted. A follower that still needs those entries gets a
-        snapshot."""
-        if (
-            self._is_pending
-            and self._state.protocol >= Change.ENCRYPTED_RECEIVERS
-            and not self._state.has_plain_receivers
-        ):
-            self._is_pending = False
-            self._erase(self._last_index, turn)
-
-
-def _is_plain(entry: entries.Entry) -> bool:
-    stored = receivers_of([entry.resource]) if isinstance(entry, entries.ResourcePut) else {}
-    return any(receiver.is_plain for receiver in stored.values())

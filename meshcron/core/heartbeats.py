@@ -155,7 +155,7 @@ class Heartbeats:
 
     def _mark_cluster_us(self) -> int:
         """Return the cluster time that a new leader must not start below. On etcd there are no votes to carry it."""
-        return self._fencing.mark_cluster_us if self._settings.ledger == "etcd" else 0
+        return 0 if self._settings.traits.needs_majority else self._fencing.mark_cluster_us
 
     def _broadcast_addresses(self, turn: Turn) -> None:
         """On the leader, tell all members whenever the membership or an address has changed.

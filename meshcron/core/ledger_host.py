@@ -2,27 +2,44 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
+from meshcron.core.catalog.state.state import State
+from meshcron.core.clocks import ClusterClock
 from meshcron.core.joining.handshake import Handshake
 from meshcron.core.joining.merging import Merging
 from meshcron.core.ledger.interface import Membership
-from meshcron.core.shared import Shared
+from meshcron.core.members.members import KnownMembers
+from meshcron.core.members.ring import Ring
+from meshcron.core.runner.fencing import FenceState
+from meshcron.core.settings import Settings
 from meshcron.core.turn import Turn
 from meshcron.domain.model import Instant
 from meshcron.formats.messages import Heartbeat
 
 
 class AgentHost:
-    """The agent as its ledger sees it. It is unusable until `attach`, because the components need the ledger first."""
+    """The agent as its ledger sees it."""
 
-    def attach(self, shared: Shared, handshake: Handshake, merging: Merging) -> None:
-        self._settings = shared.settings
-        self._state = shared.state
-        self._clock = shared.clock
-        self._ring = shared.ring
-        self._known = shared.known
-        self._fencing = shared.runner.fencing
+    def __init__(
+        self,
+        settings: Settings,
+        state: State,
+        clock: ClusterClock,
+        ring: Ring,
+        fencing: FenceState,
+        *,
+        known: Callable[[], KnownMembers],
+        handshake: Callable[[], Handshake],
+        merging: Callable[[], Merging],
+    ) -> None:
+        """The last three are functions, because these components need the ledger. It calls them only for an event."""
+        self._settings = settings
+        self._state = state
+        self._clock = clock
+        self._ring = ring
+        self._fencing = fencing
+        self._known = known
         self._handshake = handshake
         self._merging = merging
 
@@ -55,17 +72,17 @@ class AgentHost:
 
     def peers(self, now: Instant) -> dict[str, Heartbeat]:
         ring = self._ring
-        heard = (one.node_id for one in self._known.roster() if ring.is_heard(one.node_id, now.boot_us))
+        heard = (one.node_id for one in self._known().roster() if ring.is_heard(one.node_id, now.boot_us))
         return {one: beat for one in heard if not ring.cannot_reach_us(one) and (beat := ring.beat_of(one))}
 
     def gates(self) -> tuple[tuple[str, int], ...]:
-        return self._known.gates()
+        return self._known().gates()
 
     def may_lead(self, now: Instant, *, is_current: bool) -> bool:
-        return self._handshake.may_lead(now, is_current=is_current)
+        return self._handshake().may_lead(now, is_current=is_current)
 
     def leader_seen(self, cluster: str, leader: str, gates: Sequence[tuple[str, int]], turn: Turn) -> None:
-        self._handshake.ledger_seen(cluster, leader, gates, turn)
+        self._handshake().ledger_seen(cluster, leader, gates, turn)
 
     def outlived(self, generation: int, turn: Turn) -> None:
-        self._merging.outlived(generation, turn)
+        self._merging().outlived(generation, turn)

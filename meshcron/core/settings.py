@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
+from meshcron.core.ledger_traits import TRAITS, Traits
 from meshcron.core.timing import LAN, Timing
 from meshcron.domain.constants import MINUTE_US
 from meshcron.domain.model import LedgerKind, Token
@@ -62,6 +63,11 @@ class Settings(Struct, frozen=True, kw_only=True):
     protocol_schema: ProtocolSchema = PROTOCOL_SCHEMA
 
     @property
+    def traits(self) -> Traits:
+        """The properties of the configured ledger."""
+        return TRAITS[self.ledger]
+
+    @property
     def ahead_us(self) -> int:
         """How far ahead runs are scheduled. On etcd a failover takes longer, because the leader's lease must expire."""
-        return self.horizon_us + (LAN.etcd_lease_us if self.ledger == "etcd" else 0)
+        return self.horizon_us + self.traits.lease_us

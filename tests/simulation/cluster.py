@@ -510,11 +510,11 @@ class Host:
         waiting = {
             "effects": len(self.held),
             "groups of rows": len(self.unwritten),
-            "results": len(runner._outbox),
+            "results": len(runner._records._outbox),
             "deadlines": len(runner._deadlines),
             "due times": len(runner._queue._due),
             "remembered": len(runner._seen),
-            "to be forgotten": len(runner._forgettable),
+            "to be forgotten": len(runner._records._forgettable),
         }
         if term is not None:
             waiting["orders"] = len(term._dispatch._pending)

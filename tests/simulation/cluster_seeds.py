@@ -134,7 +134,7 @@ UNSCALED_US = {
     "meshcron.core.leader.dispatch.LAST_US": "means after all others",
     "meshcron.core.alerts.cluster_log.CROWD_SILENCE_US": "it only decides when a line is logged",
     "meshcron.core.joining.merging.NEARBY_US": "it only decides how long a warning is shown",
-    "meshcron.core.joining.admission.REJOIN_SEARCH_US": (
+    "meshcron.core.joining.formation.REJOIN_SEARCH_US": (
         "whom it misses comes back in a seed; if not, that is for directed stories"
     ),
 }
@@ -408,7 +408,7 @@ def check(world: Cluster) -> None:
             for host in world.hosts
             if host.is_up and host.node_id in leader.agent.known.log_holders()
         ]
-        empty = not any(host.agent.runner._outbox for host in world.hosts if host.is_up)
+        empty = not any(host.agent.runner._records._outbox for host in world.hosts if host.is_up)
         return (
             empty
             and not state.open

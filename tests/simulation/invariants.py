@@ -12,7 +12,7 @@ from meshcron.core.catalog.state.state import State
 from meshcron.core.leader.placement import intents
 from meshcron.core.leader.waiting import decisions
 from meshcron.core.ledger.interface import Committed
-from meshcron.core.runner.runner import FORGET_EVERY_US
+from meshcron.core.runner.records import FORGET_EVERY_US
 from meshcron.domain import commands
 from meshcron.domain.model import Status
 from meshcron.formats import entries
@@ -227,7 +227,7 @@ def check_bounds(world: Cluster) -> None:
         leader = world.leader()
         assert leader is not None
         if leader.agent.state.member_of(host.node_id) is not None:
-            waiting = len(host.agent.runner._outbox)
+            waiting = len(host.agent.runner._records._outbox)
             assert waiting == 0, f"17: {waiting} results wait at {host.name}"
             check_forgotten(host)
         check_dispatched(host)
@@ -241,15 +241,15 @@ def check_forgotten(host: Host) -> None:
     expired items are allowed if the last cleanup was recent.
     """
     runner, cluster_us = host.agent.runner, host.agent.clock.cluster_us(host.now())
-    remembered = sorted(id_ for _, id_ in runner._forgettable)
+    remembered = sorted(id_ for _, id_ in runner._records._forgettable)
     assert remembered == sorted(runner._seen), f"17: {host.name} remembers for ever what is over"
     latest_us = cluster_us + intents.START_WINDOW_US + host.agent._settings.ahead_us
-    past_us, looked_us = cluster_us - 2 * FORGET_EVERY_US, host.now().boot_us - runner._forgot_boot_us
-    for at_us, id_ in (*runner._queue._due, *runner._forgettable):
+    past_us, looked_us = cluster_us - 2 * FORGET_EVERY_US, host.now().boot_us - runner._records._forgot_boot_us
+    for at_us, id_ in (*runner._queue._due, *runner._records._forgettable):
         assert at_us <= latest_us, f"17: {host.name} remembers {id_} for too long"
     assert all(at_us > past_us for at_us, _ in runner._queue._due), f"17: {host.name} remembers what was due"
     if looked_us >= 2 * FORGET_EVERY_US:
-        assert all(at_us > past_us for at_us, _ in runner._forgettable), f"17: {host.name} does not forget"
+        assert all(at_us > past_us for at_us, _ in runner._records._forgettable), f"17: {host.name} does not forget"
 
 
 def check_dispatched(host: Host) -> None:

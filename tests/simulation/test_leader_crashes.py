@@ -156,7 +156,7 @@ def test_the_leader_dies_after_the_result_is_committed_and_before_its_answer() -
     assert died
     assert set(died) <= set(acknowledged)
     assert [one.status for one in runs_of(world, uid)] == [Status.SUCCESS]
-    assert not target.agent.runner._outbox
+    assert not target.agent.runner._records._outbox
     at_end(world)
 
 

@@ -343,7 +343,7 @@ def test_a_former_worker_that_forms_a_cluster_obeys_itself() -> None:
         host.crash()
     worker.can_vote = True
     worker.start()
-    with changed("meshcron.core.joining.admission.REJOIN_SEARCH_US", 5 * SECOND_US):
+    with changed("meshcron.core.joining.formation.REJOIN_SEARCH_US", 5 * SECOND_US):
         assert led(world, 20) is worker
     uid = put(world, "tock", tags={"role": "worker"}, concurrency="allow")
     world.run_for(6)

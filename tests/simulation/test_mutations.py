@@ -21,6 +21,7 @@ from meshcron.core.catalog.state.state import JobState
 from meshcron.core.clocks import ClusterClock, StepDetector
 from meshcron.core.heartbeats import Heartbeats
 from meshcron.core.joining.admission import Admission
+from meshcron.core.joining.formation import Formation
 from meshcron.core.joining.handshake import Handshake
 from meshcron.core.joining.merging import Merging
 from meshcron.core.leader import dispatch, leader
@@ -41,6 +42,7 @@ from meshcron.core.members.members import KnownMembers
 from meshcron.core.members.ring import Ring
 from meshcron.core.runner import outbox, runner
 from meshcron.core.runner.fencing import FenceState
+from meshcron.core.runner.records import Records
 from meshcron.core.runner.slot_queue import SlotQueue
 from tests.next_build import TOO_OLD
 from tests.simulation import test_absent_agents as absent_agents
@@ -77,7 +79,7 @@ def unnamed(story: Callable[[int], None], seconds: int) -> None:
 def not_joined(story: Callable[[], None]) -> None:
     """A story whose agents may form a cluster although `--join` names one: another rule would keep them from it."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(Admission, "_waits_for_join", lambda _self: False)
+        patch.setattr(Formation, "_waits_for_join", lambda _self: False)
         story()
 
 
@@ -435,10 +437,10 @@ MUTATIONS = (
     ),
     Mutation(
         "a start is durable",
-        runner.Runner,
+        Records,
         "__init__",
-        "self._seen = {row.execution_id: LocalExecution.from_row(row) for row in loaded.seen}",
-        "self._seen = {}",
+        "self.seen = {row.execution_id: LocalExecution.from_row(row) for row in rows}",
+        "self.seen = {}",
         races.test_an_agent_and_its_leader_crash_while_a_process_runs,
         "6: .* started twice",
     ),
@@ -512,28 +514,28 @@ MUTATIONS = (
     ),
     Mutation(
         "`seen` outlives its result",
-        runner.Runner,
-        "result_ack",
-        "heapq.heappush(self._forgettable, (seen.start_by_cluster_us, execution_id))",
-        'del self._seen[execution_id]; turn.write(Drop("seen", (execution_id,)))',
+        Records,
+        "acknowledge",
+        "self._retire(seen)",
+        'del self.seen[execution_id]; turn.write(Drop("seen", (execution_id,)))',
         orders.test_an_order_repeated_after_its_result_starts_nothing,
         "6: .* started twice",
     ),
     Mutation(
         "`seen` goes with the last copy of its order",
-        runner.Runner,
-        "result_ack",
-        "heapq.heappush(self._forgettable, (seen.start_by_cluster_us, execution_id))",
+        Records,
+        "acknowledge",
+        "self._retire(seen)",
         "pass",
         races.test_what_is_over_is_forgotten,
         "17: host. remembers for ever what is over",
     ),
     Mutation(
         "`seen` goes in time",
-        runner.Runner,
-        "result_ack",
-        "(seen.start_by_cluster_us, execution_id)",
-        "(seen.start_by_cluster_us + 60_000_000, execution_id)",
+        Records,
+        "_retire",
+        "(seen.start_by_cluster_us, seen.execution_id)",
+        "(seen.start_by_cluster_us + 60_000_000, seen.execution_id)",
         races.test_what_is_over_is_forgotten,
         "17: host. remembers .* for too long",
     ),
@@ -611,7 +613,7 @@ MUTATIONS = (
     ),
     Mutation(
         "nobody forms before all are seen that are expected",
-        Admission,
+        Formation,
         "should_form",
         "len(forming) + 1 < self._expect",
         "False",
@@ -1117,14 +1119,14 @@ MUTATIONS = (
         "who is refused forms no cluster",
         Handshake,
         "_refused",
-        "self._admission.heard_of_cluster(turn.now.boot_us)",
+        "self._admission.formation.heard_of_cluster(turn.now.boot_us)",
         "pass",
         partial(not_joined, membership.test_who_is_refused_forms_no_cluster_of_its_own),
         "it was a cluster of its own, and began anew",
     ),
     Mutation(
         "who remembers a cluster looks for it",
-        Admission,
+        Formation,
         "_ready_boot_us",
         "REJOIN_SEARCH_US if self._remembers() else SEARCH_US",
         "SEARCH_US",
@@ -1142,7 +1144,7 @@ MUTATIONS = (
     ),
     Mutation(
         "nobody waits for one that looks for its own",
-        Admission,
+        Formation,
         "heard_newcomer",
         "profile.can_vote and (not remembers or bool(self._remembers()))",
         "profile.can_vote",

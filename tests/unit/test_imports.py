@@ -121,11 +121,12 @@ WALLS: dict[str, str] = {
     "core.schedule": "",
     "core.tick_rules": "",
     "core.timing": "",
-    "core.settings": "core.timing",
+    "core.ledger_traits": "core.timing",
+    "core.settings": "core.ledger_traits core.timing",
     "core.turn": "core.effects",
     "core.ledger": "core.clocks core.effects core.events core.settings core.timing core.turn",
     "core.runner": "core.chunks core.clocks core.effects core.events core.turn",
-    "core.catalog": "core.clocks core.ledger core.tick_rules",
+    "core.catalog": "core.clocks core.ledger core.ledger_traits core.tick_rules",
     "core.members": "core.catalog core.effects core.ledger core.settings core.timing core.turn",
     "core.shared": "core.catalog core.clocks core.ledger core.members core.runner core.settings core.turn",
     "core.leader": (
@@ -133,12 +134,17 @@ WALLS: dict[str, str] = {
         "core.settings core.shared core.tick_rules core.turn"
     ),
     "core.heartbeats": "core.catalog core.effects core.leader core.ledger core.members core.shared core.turn",
-    "core.joining": "core.effects core.events core.leader core.ledger core.members core.shared core.timing core.turn",
-    "core.ledger_host": "core.joining core.ledger core.shared core.turn",
+    "core.joining": (
+        "core.effects core.events core.leader core.ledger core.ledger_traits core.members core.shared core.timing "
+        "core.turn"
+    ),
+    "core.ledger_host": "core.catalog core.clocks core.joining core.ledger core.members core.runner core.settings core.turn",
+    "core.erasure": "core.catalog core.ledger core.turn",
     "core.alerts": "core.catalog core.effects core.leader core.members core.shared core.turn",
     "core.agent": (
         "core.catalog core.clocks core.effects core.events core.heartbeats core.joining core.leader core.ledger "
-        "core.ledger_host core.alerts core.members core.runner core.settings core.shared core.timing core.turn"
+        "core.ledger_host core.alerts core.members core.runner core.settings core.shared core.timing core.turn "
+        "core.erasure"
     ),
     "runtime.driver": "core.agent core.effects core.events",
     "runtime.reload": "",

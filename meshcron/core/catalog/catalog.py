@@ -15,7 +15,7 @@ from meshcron.core.catalog.entry_context import Applied, DecideAgain, EntryConte
 from meshcron.core.catalog.jobs import Jobs
 from meshcron.core.catalog.members import Members
 from meshcron.core.catalog.monitors import Monitors
-from meshcron.core.catalog.notifications import Notifications
+from meshcron.core.catalog.notify.notifications import Notifications
 from meshcron.core.catalog.notify.rules import problem_of
 from meshcron.core.catalog.outcomes import LostExecutions, Outcomes
 from meshcron.core.catalog.pauses import Pauses

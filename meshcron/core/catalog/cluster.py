@@ -12,6 +12,7 @@ from meshcron.core.catalog.secrets import NAMES_MAX, check_unused
 from meshcron.core.catalog.state import assigned_tags
 from meshcron.core.catalog.state.idempotency import mask_responses
 from meshcron.core.catalog.state.state import LoggedClock, json_text, resource_key
+from meshcron.core.ledger_traits import TRAITS
 from meshcron.domain.invitations import invitation_of
 from meshcron.domain.model import Member, Resource, Status
 from meshcron.errors import Conflict, NotFound
@@ -68,7 +69,7 @@ class Cluster:
         """Record the cluster's ledger. A cluster on etcd never dissolves, because its agents would load it again."""
         self._state.ledger = entry.ledger
         self._context.rows.append(MetaRow("ledger", entry.ledger))
-        if entry.ledger == "etcd":
+        if TRAITS[entry.ledger].survives_wipe:
             self._context.use()
         return None
 

@@ -1,4 +1,4 @@
-"""Peer discovery and bootstrap: agents with the same key probe known addresses, then join a cluster or form one.
+"""Peer discovery: decides when agents with the same key send join requests to the addresses that they know.
 
 Addresses are only hints about where to send join requests. Membership is defined by committed log entries.
 """
@@ -17,6 +17,7 @@ from meshcron.core.joining.addresses import (
     GateAddress,
     make_room,
 )
+from meshcron.core.joining.formation import JOINING_PROBES_MAX, Formation
 from meshcron.core.ledger.voters import SMALL
 from meshcron.core.members.places import hosts_of
 from meshcron.core.turn import Turn
@@ -24,49 +25,20 @@ from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Instant
 from meshcron.formats.messages import REMOVED, Endpoint, Hello, Profile, Refused, Wait
 
-SEARCH_US = 2 * SECOND_US
-"""How long a new agent with a key searches for other agents before it forms a cluster."""
-
-REJOIN_SEARCH_US = 600 * SECOND_US
-"""How long an agent without a log searches for its former cluster before it forms a new one. After a power cut it may
-be the first machine back. If it formed a cluster, it would lose its node id and its runs when the others return. The
-value is longer than machines and switches take to boot."""
-
 LOOK_US = SECOND_US
 """The interval at which this agent checks that the agents at known addresses are reachable."""
 
 PROBE_BACK_US = SECOND_US // 50
 """How soon a new agent sends a join request back to a member that contacted it, at most once per PROBE_MIN_US."""
 
-FORMING_US = 3 * SECOND_US // 2
-"""How long after its last join request a new agent counts as still searching for a cluster."""
-
-WAIT_US = 3 * SECOND_US
-"""How long a new agent refrains from forming a cluster after it learns of an existing one."""
-
 SEARCH_PROBES_MAX = 8
 """The maximum number of join requests that a new agent sends per second. A handshake costs both ends milliseconds, so
 thirty new agents on one machine could do nothing else. Any member either admits the agent or names a member that
 can."""
 
-JOINING_PROBES_MAX = 2
-"""The join requests of one round in a crowd. A new agent sends one to the most promising address, and one to the least
-recently tried address."""
-
 ROUND_PER_AGENT_US = SECOND_US // 32
 """A new agent that waits for admission extends its rounds by this much per known agent, so that the members get about
 32 requests per second from all waiting agents together."""
-
-RANK_MAX = 10
-"""In a crowd, a new agent searches one more second for each announced agent with a lower node id, up to this many. It
-cannot contact them all, and one of them probably forms the cluster."""
-
-CROWD_WAIT_US = 25 * SECOND_US
-"""How long a new agent in a crowd refrains from forming a cluster after it learns of one, or while most of its join
-requests time out. The others are then probably overloaded, and a second cluster would add to their load."""
-
-STALL_US = 2 * PROBE_MIN_US
-"""A searching agent wakes up every PROBE_MIN_US. Time beyond this limit is a stall, and does not count as search."""
 
 UNCONFIRMED_PROBES_MAX = 6
 """The maximum number of concurrent join requests from a member to unconfirmed addresses. The rest of the runtime's
@@ -80,7 +52,7 @@ _Placed = tuple[tuple[str, int], GateAddress]
 
 
 class Admission:
-    """Tracks peer addresses, schedules join requests, and decides when this agent forms a new cluster."""
+    """Tracks peer addresses, and schedules join requests."""
 
     def __init__(
         self, node_id: str, *, form_at_once: bool, expect: int, can_vote: bool, remembers: Callable[[], str]
@@ -91,23 +63,13 @@ class Admission:
         """
         self._remembers = remembers
         self._node_id = node_id
-        self._form_at_once = form_at_once
-        self._expect = expect
-        self.can_form = can_vote
         self._addresses: Addresses = {}
-        self._forming: dict[str, tuple[int, bool]] = {}
-        """The other agents that are searching for a cluster, by node id: (time of last contact, whether it could form
-        one)."""
-        self._join_answered = False
-        """True once an address configured with --join has responded, even if it is this agent's own."""
-        self._looking_boot_us = 0
-        self._awake_boot_us = 0
-        self._wait_until_us = 0
+        self.formation = Formation(
+            node_id, self._addresses, form_at_once=form_at_once, expect=expect, can_form=can_vote, remembers=remembers
+        )
         self._admitting_until_us = 0
         """Until when the last response of a member that can admit agents counts as recent."""
         self._probe_boot_us = 0
-        self._agents: set[str] = set()
-        """The node ids at the known addresses, as of the last `probe`."""
         self._round_boot_us = 0
         """When the last round of join requests in a crowd began; 0 = never."""
         self._spent_boot_us = 0
@@ -117,18 +79,6 @@ class Admission:
         such as that of a container network, so it is reported again and again. It must not count as untried."""
         self._is_hurried = False
         """True once this agent has shortened a round, to learn of its admission."""
-
-    def start(self, now_boot_us: int) -> None:
-        self._looking_boot_us = self._awake_boot_us = now_boot_us
-
-    def discount_stall(self, now_boot_us: int) -> None:
-        """Extend the search for a cluster by the time in which this agent could not listen, as on a busy machine."""
-        stall_us = now_boot_us - self._awake_boot_us - STALL_US
-        if stall_us > 0:
-            self._looking_boot_us += stall_us
-            if self._wait_until_us > self._awake_boot_us:
-                self._wait_until_us += stall_us
-        self._awake_boot_us = now_boot_us
 
     # Addresses
 
@@ -162,10 +112,8 @@ class Admission:
     def next_wakeup(self, now: Instant, *, member: bool) -> int | None:
         """Return the monotonic time of the next join request, or of the decision to form a cluster."""
         wakeups = [self._probe_boot_us] if self._addresses else []
-        if not member and self.can_form:
-            ready = self._ready_boot_us()
-            wakeups += [ready] if ready > now.boot_us else []
-            wakeups.append(self._awake_boot_us + PROBE_MIN_US)
+        if not member and self.formation.can_form:
+            wakeups.append(self.formation.next_wakeup(now.boot_us))
         return min(wakeups, default=None)
 
     def probe(
@@ -192,13 +140,13 @@ class Admission:
             return
         for place in [place for place, one in self._addresses.items() if one.is_expired(now_us)]:
             del self._addresses[place]
-        self._agents = {one.node_id for one in self._addresses.values() if one.node_id}
-        in_rounds = self._is_crowd() and not hello.cluster
+        self.formation.agents = {one.node_id for one in self._addresses.values() if one.node_id}
+        in_rounds = self.formation.is_crowd() and not hello.cluster
         if in_rounds and now_us < self._next_round_boot_us(now_us):
             self._probe_boot_us = self._next_round_boot_us(now_us)
             return
         # Align the checks of all reachable agents, or each of them would cause its own wake-up every second.
-        look_boot_us = now_us + LOOK_US - (now_us - self._looking_boot_us) % LOOK_US
+        look_boot_us = now_us + LOOK_US - (now_us - self.formation.looking_boot_us) % LOOK_US
         due = []
         for place, one in self._addresses.items():
             if one.next_boot_us > now_us:
@@ -226,16 +174,12 @@ class Admission:
         coming = (one.next_boot_us for one in self._addresses.values() if one.next_boot_us > now_us)
         self._probe_boot_us = min([soon, *coming]) if len(due) < SEARCH_PROBES_MAX or hello.cluster else soon
 
-    def _is_crowd(self) -> bool:
-        """Whether more agents are known than a small cluster has. Contacting them all would be quadratic in total."""
-        return len(self._agents) > SMALL
-
     def _waiting_round_us(self) -> int:
         """Return the time between two rounds of a new agent that waits for admission."""
-        return _round_us(len(self._agents))
+        return _round_us(len(self.formation.agents))
 
     def _next_round_boot_us(self, now_us: int) -> int:
-        pause_us = self._waiting_round_us() if now_us < self._wait_until_us else SECOND_US
+        pause_us = self._waiting_round_us() if now_us < self.formation.wait_until_us else SECOND_US
         return self._round_boot_us and self._round_boot_us + pause_us
 
     def _search_round(self, due: list[_Placed], now_us: int) -> list[_Placed]:
@@ -247,23 +191,21 @@ class Admission:
         if not due:
             return []
         self._round_boot_us = now_us
-        if now_us < self._wait_until_us:
+        if now_us < self.formation.wait_until_us:
             best = min(due, key=lambda item: (not item[1].has_cluster, not item[1].admits))
         else:
-            best = min(due, key=lambda item: (item[1].is_silent, not self._may_form(item[1].node_id), item[1].node_id))
-        has_contact = now_us < self._wait_until_us or self._others_forming(now_us)
+            best = min(
+                due, key=lambda item: (item[1].is_silent, not self.formation.may_form(item[1].node_id), item[1].node_id)
+            )
+        has_contact = now_us < self.formation.wait_until_us or self.formation.others_forming(now_us)
         ordered = [best, *(item for item in due if item is not best)]
         return ordered[: JOINING_PROBES_MAX if has_contact else SEARCH_PROBES_MAX]
-
-    def _may_form(self, node_id: str) -> bool:
-        """Whether another agent could form a cluster. That is assumed until it says otherwise."""
-        return bool(node_id) and self._forming.get(node_id, (0, True))[1]
 
     def _limit_outsiders(
         self, due: list[_Placed], is_outsider: Callable[[str], bool], now_us: int, pause_us: int
     ) -> list[_Placed]:
         """Filter the due addresses of a member in a crowd: keep those of members, and only a few others."""
-        if not self._is_crowd():
+        if not self.formation.is_crowd():
             return due
         kept: list[_Placed] = []
         outsiders: list[_Placed] = []
@@ -303,7 +245,7 @@ class Admission:
         `cluster` is the id of the responding agent's cluster, or "" if that agent has none.
         """
         if one := self._addresses.pop((host, port), None):
-            self._join_answered |= one.joined
+            self.formation.join_answered |= one.joined
             one.node_id, one.confirmed, one.heard_boot_us = profile.node_id, True, turn.now.boot_us
             one.delay_us, one.has_cluster = min(one.delay_us, SECOND_US), bool(cluster)
             one.admits, one.is_silent = profile.can_vote, False
@@ -319,28 +261,19 @@ class Admission:
     # Searching for a cluster
 
     def heard_newcomer(self, profile: Profile, remembers: str, now_boot_us: int) -> None:
-        """Record another agent that is searching for a cluster, and whether that agent could form a new one.
-
-        `remembers` is the id of the former cluster that the other agent wants to rejoin, or "". An agent with a former
-        cluster is not expected to form a new one, unless this agent has a former cluster too.
-        """
+        """Record another agent that is searching for a cluster. `remembers` is its former cluster, or ""."""
         if profile.node_id == self._node_id:
             return  # the address leads back to this machine, as that of a container network can
-        may_form = profile.can_vote and (not remembers or bool(self._remembers()))
-        self._forming[profile.node_id] = now_boot_us, may_form
+        self.formation.heard_newcomer(profile, remembers, now_boot_us)
         for host in hosts_of(profile):
             self.learn(host, profile.endpoint.gate_port, profile.node_id, now_boot_us)
-
-    def heard_of_cluster(self, now_boot_us: int) -> None:
-        """Postpone forming a cluster, because another agent has reported an existing one."""
-        self._wait_until_us = now_boot_us + (CROWD_WAIT_US if self._is_crowd() else WAIT_US)
 
     def being_admitted(self, host: str, port: int, now_boot_us: int) -> None:
         """In a crowd, ask the member that is admitting this agent again soon, but only the first time.
 
         The members connect to a new member at once, and it rejects them until it has learned of its admission.
         """
-        if self._is_crowd() and not self._is_hurried and (known := self._addresses.get((host, port))):
+        if self.formation.is_crowd() and not self._is_hurried and (known := self._addresses.get((host, port))):
             self._is_hurried = True
             known.next_boot_us = self._probe_boot_us = now_boot_us + PROBE_MIN_US
             self._round_boot_us = 0
@@ -356,7 +289,7 @@ class Admission:
 
         This agent postpones forming its own cluster, and schedules a join request to that member.
         """
-        self.heard_of_cluster(now_boot_us)
+        self.formation.heard_of_cluster(now_boot_us)
         for host in hosts_of(profile):
             self._call_back(host, profile, now_boot_us)
 
@@ -377,51 +310,6 @@ class Admission:
             one.next_boot_us, one.delay_us = now_boot_us, PROBE_MIN_US
         self._probe_boot_us = now_boot_us
 
-    def should_form(self, now_boot_us: int) -> bool:
-        """Whether this agent should form a cluster now: none was found, and it has the lowest node id of the agents
-        searching."""
-        if not self.can_form:
-            return False
-        if self._form_at_once:
-            return True
-        if self._waits_for_join():
-            return False
-        if now_boot_us < self._ready_boot_us():
-            return False
-        if self._is_unanswered() and now_boot_us < self._looking_boot_us + CROWD_WAIT_US:
-            return False
-        forming = self._others_forming(now_boot_us)
-        if len(forming) + 1 < self._expect:
-            return False
-        return all(self._node_id < other for other, able in forming.items() if able)
-
-    def _is_unanswered(self) -> bool:
-        """Whether this agent is in a crowd, and too few have responded to tell that the crowd has no cluster."""
-        if not self._is_crowd():
-            return False
-        silent = {one.node_id for one in self._addresses.values() if one.is_silent} - self._forming.keys()
-        return len(self._forming) <= max(len(silent), JOINING_PROBES_MAX)
-
-    def _waits_for_join(self) -> bool:
-        """Whether this agent must keep waiting for the cluster configured with --join, instead of forming its own.
-
-        The wait ends when a --join address responds, or when another agent without a cluster is discovered.
-        """
-        is_told = any(one.joined for one in self._addresses.values())
-        return is_told and not self._join_answered and not self._forming and not self._remembers()
-
-    def _ready_boot_us(self) -> int:
-        look_us = REJOIN_SEARCH_US if self._remembers() else SEARCH_US
-        if self._is_crowd():
-            look_us += SECOND_US * min(
-                RANK_MAX, sum(one < self._node_id and self._may_form(one) for one in self._agents)
-            )
-        return max(self._looking_boot_us + look_us, self._wait_until_us)
-
-    def _others_forming(self, now_boot_us: int) -> dict[str, bool]:
-        """Return the other agents that are currently searching for a cluster, and whether each could form one."""
-        return {one: able for one, (seen, able) in self._forming.items() if now_boot_us - seen <= FORMING_US}
-
     def answer_as_newcomer(self, profile: Profile, asker: str, now_boot_us: int) -> Wait:
         """Build the response to a join request while this agent has no cluster.
 
@@ -430,9 +318,9 @@ class Admission:
         not come across a member in time, the response lists the members that have responded to this agent instead.
         """
         why = "looking for a cluster too"
-        if self._is_crowd() and (members := self._responding_members(now_boot_us)):
+        if self.formation.is_crowd() and (members := self._responding_members(now_boot_us)):
             return Wait(profile, "", why, gates=members, led=True, remembers=self._remembers())
-        others = self._others_forming(now_boot_us).keys() - {asker}
+        others = self.formation.others_forming(now_boot_us).keys() - {asker}
         gates = [Endpoint(*place, 0, 0) for place, one in self._addresses.items() if one.node_id in others]
         return Wait(profile, "", why, gates=tuple(gates[:GATES_MAX]), remembers=self._remembers())
 

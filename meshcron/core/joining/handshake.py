@@ -12,12 +12,14 @@ from msgspec.structs import replace
 
 from meshcron.core.effects import Alarm, Halt, Send, SendJoinRequest
 from meshcron.core.events import Found, JoinResponded
-from meshcron.core.joining.admission import GATES_MAX, SEARCH_US, Admission, outsider_pause_us, refusal_text
+from meshcron.core.joining.admission import GATES_MAX, Admission, outsider_pause_us, refusal_text
 from meshcron.core.joining.clones import SUSPECTED, Clones, refusal
+from meshcron.core.joining.formation import SEARCH_US
 from meshcron.core.joining.ledgers import INQUIRY, EtcdJoining
 from meshcron.core.joining.merging import Merging, Party
 from meshcron.core.leader.leadership import Leadership
 from meshcron.core.leader.member_changes import MEMBER_TEXT_MAX
+from meshcron.core.ledger_traits import TRAITS
 from meshcron.core.members.places import hosts_of
 from meshcron.core.members.ring import UNHEARD_US
 from meshcron.core.shared import Shared
@@ -68,7 +70,7 @@ class Handshake:
             settings.node_id,
             form_at_once=settings.form_at_once,
             expect=settings.expect,
-            can_vote=settings.can_vote and settings.ledger == "embedded",  # on etcd the first leader forms the cluster
+            can_vote=settings.can_vote and not settings.traits.leader_admits_itself,
             remembers=self.remembered,
         )
         self._clones = Clones(settings.node_id, settings.incarnation, settings.start_id, shared.ring, settings.timing)
@@ -104,13 +106,13 @@ class Handshake:
 
     def start(self, turn: Turn) -> None:
         """Start searching for a cluster, or form one immediately if no other cluster can exist."""
-        self._admission.start(turn.now.boot_us)
+        self._admission.formation.start(turn.now.boot_us)
         self._led_boot_us = turn.now.boot_us
         self._consider_forming(turn)
 
     def woke(self, turn: Turn) -> None:
-        if not self._known.cluster and self._admission.can_form:
-            self._admission.discount_stall(turn.now.boot_us)
+        if not self._known.cluster and self._admission.formation.can_form:
+            self._admission.formation.discount_stall(turn.now.boot_us)
         if self._hears_leader(turn.now):
             self._led_boot_us = turn.now.boot_us
             self.refused = ""
@@ -132,7 +134,11 @@ class Handshake:
         return self._admission.next_wakeup(now, member=bool(self._known.cluster))
 
     def _consider_forming(self, turn: Turn) -> None:
-        if not self._known.cluster and not self._ledger.voters and self._admission.should_form(turn.now.boot_us):
+        if (
+            not self._known.cluster
+            and not self._ledger.voters
+            and self._admission.formation.should_form(turn.now.boot_us)
+        ):
             self._ledger.form(turn)
 
     def formed(self, turn: Turn) -> None:
@@ -319,7 +325,7 @@ class Handshake:
             return "this node id is known with another key; start with an empty data directory"
         if any(one.public_key == profile.public_key != "" for one in self._known.roster() if one is not member):
             return "another member has this agent's key; start with an empty data directory"
-        if member is not None and member.voter and not hello.cluster and profile.ledger == "embedded":
+        if member is not None and member.voter and not hello.cluster and not TRAITS[profile.ledger].survives_wipe:
             return "it is a voter of this cluster, but has lost its data; start with an empty data directory"
         if self._has_other_ledger(hello, member):
             return other_ledger(self._known.ledger)
@@ -374,7 +380,7 @@ class Handshake:
             why = "its cluster was recovered without it: start with an empty data directory"
             return Refused(why, cluster=self._known.cluster, generation=generation)
         # After a wipe on etcd, the whole member list may be out of date. Only the leader knows who was removed.
-        may_be_wiped = self._known.ledger == "etcd" and self._leadership.term is None
+        may_be_wiped = TRAITS[self._known.ledger].survives_wipe and self._leadership.term is None
         if may_be_wiped or hello.roster_index > self._known.roster_index:
             why = "this agent does not know it"
             return Wait(self._known.profile(), self._known.cluster, why, unused=False, gates=self._admitting_gates())
@@ -488,7 +494,7 @@ class Handshake:
         elif self._etcd is not None:
             self._etcd.responded(wait, turn.now.boot_us)
         elif wait.cluster or wait.led:
-            self._admission.heard_of_cluster(turn.now.boot_us)
+            self._admission.formation.heard_of_cluster(turn.now.boot_us)
         else:
             self._admission.heard_newcomer(wait.profile, wait.remembers, turn.now.boot_us)
 
@@ -502,7 +508,7 @@ class Handshake:
         elif no.expired and cluster and not self._hears_leader(turn.now):
             self._merging.expired(turn)
         else:
-            self._admission.heard_of_cluster(turn.now.boot_us)
+            self._admission.formation.heard_of_cluster(turn.now.boot_us)
             if self._etcd is not None:
                 self._etcd.refused(turn.now.boot_us)
             self._report_refusal(no, turn)

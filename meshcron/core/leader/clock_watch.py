@@ -57,7 +57,7 @@ class ClockWatch:
         walls_us = self._walls_us(voters, now)
         if self._ring.is_overloaded(now.boot_us) or not all(self._is_fresh(one, now) for one in walls_us):
             return False
-        if self._settings.ledger == "etcd" and 2 * len(walls_us) <= len(voters):
+        if not self._settings.traits.needs_majority and 2 * len(walls_us) <= len(voters):
             return False  # the clocks do not disagree; the offline voters are about to be replaced (etcd_voters.py)
         wall_us = agreed_wall_us(walls_us.values(), len(voters))
         if wall_us is None:

@@ -11,14 +11,13 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from meshcron.core.catalog.entry_context import Applied
-from meshcron.core.catalog.state.state import State
-from meshcron.core.chunks import ENTRY_ITEMS_BYTES, json_bytes
 from meshcron.core.effects import Respond
 from meshcron.core.leader.calls import WriteRequest, WriteRequests
 from meshcron.core.leader.clock_watch import ClockWatch
 from meshcron.core.leader.dispatch import Dispatch
 from meshcron.core.leader.machine_watch import MachineWatch
 from meshcron.core.leader.member_changes import MemberChanges
+from meshcron.core.leader.member_tags import TagRecorder
 from meshcron.core.leader.notifier import Notifier
 from meshcron.core.leader.placement.availability import Availability
 from meshcron.core.leader.placement.intents import IntentBuilder
@@ -32,7 +31,7 @@ from meshcron.core.leader.scheduling.reboots import Reboots
 from meshcron.core.leader.scheduling.scheduler import Scheduler
 from meshcron.core.leader.upgrades import Upgrades
 from meshcron.core.leader.wake.waker import Waker
-from meshcron.core.ledger.interface import Committed, Log
+from meshcron.core.ledger.interface import Committed
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
 from meshcron.domain.constants import SECOND_US
@@ -40,7 +39,7 @@ from meshcron.domain.model import Instant, Member, effective_tags
 from meshcron.domain.notices import SendResult
 from meshcron.errors import NoLeader
 from meshcron.formats import entries
-from meshcron.formats.entries import Described, Entry
+from meshcron.formats.entries import Entry
 from meshcron.formats.ledger_messages import Fence
 from meshcron.formats.messages import Admit, Result, RunAck, StartedReport, StopAck
 from meshcron.formats.rows import Row
@@ -358,45 +357,3 @@ class LeaderTerm:
     def check(self) -> None:
         """Assert the invariants of the unacknowledged run and stop requests."""
         self._dispatch.check()
-
-
-DESCRIBED_BYTES_MAX = 128 * 1024
-"""The maximum size of one member's tags and host attributes; more is not recorded. A valid agent has at most 64 KiB."""
-
-
-class TagRecorder:
-    """Records the members' tags and host attributes in the log, if the cluster already uses protocol 2 or later.
-
-    The leader normally takes these values from heartbeats, which are newer. The logged copy is for a leader that has
-    had no heartbeat from a member. That leader can still tell which jobs the member should run, and record those runs
-    as `skipped: agent down`. Before protocol 2, a leader has only its local cache (core/members/descriptions.py).
-    """
-
-    def __init__(self, state: State, ledger: Log) -> None:
-        self._state = state
-        self._ledger = ledger
-        self._is_proposed = False
-        """True while a proposed MemberTags entry is not applied yet."""
-
-    def watch(self, candidates: list[Candidate], turn: Turn) -> None:
-        """Propose an entry with the reported tags and host attributes that differ from those in the log."""
-        if self._is_proposed or not self._ledger.can_propose(turn.now.boot_us):
-            return
-        if not self._ledger.speaks(entries.MemberTags):
-            return
-        items: list[Described] = []
-        size = 0
-        for one in candidates:
-            said = Described(one.number, one.tags, one.facts)
-            if not one.is_heard or self._state.described.get(one.number) == said:
-                continue
-            bytes_ = json_bytes(said)
-            if bytes_ <= DESCRIBED_BYTES_MAX and size + bytes_ <= ENTRY_ITEMS_BYTES:
-                items.append(said)
-                size += bytes_
-        if items:
-            self._is_proposed = True
-            self._ledger.propose(entries.MemberTags(tuple(items)), turn)
-
-    def applied(self) -> None:
-        self._is_proposed = False

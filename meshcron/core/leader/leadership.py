@@ -46,7 +46,7 @@ class Leadership:
         that has only loaded the state.
         """
         settings = self._settings
-        if settings.ledger == "embedded" or settings.generation or self._state.member_of(settings.node_id):
+        if not settings.traits.leader_admits_itself or settings.generation or self._state.member_of(settings.node_id):
             self._fencing.enter(self._state.cluster, max(self._state.generation, settings.generation), turn)
 
     # The current leader
@@ -109,12 +109,12 @@ class Leadership:
         median_us = walls[(len(walls) - 1) // 2]
         self._clock.lead(turn.now, reading, clocks.marks_cluster_us.values(), median_us)
         formed = next((one for one in waiting if isinstance(one, entries.Formed)), None)
-        if not self._state.cluster and self._settings.ledger == "embedded":
+        if not self._state.cluster and not self._settings.traits.leader_admits_itself:
             self._fencing.enter(formed.cluster if formed else self._settings.cluster, 0, turn)
         generation = self._fencing.fence.generation
         self.term = LeaderTerm(self._shared)
         first: list[entries.Entry] = []
-        if self._settings.ledger == "etcd" or self.is_recovering():
+        if self._settings.traits.leader_admits_itself or self.is_recovering():
             first += ledger_entries(self._settings, self._state, waiting)
         member = self._ourselves()
         if self.is_recovering():
@@ -123,7 +123,7 @@ class Leadership:
         if not self._state.cluster and formed is None:
             first.append(entries.Formed(self._settings.cluster, member, self._settings.tokens))
             self._known.forget_news()
-        elif self._settings.ledger == "etcd" and not self.is_recovering() and self._is_newcomer():
+        elif self._settings.traits.leader_admits_itself and not self.is_recovering() and self._is_newcomer():
             first += self_admission(member, self._settings, self._state, self._clock.cluster_us(turn.now))
         self.term.open(turn, first)
 
@@ -171,7 +171,7 @@ class Leadership:
         if self.term.ready:
             self.term.applied(committed, applied, rows, turn)
         elif committed.index >= self._ledger.first_index and self._is_current():
-            if self._settings.ledger == "etcd":  # this agent may have just admitted itself
+            if self._settings.traits.leader_admits_itself:  # this agent may have just admitted itself
                 self.enter_cluster(turn)
             self.term.begin(turn)
 

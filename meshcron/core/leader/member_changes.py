@@ -87,7 +87,7 @@ class MemberChanges:
     def begin(self, turn: Turn) -> None:
         """Start the term. On etcd the leader may not be a voter yet, so the voter set is checked immediately."""
         self._began_boot_us = turn.now.boot_us
-        if self._settings.ledger == "etcd":
+        if self._settings.traits.leader_admits_itself:
             self.roster_due_boot_us = turn.now.boot_us
 
     def _silent_us(self, node_id: str, turn: Turn) -> int:
@@ -228,7 +228,7 @@ class MemberChanges:
         own, voters, ledger = self._settings.node_id, self._ledger.voters, self._settings.ledger
         beats = {node_id: self._ring.beat_of(node_id) for node_id in health}
         health = {id_: health[id_] for id_, beat in beats.items() if beat is None or beat.profile.ledger == ledger}
-        if ledger == "embedded":
+        if self._settings.traits.needs_majority:
             return next_voters(own, voters, members, health, self._settings.timing)
         chosen = etcd_voters(own, voters, members.values(), health)
         return None if chosen == voters else chosen
@@ -338,7 +338,7 @@ class MemberChanges:
         node_id, now_us = holder.node_id, turn.now.boot_us
         if node_id == self._settings.node_id:
             return False
-        if self._settings.ledger == "embedded":
+        if not self._settings.traits.survives_wipe:
             return self._ring.silent_us(node_id, now_us) >= NAME_SILENCE_US
         is_missing = self._ring.beat_of(node_id) is None or self._ring.is_missing(node_id, now_us)
         short_us = NAME_SILENCE_ETCD_BEATS * self._settings.timing.beat_us

@@ -31,7 +31,7 @@ class KnownMembers:
     ) -> None:
         """`admitted_to` returns the id of the cluster of which this node id has been a member, or ""."""
         self._admitted_to = admitted_to
-        self._on_etcd = settings.ledger == "etcd"
+        self._leads_first = settings.traits.leader_admits_itself
         self._settings = settings
         self._state = state
         self._ledger = ledger
@@ -70,7 +70,7 @@ class KnownMembers:
 
         On etcd an agent can load the cluster's state without being a member. It still has to join.
         """
-        if self._state.cluster and (not self._on_etcd or self._admitted_to() == self._state.cluster):
+        if self._state.cluster and (not self._leads_first or self._admitted_to() == self._state.cluster):
             return self._state.cluster
         return self.news.cluster if self.news and not self.is_forming() else ""
 

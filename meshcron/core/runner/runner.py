@@ -11,7 +11,6 @@ execution id. Three rules ensure this:
 
 from __future__ import annotations
 
-import heapq
 from typing import Literal
 
 from msgspec.structs import replace
@@ -29,11 +28,11 @@ from meshcron.core.events import (
 )
 from meshcron.core.runner.deadlines import Deadlines
 from meshcron.core.runner.early_starts import WAITING_MAX, EarlyStarts
-from meshcron.core.runner.execution import DEAD, SEEN_CHANGES, LocalExecution
+from meshcron.core.runner.execution import DEAD, LocalExecution
 from meshcron.core.runner.failures import timed_out, why_failed, with_overrun
 from meshcron.core.runner.fencing import FenceState
-from meshcron.core.runner.outbox import Outbox
 from meshcron.core.runner.reboots import HELD, RebootWaits
+from meshcron.core.runner.records import Records
 from meshcron.core.runner.slot_queue import SlotQueue
 from meshcron.core.runner.specs import Specs, launch_of, spec_digest
 from meshcron.core.turn import Turn
@@ -44,7 +43,6 @@ from meshcron.formats.messages import (
     AGENT_WAS_AWAY,
     Ack,
     Order,
-    Result,
     ResultAck,
     ResultItem,
     Run,
@@ -63,9 +61,6 @@ GRACE_US = 10 * SECOND_US
 STARTS_PER_TURN = 64
 """The maximum number of processes started for one event, so that handling an event never takes over 20 ms."""
 
-FORGET_EVERY_US = SECOND_US
-"""The interval at which the rows of acknowledged executions are garbage-collected."""
-
 TICKS_PER_SECOND = 100
 """The kernel's unit of a process's start time (USER_HZ, fixed at 100 on Linux for user space)."""
 
@@ -83,10 +78,11 @@ class Runner:
         """The random id of this start of the agent. Run requests addressed to another start are rejected."""
         self._slots = slots
         self._specs = Specs(loaded.specs)
-        self._seen = {row.execution_id: LocalExecution.from_row(row) for row in loaded.seen}
         self.fencing = FenceState(loaded.mark)
         """The state that decides which run requests are rejected as outdated."""
         self._clock = clock
+        self._records = Records(loaded.seen, self.fencing, clock)
+        self._seen = self._records.seen
         self.leader = ""
         """The node id of the leader, to which results are sent. Updated after each event."""
         self._queue = SlotQueue(self._seen, incarnation)
@@ -98,10 +94,7 @@ class Runner:
         only if the leader repeats the run request to the restarted agent before their start deadline."""
         self._busy = 0
         self._deadlines = Deadlines(self._runs)
-        self._outbox = Outbox()
         self._reboots = RebootWaits()
-        self._forgettable: list[tuple[int, str]] = []
-        self._forgot_boot_us = 0
         self.more = False
         self.stopping = False
         """True once the agent is shutting down."""
@@ -135,10 +128,8 @@ class Runner:
                 self._queue.add(seen.start_by_cluster_us, seen.execution_id)
             elif seen.result and seen.result.reason.startswith(HELD):
                 self._finish(seen, self._reboots.result(seen, seen.result, turn.now), turn)
-            elif seen.result and not seen.acknowledged:
-                self._outbox.put(seen.result)
-            elif seen.acknowledged:
-                heapq.heappush(self._forgettable, (seen.start_by_cluster_us, seen.execution_id))
+            else:
+                self._records.resume(seen)
 
     # Timers
 
@@ -153,11 +144,7 @@ class Runner:
             wakeups.append(deadline)
         if self._reboots and (reboot := self._reboots.next_wakeup()) is not None:
             wakeups.append(reboot)
-        if self.leader and (outcomes := self._outbox.next_wakeup()) is not None:
-            wakeups.append(outcomes)
-        if self._clock.running and self._forgettable:
-            forgettable_boot_us = self._clock.boot_us(self._forgettable[0][0])
-            wakeups.append(max(forgettable_boot_us, self._forgot_boot_us + FORGET_EVERY_US))
+        wakeups += self._records.wakeups(has_leader=bool(self.leader))
         if self.more:
             wakeups.append(0)
         return min(wakeups) if wakeups else None
@@ -166,8 +153,8 @@ class Runner:
         self.more = False
         self._fire(turn)
         self._pass_deadlines(turn)
-        self._send_outcomes(turn)
-        self._forget_old(turn)
+        self._records.send(self.leader, turn)
+        self._records.forget_old(turn)
         self._specs.woke((seen.order.digest for seen in self._seen.values() if seen.order), turn)
 
     # Run requests
@@ -196,7 +183,7 @@ class Runner:
                 items = tuple(StartedItem(seen.execution_id, seen.started_wall_us) for seen in running)
                 turn.at_once(Send(sender, StartedReport(items)))
             self._fire(turn)
-            self._send_outcomes(turn)
+            self._records.send(self.leader, turn)
 
     def _accept(self, order: Order, given: dict[str, Spec], turn: Turn) -> Ack:
         seen = self._seen.get(order.execution_id)
@@ -212,7 +199,7 @@ class Runner:
             if order.digest not in given:
                 return Ack(execution_id=order.execution_id, state="need_spec")
             self._specs.keep(order.digest, given[order.digest], turn)
-        self._remember(
+        self._records.remember(
             LocalExecution(order.execution_id, "accepted", self._incarnation, order.start_by_cluster_us, order=order),
             turn,
         )
@@ -242,19 +229,11 @@ class Runner:
 
     def _decline(self, order: Order, turn: Turn) -> Ack:
         """Reject a run request that arrived after its start deadline. Duplicates of the request are rejected too."""
-        self._remember(
+        self._records.remember(
             LocalExecution(order.execution_id, "late", self._incarnation, order.start_by_cluster_us, acknowledged=True),
             turn,
         )
-        heapq.heappush(self._forgettable, (order.start_by_cluster_us, order.execution_id))
         return Ack(execution_id=order.execution_id, state="late")
-
-    def _remember(self, seen: LocalExecution, turn: Turn) -> None:
-        known = self._seen.get(seen.execution_id)
-        old = known.state if known else None
-        assert (old, seen.state) in SEEN_CHANGES, f"{seen.execution_id}: {old} becomes {seen.state}"
-        self._seen[seen.execution_id] = seen
-        turn.write(seen.row())
 
     # Starting processes
 
@@ -325,7 +304,7 @@ class Runner:
         if self._busy < busy:
             self._deadlines.prune(self._busy)
             self._fire(turn)
-        self._send_outcomes(turn)
+        self._records.send(self.leader, turn)
 
     def _process_started(self, event: ProcessStarted, turn: Turn) -> list[StartedItem]:
         """Persist the pid, so that the agent finds the process after a restart. Returns the start report for the
@@ -421,58 +400,15 @@ class Runner:
         self._end_wait(execution_id, "ended", turn)
 
     def _finish(self, seen: LocalExecution, item: ResultItem, turn: Turn) -> None:
-        """Persist an execution's result, and queue it to be sent to the leader with the next batch of results."""
-        seen.become("ended")
-        seen.result = item
-        turn.write(seen.row())
-        if seen.execution_id not in self._reboots:
-            self._outbox.put(item)
-
-    def _send_outcomes(self, turn: Turn) -> None:
-        """Send the next batch of results to the leader, if one is due."""
-        if self.leader and (some := self._outbox.take(turn.now.boot_us)):
-            turn.after_writes(Send(self.leader, Result(some)))
+        self._records.finish(seen, item, turn, is_held=seen.execution_id in self._reboots)
 
     def result_ack(self, message: ResultAck, turn: Turn) -> None:
-        """Stop resending the results that the leader has committed.
-
-        The executions stay in the database until their start deadlines have passed, so that a duplicate run request is
-        still recognized.
-        """
+        """Stop resending the results that the leader has committed."""
         self._clock.hear(turn.now, message.cluster_us)
         for execution_id in message.execution_ids:
-            seen = self._seen.get(execution_id)
-            if seen is None or seen.acknowledged:
-                continue
-            self._outbox.acknowledged(execution_id)
-            self._handing_back.discard(execution_id)
-            seen.acknowledged = True
-            seen.result = None
-            seen.order = None
-            turn.write(seen.row())
-            turn.after_writes(ForgetProcess(execution_id))
-            heapq.heappush(self._forgettable, (seen.start_by_cluster_us, execution_id))
-        self._send_outcomes(turn)
-
-    def _forget_old(self, turn: Turn) -> None:
-        if not self._forgettable or not self._clock.running:
-            return
-        cluster_us = self._clock.cluster_us(turn.now)
-        if self._forgettable[0][0] > cluster_us:
-            return
-        if turn.now.boot_us < self._forgot_boot_us + FORGET_EVERY_US:
-            return
-        self._forgot_boot_us = turn.now.boot_us
-        old: list[str] = []
-        start_by_us = 0
-        while self._forgettable and self._forgettable[0][0] <= cluster_us:
-            start_by_us, execution_id = heapq.heappop(self._forgettable)
-            old.append(execution_id)
-            self._seen.pop(execution_id, None)
-        # The high-water mark is raised in the same transaction, so a deleted execution can never be accepted again.
-        # It is the latest forgotten deadline, not the current time, because our estimate may be ahead of the leader.
-        self.fencing.mark(start_by_us, turn)
-        turn.write(Drop("seen", tuple(old)))
+            if self._records.acknowledge(execution_id, turn):
+                self._handing_back.discard(execution_id)
+        self._records.send(self.leader, turn)
 
     # Stopping
 
@@ -515,9 +451,8 @@ class Runner:
 
     def _mark_stopped(self, execution_id: str, start_by_cluster_us: int, turn: Turn) -> None:
         stopped = LocalExecution(execution_id, "stopped", self._incarnation, start_by_cluster_us, acknowledged=True)
-        self._remember(stopped, turn)
+        self._records.remember(stopped, turn)
         self._handing_back.discard(execution_id)
-        heapq.heappush(self._forgettable, (start_by_cluster_us, execution_id))
 
     def _terminate(self, seen: LocalExecution, ending_as: Literal["timeout", "killed"], turn: Turn) -> None:
         seen.ending_as = ending_as
@@ -545,7 +480,7 @@ class Runner:
         """Begin to shut down: from now on, hand back each execution that another machine can take."""
         self.stopping = True
         self._hand_back(list(self._seen), turn)
-        self._send_outcomes(turn)
+        self._records.send(self.leader, turn)
 
     def _hand_back(self, execution_ids: list[str], turn: Turn) -> None:
         """Cancel the movable executions that have not started, and report them once that is durable.
@@ -583,9 +518,7 @@ class Runner:
         assert len(self.early) <= WAITING_MAX, f"{len(self.early)} processes wait at a barrier"
         assert all(one in self.early for one in self._stops), "a stop request will never be acknowledged"
         assert not self._deadlines.too_many(self._busy), f"{len(self._deadlines)} deadlines, {self._busy} executions"
-        unacknowledged = sum(seen.result is not None and not seen.acknowledged for seen in self._seen.values())
-        unacknowledged -= len(self._reboots)
-        assert len(self._outbox) == unacknowledged, f"{unacknowledged} outcomes, {len(self._outbox)} in the outbox"
+        self._records.check(held=len(self._reboots))
 
 
 def _handed_back(execution_id: str) -> ResultItem:

@@ -30,7 +30,7 @@ class Availability:
         The other voters must have the whole log, and must form a majority. On etcd, one of them is enough.
         """
         voters = self._ledger.voters
-        needed = 1 if self._settings.ledger == "etcd" else len(voters) // 2 + 1
+        needed = len(voters) // 2 + 1 if self._settings.traits.needs_majority else 1
         return len(voters) == 1 or sum(self._has_caught_up(one, now) for one in voters - absent) >= needed
 
     def _has_caught_up(self, node_id: str, now: Instant) -> bool:

@@ -16,12 +16,12 @@ from meshcron.core.joining.addresses import (
     UNCONFIRMED_TTL_US,
 )
 from meshcron.core.joining.admission import (
-    JOINING_PROBES_MAX,
     PROBE_BACK_US,
     SEARCH_PROBES_MAX,
     UNCONFIRMED_PROBES_MAX,
     Admission,
 )
+from meshcron.core.joining.formation import JOINING_PROBES_MAX
 from meshcron.core.joining.merging import Party, meets
 from meshcron.core.turn import Turn
 from meshcron.domain.constants import SECOND_US
@@ -45,7 +45,7 @@ def knocks(admission: Admission, cluster: str, at_us: int, in_touch: frozenset[s
 def knocked_for(seconds: int, cluster: str, **more) -> list[list[int]]:
     """At which gates of thirty, each time that the agent wakes up for it."""
     admission = Admission("a", form_at_once=False, expect=1, can_vote=False, remembers=str)
-    admission.start(0)
+    admission.formation.start(0)
     for port in range(1, GATES + 1):
         admission.learn("192.0.2.1", port, f"node {port}", 0)
     found, now_us = [], 0
@@ -72,7 +72,7 @@ def test_a_newcomer_that_a_cluster_answered_knocks_at_one_member_and_one_other()
     for port in range(1, GATES + 1):
         admission.learn("192.0.2.1", port, f"node {port}", 0)
     assert len(knocks(admission, "", 0)) == SEARCH_PROBES_MAX
-    admission.heard_of_cluster(SECOND_US)
+    admission.formation.heard_of_cluster(SECOND_US)
     at = Endpoint("192.0.2.1", 7, 2, 3)
     member = Profile(node_id="node 7", name="seven", public_key="", endpoint=at, tags={}, facts={}, incarnation=1)
     admission.answered("192.0.2.1", 7, member, Turn(Instant(SECOND_US, SECOND_US)), cluster="c")
@@ -90,7 +90,7 @@ def test_a_member_that_hears_nobody_knocks_at_all() -> None:
 def test_a_member_looks_at_all_that_it_hears_in_the_same_moment() -> None:
     """It learned of each at another time. If it kept those times, it would wake for each of them every second."""
     admission = Admission("a", form_at_once=False, expect=1, can_vote=False, remembers=str)
-    admission.start(0)
+    admission.formation.start(0)
     heard = frozenset(f"node {port}" for port in range(1, GATES + 1))
     wakeups, now_us = [], 0
     while now_us < 10 * SECOND_US:
@@ -121,7 +121,7 @@ def caller(port: int) -> Profile:
 def test_who_is_called_by_a_cluster_knocks_back_soon_and_not_more_often() -> None:
     """However often it is called: a gate has PROBE_MIN_US between two knocks of ours."""
     admission = Admission("a", form_at_once=False, expect=1, can_vote=True, remembers=str)
-    admission.start(0)
+    admission.formation.start(0)
     admission.learn("192.0.2.9", 7, "m", 0)
     assert knocks(admission, "", 0) == [7]
     times = []
@@ -131,13 +131,13 @@ def test_who_is_called_by_a_cluster_knocks_back_soon_and_not_more_often() -> Non
     assert times == [PROBE_MIN_US, 2 * PROBE_MIN_US, 3 * PROBE_MIN_US]
     admission.called(caller(7), 10 * SECOND_US)
     assert knocks(admission, "", 10 * SECOND_US + PROBE_BACK_US) == [7]
-    assert not admission.should_form(10 * SECOND_US)
+    assert not admission.formation.should_form(10 * SECOND_US)
 
 
 def test_who_has_formed_calls_a_few_of_those_that_wait() -> None:
     """At once, however lately it had knocked there; of thirty only so many as it may knock at in a second."""
     admission = Admission("a", form_at_once=False, expect=1, can_vote=True, remembers=str)
-    admission.start(0)
+    admission.formation.start(0)
     for port in range(1, GATES + 1):
         admission.learn("192.0.2.1", port, f"node {port}", 0)
     knocks(admission, "c", 0)
@@ -151,7 +151,7 @@ def test_who_has_formed_calls_a_few_of_those_that_wait() -> None:
 
 def member() -> Admission:
     admission = Admission("a", form_at_once=False, expect=1, can_vote=False, remembers=str)
-    admission.start(0)
+    admission.formation.start(0)
     return admission
 
 
@@ -274,20 +274,20 @@ def test_who_was_told_to_join_waits_for_an_answer() -> None:
     """The agent there is not started yet: this one forms no cluster of its own, however long that takes. Once somebody
     has answered there, be it this very agent, it does what all newcomers do."""
     admission = Admission("a", form_at_once=False, expect=1, can_vote=True, remembers=str)
-    admission.start(0)
+    admission.formation.start(0)
     admission.found("192.0.2.9", 1, "", 0, joined=True)
-    assert not admission.should_form(3600 * SECOND_US)
+    assert not admission.formation.should_form(3600 * SECOND_US)
     answer(admission, 1, "a", 3600 * SECOND_US)
-    assert admission.should_form(3601 * SECOND_US)
+    assert admission.formation.should_form(3601 * SECOND_US)
 
 
 def test_two_that_were_told_to_join_a_third_form_a_cluster() -> None:
     """The third machine is off: they hear each other, and the lower node id forms the cluster."""
     admission = Admission("a", form_at_once=False, expect=1, can_vote=True, remembers=str)
-    admission.start(0)
+    admission.formation.start(0)
     admission.found("192.0.2.9", 1, "", 0, joined=True)
     admission.heard_newcomer(caller(7002), "", 3 * SECOND_US)
-    assert admission.should_form(3 * SECOND_US)
+    assert admission.formation.should_form(3 * SECOND_US)
 
 
 @pytest.mark.parametrize(("is_replica", "burst"), [(True, GATES), (False, SEARCH_PROBES_MAX)])
@@ -300,21 +300,21 @@ def test_a_member_of_a_silent_crowd_sends_one_request_a_second_after_a_burst(is_
 
 def test_a_stall_does_not_count_as_search():
     admission = Admission("a", form_at_once=False, expect=1, can_vote=True, remembers=str)
-    admission.start(0)
+    admission.formation.start(0)
     formed_us = None
     for now_us in range(5 * SECOND_US, 10 * SECOND_US, PROBE_MIN_US):
-        admission.discount_stall(now_us)
-        formed_us = formed_us or (now_us if admission.should_form(now_us) else None)
+        admission.formation.discount_stall(now_us)
+        formed_us = formed_us or (now_us if admission.formation.should_form(now_us) else None)
     assert formed_us == 6_500_000
 
 
 def test_the_lowest_node_id_forms_no_cluster_while_the_crowd_does_not_respond():
     admission = Admission("a", form_at_once=False, expect=1, can_vote=True, remembers=str)
-    admission.start(0)
+    admission.formation.start(0)
     for port in range(1, GATES + 1):
         admission.learn("192.0.2.1", port, f"node {port}", 0)
     knocks(admission, "", 0)
-    assert [admission.should_form(seconds * SECOND_US) for seconds in (2, 20, 30)] == [False, False, True]
+    assert [admission.formation.should_form(seconds * SECOND_US) for seconds in (2, 20, 30)] == [False, False, True]
 
 
 @pytest.mark.parametrize(
