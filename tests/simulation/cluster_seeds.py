@@ -104,7 +104,7 @@ LONG_TIMES_US = {
     "meshcron.core.leader.notifier.ANSWER_US": 600 * SECOND_US,
     "meshcron.core.leader.notifier.LONG_LEAST_US": 60 * SECOND_US,
     "meshcron.core.leader.etcd_voters.SILENT_US": 30 * SECOND_US,
-    "meshcron.core.ledger.etcd_writer.SNAPSHOT_RETRY_US": 30 * SECOND_US,
+    "meshcron.core.ledger.etcd.writer.SNAPSHOT_RETRY_US": 30 * SECOND_US,
 }
 UNSCALED_US = {
     **dict.fromkeys(
@@ -112,13 +112,13 @@ UNSCALED_US = {
             "meshcron.core.clocks.NOTIFY_US",
             "meshcron.core.tick_rules.REPEAT_US",
             "meshcron.core.leader.scheduling.scheduler.OLD_REPEAT_US",
-            "meshcron.core.ledger.etcd_checks.TRUSTED_US",
+            "meshcron.core.ledger.etcd.checks.TRUSTED_US",
         ),
         "it is compared with steps of the clocks, which are not scaled",
     ),
     "meshcron.core.catalog.outcomes.RETRY_DELAY_MAX_US": "a bound of what a job may ask for",
     "meshcron.core.leader.waiting.obstacles.BACKOFF_MAX_US": "the upper bound of a delay that starts at 1 s",
-    "meshcron.core.ledger.etcd_election.INSTALL_US": "it is for a disk that never finishes; a simulated one takes 5 s",
+    "meshcron.core.ledger.etcd.election.INSTALL_US": "it is for a disk that never finishes; a simulated one takes 5 s",
     **dict.fromkeys(
         (
             "meshcron.core.leader.waiting.obstacles.WAKE_POLL_US",
@@ -179,7 +179,7 @@ def scaled(seed: int) -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("meshcron.core.ledger.log.KEPT_ENTRIES", own_dice(seed, "kept entries").choice(KEPT_ENTRIES))
         snapshot_bytes = own_dice(seed, "snapshots in etcd").choice(SNAPSHOT_AFTER_BYTES)
-        patch.setattr("meshcron.core.ledger.etcd_writer.SNAPSHOT_AFTER_BYTES", snapshot_bytes)
+        patch.setattr("meshcron.core.ledger.etcd.writer.SNAPSHOT_AFTER_BYTES", snapshot_bytes)
         for target, us in LONG_TIMES_US.items() if not is_long(seed) else ():
             patch.setattr(target, us // SCALE)
         if not is_long(seed):

@@ -1,6 +1,6 @@
 """Elections, replication and rosters told in small text files (data/*.txt): commands, and what is expected after them.
 
-Only term, vote and log are there (meshcron/core/ledger/ledger.py), so that every message can be held, lost or repeated
+Only term, vote and log are there (core/ledger/raft/ledger.py), so that every message can be held, lost or repeated
 by name. Time stands still but for `wait`. One command a line, `#` begins a comment:
 
     voters a b c [/ d]     these vote; behind the slash: who only holds the log (first line)
@@ -38,7 +38,7 @@ import pytest
 from meshcron.core import effects
 from meshcron.core.ledger import replication
 from meshcron.core.ledger.interface import LedgerMessage
-from meshcron.core.ledger.ledger import RaftLedger
+from meshcron.core.ledger.raft.ledger import RaftLedger
 from meshcron.core.timing import LAN, MS
 from meshcron.core.turn import Turn
 from meshcron.domain.model import Instant, Member

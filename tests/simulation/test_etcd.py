@@ -254,7 +254,7 @@ def test_a_leader_that_cannot_reach_etcd_is_replaced() -> None:
 
 def test_empty_disks_load_the_snapshot_with_the_last_records() -> None:
     """etcd has deleted the older log and all older snapshots. The older records went with the disks."""
-    with changed("meshcron.core.ledger.etcd_writer.SNAPSHOT_AFTER_BYTES", 2_000):
+    with changed("meshcron.core.ledger.etcd.writer.SNAPSHOT_AFTER_BYTES", 2_000):
         world, uid = ticking(509)
         world.run_for(30)
         etcd, snapshot = etcd_of(world), head_of(world).snapshot
@@ -273,7 +273,7 @@ def test_empty_disks_load_the_snapshot_with_the_last_records() -> None:
 
 def test_a_leader_sends_no_snapshot_before_its_own_is_on_disk() -> None:
     """It has loaded etcd's snapshot, but leads only when its slow disk has stored it."""
-    with changed("meshcron.core.ledger.etcd_writer.SNAPSHOT_AFTER_BYTES", 2_000):
+    with changed("meshcron.core.ledger.etcd.writer.SNAPSHOT_AFTER_BYTES", 2_000):
         world, _ = ticking(521, hosts=1)
         assert head_of(world).snapshot is not None
         (first,) = world.hosts

@@ -11,10 +11,10 @@ from meshcron.core.catalog.cluster import Cluster as ClusterEntries
 from meshcron.core.catalog.members import Members
 from meshcron.core.joining.handshake import Handshake
 from meshcron.core.leader.member_changes import MemberChanges
-from meshcron.core.ledger import etcd_election
-from meshcron.core.ledger.etcd_election import EtcdElection
-from meshcron.core.ledger.etcd_writer import EtcdWriter
-from meshcron.core.ledger.on_etcd import CommittedReplication, EtcdLedger
+from meshcron.core.ledger.etcd import election as etcd_election
+from meshcron.core.ledger.etcd.election import EtcdElection
+from meshcron.core.ledger.etcd.ledger import CommittedReplication, EtcdLedger
+from meshcron.core.ledger.etcd.writer import EtcdWriter
 from tests.simulation import test_etcd as scenarios
 from tests.simulation import test_etcd_members as members
 from tests.simulation.etcd_client import Request

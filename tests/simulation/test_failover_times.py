@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from meshcron.core.ledger.etcd_writer import RENEWALS_PER_LEASE
+from meshcron.core.ledger.etcd.writer import RENEWALS_PER_LEASE
 from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Job, Status

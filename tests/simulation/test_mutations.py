@@ -34,9 +34,9 @@ from meshcron.core.leader.proposals import Proposals
 from meshcron.core.leader.scheduling.scheduler import Scheduler
 from meshcron.core.leader.upgrades import Upgrades
 from meshcron.core.ledger import replication
-from meshcron.core.ledger.election import Election
 from meshcron.core.ledger.follower import Follower
-from meshcron.core.ledger.ledger import RaftLedger
+from meshcron.core.ledger.raft.election import Election
+from meshcron.core.ledger.raft.ledger import RaftLedger
 from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.members.members import KnownMembers
 from meshcron.core.members.ring import Ring

@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from meshcron.core import effects
-from meshcron.core.ledger.ledger import RaftLedger
+from meshcron.core.ledger.raft.ledger import RaftLedger
 from meshcron.core.turn import Turn
 from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
@@ -215,7 +215,7 @@ def test_a_tick_that_is_decided_twice_runs_once() -> None:
                 propose(ledger, decided[0], turn)
         return index
 
-    with changed("meshcron.core.ledger.ledger.RaftLedger.propose", again):
+    with changed("meshcron.core.ledger.raft.ledger.RaftLedger.propose", again):
         uid = put(world, "tick", tags={"role": "web:1"}, concurrency="allow")
         world.run_for(6)
         at_end(world)
@@ -235,7 +235,7 @@ def followed_by(found: Callable[[entries.Entry], entries.Entry | None]) -> Abstr
                 propose_all(ledger, (another,), turn)
         return index
 
-    return changed("meshcron.core.ledger.ledger.RaftLedger.propose_all", more)
+    return changed("meshcron.core.ledger.raft.ledger.RaftLedger.propose_all", more)
 
 
 def a_minute_later(decided: entries.Intents) -> entries.Intents:

@@ -138,7 +138,9 @@ WALLS: dict[str, str] = {
         "core.effects core.events core.leader core.ledger core.ledger_traits core.members core.shared core.timing "
         "core.turn"
     ),
-    "core.ledger_host": "core.catalog core.clocks core.joining core.ledger core.members core.runner core.settings core.turn",
+    "core.ledger_host": (
+        "core.catalog core.clocks core.joining core.ledger core.members core.runner core.settings core.turn"
+    ),
     "core.erasure": "core.catalog core.ledger core.turn",
     "core.alerts": "core.catalog core.effects core.leader core.members core.shared core.turn",
     "core.agent": (
@@ -287,9 +289,9 @@ def test_the_ledger_is_known_by_its_interface() -> None:
     outside = [file for file in FILES if part(dotted(file)) != "core.ledger"]
     used = {(dotted(file), name) for file in outside for name in imports(file) if "core.ledger." in name}
     assert {(user, name) for user, name in used if name.rpartition(".")[0] not in public} == {
-        ("runtime.etcd.monitor", "meshcron.core.ledger.etcd_checks.why_closed"),
+        ("runtime.etcd.monitor", "meshcron.core.ledger.etcd.checks.why_closed"),
         ("core.agent", "meshcron.core.ledger.factory.create_ledger"),
-        ("runtime.recovery.survivors", "meshcron.core.ledger.ledger.RaftLedger"),
+        ("runtime.recovery.survivors", "meshcron.core.ledger.raft.ledger.RaftLedger"),
     }
 
 

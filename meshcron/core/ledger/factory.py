@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from meshcron.core.ledger.interface import LedgerHost, LedgerNode
-from meshcron.core.ledger.ledger import RaftLedger
+from meshcron.core.ledger.raft.ledger import RaftLedger
 from meshcron.core.settings import Settings
 from meshcron.formats.rows import Loaded
 
@@ -12,7 +12,7 @@ def create_ledger(settings: Settings, loaded: Loaded, applied: tuple[int, int, i
     """`applied` is the (index, term, CRC) of the last applied entry. Raises NewerProtocol."""
     # A voter that restarts as a worker has no etcd setting. It must not hold a Raft election either.
     if settings.ledger == "etcd" or (not settings.can_vote and loaded.meta.get("ledger") == "etcd"):
-        from meshcron.core.ledger.on_etcd import EtcdLedger  # noqa: PLC0415 - most agents never need it
+        from meshcron.core.ledger.etcd.ledger import EtcdLedger  # noqa: PLC0415 - most agents never need it
 
         return EtcdLedger(settings, loaded, applied, host)
     return RaftLedger(

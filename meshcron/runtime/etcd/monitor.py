@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 import structlog
 from msgspec.structs import replace
 
-from meshcron.core.ledger.etcd_checks import why_closed
+from meshcron.core.ledger.etcd.checks import why_closed
 from meshcron.domain.diagnosis import EtcdEndpoint, EtcdHealth
 from meshcron.errors import WrongConfiguration
 from meshcron.formats.etcd_values import RECOVERING

@@ -13,7 +13,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from meshcron.core.catalog.state.state import State
-from meshcron.core.ledger.ledger import RaftLedger
+from meshcron.core.ledger.raft.ledger import RaftLedger
 from meshcron.core.members.places import hosts_of
 from meshcron.core.settings import NOWHERE
 from meshcron.core.timing import LAN

@@ -3,7 +3,7 @@ Run it with `python -m tests.integration.etcd.early_snapshots up ...`."""
 
 from __future__ import annotations
 
-from meshcron.core.ledger import etcd_writer
+from meshcron.core.ledger.etcd import writer as etcd_writer
 from tests.short_timers import main, override
 
 SNAPSHOT_AFTER_BYTES = 20_000

@@ -9,10 +9,10 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.core import effects, events
-from meshcron.core.ledger import etcd_writer
+from meshcron.core.ledger.etcd import writer as etcd_writer
+from meshcron.core.ledger.etcd.ledger import EtcdLedger
 from meshcron.core.ledger.interface import Clocks, Membership
 from meshcron.core.ledger.log import MemoryLog
-from meshcron.core.ledger.on_etcd import EtcdLedger
 from meshcron.core.settings import NOWHERE, Settings
 from meshcron.core.timing import LAN, MS
 from meshcron.core.turn import Turn

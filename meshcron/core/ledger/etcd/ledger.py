@@ -9,7 +9,7 @@ from __future__ import annotations
 from meshcron.core.effects import Send
 from meshcron.core.events import EtcdResponse, SnapshotArrived
 from meshcron.core.ledger.base import BaseLedger
-from meshcron.core.ledger.etcd_election import EtcdElection
+from meshcron.core.ledger.etcd.election import EtcdElection
 from meshcron.core.ledger.interface import Clocks, LedgerHost, LedgerMessage
 from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.ledger.replication import DISK_STALLED, Replication

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from meshcron.core.effects import AcquireLeaderKey, Alarm, RenewLease, RevokeLease, UploadSnapshot, WriteEtcd
 from meshcron.core.events import EtcdFailed, EtcdResponse, EtcdWritten, LeaseRenewed, SnapshotUploaded
-from meshcron.core.ledger.etcd_checks import WORKER_AHEAD
+from meshcron.core.ledger.etcd.checks import WORKER_AHEAD
 from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.turn import Turn
 from meshcron.domain.constants import SECOND_US

@@ -7,8 +7,8 @@ from collections.abc import Callable
 from meshcron.core.effects import Alarm
 from meshcron.core.events import EtcdResponse, SnapshotArrived
 from meshcron.core.ledger.base import BaseLedger
-from meshcron.core.ledger.election import Election
 from meshcron.core.ledger.interface import Clocks, LedgerMessage
+from meshcron.core.ledger.raft.election import Election
 from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.ledger.replication import LEASE_LOST, Replication
 from meshcron.core.timing import Timing, earliest

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from meshcron.core.effects import AcquireLeaderKey, Alarm, CloseHead, DownloadSnapshot, Halt, ReadEtcd, RevokeLease
 from meshcron.core.events import EtcdFailed, EtcdRead, EtcdResponse, EtcdWritten, SnapshotArrived
-from meshcron.core.ledger.etcd_checks import (
+from meshcron.core.ledger.etcd.checks import (
     OTHER_CLUSTER,
     Expectation,
     Position,
@@ -22,7 +22,7 @@ from meshcron.core.ledger.etcd_checks import (
     verify,
     why_closed,
 )
-from meshcron.core.ledger.etcd_writer import EtcdWriter
+from meshcron.core.ledger.etcd.writer import EtcdWriter
 from meshcron.core.ledger.interface import Clocks, LedgerHost
 from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.ledger.replication import DISK_STALLED
