@@ -65,6 +65,15 @@ def test_a_passed_check_starts_nothing_if_another_condition_has_ceased_to_hold(m
     assert world.conditions.commands == []
 
 
+def test_a_passed_check_stays_valid_until_the_other_voters_have_its_result():
+    """On etcd they learn of an entry only after the leader has applied it."""
+    (world,) = cluster(on_etcd=True)
+    world.conditions.passes = lambda _host: True
+    uid = start(world, max_parallel=1, reboots=True, only_if="check")
+    world.run_for(100)
+    assert (records(world, uid), len(world.conditions.checks)) == ([SUCCESS] * 3, 3)
+
+
 def test_only_the_machines_that_need_it_reboot_and_nobody_is_alerted():
     world, a, _ = cluster(workers=("a", "b"))
     world.conditions.passes = lambda host: host in (a, world.hosts[0])

@@ -18,7 +18,13 @@ from meshcron.core.leader.placement.selector import Candidate, Selected, matches
 from meshcron.core.leader.waiting.obstacles import Obstacle, Obstacles
 from meshcron.domain.constants import HOUR_US, SECOND_US
 from meshcron.domain.model import Instant, Job, is_named_run
-from meshcron.domain.reasons import GAVE_UP, WAITING_FOR_CHECK, WAITING_FOR_LOCK, WAITING_FOR_PREVIOUS
+from meshcron.domain.reasons import (
+    GAVE_UP,
+    WAITING_FOR_CHECK,
+    WAITING_FOR_LOCK,
+    WAITING_FOR_PREVIOUS,
+    WAITING_FOR_VOTERS,
+)
 from meshcron.formats import entries
 from meshcron.formats.entries import UNCHANGED, Entry, Intent
 from meshcron.formats.pending import WaitingRun
@@ -68,6 +74,8 @@ class Decisions:
             return [self._start(state, run, machine, now)]
         if next_us := min(filter(None, (until_us, obstacle.until_us)), default=0):
             self._obstacles.reviews.add(run.key, next_us)
+        if obstacle.reason == WAITING_FOR_VOTERS and run.has_passed(run.node_id, self._clock.cluster_us(now)):
+            return []  # they may only lack the check's result. A new reason would repeat the check, again and again
         is_replacing = machine and obstacle.reason == WAITING_FOR_PREVIOUS and self._state.replaces_late(state.job)
         if machine and is_replacing and (replacing := self._replace(state, run, machine, now)):
             return replacing
