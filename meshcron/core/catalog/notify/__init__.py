@@ -1,4 +1,4 @@
 """Decides, while an entry is applied, which receivers are notified of which events, and when failures pause a job.
 
-Start with `rules.py`.
+Start with `notifications.py`.
 """

@@ -1,7 +1,7 @@
 """The etcd ledger: the owner of a key in etcd is the leader, and an entry is committed when etcd has it.
 
 etcd replaces only the votes and the count of durable copies. Replicas still get the log from the leader, and their
-databases are caches. DESIGN.md has the rules, and interface.py documents the methods.
+databases are caches. DESIGN.md has the rules, and ../interface.py documents the methods.
 """
 
 from __future__ import annotations
