@@ -370,14 +370,14 @@ class Runner:
             return
         seen.started_wall_us = seen.started_wall_us or event.started_wall_us
         failure = why_failed(self._specs[seen.order.digest], event)
-        reasons = {
-            "": with_overrun(failure, event, seen.started_wall_us, seen.order.timeout_us),
-            "timeout": timed_out(seen.order.timeout_us),
-        }
+        if seen.ending_as:
+            reason = timed_out(seen.order.timeout_us) if seen.ending_as == "timeout" else ""
+        else:
+            reason = with_overrun(failure, event, seen.started_wall_us, seen.order.timeout_us)
         item = ResultItem(
             execution_id=event.execution_id,
             kind=seen.ending_as or "ended",
-            reason=reasons.get(seen.ending_as, ""),
+            reason=reason,
             started_wall_us=seen.started_wall_us,
             success=not failure and not seen.ending_as,
             # A file's time is too coarse for a short run that ended without an agent.

@@ -254,6 +254,8 @@ class WaitingStore:
         Each time the machine has been missing runs for a whole `start_deadline`, one run is recorded as too late and
         not as replaced. Otherwise a frequent job would always be replaced first, and never trigger a notification.
         """
+        if not self._state.away:
+            return 0
         older = [run for run in self._rivals(state, node_id) if run.scheduled_wall_us < scheduled_wall_us]
         (keep, reason), since_us = _kept(state.job), 0
         for run in older[: max(0, len(older) - keep)]:

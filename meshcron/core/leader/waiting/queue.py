@@ -5,7 +5,7 @@ All runs share one queue, so a free lock goes to the run that was due first.
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable
+from collections.abc import Collection, Iterable
 
 from meshcron.core.catalog.state.state import State
 from meshcron.core.leader.waiting.decisions import Decision, Decisions
@@ -24,6 +24,8 @@ class WaitingRuns:
         self._obstacles = obstacles
         self._decisions = decisions
         self._reviews = obstacles.reviews
+        self._is_idle = False
+        """True if the last review found no waiting run, and has released all reservations."""
         self._requeue(key for key, run in state.waiting.items() if not run.awaits_agent)
 
     def applied(self, entry: entries.Entry, rows: list[Row]) -> None:
@@ -59,11 +61,14 @@ class WaitingRuns:
         next_us = self.next_cluster_us()
         return next_us is not None and next_us <= cluster_us
 
-    def decide(self, now: Instant, undecided: Container[int]) -> list[tuple[int, Decision]]:
+    def decide(self, now: Instant, undecided: Collection[int]) -> list[tuple[int, Decision]]:
         """Return the decisions about the runs that are due for a look, each with the uid of its job.
 
         `undecided` holds the uids of the jobs with a log entry that is not applied yet. Their runs must wait.
         """
+        if self._is_idle and not self._state.waiting and not self._reviews:
+            return []
+        self._is_idle = not (self._state.waiting or undecided or self._obstacles.machines.is_behind)
         found: list[tuple[int, Decision]] = []
         cluster_us = self._obstacles.begin_turn(now)
         self._requeue(self._obstacles.locks.freed(undecided))
@@ -84,7 +89,7 @@ class WaitingRuns:
             self._start_rollout_steps(now, undecided, found)
         return found
 
-    def _start_rollout_steps(self, now: Instant, undecided: Container[int], found: list[tuple[int, Decision]]) -> None:
+    def _start_rollout_steps(self, now: Instant, undecided: Collection[int], found: list[tuple[int, Decision]]) -> None:
         """Start the next machines of each rollout. All runs that are due must have been looked at."""
         rollouts, most = self._obstacles.rollouts, len(found) + REVIEWS_PER_TURN
         for state in rollouts.jobs(undecided):
