@@ -15,6 +15,7 @@ from meshcron.core.ledger.interface import Committed
 from meshcron.core.runner.records import FORGET_EVERY_US
 from meshcron.domain import commands
 from meshcron.domain.model import Status
+from meshcron.domain.reasons import WAITING_FOR_PAUSE
 from meshcron.formats import entries
 from tests.simulation.cluster import Cluster, Host, unlike
 from tests.simulation.world import Disk, unaccounted_ticks
@@ -111,7 +112,10 @@ def is_rollout_stalled(world: Cluster) -> bool:
 
 
 def check_ends(world: Cluster, leader: Host) -> None:
-    """11: nothing is open for ever. 6: what succeeded was started once."""
+    """11: nothing is open for ever, though the pause that ends a seed may catch a run within its deadline.
+
+    6: what succeeded was started once.
+    """
     settled_us = leader.agent.clock.cluster_us(leader.now()) - (world.now_us - world.healed_us)
     waiting = awaits_the_dead(leader, settled_us)
     for execution in leader.disk.history.values():
@@ -119,7 +123,9 @@ def check_ends(world: Cluster, leader: Host) -> None:
         old = due_us < settled_us and not execution.status.final
         host = world.by_node(execution.node_id)
         lives = host is not None and execution.id in host.processes
-        assert not old or lives or execution.id in waiting, f"11: {execution} is open for ever"
+        job = leader.agent.state.jobs.get(execution.uid)
+        is_parked = execution.reason == WAITING_FOR_PAUSE and job and settled_us < due_us + job.job.start_deadline_us
+        assert not old or lives or is_parked or execution.id in waiting, f"11: {execution} is open for ever"
         if execution.status is Status.SUCCESS:
             assert world.starts[execution.id] == 1, f"6: {execution} succeeded, {world.starts[execution.id]} starts"
 
