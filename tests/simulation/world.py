@@ -217,6 +217,8 @@ class World:
         self.events = 0
         self.crash_chance = 0.0
         self.settled_us = 0
+        self.in_line: set[str] = set()
+        """The catch-ups that waited for other runs when the last pause began. They keep their original distances."""
         self._pid = 100
         self.barriers = Barriers(
             seed,
