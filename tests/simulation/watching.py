@@ -15,7 +15,7 @@ from meshcron.core.catalog.state.state import State
 from meshcron.core.ledger.interface import Committed
 from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.runner.execution import LocalExecution
-from meshcron.core.runner.runner import Runner
+from meshcron.core.runner.records import Records
 from meshcron.formats.rows import ExecutionRow, Row
 
 Change = tuple[str | None, str | None]
@@ -63,7 +63,7 @@ def watched() -> Iterator[Changes]:
     """Record the changes of state of all agents in this process while the block runs."""
     found = Changes()
     patch = pytest.MonkeyPatch()
-    become, turn, remember, apply = RaftState.become, LocalExecution.become, Runner._remember, Catalog.apply
+    become, turn, remember, apply = RaftState.become, LocalExecution.become, Records.remember, Catalog.apply
 
     def role(raft: RaftState, new: Any) -> None:
         found.add("role", raft.role, new)
@@ -73,10 +73,10 @@ def watched() -> Iterator[Changes]:
         found.add("seen", one.state, new)
         turn(one, new)
 
-    def remembered(runner: Runner, one: LocalExecution, its_turn: Any) -> None:
-        known = runner._seen.get(one.execution_id)
+    def remembered(records: Records, one: LocalExecution, its_turn: Any) -> None:
+        known = records.seen.get(one.execution_id)
         found.add("seen", known.state if known else None, one.state)
-        remember(runner, one, its_turn)
+        remember(records, one, its_turn)
 
     def applied(catalog: Catalog, committed: Committed) -> tuple[Applied, list[Row]]:
         state = catalog._context.state
@@ -87,7 +87,7 @@ def watched() -> Iterator[Changes]:
 
     patch.setattr(RaftState, "become", role)
     patch.setattr(LocalExecution, "become", seen)
-    patch.setattr(Runner, "_remember", remembered)
+    patch.setattr(Records, "remember", remembered)
     patch.setattr(Catalog, "apply", applied)
     try:
         yield found

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from meshcron.config import GATE_PORT, KEYS, OTHER_VARIABLES, ROLES, Config, Machine, config_files, load
-from meshcron.domain import model
+from meshcron.domain import constants
 from meshcron.errors import InvalidRequest, StartRefused
 from meshcron.text.values import Address
 
@@ -326,7 +326,7 @@ def test_groups_of_a_proxy(tmp_path: Path) -> None:
     assert config.proxy_role == {"cn=admins,dc=lan": "admin", "staff": "viewer"}
     file = write(tmp_path, 'proxy = "10.0.0.5"\n[proxy_role]\nstaff = "editor"\n')
     assert load({}, {}, [file], MACHINE).proxy_role == {"staff": "editor"}
-    assert ROLES == model.ROLES
+    assert ROLES == constants.ROLES
 
 
 @pytest.mark.parametrize(

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from meshcron.core.catalog.state.state import State
 from meshcron.core.events import Event, SnapshotArrived, SnapshotSent
+from meshcron.core.ledger_traits import TRAITS
 from meshcron.core.members.members import KnownMembers
 from meshcron.domain.model import Member
 from meshcron.formats.ledger_messages import SnapshotChunk, SnapshotWanted
@@ -412,7 +413,7 @@ def known() -> KnownMembers:
     state.members = {one.number: one for one in CAST}
     state.roster_index = 5
     settings: Any = SimpleNamespace(
-        node_id="me", endpoint=None, tags={}, facts={}, booted_boot_us=0, incarnation=1, ledger="embedded"
+        node_id="me", endpoint=None, tags={}, facts={}, booted_boot_us=0, incarnation=1, traits=TRAITS["embedded"]
     )
     members = KnownMembers(settings, state, cast("Any", SimpleNamespace(leads=False)), cast("Any", None))
     assert members.can_vote("removed")
