@@ -131,6 +131,8 @@ async def announce(zeroconf: AsyncZeroconf, service: AsyncServiceInfo) -> None:
 
 
 def announcement(name: str, properties: dict[Any, Any], port: int = 7, address: str = HOST) -> AsyncServiceInfo:
+    """Tests that run in parallel hear each other. With one instance name, they would replace each other's records."""
+    name = f"{name}-{secrets.token_hex(4)}"
     return AsyncServiceInfo(
         SERVICE,
         f"{name}.{SERVICE}",
