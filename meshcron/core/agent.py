@@ -31,10 +31,13 @@ from meshcron.core.members.ring import Ring
 from meshcron.core.runner.runner import Runner
 from meshcron.core.settings import Settings
 from meshcron.core.shared import Shared
+from meshcron.core.standalone.definitions import Definitions
+from meshcron.core.standalone.standalone import Standalone
 from meshcron.core.timing import earliest
 from meshcron.core.turn import Turn
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Instant
+from meshcron.domain.standalone import PauseLocally
 from meshcron.errors import NewerProtocol
 from meshcron.formats import entries, ledger_messages, messages
 from meshcron.formats.messages import Endpoint, Hello, MemberInfo
@@ -52,6 +55,8 @@ APPLY_SLICE = 200
 """The maximum number of committed entries applied while handling one event."""
 
 OF_PROCESSES = events.ProcessesChanged | events.ProcessEvent
+
+FromLeader = messages.Run | messages.Stop | messages.ResultAck | messages.Standing | messages.ReportAck
 
 FORGOTTEN = (
     "this agent's disk has lost entries that it had acknowledged: its database is quarantined and it rejoins under a "
@@ -71,6 +76,7 @@ class Agent:
         self.ring = Ring(settings.node_id, settings.timing)
         self.runner = Runner(settings.node_id, settings.name, settings.incarnation, settings.slots, loaded, self.clock)
         self.runner.start_id = settings.start_id
+        self.standalone = Standalone(settings, loaded, self.runner)
         host = AgentHost(
             settings,
             self.state,
@@ -101,6 +107,8 @@ class Agent:
             ledger=self.ledger,
             ring=self.ring,
             runner=self.runner,
+            standalone=self.standalone,
+            definitions=Definitions(self.state),
             known=self.known,
             descriptions=self._descriptions,
             outages=Outages(self.state, loaded.meta),
@@ -114,6 +122,7 @@ class Agent:
         self._cluster_log = ClusterLog(self.shared)
         self._watched_boot_us = 0
         self._persists = 0
+        self._durable = 0
         self._over = False
 
     # Status queries
@@ -233,6 +242,7 @@ class Agent:
         self._cluster_log.start()
         self._descriptions.keep_only({member.node_id for member in self.state.members.values()}, turn)
         self.leadership.enter_cluster(turn)
+        self.standalone.start(turn)
         self.runner.resume(turn, disown=bool(self._settings.generation), boot_start=self._settings.boot_start)
         if self.leadership.is_recovering():
             self.ledger.recover()
@@ -269,6 +279,8 @@ class Agent:
         if self.leadership.term is not None:
             self.ledger.send(turn, self.known.log_holders(), self.clock.cluster_us(turn.now))
         self.leadership.end_turn(turn)
+        if (self.standalone.holds or self.standalone.digest) and not self._over:
+            self.standalone.advance(turn, self._persists, self._durable)
         leader = self.leader
         self.known.connect(self.generation, leader, turn)
         self._cluster_log.leader_is(leader, turn)
@@ -286,6 +298,7 @@ class Agent:
         wish = earliest(
             self.ledger.next_wakeup(now.boot_us),
             self.runner.next_wakeup(),
+            self.standalone.next_wakeup(now) if self.standalone.holds else None,
             self._handshake.next_wakeup(now),
             self._heartbeats.next_wakeup(),
             self.leadership.term.next_wakeup(now) if self.leadership.term is not None else None,
@@ -308,6 +321,7 @@ class Agent:
             case events.ProposedBatch():
                 self._propose(event.calls, turn)
             case events.Persisted():
+                self._durable = event.n
                 self.ledger.persisted(event.n, turn.now.boot_us)
             case _ if isinstance(event, OF_PROCESSES):
                 self.runner.process(event, turn)
@@ -360,7 +374,10 @@ class Agent:
 
     def _propose(self, calls: Iterable[events.Proposed], turn: Turn) -> None:
         for call in calls:
-            self.leadership.propose(WriteRequest(call.call_id, call.command, call.key), turn)
+            if isinstance(call.command, PauseLocally):
+                self.standalone.pause(call.call_id, call.command, turn)
+            else:
+                self.leadership.propose(WriteRequest(call.call_id, call.command, call.key), turn)
 
     # Messages
 
@@ -374,7 +391,7 @@ class Agent:
                     self._ledger_message(sender, message, turn)
             case messages.Heartbeat():
                 self._heartbeats.heard(sender, message, turn)
-            case messages.Run() | messages.Stop() | messages.ResultAck():
+            case messages.Run() | messages.Stop() | messages.ResultAck() | messages.Standing() | messages.ReportAck():
                 if own or self.can_vote(sender):
                     self._order(sender, message, turn)
             case messages.WakeUp():
@@ -402,10 +419,13 @@ class Agent:
             case messages.Result():
                 if self.leadership.term is not None:
                     self.leadership.term.result(sender, message)
+            case messages.LocalReports():
+                if self.leadership.term is not None and self.leadership.term.ready:
+                    self.leadership.term.holders.reports(sender, message, turn)
             case _:
                 return  # handled by the runtime (Call, Reply, snapshot chunks) or by the join port
 
-    def _order(self, sender: str, message: messages.Run | messages.Stop | messages.ResultAck, turn: Turn) -> None:
+    def _order(self, sender: str, message: FromLeader, turn: Turn) -> None:
         match message:
             case messages.Run():
                 self.runner.run(sender, message, turn)
@@ -413,6 +433,10 @@ class Agent:
                 self.runner.stop(sender, message, turn)
             case messages.ResultAck():
                 self.runner.result_ack(message, turn)
+            case messages.Standing():
+                self.standalone.standing(sender, message, turn)
+            case messages.ReportAck():
+                self.standalone.acknowledged(message, turn)
 
     def _ledger_message(self, sender: str, message: LedgerMessage, turn: Turn) -> None:
         if not self.known.may_be_replica():
@@ -467,6 +491,8 @@ class Agent:
         self._erasure.applying(committed)
         applied, rows = self._catalog.apply(committed)
         turn.write(*rows)
+        if applied.redefined:
+            self.shared.definitions.forget(applied.redefined)
         if applied.revised:
             record = with_revisions(record, committed, self.state, applied.revised)
         if record and not isinstance(applied.outcome, Exception):
@@ -476,7 +502,9 @@ class Agent:
         if isinstance(committed.entry, entries.Formed):
             self._handshake.formed(turn)
         self._merging.applied(turn)
-        if self.leadership.term is None and isinstance(committed.entry, entries.Noop | entries.Intents):
+        if self.leadership.term is None and isinstance(
+            committed.entry, entries.Noop | entries.Intents | entries.LocalTicks
+        ):
             self.clock.offset_us = committed.entry.wall_offset_us
         self.leadership.applied(committed, applied, rows, turn)
 
@@ -504,6 +532,7 @@ class Agent:
     def _install(self, event: events.SnapshotArrived, turn: Turn) -> None:
         self._settings.protocol_schema.refuse_newer(protocol_of(event.catalog.meta))
         self.state.take(event.catalog)
+        self.shared.definitions.forget()
         self.digest.load(event.catalog.meta, self.state.applied[0])
         self._audit = AuditLog(event.catalog.meta)
         self._descriptions.load(event.catalog.meta)

@@ -9,6 +9,7 @@ from msgspec import Struct
 from meshcron.domain.commands import Command
 from meshcron.domain.model import Ending
 from meshcron.domain.notices import SendResult
+from meshcron.domain.standalone import PauseLocally
 from meshcron.formats.etcd_values import Head, LeaderRecord, StoredSnapshot
 from meshcron.formats.messages import Endpoint, GateMessage, Hello, Message
 from meshcron.formats.rows import Loaded, LogRow
@@ -25,7 +26,7 @@ class Proposed(Struct, frozen=True):
     """
 
     call_id: str
-    command: Command
+    command: Command | PauseLocally
     key: str = ""
 
 

@@ -5,6 +5,8 @@ A heartbeat carries the current leader, the time, and the members that are unrea
 
 from __future__ import annotations
 
+from msgspec import UNSET
+
 from meshcron.core.catalog.state.digest import Digest
 from meshcron.core.effects import Alarm, Publish, Send
 from meshcron.core.leader.leadership import Leadership
@@ -49,6 +51,7 @@ class Heartbeats:
         self._ledger = shared.ledger
         self._ring = shared.ring
         self._runner = shared.runner
+        self._standalone = shared.standalone
         self._fencing = shared.runner.fencing
         self._known = shared.known
         self._leadership = leadership
@@ -146,6 +149,7 @@ class Heartbeats:
             outage=self._outages.open,
             stopping=self._runner.stopping,
             awake_us=turn.now.boot_us - self._known.awake_boot_us,
+            standalone=self._standalone.digest or UNSET,
         )
         self._latest = beat
         turn.at_once(Publish(HEARTBEATS, beat))
@@ -206,6 +210,8 @@ class Heartbeats:
         term = self._leadership.term
         if term is not None and term.ready and (silent or restarted):
             term.heard_again(sender, turn, restarted=restarted)
+        if term is not None and term.ready and (beat.standalone or self._state.holders.by_member):
+            term.holders.heard(sender, turn)
         if term is not None and beat.stopping and not (before and before.stopping):
             term.candidate_changed(turn)
         if beat.leader == sender and self._known.can_vote(sender) and beat.fence >= self._fencing.fence:

@@ -15,7 +15,10 @@ from meshcron.core.members.outages import Outages
 from meshcron.core.members.ring import Ring
 from meshcron.core.runner.runner import Runner
 from meshcron.core.settings import Settings
+from meshcron.core.standalone.definitions import Definitions
+from meshcron.core.standalone.standalone import Standalone
 from meshcron.core.turn import Turn
+from meshcron.domain.model import Member
 
 
 class Shared(Struct, frozen=True, kw_only=True):
@@ -32,6 +35,10 @@ class Shared(Struct, frozen=True, kw_only=True):
     """The failure detector."""
     runner: Runner
     """Runs the executions assigned to this agent."""
+    standalone: Standalone
+    """The standalone jobs that this machine holds."""
+    definitions: Definitions
+    """What the holders of standalone jobs must have stored."""
     known: KnownMembers
     """The member list with addresses, including this agent."""
     descriptions: Descriptions
@@ -40,3 +47,10 @@ class Shared(Struct, frozen=True, kw_only=True):
     """The outage that was reported with `no_quorum`."""
     start_over: Callable[[str, Turn], None]
     """Makes this agent leave the cluster and restart as a new node, for the given reason."""
+
+    def has_definitions(self, member: Member) -> bool | None:
+        """Whether a member had stored its current standalone jobs at its last heartbeat; None = unknown."""
+        beat = self.ring.beat_of(member.node_id)
+        if member.node_id == self.settings.node_id:
+            return self.standalone.digest == self.definitions.digest_on(member.number)
+        return (beat.standalone or 0) == self.definitions.digest_on(member.number) if beat else None

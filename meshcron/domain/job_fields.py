@@ -738,6 +738,17 @@ FIELDS = (
         "--otherwise",
         protocol=5,
     ),
+    Field(
+        "standalone",
+        Boolean(),
+        Group.MACHINES,
+        "Standalone",
+        "Each machine stores the job and starts it by itself, even without the cluster. Changes and results reach a "
+        "machine that is cut off only when it is back.",
+        "--standalone/--no-standalone",
+        protocol=5,
+        summary="Standalone: runs even without the cluster",
+    ),
 )
 """The fields of a job. JSON and exported files list them in this order, so a new row goes at the end."""
 

@@ -200,11 +200,18 @@ class Job(Struct, frozen=True, omit_defaults=True, kw_only=True):
     pause_after: int = 0
     schedule_seed: str = ""
     otherwise: Literal["wait", "skip"] = "wait"
+    standalone: bool = False
 
     @property
     def seed(self) -> str:
         """The text from which `H`, `~` and jitter derive their times."""
         return self.schedule_seed or self.name
+
+    @property
+    def timing(self) -> tuple[object, ...]:
+        """The fields that determine the job's ticks."""
+        limits = self.disabled, self.starts_at_wall_us, self.expires_at_wall_us
+        return self.schedule, self.seed, self.timezone, self.crontab_days, self.weeks, self.jitter, *limits
 
     @property
     def runs_at_boot(self) -> bool:
@@ -461,6 +468,11 @@ class Execution(Struct, frozen=True, kw_only=True):
         return self.trigger == "ping"
 
     @property
+    def is_local(self) -> bool:
+        """Whether the machine of a standalone job has started it by itself. The leader never orders it."""
+        return self.attempt == 1 and "-s" in self.run_id
+
+    @property
     def public_id(self) -> str:
         """The ID that users and clients see. It has Dkron's format, is stable, and differs for each attempt."""
         return f"{self.scheduled_wall_us // SECOND_US}{self.index % 10**9:09d}-{self.agent or 'none'}"
@@ -555,7 +567,7 @@ class Condition(Struct, frozen=True, array_like=True):
     """When the agent started."""
 
 
-_NAMED = re.compile(r"[0-9]+-(n[0-9]+|p[0-9a-f]+)")
+_NAMED = re.compile(r"[0-9]+-(n[0-9]+|[ps][0-9a-f]+)")
 
 
 def tick_run_id(uid: int, epoch: int, tick_wall_us: int) -> str:
@@ -568,6 +580,11 @@ def manual_run_id(uid: int, index: int, *, named: bool) -> str:
     return f"{uid}-{'n' if named else 'm'}{index}"
 
 
+def local_run_id(uid: int, node_id: str, number: int) -> str:
+    """The ID of a scheduled run of a standalone job on one machine, from the number that the machine has given it."""
+    return f"{uid}-s{hashlib.sha256(f'{node_id}|{number}'.encode()).hexdigest()[:16]}"
+
+
 def uid_of_run(run_id: str) -> int:
     """The uid of a run's job, with which every run ID begins. 0 if the text is not a run ID."""
     found = re.match(r"([0-9]{1,19})-", run_id)
@@ -575,5 +592,6 @@ def uid_of_run(run_id: str) -> int:
 
 
 def is_named_run(run_id: str) -> bool:
-    """Whether the machines of a run were chosen by name or by `on_parent`. Its retries stay on those machines."""
+    """Whether the machines of a run were chosen by name or by `on_parent`, or started it themselves. Its retries stay
+    on those machines."""
     return _NAMED.fullmatch(run_id) is not None

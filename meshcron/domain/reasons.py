@@ -32,6 +32,7 @@ WAITING_FOR_PREVIOUS = "waiting for the previous run"
 WAITING_FOR_EARLIER = "waiting for an earlier run"
 WAITING_FOR_LOCK = "waiting for lock "
 
+OVERLAP = "overlap: the last run is still open"
 OVERLAP_WAITING = "overlap: one run waits already"
 NOT_NEEDED = "not needed"
 PARENT_FAILED = "parent failed"
@@ -41,6 +42,10 @@ SUPERSEDED = "replaced by a later run while "
 """The prefixes for the reason of a waiting execution, when it is skipped."""
 
 ROLLOUT_FAILED = "not started: the run failed on "
+
+NO_REPORT = "no report from "
+MERGED = "older runs, merged: "
+"""The prefixes for the ticks of a standalone job that its machine has not reported, or has reported only as counts."""
 
 
 class Reason(Enum):
@@ -76,6 +81,8 @@ class Reason(Enum):
     NOT_NEEDED = auto()
     """The check has answered no, and the job has `otherwise: skip`."""
     PARENT_FAILED = auto()
+    NO_REPORT = auto()
+    MERGED = auto()
     OTHER = auto()
 
 
@@ -106,6 +113,8 @@ _PREFIXES = {
     ROLLOUT_FAILED: Reason.ROLLOUT_FAILED,
     NOT_NEEDED: Reason.NOT_NEEDED,
     PARENT_FAILED: Reason.PARENT_FAILED,
+    NO_REPORT: Reason.NO_REPORT,
+    MERGED: Reason.MERGED,
 }
 """Maps prefixes of stored reasons to codes. The first matching prefix applies."""
 

@@ -18,7 +18,7 @@ from meshcron.domain.commands import Ping
 from meshcron.domain.invitations import Use
 from meshcron.domain.model import Job, LedgerKind, Member, Resource, ResourceKind, Token, Trigger
 from meshcron.domain.notices import Outage
-from meshcron.formats.messages import ResultItem, StartedItem
+from meshcron.formats.messages import JobReports, ResultItem, StartedItem
 from meshcron.formats.wake import Wake
 
 ENTRY_BYTES_MAX = 256 * 1024
@@ -416,6 +416,46 @@ class PingsMissed(Struct, frozen=True, tag="pings_missed", kw_only=True):
     next_wall_us: int
 
 
+class LocalTick(Struct, frozen=True, array_like=True):
+    """A range of a standalone job's ticks that has passed, provided that the first is still the job's next tick."""
+
+    uid: int
+    revision: int
+    epoch: int
+    first_wall_us: int
+    last_wall_us: int
+    next_wall_us: int
+    is_quiet: bool
+    """True if the ticks are suppressed, so that no report is missed."""
+    is_late: bool
+    """As `Skip.late`."""
+
+
+class LocalTicks(Struct, frozen=True, tag="local_ticks"):
+    """Move the cursors of standalone jobs. It starts and records nothing. Since protocol 5."""
+
+    cluster_us: int
+    wall_us: int
+    wall_offset_us: int
+    items: tuple[LocalTick, ...]
+
+
+class LocalRuns(Struct, frozen=True, tag="local_runs"):
+    """Records the reports of the machine `sender`, whose clock showed `machine_wall_us`. Since protocol 5."""
+
+    cluster_us: int
+    sender: str
+    machine_wall_us: int
+    items: tuple[JobReports, ...]
+
+
+class HoldersSilent(Struct, frozen=True, tag="holders_silent"):
+    """Notify that each (uid, member number) has not reported a tick within the start deadline. Since protocol 5."""
+
+    cluster_us: int
+    items: tuple[tuple[int, int], ...]
+
+
 class Prune(AuditedEntry, frozen=True, tag="prune", omit_defaults=True):
     """Delete old finished executions of one job.
 
@@ -583,6 +623,9 @@ Entry = (
     | PingUrlSet
     | Pinged
     | PingsMissed
+    | LocalTicks
+    | LocalRuns
+    | HoldersSilent
     | Prune
     | TokenPut
     | TokenRevoke

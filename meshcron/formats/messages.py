@@ -7,12 +7,14 @@ named `payload` (bytes) is sent in separate frames after the JSON.
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import Annotated, Literal
 
-from msgspec import Struct, field
+from msgspec import UNSET, Meta, Struct, UnsetType, field
 
-from meshcron.domain.model import Condition, Ending, LedgerKind, Spec, Token
+from meshcron.domain.model import Condition, Ending, Job, LedgerKind, Resource, ResourceKind, SealedSecret, Spec, Token
 from meshcron.domain.notices import Outage
+from meshcron.domain.pauses import Paused
+from meshcron.domain.standalone import Count, Counts
 from meshcron.formats.ledger_messages import (
     Append,
     Appended,
@@ -165,6 +167,126 @@ class WakeUp(Struct, frozen=True, tag="wake_up"):
     """The machine's `meshcron.mac` tag (wake.py)."""
 
 
+# Standalone jobs, since protocol 5
+
+Unsigned = Annotated[int, Meta(ge=0, le=1 << 60)]
+"""A number from any agent that still fits into the database."""
+
+REPORTS_PER_MESSAGE = 50
+"""The leader applies that many in a few milliseconds."""
+
+
+class Definition(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """All that a machine needs to start a standalone job without the cluster."""
+
+    uid: int
+    revision: int
+    grant: int
+    job: Job
+    created_wall_us: int
+    since_wall_us: int
+    kept: int
+    """How many of the job's reports the machine keeps."""
+    secrets: tuple[SealedSecret, ...] = ()
+    pauses: tuple[tuple[int, int], ...] = ()
+    paused_parts: dict[str, Paused] = {}
+    """The pauses of the cluster and of this machine's tags, as in the replicated state."""
+    calendars: tuple[Resource, ...] = ()
+
+    @property
+    def resources(self) -> dict[tuple[ResourceKind, str], Resource]:
+        return {(one.kind, one.name): one for one in self.calendars}
+
+
+class Listed(Struct, frozen=True, array_like=True):
+    """One job that a machine holds: the digest of its definition, and a part of its Holder (domain/standalone.py)."""
+
+    uid: int
+    grant: int
+    digest: int
+    is_leaving: bool
+    is_new: bool
+    number: int
+    reported_wall_us: int
+
+
+class Standing(Struct, frozen=True, tag="standing", kw_only=True):
+    """The leader's list of all standalone jobs of one machine, and the definitions that the machine has asked for."""
+
+    fence: Fence
+    serial: int
+    """Orders the messages of one leader."""
+    start_id: str
+    wall_us: int
+    listed: tuple[Listed, ...]
+    definitions: tuple[Definition, ...] = ()
+    retired_keys: tuple[str, ...] = ()
+    """As in `Run`."""
+
+
+class Report(Struct, frozen=True, omit_defaults=True):
+    """One event of a standalone job on its machine.
+
+    `received` is the first report of a mark, and `released` the last. `position` only has the common fields.
+    """
+
+    kind: Literal["received", "position", "started", "ended", "skipped", "released"]
+    number: Unsigned = 0
+    counts: Counts = Counts()
+    """The job's counts on this machine, including this report."""
+    cursor_wall_us: Unsigned = 0
+    paused: Paused | None = None
+    merged: tuple[Unsigned, Unsigned] | None = None
+    """The first and the last tick of the reports before this one that the machine has dropped."""
+    tick_wall_us: Unsigned = 0
+    run: Unsigned = 0
+    """The number from which the run's id is derived."""
+    revision: Unsigned = 0
+    is_catch_up: bool = False
+    started_wall_us: Unsigned = 0
+    """Set once the start is reported. The leader then has a record that waits for the result."""
+    result: ResultItem | None = None
+    until_wall_us: Unsigned = 0
+    count: Count = 0
+    reason: str = ""
+    """The last of the skipped ticks, their number (0 = too many to count), and why."""
+
+    @property
+    def own_counts(self) -> Counts:
+        if self.result is None:
+            return Counts(skipped=max(1, self.count)) if self.kind == "skipped" else Counts()
+        return Counts(succeeded=1) if self.result.success else Counts(failed=1)
+
+    @property
+    def is_needed(self) -> bool:
+        """Whether counts cannot replace it."""
+        return self.kind == "received" or self.started_wall_us > 0
+
+
+class JobReports(Struct, frozen=True, array_like=True):
+    """The oldest unacknowledged reports of one job, and the number of its newest result."""
+
+    uid: int
+    grant: int
+    reports: tuple[Report, ...]
+    newest_result: int
+
+
+class LocalReports(Struct, frozen=True, tag="local_reports", omit_defaults=True):
+    """A holder's reports, retransmitted until acknowledged, or the uids of the jobs whose definitions it wants."""
+
+    wall_us: Unsigned
+    items: tuple[JobReports, ...] = ()
+    wanted: tuple[int, ...] = ()
+
+
+class ReportAck(Struct, frozen=True, tag="report_ack"):
+    """The leader's confirmation that the reports up to each (uid, grant, number) are in the log, up to `index`."""
+
+    items: tuple[tuple[int, int, int], ...]
+    index: int
+
+
 # Membership: heartbeats on the publish port, admission on the join port
 
 ADDRESSES_MAX = 8
@@ -260,6 +382,8 @@ class Heartbeat(Struct, frozen=True, tag="heartbeat", kw_only=True):
     """True if the sender is shutting down."""
     awake_us: int = 0
     """The time since the sender's machine last booted or resumed; 0 = not sent."""
+    standalone: int | UnsetType = UNSET
+    """The sum of the digests of the standalone jobs that the sender has stored. Left out if there are none."""
 
 
 class Hello(Struct, frozen=True, tag="hello"):
@@ -480,6 +604,9 @@ MeshMessage = (
     | Stop
     | StopAck
     | WakeUp
+    | Standing
+    | LocalReports
+    | ReportAck
     | Heartbeat
     | Admit
     | RosterNews

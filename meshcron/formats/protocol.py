@@ -103,6 +103,8 @@ class Change:
     """The catalog expects no late result for a lost run of a monitor."""
     ONE_WAITING_MODEL = 5
     """Every waiting run has a record, and its run waits for it. A check only marks it, and the leader starts it."""
+    STANDALONE = 5
+    """Machines hold standalone jobs, and report their runs."""
     UNLIMITED_REBOOTS = 5
     """A reboot without a timeout is ordered without one. Older agents would not wait for the machine."""
 
@@ -212,6 +214,9 @@ KINDS: dict[type[Struct], int] = {
     entries.LedgerSet: 4,
     entries.JobRename: Change.RENAMES,
     entries.MachinesWake: Change.WAKE,
+    entries.LocalTicks: Change.STANDALONE,
+    entries.LocalRuns: Change.STANDALONE,
+    entries.HoldersSilent: Change.STANDALONE,
 }
 """Entry kinds added after the first protocol, each with the protocol that added it."""
 

@@ -27,7 +27,7 @@ class LogCut(Struct, frozen=True):
 
     index: int
     erase: bool = False
-    """Also empty the `-wal` file, which holds old versions of rows."""
+    """Also empty the `-wal` file, which holds old versions of rows. With `index` 0, that is the only effect."""
 
 
 class BallotRow(Struct, frozen=True):
@@ -144,6 +144,13 @@ class SpecRow(Struct, frozen=True, array_like=True):
     spec: str
 
 
+class StandaloneRow(Struct, frozen=True, array_like=True):
+    """A definition, a mark or a report of a standalone job that this machine holds, as JSON. It is local."""
+
+    key: str
+    value: str
+
+
 class MarkRow(Struct, frozen=True):
     """The runner's high-water mark of cluster time, and the highest fencing token that it has accepted."""
 
@@ -154,13 +161,15 @@ class MarkRow(Struct, frozen=True):
     """The cluster to which these values belong; "" = none yet."""
 
 
-Table = Literal["jobs", "job_states", "executions", "owed", "members", "tokens", "calls", "seen", "specs", "meta"]
+Table = Literal[
+    "jobs", "job_states", "executions", "owed", "members", "tokens", "calls", "seen", "specs", "meta", "standalone"
+]
 
 
 class Drop(Struct, frozen=True):
     """Delete the rows with these keys.
 
-    A key is (uid, revision) for jobs, the id for executions, and a string for owed, calls, seen, specs and meta.
+    A key is (uid, revision) for jobs, the id for executions, and a string for most others.
     """
 
     table: Table
@@ -192,6 +201,7 @@ KeyedRow = (
     | TokenRow
     | SeenRow
     | SpecRow
+    | StandaloneRow
 )
 Row = LogRow | LogCut | KeyedRow | Drop | DropHistory
 
@@ -213,3 +223,4 @@ class Loaded(Struct, kw_only=True):
     seen: list[SeenRow]
     specs: list[SpecRow]
     mark: MarkRow
+    standalone: list[StandaloneRow] = []

@@ -62,6 +62,7 @@ class Cleanup:
     - Such an output is kept until it is `orphan_age_us` old in two cases. Either this agent is not a replica, and so
       has no records. Or the output is older than the last recovery (`recovered_wall_us`), which may have lost its
       record.
+    - It is also kept while the record of a standalone job's run may still arrive (`is_unrecorded`).
     - Above `total_bytes_max`, the oldest outputs (to the minute) are deleted. Their records are kept.
 
     Executions that are running, still writing or not yet committed are skipped.
@@ -75,6 +76,7 @@ class Cleanup:
         is_replica: Callable[[], bool],
         recovered_wall_us: Callable[[], int],
         orphan_age_us: int,
+        is_unrecorded: Callable[[str], bool] = lambda _execution_id: False,
         total_bytes_max: int,
         wall_clock_us: Callable[[], int],
     ) -> None:
@@ -82,6 +84,7 @@ class Cleanup:
         self._record = record
         self._holds_log = is_replica
         self._recovered_wall_us = recovered_wall_us
+        self._is_unrecorded = is_unrecorded
         self._orphan_age_us = orphan_age_us
         self._total_bytes_max = total_bytes_max
         self._wall_clock_us = wall_clock_us
@@ -153,7 +156,7 @@ class Cleanup:
         """
         over = self._outputs.is_over(files.execution_id)
         record = self._record(files.execution_id)
-        if over and record is None and self._may_go(files):
+        if over and record is None and self._may_go(files) and not self._is_unrecorded(files.execution_id):
             return files.execution_id
         if over and record is not None and record.status.final and files.has_directory:
             self._outputs.forget(files.execution_id)  # the agent stopped before it could do this

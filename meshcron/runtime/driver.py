@@ -39,6 +39,7 @@ from meshcron.domain.commands import Command
 from meshcron.domain.model import Instant, Launch
 from meshcron.domain.notices import Message as Notification
 from meshcron.domain.notices import Receiver, SendResult
+from meshcron.domain.standalone import PauseLocally
 from meshcron.errors import NoLeader, OutcomeUnknown
 from meshcron.formats.messages import GateMessage, Hello, Message
 from meshcron.formats.rows import Row
@@ -306,7 +307,7 @@ class Driver:
             for rows in shown:
                 self._on_durable(rows)
 
-    async def propose(self, command: Command, key: str = "") -> object:
+    async def propose(self, command: Command | PauseLocally, key: str = "") -> object:
         """Submit a command to the replicated log, and return its outcome. An error is returned, not raised.
 
         Repeating an idempotency `key` within ten minutes returns the first outcome, even if the leader has changed.

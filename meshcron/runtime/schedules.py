@@ -6,9 +6,9 @@ from collections.abc import Callable
 
 from meshcron.core.agent import Agent
 from meshcron.core.catalog.state.state import JobState
+from meshcron.core.due_ticks import next_tick
 from meshcron.core.leader.placement.quiet_times import QuietTimes
 from meshcron.core.leader.scheduling.monitors import check_monitor
-from meshcron.core.leader.scheduling.scheduler import next_tick
 from meshcron.core.schedule import schedule as grammar
 from meshcron.core.schedule.blackouts import read_window
 from meshcron.core.schedule.job_schedule import job_schedule

@@ -254,7 +254,9 @@ def _rescue(work: Path, recorded: HardState, applied: Callable[[dict[str, str]],
     with closing(_connect(work / DATABASE)) as source, closing(_connect(fresh)) as target:
         migrate(source)
         target.execute("BEGIN")
-        complete = {shape.table: copy_rows(source, target, shape) for shape in SHAPES.values()}
+        # An outdated mark of a standalone job could repeat a run. Without one, the leader sends the job again.
+        shapes = (shape for shape in SHAPES.values() if shape.table != "standalone")
+        complete = {shape.table: copy_rows(source, target, shape) for shape in shapes}
         tables = Tables(target)
         meta = tables.meta()
         if not complete["meta"]:

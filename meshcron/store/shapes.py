@@ -23,6 +23,7 @@ from meshcron.formats.rows import (
     PendingRow,
     SeenRow,
     SpecRow,
+    StandaloneRow,
     TokenRow,
 )
 
@@ -170,6 +171,7 @@ SHAPES: dict[type[KeyedRow], Shape] = {
     ),
     SeenRow: _flat("seen", SeenRow, 1),
     SpecRow: _flat("specs", SpecRow, 1),
+    StandaloneRow: _flat("standalone", StandaloneRow, 1),
 }
 
 BY_TABLE: dict[str, Shape] = {shape.table: shape for shape in SHAPES.values()}

@@ -22,6 +22,9 @@ from meshcron.store.shapes import BY_TABLE, Shape, SqlValue
 PARAMETERS_MAX = 2048
 """Maximum number of parameters in one statement, well below SQLite's 32,766. Such a prepared statement takes 0.3 MB."""
 
+STANDALONE_TABLE = "CREATE TABLE IF NOT EXISTS standalone (key TEXT PRIMARY KEY, value TEXT NOT NULL)"
+"""The local table for standalone jobs. It is created with its first row, so other databases keep their schema."""
+
 _NAME = "-- name: "
 _DROP_COLUMNS = 3
 _OPEN = ", ".join(f"'{status.value}'" for status in sorted(OPEN_STATUSES))
@@ -50,6 +53,8 @@ def write_rows(connection: sqlite3.Connection, batch: Batch) -> None:
     """Write a batch, except for its log entries, inside the caller's transaction. Raises sqlite3.Error."""
     for table, puts in batch.puts.items():
         shape = BY_TABLE[table]
+        if table == "standalone":
+            connection.execute(STANDALONE_TABLE)
         gone = [key if isinstance(key, tuple) else (key,) for key, row in puts.items() if row is None]
         for some in _cut(gone, shape.keys):
             connection.execute(_delete_sql(shape.table, len(some)), _flat(some))

@@ -54,6 +54,7 @@ class Tables:
         and sqlite3.Error. The caller reports them as damage.
         """
         mark = self._all("mark")
+        has_standalone = self._connection.execute("PRAGMA table_info(standalone)").fetchone()
         return Loaded(
             ballot=self.ballot(),
             log=read_log(self._connection),
@@ -68,6 +69,7 @@ class Tables:
             seen=self._all("seen"),
             specs=self._all("specs"),
             mark=mark[0] if mark else MarkRow(0, 0, 0),
+            standalone=self._all("standalone") if has_standalone else [],
         )
 
     def ballot(self) -> BallotRow:

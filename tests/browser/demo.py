@@ -22,7 +22,7 @@ from playwright.sync_api import Browser, Page
 
 from meshcron.api.routes import make_app
 from meshcron.api.server import ApiServer, serve
-from meshcron.core.leader.scheduling.scheduler import next_tick
+from meshcron.core.due_ticks import next_tick
 from meshcron.core.schedule import schedule as grammar
 from meshcron.core.schedule.job_schedule import job_schedule
 from meshcron.domain.audit import Note, Record

@@ -19,6 +19,7 @@ from meshcron.core.catalog.pauses import Pauses
 from meshcron.core.catalog.state.digest import Digest
 from meshcron.core.catalog.state.state import JobState
 from meshcron.core.clocks import ClusterClock, StepDetector
+from meshcron.core.due_ticks import DueTicks
 from meshcron.core.heartbeats import Heartbeats
 from meshcron.core.joining.admission import Admission
 from meshcron.core.joining.formation import Formation
@@ -31,7 +32,6 @@ from meshcron.core.leader.leadership import Leadership
 from meshcron.core.leader.member_changes import MemberChanges
 from meshcron.core.leader.placement.intents import IntentBuilder
 from meshcron.core.leader.proposals import Proposals
-from meshcron.core.leader.scheduling.scheduler import Scheduler
 from meshcron.core.leader.upgrades import Upgrades
 from meshcron.core.ledger import replication
 from meshcron.core.ledger.follower import Follower
@@ -1063,8 +1063,8 @@ MUTATIONS = (
     ),
     Mutation(
         "what precedes a job is not caught up",
-        Scheduler,
-        "_resume",
+        DueTicks,
+        "resume",
         "min(existed_us - 1, landed_wall_us)",
         "0",
         clock_steps.STORIES["a partial correction"],

@@ -105,6 +105,8 @@ class Disk:
                 self.taken.add(row.execution_id)
             case rows.SpecRow():
                 self.tables["specs"][row.digest] = row
+            case rows.StandaloneRow():
+                self.tables["standalone"][row.key] = row
             case rows.Drop():
                 for key in row.keys:
                     if row.table == "executions":
@@ -118,7 +120,7 @@ class Disk:
         """Replace the catalog and the log with a snapshot."""
         executions, omitted, index = self.offered
         assert index == snapshot.index
-        kept = {name: self.tables[name] for name in ("seen", "specs")}
+        kept = {name: self.tables[name] for name in ("seen", "specs", "standalone")}
         self.tables = defaultdict(dict, kept)
         self.executions, self.omitted = dict(executions), dict(omitted)
         self.log.clear()
@@ -193,6 +195,7 @@ class Disk:
             seen=table("seen"),  # type: ignore[arg-type]
             specs=table("specs"),  # type: ignore[arg-type]
             mark=self.mark,
+            standalone=table("standalone"),
         )
 
 

@@ -128,10 +128,17 @@ WALLS: dict[str, str] = {
     "core.runner": "core.chunks core.clocks core.effects core.events core.turn",
     "core.catalog": "core.clocks core.ledger core.ledger_traits core.tick_rules",
     "core.members": "core.catalog core.effects core.ledger core.settings core.timing core.turn",
-    "core.shared": "core.catalog core.clocks core.ledger core.members core.runner core.settings core.turn",
+    "core.due_ticks": "core.catalog core.schedule core.tick_rules",
+    "core.standalone": (
+        "core.catalog core.chunks core.due_ticks core.effects core.runner core.schedule core.settings core.tick_rules "
+        "core.turn"
+    ),
+    "core.shared": (
+        "core.catalog core.clocks core.ledger core.members core.runner core.settings core.standalone core.turn"
+    ),
     "core.leader": (
         "core.catalog core.chunks core.clocks core.effects core.ledger core.members core.runner core.schedule "
-        "core.settings core.shared core.tick_rules core.turn"
+        "core.settings core.shared core.tick_rules core.turn core.due_ticks core.standalone"
     ),
     "core.heartbeats": "core.catalog core.effects core.leader core.ledger core.members core.shared core.turn",
     "core.joining": (
@@ -146,7 +153,7 @@ WALLS: dict[str, str] = {
     "core.agent": (
         "core.catalog core.clocks core.effects core.events core.heartbeats core.joining core.leader core.ledger "
         "core.ledger_host core.alerts core.members core.runner core.settings core.shared core.timing core.turn "
-        "core.erasure"
+        "core.erasure core.standalone"
     ),
     "runtime.driver": "core.agent core.effects core.events",
     "runtime.reload": "",
@@ -158,7 +165,7 @@ WALLS: dict[str, str] = {
     "runtime.cleanup": "runtime.processes",
     "runtime.shutdown": "",
     "runtime.calendars": "core.schedule",
-    "runtime.schedules": "runtime.calendars core.agent core.catalog core.leader core.schedule",
+    "runtime.schedules": "runtime.calendars core.agent core.catalog core.due_ticks core.leader core.schedule",
     "runtime.status": "core.agent core.catalog core.clocks core.leader core.members core.schedule",
     "runtime.credentials": "",
     "runtime.peers": (

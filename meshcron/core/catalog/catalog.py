@@ -19,6 +19,8 @@ from meshcron.core.catalog.notify.notifications import Notifications
 from meshcron.core.catalog.notify.rules import problem_of
 from meshcron.core.catalog.outcomes import LostExecutions, Outcomes
 from meshcron.core.catalog.pauses import Pauses
+from meshcron.core.catalog.standalone.holders import Holders
+from meshcron.core.catalog.standalone.reports import LocalRuns
 from meshcron.core.catalog.state.idempotency import cache_response, cached_response, outcome_of
 from meshcron.core.catalog.state.state import State
 from meshcron.core.catalog.stops import Stops
@@ -51,6 +53,8 @@ class Catalog:
         self._pauses = Pauses(context)
         self._cluster = Cluster(context, self._outcomes, self._pauses)
         self._notifications = Notifications(context)
+        self._holders = Holders(context, self._notifications)
+        self._local_runs = LocalRuns(context, self._holders, self._outcomes)
         self.run_counts: dict[int, RunCounts] = {}
 
     def apply(self, committed: Committed) -> tuple[Applied, list[Row]]:
@@ -62,6 +66,8 @@ class Catalog:
             context.applied.outcome = self._apply_once(committed.entry)
         except MeshcronError as refused:
             context.applied.outcome = refused
+        if context.state.holders.jobs or context.state.holders.by_job:
+            self._holders.applied(committed.entry)
         stop_failed_rollouts(context)
         succeeded = self._children.applied()
         if succeeded and context.state.has_one_waiting_model:
@@ -129,6 +135,12 @@ class Catalog:
                 return self._monitors.pinged(entry)
             case entries.PingsMissed():
                 return self._monitors.missed(entry)
+            case entries.LocalTicks():
+                return self._holders.ticks(entry)
+            case entries.LocalRuns():
+                return self._local_runs.apply(entry)
+            case entries.HoldersSilent():
+                return self._holders.silent(entry)
             case entries.JobRename():
                 return self._jobs.rename(entry)
             case entries.Intents():
@@ -188,8 +200,8 @@ class Catalog:
             assert state.keeps_lock(holder.run_id), f"lock {lock} is held by a run that is over: {holder.run_id}"
         for uid, job in state.jobs.items():
             assert held[uid] == set(job.open_ids), f"open executions of job {uid} are counted wrong"
-            if len(job.open_ids) < 2 or job.job.concurrency != "forbid":
-                continue
+            if len(job.open_ids) < 2 or job.job.concurrency != "forbid" or uid in state.holders.by_job:
+                continue  # the machines of a standalone job apply the policy themselves
             open_ = [state.open[id_] for id_ in job.open_ids]
             if all(execution.revision == job.revision for execution in open_):  # otherwise the job was edited meanwhile
                 runs = {execution.run_id for execution in open_}

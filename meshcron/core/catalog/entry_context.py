@@ -38,6 +38,8 @@ class Applied(Struct):
     """The uids of the jobs whose next scheduled time, unfinished runs or pending runs may have changed."""
     revised: dict[int, int] = {}
     """The jobs that got a new revision without an edit (revisions.py): by uid, the revision that each had before."""
+    redefined: set[int] = set()
+    """The uids of the standalone jobs whose holders may need another definition."""
     notified: bool = False
     """True if the notification queues have changed."""
 
@@ -51,6 +53,8 @@ class Ended(Struct, frozen=True):
     """The time of the job's last success before this execution."""
     is_late: bool = False
     """True if the execution was recorded as lost, and this is its real result arriving late."""
+    is_old: bool = False
+    """True if the machine of a standalone job has reported it so late that it no longer describes the job."""
 
 
 def waiting_execution(state: State, run: WaitingRun) -> Execution:
@@ -207,9 +211,9 @@ class EntryContext:
         self.applied.closed.append(record)
         self.ends(state, record)
 
-    def ends(self, state: JobState, final: Execution, *, is_late: bool = False) -> None:
+    def ends(self, state: JobState, final: Execution, *, is_late: bool = False, is_old: bool = False) -> None:
         """Note that an execution has finished without a retry. Call this before the job's counters are updated."""
-        self.ended.append(Ended(state, final, state.last_success_wall_us, is_late))
+        self.ended.append(Ended(state, final, state.last_success_wall_us, is_late, is_old))
 
     def record_pending(self, state: JobState, run: WaitingRun, reason: str, status: Status = Status.SKIPPED) -> None:
         """Store the final record of a waiting run that will never start, on the machine where it would have run."""

@@ -47,8 +47,11 @@ class Outcomes:
                 self._context.rows.append(ExecutionRow(running))
         return None
 
-    def results(self, entry: entries.Results) -> object:
-        """Record the results of open executions, and late results of lost ones. Unknown executions are ignored."""
+    def results(self, entry: entries.Results, is_old: bool = False) -> object:
+        """Record the results of open executions, and late results of lost ones. Unknown executions are ignored.
+
+        Results that are old cause no retry, and start no child job.
+        """
         states: dict[int, JobState] = {}
         for move in entry.moves:
             self._move(move)
@@ -75,22 +78,31 @@ class Outcomes:
             states[state.uid] = state
             ended = self._away.record(state, final, item, entry.cluster_us)
             self._drop_unnamed_revision(state, final.revision)
-            again = self._retries.decide(state, final, entry.cluster_us)
-            protocol = self._state.protocol
-            if final.status is Status.LOST and not (final.is_ping and protocol >= Change.NO_LATE_PINGS):
-                self._late.expect(final, counted=not again)
-            if protocol >= Change.MUTED_MONITORS and is_muted(state.job, final.finished_wall_us):
-                self._context.count(state, final)
-            elif not again:
-                if ended is not None:
-                    self._context.ends(state, ended)
-                self._context.count(state, final)
-                self._children.run_ended(state, final, entry.cluster_us)
+            self._follow_up(state, final, ended, entry.cluster_us, is_old=is_old)
             state.recorded += 1
         self._context.rows += [state.state_row() for state in states.values()]
         if not self._state.has_one_waiting_model:  # otherwise the outcome of the whole run decides (catalog.py)
             self.end_ephemeral(one for one in states.values() if one.last_status == Status.SUCCESS.value)
         return None
+
+    def _follow_up(
+        self, state: JobState, final: Execution, ended: Execution | None, cluster_us: int, *, is_old: bool
+    ) -> None:
+        """Retry an execution, or count it and start the child jobs. `ended` is its record, unless it waits again."""
+        again = not is_old and self._retries.decide(state, final, cluster_us)
+        protocol = self._state.protocol
+        if final.status is Status.LOST and not (final.is_ping and protocol >= Change.NO_LATE_PINGS):
+            self._late.expect(final, counted=not again)
+        if protocol >= Change.MUTED_MONITORS and is_muted(state.job, final.finished_wall_us):
+            self._context.count(state, final)
+        elif is_old:
+            self._context.ends(state, final, is_old=True)
+            self._late.count_late(state, final)
+        elif not again:
+            if ended is not None:
+                self._context.ends(state, ended)
+            self._context.count(state, final)
+            self._children.run_ended(state, final, cluster_us)
 
     def _move(self, move: entries.Move) -> None:
         """Replace an execution that was handed back. It never started, so it leaves no record and uses no attempt."""
@@ -177,12 +189,12 @@ class LostExecutions:
             self._context.drop_pending(rerun)
             self._context.applied.touched.add(state.uid)
             self._context.ends(state, final, is_late=True)
-            self._count_late(state, final)
+            self.count_late(state, final)
             self._children.run_ended(state, final, cluster_us)
         elif late.is_counted:
             state.error_count = max(0, state.error_count - 1)
             self._context.ends(state, final, is_late=True)
-            self._count_late(state, final)
+            self.count_late(state, final)
         states[state.uid] = state
 
     def _explain(self, late: LateResult, item: ResultItem) -> None:
@@ -196,7 +208,7 @@ class LostExecutions:
             self._context.rows.append(ExecutionRow(replace(late.lost, reason=reason)))
             self._context.applied.touched.add(state.uid)
 
-    def _count_late(self, state: JobState, final: Execution) -> None:
+    def count_late(self, state: JobState, final: Execution) -> None:
         """Count a late result, without letting it override the status and timestamps of a run that finished more
         recently."""
         shown, success_us, error_us = state.last_status, state.last_success_wall_us, state.last_error_wall_us
@@ -207,9 +219,9 @@ class LostExecutions:
         state.last_error_wall_us = max(state.last_error_wall_us, error_us)
 
 
-def finished(execution: Execution, item: ResultItem) -> Execution | None:
-    """Return the execution updated with its final result, or None if STATUS_CHANGES forbids the transition."""
-    status = {
+def status_of(item: ResultItem) -> Status:
+    """Return the final status that a result stands for."""
+    return {
         "ended": Status.SUCCESS if item.success else Status.FAILED,
         "timeout": Status.TIMEOUT,
         "killed": Status.KILLED,
@@ -217,6 +229,11 @@ def finished(execution: Execution, item: ResultItem) -> Execution | None:
         "lost": Status.LOST,
         "skipped": Status.SKIPPED,
     }[item.kind]
+
+
+def finished(execution: Execution, item: ResultItem) -> Execution | None:
+    """Return the execution updated with its final result, or None if STATUS_CHANGES forbids the transition."""
+    status = status_of(item)
     if (execution.status, status) not in STATUS_CHANGES:
         return None
     final = replace(

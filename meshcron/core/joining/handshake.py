@@ -63,6 +63,7 @@ class Handshake:
         self._ledger = shared.ledger
         self._ring = shared.ring
         self._fencing = shared.runner.fencing
+        self._standalone = shared.standalone
         self._known = shared.known
         self._leadership = leadership
         self._merging = merging
@@ -137,6 +138,7 @@ class Handshake:
         if (
             not self._known.cluster
             and not self._ledger.voters
+            and not self._standalone.holds  # a cluster of its own would take its jobs away
             and self._admission.formation.should_form(turn.now.boot_us)
         ):
             self._ledger.form(turn)
@@ -511,6 +513,8 @@ class Handshake:
             self._admission.formation.heard_of_cluster(turn.now.boot_us)
             if self._etcd is not None:
                 self._etcd.refused(turn.now.boot_us)
+            if no.why == REMOVED and not self._hears_leader(turn.now):
+                self._standalone.removed(turn)
             self._report_refusal(no, turn)
 
     def _report_refusal(self, no: Refused, turn: Turn) -> None:

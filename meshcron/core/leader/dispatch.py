@@ -177,7 +177,8 @@ class Dispatch:
         self._fence = fence
         self._pending.clear()
         self._resend.clear()
-        self._unsent = deque(one.id for one in sorted(self._state.open.values(), key=_urgency) if not one.is_ping)
+        ordered = (one for one in self._state.open.values() if not one.is_ping and (one.stop or not one.is_local))
+        self._unsent = deque(one.id for one in sorted(ordered, key=_urgency))
         for _, id_ in self._state.late_order:
             self._keep_kill(self._state.late[id_].lost)
         self.woke(turn)
@@ -389,6 +390,8 @@ class Dispatch:
             lost = self._lost_kills.get(item.execution_id)
             if lost is not None and lost.node_id == sender and item.state != "running":
                 del self._lost_kills[lost.id]
+            if execution is not None and execution.is_local:
+                continue  # it has started, and the machine forgets it as soon as its result is in the backlog
             if item.state == "not_started" and item.execution_id in self._state.open:
                 decided.append(ResultItem(execution_id=item.execution_id, kind="skipped", reason="stopped"))
             elif item.state == "not_started" and self._may_be_unstarted(sender, item.execution_id):

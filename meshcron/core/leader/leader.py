@@ -29,6 +29,8 @@ from meshcron.core.leader.scheduling.hand_backs import HandBacks
 from meshcron.core.leader.scheduling.monitors import MonitorWatch
 from meshcron.core.leader.scheduling.reboots import Reboots
 from meshcron.core.leader.scheduling.scheduler import Scheduler
+from meshcron.core.leader.standalone.exchange import Exchange
+from meshcron.core.leader.standalone.watch import StandaloneWatch
 from meshcron.core.leader.upgrades import Upgrades
 from meshcron.core.leader.wake.waker import Waker
 from meshcron.core.ledger.interface import Committed
@@ -69,9 +71,8 @@ class LeaderTerm:
         self._runner = shared.runner
         self._fencing = shared.runner.fencing
         self._intents = IntentBuilder(shared.state, shared.clock)
-        self._scheduler = Scheduler(
-            shared.state, shared.clock, self._intents, Availability(shared), shared.settings.ahead_us
-        )
+        availability = Availability(shared)
+        self._scheduler = Scheduler(shared.state, shared.clock, self._intents, availability, shared.settings.ahead_us)
         self._candidates: dict[int, tuple[Candidate, Candidate]] = {}
         """Each member that is not leaving, by number: with only its self-reported tags, and with the assigned ones."""
         self._reported: list[Candidate] = []
@@ -82,11 +83,16 @@ class LeaderTerm:
         self._waker = Waker(shared, self._intents)
         self._dispatch = Dispatch(shared, self._start_of, hand_backs.is_movable, self._waker.woken)
         self.upgrades = Upgrades(shared)
-        proposals = Proposals(shared.state, shared.clock, self._scheduler, self._intents, self._waker)
+        proposals = Proposals(
+            shared.state, shared.clock, self._scheduler, self._intents, self._waker, availability, self._unrecorded_tags
+        )
         self._calls = WriteRequests(shared, proposals, self.upgrades)
         self._pruning = Pruning(shared)
         self._notifier = Notifier(shared)
         self._monitors = MonitorWatch(shared.state, shared.clock, self._intents.quiet)
+        self.holders = Exchange(shared, self._start_of)
+        self._standalone = shared.standalone
+        self._standalone_watch = StandaloneWatch(shared.state, shared.clock, self._scheduler.rules)
         self._machine_watch = MachineWatch(shared)
         self._clock_watch = ClockWatch(shared)
         self._reports = Reports(shared, self._clock_watch.skew.ahead_us, hand_backs)
@@ -105,6 +111,9 @@ class LeaderTerm:
             return self._settings.start_id
         beat = self._ring.beat_of(node_id)
         return beat.profile.start_id if beat else ""
+
+    def _unrecorded_tags(self) -> entries.MemberTags | None:
+        return self._member_tags.unrecorded(self._reported)
 
     # Start and end of the term
 
@@ -168,6 +177,8 @@ class LeaderTerm:
             self._pruning.watch(turn)
             self._notifier.watch(turn)
             self._watch_monitors(turn)
+            if self._state.holders.by_job or self._standalone.digest:
+                self._watch_standalone(turn)
             if not self._cold:
                 self._machine_watch.watch(self._intents.candidates, turn.now.boot_us - self._led_boot_us, turn)
                 self._waker.watch(turn)
@@ -243,6 +254,12 @@ class LeaderTerm:
             for entry in (*self._scheduler.resume_monitors(turn.now), *self._monitors.decide(turn.now)):
                 self._ledger.propose(entry, turn)
 
+    def _watch_standalone(self, turn: Turn) -> None:
+        self.holders.compare_all(turn)
+        if not self._calls.stepping and self._ledger.can_propose(turn.now.boot_us):
+            for entry in self._standalone_watch.decide(turn.now, turn.now.boot_us - self._led_boot_us):
+                self._ledger.propose(entry, turn)
+
     def _watch_silent(self, turn: Turn) -> None:
         members = {member.node_id for member in self._state.members.values()}
 
@@ -299,6 +316,8 @@ class LeaderTerm:
         self._clock_watch.note_activity(turn.now)
         if not self.ready or not self._ledger.can_propose(turn.now.boot_us):
             return
+        if self.holders.is_changed:
+            self.holders.compare_all(turn)
         self._calls.retry(turn)
         self._reports.flush(turn)
         self._notifier.decide(turn)
@@ -330,7 +349,10 @@ class LeaderTerm:
         self._scheduler.touched(applied.touched | self._about.pop(committed.index, set()))
         self._scheduler.waiting.applied(entry, rows)
         self._intents.quiet.applied(entry, applied)
+        self.holders.is_changed |= bool(applied.redefined)
         match entry:
+            case entries.LocalRuns():
+                self.holders.applied(entry, turn)
             case entries.Intents():
                 self._intents.applied(entry.items)
             case entries.Results():

@@ -254,13 +254,15 @@ class MemberChanges:
     def _is_drained(self, member: Member, turn: Turn) -> bool:
         """Whether a leaving member can be removed now: it has no work left, is offline, or has used up DRAIN_US.
 
-        Work means unfinished executions, including those that are only proposed.
+        Work means unfinished executions, including those that are only proposed, and standalone jobs.
         """
         node_id, now_us = member.node_id, turn.now.boot_us
         if node_id in self._ring.failed or now_us >= self._draining.setdefault(node_id, now_us + DRAIN_US):
             return True
         waiting = (one for one in self._ledger.waiting_entries() if isinstance(one, entries.Intents))
         if any(member.number in item.targets for one in waiting for item in one.items):
+            return False
+        if member.number in self._state.holders.by_member:
             return False
         return all(one.node_id != node_id for one in self._state.open.values())
 

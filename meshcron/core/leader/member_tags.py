@@ -32,8 +32,12 @@ class TagRecorder:
         """Propose an entry with the reported tags and host attributes that differ from those in the log."""
         if self._is_proposed or not self._ledger.can_propose(turn.now.boot_us):
             return
-        if not self._ledger.speaks(entries.MemberTags):
-            return
+        if self._ledger.speaks(entries.MemberTags) and (entry := self.unrecorded(candidates)):
+            self._is_proposed = True
+            self._ledger.propose(entry, turn)
+
+    def unrecorded(self, candidates: list[Candidate]) -> entries.MemberTags | None:
+        """Return the entry that brings the log up to date, as far as one entry can, or None if it is."""
         items: list[Described] = []
         size = 0
         for one in candidates:
@@ -44,9 +48,7 @@ class TagRecorder:
             if bytes_ <= DESCRIBED_BYTES_MAX and size + bytes_ <= ENTRY_ITEMS_BYTES:
                 items.append(said)
                 size += bytes_
-        if items:
-            self._is_proposed = True
-            self._ledger.propose(entries.MemberTags(tuple(items)), turn)
+        return entries.MemberTags(tuple(items)) if items else None
 
     def applied(self) -> None:
         self._is_proposed = False

@@ -5,6 +5,7 @@ No state changes here. The entries' preconditions are checked again when they ar
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import assert_never
 
 from msgspec.structs import replace
@@ -12,17 +13,20 @@ from msgspec.structs import replace
 from meshcron.core.catalog.state.lock_queue import WAITING_MAX
 from meshcron.core.catalog.state.state import JobState, State
 from meshcron.core.clocks import ClusterClock
+from meshcron.core.due_ticks import next_new_tick
+from meshcron.core.leader.placement.availability import Availability
 from meshcron.core.leader.placement.intents import IntentBuilder
-from meshcron.core.leader.placement.overlap import OVERLAP, apply_policy, queue_entries
+from meshcron.core.leader.placement.overlap import apply_policy, queue_entries
 from meshcron.core.leader.scheduling.monitors import check_monitor, ping_entries, position_after_edit
-from meshcron.core.leader.scheduling.scheduler import Scheduler, next_new_tick
+from meshcron.core.leader.scheduling.scheduler import Scheduler
+from meshcron.core.leader.standalone.edits import check_edit
 from meshcron.core.leader.wake.waker import Waker
 from meshcron.core.schedule import schedule as grammar
 from meshcron.core.schedule.job_schedule import job_schedule
 from meshcron.core.tick_rules import Decided, overtaken_until, repeated_until
 from meshcron.domain import commands
 from meshcron.domain.model import Instant, Job, Member
-from meshcron.domain.reasons import OVERLAP_WAITING
+from meshcron.domain.reasons import OVERLAP, OVERLAP_WAITING
 from meshcron.errors import Conflict, InvalidRequest, NotFound, PreconditionFailed, UnknownExecution, UnknownJob
 from meshcron.formats import entries
 from meshcron.formats.entries import UNCHANGED, Entry
@@ -41,8 +45,17 @@ class Proposals:
     """Translates write commands into log entries, based on the committed state."""
 
     def __init__(
-        self, state: State, clock: ClusterClock, scheduler: Scheduler, intents: IntentBuilder, waker: Waker
+        self,
+        state: State,
+        clock: ClusterClock,
+        scheduler: Scheduler,
+        intents: IntentBuilder,
+        waker: Waker,
+        availability: Availability,
+        unrecorded_tags: Callable[[], entries.MemberTags | None],
     ) -> None:
+        self._availability = availability
+        self._unrecorded_tags = unrecorded_tags
         self._state = state
         self._clock = clock
         self._scheduler = scheduler
@@ -158,6 +171,7 @@ class Proposals:
             what = f"is at revision {revision}" if old else "does not exist"
             raise PreconditionFailed(f"{job.name!r} {what}")
         self._check_parents(job)
+        check_edit(self._state, job, old, lambda node_id: self._availability.is_heard(node_id, now))
         if old is None or old.job.notify != job.notify:
             self._check_receivers(job)
         schedule = grammar.parse(
@@ -186,6 +200,8 @@ class Proposals:
         if job.is_monitor:
             cursor, tick = position_after_edit(old, job, self._intents.quiet, cursor)
         found: list[Entry] = []
+        if job.standalone and (tags := self._unrecorded_tags()):  # its holders follow from the tags in the log
+            found.append(tags)
         seen_cursor = old.cursor_wall_us if old else 0
         if old and self._intents.quiet.rests and 0 < old.next_wall_us <= wall_us:
             # Record the old definition's ticks that fell into the pause, before the definition is replaced.
@@ -223,7 +239,9 @@ class Proposals:
         if old is None:
             return False
         due = 0 < old.next_wall_us <= self._clock.wall_us(now) and not self._intents.quiet.rests
-        return (due and not old.job.is_monitor) or old.epoch != self._state.epoch
+        return (
+            due and not old.job.is_monitor and old.uid not in self._state.holders.by_job
+        ) or old.epoch != self._state.epoch
 
     def _check_parents(self, job: Job) -> None:
         for parent in job.parent_jobs:

@@ -88,6 +88,12 @@ class Records:
         self._retire(seen)
         return True
 
+    def forget(self, seen: LocalExecution, turn: Turn) -> None:
+        """Delete an execution of a standalone job, whose result is in the backlog. No order for it can arrive."""
+        del self.seen[seen.execution_id]
+        turn.write(Drop("seen", (seen.execution_id,)))
+        turn.after_writes(ForgetProcess(seen.execution_id))
+
     def _retire(self, seen: LocalExecution) -> None:
         heapq.heappush(self._forgettable, (seen.start_by_cluster_us, seen.execution_id))
 

@@ -11,7 +11,8 @@ execution id. Three rules ensure this:
 
 from __future__ import annotations
 
-from typing import Literal
+from collections.abc import Container
+from typing import Literal, Protocol
 
 from msgspec.structs import replace
 
@@ -38,7 +39,7 @@ from meshcron.core.runner.specs import Specs, launch_of, spec_digest
 from meshcron.core.turn import Turn
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Barrier, Spec
-from meshcron.domain.reasons import NO_EXIT_STATUS
+from meshcron.domain.reasons import NO_EXIT_STATUS, OVERLAP
 from meshcron.formats.messages import (
     AGENT_WAS_AWAY,
     Ack,
@@ -63,6 +64,15 @@ STARTS_PER_TURN = 64
 
 TICKS_PER_SECOND = 100
 """The kernel's unit of a process's start time (USER_HZ, fixed at 100 on Linux for user space)."""
+
+
+class LocalRuns(Protocol):
+    """The standalone jobs of this machine, which starts them without an order (../standalone/standalone.py)."""
+
+    @property
+    def holds(self) -> Container[int]: ...
+    def excludes(self, uid: int) -> bool: ...
+    def finished(self, order: Order, item: ResultItem, turn: Turn) -> bool: ...
 
 
 class Runner:
@@ -93,6 +103,9 @@ class Runner:
         """Executions accepted before the last restart. A copy of this data directory may hold them too. So they start
         only if the leader repeats the run request to the restarted agent before their start deadline."""
         self._busy = 0
+        self.freed = 0
+        """Increases whenever slots have become free."""
+        self.local: LocalRuns | None = None
         self._deadlines = Deadlines(self._runs)
         self._reboots = RebootWaits()
         self.more = False
@@ -273,12 +286,53 @@ class Runner:
         turn.after_writes(CancelProcess(execution_id))  # the spawn may still be waiting for its database write
 
     def _start(self, seen: LocalExecution, order: Order, turn: Turn, barrier: Barrier | None = None) -> None:
+        if (
+            self.local
+            and order.uid in self.local.holds
+            and order.start_by_cluster_us
+            and self.local.excludes(order.uid)
+        ):
+            self.early.remove(order.execution_id)
+            self._finish(seen, ResultItem(execution_id=order.execution_id, kind="skipped", reason=OVERLAP), turn)
+            return
         seen.become("starting")
         if order.reboots:
             seen.incarnation = self._incarnation  # only a boot after this start counts
         self._busy += 1
         turn.write(seen.row())
         turn.after_writes(StartProcess(launch_of(order, self._specs[order.digest], self._agent, barrier)))
+
+    # Standalone jobs
+
+    @property
+    def has_slot(self) -> bool:
+        return self._busy < self._slots
+
+    @property
+    def busy(self) -> bool:
+        return self._busy > 0
+
+    def busy_jobs(self) -> set[int]:
+        """Return the uids of the jobs that have a process."""
+        return {seen.order.uid for seen in self._seen.values() if seen.order and seen.state in ("starting", "running")}
+
+    def started_wall_us(self, execution_id: str) -> int:
+        """Return when a command has started, or 0 if it has not."""
+        seen = self._seen.get(execution_id)
+        return seen.started_wall_us if seen else 0
+
+    def start_local(self, order: Order, spec: Spec, turn: Turn) -> None:
+        """Start an execution in a free slot. Its order is this machine's own, and has no start deadline."""
+        if order.digest not in self._specs:
+            self._specs.keep(order.digest, spec, turn)
+        seen = LocalExecution(order.execution_id, "accepted", self._incarnation, 0, order=order)
+        self._records.remember(seen, turn)
+        self._start(seen, order, turn)
+
+    def erase_specs(self, uid: int, turn: Turn) -> None:
+        """Erase the commands and secrets of a job that has left this machine, unless a process still needs them."""
+        needed = (seen.order.digest for seen in self._seen.values() if seen.order and seen.state not in DEAD)
+        self._specs.erase(uid, needed, turn)
 
     # Process events
 
@@ -302,6 +356,7 @@ class Runner:
         if started and self.leader:
             turn.at_once(Send(self.leader, StartedReport(tuple(started))))
         if self._busy < busy:
+            self.freed += 1
             self._deadlines.prune(self._busy)
             self._fire(turn)
         self._records.send(self.leader, turn)
@@ -334,7 +389,7 @@ class Runner:
         """
         execution_id = event.execution_id
         seen = self._seen.get(execution_id)
-        if seen is None or seen.order is None or execution_id not in self.early:
+        if seen is None or seen.order is None or execution_id not in self.early or not seen.start_by_cluster_us:
             self._process_lost(ProcessLost(execution_id, NO_EXIT_STATUS), turn)
             return
         self._busy -= 1
@@ -400,6 +455,11 @@ class Runner:
         self._end_wait(execution_id, "ended", turn)
 
     def _finish(self, seen: LocalExecution, item: ResultItem, turn: Turn) -> None:
+        if not seen.start_by_cluster_us and seen.order and self.local:
+            seen.become("ended")
+            if self.local.finished(seen.order, item, turn):
+                self._records.forget(seen, turn)
+                return
         self._records.finish(seen, item, turn, is_held=seen.execution_id in self._reboots)
 
     def result_ack(self, message: ResultAck, turn: Turn) -> None:

@@ -13,7 +13,7 @@ from meshcron.core.turn import Turn
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Barrier, Job, Launch, Limits, SealedSecret, Spec
 from meshcron.formats.messages import Order
-from meshcron.formats.rows import Drop, SpecRow
+from meshcron.formats.rows import Drop, LogCut, SpecRow
 from meshcron.text.sizes import size_bytes
 
 SPEC_KEPT_US = 3600 * SECOND_US
@@ -130,6 +130,14 @@ class Specs:
     def keep(self, digest: str, spec: Spec, turn: Turn) -> None:
         self._specs[digest] = spec
         turn.write(SpecRow(digest, msgspec.json.encode(spec).decode()))
+
+    def erase(self, uid: int, needed: Iterable[str], turn: Turn) -> None:
+        """Evict the Specs of a job that are not `needed`, and have the storage erase them."""
+        if stale := sorted({digest for digest, spec in self._specs.items() if spec.uid == uid}.difference(needed)):
+            for digest in stale:
+                del self._specs[digest]
+                self._used.pop(digest, None)
+            turn.write(Drop("specs", tuple(stale)), LogCut(0, erase=True))
 
     def woke(self, needed: Iterable[str], turn: Turn) -> None:
         """Evict the Specs that have not been needed for SPEC_KEPT_US. The check runs once a minute.

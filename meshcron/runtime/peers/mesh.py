@@ -44,6 +44,7 @@ from meshcron.formats.messages import (
     Message,
     Reply,
     Run,
+    Standing,
     Wait,
     Welcome,
 )
@@ -502,8 +503,8 @@ class Mesh:
                     self._snapshots.chunk(sender, message)
             case SnapshotWanted():
                 self._snapshots.wanted(sender, message)
-            case Run() if self._fingerprint in message.retired_keys:
-                pass  # its secrets need the new key; the leader sends that key, and resends the run request
+            case Run() | Standing() if self._fingerprint in message.retired_keys:
+                pass  # its secrets need the new key; the leader sends that key, and then resends the message
             case _:
                 if isinstance(message, Heartbeat):
                     self.calls.met(sender, message.profile.incarnation)

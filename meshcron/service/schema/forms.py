@@ -17,6 +17,7 @@ from meshcron.domain.constants import JOB_ROLE, RANKS, ROLES
 from meshcron.domain.field_types import Map, Object, Time
 from meshcron.domain.job_fields import BLANK_JOB, FIELDS, MONITOR_KEYS, default_of, keys_of
 from meshcron.domain.model import JOB_BYTES_MAX, Job
+from meshcron.domain.standalone import check_standalone
 from meshcron.errors import InvalidRequest, MissingField, TooLarge
 from meshcron.formats.api_constants import MANUALLY
 from meshcron.service.admin.tokens import TokenForm
@@ -363,6 +364,7 @@ def _whole_job(job: Job, name: str | None) -> Job:
     if 0 < job.expires_at_wall_us <= job.starts_at_wall_us:
         raise InvalidRequest("expires_at", "is not after starts_at", "or the job could never run")
     _check_conditions(job)
+    check_standalone(job)
     _check_size(job)
     return job
 

@@ -104,6 +104,7 @@ class Disk:
             seen=table("seen"),
             specs=table("specs"),
             mark=self.tables["mark"].get(1, MarkRow(0, 0, 0)),
+            standalone=table("standalone"),
         )
 
 

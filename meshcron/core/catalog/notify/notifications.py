@@ -291,6 +291,12 @@ class Notifications:
             self._notify(about, [item.event], track, subscriptions, entry.cluster_us)
         return None
 
+    def silent(self, job: JobState, about: Execution, cluster_us: int) -> None:
+        """Queue the notification that the machine of a standalone job has not reported a tick. It has no record."""
+        track = replace(self._track(job), missed=max(1, self._track(job).missed), is_told=True)
+        if subscriptions := list(subscriptions_of(self._state.receivers, job.job)):
+            self._notify(Ended(job, about, job.last_success_wall_us), ["missed"], track, subscriptions, cluster_us)
+
     def summary_due(self, entry: entries.SummaryDue) -> object:
         """Queue the daily summary of a receiver, and reset its counters."""
         receiver = self._state.receivers.get(entry.receiver)

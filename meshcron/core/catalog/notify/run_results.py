@@ -67,6 +67,7 @@ class RunTracker:
         has_failed = final.run_failed or (track is not None and track.failed_run == final.run_id)
         if ended and ended[0].is_late:
             has_failed = final.run_failed or job.last_status != Status.SUCCESS.value
+        has_failed = has_failed or bool(self._state.holders.failure(job.uid))  # on another machine
         return RunResult(uid=job.uid, run_id=final.run_id, is_stale=has_failed)
 
     def _undecided(self, uid: int) -> set[str]:

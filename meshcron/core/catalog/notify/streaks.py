@@ -42,7 +42,9 @@ class Streaks:
         failures = [
             one
             for one in self._context.ended
-            if one.job.job.pause_after and not one.is_late and problem_of(one.final, self._state.protocol) == "failure"
+            if one.job.job.pause_after
+            and not (one.is_late or one.is_old)
+            and problem_of(one.final, self._state.protocol) == "failure"
         ]
         for one in sorted(successes + failures, key=lambda one: one.final.finished_wall_us or INDEFINITE_US):
             if one.final.status is Status.SUCCESS:

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from meshcron.core.catalog.state.holders import HolderStates
 from meshcron.core.catalog.state.monitors import MonitorStates
 from meshcron.core.catalog.state.notice_queues import NoticeQueues, receivers_of
 from meshcron.core.catalog.state.notice_runs import RunResults
@@ -234,6 +235,7 @@ class State(PendingIndex):
         self.notices = NoticeQueues()
         self.summaries = Summaries()
         self.monitors = MonitorStates()
+        self.holders = HolderStates()
         self.run_results = RunResults()
         self.tracks: dict[int, Track] = {}
         """The notification state of each job, by uid."""
@@ -309,6 +311,7 @@ class State(PendingIndex):
         self.resources = {(one.kind, one.name): one for one in resources}
         self.locks.load(meta)
         self.wakes.load(meta)
+        self.holders.load(meta)
         self.is_drill = DRILL in meta
         self.receivers = {} if self.is_drill else receivers_of(resources)
         self.notices = NoticeQueues.load(meta)
@@ -367,6 +370,8 @@ class State(PendingIndex):
             self.reboots.add(state.uid)
         if state.job.wake:
             self.wakes.jobs.add(state.uid)
+        if state.job.standalone:
+            self.holders.jobs.add(state.uid)
         self.locks.add_job(state.uid, state.job)
 
     def remove_job(self, uid: int) -> None:
@@ -378,6 +383,7 @@ class State(PendingIndex):
             self.children[parent].discard(uid)
         self.reboots.discard(uid)
         self.wakes.jobs.discard(uid)
+        self.holders.jobs.discard(uid)
         self.locks.remove_job(uid, state.job)
 
     def add_open(self, execution: Execution) -> None:

@@ -356,7 +356,7 @@ class WaitingStore:
         """
         why, due_us = "", self._counts_from(final)
         may_repeat = never_started(item) and not (final.stop or state.job.disabled or state.job.is_rollout)
-        waits = may_repeat and self.waits(state, final.trigger)
+        waits = may_repeat and not final.is_local and self.waits(state, final.trigger)
         if waits and cluster_us >= due_us + state.job.start_deadline_us:
             why = too_late(state.job)
         elif waits and state.job.catch_up == "latest" and state.cursor_wall_us > final.scheduled_wall_us:

@@ -10,8 +10,9 @@ from msgspec.structs import replace
 from meshcron.core.catalog.state.state import JobState, State
 from meshcron.core.clocks import ClusterClock
 from meshcron.core.leader.placement.neighbors import Neighbors
-from meshcron.core.leader.placement.quiet_times import Quiet, QuietTimes
+from meshcron.core.leader.placement.quiet_times import QuietTimes
 from meshcron.core.leader.placement.selector import Candidate, Selected, matches, select
+from meshcron.core.schedule.quiet import Quiet
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Instant, Job, Trigger, lowest_count
 from meshcron.formats import entries

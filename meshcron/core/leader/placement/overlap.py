@@ -13,11 +13,10 @@ from msgspec import Struct
 
 from meshcron.core.catalog.state.lock_queue import WAITING_MAX, is_contended, may_queue
 from meshcron.core.catalog.state.state import JobState, State
-from meshcron.domain.reasons import OVERLAP_WAITING
+from meshcron.domain.reasons import OVERLAP, OVERLAP_WAITING
 from meshcron.formats import entries
 from meshcron.formats.entries import Entry
 
-OVERLAP = "overlap: the last run is still open"
 LOCK_WAITING = f"overlap: {WAITING_MAX} runs wait for the lock already"
 
 STOPS_MAX = 1000

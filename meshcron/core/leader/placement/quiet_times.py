@@ -1,38 +1,18 @@
-"""Decides whether a pause, a blackout window or a calendar suppresses a scheduled run.
-
-All such rules are in this module. They are evaluated when a run is due, so changes apply immediately. Suppressed runs
-are not caught up. Manual runs are never suppressed.
-"""
+"""Applies the pauses, blackout windows and calendars (schedule/quiet.py) to the leader's runs and records."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
-from msgspec import Struct
-
 from meshcron.core.catalog.entry_context import Applied
 from meshcron.core.catalog.state.state import JobState, State
 from meshcron.core.leader.placement.overlap import STOPS_MAX
 from meshcron.core.leader.placement.selector import Candidate
-from meshcron.core.schedule.blackouts import blackout_end
-from meshcron.core.schedule.calendars import holiday_end
-from meshcron.core.schedule.schedule import zone_of
-from meshcron.domain import pauses
-from meshcron.domain.constants import INDEFINITE_US
-from meshcron.domain.model import Execution, Job, Status
+from meshcron.core.schedule.quiet import Quiet, quiet_of_job, quiet_of_pause
+from meshcron.domain.model import Execution, Status
 from meshcron.domain.pauses import Paused
 from meshcron.formats import entries
 from meshcron.formats.protocol import Change
-
-
-class Quiet(Struct, frozen=True):
-    """A period in which a job's scheduled runs are suppressed, and the skip reason to record."""
-
-    reason: str
-    until_wall_us: int
-    """The end of the period, or INDEFINITE_US if it has no end."""
-    pause: bool = True
-    """True for a pause, during which runs wait. False for a blackout window or a calendar day of the job."""
 
 
 class QuietTimes:
@@ -52,35 +32,12 @@ class QuietTimes:
 
     def of_job(self, job: JobState, wall_us: int) -> Quiet | None:
         """Return the pause, blackout or calendar day that suppresses a job at `wall_us`, or None if the job may run."""
-        pause = self._of_cluster(wall_us) if self._state.pauses else None
-        if pause is None and job.job.paused_until:
-            pause = _of_pause(pauses.of_job(job.job), wall_us)
-        return pause or (self._excluded(job.job, wall_us) if job.job.blackout or job.job.skip else None)
-
-    def _excluded(self, job: Job, wall_us: int) -> Quiet | None:
-        """Return the job's blackout window or calendar day that contains `wall_us`, or None."""
-        zone = zone_of(job.schedule, job.timezone)
-        if found := blackout_end(job.blackout, zone, wall_us):
-            return Quiet(f"blackout {found[0]}", found[1], pause=False)
-        for name in job.skip:
-            calendar = self._state.resources.get(("calendar", name))
-            if calendar and (day := holiday_end(calendar.body, zone, wall_us)):
-                return Quiet(f"calendar {name}{f': {day[0]}' if day[0] else ''}", day[1], pause=False)
-        return None
-
-    def _of_cluster(self, wall_us: int) -> Quiet | None:
-        part = self._state.paused_parts.get("")
-        for since_us, until_us in self._state.pauses:
-            if since_us <= wall_us <= until_us:
-                return Quiet("paused", until_us + 1)
-            if not until_us and since_us <= wall_us:
-                return _of_pause(part, wall_us) if part else Quiet("paused", INDEFINITE_US)
-        return None
+        return quiet_of_job(self._state, job.job, wall_us)
 
     def of_machine(self, machine: Candidate, wall_us: int) -> Quiet | None:
         """Return the pause that applies to a machine at `wall_us` because one of its tags is paused, or None."""
         for part in self._state.paused_parts.values():
-            if part.selects(machine.tags, machine.facts) and (quiet := _of_pause(part, wall_us)):
+            if part.selects(machine.tags, machine.facts) and (quiet := quiet_of_pause(part, wall_us)):
                 return quiet
         return None
 
@@ -187,7 +144,3 @@ class QuietTimes:
             for reason, ids in found.items()
             for at in range(0, len(ids), STOPS_MAX)
         ]
-
-
-def _of_pause(part: Paused | None, wall_us: int) -> Quiet | None:
-    return Quiet(part.words, part.until_wall_us or INDEFINITE_US) if part and part.covers(wall_us) else None

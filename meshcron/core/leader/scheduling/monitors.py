@@ -15,9 +15,10 @@ from msgspec.structs import replace
 from meshcron.core.catalog.monitors import open_run, result_of
 from meshcron.core.catalog.state.state import JobState, State
 from meshcron.core.clocks import ClusterClock
-from meshcron.core.leader.placement.quiet_times import Quiet, QuietTimes
-from meshcron.core.leader.scheduling.scheduler import COUNT_MOST, next_tick
+from meshcron.core.due_ticks import COUNT_MOST, next_tick
+from meshcron.core.leader.placement.quiet_times import QuietTimes
 from meshcron.core.schedule.job_schedule import job_schedule
+from meshcron.core.schedule.quiet import Quiet
 from meshcron.core.schedule.schedule import Schedule
 from meshcron.domain import commands
 from meshcron.domain.constants import MINUTE_US
@@ -60,14 +61,9 @@ def position_after_edit(old: JobState | None, job: Job, quiet: QuietTimes, curso
 
     If the edit leaves the schedule alone, the monitor still expects the same ping, even during its grace time.
     """
-    if old and _timing(old.job) == _timing(job) and not quiet.of_job(old, old.next_wall_us):
+    if old and old.job.timing == job.timing and not quiet.of_job(old, old.next_wall_us):
         return old.cursor_wall_us, old.next_wall_us
     return cursor_wall_us, next_tick(job_schedule(job, cursor_wall_us), job, cursor_wall_us)
-
-
-def _timing(job: Job) -> tuple[object, ...]:
-    limits = job.disabled, job.starts_at_wall_us, job.expires_at_wall_us
-    return job.schedule, job.seed, job.timezone, job.crontab_days, job.weeks, *limits
 
 
 def ping_entries(state: State, command: commands.RecordPing, cluster_us: int, wall_us: int) -> list[Entry]:

@@ -17,59 +17,30 @@ from msgspec.structs import replace
 from meshcron.core.catalog.state.state import JobState, State
 from meshcron.core.chunks import ENTRY_ITEMS_BYTES, chunked, json_bytes
 from meshcron.core.clocks import ClusterClock
+from meshcron.core.due_ticks import RECENT_US, DueTicks, is_late, next_tick
 from meshcron.core.leader.placement.availability import Availability
-from meshcron.core.leader.placement.intents import IntentBuilder
+from meshcron.core.leader.placement.intents import NO_MATCH, IntentBuilder
 from meshcron.core.leader.placement.overlap import apply_policy, may_arm, queue_entries
-from meshcron.core.leader.placement.quiet_times import Quiet
 from meshcron.core.leader.waiting.decisions import Decisions
 from meshcron.core.leader.waiting.obstacles import Obstacles
 from meshcron.core.leader.waiting.queue import WaitingRuns
-from meshcron.core.schedule.job_schedule import job_schedule
-from meshcron.core.schedule.schedule import Schedule
-from meshcron.core.tick_rules import REPEAT_US, Decided, existed_since, overtaken_until, repeated_until
+from meshcron.core.schedule.quiet import Quiet
+from meshcron.core.tick_rules import REPEAT_US
 from meshcron.domain.constants import INDEFINITE_US, SECOND_US
 from meshcron.domain.model import Instant, Job, Trigger
 from meshcron.formats import entries
-from meshcron.formats.entries import Entry, Intent, Seat
+from meshcron.formats.entries import Entry, Intent
 from meshcron.formats.protocol import Change
-from meshcron.text.durations import spaced
-
-RECENT_US = 10 * SECOND_US
-"""How late a tick may be processed and still run normally. Later ticks count as missed, and `catch_up` applies."""
-
-CATCH_UP_MOST = 100
-"""The maximum number of missed ticks that `catch_up: all` runs."""
 
 SLICE = 100
 """The maximum number of jobs scheduled in one turn. At up to 150 us each (croniter), that stays under a turn's 20 ms.
 Each missed tick that is searched for or counted individually counts as one job."""
-
-COUNT_MOST = 100
-"""The maximum number of missed ticks that are counted in a range. Larger ranges are recorded without a count."""
 
 CATCH_UP_GAP_US = SECOND_US // 50
 """The interval between the starts of two catch-up runs. After an overnight outage, thousands are due at once."""
 
 OLD_REPEAT_US = 3 * 3600 * SECOND_US
 """Before Change.DECIDED_TIMES only the cursor is stored. A fixed-time job keeps it unless it is this far ahead."""
-
-
-def next_tick(schedule: Schedule, job: Job, after_wall_us: int) -> int:
-    """Return a job's first scheduled time after `after_wall_us`, within its `starts_at` and `expires_at`; 0 if none."""
-    if job.disabled:
-        return 0
-    tick = schedule.next_after(max(after_wall_us, job.starts_at_wall_us - 1))
-    if tick is None or (job.expires_at_wall_us and tick > job.expires_at_wall_us):
-        return 0
-    return tick
-
-
-def next_new_tick(schedule: Schedule, job: Job, after_wall_us: int, decided: Decided, landed_wall_us: int) -> int:
-    """Like `next_tick`, but pass over the ticks that the job must not repeat."""
-    tick, is_fixed = next_tick(schedule, job, after_wall_us), schedule.follows_wall_clock
-    while tick and (until_us := repeated_until(decided.ranges, tick, is_fixed=is_fixed, landed_wall_us=landed_wall_us)):
-        tick = next_tick(schedule, job, until_us)
-    return tick
 
 
 class Scheduler:
@@ -87,19 +58,15 @@ class Scheduler:
         # Ticks fall on whole seconds. Arming half a second off avoids competing with the jobs that start then.
         self._quiet = intents.quiet
         self._horizon_us = horizon_us - min(horizon_us // 6, SECOND_US // 2)
-        self._schedules: dict[int, tuple[int, Schedule]] = {}
+        self.rules = DueTicks()
         self._heap: list[tuple[int, int]] = []
         self._heaped: dict[int, int] = {}
         """The tick under which each job is in the heap, to avoid duplicates."""
         self._undecided: dict[int, int] = {}
         self._reseat: dict[int, None] = {}
         """The jobs whose cursor is still that of an earlier clock epoch, in order."""
-        self._landed_wall_us = 0
-        """The wall time to which the clock last jumped. It may have done so before this term began."""
         self._next_catch_up_us = 0
         """The earliest cluster time at which the next catch-up run may start."""
-        self._spent = 0
-        """The work done in this turn, measured in jobs and limited by SLICE."""
         self.more = False
 
     # State changes
@@ -144,7 +111,7 @@ class Scheduler:
         for uid in uids:
             state = self._state.jobs.get(uid)
             if state is None:
-                self._schedules.pop(uid, None)
+                self.rules.forget(uid)
                 self._undecided.pop(uid, None)
                 continue
             if self._undecided.get(uid, 0) <= self._state.applied[0]:
@@ -157,18 +124,9 @@ class Scheduler:
 
     def clock_jumped(self, now: Instant) -> None:
         """After the wall clock has jumped, queue the jobs whose position in their schedule must be reset."""
-        self._landed_wall_us = self._clock.wall_us(now)
+        self.rules.landed_wall_us = self._clock.wall_us(now)
         self._reseat = {uid: None for uid, state in self._state.jobs.items() if state.epoch != self._state.epoch}
         self._fill_heap()
-
-    def schedule_of(self, state: JobState) -> Schedule:
-        """Return the parsed schedule of a job, from a cache. `@every` intervals are aligned to the job's creation
-        time."""
-        known = self._schedules.get(state.uid)
-        if known is None or known[0] != state.revision:
-            parsed = job_schedule(state.job, state.created_wall_us)
-            known = self._schedules[state.uid] = state.revision, parsed
-        return known[1]
 
     # Timers
 
@@ -196,6 +154,8 @@ class Scheduler:
         state = self._state.jobs.get(uid)
         if state is None or state.job.is_monitor:  # monitors.py handles the ticks of a monitor
             return False
+        if uid in self._state.holders.by_job:  # its machines start it
+            return False
         return state.next_wall_us == tick and state.epoch == self._state.epoch and uid not in self._undecided
 
     # Scheduling
@@ -203,7 +163,7 @@ class Scheduler:
     def decide(self, now: Instant) -> list[tuple[set[int], Entry]]:
         """Return one batch of entries to propose now, each with its job uids. Sets `more` if further work is already
         due."""
-        self.more, self._spent = False, 0
+        self.more, self.rules.spent = False, 0
         proposals: list[tuple[set[int], Entry]] = []
         if self._reseat:
             proposals.append(self._reseat_some(now))
@@ -243,8 +203,8 @@ class Scheduler:
                 blocked.append((tick, uid))
                 continue
             proposals.extend(({uid}, entry) for entry in self._decide_tick(state, tick, now, intents))
-            self._spent += 1
-            if self._spent >= SLICE:
+            self.rules.spent += 1
+            if self.rules.spent >= SLICE:
                 self.more = True
                 break
         for tick, uid in blocked:
@@ -252,7 +212,7 @@ class Scheduler:
 
     def _may_arm(self, state: JobState, tick: int) -> bool:
         """Whether the run scheduled for `tick` may be committed and sent to its machines before it is due."""
-        if self._state.paused or state.job.has_conditions or not may_arm(self._state, state):
+        if self._state.paused or state.job.has_conditions or state.job.standalone or not may_arm(self._state, state):
             return False
         return not self._quiet.of_job(state, tick) and not any(self._intents.held_of(state.job, tick))
 
@@ -271,120 +231,70 @@ class Scheduler:
         A launch is appended to `intents`. The log entries that queue or skip runs are returned.
         """
         wall_us = self._clock.wall_us(now)
-        is_late = wall_us - tick > min(RECENT_US, state.job.start_deadline_us)
-        if resumed := self._resume(state, wall_us, wall_us if is_late else self._landed_wall_us):
+        if tick <= state.cursor_wall_us:  # the job was standalone, and its machine has got this far
+            cursor_us = state.cursor_wall_us + 1
+            seat = state.uid, state.revision, state.epoch, cursor_us, self.rules.next_tick(state, cursor_us)
+            return [entries.Reseat((seat,))]
+        late = is_late(state, wall_us)
+        if resumed := self.rules.resume(state, wall_us, self._clock.offset_us, has_landed=late):
             return [entries.Reseat((resumed,))]
         until_us, index = self._state.recovered
         if tick <= until_us and state.uid < index:
-            return [self._skip(state, tick, until_us, "recovered", lost=True)]
+            return [replace(self.rules.skip(state, until_us, "recovered"), lost=True)]
         found = self._decide_new_tick(state, tick, now, intents)
-        if is_late and self._state.protocol >= Change.DECIDED_TIMES:
+        if late and self._state.protocol >= Change.DECIDED_TIMES:
             return [replace(one, late=True) if isinstance(one, entries.Skip) else one for one in found]
         return found
 
     def _decide_new_tick(self, state: JobState, tick: int, now: Instant, intents: list[Intent]) -> list[Entry]:
         wall_us = self._clock.wall_us(now)
-        if quiet := self._quiet_at(state, tick):
-            return [self._skip_quiet(state, tick, quiet, wall_us)]
-        if wall_us - tick > _recent_us(state.job, self.schedule_of(state)):
-            return self._decide_missed(state, tick, now, intents)
-        return self._run_or_wait(state, tick, now, intents, "schedule")
+        found = self.rules.decide(state, wall_us, self._quiet_at, self._quiet.of_job)
+        if isinstance(found, Quiet):
+            return [self._skip_quiet(state, found, wall_us)]
+        if isinstance(found, entries.Skip):
+            return [found]
+        return self._run_or_wait(state, tick, now, intents, found)
 
     def _run_or_wait(
         self, state: JobState, tick: int, now: Instant, intents: list[Intent], trigger: Trigger
     ) -> list[Entry]:
         """Launch the run scheduled for `tick`, or queue or skip it if the job's concurrency policy or lock blocks
         it."""
+        if state.job.standalone:
+            return [self.rules.skip(state, tick, NO_MATCH)]
         verdict = apply_policy(self._state, state)
         if verdict.what == "run":
             intents.append(self._tick_intent(state, tick, now, trigger))
             self._intents.decided(intents[-1:])
             return []
         if verdict.what == "skip":
-            return [self._skip(state, tick, tick, verdict.reason)]
+            return [self.rules.skip(state, tick, verdict.reason)]
         queued = entries.Queued(
             uid=state.uid,
             revision=state.revision,
             epoch=state.epoch,
             tick_wall_us=tick,
-            next_wall_us=self._next_tick(state, tick),
+            next_wall_us=self.rules.next_tick(state, tick),
             kind=verdict.what,
         )
         return list(queue_entries(self._state, state, queued))
 
-    def _decide_missed(self, state: JobState, tick: int, now: Instant, intents: list[Intent]) -> list[Entry]:
-        """Handle a job's missed runs, starting with the one scheduled for `tick`.
-
-        The job's `catch_up` policy selects those that still run. The rest are skipped with a single history record.
-        """
-        job, schedule, wall_us = state.job, self.schedule_of(state), self._clock.wall_us(now)
-        last = _last_due(job, schedule, tick, wall_us)
-        catch_up_ticks = _catch_up_ticks(job, schedule, tick, last, wall_us)
-        self._spent += len(catch_up_ticks)
-        if not catch_up_ticks:
-            older = _last_missed(job, schedule, tick, last, wall_us)
-            too_old = job.catch_up != "skip" and last < wall_us - job.start_deadline_us
-            limit = f"; start_deadline is {spaced(job.start_deadline_us)}" if too_old else ""
-            return [self._skip(state, tick, older, f"missed: nobody could run it in time{limit}")]
-        if catch_up_ticks[0] == tick:
-            if quiet := self._quiet.of_job(state, wall_us):
-                return [self._skip_quiet(state, tick, quiet, tick)]
-            return self._run_or_wait(state, tick, now, intents, "catch_up")
-        before = schedule.latest_before(catch_up_ticks[0] - 1, tick - 1) or tick
-        return [self._skip(state, tick, before, "missed: a later tick makes up for it")]
-
     def skip_paused(self, state: JobState, wall_us: int) -> entries.Skip:
         """Return one Skip entry for all runs of a job that have become due during the cluster pause so far."""
-        return self._skip(state, state.next_wall_us, wall_us, "paused")
+        return self.rules.skip(state, wall_us, "paused")
 
-    def _skip_quiet(self, state: JobState, tick: int, quiet: Quiet, wall_us: int) -> entries.Skip:
+    def _skip_quiet(self, state: JobState, quiet: Quiet, wall_us: int) -> entries.Skip:
         """Return the Skip entry for a job's due runs that fall within a pause, blackout or calendar day.
 
         If possible, the entry extends the job's previous record of skipped runs instead of adding a new one.
         """
-        until_us = min(wall_us, quiet.until_wall_us - 1)
         if self._state.protocol < Change.PAUSE_DETAILS:
-            return self._skip(state, tick, until_us, quiet.reason)
-        count, last = 1, tick
-        after = next_tick(self.schedule_of(state), state.job, last)
-        while 0 < after <= until_us and count < COUNT_MOST:
-            count, last = count + 1, after
-            after = next_tick(self.schedule_of(state), state.job, last)
-        self._spent += count - 1
-        if 0 < after <= until_us - (last - tick) * COUNT_MOST:  # too many to count: the clock may be years ahead
-            return self._skip(state, tick, _last_due(state.job, self.schedule_of(state), tick, until_us), quiet.reason)
-        return entries.Skip(
-            uid=state.uid,
-            revision=state.revision,
-            epoch=state.epoch,
-            from_wall_us=tick,
-            to_wall_us=last,
-            count=count,
-            reason=quiet.reason,
-            next_wall_us=after,
-            joins=self._quiet.joins(state, quiet.reason),
-        )
-
-    def _skip(self, state: JobState, from_us: int, to_us: int, reason: str, *, lost: bool = False) -> entries.Skip:
-        schedule = self.schedule_of(state)
-        last = schedule.latest_before(to_us, from_us - 1) or from_us
-        count = 1 if last == from_us else schedule.count_between(from_us - 1, last, COUNT_MOST) or 0
-        if schedule.kind == "cron":
-            self._spent += count or COUNT_MOST
-        return entries.Skip(
-            uid=state.uid,
-            revision=state.revision,
-            epoch=state.epoch,
-            from_wall_us=from_us,
-            to_wall_us=last,
-            count=count,
-            reason=reason,
-            next_wall_us=self._next_tick(state, last),
-            lost=lost,
-        )
+            return self.rules.skip(state, min(wall_us, quiet.until_wall_us - 1), quiet.reason)
+        skip = self.rules.skip_quiet(state, quiet, wall_us)
+        return replace(skip, joins=self._quiet.joins(state, quiet.reason)) if skip.count else skip
 
     def _tick_intent(self, state: JobState, tick: int, now: Instant, trigger: Trigger) -> Intent:
-        next_wall_us = self._next_tick(state, tick)
+        next_wall_us = self.rules.next_tick(state, tick)
         due_cluster_us = tick - self._clock.offset_us
         if trigger == "catch_up" and not self._state.has_one_waiting_model:  # otherwise it waits, and is spread then
             due_cluster_us = self.spread(state.job, tick, next_wall_us, now)
@@ -413,34 +323,13 @@ class Scheduler:
 
     # After a jump of the clock
 
-    def _next_tick(self, state: JobState, after_wall_us: int) -> int:
-        return next_new_tick(self.schedule_of(state), state.job, after_wall_us, state.decided, self._landed_wall_us)
-
-    def _resume(self, state: JobState, wall_us: int, landed_wall_us: int) -> Seat | None:
-        """Return the job's new position if it must pass over its next tick without a record; otherwise None."""
-        decided, tick = state.decided, state.next_wall_us
-        if not decided.ranges:
-            return None
-        schedule = self.schedule_of(state)
-        existed_us = existed_since(decided, state.created_wall_us, self._clock.offset_us)
-        after_us = max(overtaken_until(decided.ranges, tick, wall_us), min(existed_us - 1, landed_wall_us))
-        if after_us < tick:
-            is_fixed = schedule.follows_wall_clock
-            after_us = repeated_until(decided.ranges, tick, is_fixed=is_fixed, landed_wall_us=landed_wall_us)
-        if after_us < tick:
-            return None
-        if state.job.is_monitor:  # `@every` counts from the last ping
-            schedule = job_schedule(state.job, after_us + 1)
-        following = next_new_tick(schedule, state.job, after_us, decided, landed_wall_us)
-        cursor = max(tick, min(wall_us, following - 1) if following else wall_us)
-        return state.uid, state.revision, state.epoch, cursor, following
-
     def resume_monitors(self, now: Instant) -> list[Entry]:
         """Return the entry that keeps monitors from expecting pings again for times that they have been past."""
         wall_us = self._clock.wall_us(now)
         monitors = (self._state.jobs[uid] for uid in self._state.monitors.by_uid)
         due = (one for one in monitors if 0 < one.next_wall_us <= wall_us and one.epoch == self._state.epoch)
-        seats = tuple(filter(None, (self._resume(one, wall_us, self._landed_wall_us) for one in due)))
+        offset_us = self._clock.offset_us
+        seats = tuple(filter(None, (self.rules.resume(one, wall_us, offset_us, has_landed=False) for one in due)))
         return [entries.Reseat(seats[at : at + SLICE]) for at in range(0, len(seats), SLICE)]
 
     def _reseat_some(self, now: Instant) -> tuple[set[int], Entry]:
@@ -455,52 +344,10 @@ class Scheduler:
 
     def _position_at(self, state: JobState, wall_us: int) -> tuple[int, int]:
         """Return a job's cursor and next tick after the clock has stepped back to `wall_us`."""
-        schedule, ahead_us = self.schedule_of(state), state.cursor_wall_us - wall_us
+        schedule, ahead_us = self.rules.schedule_of(state), state.cursor_wall_us - wall_us
         if self._state.protocol < Change.DECIDED_TIMES:
             if ahead_us > (OLD_REPEAT_US if schedule.follows_wall_clock else REPEAT_US):
                 return wall_us, next_tick(schedule, state.job, wall_us)
         elif ahead_us > 0:
-            decided = state.decided_after(wall_us, wall_us + 1)
-            return wall_us, next_new_tick(schedule, state.job, wall_us, decided, wall_us)
+            return wall_us, self.rules.tick_after_step(state, wall_us)
         return state.cursor_wall_us, state.next_wall_us
-
-
-def _recent_us(job: Job, schedule: Schedule) -> int:
-    """Return how late a scheduled run of this job may be processed before it counts as missed."""
-    if schedule.kind == "at":  # a one-time job runs at any time within start_deadline
-        return job.start_deadline_us
-    return min(RECENT_US, job.start_deadline_us)
-
-
-def _last_due(job: Job, schedule: Schedule, tick: int, wall_us: int) -> int:
-    """Return the job's latest scheduled time between `tick` and now (`wall_us`), but not after its `expires_at`."""
-    until_us = min(wall_us, job.expires_at_wall_us or wall_us)
-    return max(tick, schedule.latest_before(until_us, tick - 1) or tick)
-
-
-def _last_missed(job: Job, schedule: Schedule, tick: int, last: int, wall_us: int) -> int:
-    """Return the latest scheduled time from `tick` to `last` that is old enough to count as missed, not just late."""
-    recent = min(RECENT_US, job.start_deadline_us)
-    if wall_us - last > recent:
-        return last
-    return schedule.latest_before(wall_us - recent - 1, tick - 1) or tick
-
-
-def _catch_up_ticks(job: Job, schedule: Schedule, tick: int, last: int, wall_us: int) -> list[int]:
-    """Return the missed scheduled times from `tick` to `last` that the job's `catch_up` policy runs, oldest first.
-
-    With `catch_up: latest`, the list is empty if `last` is recent enough to run normally.
-    """
-    oldest = wall_us - job.start_deadline_us
-    recent = wall_us - last <= min(RECENT_US, job.start_deadline_us)
-    if job.catch_up == "skip" or last < oldest:
-        return []
-    if job.catch_up == "latest":
-        return [] if recent else [last]
-    ticks = [last]
-    while len(ticks) < CATCH_UP_MOST:
-        before = schedule.latest_before(ticks[-1] - 1, tick - 1)
-        if before is None or before < oldest:
-            break
-        ticks.append(before)
-    return ticks[::-1]

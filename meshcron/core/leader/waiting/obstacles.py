@@ -10,13 +10,13 @@ from meshcron.core.clocks import ClusterClock
 from meshcron.core.leader.placement.availability import Availability
 from meshcron.core.leader.placement.intents import IntentBuilder
 from meshcron.core.leader.placement.overlap import may_run
-from meshcron.core.leader.placement.quiet_times import Quiet
 from meshcron.core.leader.placement.selector import Candidate
 from meshcron.core.leader.waiting.catch_up_order import CatchUpOrder
 from meshcron.core.leader.waiting.locks import LockQueue
 from meshcron.core.leader.waiting.machines import Machines
 from meshcron.core.leader.waiting.review_queue import ReviewQueue
 from meshcron.core.leader.waiting.rollouts import Rollouts
+from meshcron.core.schedule.quiet import Quiet
 from meshcron.domain.constants import MINUTE_US, SECOND_US
 from meshcron.domain.model import AWAITS_AGENT, Instant, Job
 from meshcron.domain.reasons import (

@@ -1,0 +1,231 @@
+"""Decides which machines hold each standalone job, and notes the ticks that they have not reported.
+
+Holders follow from the jobs, the members and their recorded tags, so no entry names them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from meshcron.core.catalog.entry_context import EntryContext
+from meshcron.core.catalog.members import NAME_TAKEN
+from meshcron.core.catalog.notify.notifications import Notifications
+from meshcron.core.catalog.state.state import State
+from meshcron.core.catalog.ticks import jump_cursor
+from meshcron.domain.model import Execution, Job, Member, Status, effective_tags, execution_id, has_tags, local_run_id
+from meshcron.domain.reasons import NO_REPORT
+from meshcron.domain.results import problem_of
+from meshcron.domain.standalone import Holder
+from meshcron.formats import entries
+from meshcron.formats.rows import ExecutionRow
+
+SETTINGS = entries.Pause | entries.ClockStep | entries.ResourcePut | entries.ResourceDelete
+"""The entries that can change the pauses, calendars or secrets of any job."""
+
+
+def machine_tags(state: State, member: int) -> tuple[dict[str, str], dict[str, str]]:
+    """Return the tags and the host attributes of a member, as the log has them."""
+    described, assigned = state.described.get(member), state.assigned.get(state.members[member].name, {})
+    return effective_tags(described.tags if described else {}, assigned.items()), described.facts if described else {}
+
+
+def should_hold(state: State, job: Job, member: int) -> bool:
+    """Whether a member is one of the machines of a standalone job."""
+    found = state.members[member]
+    if not job.standalone or found.leaving or NAME_TAKEN in found.name or member not in state.described:
+        return False
+    return has_tags(job.tags or {}, *machine_tags(state, member))
+
+
+class Holders:
+    """Keeps `State.holders` consistent with the rest of the state."""
+
+    def __init__(self, context: EntryContext, notifications: Notifications) -> None:
+        self._notifications = notifications
+        self._context = context
+        self._state = context.state
+
+    def applied(self, entry: entries.Entry) -> None:
+        """Follow an entry that was just applied, whatever it has changed."""
+        state, applied = self._state, self._context.applied
+        if isinstance(entry, entries.JobPut | entries.JobDelete):
+            for uid in sorted(applied.touched & (state.holders.jobs | state.holders.by_job.keys())):
+                self._job_changed(uid)
+        elif isinstance(entry, entries.MemberTags):
+            self._members_changed(one.number for one in entry.items if one.number in state.members)
+        elif state.roster_index == self._context.index:
+            self._roster_changed(entry)
+        elif isinstance(entry, SETTINGS):
+            applied.redefined |= state.holders.jobs
+        applied.redefined |= applied.revised.keys() & state.holders.jobs
+        for one in self._context.ended:
+            self._note_result(one.final)
+
+    def put(self, holder: Holder) -> None:
+        self._context.rows += self._state.holders.put(holder)
+
+    # Which machines hold a job
+
+    def _job_changed(self, uid: int) -> None:
+        if job := self._state.jobs.get(uid):
+            for holder in self._state.holders.of(uid):
+                since_us = max(job.cursor_wall_us, holder.since_wall_us if holder.stage == "waiting" else 0)
+                self.put(replace(holder, since_wall_us=since_us))
+        self._assign(uid, sorted(self._state.members), is_new=True)
+
+    def _members_changed(self, members: Iterable[int]) -> None:
+        changed = sorted(members)
+        for uid in sorted(self._state.holders.jobs):
+            self._assign(uid, changed, is_new=False)
+
+    def _roster_changed(self, entry: entries.Entry) -> None:
+        state = self._state
+        wall_us = max(state.clock.cluster_us, getattr(entry, "cluster_us", 0)) + state.clock.offset_us
+        if isinstance(entry, entries.Recovered):  # the lost entries may have had any report, and any holder
+            wall_us = entry.until_wall_us
+            for holder in (one for uid in sorted(state.holders.by_job) for one in state.holders.of(uid)):
+                self.put(replace(holder, is_new=False))
+        for number in sorted(state.holders.by_member):
+            member = state.members.get(number)
+            if member is None or NAME_TAKEN in member.name:
+                for holder in state.holders.on(number):
+                    self._lose(holder, wall_us)
+        if isinstance(entry, entries.MemberPut | entries.TagsAssigned):
+            node_id = entry.member.node_id if isinstance(entry, entries.MemberPut) else entry.node_id
+            self._members_changed(number for number, one in state.members.items() if one.node_id == node_id)
+
+    def _assign(self, uid: int, members: list[int], *, is_new: bool) -> None:
+        """Add those of `members` that should hold a job, and let the others leave."""
+        state, job = self._state, self._state.jobs.get(uid)
+        for number in members:
+            holder, member = state.holders.get(uid, number), state.members[number]
+            if job is None or not should_hold(state, job.job, number):
+                if holder and holder.stage == "waiting":
+                    self._context.rows += state.holders.drop(holder)
+                elif holder:
+                    self.put(replace(holder, stage="leaving"))
+            elif holder:
+                self.put(replace(holder, name=member.name))
+            else:
+                self._add(uid, member, job.cursor_wall_us, is_new=is_new)
+        holders = state.holders.of(uid)
+        if all(one.stage != "leaving" for one in holders):
+            for holder in (one for one in holders if one.stage == "waiting"):
+                self.put(replace(holder, stage="active", grant=self._context.index))
+        self._context.applied.redefined.add(uid)
+        self._context.applied.touched.add(uid)
+
+    def release(self, holder: Holder, until_wall_us: int) -> None:
+        """Drop a holder that starts no tick after `until_wall_us`. If it was leaving, others may start later ones."""
+        state, job = self._state, self._state.jobs.get(holder.uid)
+        self._context.rows += state.holders.drop(holder)
+        if job and holder.stage == "leaving":
+            if holder.member in state.members and should_hold(state, job.job, holder.member):  # it was chosen again
+                self._add(holder.uid, state.members[holder.member], holder.since_wall_us, is_new=True)
+            for other in (one for one in state.holders.of(holder.uid) if one.stage == "waiting"):
+                self.put(replace(other, since_wall_us=max(other.since_wall_us, until_wall_us)))
+            if not job.job.standalone and until_wall_us > job.cursor_wall_us:
+                job.cursor_wall_us = until_wall_us
+                self._context.rows.append(job.state_row())
+        self._assign(holder.uid, [], is_new=False)
+
+    def _add(self, uid: int, member: Member, since_wall_us: int, *, is_new: bool) -> None:
+        holder = Holder(uid, member.number, member.node_id, member.name, "waiting", since_wall_us, is_new=is_new)
+        self.put(holder)
+
+    def _lose(self, holder: Holder, wall_us: int) -> None:
+        """Drop the holder on a machine that is gone, and record the ticks that it has not reported as lost."""
+        job = self._state.jobs.get(holder.uid)
+        if job and holder.stage != "waiting":
+            is_due = holder.reported_wall_us < job.next_wall_us <= wall_us  # the cursor rests while a job returns
+            if first := holder.due_wall_us or (job.next_wall_us if is_due else 0):
+                last = max(first, wall_us if is_due else job.cursor_wall_us)
+                reason = f"{NO_REPORT}{holder.name}; the machine was removed"
+                self.record(holder, first, last, int(first == last), Status.LOST, reason)
+        self.release(holder, wall_us)
+
+    def record(self, holder: Holder, first: int, last: int, count: int, status: Status, reason: str) -> Execution:
+        """Store one record for a range of ticks on a holder's machine."""
+        index = self._context.execution_number()
+        record = self.range_of(holder, index, first, last, count, status, reason)
+        job = self._state.jobs[holder.uid]
+        job.recorded += 1
+        self._context.rows += [ExecutionRow(record), job.state_row()]
+        self._context.applied.closed.append(record)
+        self._context.ends(job, record, is_old=status is not Status.SKIPPED)
+        return record
+
+    def range_of(
+        self, holder: Holder, index: int, first: int, last: int, count: int, status: Status, reason: str
+    ) -> Execution:
+        run_id = local_run_id(holder.uid, holder.node_id, -index)
+        return Execution(
+            id=execution_id(self._state.cluster, run_id, holder.node_id, 1),
+            uid=holder.uid,
+            run_id=run_id,
+            index=index,
+            revision=self._state.jobs[holder.uid].revision,
+            attempt=1,
+            trigger="schedule",
+            scheduled_wall_us=first,
+            due_cluster_us=0,
+            start_by_cluster_us=0,
+            node_id=holder.node_id,
+            agent=holder.name,
+            status=status,
+            reason=reason,
+            until_wall_us=last,
+            count=count,
+        )
+
+    # What they have reported
+
+    def ticks(self, entry: entries.LocalTicks) -> object:
+        """Move the cursors of standalone jobs, and note which holders have not reported those ticks yet."""
+        self._context.clock(entry.cluster_us, entry.wall_us, entry.wall_offset_us)
+        for item in entry.items:
+            job = self._state.jobs.get(item.uid)
+            seen = item.revision, item.epoch, item.first_wall_us
+            if job is None or (job.revision, job.epoch, job.next_wall_us) != seen:
+                continue
+            if item.is_late:
+                jump_cursor(self._context, job, item.last_wall_us, item.last_wall_us + 1)
+            job.cursor_wall_us, job.next_wall_us = item.last_wall_us, item.next_wall_us
+            self._context.rows.append(job.state_row())
+            self._context.applied.touched.add(job.uid)
+            for holder in self._state.holders.of(job.uid) if not item.is_quiet else ():
+                known_us = max(holder.reported_wall_us, holder.since_wall_us)
+                if not holder.due_wall_us and item.last_wall_us > known_us:
+                    due_us = item.first_wall_us if item.first_wall_us > known_us else item.last_wall_us
+                    self.put(replace(holder, due_wall_us=due_us))
+        return None
+
+    def silent(self, entry: entries.HoldersSilent) -> object:
+        """Notify once that a holder has not reported a tick. Its next report tells what has happened."""
+        for uid, member in entry.items:
+            job, holder = self._state.jobs.get(uid), self._state.holders.get(uid, member)
+            if job and holder and holder.due_wall_us and not holder.is_silent:
+                self.put(replace(holder, is_silent=True))
+                self._context.applied.touched.add(uid)
+                why = "; it may have run"
+                if holder.stage == "waiting":
+                    leaving = ", ".join(one.name for one in self._state.holders.of(uid) if one.stage == "leaving")
+                    why = f", which waits until {leaving} has stopped the job"
+                due_us = holder.due_wall_us
+                about = self.range_of(holder, 0, due_us, due_us, 1, Status.LOST, f"{NO_REPORT}{holder.name}{why}")
+                self._notifications.silent(job, about, entry.cluster_us)
+        return None
+
+    def _note_result(self, final: Execution) -> None:
+        """Remember which machines fail, so that the success of another one does not hide it."""
+        if final.uid not in self._state.holders.by_job or final.uid not in self._state.jobs:
+            return
+        holder = next((one for one in self._state.holders.of(final.uid) if one.node_id == final.node_id), None)
+        if holder and (final.status is Status.SUCCESS or problem_of(final) == "failure"):
+            status = Status.FAILED if final.status is Status.SKIPPED else final.status
+            self.put(replace(holder, failure="" if status is Status.SUCCESS else status.value))
+            job = self._state.jobs[final.uid]
+            job.last_status = self._state.holders.failure(final.uid) or status.value
+            self._context.rows.append(job.state_row())

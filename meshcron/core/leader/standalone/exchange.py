@@ -1,0 +1,141 @@
+"""Exchanges messages with the holders of standalone jobs: definitions go out, and reports come in."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+
+from msgspec.structs import replace
+
+from meshcron.core.chunks import ENTRY_ITEMS_BYTES, MESSAGE_ITEMS_BYTES, chunked, json_bytes
+from meshcron.core.effects import Alarm, Send
+from meshcron.core.leader.reports import REASON_CHARS_MAX, bounded
+from meshcron.core.shared import Shared
+from meshcron.core.turn import Turn
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Member
+from meshcron.domain.rotation import rotation_of
+from meshcron.formats import entries
+from meshcron.formats.ledger_messages import Fence
+from meshcron.formats.messages import (
+    REPORTS_PER_MESSAGE,
+    Definition,
+    JobReports,
+    LocalReports,
+    Report,
+    ReportAck,
+    Standing,
+)
+
+REPEAT_US = SECOND_US
+"""How often the list is sent again to a machine whose digest still differs."""
+
+DEFINITION_BYTES_MAX = 350_000
+"""The largest size of a job with its secrets and calendars. The rest of a message is for the list."""
+
+
+class Exchange:
+    """Lives for one leader term. Use it only after the term's first entry is applied."""
+
+    def __init__(self, shared: Shared, start_of: Callable[[str], str]) -> None:
+        self._shared = shared
+        self._state = shared.state
+        self._definitions = shared.definitions
+        self._start_of = start_of
+        self._serial = 0
+        self._sent_boot_us: dict[int, int] = {}
+        self.is_changed = True
+        """Whether definitions have changed since the digests of all machines were last compared."""
+        self._proposed: set[str] = set()
+        """The machines whose reports are proposed but not applied yet."""
+        self._oversized: set[int] = set()
+
+    # Definitions
+
+    def compare_all(self, turn: Turn) -> None:
+        """Send its list to each machine that is online and not up to date."""
+        is_changed, self.is_changed = self.is_changed, False
+        for member in self._state.members.values():
+            if self._shared.known.is_heard(member.node_id, turn.now):
+                self._compare(member, turn, at_once=is_changed)
+
+    def heard(self, node_id: str, turn: Turn) -> None:
+        """Check the digest in a heartbeat that has just arrived."""
+        known = self._shared.known.member(node_id)
+        if known and (member := self._state.members.get(known.number)):
+            self._compare(member, turn, at_once=False)
+
+    def _compare(self, member: Member, turn: Turn, *, at_once: bool) -> None:
+        is_due = at_once or turn.now.boot_us >= self._sent_boot_us.get(member.number, 0) + REPEAT_US
+        if is_due and self._shared.has_definitions(member) is False:
+            self._sent_boot_us[member.number] = turn.now.boot_us
+            self._send(member, (), turn)
+
+    def _send(self, member: Member, wanted: Collection[int], turn: Turn) -> None:
+        shared, listed = self._shared, self._definitions.listed(member.number)
+        holders = (self._state.holders.get(one.uid, member.number) for one in listed if one.uid in wanted)
+        found = (self._definitions.definition(one) for one in holders if one and one.stage == "active")
+        room = MESSAGE_ITEMS_BYTES - json_bytes(listed)
+        some = tuple(next(chunked((one for one in found if self._fits(one, turn)), json_bytes, room), ()))
+        if wanted and not some:
+            return
+        self._serial += 1
+        message = Standing(
+            fence=Fence(shared.runner.fencing.fence.generation, shared.ledger.term),
+            serial=self._serial,
+            start_id=self._start_of(member.node_id),
+            wall_us=shared.clock.wall_us(turn.now),
+            listed=listed,
+            definitions=some,
+            retired_keys=tuple(rotation_of(self._state.resources).retired if any(one.secrets for one in some) else ()),
+        )
+        turn.at_once(Send(member.node_id, message))
+
+    def _fits(self, definition: Definition, turn: Turn) -> bool:
+        if json_bytes(definition) <= DEFINITION_BYTES_MAX:
+            return True
+        if definition.uid not in self._oversized:
+            self._oversized.add(definition.uid)
+            why = f"{definition.job.name} is too large with its secrets and calendars, and is not sent to its machines"
+            turn.at_once(Alarm("standalone_too_large", f"{why}; make them smaller"))
+        return False
+
+    # Reports
+
+    def reports(self, sender: str, message: LocalReports, turn: Turn) -> None:
+        """Propose a machine's new reports. They are untrusted, like all results. The machine repeats what is lost."""
+        member = self._state.member_of(sender)
+        if member is None:
+            return
+        if message.wanted:
+            self._send(member, frozenset(message.wanted), turn)
+        if not message.items or sender in self._proposed or not self._shared.ledger.can_propose(turn.now.boot_us):
+            return
+        if sum(len(one.reports) for one in message.items) > REPORTS_PER_MESSAGE:
+            return
+        items = tuple(self._new(member, one) for one in message.items if one.reports)
+        if all(not one.reports for one in items):
+            self._acknowledge(sender, message.items, turn)
+        elif json_bytes(items) <= ENTRY_ITEMS_BYTES + 100 * REPORTS_PER_MESSAGE:
+            self._proposed.add(sender)
+            cluster_us = self._shared.clock.cluster_us(turn.now)
+            self._shared.ledger.propose(entries.LocalRuns(cluster_us, sender, message.wall_us, items), turn)
+
+    def _new(self, member: Member, some: JobReports) -> JobReports:
+        """Leave out the reports that are applied. Only the log can tell that a machine holds no such job."""
+        holder = self._state.holders.get(some.uid, member.number)
+        known = holder.number if holder and holder.grant == some.grant else 0
+        return replace(some, reports=tuple(_bounded(one) for one in some.reports if one.number > known))
+
+    def applied(self, entry: entries.LocalRuns, turn: Turn) -> None:
+        self._proposed.discard(entry.sender)
+        self._acknowledge(entry.sender, entry.items, turn)
+
+    def _acknowledge(self, sender: str, items: tuple[JobReports, ...], turn: Turn) -> None:
+        numbers = tuple((one.uid, one.grant, one.reports[-1].number) for one in items if one.reports)
+        turn.after_writes(Send(sender, ReportAck(numbers, self._state.applied[0])))
+
+
+def _bounded(report: Report) -> Report:
+    paused = report.paused and replace(report.paused, tag="", by=report.paused.by[:REASON_CHARS_MAX])
+    result = bounded(replace(report.result, execution_id="")) if report.result else None
+    return replace(report, reason=report.reason[:REASON_CHARS_MAX], paused=paused, result=result)

@@ -1,0 +1,165 @@
+"""Starts or skips the ticks of this machine's standalone jobs, by its own wall clock and the rules of due_ticks.py."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import cache
+
+from meshcron.core.due_ticks import MISSED, DueTicks, is_late
+from meshcron.core.runner.runner import STARTS_PER_TURN, Runner
+from meshcron.core.schedule.quiet import Quiet
+from meshcron.core.standalone.backlog import Backlog
+from meshcron.core.standalone.holds import Hold
+from meshcron.core.turn import Turn
+from meshcron.domain.constants import INDEFINITE_US
+from meshcron.domain.model import execution_id, local_run_id
+from meshcron.domain.reasons import OVERLAP
+from meshcron.formats.entries import Skip
+from meshcron.formats.messages import Definition, Order, Report
+
+
+class LocalScheduler:
+    """Decides the due ticks of all holds."""
+
+    def __init__(self, holds: Mapping[int, Hold], backlog: Backlog, runner: Runner) -> None:
+        self._holds = holds
+        self._backlog = backlog
+        self._runner = runner
+        self.rules = DueTicks()
+        self.next_wall_us = 0
+        """When to look at the holds again."""
+        self._looked_wall_us = 0
+        self._blocked_at: int | None = None
+        """`Runner.freed` when a due tick last had to wait for a slot, or for the end of a run."""
+
+    def advance(self, turn: Turn) -> None:
+        """Decide the ticks that are due, oldest first, as far as one turn allows."""
+        wall_us, runner = turn.now.wall_us, self._runner
+        is_idle = self._looked_wall_us <= wall_us < self.next_wall_us and self._blocked_at in (None, runner.freed)
+        self._looked_wall_us = wall_us
+        if is_idle:
+            return
+        self.rules.spent = 0
+        holds = [hold for hold in self._holds.values() if hold.definition]
+        for hold in holds:
+            if hold.state.cursor_wall_us > wall_us:
+                self._step_back(hold, turn)
+        due = sorted((one for one in holds if 0 < one.state.next_wall_us <= wall_us), key=_tick_of)
+        busy_jobs, blocked = cache(runner.busy_jobs), set()
+        for hold in due:
+            if self.rules.spent >= STARTS_PER_TURN:
+                break
+            is_busy = hold.state.job.concurrency == "forbid" and hold.mark.uid in busy_jobs()
+            if not runner.has_slot or not self._decide(hold, turn, is_busy=is_busy):
+                blocked.add(hold)
+        self._blocked_at = runner.freed if blocked else None
+        ticks = (hold.state.next_wall_us for hold in holds if hold not in blocked)
+        self.next_wall_us = min(filter(None, ticks), default=INDEFINITE_US)
+
+    def look_again(self) -> None:
+        self.next_wall_us = 0
+
+    def _step_back(self, hold: Hold, turn: Turn) -> None:
+        """Move a job's cursor back to the clock. It remembers the times that it has decided."""
+        wall_us = self.rules.landed_wall_us = turn.now.wall_us
+        hold.state.next_wall_us = self.rules.tick_after_step(hold.state, wall_us)
+        hold.jump(wall_us, wall_us + 1)
+        hold.save(turn)
+
+    def _decide(self, hold: Hold, turn: Turn, *, is_busy: bool) -> bool:
+        """Decide a job's next tick. Returns False if it is a catch-up that has to wait for the end of a run."""
+        state, wall_us = hold.state, turn.now.wall_us
+        self.rules.spent += 1
+        if seat := self.rules.resume(state, wall_us, 0, has_landed=is_late(state, wall_us)):
+            hold.jump(seat[3], seat[3] + 1)
+            state.next_wall_us = seat[4]
+            self._backlog.add(hold, Report("position"), turn)
+            return True
+        found = self.rules.decide(state, wall_us, hold.quiet, hold.quiet)
+        if isinstance(found, Quiet):
+            self._skip(hold, self.rules.skip_quiet(state, found, wall_us), turn)
+        elif isinstance(found, Skip):
+            self._skip(hold, found, turn)
+        elif not is_busy:
+            self._start(hold, turn, is_catch_up=found == "catch_up")
+        elif found == "catch_up":
+            return False
+        else:
+            self._skip(hold, self.rules.skip(state, state.next_wall_us, OVERLAP), turn)
+        return True
+
+    def _skip(self, hold: Hold, skip: Skip, turn: Turn) -> None:
+        if is_late(hold.state, turn.now.wall_us):
+            hold.jump(skip.to_wall_us, skip.to_wall_us + 1)
+        hold.state.cursor_wall_us, hold.state.next_wall_us = skip.to_wall_us, skip.next_wall_us
+        report = Report(
+            "skipped",
+            tick_wall_us=skip.from_wall_us,
+            until_wall_us=skip.to_wall_us,
+            count=skip.count,
+            reason=skip.reason,
+        )
+        self._backlog.add(hold, report, turn)
+
+    def _start(self, hold: Hold, turn: Turn, *, is_catch_up: bool) -> None:
+        """Start a tick. The mark is written in one transaction with the execution's state `starting`."""
+        state, mark = hold.state, hold.mark
+        tick, run = state.next_wall_us, hold.next_number(turn.now.wall_us)
+        run_id = local_run_id(mark.uid, mark.node_id, run)
+        order = Order(
+            execution_id=execution_id(mark.cluster, run_id, mark.node_id, 1),
+            node_id=mark.node_id,
+            uid=mark.uid,
+            revision=state.revision,
+            digest=hold.spec_digest,
+            run_id=run_id,
+            attempt=1,
+            scheduled_wall_us=tick,
+            due_cluster_us=0,
+            start_by_cluster_us=0,
+            wait_until_cluster_us=0,
+            timeout_us=state.job.timeout_us,
+        )
+        start = Report("started", run=run, revision=state.revision, tick_wall_us=tick, is_catch_up=is_catch_up)
+        mark.running[order.execution_id] = start
+        state.cursor_wall_us, state.next_wall_us = tick, self.rules.next_tick(state, tick)
+        hold.save(turn)
+        self._runner.start_local(order, hold.spec, turn)
+
+    # New definitions
+
+    def begin(self, hold: Hold, new: Definition, floor_wall_us: int, turn: Turn) -> None:
+        """Start to schedule a job that has no mark. No tick up to `floor_wall_us` starts, by either clock."""
+        hold.define(new, turn)
+        hold.state.cursor_wall_us = max(new.since_wall_us, floor_wall_us)
+        if floor_wall_us and turn.now.wall_us > hold.state.cursor_wall_us:
+            hold.jump(turn.now.wall_us, turn.now.wall_us)
+        hold.state.next_wall_us = self.rules.next_tick(hold.state, hold.state.cursor_wall_us)
+        self._backlog.add(hold, Report("received"), turn)
+
+    def redefine(self, hold: Hold, new: Definition, turn: Turn) -> None:
+        """Replace a job's definition. Ticks that were due before the edit are caught up if it has left them alone."""
+        state, old = hold.state, hold.definition
+        quiet = hold.quiet(state, state.next_wall_us) if old and state.next_wall_us else None
+        is_same = old is not None and old.job.timing == new.job.timing
+        until_us = min(new.since_wall_us, turn.now.wall_us)
+        if quiet and state.next_wall_us <= until_us:
+            self._skip(hold, self.rules.skip(state, min(until_us, quiet.until_wall_us - 1), quiet.reason), turn)
+        if not is_same and 0 < state.next_wall_us <= until_us:
+            self._skip(hold, self.rules.skip(state, until_us, MISSED), turn)
+        hold.define(new, turn)
+        if not is_same:
+            cursor_us = max(state.cursor_wall_us, new.since_wall_us)
+            hold.jump(cursor_us, cursor_us)
+            state.next_wall_us = self.rules.next_tick(state, cursor_us)
+            self._backlog.add(hold, Report("position"), turn)
+
+    def follow_leader(self, hold: Hold, reported_wall_us: int) -> None:
+        """Pass over the ticks that this machine has reported but no longer knows, because its disk was rolled back."""
+        state = hold.state
+        if hold.definition and reported_wall_us > state.cursor_wall_us:
+            state.cursor_wall_us, state.next_wall_us = reported_wall_us, self.rules.next_tick(state, reported_wall_us)
+
+
+def _tick_of(hold: Hold) -> int:
+    return hold.state.next_wall_us

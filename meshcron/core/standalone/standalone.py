@@ -1,0 +1,266 @@
+"""This machine's side of standalone jobs: stores what the leader sends, and sends it the reports."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from meshcron.core.catalog.outcomes import status_of
+from meshcron.core.effects import Respond, Send
+from meshcron.core.runner.runner import Runner
+from meshcron.core.settings import Settings
+from meshcron.core.standalone.backlog import Backlog
+from meshcron.core.standalone.holds import DEFINITION, MARK, Hold, Mark
+from meshcron.core.standalone.scheduler import LocalScheduler
+from meshcron.core.turn import Turn
+from meshcron.domain.constants import INDEFINITE_US, SECOND_US
+from meshcron.domain.model import Instant
+from meshcron.domain.standalone import LastResult, LocalJob, PauseLocally
+from meshcron.errors import NotFound
+from meshcron.formats.ledger_messages import Fence
+from meshcron.formats.messages import Definition, Listed, LocalReports, Order, Report, ReportAck, ResultItem, Standing
+from meshcron.formats.rows import Drop, Loaded
+
+WAIT_US = 8 * SECOND_US
+"""How long after a start or a suspend the jobs wait for the leader. A tick that is due meanwhile still runs."""
+
+GAP_US = 5 * SECOND_US
+"""If the wall clock moves this far between two turns, the machine was suspended or restored from a snapshot."""
+
+RESEND_US = SECOND_US
+
+ANNOUNCE_US = SECOND_US // 5
+"""How often running executions are looked for, to report their start. Most commands finish sooner."""
+
+UNCONFIRMED = -1
+"""The digest in heartbeats that asks the leader for its list."""
+
+
+class Standalone:
+    """The standalone jobs that this machine holds. Call `advance` after each event while there are `holds`."""
+
+    def __init__(self, settings: Settings, loaded: Loaded, runner: Runner) -> None:
+        self._settings = settings
+        self._runner = runner
+        runner.local = self
+        rows = {row.key: row.value for row in loaded.standalone}
+        marks = (key.removeprefix(MARK) for key in rows if key.startswith(MARK))
+        self.holds = {int(uid): Hold.load(rows[MARK + uid], rows.get(DEFINITION + uid, "")) for uid in marks}
+        self.backlog = Backlog(loaded.standalone)
+        self._scheduler = LocalScheduler(self.holds, self.backlog, runner)
+        self.digest = 0
+        """The sum of the digests of the jobs that are on disk, or UNCONFIRMED."""
+        self._unsaved: tuple[int, int] | None = None
+        """A newer digest, and the number of the write that stores its jobs; 0 = that of the current turn."""
+        self._heard = Fence(), 0
+        """The fence and the serial number of the newest list."""
+        self._wall_us = 0
+        self._wait_until_boot_us = 0
+        self._send_boot_us = 0
+        """When the next message may be sent. An acknowledgement ends the wait."""
+        self._announce_boot_us = 0
+
+    def start(self, turn: Turn) -> None:
+        """Drop the jobs that were stored under another node id, as in a data directory that was adopted."""
+        for hold in [one for one in self.holds.values() if one.mark.node_id != self._settings.node_id]:
+            self._drop(hold, turn)
+
+    # Time
+
+    def next_wakeup(self, now: Instant) -> int:
+        tick_us = now.boot_us + self._scheduler.next_wall_us - now.wall_us
+        wakeup = INDEFINITE_US if self._runner.stopping else max(tick_us, self._wait_until_boot_us)
+        if self._runner.leader and self.backlog.count:
+            wakeup = min(wakeup, self._send_boot_us)
+        return min(wakeup, self._announce_boot_us or wakeup)
+
+    def advance(self, turn: Turn, persists: int, durable: int) -> None:
+        """Start the ticks that are due, and send reports. `persists` and `durable` are numbers of disk writes."""
+        self._note_time(turn.now)
+        if turn.now.boot_us >= self._wait_until_boot_us and not self._runner.stopping:
+            self._scheduler.advance(turn)
+        if turn.now.boot_us >= self._announce_boot_us:
+            self._announce(turn)
+        if self._runner.leader and self.backlog.count and turn.now.boot_us >= self._send_boot_us:
+            self._send(turn)
+        if self._unsaved:
+            digest, write = self._unsaved
+            self._unsaved = digest, write or persists + bool(turn.rows)
+            if durable >= self._unsaved[1]:
+                self.digest, self._unsaved = digest, None
+
+    def _note_time(self, now: Instant) -> None:
+        if now.wall_us - self._wall_us > GAP_US:
+            self._scheduler.rules.landed_wall_us = now.wall_us
+            if self.holds:
+                self._wait_until_boot_us, self.digest, self._unsaved = now.boot_us + WAIT_US, UNCONFIRMED, None
+        self._wall_us = now.wall_us
+
+    # Definitions
+
+    def standing(self, sender: str, message: Standing, turn: Turn) -> None:
+        """Take over the leader's list of this machine's jobs, and ask for the definitions that are missing."""
+        fencing = self._runner.fencing
+        is_stale = message.fence < fencing.fence or (message.fence, message.serial) <= self._heard
+        if is_stale or message.start_id != self._settings.start_id:
+            return
+        fencing.obey(message.fence, turn)
+        self._heard = message.fence, message.serial
+        self._note_time(turn.now)
+        grants = {(one.uid, fencing.cluster, one.grant) for one in message.listed}
+        for hold in list(self.holds.values()):
+            if (hold.mark.uid, hold.mark.cluster, hold.mark.grant) not in grants:
+                self._drop(hold, turn)
+        given = {one.uid: one for one in message.definitions}
+        wanted = [one.uid for one in message.listed if not self._take(one, given.get(one.uid), message.wall_us, turn)]
+        if wanted:
+            turn.at_once(Send(sender, LocalReports(max(0, turn.now.wall_us), wanted=tuple(wanted))))
+        else:
+            self._wait_until_boot_us = 0
+        self._scheduler.look_again()
+        self._unsaved = sum(hold.mark.digest for hold in self.holds.values()), 0
+
+    def _take(self, listed: Listed, given: Definition | None, leader_wall_us: int, turn: Turn) -> bool:
+        """Bring one job up to date. Returns False if that needs its definition."""
+        hold = self.holds.get(listed.uid)
+        if hold and listed.number > hold.mark.number:
+            hold.mark.number = listed.number
+            self._scheduler.follow_leader(hold, listed.reported_wall_us)
+            hold.save(turn)
+        if hold and hold.mark.digest == listed.digest:
+            return True
+        if given is None and not listed.is_leaving:
+            return False
+        is_first = hold is None
+        if hold is None:
+            mark = Mark(listed.uid, self._runner.fencing.cluster, self._settings.node_id, listed.grant)
+            hold = self.holds[listed.uid] = Hold(mark)
+            mark.number = listed.number
+        hold.mark.digest = listed.digest
+        floor_us = 0 if listed.is_new else max(leader_wall_us, listed.reported_wall_us)
+        if given is None:
+            if is_first and floor_us:
+                hold.state.cursor_wall_us = max(floor_us, turn.now.wall_us)
+            hold.undefine(turn)
+            hold.mark.stage = "leaving"
+            self._release_if_idle(hold, turn)
+        elif is_first:
+            self._scheduler.begin(hold, given, floor_us, turn)
+        else:
+            self._scheduler.redefine(hold, given, turn)
+        hold.save(turn)
+        return True
+
+    def _release_if_idle(self, hold: Hold, turn: Turn) -> None:
+        if hold.mark.stage == "leaving" and not hold.mark.running:
+            hold.mark.stage = "released"
+            self.backlog.add(hold, Report("released"), turn)
+        if not hold.definition:
+            self._runner.erase_specs(hold.mark.uid, turn)
+
+    def _drop(self, hold: Hold, turn: Turn) -> None:
+        uid = hold.mark.uid
+        hold.undefine(turn)
+        self._runner.erase_specs(uid, turn)
+        self._scheduler.rules.forget(uid)
+        self.backlog.acknowledge(uid, hold.mark.number, turn)
+        turn.write(Drop("standalone", (f"{MARK}{uid}",)))
+        del self.holds[uid]
+
+    def removed(self, turn: Turn) -> None:
+        """Stop all jobs, because a member says that this machine was removed. If it is wrong, the leader resends
+        them."""
+        for hold in [one for one in self.holds.values() if one.definition]:
+            hold.undefine(turn)
+            hold.mark.digest, self.digest, self._unsaved = 0, UNCONFIRMED, None
+            hold.save(turn)
+            self._runner.erase_specs(hold.mark.uid, turn)
+
+    # Runs, for the runner
+
+    def excludes(self, uid: int) -> bool:
+        """Whether a run that this machine has started itself forbids another one of its job."""
+        hold = self.holds.get(uid)
+        return hold is not None and bool(hold.mark.running) and hold.state.job.concurrency == "forbid"
+
+    def finished(self, order: Order, item: ResultItem, turn: Turn) -> bool:
+        """Take the result of an execution into the backlog. Returns False if it is not one that this machine holds."""
+        hold = self.holds.get(order.uid)
+        start = hold.mark.running.pop(order.execution_id, None) if hold else None
+        if hold is None or start is None:
+            return False
+        ending = item.ending
+        finished_us, code = (ending.finished_wall_us, ending.exit_code) if ending else (0, None)
+        hold.mark.last = LastResult(status_of(item).value, item.reason, start.tick_wall_us, finished_us, code)
+        self.backlog.add(hold, replace(start, kind="ended", result=item), turn)
+        self._release_if_idle(hold, turn)
+        return True
+
+    # Reports
+
+    def _announce(self, turn: Turn) -> None:
+        """Report the start of runs that go on. Their results can then not be merged, so this waits for an empty
+        backlog of their job."""
+        is_due, self._announce_boot_us = self._announce_boot_us > 0, 0
+        for hold in self.holds.values() if self._runner.leader and self._runner.busy else ():
+            if hold.mark.uid in self.backlog.reports:
+                continue
+            for id_, start in hold.mark.running.items():
+                if start.started_wall_us:
+                    continue
+                if is_due and (started_us := self._runner.started_wall_us(id_)):
+                    hold.mark.running[id_] = replace(start, started_wall_us=started_us)
+                    self.backlog.add(hold, hold.mark.running[id_], turn)
+                else:
+                    self._announce_boot_us = turn.now.boot_us + ANNOUNCE_US
+
+    def _send(self, turn: Turn) -> None:
+        self._send_boot_us = turn.now.boot_us + RESEND_US
+        items = tuple(self.backlog.oldest(lambda uid: self.holds[uid].mark.grant))
+        turn.after_writes(Send(self._runner.leader, LocalReports(max(0, turn.now.wall_us), items)))
+
+    def acknowledged(self, message: ReportAck, turn: Turn) -> None:
+        for uid, grant, number in message.items:
+            hold, before = self.holds.get(uid), self.backlog.count
+            if hold is not None and hold.mark.grant == grant:
+                self.backlog.acknowledge(uid, number, turn)
+                if self.backlog.count < before:
+                    hold.mark.recorded_index, self._send_boot_us = message.index, 0
+                    hold.save(turn)
+
+    # For users of this machine
+
+    def pause(self, call_id: str, command: PauseLocally, turn: Turn) -> None:
+        found = [one for one in self.holds.values() if one.definition and command.name in ("", one.state.job.name)]
+        if command.name and not found:
+            turn.at_once(Respond(call_id, NotFound("standalone job on this machine", command.name)))
+            return
+        for hold in found:
+            if hold.mark.paused != command.pause:
+                hold.mark.paused = command.pause
+                self.backlog.add(hold, Report("position"), turn)
+        turn.after_writes(Respond(call_id, tuple(sorted(one.state.job.name for one in found))))
+
+    def jobs(self) -> list[LocalJob]:
+        """Return the jobs that this machine starts by itself, by name."""
+        found = []
+        for hold in (one for one in self.holds.values() if one.definition):
+            state, mark = hold.state, hold.mark
+            quiet = hold.quiet(state, state.next_wall_us) if state.next_wall_us else None
+            reports = self.backlog.reports.get(mark.uid, ())
+            job = LocalJob(
+                job=state.job,
+                next_wall_us=state.next_wall_us,
+                suppressed=quiet.reason if quiet else "",
+                paused=mark.paused,
+                running=len(mark.running),
+                last=mark.last,
+                unreported=sum(one.kind in ("ended", "skipped") for one in reports),
+            )
+            found.append(job)
+        return sorted(found, key=lambda one: one.job.name)
+
+    def may_lack_record(self, execution_id: str, applied_index: int) -> bool:
+        """Whether the record of an execution may still be on its way to this agent. `applied_index` is its position in
+        the log, or 0 if it has no copy."""
+        is_behind = applied_index > 0 and any(one.mark.recorded_index > applied_index for one in self.holds.values())
+        return is_behind or execution_id in self.backlog.execution_ids
