@@ -27,6 +27,7 @@ from meshcron.domain.constants import SECOND_US
 from meshcron.domain.diagnosis import TRY_DOCTOR, AgentWarning, EtcdHealth, Subject, tcp_ports
 from meshcron.domain.model import Condition, Execution, Instant, Status, effective_tags
 from meshcron.domain.notices import Delivery
+from meshcron.domain.standalone import LocalJob
 from meshcron.formats.ledger_messages import generation_number
 from meshcron.formats.messages import Endpoint, MemberInfo, Profile
 from meshcron.service.cluster_views import ALIVE, FAILED, LEAVING, AgentView, MemberView
@@ -407,6 +408,18 @@ class AgentStatus:
     def run_counts(self, uid: int) -> RunCounts:
         """Return the counts of a job's run results since this agent started."""
         return self._agent.run_counts.get(uid) or RunCounts()
+
+    def has_definitions(self, node_id: str) -> bool | None:
+        """Whether a member has stored its current standalone jobs. None if this agent cannot tell: in a large cluster,
+        only the leader receives the heartbeats of all members."""
+        agent, member = self._agent, self._agent.state.member_of(node_id)
+        leads = agent.leader == self._info.node_id
+        is_known = leads or node_id in agent.ring.failed or agent.is_heard(node_id, self._now())
+        return agent.shared.has_definitions(member) if member and is_known else None
+
+    def local_jobs(self) -> Sequence[LocalJob]:
+        """Return the standalone jobs that this machine has stored. This needs no cluster."""
+        return self._agent.standalone.jobs()
 
     def cluster_wall_us(self) -> int:
         """Return the time that the cluster uses to decide when runs are due, in microseconds since the Unix epoch.

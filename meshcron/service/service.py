@@ -219,11 +219,16 @@ class Service:
         return self.catalog.wait_reasons(self.job(name).uid)
 
     def runnable(self) -> Callable[[Job], bool]:
-        """A predicate: does an online machine have the tags of a job? It caches the result for each set of tags."""
+        """A predicate: does an online machine have the tags of a job? It caches the result for each set of tags.
+
+        The machine of a standalone job need not be online.
+        """
         alive = [member for member in self.cluster.member_views() if member.status == ALIVE]
         known: dict[frozenset[tuple[str, str]], bool] = {}
 
         def can_run(job: Job) -> bool:
+            if job.standalone and self.job_uid(job.name) in self.catalog.holders.by_job:
+                return True
             wanted = without_counts(job.tags)
             tags = frozenset(wanted.items())
             if tags not in known:

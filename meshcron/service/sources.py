@@ -12,6 +12,7 @@ from meshcron.domain.commands import JobView, PutJob, RunCounts
 from meshcron.domain.model import Execution, Job, Resource, ResourceKind, Selection, Status, Token
 from meshcron.domain.notices import Delivery
 from meshcron.domain.pauses import Paused
+from meshcron.domain.standalone import Holder, LocalJob
 from meshcron.formats.pending import WaitingRun
 from meshcron.service.cluster_views import AgentView, MemberView
 
@@ -67,6 +68,14 @@ class JobAttributes(Protocol):
         """Its open executions."""
 
 
+class HolderSource(Protocol):
+    """The machines of the standalone jobs."""
+
+    @property
+    def by_job(self) -> Mapping[int, Mapping[int, Holder]]: ...
+    def of(self, uid: int) -> list[Holder]: ...
+
+
 class CatalogSource(Protocol):
     """The committed state of jobs, tokens and members, held in memory by the core. The service only reads it."""
 
@@ -94,6 +103,8 @@ class CatalogSource(Protocol):
     def paused_parts(self) -> Mapping[str, Paused]:
         """The pauses by tag. The key "" holds the details of the pause of the whole cluster."""
 
+    @property
+    def holders(self) -> HolderSource: ...
     @property
     def waiting(self) -> Mapping[str, WaitingRun]: ...
     def wait_reasons(self, uid: int) -> Mapping[str, str]: ...
@@ -140,6 +151,8 @@ class ClusterSource(Protocol):
     def why_not_ready(self) -> str | None: ...
     def run_counts(self, uid: int) -> RunCounts: ...
     def why_waiting(self, execution: Execution) -> str: ...
+    def has_definitions(self, node_id: str) -> bool | None: ...
+    def local_jobs(self) -> Sequence[LocalJob]: ...
 
 
 class ScheduleSource(Protocol):

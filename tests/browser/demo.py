@@ -130,7 +130,7 @@ class DemoCluster(FakeCluster):
         for row in self.rows if job.lock else ():
             name = self.job_name(row.uid) if row.status is Status.RUNNING and row.started_wall_us < due_us else None
             if name and self.views[name].job.lock == job.lock:
-                return self.holders.setdefault(job.lock, f"{name} on {row.agent}")
+                return self.lock_holders.setdefault(job.lock, f"{name} on {row.agent}")
         return ""
 
     def _machines(self, job: Job, random: Random) -> list[str]:

@@ -17,6 +17,7 @@ from meshcron.formats.rows import LOCK, Drop, DropHistory, ExecutionRow, JobRow,
 from meshcron.service.cluster_views import MemberView
 from meshcron.service.schema import views
 from meshcron.service.service import Service
+from meshcron.service.standalone import MachineNotes, Note
 
 TURN_SECONDS = 1.0
 """The time between two messages. All clients share one timer, which runs only while there are clients."""
@@ -62,6 +63,7 @@ class Changes:
         self._names: Sequence[str] = ()
         self._members: dict[str, MemberView] = {}
         self._leader = ("", "")
+        self._notes: dict[int, list[Note]] = {}
         self.turns = 0
         """How many rounds of events have been sent."""
         self._timer: asyncio.TimerHandle | None = None
@@ -159,12 +161,16 @@ class Changes:
     # What changed
 
     def _poll(self) -> None:
-        """Notes the changes that the log does not report: member states, the leader, and deleted jobs."""
+        """Notes the changes that the log does not report: members, the leader, deleted and standalone jobs."""
         names = self._service.job_names()
         if names is not self._names:  # the same list until a job is added or deleted
             for name in set(self._names).difference(names):
                 self._note("job", name, name)
             self._names = names
+        before, self._notes = self._notes, MachineNotes(self._service).all()
+        for uid in sorted(before.keys() | self._notes.keys()):
+            if before.get(uid) != self._notes.get(uid):
+                self._note_job(uid)
         members = {one.node_id: one for one in self._service.cluster.member_views()}
         leader = next(((one.node_id, one.name) for one in members.values() if one.leader), ("", ""))
         if leader != self._leader:

@@ -24,6 +24,7 @@ from meshcron.service.schema.json_types import Name, Texts, about, one_of
 from meshcron.service.schema.query import Paging, Query
 from meshcron.service.service import Service
 from meshcron.service.sources import JobAttributes
+from meshcron.service.standalone import MachineNotes
 
 UNCACHED_MAX = 2000
 """A search through at most this many jobs takes 1-2 ms, and is not cached."""
@@ -111,15 +112,15 @@ class JobLists:
         self.turnstile = Turnstile()
         """All readers of long lists pass it between batches, so a due run waits for only one."""
 
-    def show(self, view: JobView) -> JobJson:
-        """Renders a job for a response, including the fields that come from its executions."""
+    def show(self, view: JobView, notes: MachineNotes | None = None) -> JobJson:
+        """Renders a job for a response, with the fields that come from its executions. A list shares `notes`."""
         attrs = self._service.catalog.named(view.job.name)
         last_run = None  # the job was just deleted, or has run since: a repeated write gets its first view again
         if attrs and (attrs.success_count, attrs.error_count) == (view.success_count, view.error_count):
             last_run = self._last_runs.of(attrs)
         if (real := self._service.coming(view.job, 1)) is not None:
             view = replace(view, next_wall_us=next(iter(real), None))
-        return views.job(
+        shown = views.job(
             view,
             self._service.skip_reason(view),
             last_run,
@@ -128,6 +129,13 @@ class JobLists:
             self._service.catalog.waits_for(view.uid),
             self._last_runs.missed.of(attrs) if attrs and last_run else None,
         )
+        holders = self._service.catalog.holders
+        if view.job.standalone or view.uid in holders.by_job:
+            shown["standalone_state"] = {
+                "machines": sorted(one.name for one in holders.of(view.uid)),
+                "notes": [views.note(one) for one in (notes or MachineNotes(self._service)).of(view.uid)],
+            }
+        return shown
 
     def _armed_us(self, view: JobView) -> int | None:
         """The next tick that is already decided. It comes before `next_wall_us`. Past ticks are ignored, because they

@@ -31,6 +31,7 @@ from meshcron.service.schema.bodies import JsonObject
 from meshcron.service.schema.job_schema import JobInput, JobJson, RecentRunJson
 from meshcron.service.schema.job_warnings import managed_by_apply, managed_children, warnings
 from meshcron.service.schema.json_types import Name, about
+from meshcron.service.standalone import MachineNotes
 from meshcron.service.timeline import usual_us
 
 RECENT_MAX = 100
@@ -67,7 +68,8 @@ class JobsHandler(Handler):
         service, lists = self.context.service, self.context.job_lists
         recent = self.query.whole("recent", 1, RECENT_MAX) or 0
         names, total = await lists.choose(self.query)
-        jobs = (lists.show(view) | self._recent(name, recent) for name in names for view in service.jobs([name]))
+        notes, views = MachineNotes(service), (view for name in names for view in service.jobs([name]))
+        jobs = (lists.show(view, notes) | self._recent(view.job.name, recent) for view in views)
         return Listing(batches(jobs), total)
 
     @save_operation

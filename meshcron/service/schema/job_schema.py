@@ -10,6 +10,7 @@ from meshcron.domain.field_types import Field, FieldType
 from meshcron.domain.job_fields import FIELDS, default_of, default_text
 from meshcron.domain.model import SecretForm
 from meshcron.service.schema.json_types import Duration, Name, Time, about, one_of
+from meshcron.service.standalone import KINDS
 
 _MAP_VALUES: dict[str, Any] = {"secrets": SecretForm, "maps": dict[str, str]}
 """The type of the values of a map, unless they are strings."""
@@ -107,6 +108,23 @@ class SeenJson(TypedDict):
     at: Time
 
 
+class NoteJson(TypedDict):
+    """Something about a standalone job on one machine that its results do not show."""
+
+    kind: Annotated[str, one_of(*KINDS)]
+    machine: str
+    text: str
+    since: NotRequired[Time]
+    until: NotRequired[Time]
+
+
+class StandaloneJson(TypedDict):
+    """Present if the job is standalone, or if a machine may still start it by itself."""
+
+    machines: Sequence[str]
+    notes: Annotated[Sequence[NoteJson], about("The most important first. With no_report, the status may be outdated.")]
+
+
 class RecentRunJson(TypedDict):
     run_id: str
     status: str
@@ -129,6 +147,7 @@ class JobStateJson(TypedDict):
     dependent_jobs: Sequence[str]
     missed: NotRequired[MissedJson]
     seen: NotRequired[SeenJson]
+    standalone_state: NotRequired[StandaloneJson]
     warnings: NotRequired[Annotated[Sequence[str], about("Likely mistakes in the request, which still succeeded.")]]
     words: NotRequired[Annotated[str, about("With ?recent: the schedule in words.")]]
     usual_ms: NotRequired[Annotated[int, about("With ?recent: the median duration of successful runs.")]]

@@ -18,8 +18,9 @@ from meshcron.service.last_run import LastRun
 from meshcron.service.missed_run import MissedRun
 from meshcron.service.schema import job_json
 from meshcron.service.schema.bodies import JsonObject
-from meshcron.service.schema.job_schema import JobJson, JobStateJson
+from meshcron.service.schema.job_schema import JobJson, JobStateJson, NoteJson
 from meshcron.service.seen import seen_missed, seen_of
+from meshcron.service.standalone import Note
 from meshcron.text.durations import go_format
 from meshcron.text.times import NEVER, instant_text
 
@@ -91,6 +92,16 @@ def job(
         state["seen"] = {"run_id": seen.run_id, "by": seen.by, "at": instant_text(seen.at_us)}
     shown = definition(view.job)
     shown.update(state)
+    return shown
+
+
+def note(one: Note) -> NoteJson:
+    """A note about a machine of a standalone job."""
+    shown: NoteJson = {"kind": one.kind, "machine": one.machine, "text": one.text}
+    if one.since_wall_us:
+        shown["since"] = instant_text(one.since_wall_us)
+    if one.until_wall_us:
+        shown["until"] = instant_text(one.until_wall_us)
     return shown
 
 

@@ -18,6 +18,7 @@ import msgspec
 from meshcron.api.access.settings import ApiSettings, allowed_hosts
 from meshcron.api.routes import make_app
 from meshcron.api.server import serve
+from meshcron.core.catalog.state.holders import HolderStates
 from meshcron.domain.commands import (
     AssignTags,
     ClearHistory,
@@ -57,6 +58,7 @@ from meshcron.domain.model import (
     Trigger,
 )
 from meshcron.domain.pauses import Paused
+from meshcron.domain.standalone import Holder, LocalJob
 from meshcron.errors import Conflict, InvalidSchedule, NoLeader, NotFound, PreconditionFailed, UnknownJob
 from meshcron.formats.pending import WaitingRun
 from meshcron.formats.protocol import PROTOCOL
@@ -106,7 +108,11 @@ class FakeCluster(FakeNotifications):
         """Why the runs of a job wait, by its uid and by run."""
         self.protocols: dict[str, int] = {}
         """The protocols of older members, by name."""
-        self.holders: dict[str, str] = {}
+        self.lock_holders: dict[str, str] = {}
+        self.holders = HolderStates()
+        self.received: dict[str, bool | None] = {}
+        """Whether a member has its standalone jobs, by name. The default is True."""
+        self.local: list[LocalJob] = []
         self.paused_parts: dict[str, Paused] = {}
         self.outputs: dict[str, bytes] = {}
         self.unread: BaseException | None = None
@@ -160,6 +166,11 @@ class FakeCluster(FakeNotifications):
     def add_job(self, name: str, **fields: Any) -> JobView:
         job = Job(name=name, **{"schedule": "@daily", "command": "true", **fields})
         return self._store(job)
+
+    def add_holder(self, name: str, machine: str, stage: Any = "active", **more: Any) -> None:
+        """Make a member start a job by itself, or change what the cluster knows about that."""
+        number, node_id = next((at, one) for at, one in enumerate(self.names, 1) if self.names[one] == machine)
+        self.holders.put(Holder(self.views[name].uid, number, node_id, machine, stage, 0, **more))
 
     def add_waiting(self, name: str, run_id: str, kind: Any = "lock", due_us: int = 0) -> None:
         """Make a run wait without a record, as before protocol 5."""
@@ -230,7 +241,7 @@ class FakeCluster(FakeNotifications):
         return self.waits.get(uid, {})
 
     def lock_holder(self, lock: str) -> str:
-        return self.holders.get(lock, "")
+        return self.lock_holders.get(lock, "")
 
     def jobs_with_lock(self, lock: str) -> Collection[int]:
         return [view.uid for view in self.views.values() if view.job.lock == lock]
@@ -389,6 +400,12 @@ class FakeCluster(FakeNotifications):
 
     def why_waiting(self, execution: Execution) -> str:
         return self.waiting.get(execution.id, "")
+
+    def has_definitions(self, node_id: str) -> bool | None:
+        return self.received.get(self.names[node_id], True)
+
+    def local_jobs(self) -> Sequence[LocalJob]:
+        return self.local
 
     def coming(self, name: str, count: int) -> tuple[int, ...]:
         """The next ticks of a stored job, `step_us` apart."""

@@ -143,7 +143,7 @@ def test_job_that_waits_for_a_lock(admin: Browser, cluster: FakeCluster) -> None
     """Its page says which lock it has, who holds it, and that a run waits. So does the page of that run."""
     uid = cluster.add_job("report", lock="db").uid
     assert "Lock db, free" in words(page(admin, "/ui/jobs/report"))
-    cluster.holders["db"] = "backup on db1"
+    cluster.lock_holders["db"] = "backup on db1"
     cluster.waits[uid] = {"r0": "lock db is held by backup on db1"}
     shown = words(page(admin, "/ui/jobs/report"))
     assert "Lock db, held by backup on db1" in shown

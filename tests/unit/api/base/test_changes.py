@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from meshcron.api.base.changes import CLIENTS_PER_BATCH, COMMENT, COMMENT_TURNS, NAMED_MAX, Changes
 from meshcron.errors import NoEvents
 from meshcron.formats.rows import Drop, DropHistory, ExecutionRow, JobStateRow, MetaRow, Row
+from meshcron.service.standalone import OVERDUE_US
 from tests.unit import virtual_time
 from tests.unit.api.api_fake import NOW_US, FakeCluster
 
@@ -237,5 +238,20 @@ def test_nobody_listens() -> None:
         scene.changes.add(scene.listener)
         scene.changes.turn()
         assert scene.listener.heard == []
+
+    play(story)
+
+
+def test_a_report_that_becomes_overdue_is_an_event() -> None:
+    """No log entry marks the moment, and the job is named only once."""
+
+    def story(scene: Scene) -> None:
+        scene.cluster.add_holder("backup", "agent2", due_wall_us=NOW_US)
+        scene.changes.turn()
+        assert scene.listener.events == []
+        scene.cluster.wall_us += OVERDUE_US
+        scene.changes.turn()
+        scene.changes.turn()
+        assert scene.listener.events == [("job", "backup", "backup")]
 
     play(story)

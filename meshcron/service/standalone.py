@@ -1,0 +1,90 @@
+"""What the cluster knows about the machines of standalone jobs, in the words that all surfaces use."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import cached_property
+from typing import Literal
+
+from msgspec import Struct
+
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.pauses import author, time_words
+from meshcron.domain.reasons import NO_REPORT
+from meshcron.domain.standalone import Holder
+from meshcron.service.cluster_views import MemberView
+from meshcron.service.service import Service
+
+OVERDUE_US = 10 * SECOND_US
+"""How late the report of an online machine may be. After its start, an agent holds its jobs back for a few seconds."""
+
+Kind = Literal["no_report", "waiting", "paused", "leaving", "outdated"]
+
+KINDS: tuple[Kind, ...] = ("no_report", "waiting", "paused", "leaving", "outdated")
+"""The most important first. The first three mean that the job's last result does not describe that machine."""
+
+
+class Note(Struct, frozen=True):
+    """Something about a job on one machine that its results do not show. It is neither a success nor a failure."""
+
+    kind: Kind
+    machine: str
+    text: str
+    """Without the times, which each surface shows in its own zone."""
+    since_wall_us: int = 0
+    until_wall_us: int = 0
+
+    def words(self, time: Callable[[int], str] = time_words) -> str:
+        """The text with its times: `no report from laptop since 02:00`."""
+        times = ("since", self.since_wall_us), ("until", self.until_wall_us)
+        return self.text + "".join(f" {word} {time(wall_us)}" for word, wall_us in times if wall_us)
+
+
+class MachineNotes:
+    """Finds the notes of jobs. They also change without a log entry, so an instance serves one request."""
+
+    def __init__(self, service: Service) -> None:
+        self._service = service
+        self._outdated: dict[str, bool] = {}
+
+    def of(self, uid: int) -> list[Note]:
+        """The notes of one job, the most important first. A job that no machine starts by itself has none."""
+        holders = self._service.catalog.holders.of(uid)
+        leaving = ", ".join(one.name for one in holders if one.stage == "leaving")
+        found = (note for one in holders for note in self._notes(one, leaving))
+        return sorted(found, key=lambda note: (KINDS.index(note.kind), note.machine))
+
+    def all(self) -> dict[int, list[Note]]:
+        """The notes of all jobs that have some, by uid. This includes deleted jobs that a machine may still run."""
+        return {uid: notes for uid in self._service.catalog.holders.by_job if (notes := self.of(uid))}
+
+    def _notes(self, holder: Holder, leaving: str) -> Iterator[Note]:
+        name = holder.name
+        if holder.stage == "waiting":
+            yield Note("waiting", name, f"{name} waits until {leaving} has stopped it")
+            return
+        if holder.due_wall_us and self._is_overdue(holder):
+            yield Note("no_report", name, f"{NO_REPORT}{name}", since_wall_us=holder.due_wall_us)
+        if (pause := holder.paused) and not 0 < pause.until_wall_us <= self._now_us:
+            by = f" by {author(pause.by)}" if pause.by else ""
+            yield Note("paused", name, f"paused on {name}{by}", until_wall_us=pause.until_wall_us)
+        if holder.stage == "leaving":
+            yield Note("leaving", name, f"{name} has not confirmed that it has stopped it")
+        elif self._is_outdated(holder.node_id):
+            yield Note("outdated", name, f"{name} has not received the last change to its jobs")
+
+    def _is_overdue(self, holder: Holder) -> bool:
+        return holder.is_silent or holder.due_wall_us + OVERDUE_US <= self._now_us or holder.node_id in self._offline
+
+    def _is_outdated(self, node_id: str) -> bool:
+        if node_id not in self._outdated:
+            self._outdated[node_id] = self._service.cluster.has_definitions(node_id) is False
+        return self._outdated[node_id]
+
+    @cached_property
+    def _now_us(self) -> int:
+        return self._service.cluster.cluster_wall_us()
+
+    @cached_property
+    def _offline(self) -> dict[str, MemberView]:
+        return self._service.offline()
