@@ -7,9 +7,9 @@ named `payload` (bytes) is sent in separate frames after the JSON.
 
 from __future__ import annotations
 
-from typing import Annotated, Literal
+from typing import Literal
 
-from msgspec import UNSET, Meta, Struct, UnsetType, field
+from msgspec import UNSET, Struct, UnsetType, field
 
 from meshcron.domain.model import Condition, Ending, Job, LedgerKind, Resource, ResourceKind, SealedSecret, Spec, Token
 from meshcron.domain.notices import Outage
@@ -169,9 +169,6 @@ class WakeUp(Struct, frozen=True, tag="wake_up"):
 
 # Standalone jobs, since protocol 5
 
-Unsigned = Annotated[int, Meta(ge=0, le=1 << 60)]
-"""A number from any agent that still fits into the database."""
-
 REPORTS_PER_MESSAGE = 50
 """The leader applies that many in a few milliseconds."""
 
@@ -231,22 +228,22 @@ class Report(Struct, frozen=True, omit_defaults=True):
     """
 
     kind: Literal["received", "position", "started", "ended", "skipped", "released"]
-    number: Unsigned = 0
+    number: int = 0
     counts: Counts = Counts()
     """The job's counts on this machine, including this report."""
-    cursor_wall_us: Unsigned = 0
+    cursor_wall_us: int = 0
     paused: Paused | None = None
-    merged: tuple[Unsigned, Unsigned] | None = None
+    merged: tuple[int, int] | None = None
     """The first and the last tick of the reports before this one that the machine has dropped."""
-    tick_wall_us: Unsigned = 0
-    run: Unsigned = 0
+    tick_wall_us: int = 0
+    run: int = 0
     """The number from which the run's id is derived."""
-    revision: Unsigned = 0
+    revision: int = 0
     is_catch_up: bool = False
-    started_wall_us: Unsigned = 0
+    started_wall_us: int = 0
     """Set once the start is reported. The leader then has a record that waits for the result."""
     result: ResultItem | None = None
-    until_wall_us: Unsigned = 0
+    until_wall_us: int = 0
     count: Count = 0
     reason: str = ""
     """The last of the skipped ticks, their number (0 = too many to count), and why."""
@@ -275,7 +272,7 @@ class JobReports(Struct, frozen=True, array_like=True):
 class LocalReports(Struct, frozen=True, tag="local_reports", omit_defaults=True):
     """A holder's reports, retransmitted until acknowledged, or the uids of the jobs whose definitions it wants."""
 
-    wall_us: Unsigned
+    wall_us: int
     items: tuple[JobReports, ...] = ()
     wanted: tuple[int, ...] = ()
 

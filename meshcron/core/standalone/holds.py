@@ -112,6 +112,6 @@ class Hold:
             report,
             number=self.next_number(wall_us),
             counts=self.mark.counts,
-            cursor_wall_us=max(0, self.state.cursor_wall_us),
+            cursor_wall_us=self.state.cursor_wall_us,
             paused=self.mark.paused,
         )

@@ -113,7 +113,7 @@ class Standalone:
         given = {one.uid: one for one in message.definitions}
         wanted = [one.uid for one in message.listed if not self._take(one, given.get(one.uid), message.wall_us, turn)]
         if wanted:
-            turn.at_once(Send(sender, LocalReports(max(0, turn.now.wall_us), wanted=tuple(wanted))))
+            turn.at_once(Send(sender, LocalReports(turn.now.wall_us, wanted=tuple(wanted))))
         else:
             self._wait_until_boot_us = 0
         self._scheduler.look_again()
@@ -216,7 +216,7 @@ class Standalone:
     def _send(self, turn: Turn) -> None:
         self._send_boot_us = turn.now.boot_us + RESEND_US
         items = tuple(self.backlog.oldest(lambda uid: self.holds[uid].mark.grant))
-        turn.after_writes(Send(self._runner.leader, LocalReports(max(0, turn.now.wall_us), items)))
+        turn.after_writes(Send(self._runner.leader, LocalReports(turn.now.wall_us, items)))
 
     def acknowledged(self, message: ReportAck, turn: Turn) -> None:
         for uid, grant, number in message.items:

@@ -23,6 +23,7 @@ BAD_FIELDS: list[tuple[str, object]] = [
     ("max_parallel", -1),
     ("keep_going", True),
     ("otherwise", "skip"),
+    ("standalone", "nas"),
     ("reboots", "often"),
     ("on_parent", True),
     *[("name", bad) for bad in (1, True, [], {}, "", ".x", "a/b", "../x", "a b", "a\r\nb", "\u202ex", "x" * 129)],

@@ -13,12 +13,14 @@ from msgspec.structs import replace
 from meshcron.api.access.settings import HEADER_BYTES_MAX
 from meshcron.core.catalog.state.notice_queues import ERROR_CHARS_MAX
 from meshcron.core.chunks import ENTRY_ITEMS_BYTES, chunked, json_bytes
+from meshcron.core.due_ticks import COUNT_MOST
 from meshcron.core.leader import notifier, reports
 from meshcron.core.leader.clock_watch import CLOCKS_MAX
 from meshcron.core.leader.machine_watch import MACHINES_MAX
 from meshcron.core.leader.member_changes import MEMBER_TEXT_MAX
 from meshcron.core.leader.placement import overlap
 from meshcron.core.leader.scheduling import reboots, scheduler
+from meshcron.core.leader.standalone import exchange, watch
 from meshcron.core.leader.wake import waker
 from meshcron.core.ledger.voters import SIZES
 from meshcron.domain.commands import Ping
@@ -29,7 +31,7 @@ from meshcron.domain.model import JOB_BYTES_MAX, RESOURCE_BYTES_MAX, Ending, Job
 from meshcron.domain.notices import NAMES_MAX, Outage
 from meshcron.formats import entries
 from meshcron.formats.entries import ENTRY_BYTES_MAX, Entry, Intent
-from meshcron.formats.messages import ResultItem, StartedItem
+from meshcron.formats.messages import JobReports, Report, ResultItem, StartedItem
 from meshcron.formats.wake import RUNS_MAX, Wake
 from meshcron.net.codec import CLUSTER_LETTERS_MAX, INTEGER_MAX, MESSAGE_BYTES_MAX
 from meshcron.service.schema.fields import NAME_BYTES_MAX, TAG_CHANGES_MAX
@@ -167,7 +169,7 @@ LARGEST: dict[type[Any], list[Entry]] = {
             epoch=NUMBER,
             from_wall_us=INSTANT,
             to_wall_us=INSTANT,
-            count=scheduler.COUNT_MOST,
+            count=COUNT_MOST,
             late=True,
             reason="x" * 100,
             next_wall_us=INSTANT,
@@ -224,6 +226,23 @@ LARGEST: dict[type[Any], list[Entry]] = {
             next_wall_us=INSTANT,
         )
     ],
+    entries.LocalTicks: [
+        entries.LocalTicks(
+            INSTANT,
+            INSTANT,
+            INSTANT,
+            (entries.LocalTick(INDEX, INDEX, NUMBER, INSTANT, INSTANT, INSTANT, False, False),) * watch.JOBS_PER_CHECK,
+        )
+    ],
+    entries.LocalRuns: [
+        entries.LocalRuns(
+            INSTANT,
+            TEXT,
+            INTEGER_MAX,
+            (JobReports(INDEX, INDEX, (Report("skipped", reason="x" * exchange.REPORTS_BYTES_MAX),), 0),),
+        )
+    ],
+    entries.HoldersSilent: [entries.HoldersSilent(INSTANT, ((INDEX, NUMBER),) * watch.JOBS_PER_CHECK)],
     entries.Prune: [entries.Prune(INDEX, INTEGER_MAX, INSTANT, True, CALL, ONCE)],
     entries.TagsAssigned: [
         entries.TagsAssigned("f" * 32, {str(n): '"' * TAG_BYTES_MAX for n in range(TAG_CHANGES_MAX)}, ONCE)

@@ -6,7 +6,7 @@ import json
 import types
 from collections.abc import Sequence
 from functools import cache
-from typing import Any, Literal, Union, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Literal, Union, get_args, get_origin, get_type_hints
 
 import pytest
 from hypothesis import given
@@ -59,6 +59,8 @@ def values_of(hint: Any) -> st.SearchStrategy[Any]:
     if hint in SIMPLE:
         return SIMPLE[hint]
     origin, arguments = get_origin(hint), get_args(hint)
+    if origin is Annotated:
+        return st.integers(arguments[1].ge, arguments[1].le)
     if origin is Literal:
         return st.sampled_from(arguments)
     if origin in {Union, types.UnionType}:
@@ -70,7 +72,9 @@ def values_of(hint: Any) -> st.SearchStrategy[Any]:
     if origin is dict:
         return st.dictionaries(values_of(arguments[0]), values_of(arguments[1]), max_size=3)
     assert issubclass(hint, Struct), hint
-    return st.builds(hint, **{name: values_of(each) for name, each in get_type_hints(hint).items()})
+    return st.builds(
+        hint, **{name: values_of(each) for name, each in get_type_hints(hint, include_extras=True).items()}
+    )
 
 
 def header_of(message: Message) -> Header:

@@ -9,7 +9,7 @@ import pytest
 from meshcron.domain.model import Execution, Status
 from meshcron.formats.rows import ExecutionRow
 from meshcron.store.shapes import BY_TABLE, CATALOG, Shape, executions_from
-from meshcron.store.statements import schema
+from meshcron.store.statements import STANDALONE_TABLE, schema
 
 
 @pytest.mark.parametrize("shape", BY_TABLE.values(), ids=lambda shape: shape.table)
@@ -17,6 +17,7 @@ def test_the_schema_has_the_columns_of_the_rows(shape: Shape) -> None:
     """In that order, and its key is the table's: a field added to a row must be added to schema.sql (and migrated)."""
     connection = sqlite3.connect(":memory:")
     connection.executescript(schema())
+    connection.execute(STANDALONE_TABLE)
     columns = connection.execute(f"PRAGMA table_info({shape.table})").fetchall()
     connection.close()
     assert tuple(name for _, name, *_ in columns) == tuple(name.strip('"') for name in shape.columns)
@@ -25,7 +26,7 @@ def test_the_schema_has_the_columns_of_the_rows(shape: Shape) -> None:
 
 def test_the_catalog_is_all_but_what_is_the_agents_own() -> None:
     """Term, vote, what the runner has seen and its specs never leave the agent."""
-    assert set(BY_TABLE) - set(CATALOG) == {"ballot", "mark", "seen", "specs"}
+    assert set(BY_TABLE) - set(CATALOG) == {"ballot", "mark", "seen", "specs", "standalone"}
 
 
 def test_an_execution_comes_back_as_it_was() -> None:

@@ -29,6 +29,9 @@ from meshcron.formats.messages import (
 REPEAT_US = SECOND_US
 """How often the list is sent again to a machine whose digest still differs."""
 
+REPORTS_BYTES_MAX = ENTRY_ITEMS_BYTES + 100 * REPORTS_PER_MESSAGE
+"""The size of the reports in one entry, with the fields of each job."""
+
 DEFINITION_BYTES_MAX = 350_000
 """The largest size of a job with its secrets and calendars. The rest of a message is for the list."""
 
@@ -115,7 +118,7 @@ class Exchange:
         items = tuple(self._new(member, one) for one in message.items if one.reports)
         if all(not one.reports for one in items):
             self._acknowledge(sender, message.items, turn)
-        elif json_bytes(items) <= ENTRY_ITEMS_BYTES + 100 * REPORTS_PER_MESSAGE:
+        elif json_bytes(items) <= REPORTS_BYTES_MAX:
             self._proposed.add(sender)
             cluster_us = self._shared.clock.cluster_us(turn.now)
             self._shared.ledger.propose(entries.LocalRuns(cluster_us, sender, message.wall_us, items), turn)
