@@ -25,6 +25,7 @@ class ImportInput(TypedDict):
     environment: NotRequired[Annotated[Texts, about("The variables of the machine, as in /etc/environment.")]]
     ignored: NotRequired[Annotated[str, about("Why cron ignores this file, if it does.")]]
     take_over: NotRequired[Annotated[bool, about("Leave the lines that meshcron cannot run to cron.")]]
+    standalone: NotRequired[Annotated[bool, about("Make the jobs standalone, except those that cannot be.")]]
     taken: NotRequired[Annotated[list[Name], about("Names that other files of this import use.")]]
 
 
@@ -38,6 +39,7 @@ class ImportedLineJson(TypedDict):
 
 class ImportedJson(TypedDict):
     lines: list[ImportedLineJson]
+    recommends_standalone: Annotated[bool, about("Whether `standalone` would help the new jobs, and is possible.")]
 
 
 class ImportHandler(Handler):
@@ -60,5 +62,6 @@ class ImportHandler(Handler):
             "lines": [
                 {"line": each.number, "kind": each.kind, "job": each.body, "words": each.words, "remarks": each.remarks}
                 for each in lines
-            ]
+            ],
+            "recommends_standalone": plan.recommends_standalone(lines),
         }

@@ -109,6 +109,8 @@ class Crontab(Struct, frozen=True, kw_only=True):
     """The variables that cron gets from the files of the machine; None = unknown."""
     examples: frozenset[int] = frozenset()
     """The numbers of the comments that look like jobs, but name a user that the machine lacks."""
+    standalone: bool = False
+    """Whether its lines are to become standalone jobs."""
 
 
 def on_this_machine(

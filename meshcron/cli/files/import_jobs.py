@@ -43,6 +43,10 @@ OLD_LEADER = (
     "of /etc/environment. Upgrade it before you import"
 )
 
+RECOMMEND_STANDALONE = (
+    "Recommended: add --standalone. Each machine then starts its jobs even without the cluster, as cron does"
+)
+
 
 @click.group("import", cls=Group)
 def import_() -> None:
@@ -62,6 +66,7 @@ def import_() -> None:
 )
 @click.option("--tz", metavar="ZONE", help="Time zone of the crontab (default: this machine's).")
 @click.option("--dialect", type=click.Choice(list(DIALECTS)), help="Cron implementation (default: detected).")
+@click.option("--standalone", is_flag=True, help="Let the machine start the jobs even without the cluster.")
 @click.option("--dry-run", is_flag=True, help="Only show the plan.")
 @click.option("--take-over", is_flag=True, help="Enable the jobs, and comment out their crontab lines.")
 @click.option("--give-back", is_flag=True, help="Undo --take-over: restore the lines, and disable their jobs.")
@@ -79,6 +84,7 @@ def crontab(
     agent: str | None,
     tz: str | None,
     dialect: str | None,
+    standalone: bool,
     dry_run: bool,
     take_over: bool,
     give_back: bool,
@@ -89,6 +95,8 @@ def crontab(
     Shows a plan first. Jobs are added disabled, for this machine, with the user and time zone of the crontab. cron
     keeps running them until you use --take-over.
     """
+    if give_back and standalone:
+        raise Failure("--give-back adds no jobs. Use it without --standalone", USAGE)
     if give_back and (take_over or all_agents or file == "-"):
         raise Failure("--give-back cannot be used with --take-over, --all-agents or standard input", USAGE)
     if all_agents and (take_over or file or user or system or agent or tz or dialect):
@@ -114,6 +122,7 @@ def crontab(
         give_back_lines(client, screen, found, dry_run=dry_run, yes=yes)
     else:
         found = without_packaged(found) if system and not file else found
+        found = [replace(one, standalone=standalone) for one in found]
         _import_crontabs(client, screen, found, dry_run=dry_run, yes=yes, take_over=take_over, all_agents=all_agents)
 
 
@@ -128,13 +137,15 @@ def _import_crontabs(
     all_agents: bool,
 ) -> None:
     """Show the plan, then add the jobs or take them over."""
-    plans = _import(client, found, dry_run=True, take_over=take_over)
+    plans, recommends_standalone = _import(client, found, dry_run=True, take_over=take_over)
     screen.result(
         [{"file": each.place, "agent": each.agent, "lines": plan} for each, plan in zip(found, plans, strict=True)],
         lambda: _show(screen, found, plans),
     )
     if any(line["job"] and "umask" not in line["job"] for plan in plans for line in plan):
         warn(OLD_LEADER)
+    if recommends_standalone:
+        screen.hint(RECOMMEND_STANDALONE)
     new = sum(line["kind"] == "job" for plan in plans for line in plan)
     known = sum(line["kind"] == "same" for plan in plans for line in plan)
     if dry_run or not (new or (known and take_over)):
@@ -145,7 +156,7 @@ def _import_crontabs(
             if take_over
             else "Add the new jobs as disabled?"
         )
-    plans = _import(client, found, dry_run=False, take_over=take_over)
+    plans, _ = _import(client, found, dry_run=False, take_over=take_over)
     if take_over:
         count = sum(_take_over(client, each, plan) for each, plan in zip(found, plans, strict=True))
         screen.note(f"{count} taken over: enabled in meshcron, and commented out in the crontab")
@@ -168,25 +179,31 @@ def _ask(question: str) -> None:
 
 def _import(
     client: Client, found: Sequence[Crontab], *, dry_run: bool, take_over: bool, used: Sequence[str] = ()
-) -> list[list[dict[str, Any]]]:
-    """The plan of each crontab. No two lines get the same job, and none gets a job in `used`."""
+) -> tuple[list[list[dict[str, Any]]], bool]:
+    """The plan of each crontab, and whether one of them recommends standalone jobs. No two lines get the same job, and
+    none gets a job in `used`."""
+    recommends_standalone = False
     plans: list[list[dict[str, Any]]] = []
     for one in found:
         body = {key: getattr(one, key) for key in ("user", "agent", "timezone", "cron", "ignored", "environment")}
         taken = [*used, *(line["job"]["name"] for plan in plans for line in plan if line["job"])]
         body |= {"crontab": one.text.encode(errors="replace").decode(), "taken": taken, "take_over": take_over}
+        body |= {"standalone": True} if one.standalone else {}
         with sending(one.place):
             response = client.call(
                 "POST", url_path("import"), body=body, query={"dry_run": "true"} if dry_run else None
             )
+        if one.standalone and "recommends_standalone" not in response.value:  # it has ignored the option
+            raise Failure("the leader has an older version without standalone jobs. Upgrade all machines", USAGE)
+        recommends_standalone |= response.value.get("recommends_standalone", False)
         plans.append([line for line in response.value["lines"] if line["line"] not in one.examples])
-    return plans
+    return plans, recommends_standalone
 
 
 def _show(screen: Screen, found: Sequence[Crontab], plans: Sequence[Sequence[dict[str, Any]]]) -> None:
     for one, plan in zip(found, plans, strict=True):
         listed = [line for line in plan if line["kind"] in KINDS]
-        about = f"{one.user or 'system'}, {one.timezone}, {one.cron} dialect"
+        about = f"{one.user or 'system'}, {one.timezone}, {one.cron} dialect{', standalone' * one.standalone}"
         screen.line(f"{one.place} on {one.agent} ({about}):" + ("" if listed else " no jobs"))
         if listed:
             screen.table(("LINE", "", "JOB", "WHEN", "COMMAND"), [_row(one, line) for line in listed])
@@ -290,7 +307,9 @@ def _jobs_of(client: Client, found: Sequence[Crontab], numbers: Sequence[Sequenc
         for one, names in zip(found, jobs, strict=True):
             if all(names.values()) or dialect == one.cron or is_anacrontab(one.text):
                 continue
-            [plan] = _import(client, [replace(one, cron=dialect or one.cron)], dry_run=True, take_over=False, used=used)
+            [plan], _ = _import(
+                client, [replace(one, cron=dialect or one.cron)], dry_run=True, take_over=False, used=used
+            )
             for line in plan:
                 if line["kind"] == "same":
                     used.append(line["job"]["name"])

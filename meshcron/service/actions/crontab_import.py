@@ -8,10 +8,14 @@ from collections.abc import Iterable
 from datetime import UTC, datetime
 from typing import NamedTuple, cast
 
+from msgspec.structs import replace
+
 from meshcron.domain.commands import PutJob
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Job
+from meshcron.domain.standalone import check_standalone
 from meshcron.errors import Conflict, InvalidRequest
+from meshcron.formats.protocol import Change
 from meshcron.pacing import paced
 from meshcron.service.actions.crontab_environment import CronEnvironment, outdated, with_umask_in_command
 from meshcron.service.actions.jobs import NO_JOB, save_job
@@ -105,6 +109,7 @@ class ImportPlan:
         self._environment = CronEnvironment(body.get("environment"), self._origin.dialect, service.receivers())
         self._ignored = fields.line()(body.get("ignored") or "", "ignored")
         self._take_over = fields.flag(body.get("take_over") or False, "take_over")
+        self._standalone = fields.flag(body.get("standalone") or False, "standalone")
         taken = body.get("taken") or []
         if not isinstance(taken, list):
             raise InvalidRequest("taken", "must be an array", '["backup-db1"]')
@@ -132,6 +137,19 @@ class ImportPlan:
             except InvalidRequest as error:  # such as a job for 31 February, which cron accepts but never runs
                 found.append(Planned(line.number, "error", {}, (f"meshcron cannot import this job: {error}",)))
         return found
+
+    def recommends_standalone(self, lines: Iterable[Planned]) -> bool:
+        """Whether new jobs of the plan would depend on other machines, although they could be standalone."""
+        cluster = self._service.cluster
+        members = cluster.member_views()
+        voters = [one.name for one in members if one.voter]
+        return (
+            not self._standalone
+            and bool(self._origin.own_user)
+            and (voters != [self._origin.agent] or cluster.agent_view().ledger == "etcd")
+            and all(one.protocol >= Change.STANDALONE for one in members)
+            and any(each.job and not _why_not_standalone(each.job) for each in lines)
+        )
 
     async def store(self, lines: Iterable[Planned], caller: Caller) -> list[Planned]:
         """Store the new jobs, disabled. Returns the plan as it was carried out."""
@@ -180,6 +198,10 @@ class ImportPlan:
             return Planned(line.number, "left", {}, (f"stays with cron: {obstacle}",))
         body["name"] = same.name if same else self._free_name(line.command)
         job = with_source(forms.job_form(body), SOURCE)
+        if self._standalone and (why := _why_not_standalone(job, same)):
+            remarks.append(why)
+        elif self._standalone:
+            job, body["standalone"] = replace(job, standalone=True), True
         service.schedules.check_job(PutJob(job=job))
         self._taken.add(job.name)
         if same and (same.timezone or "UTC") != (job.timezone or "UTC"):
@@ -228,6 +250,17 @@ def _origin(service: Service, body: JsonObject, own_agent: str) -> CrontabOrigin
         own_user="" if facts is None else facts.get("meshcron.user", "root"),
         run_as=tuple((facts or {}).get("meshcron.run_as", "").split(",")),
     )
+
+
+def _why_not_standalone(job: Job, stored: Job | None = None) -> str:
+    """Why the import cannot make a job standalone; "" = it can. It never changes a stored job."""
+    try:
+        check_standalone(replace(job, standalone=True))
+    except InvalidRequest as error:
+        return f"this is an ordinary job, because its {error.field} {error.why}"
+    if stored and not stored.standalone:
+        return f"the stored job is not standalone. Try: meshcron set {stored.name} --standalone"
+    return ""
 
 
 def _obstacle(user: str, origin: CrontabOrigin) -> str:

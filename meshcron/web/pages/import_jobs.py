@@ -14,9 +14,9 @@ from meshcron.text.cron.cron_environment import UNLIKE_CRON
 from meshcron.text.cron.crontab import DIALECTS
 from meshcron.web.page import Form, Page
 from meshcron.web.widgets.form_fields import FormFields, message
-from meshcron.web.widgets.job_fields import Texts, checksums
+from meshcron.web.widgets.job_fields import FALSE, TRUE, Texts, checksums
 
-NAMES = ("crontab", "agent", "user", "timezone", "cron")
+NAMES = ("crontab", "agent", "user", "timezone", "cron", "standalone")
 """The fields of the form: the keys of `POST /v1/import`."""
 
 LINES_MAX = 500
@@ -47,11 +47,13 @@ class ImportPage(Page):
         form = self.form()
         texts = {key: form.get(key, "").strip() for key in NAMES}
         texts["crontab"] = form.get("crontab", "").replace("\r\n", "\n")
+        texts["standalone"] = texts["standalone"] or FALSE
         was_shown, add = form.get("shown") == checksums(texts), form.get("do") == "add"
         try:
             if texts["crontab"].count("\n") > LINES_MAX:
                 raise InvalidRequest("crontab", f"has more than {LINES_MAX} lines", "meshcron import crontab FILE")
             body: dict[str, object] = {**texts, "crontab": texts["crontab"] + "\n"}  # pasting drops the last LF
+            body["standalone"] = texts["standalone"] == TRUE
             plan = ImportPlan(self.job_cache, body, self.context.settings.agent, self.context.wall_clock_us())
             lines = await plan.lines()
             wrong = self._rename(lines, form) if was_shown else {}
@@ -69,7 +71,8 @@ class ImportPage(Page):
                 )
             return
         reason = "correct the job names below" if wrong else "the form has changed. Review the new plan first"
-        self._show(texts, wrong, lines, f"No jobs were added: {reason}." if add else "")
+        error_text = f"No jobs were added: {reason}." if add else ""
+        self._show(texts, wrong, lines, error_text, recommends_standalone=plan.recommends_standalone(lines))
 
     def _rename(self, lines: list[Planned], form: Form) -> dict[str, object]:
         """Gives the new jobs the names from the form. Returns the errors by field."""
@@ -90,7 +93,13 @@ class ImportPage(Page):
         return wrong
 
     def _show(
-        self, texts: Texts, wrong: Mapping[str, object], lines: Sequence[Planned] = (), error_text: str = ""
+        self,
+        texts: Texts,
+        wrong: Mapping[str, object],
+        lines: Sequence[Planned] = (),
+        error_text: str = "",
+        *,
+        recommends_standalone: bool = False,
     ) -> None:
         remarks = [line.remarks for line in lines if line.body]
         shared = [one for one in remarks[0] if all(one in other for other in remarks)] if len(remarks) > 1 else []
@@ -104,6 +113,7 @@ class ImportPage(Page):
             shown=checksums(texts),
             lines=lines,
             shared=shared,
+            recommends_standalone=recommends_standalone,
             unlike_cron=UNLIKE_CRON,
             wrong=wrong,
             error=error_text,

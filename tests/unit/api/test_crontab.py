@@ -245,3 +245,45 @@ def test_a_take_over_that_was_killed(admin: Client) -> None:
 
 def test_a_system_crontab_is_given_as_that_of_a_user(admin: Client) -> None:
     assert "use --system" in imported(admin, "@daily root x\n", user="root")[0]["remarks"][0]
+
+
+MIXED = 'MAILTO=""\n@daily backup\n@reboot warm\n'
+
+
+def test_lines_become_standalone_jobs_unless_they_cannot(admin: Client, cluster: FakeCluster) -> None:
+    _, backup, warm = imported(admin, MIXED, user="root", standalone=True, environment={})
+    assert {name: view.job.standalone for name, view in cluster.views.items()} == {
+        "backup-agent1": True,
+        "warm-agent1": False,
+    }
+    assert (backup["job"]["standalone"], backup["remarks"]) == (True, [])
+    why = (
+        "this is an ordinary job, because its schedule is not possible for a standalone job: the leader starts @reboot"
+    )
+    assert f"{why} jobs" in warm["remarks"]
+
+
+def test_a_job_that_was_imported_earlier_does_not_become_standalone(admin: Client) -> None:
+    imported(admin, "@daily backup\n", user="root")
+    [line] = imported(admin, "@daily backup\n", user="root", standalone=True)
+    assert "the stored job is not standalone. Try: meshcron set backup-agent1 --standalone" in line["remarks"]
+
+
+@pytest.mark.parametrize(
+    ("changes", "protocols", "is_recommended"),
+    [
+        ({}, [5, 5], True),
+        ({}, [5], False),
+        ({}, [5, 4], False),
+        ({"standalone": True}, [5, 5], False),
+        ({"crontab": "@reboot warm\n"}, [5, 5], False),
+        ({"agent": "unknown"}, [5, 5], False),
+    ],
+)
+def test_standalone_is_recommended_where_it_helps_and_is_possible(
+    admin: Client, cluster: FakeCluster, changes: dict[str, object], protocols: list[int], is_recommended: bool
+) -> None:
+    cluster.protocols = {f"agent{number}": protocol for number, protocol in enumerate(protocols, 1)}
+    cluster.names = {f"node-{number}": name for number, name in enumerate(cluster.protocols, 1)}
+    plan = admin("POST", "/v1/import?dry_run=true", {"crontab": MIXED, "user": "root", "agent": "agent1"} | changes)
+    assert plan.json["recommends_standalone"] is is_recommended

@@ -64,3 +64,12 @@ def test_only_an_editor_sees_it(visit: Visit) -> None:
     for path in ("/ui/", "/ui/jobs"):
         assert ("/ui/import" in page(editor, path), "/ui/import" in page(operator, path)) == (True, False)
     assert operator.get("/ui/import").status == 403
+
+
+def test_the_plan_recommends_standalone_until_it_is_selected(admin: Browser, cluster: FakeCluster) -> None:
+    cluster.names["node-9"] = "nas"
+    assert b"Recommended: select Standalone" in admin.send("/ui/import", **PASTED).body
+    html = admin.send("/ui/import", **PASTED, standalone="true").body.decode()
+    assert "Recommended" not in html
+    admin.post("/ui/import", **PASTED | dict(HIDDEN.findall(html)) | {"do": "add", "standalone": "true"})
+    assert [view.job.standalone for view in cluster.views.values()] == [True, True]

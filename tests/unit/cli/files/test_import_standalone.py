@@ -1,0 +1,32 @@
+"""The option `--standalone` of `import crontab`."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.unit.cli.conftest import Reply
+
+
+@pytest.fixture
+def run(cli, agent, tmp_path):
+    """Imports a crontab, to which the leader responds with these fields."""
+    (tmp_path / "tab").write_text("@daily backup\n")
+
+    def imported(*options, **fields):
+        agent.will_answer("POST", "/v1/import", Reply(200, {"lines": [], **fields}))
+        return cli("import", "crontab", str(tmp_path / "tab"), "--agent", "one", "--tz", "UTC", "--yes", *options)
+
+    return imported
+
+
+@pytest.mark.parametrize("is_recommended", [True, False])
+def test_the_recommendation_stays_out_of_piped_output(run, is_recommended):
+    done = run(recommends_standalone=is_recommended)
+    assert ("add --standalone" in done.stderr, "--standalone" in done.stdout) == (is_recommended, False)
+
+
+def test_an_older_leader_does_not_silently_store_ordinary_jobs(run, agent):
+    done = run("--standalone")
+    assert (done.exit_code, "older version" in done.stderr) == (2, True)
+    [sent] = [one for one in agent.requests if one.path == "/v1/import"]
+    assert (sent.query, sent.body["standalone"]) == ({"dry_run": ["true"]}, True)
