@@ -95,8 +95,8 @@ class EtcdHealth(Struct, frozen=True, kw_only=True):
                 yield f"etcd at {one.address} is unavailable: {one.problem}; repair that member, or correct ledger"
         if (fullest := self.fullest) and (fullest.used_percent or 0) >= QUOTA_WARNING_PERCENT:
             yield (
-                f"etcd at {fullest.address} uses {fullest.used_percent}% of its quota, and no new runs start once it "
-                f"is full; {COMPACT_ETCD}"
+                f"etcd at {fullest.address} uses {fullest.used_percent}% of its quota, and only standalone jobs start "
+                f"once it is full; {COMPACT_ETCD}"
             )
 
 

@@ -33,4 +33,4 @@ def woken_voters(needs: Collection[str], machines: Collection[Machine]) -> dict[
 
 def message(job: str, voter: str) -> str:
     """Build the warning, without the remedy."""
-    return f'"{job}" wakes {voter}, which is a voter. If too many voters are off, no job runs and no machine is woken'
+    return f'"{job}" wakes {voter}, which is a voter. If too many voters are off, it cannot run and no machine is woken'

@@ -155,7 +155,7 @@ def two_machines_warning(count: int, voters: list[str]) -> str:
     if count != 2 or len(voters) != 1:
         return ""
     return (
-        f'only "{voters[0]}" is a voter, so no new runs start while it is offline; '
+        f'only "{voters[0]}" is a voter, so only standalone jobs start while it is offline; '
         "add a third machine to survive the loss of any one"
     )
 

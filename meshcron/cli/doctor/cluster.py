@@ -116,7 +116,7 @@ def check_quorum(report: Diagnosis, *, has_other_problem: bool) -> Iterator[Find
         risk = (
             ""
             if spare > 0 or len(candidates) == 1
-            else f". The loss of {'the leader' if on_etcd else 'another voter'} stops all jobs"
+            else f". The loss of {'the leader' if on_etcd else 'another voter'} stops all but standalone jobs"
         )
         remedy = f"start {listed(offline)}, or remove a machine that is permanently lost: meshcron members rm NAME"
         yield Finding("quorum", "warning", f"{state}; offline: {listed(offline)}{risk}", remedy)
@@ -126,7 +126,7 @@ def check_quorum(report: Diagnosis, *, has_other_problem: bool) -> Iterator[Find
     else:
         survives = f". The cluster survives the loss of {counted(spare, noun)}" if spare > 0 else ""
         if not on_etcd and len(candidates) == 1 < len(machines):
-            survives = ". It is the only voter, so no run starts while it is offline"
+            survives = ". It is the only voter, so only standalone jobs start while it is offline"
         yield Finding("quorum", "ok", state + survives)
 
 
@@ -135,7 +135,9 @@ def _sleeping_voters(machines: Sequence[MachineReport]) -> Iterator[Finding]:
     sleeping = sorted(one.name for one in machines if one.voter and one.sometimes_offline)
     always_on = [one.name for one in machines if one.can_vote and not one.sometimes_offline]
     if sleeping and always_on:
-        message = f"sometimes offline, but still voting: {listed(sleeping)}. Jobs stop while no majority is online"
+        message = (
+            f"sometimes offline, but still voting: {listed(sleeping)}. Only standalone jobs start without a majority"
+        )
         remedy = f"upgrade all machines, and keep them online for a minute. The votes then move to {listed(always_on)}"
         yield Finding("quorum", "warning", message, remedy)
 

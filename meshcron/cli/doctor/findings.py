@@ -65,7 +65,7 @@ def _print(findings: Sequence[Finding], counts: Mapping[Status, int]) -> None:
         status = click.style(one.status.replace("_", " ").ljust(status_width), fg=COLORS[one.status])
         lines = wrap(clean(one.message), room)
         if one.remedy:
-            lines += wrap(clean(f"{'Try' if one.status == 'not_checked' else 'Fix'}: {one.remedy}"), room)
+            lines += wrap(clean(f"{'Fix' if one.status in {'warning', 'problem'} else 'Try'}: {one.remedy}"), room)
         click.echo(GAP.join((status, one.check.ljust(check_width), f"\n{indent}".join(lines))))
     problems, warnings = counted(counts["problem"], "problem"), counted(counts["warning"], "warning")
     click.echo(f"\n{problems}, {warnings}, {counts['not_checked']} not checked")

@@ -12,9 +12,15 @@ from meshcron.cli.cluster.reassign import machines_of, paused_machines
 from meshcron.cli.doctor.findings import Finding, counted, from_warnings
 from meshcron.cli.jobs.deadlines import short_deadline
 from meshcron.cli.jobs.jobs import Job
+from meshcron.domain import model
 from meshcron.domain.diagnosis import Diagnosis
 from meshcron.domain.model import has_tags, named_machines, without_counts
 from meshcron.domain.notices import is_sometimes_offline
+from meshcron.domain.reasons import NO_REPORT
+from meshcron.domain.standalone import check_standalone
+from meshcron.errors import InvalidRequest
+from meshcron.formats.api_constants import MANUALLY, MEMBER_STATUS
+from meshcron.formats.protocol import Change
 from meshcron.text import wake_warning
 
 
@@ -38,9 +44,12 @@ def check_jobs(report: Diagnosis, client: Client, now_us: int) -> Iterator[Findi
         yield Finding("jobs", "problem", message, remedy)
     elif not unknown:
         asleep = ", or one that is sometimes offline" if any(map(_sleeps, members)) else ""
+        asleep += ", or is standalone" if any(job.get("standalone") for job in jobs) else ""
         yield Finding("jobs", "ok", f"every enabled job has an online machine{asleep}")
     yield from _short_deadlines(jobs, members, now_us)
     yield from _woken_voters(jobs, members)
+    yield from _unreported(jobs, members)
+    yield from _standalone_advice(report, jobs, members)
 
 
 def _unknown_names(jobs: Sequence[Job], paused: set[str], known: set[str]) -> Iterator[Finding]:
@@ -81,6 +90,46 @@ def _woken_voters(jobs: Sequence[Job], members: Sequence[Member]) -> Iterator[Fi
         for name, remedy in wake_warning.woken_voters(job.get("needs") or (), machines).items():
             found.setdefault(name, Finding("jobs", "warning", wake_warning.message(job["name"], name), remedy))
     yield from (found[name] for name in sorted(found))
+
+
+def _unreported(jobs: Sequence[Job], members: Sequence[Member]) -> Iterator[Finding]:
+    """One finding for each machine that has not reported its standalone jobs, unless it is expected to be offline."""
+    names: dict[str, list[str]] = {}
+    for job in jobs:
+        for note in job.get("standalone_state", {}).get("notes", ()):
+            if note["kind"] == "no_report":
+                names.setdefault(note["machine"], []).append(job["name"])
+    away = {one["Name"] for one in members if _sleeps(one) and MEMBER_STATUS.get(one["Status"]) != "alive"}
+    for machine in sorted(names.keys() - away):
+        theirs = names[machine]
+        message = f"{NO_REPORT}{machine} about {counted(len(theirs), 'standalone job')}: {listed(theirs)}"
+        yield Finding(
+            "jobs", "warning", message, f'start or reconnect {machine}; "meshcron status" there shows the runs'
+        )
+
+
+def _standalone_advice(report: Diagnosis, jobs: Sequence[Job], members: Sequence[Member]) -> Iterator[Finding]:
+    """Name the jobs of other machines that stop with the only voter, although they could be standalone."""
+    others = [one for one in members if not one["voter"]]
+    if report.ledger == "etcd" or len(members) - len(others) != 1:
+        return
+    if any(one.protocol < Change.STANDALONE for one in report.machines):
+        return
+    names = [job["name"] for job in jobs if _could_be_standalone(job) and any(_is_target(job, one) for one in others)]
+    if names:
+        message = f"{counted(len(names), 'job')} could also start while the only voter is offline: {listed(names)}"
+        yield Finding("jobs", "ok", message, "meshcron set JOB --standalone")
+
+
+def _could_be_standalone(job: Job) -> bool:
+    if job.get("standalone") or job["schedule"] == MANUALLY or job.get("executor") == model.MONITOR:
+        return False
+    attributes = {key: job[key] for key in model.Job.__struct_fields__ if key in job}  # enough for this check
+    try:
+        check_standalone(model.Job(**attributes | {"standalone": True}))
+    except InvalidRequest:
+        return False
+    return True
 
 
 def _is_target(job: Job, member: Member) -> bool:

@@ -72,7 +72,7 @@ def sole_voter(job: Job, members: Sequence[MemberView], names: Sequence[str] = (
     [voter] = voters
     is_named = voter.name in names or voter.node_id in names
     is_target = is_named if names else has_tags(without_counts(job.tags), voter.tags, voter.facts)
-    warning = f"{voter.name} is the only voter, so it reboots last, and no job starts until it is back"
+    warning = f"{voter.name} is the only voter, so it reboots last, and only standalone jobs start until it is back"
     return [warning] if is_target else []
 
 

@@ -145,7 +145,7 @@ def test_a_lonely_agent_is_told_how_to_get_company(cli: Any) -> None:
 def test_two_agents_with_one_vote_are_told_of_a_third(cli: Any, agent: Any) -> None:
     """They look safe. One short line on stderr, which a program never sees; none where no agent or two vote,
     or where one is about to go."""
-    said = 'only "one" is a voter, so no new runs start while it is offline; add a third machine'
+    said = 'only "one" is a voter, so only standalone jobs start while it is offline; add a third machine'
     for votes, told in (((True, False), 1), ((True, True), 0), ((False, False), 0), ((True, False, False), 0)):
         agent.members = [member(name, voter=vote) for name, vote in zip(("one", "two", "three"), votes, strict=False)]
         for command in ("status", "members"):

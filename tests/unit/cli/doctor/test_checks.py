@@ -132,7 +132,10 @@ def test_quorum_warns_when_no_other_voter_may_fail():
     voters = (OWN, replace(PEER, voter=True), replace(PEER, name="three", voter=True, online=False))
     [finding] = cluster.check_quorum(replace(ALONE, machines=voters), has_other_problem=False)
     state = "2 of 3 machines online, the leader is one; offline: three"
-    assert (finding.status, finding.message) == ("warning", f"{state}. The loss of another voter stops all jobs")
+    assert (finding.status, finding.message) == (
+        "warning",
+        f"{state}. The loss of another voter stops all but standalone jobs",
+    )
 
 
 def test_on_etcd_quorum_needs_one_machine():
@@ -141,7 +144,7 @@ def test_on_etcd_quorum_needs_one_machine():
     assert results(cluster.check_quorum(on_etcd, has_other_problem=False)) == [("ok", expected)]
     others = replace(PEER, voter=True, online=False), replace(PEER, name="worker", can_vote=False)
     [finding] = cluster.check_quorum(replace(on_etcd, machines=(OWN, *others)), has_other_problem=False)
-    assert finding.message.endswith("offline: two. The loss of the leader stops all jobs")
+    assert finding.message.endswith("offline: two. The loss of the leader stops all but standalone jobs")
 
 
 @pytest.mark.parametrize(
@@ -280,7 +283,8 @@ def test_the_only_voter_of_a_home_is_named():
     """Machines that sleep get no vote, so the cluster does not survive the loss of the server."""
     laptop = replace(PEER, sometimes_offline=True, online=False)
     machines = (OWN, laptop, replace(laptop, name="nas"))
-    state = "1 of 3 machines online, the leader is one. It is the only voter, so no run starts while it is offline"
+    state = "1 of 3 machines online, the leader is one. "
+    state += "It is the only voter, so only standalone jobs start while it is offline"
     assert results(cluster.check_quorum(replace(ALONE, machines=machines), has_other_problem=False)) == [("ok", state)]
 
 
@@ -291,3 +295,35 @@ def test_a_job_whose_machine_sleeps_is_no_problem(doctor, agent):
     agent.jobs["dump"] = make_job("dump", skip_reason="", tags={"role": "laptop"}, start_deadline="24h")
     agent.stranded = frozenset({"dump"})
     assert doctor()[1]["jobs"][0] == "ok"
+
+
+@pytest.mark.parametrize(
+    ("job", "voter", "protocol", "is_advised"),
+    [
+        ({}, False, 5, True),
+        ({}, True, 5, False),
+        ({}, False, 4, False),
+        ({"standalone": True}, False, 5, False),
+        ({"lock": "db"}, False, 5, False),
+        ({"schedule": "@manually"}, False, 5, False),
+        ({"tags": {"meshcron.os": "linux:1"}}, False, 5, False),
+        ({"tags": {"role": "server"}}, False, 5, False),
+    ],
+)
+def test_standalone_is_advised_for_jobs_that_stop_with_the_only_voter(doctor, agent, job, voter, protocol, is_advised):
+    agent.members[:] = [make_member("one", Tags={"role": "server"}), make_member("two", voter=voter)]
+    agent.jobs["dump"] = make_job("dump", skip_reason="", **job)
+    machines = tuple(replace(one, protocol=protocol) for one in (OWN, PEER))
+    finding = doctor(replace(ALONE, machines=machines))[1]["jobs"]
+    advice = "ok", "1 job could also start while the only voter is offline: dump", "meshcron set JOB --standalone"
+    assert (finding == advice) is is_advised
+
+
+@pytest.mark.parametrize(("sleeps", "state", "status"), [(False, 4, "warning"), (True, 1, "warning"), (True, 4, "ok")])
+def test_a_machine_that_does_not_report_is_named_unless_it_sleeps(doctor, agent, sleeps, state, status):
+    facts = {"meshcron.sometimes_offline": "true"} if sleeps else {}
+    agent.members.append(make_member("nas", voter=False, Status=state, facts=facts))
+    notes = {"notes": [{"kind": "no_report", "machine": "nas"}]}
+    agent.jobs["dump"] = make_job("dump", skip_reason="", standalone=True, standalone_state=notes, start_deadline="24h")
+    found, message, _ = doctor()[1]["jobs"]
+    assert (found, message == "no report from nas about 1 standalone job: dump") == (status, status == "warning")
