@@ -159,7 +159,11 @@ class Notice(Struct, frozen=True, omit_defaults=True, kw_only=True):
     job_count: int = 0
     """The total number of jobs that a machine event affects. Since protocol 4."""
     offline: tuple[str, ...] = ()
-    """The machines that are offline at `no_quorum`, or still offline at `machine_up`. Since protocol 4."""
+    """The machines that are offline at `no_quorum`, or still offline at `machine_up`. Since protocol 4.
+
+    In a summary, the machines that have not reported their standalone jobs."""
+    has_standalone: bool = False
+    """True if a machine event concerns standalone jobs, which may still run. Since protocol 5."""
     paused_after: str = ""
     """In a failure notice, the failures that have paused the job: `3 failed runs in a row`. Since protocol 4."""
 

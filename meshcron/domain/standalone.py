@@ -5,18 +5,22 @@ A *holder* is a machine that stores a standalone job and starts it by its own cl
 
 from __future__ import annotations
 
+import re
 from typing import Annotated, Literal
 
 from msgspec import Meta, Struct
 
 from meshcron.domain.model import Job, lowest_count
 from meshcron.domain.pauses import Paused
+from meshcron.domain.reasons import MERGED
 from meshcron.errors import InvalidRequest
 
 JOBS_MAX = 1000
 """The maximum number of standalone jobs in a cluster. One message lists all that a machine holds."""
 
 Count = Annotated[int, Meta(ge=0, le=1 << 40)]
+
+_MERGED = re.compile(re.escape(MERGED) + r"([0-9]+) succeeded, ([0-9]+) failed, ([0-9]+) skipped")
 
 
 class Counts(Struct, frozen=True, array_like=True):
@@ -31,6 +35,17 @@ class Counts(Struct, frozen=True, array_like=True):
 
     def __sub__(self, other: Counts) -> Counts:
         return Counts(self.succeeded - other.succeeded, self.failed - other.failed, self.skipped - other.skipped)
+
+    @property
+    def merged_reason(self) -> str:
+        """The reason of the record that stands for these runs."""
+        return f"{MERGED}{self.succeeded} succeeded, {self.failed} failed, {self.skipped} skipped"
+
+
+def merged_counts(reason: str) -> Counts | None:
+    """The runs that a record with this reason stands for; None if it is not a merged record."""
+    found = _MERGED.fullmatch(reason)
+    return Counts(*map(int, found.groups())) if found else None
 
 
 class SkipRecord(Struct, frozen=True, array_like=True):

@@ -28,6 +28,7 @@ JOB_FAMILIES = {
     "job_failed": ("gauge", "1 if the job is enabled and its last run failed on any machine."),
     "job_last_success_timestamp_seconds": ("gauge", "Unix time of the job's last success; 0 means never."),
     "job_last_missed_timestamp_seconds": ("gauge", "Unix time of the job's last missed run."),
+    "job_unreported_machines": ("gauge", "Machines that have not reported a standalone job within its start deadline."),
     "job_next_tick_timestamp_seconds": ("gauge", "Unix time of the next tick that no leader has scheduled yet."),
 }
 """Name without `meshcron_` -> type and help."""
@@ -148,6 +149,9 @@ async def _add_jobs(metrics: Exposition, context: Context) -> None:
         for view in service.jobs([name]):
             failed = not view.job.disabled and lists.last_status(name) in FAILURES
             _add_job(metrics, view, service.cluster.run_counts(view.uid), failed=failed)
+            if view.job.standalone:
+                silent = sum(one.is_silent for one in service.catalog.holders.of(view.uid))
+                metrics.add("job_unreported_machines", silent, label("job_name", name))
 
     for _ in batches(map(add_job, service.job_names())):
         await lists.turnstile.wait()
@@ -167,6 +171,6 @@ def _add_job(metrics: Exposition, view: JobView, counts: RunCounts, *, failed: b
     metrics.add("job_last_success_timestamp_seconds", view.last_success_wall_us // SECOND_US, job)
     if counts.missed_wall_us:
         metrics.add("job_last_missed_timestamp_seconds", counts.missed_wall_us // SECOND_US, job)
-    if view.next_wall_us and not view.job.disabled and not view.job.paused_until:
+    if view.next_wall_us and not (view.job.disabled or view.job.paused_until or view.job.standalone):
         grace_us = view.job.ping_grace_us if view.job.is_monitor else 0
         metrics.add("job_next_tick_timestamp_seconds", (view.next_wall_us + grace_us) // SECOND_US, job)

@@ -31,6 +31,7 @@ from meshcron.core.ledger.interface import Committed
 from meshcron.domain.commands import RunCounts
 from meshcron.domain.model import Status
 from meshcron.domain.reasons import Reason, reason_of
+from meshcron.domain.standalone import Counts, merged_counts
 from meshcron.errors import MeshcronError
 from meshcron.formats import entries
 from meshcron.formats.protocol import Change
@@ -226,6 +227,13 @@ def reason_label(reason: str) -> str:
     return LABELS.get(code, code.name.lower())
 
 
+def _count_merged(own: RunCounts, merged: Counts, label: str) -> None:
+    for status, count in ((Status.SUCCESS, merged.succeeded), (Status.FAILED, merged.failed)):
+        own.ended[status] = own.ended.get(status, 0) + count
+    if merged.skipped:
+        own.skipped[label] = own.skipped.get(label, 0) + merged.skipped
+
+
 def count_runs(counts: dict[int, RunCounts], context: EntryContext, entry: entries.Entry) -> None:
     """Add the executions that an entry has finished to the counters for `/metrics`, which are keyed by job uid.
 
@@ -237,7 +245,9 @@ def count_runs(counts: dict[int, RunCounts], context: EntryContext, entry: entri
         final = ended.final
         own = counts.get(final.uid) or counts.setdefault(final.uid, RunCounts())
         ticks = (entry.count if isinstance(entry, entries.Skip) else final.count) or 1  # a Skip may extend a record
-        if final.status is Status.SKIPPED:
+        if merged := merged_counts(final.reason):
+            _count_merged(own, merged, reason_label(final.reason))
+        elif final.status is Status.SKIPPED:
             label = reason_label(final.reason)
             own.skipped[label] = own.skipped.get(label, 0) + ticks
         else:

@@ -17,7 +17,7 @@ from meshcron.domain.constants import SECOND_US
 from meshcron.domain.excerpts import excerpt_of
 from meshcron.domain.model import Status
 from meshcron.domain.notices import MACHINE_EVENTS, EventType, Message, Notice, no_success
-from meshcron.domain.reasons import reworded
+from meshcron.domain.reasons import MERGED, NO_REPORT, reworded
 from meshcron.text.durations import short
 
 HEADLINES: Mapping[EventType, str] = MappingProxyType(
@@ -64,6 +64,9 @@ ENDED: Mapping[str, str] = MappingProxyType(
     {"timeout": "{job} timed out", "lost": "{job} was lost", "killed": "{job} was killed"}
 )
 """The headline templates for failures that have their own status."""
+
+UNREPORTED = "{job} was not reported", "jobs were not reported"
+"""The headlines of `missed` for one and for several standalone jobs, which may have run."""
 
 CONTROL = re.compile(r"\x1b(\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(\x07|\x1b\\)?|[@-_])")
 """Matches terminal escape sequences, such as colors, cursor movements and window titles."""
@@ -171,6 +174,11 @@ class Formatter:
                 lines += ["", f"{heading}:", *(f"{INDENT}{_counted_job(one)}" for one in some)]
         if whole.reason:
             lines += ["", f"{one_line(whole.reason)}."]
+        if whole.offline:
+            lines += [
+                "",
+                f"No report from {one_line(', '.join(whole.offline))}: standalone runs there are not counted.",
+            ]
         page = self._page()
         lines += ["", f"Read more: {page}/ui/history" if page else "Read more: meshcron history --problems"]
         if failed:
@@ -179,10 +187,11 @@ class Formatter:
             summary = f"{counted(len(skipped), 'job')} skipped"
         else:
             summary = "all succeeded" if whole.count else "nothing failed"
+        if whole.offline:
+            summary += f", no report from {counted(len(whole.offline), 'machine')}"
         return RenderedMessage(f"Summary: {runs}, {summary}", "\n".join(lines) + "\n")
 
     def _block(self, notice: Notice, zone: tzinfo, output_max: int | None, *, is_alone: bool) -> Iterator[str]:
-        began = notice.started_wall_us or notice.at_wall_us
         yield f"{headline(notice)}."
         if not notice.job:
             yield from _machine_lines(notice, zone)
@@ -197,12 +206,7 @@ class Formatter:
             yield f"If it was renamed or replaced: meshcron members reassign {name} NEW_NAME"
         if notice.event == "failure" and (error := excerpt_of(notice.output_tail).error):
             yield f"Error: {one_line(error)}"
-        if notice.started_wall_us and notice.finished_wall_us:
-            yield f"When: {stamp(began, zone)}, for {short(notice.finished_wall_us - began)}"
-        else:
-            yield f"When: {stamp(began, zone)}"
-        if notice.count > 1:
-            yield f"This was the {ordinal(notice.count)} time in a row."
+        yield from _when(notice, zone)
         if notice.paused_after:
             yield f"The job is paused after {notice.paused_after}. To resume it: meshcron resume {notice.job}"
         if last := _last_success(notice, zone):
@@ -218,16 +222,38 @@ class Formatter:
     def _more(self, notice: Notice) -> str:
         if url := self.url(notice):
             return f"Read more: {url}"
-        if notice.execution_id and notice.status != Status.SKIPPED:
+        if (
+            notice.execution_id
+            and notice.status != Status.SKIPPED
+            and not notice.reason.startswith((NO_REPORT, MERGED))
+        ):
             return f"Read more: meshcron output {notice.job} {notice.execution_id}"
         return f"Read more: meshcron history {notice.job}" if notice.job else ""
 
 
+def _when(notice: Notice, zone: tzinfo) -> Iterator[str]:
+    """Yield the lines that say when a job's event happened, and how often."""
+    began = notice.started_wall_us or notice.at_wall_us
+    if notice.reason.startswith((NO_REPORT, MERGED)):  # a range of runs
+        yield f"{'Since' if _is_unreported(notice) else 'Until'}: {stamp(began, zone)}"
+        return
+    if notice.started_wall_us and notice.finished_wall_us:
+        yield f"When: {stamp(began, zone)}, for {short(notice.finished_wall_us - began)}"
+    else:
+        yield f"When: {stamp(began, zone)}"
+    if notice.count > 1:
+        yield f"This was the {ordinal(notice.count)} time in a row."
+
+
+def _is_unreported(notice: Notice) -> bool:
+    return notice.reason.startswith(NO_REPORT)
+
+
 def title(notices: tuple[Notice, ...]) -> str:
     """Build a one-line title for all notices, such as `backup failed on db1` or `3 jobs failed, 2 jobs recovered`."""
-    by_event: defaultdict[EventType, list[Notice]] = defaultdict(list)
+    by_event: defaultdict[tuple[EventType, bool], list[Notice]] = defaultdict(list)
     for notice in notices:
-        by_event[notice.event].append(notice)
+        by_event[notice.event, _is_unreported(notice)].append(notice)
     return ", ".join(map(_shared_headline, by_event.values()))
 
 
@@ -236,7 +262,7 @@ def _shared_headline(notices: list[Notice]) -> str:
     last = notices[-1]
     subjects, machines = {one.job or one.agent for one in notices}, {one.agent for one in notices if one.agent}
     if len(subjects) > 1:
-        return f"{len(subjects)} {PLURAL_HEADLINES[last.event]}"
+        return f"{len(subjects)} {UNREPORTED[1] if _is_unreported(last) else PLURAL_HEADLINES[last.event]}"
     if len(machines) > 1:
         status = last.status if all(one.status == last.status for one in notices) else ""
         return headline(replace(last, agent=counted(len(machines), "machine"), status=status))
@@ -254,6 +280,8 @@ def _machine_lines(notice: Notice, zone: tzinfo) -> Iterator[str]:
         return
     if notice.event == "machine_down":
         yield f"No contact since: {when}"
+        if notice.has_standalone:
+            yield "If it is only cut off, its standalone jobs still run, and their results arrive when it is back."
     elif notice.event == "machine_up":
         took = f", after {short(notice.at_wall_us - notice.started_wall_us)}" if notice.started_wall_us else ""
         yield f"When: {when}{took}"
@@ -271,13 +299,16 @@ def _machine_lines(notice: Notice, zone: tzinfo) -> Iterator[str]:
         )
         if notice.reason:
             yield notice.reason
-        yield f"No new runs start, unless only {sender} is cut off from the others."
+        starting = "Only standalone jobs start" if notice.has_standalone else "No new runs start"
+        yield f"{starting}, unless only {sender} is cut off from the others."
     more = notice.job_count - len(notice.jobs)
     yield f"Affected jobs: {one_line(', '.join(notice.jobs)) or 'none'}{f' and {more} more' if more else ''}"
 
 
 def _last_success(notice: Notice, zone: tzinfo) -> str:
     """Format a line such as `Last success on db1: never.`, or return "" if it does not apply."""
+    if notice.reason.startswith(MERGED):  # it may be one of the merged runs
+        return ""
     where = f" on {one_line(notice.last_success_agent)}" if notice.last_success_agent else ""
     has_succeeded = notice.status == Status.SUCCESS
     if notice.last_success_wall_us:
@@ -303,6 +334,8 @@ def headline(notice: Notice) -> str:
     summary = HEADLINES[notice.event]
     if not notice.job:
         return one_line(summary.replace("{machine}", notice.agent or "each machine"))
+    if _is_unreported(notice):
+        return one_line(f"{UNREPORTED[0].replace('{job}', notice.job)} by {notice.agent}")
     if notice.event == "failure":
         summary = ENDED.get(notice.status, summary)
     where = f" on {notice.agent}" if notice.agent and notice.event != "recovery" else ""

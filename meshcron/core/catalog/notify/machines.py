@@ -28,8 +28,15 @@ def active_jobs(state: State) -> list[Job]:
 
 
 def with_jobs(notice: Notice, jobs: Sequence[Job]) -> Notice:
-    """Return a copy of the notice that lists the first NAMES_MAX of these jobs and counts all of them."""
-    return replace(notice, jobs=tuple(job.name for job in jobs[:NAMES_MAX]), job_count=len(jobs))
+    """Return a copy of the notice that lists the first NAMES_MAX of these jobs and counts all of them.
+
+    Standalone jobs need no leader, so `no_quorum` does not list them.
+    """
+    has_standalone = any(job.standalone for job in jobs)
+    if notice.event == "no_quorum":
+        jobs = [job for job in jobs if not job.standalone]
+    names = tuple(job.name for job in jobs[:NAMES_MAX])
+    return replace(notice, jobs=names, job_count=len(jobs), has_standalone=has_standalone)
 
 
 class Impact:

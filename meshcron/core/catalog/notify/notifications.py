@@ -19,9 +19,9 @@ from meshcron.core.catalog.state.notice_runs import kind_of, outcome_of
 from meshcron.core.catalog.state.notice_tracks import DURATIONS_MAX, TRACK, Track
 from meshcron.core.catalog.state.state import JobState, json_text
 from meshcron.domain.model import Execution, Job, Status
-from meshcron.domain.notices import EventType, Notice
+from meshcron.domain.notices import NAMES_MAX, EventType, Notice
 from meshcron.domain.pauses import pausing_failures
-from meshcron.domain.reasons import Reason, reason_of
+from meshcron.domain.reasons import MERGED, Reason, reason_of
 from meshcron.formats import entries
 from meshcron.formats.protocol import Change
 from meshcron.formats.rows import Drop, MetaRow, Row
@@ -156,6 +156,7 @@ class Notifications:
             return
         final, track = ended.final, self._track(ended.job)
         is_counted = self._state.protocol < Change.WHOLE_RUNS or final.status is Status.SKIPPED
+        is_counted |= final.is_local and final.status is Status.SUCCESS and not result  # another machine fails
         for one in subscriptions:
             if one.receiver.digest and is_counted and not ended.is_late:
                 self._context.rows += self._state.summaries.count(one.name, ended.job.uid, ended.job.job.name, final)
@@ -248,7 +249,8 @@ class Notifications:
 
     def _notice(self, ended: Ended, event: EventType, track: Track, now_us: int) -> Notice:
         final = ended.final
-        at_us = final.scheduled_wall_us if event == "missed" else final.finished_wall_us
+        ended_us = final.until_wall_us if final.reason.startswith(MERGED) else final.finished_wall_us
+        at_us = final.scheduled_wall_us if event == "missed" else ended_us
         tick_us = (
             at_us - self._state.clock.offset_us if event == "missed" and self._state.protocol >= Change.REMINDERS else 0
         )
@@ -257,7 +259,7 @@ class Notifications:
             job=ended.job.job.name,
             at_wall_us=at_us or now_us + self._state.clock.offset_us,
             run_id=final.run_id,
-            execution_id=final.public_id,
+            execution_id=final.public_id if final.run_id else "",
             agent=final.agent,
             status=final.status.value,
             reason=final.reason,
@@ -295,7 +297,8 @@ class Notifications:
         """Queue the notification that the machine of a standalone job has not reported a tick. It has no record."""
         track = replace(self._track(job), missed=max(1, self._track(job).missed), is_told=True)
         if subscriptions := list(subscriptions_of(self._state.receivers, job.job)):
-            self._notify(Ended(job, about, job.last_success_wall_us), ["missed"], track, subscriptions, cluster_us)
+            ended = Ended(job, replace(about, run_id=""), job.last_success_wall_us)
+            self._notify(ended, ["missed"], track, subscriptions, cluster_us)
 
     def summary_due(self, entry: entries.SummaryDue) -> object:
         """Queue the daily summary of a receiver, and reset its counters."""
@@ -305,8 +308,17 @@ class Notifications:
             self._context.rows += rows
             if notices and receiver.to:
                 subscriptions = Subscription(entry.receiver, receiver, ("digest",), "")
-                self._add(subscriptions, notices[0], entry.cluster_us, tuple(notices[1:]))
+                whole = replace(notices[0], offline=self._silent_machines(entry.receiver))
+                self._add(subscriptions, whole, entry.cluster_us, tuple(notices[1:]))
         return None
+
+    def _silent_machines(self, receiver: str) -> tuple[str, ...]:
+        """Return the machines that have not reported a standalone job that the receiver is notified about."""
+        state, names = self._state, set[str]()
+        for uid in state.holders.by_job.keys() & state.jobs.keys():
+            if any(one.name == receiver for one in subscriptions_of(state.receivers, state.jobs[uid].job)):
+                names |= {one.name for one in state.holders.of(uid) if one.is_silent}
+        return tuple(sorted(names))[:NAMES_MAX]
 
     def machine_states(self, entry: entries.MachineStates) -> object:
         """Queue the notifications about machines that went offline or came back."""

@@ -11,7 +11,7 @@ from meshcron.core.catalog.state.state import JobState
 from meshcron.core.tick_rules import REPEAT_US
 from meshcron.domain.constants import MINUTE_US
 from meshcron.domain.model import Execution, Status, execution_id, local_run_id
-from meshcron.domain.reasons import MERGED, NO_EXIT_STATUS
+from meshcron.domain.reasons import NO_EXIT_STATUS
 from meshcron.domain.standalone import Counts, Holder, SkipRecord
 from meshcron.formats import entries
 from meshcron.formats.messages import JobReports, Report, ResultItem
@@ -116,7 +116,7 @@ class LocalRuns:
         succeeded, failed, skipped = max(0, counts.succeeded), max(0, counts.failed), max(0, counts.skipped)
         first, last = report.merged or (report.cursor_wall_us, report.cursor_wall_us)
         status = Status.FAILED if failed else Status.SUCCESS if succeeded else Status.SKIPPED
-        reason = f"{MERGED}{succeeded} succeeded, {failed} failed, {skipped} skipped"
+        reason = Counts(succeeded, failed, skipped).merged_reason
         job.success_count += succeeded
         job.error_count += failed
         job.last_success_wall_us = max(job.last_success_wall_us, last if succeeded else 0)

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from meshcron.domain.model import Execution, Status
 from meshcron.domain.notices import Notice
+from meshcron.domain.standalone import Counts, merged_counts
 from meshcron.formats.rows import Drop, MetaRow, Row
 
 JOBS_MAX = 500
@@ -69,15 +70,16 @@ class Summaries(Struct):
         head = self.heads.get(receiver)
         if head is None:
             return []
-        if is_new and final.status is not Status.SKIPPED:
-            head = self.heads[receiver] = replace(head, runs=head.runs + 1)
+        counts = merged_counts(final.reason) or _counts_of(final)
+        if is_new:
+            head = self.heads[receiver] = replace(head, runs=head.runs + counts.succeeded + counts.failed)
         rows: list[Row] = [MetaRow(f"{SUMMARY}{receiver}", _encode(head).decode())]
-        if final.status is not Status.SUCCESS:
+        if counts.failed or counts.skipped:
             one = self.jobs.get((receiver, uid)) or JobCount(receiver, uid, job)
-            if final.status is Status.SKIPPED:
-                one = replace(one, skipped=one.skipped + max(1, final.count), why_skipped=final.reason)
-            else:
-                one = replace(one, failed=one.failed + 1, why_failed=final.reason or final.status.value)
+            if counts.skipped:
+                one = replace(one, skipped=one.skipped + counts.skipped, why_skipped=final.reason)
+            if counts.failed:
+                one = replace(one, failed=one.failed + counts.failed, why_failed=final.reason or final.status.value)
             self.jobs[receiver, uid] = one
             rows.append(MetaRow(f"{JOB_COUNT}{receiver} {uid}", _encode(one).decode()))
         return rows
@@ -101,6 +103,12 @@ class Summaries(Struct):
         if self.heads.pop(receiver, None):
             keys.append(f"{SUMMARY}{receiver}")
         return [Drop("meta", tuple(keys))] if keys else []
+
+
+def _counts_of(final: Execution) -> Counts:
+    if final.status is Status.SKIPPED:
+        return Counts(skipped=max(1, final.count))
+    return Counts(succeeded=1) if final.status is Status.SUCCESS else Counts(failed=1)
 
 
 def _notices(head: Summary, jobs: list[JobCount], wall_us: int) -> list[Notice]:

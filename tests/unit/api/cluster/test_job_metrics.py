@@ -37,3 +37,17 @@ def test_label_values_are_escaped():
         metrics.add("info", 1, label("name", value))
     [family] = text_string_to_metric_families(bytes(metrics).decode())
     assert [one.labels for one in family.samples] == [{"name": value} for value in values]
+
+
+def test_a_standalone_job_has_unreported_machines_instead_of_an_overdue_tick(admin, cluster):
+    """Its ticks pass although nobody reports them, and it runs although no leader schedules them."""
+    for name in ("own", "plain"):
+        cluster.add_job(name, standalone=name == "own")
+    cluster.add_holder("own", "agent1", due_wall_us=1, is_silent=True)
+    lines = admin("GET", "/metrics").body.decode().splitlines()
+    found = [line.split() for line in lines if line.startswith(("meshcron_job_unreported", "meshcron_job_next_tick"))]
+    assert [name for name, _ in found] == [
+        'meshcron_job_unreported_machines{job_name="own"}',
+        'meshcron_job_next_tick_timestamp_seconds{job_name="plain"}',
+    ]
+    assert float(found[0][1]) == 1
