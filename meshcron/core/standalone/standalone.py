@@ -5,8 +5,9 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from meshcron.core.catalog.outcomes import status_of
-from meshcron.core.effects import Respond, Send
+from meshcron.core.effects import Alarm, Respond, Send
 from meshcron.core.runner.runner import Runner
+from meshcron.core.schedule.job_schedule import job_schedule
 from meshcron.core.settings import Settings
 from meshcron.core.standalone.backlog import Backlog
 from meshcron.core.standalone.holds import DEFINITION, MARK, Hold, Mark
@@ -15,7 +16,7 @@ from meshcron.core.turn import Turn
 from meshcron.domain.constants import INDEFINITE_US, SECOND_US
 from meshcron.domain.model import Instant
 from meshcron.domain.standalone import LastResult, LocalJob, PauseLocally
-from meshcron.errors import NotFound
+from meshcron.errors import InvalidSchedule, NotFound
 from meshcron.formats.ledger_messages import Fence
 from meshcron.formats.messages import Definition, Listed, LocalReports, Order, Report, ReportAck, ResultItem, Standing
 from meshcron.formats.rows import Drop, Loaded
@@ -53,6 +54,8 @@ class Standalone:
         """A newer digest, and the number of the write that stores its jobs; 0 = that of the current turn."""
         self._heard = Fence(), 0
         """The fence and the serial number of the newest list."""
+        self._unreadable: set[int] = set()
+        """The revisions whose schedule this machine cannot evaluate."""
         self._wall_us = 0
         self._wait_until_boot_us = 0
         self._send_boot_us = 0
@@ -63,6 +66,21 @@ class Standalone:
         """Drop the jobs that were stored under another node id, as in a data directory that was adopted."""
         for hold in [one for one in self.holds.values() if one.mark.node_id != self._settings.node_id]:
             self._drop(hold, turn)
+        for hold in self.holds.values():
+            if hold.definition and not self._is_readable(hold.definition, turn):
+                self._stop(hold, turn)
+
+    def _is_readable(self, definition: Definition, turn: Turn) -> bool:
+        """Whether this machine can evaluate a job's schedule. It may lack the time zone."""
+        try:
+            job_schedule(definition.job, definition.created_wall_us)
+        except InvalidSchedule as error:
+            if definition.revision not in self._unreadable:
+                self._unreadable.add(definition.revision)
+                why = f"this machine cannot start {definition.job.name} by itself ({error})"
+                turn.at_once(Alarm("standalone_schedule", f"{why}; install or upgrade its time zone data"))
+            return False
+        return True
 
     # Time
 
@@ -110,11 +128,11 @@ class Standalone:
         for hold in list(self.holds.values()):
             if (hold.mark.uid, hold.mark.cluster, hold.mark.grant) not in grants:
                 self._drop(hold, turn)
-        given = {one.uid: one for one in message.definitions}
+        given = {one.uid: one for one in message.definitions if self._is_readable(one, turn)}
         wanted = [one.uid for one in message.listed if not self._take(one, given.get(one.uid), message.wall_us, turn)]
-        if wanted:
+        if wanted and (given or not message.definitions):
             turn.at_once(Send(sender, LocalReports(turn.now.wall_us, wanted=tuple(wanted))))
-        else:
+        elif not wanted:
             self._wait_until_boot_us = 0
         self._scheduler.look_again()
         self._unsaved = sum(hold.mark.digest for hold in self.holds.values()), 0
@@ -170,10 +188,14 @@ class Standalone:
         """Stop all jobs, because a member says that this machine was removed. If it is wrong, the leader resends
         them."""
         for hold in [one for one in self.holds.values() if one.definition]:
-            hold.undefine(turn)
-            hold.mark.digest, self.digest, self._unsaved = 0, UNCONFIRMED, None
-            hold.save(turn)
-            self._runner.erase_specs(hold.mark.uid, turn)
+            self._stop(hold, turn)
+
+    def _stop(self, hold: Hold, turn: Turn) -> None:
+        """Erase a job's definition, but keep its mark and its reports."""
+        hold.undefine(turn)
+        hold.mark.digest, self.digest, self._unsaved = 0, UNCONFIRMED, None
+        hold.save(turn)
+        self._runner.erase_specs(hold.mark.uid, turn)
 
     # Runs, for the runner
 

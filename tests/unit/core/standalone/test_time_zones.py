@@ -1,0 +1,41 @@
+"""A machine that lacks the time zone of a standalone job."""
+
+from __future__ import annotations
+
+import pytest
+
+from meshcron.core.standalone import standalone
+from meshcron.domain import commands
+from meshcron.domain.model import Job
+from meshcron.errors import InvalidSchedule
+from tests.unit.core.lab import Lab
+
+
+@pytest.mark.parametrize("is_stored", [False, True])
+def test_only_that_job_waits_until_the_zone_is_installed(is_stored: bool) -> None:
+    """The zone is missing when the job arrives, or at a later start. The agent warns once, and keeps running."""
+    real = standalone.job_schedule
+
+    def without_berlin(job: Job, anchor_us: int) -> object:
+        if job.timezone:
+            raise InvalidSchedule("timezone", "unknown time zone")
+        return real(job, anchor_us)
+
+    def add(lab: Lab) -> None:
+        for name, zone in (("berlin", "Europe/Berlin"), ("utc", "")):
+            lab.ask(commands.PutJob(Job(name=name, schedule="@every 5s", command="x", timezone=zone, standalone=True)))
+
+    def started() -> set[str]:
+        lab.launches.clear()
+        lab.advance(20)
+        return {one.env["MESHCRON_JOB"] for one in lab.launches.values()}
+
+    lab = Lab().start()
+    if is_stored:
+        add(lab)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(standalone, "job_schedule", without_berlin)
+        lab.crash() if is_stored else add(lab)
+        assert started() == {"utc"}
+    assert started() == {"berlin", "utc"}
+    assert lab.alarms.count("standalone_schedule") == 1
