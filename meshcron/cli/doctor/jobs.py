@@ -125,8 +125,9 @@ def _could_be_standalone(job: Job) -> bool:
     if job.get("standalone") or job["schedule"] == MANUALLY or job.get("executor") == model.MONITOR:
         return False
     attributes = {key: job[key] for key in model.Job.__struct_fields__ if key in job}  # enough for this check
+    attributes["standalone"] = True
     try:
-        check_standalone(model.Job(**attributes | {"standalone": True}))
+        check_standalone(model.Job(**attributes))
     except InvalidRequest:
         return False
     return True
