@@ -6,7 +6,7 @@ A page refreshes every few seconds, and most jobs do not change in that time.
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -171,7 +171,15 @@ class JobCache:
         if known is not None:
             return known
         found = runs_of(self.executions(attrs, 0), now_us)
+        if failing := self.last_runs.failing_machines(attrs):
+            found = list(_unresolved_on(failing, found))
         return self._runs.put(name, made_of, [_as_seen(run, attrs) for run in found])
+
+    def last_failed(self, attrs: JobAttributes, now_us: int) -> RunSummary | None:
+        """The newest failed run of a job. If machines of a standalone job are failing, the newest on those."""
+        failed = [run for run in self.runs(attrs, now_us) if run.status in FAILURES]
+        failing = self.last_runs.failing_machines(attrs).keys()
+        return next((run for run in failed if failing & set(run.failed_machines)), failed[0] if failed else None)
 
     def executions(self, attrs: JobAttributes, offset: int) -> list[Execution]:
         """RUNS_MAX executions of a job, newest first."""
@@ -267,8 +275,17 @@ class JobCache:
         attrs = self.service.catalog.named(name)
         if attrs is None or run.status not in FAILURES:
             return run
-        good = self.last_runs.succeeded_us(attrs) > run.finished_us > 0
+        good = self.last_runs.succeeded_us(attrs) > (run.finished_us or run.until_us) > 0
+        good = good and self.last_runs.failing_machines(attrs).keys().isdisjoint(run.failed_machines)
         return replace(run, resolved=True) if good else _as_seen(run, attrs)
+
+
+def _unresolved_on(machines: Iterable[str], runs: Iterable[RunSummary]) -> Iterator[RunSummary]:
+    """The runs, newest first. The failures of these machines since their own last success are not resolved."""
+    failing = set(machines)
+    for run in runs:
+        yield run if failing.isdisjoint(run.failed_machines) else replace(run, resolved=False)
+        failing -= {part.agent for part in run.parts if part.status == "success"}
 
 
 def _as_seen(run: RunSummary, attrs: JobAttributes) -> RunSummary:

@@ -43,8 +43,22 @@ class LastRuns:
         """A missed run has no result, so the other methods ignore it."""
 
     def of(self, attrs: JobAttributes) -> LastRun:
-        """The last run of a job. The result is cached until the job's counters change, as they do after every run."""
+        """The last run of a job. The result is cached until the job's counters change, as they do after every run.
+
+        Each machine of a standalone job has its own runs. The job fails until all of them have recovered.
+        """
+        if failing := self.failing_machines(attrs):
+            status, holders = worst(failing.values()), self._service.catalog.holders.of(attrs.uid)
+            agents = sorted(name for name in failing if failing[name] == status)
+            return LastRun(status, tuple(agents), len(holders) - len(agents))
         return self._read(attrs)[0]
+
+    def failing_machines(self, attrs: JobAttributes) -> dict[str, str]:
+        """The status of each machine whose last run of a standalone job has failed, even if it is silent since."""
+        holders = self._service.catalog.holders.by_job.get(attrs.uid)
+        return (
+            {one.name: one.failure for one in holders.values() if one.failure} if holders and attrs.error_count else {}
+        )
 
     def succeeded_us(self, attrs: JobAttributes) -> int:
         """When a run of the job last succeeded; 0 = not known. A success on only some machines does not count."""

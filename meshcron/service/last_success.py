@@ -42,7 +42,7 @@ def last_success(service: Service, attrs: JobAttributes, agent: str, run_id: str
     earlier = successes | {"until_wall_us": due_us} | ({"agent": agent} if agent else {})
     for one in service.history(filters=earlier, limit=PAGE_ROWS):
         if one.run_id != run_id:
-            return LastSuccess(agent, one.finished_wall_us, one.run_id)
+            return LastSuccess(agent, one.finished_wall_us or one.until_wall_us, one.run_id)
     if not service.tables.has_pruned_successes(attrs.uid):
         return LastSuccess(agent, is_never=True)
     if attrs.last_success_wall_us < due_us and not service.history(filters=successes, limit=1):

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from meshcron.domain.constants import HOUR_US, MINUTE_US, SECOND_US
 from meshcron.domain.excerpts import Excerpt, excerpt_of, last_line
 from meshcron.domain.model import Execution, Status
-from meshcron.domain.reasons import reworded
+from meshcron.domain.reasons import MERGED, NO_REPORT, reworded
 from meshcron.domain.results import FAILURES, Attempt, decisive, worst
 
 PAST_US = 18 * HOUR_US
@@ -98,6 +98,8 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     """True if the run failed, but a later run succeeded or a user acknowledged the failure."""
     ticks: int = 1
     """More than one: a range of ticks that was skipped for one reason."""
+    until_us: int = 0
+    """The last tick, if the record stands for runs of a standalone job that were merged or never reported; else 0."""
     started_us: int
     """When its first process started, or 0 if none did."""
     finished_us: int
@@ -178,6 +180,7 @@ def run_of(executions: Iterable[Execution], now_us: int) -> RunSummary:
         status=status,
         parts=parts,
         ticks=first.count,
+        until_us=first.until_wall_us if first.reason.startswith((MERGED, NO_REPORT)) else 0,
         started_us=min((part.started_us for part in parts if part.started_us), default=0),
         finished_us=0 if status in OPEN else max(part.finished_us for part in parts),
     )
@@ -195,7 +198,8 @@ def _attempt(part: Part) -> Attempt:
 
 def usual_us(runs: Iterable[RunSummary]) -> int:
     """The median duration of a job's recent successful runs; 0 if there are none."""
-    good = [run.took_us(0) for run in islice((run for run in runs if run.status == "success"), USUAL_RUNS)]
+    timed = (run for run in runs if run.status == "success" and not run.until_us)
+    good = [run.took_us(0) for run in islice(timed, USUAL_RUNS)]
     return int(median(good)) if good else 0
 
 
@@ -226,7 +230,7 @@ def within(runs: Iterable[RunSummary], window: Window, now_us: int) -> list[RunS
 
 def _end_us(run: RunSummary, now_us: int) -> int:
     """When a run ended: now if it is still open, its start if it was lost, or its due time if it never began."""
-    return now_us if run.status in OPEN else run.finished_us or run.started_us or run.due_us
+    return now_us if run.status in OPEN else run.finished_us or run.started_us or run.until_us or run.due_us
 
 
 class Mark(NamedTuple):
@@ -247,10 +251,10 @@ def marks(runs: Sequence[RunSummary], now_us: int, close_us: int = CLOSE_US) -> 
     band: Mark | None = None
     for run in reversed(runs):
         from_us = run.started_us or run.due_us
-        to_us = from_us + run.took_us(now_us)
+        to_us = run.until_us or from_us + run.took_us(now_us)
         waited_until_us = run.started_us or (now_us if run.status in OPEN else run.due_us)
         is_late = run.status != "skipped" and waited_until_us - run.due_us > DELAY_SHOWN_US
-        if run.status != "success" or is_late:
+        if run.status != "success" or is_late or run.until_us:
             band = None
             found.append(Mark(from_us, to_us, 1, run, run.due_us if is_late else 0))
         elif band is not None and from_us - band.to_us < close_us:

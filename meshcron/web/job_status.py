@@ -16,16 +16,18 @@ from meshcron.service.cluster_views import MemberView
 from meshcron.service.job_cache import JobCache
 from meshcron.service.seen import seen_missed
 from meshcron.service.sources import JobAttributes
+from meshcron.service.standalone import MachineNotes
 from meshcron.service.timeline import is_late
 from meshcron.web.widgets import where
 from meshcron.web.widgets.states import WORDS
-from meshcron.web.widgets.text import span
+from meshcron.web.widgets.text import Times, span
 
 GROUPS = MappingProxyType(
     {
         "failed": "Failing",
         "missed": "Missed",
         "unrunnable": "Cannot run",
+        "no_report": "No report",
         "late": "Waiting",
         "running": "Running",
         "acknowledged": "Acknowledged",
@@ -40,6 +42,11 @@ GROUPS = MappingProxyType(
 """The label of each value of `/ui/jobs?status=`, most urgent first."""
 
 RANKS = MappingProxyType({group: rank for rank, group in enumerate(GROUPS)})
+
+NOTED = MappingProxyType(
+    {"no_report": ("no_report", "no_report"), "waiting": ("late", "waiting"), "paused": ("paused", "paused")}
+)
+"""The group and the state of a standalone job whose last result does not describe one of its machines."""
 
 AWAITED_MAX = 1000
 """How many due executions are read for each offline machine."""
@@ -59,6 +66,8 @@ class JobStatus(NamedTuple):
     note: str = ""
     """What keeps the job from running, or that a failing job is running again."""
     is_running: bool = False
+    unreported_us: int = 0
+    """The oldest tick that a machine of a standalone job has not reported; 0 = none."""
 
     @property
     def needs_attention(self) -> bool:
@@ -95,6 +104,7 @@ class Statuses:
         self.stalled_runs: set[str] = set()
         """The runs that are running only on offline machines, so their state is unknown. Set by `of_all`."""
         self._missed = job_cache.missed()
+        self._notes = MachineNotes(service).all()
         self._running: set[int] = set()
         self._late: dict[int, Execution] = {}
         self._stalled: defaultdict[int, set[str]] = defaultdict(set)
@@ -116,7 +126,7 @@ class Statuses:
         async for member in paced(self.offline.values()):
             for uid in self._awaited_on(member):
                 self._awaited[uid].add(member.name)
-        busy = {*self._running, *self._late, *self._stalled, *self._awaited, *self._missed}
+        busy = {*self._running, *self._late, *self._stalled, *self._awaited, *self._missed, *self._notes}
         statuses: dict[int, JobStatus] = {}
         async for some in in_slices(jobs):
             for attrs in some:
@@ -124,8 +134,25 @@ class Statuses:
                 # A fast path for most jobs.
                 is_plain = not (attrs.uid in busy or job.lock or job.has_conditions or job.disabled or job.paused_until)
                 is_ok = is_plain and self._job_cache.result(attrs) == "success" and (not job.tags or self._can_run(job))
-                statuses[attrs.uid] = OK if is_ok else self._status(attrs)
+                statuses[attrs.uid] = OK if is_ok else self._with_notes(self._status(attrs), attrs.uid)
         return statuses
+
+    def _with_notes(self, status: JobStatus, uid: int) -> JobStatus:
+        """Adds what the results of a standalone job do not show. Only a failure or a missed run is more urgent."""
+        if uid not in self._notes:
+            return status
+        first = self._notes[uid][0]
+        alike = [one for one in self._notes[uid] if one.kind == first.kind]
+        text = first.words(Times(self._now_us).stamp) + (f" (and {len(alike) - 1} more)" if alike[1:] else "")
+        status = status._replace(note=text, unreported_us=min(one.since_wall_us for one in alike))
+        if status.needs_attention or first.kind not in NOTED:
+            return status
+        group, state = NOTED[first.kind]
+        return (
+            status._replace(group=group, state=state)
+            if RANKS[group] < RANKS[status.group] or status.group == "ok"
+            else status
+        )
 
     def _status(self, attributes: JobAttributes) -> JobStatus:
         """The most urgent status that applies to a job."""

@@ -194,7 +194,15 @@ class Page(Handler):
     def _state(self) -> str:
         """A text that changes with the leader, and with each change in the cluster once that change is on disk."""
         service = self.context.service
-        return f"{service.tables.applied_index()} {service.cluster.agent_view().leader}"
+        state = f"{service.tables.applied_index()} {service.cluster.agent_view().leader}"
+        outdated = self._outdated()  # this changes without a log entry
+        return f"{state} {len(outdated)}" if outdated else state
+
+    def _outdated(self) -> list[str]:
+        """The machines that have not received the last change to their standalone jobs."""
+        service = self.context.service
+        members = service.cluster.member_views() if service.catalog.holders.by_job else ()
+        return [one.name for one in members if service.cluster.has_definitions(one.node_id) is False]
 
     def _form_key(self) -> str:
         tickets, caller = self.context.authenticator.tickets, self.auth_result.caller
@@ -216,6 +224,8 @@ class Page(Handler):
             "agent": agent if signed_in else None,
             "has_cookie": signed_in and bool(self.get_cookie(self.context.authenticator.tickets.cookie)),
             "others": self._others(members),
+            "outdated": self._outdated() if signed_in else [],
+            "has_standalone": bool(self.context.service.catalog.holders.by_job),
             "request": self.request,
             "page_state": (self.made_of or self._state()) if signed_in else "",
             "has_events": signed_in and not self.auth_result.via,  # a worker has no event stream

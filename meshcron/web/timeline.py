@@ -156,7 +156,8 @@ class Timeline:
         found = await day_of(self._job_cache, attributes, window, times.now_us)
         own = {run.run_id for run in found.runs if run.run_id in self._stalled}
         length_us = window.to_us - window.from_us
-        version = length_us, times.now_us * STEPS // length_us, found, own
+        status = self._statuses[attributes.uid]
+        version = length_us, times.now_us * STEPS // length_us, found, own, status.unreported_us
         picture = cache.get(name, version) or cache.put(
             name,
             version,
@@ -168,8 +169,8 @@ class Timeline:
                 kept_from_us=found.kept_from_us,
                 window=window,
                 stalled=own,
+                unreported_us=status.unreported_us,
             ),
         )
         failed = sum(run.status in FAILURES for run in found.runs)
-        status = self._statuses[attributes.uid]
         return Row(name, status, len(found.runs), failed, Markup(picture), found.kept_from_us > 0)

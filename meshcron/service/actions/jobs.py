@@ -125,7 +125,7 @@ async def acknowledge(
     attrs = service.catalog.named(name)
     if attrs is None:
         raise UnknownJob(name)
-    failed = next((run for run in job_cache.runs(attrs, now_us) if run.status in FAILURES), None)
+    failed = job_cache.last_failed(attrs, now_us)
     failed, missed = failed if job_cache.result(attrs) in FAILURES else None, job_cache.missed_runs.of(attrs)
     run_ids = [run.run_id for run in (failed, missed) if run]
     if not run_ids:

@@ -20,6 +20,7 @@ from meshcron.service.reads.chains import chain_of
 from meshcron.service.schema import fields, forms
 from meshcron.service.seen import seen_missed, seen_of
 from meshcron.service.sources import JobAttributes
+from meshcron.service.standalone import MachineNotes
 from meshcron.service.timeline import usual_us
 from meshcron.web.job_status import Statuses
 from meshcron.web.page import Page, unknown_action
@@ -32,6 +33,7 @@ from meshcron.web.widgets.text import Times, end_of_pause, schedule_words
 
 RUNS_SHOWN = 15
 NEXT_SHOWN = 5
+NOTES_SHOWN = 5
 
 
 class JobPage(Page):
@@ -46,6 +48,8 @@ class JobPage(Page):
         job, view = attributes.job, service.job(attributes.job.name)
         runs = job_cache.runs(attributes, times.now_us)
         last = next((run for run in runs if run.finished_us or run.status in FAILURES), None)
+        if job_cache.last_runs.failing_machines(attributes):  # a later success may be that of another machine
+            last = job_cache.last_failed(attributes, times.now_us)
         paused, usual, missed = of_job(job), usual_us(runs), job_cache.missed_runs.of(attributes)
         self.show_page(
             "job.html",
@@ -58,13 +62,15 @@ class JobPage(Page):
             last=last,
             can_retry=last and machines_to_retry(last) and not service.run_goes_on(last.run_id),
             usual=usual,
-            chart=charts.durations(runs, usual, job.timeout_us, times),
+            chart=charts.durations([run for run in runs if not run.until_us], usual, job.timeout_us, times),
             chain=await self._graph(view, times),
             children=view.dependents,
             conditions=chain.CONDITIONS,
             upcoming=job_cache.next_ticks(attributes, times.now_us, NEXT_SHOWN),
             place=where.found(job, service.cluster.member_views()),
             machines=allowed_machines(service, self.caller, job),
+            notes=MachineNotes(service).of(view.uid),
+            notes_shown=NOTES_SHOWN,
             seen=seen_of(attributes),
             missed=missed,
             seen_missed=missed and seen_missed(job, missed.due_us),
@@ -132,6 +138,9 @@ class JobPage(Page):
             raise Conflict("", why, "delete or change them first")
         is_running = self.context.service.job_status(self._attributes(name)) == "running"
         warning = "The job is running. Deleting it does not kill that run." if is_running else ""
+        offline = self.context.service.offline()
+        if away := [one.name for one in self.context.service.catalog.holders.of(view.uid) if one.node_id in offline]:
+            warning = f"Offline machines keep running the job until they are back: {where.named(away)}. {warning}"
         effect = "The job and its history are deleted permanently."
         self.confirm(f"Delete the job {name}?", effect, "Delete", links.job_url(name), {"do": "delete"}, warning)
 

@@ -10,7 +10,9 @@ from meshcron.pacing import paced
 from meshcron.service.actions.pauses import pause_schedules, resume_schedules
 from meshcron.service.cluster_views import MemberView
 from meshcron.service.sources import JobAttributes
+from meshcron.service.standalone import MachineNotes, Note
 from meshcron.service.timeline import RunSummary, run_of
+from meshcron.web.job_status import NOTED
 from meshcron.web.page import Page, unknown_action
 from meshcron.web.pages.history import Filter, RunSearch
 from meshcron.web.pages.machines import host_tag, machine_states, pauses_of
@@ -29,6 +31,8 @@ class MachineJob(NamedTuple):
     selector: str
     last: RunSummary | None
     """The part of its latest run that was on this machine."""
+    note: Note | None
+    """Why that run does not describe a standalone job on this machine."""
 
 
 class MachinePage(Page):
@@ -45,6 +49,7 @@ class MachinePage(Page):
             async for one in paced(self.job_cache.jobs())
             if not one.job.is_monitor and has_tags(without_counts(one.job.tags), member.tags, attributes)
         ]
+        notes = MachineNotes(service)
         search = RunSearch(service, self.job_cache, Filter(machine=name, until_us=now_us), now_us)
         self.show_page(
             "machine.html",
@@ -53,7 +58,7 @@ class MachinePage(Page):
             own_tag=_own_tag(member),
             is_waking=bool(self.query.text("waking")),
             pauses=[*filter(None, service.pauses()[:1]), *pauses_of(service, member, now_us)],
-            jobs=[self._job(one, name, now_us) async for one in paced(matching[:JOBS_SHOWN])],
+            jobs=[self._job(one, name, notes, now_us) async for one in paced(matching[:JOBS_SHOWN])],
             offline_ids=service.offline(),
             job_count=len(matching),
             listed=await search.page(RUNS_SHOWN),
@@ -76,10 +81,13 @@ class MachinePage(Page):
                 self.go(links.machine_url(name))
             case "ask-remove":
                 self.check_role("admin")
+                holders = service.catalog.holders
                 effect = (
                     "It gets no new runs and leaves the cluster permanently. If it is a voter, another machine takes "
                     "its place. To join again, it needs an empty data directory."
                 )
+                if any(member.name == one.name for uid in holders.by_job for one in holders.of(uid)):
+                    effect += " While it is cut off, it keeps running its standalone jobs: stop its agent."
                 self.confirm(f"Remove {name}?", effect, "Remove", links.machine_url(name), {"do": "remove"})
             case "remove":
                 self.check_role("admin")
@@ -94,12 +102,13 @@ class MachinePage(Page):
             raise NotFound("machine", name)
         return found
 
-    def _job(self, attributes: JobAttributes, machine: str, now_us: int) -> MachineJob:
+    def _job(self, attributes: JobAttributes, machine: str, notes: MachineNotes, now_us: int) -> MachineJob:
         job, job_cache = attributes.job, self.job_cache
         filters = {"uid": attributes.uid, "agent": machine, "until_wall_us": now_us}
         newest = self.context.service.history(filters=filters, limit=1)
         last = job_cache.resolved(run_of(job_cache.whole_run(newest, machine), now_us), job.name) if newest else None
-        return MachineJob(job, schedule_words(job_cache.ahead(job, 0).words, job), where.wanted(job), last)
+        note = next((one for one in notes.of(attributes.uid) if one.machine == machine and one.kind in NOTED), None)
+        return MachineJob(job, schedule_words(job_cache.ahead(job, 0).words, job), where.wanted(job), last, note)
 
 
 def _own_tag(member: MemberView) -> str:

@@ -70,7 +70,9 @@ class MachinesPage(Page):
             activity={one.name: self._row(one, window, times) async for one in paced(members)},
             axis=day.axis(times, window),
             grid=day.grid(times, window),
-            **summary(members, problem, on_etcd=agent.ledger == "etcd"),
+            **summary(
+                members, problem, on_etcd=agent.ledger == "etcd", has_standalone=bool(service.catalog.holders.by_job)
+            ),
             **machine_states(service, times.now_us),
         )
 
@@ -130,7 +132,9 @@ def _is_long(one: Execution, now_us: int) -> bool:
     return bool(one.started_wall_us) and (one.finished_wall_us or now_us) - one.started_wall_us >= LONG_US
 
 
-def summary(members: Sequence[MemberView], problem: str | None, *, on_etcd: bool = False) -> dict[str, str]:
+def summary(
+    members: Sequence[MemberView], problem: str | None, *, on_etcd: bool = False, has_standalone: bool = False
+) -> dict[str, str]:
     """The health of the cluster in words. `problem`: why it accepts no writes."""
     online = [one for one in members if one.status != FAILED]
     candidates = [one.name for one in online if (one.can_vote if on_etcd else one.voter)]
@@ -139,7 +143,8 @@ def summary(members: Sequence[MemberView], problem: str | None, *, on_etcd: bool
     state = "Unavailable" if problem else "Degraded" if is_degraded else "Healthy"
     leader = next((one.name for one in members if one.leader), "")
     if problem:
-        outlook, explanation = "No new runs start.", f"{problem[:1].upper()}{problem[1:]}."
+        outlook = "Only standalone jobs start." if has_standalone else "No new runs start."
+        explanation = f"{problem[:1].upper()}{problem[1:]}."
     elif spare > 0:
         count = {1: "one", 2: "two"}.get(spare, spare)
         outlook = f"The cluster survives the loss of {count}{' more' if state == 'Degraded' else ''}."
@@ -149,6 +154,7 @@ def summary(members: Sequence[MemberView], problem: str | None, *, on_etcd: bool
         explanation = "It needs a majority of its voters. With three voters online, it survives the loss of one."
         if on_etcd:
             explanation = "It needs etcd, and one machine that connects to etcd. With two, it survives the loss of one."
+        explanation += " Standalone jobs keep running." if has_standalone else ""
     headline = f"{state}: {len(online)} of {text.plural(len(members), 'machine')} online."
     return {"headline": headline, "outlook": outlook, "explanation": explanation}
 

@@ -122,7 +122,8 @@ class OverviewPage(Page):
             online=sum(member.status == ALIVE for member in members),
             offline=[member for member in members if member.status == FAILED],
             is_at_quorum=is_at_quorum and service.cluster.agent_view().ledger != "etcd",
-            why_not=service.cluster.why_not_ready(),
+            why_not=(why_not := service.cluster.why_not_ready()),
+            local_jobs=service.cluster.local_jobs() if why_not else (),
             paused=[one for one in [whole, *tags] if one and one.covers(self.context.wall_clock_us())],
             where=where,
             reworded=reworded,
@@ -160,7 +161,7 @@ class OverviewPage(Page):
                 self._blocked(one, by_uid[one.uid], now_us)
                 for one in [one for one in jobs if by_uid[one.uid].group == group][:LISTED_MAX]
             ]
-            for group in ("unrunnable", "late")
+            for group in ("unrunnable", "no_report", "late")
             if counts[group]
         }
         upcoming, hides_frequent = await _upcoming(job_cache, now_us)
@@ -183,7 +184,7 @@ class OverviewPage(Page):
 
     def _failing(self, attributes: JobAttributes, now_us: int) -> Failing:
         """Finds the last failed run. Another run may have started since."""
-        run = next((run for run in self.job_cache.runs(attributes, now_us) if run.status in FAILURES), None)
+        run = self.job_cache.last_failed(attributes, now_us)
         missed = self.job_cache.missed().get(attributes.uid)
         if run is None:
             return Failing(attributes, None, None, missed)

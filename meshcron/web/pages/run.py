@@ -239,6 +239,11 @@ def _variables(executions: Sequence[Execution]) -> dict[str, str] | None:
 def _outcome(run: RunSummary, state: str, typical_us: int, times: Times) -> Markup:
     """The sentence below the title."""
     part, duration = run.decisive_part, span(run.took_us(times.now_us))
+    if run.until_us:
+        why = part.why[:1].upper() + part.why[1:]
+        return join(
+            f"{why}. This record covers the times from {times.stamp(run.due_us)} to {times.stamp(run.until_us)}."
+        )
     match state:
         case "offline":
             return join(f"Started {duration} ago, but {part.agent} is offline. The command may still be running.")

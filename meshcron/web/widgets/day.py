@@ -92,11 +92,12 @@ def row(
     kept_from_us: int = 0,
     window: Window | None = None,
     stalled: Container[str] = (),
+    unreported_us: int = 0,
 ) -> Markup:
     """Draws runs with their durations, failures and delays, and upcoming ticks.
 
     `kept_from_us`: runs before this time were pruned from the history; 0 = none were. `stalled`: the ids of runs whose
-    machines are offline.
+    machines are offline. `unreported_us`: a machine has reported no tick since this time; 0 = all have.
     """
     window = window or hours_around(times.now_us)
     close_us = int((window.to_us - window.from_us) * CLOSE_PERCENT / 100)
@@ -104,7 +105,10 @@ def row(
     successes = boxes(ROW_HEIGHT, _successes([mark for mark in found if not mark.run], window))
     others = [_mark(mark, window, times, stalled) for mark in found if mark.run]
     gone = line("gone", 0, ROW_HEIGHT / 2, window.at(kept_from_us), ROW_HEIGHT / 2) if kept_from_us else ""
-    return svg("row", ROW_HEIGHT, [gone, successes, *others, *_upcoming(bands(ticks, close_us), usual_us, window)])
+    since = max(0.0, window.at(unreported_us))
+    unknown = rect("stalled", since, ROW_HEIGHT / 2 - 5, window.at(times.now_us) - since, 10) if unreported_us else ""
+    upcoming = _upcoming(bands(ticks, close_us), usual_us, window)
+    return svg("row", ROW_HEIGHT, [gone, unknown, successes, *others, *upcoming])
 
 
 def _scale(window: Window) -> Scale:
@@ -135,7 +139,7 @@ def _mark(mark: Mark, window: Window, times: Times, stalled: Container[str]) -> 
         return waited
     state = "offline" if run.run_id in stalled else run.status
     duration = f", {took(run.took_us(times.now_us))}" if run.has_duration else ""
-    title = f"{times.clock(run.due_us)} {WORDS.get(state, state)}{duration}"
+    title = f"{times.clock(run.due_us)} {run.decisive_part.why if run.until_us else WORDS.get(state, state)}{duration}"
     kind = "stalled" if state == "offline" else tone(state, resolved=run.resolved)
     from_percent = max(0.0, window.at(mark.from_us))
     shape = rect(kind, from_percent, y - 5, window.at(mark.to_us) - from_percent, 10)

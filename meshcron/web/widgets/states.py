@@ -30,6 +30,7 @@ WORDS = MappingProxyType(
         "killed": "killed",
         "new": "not run yet",
         "offline": "machine offline",
+        "no_report": "no report",
         "unrunnable": "no matching machine",
     }
 )
@@ -40,6 +41,7 @@ _TONES = MappingProxyType(
         "waiting": "warn",
         "late": "warn",
         "offline": "warn",
+        "no_report": "warn",
         "unrunnable": "act",
         "running": "run",
         "paused": "off",

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
+from msgspec.structs import replace
+
 from meshcron.domain.model import FACT_PREFIX, Job, lowest_count, without_counts
-from meshcron.service.cluster_views import ALIVE, MemberView, fitting
+from meshcron.service.cluster_views import ALIVE, FAILED, MemberView, fitting
 
 HOST = f"{FACT_PREFIX}host"
 SYSTEM = f"{FACT_PREFIX}os"
@@ -32,6 +34,8 @@ def found(job: Job, members: Sequence[MemberView]) -> str:
         return "outside the cluster"
     if job.on_parent and job.parent_jobs:
         return f"on the machines where {job.parent_jobs[0]} ran"
+    if job.standalone:  # its machines need not be online
+        members = [replace(one, status=ALIVE) if one.status == FAILED else one for one in members]
     alive = sum(member.status == ALIVE for member in members)
     fit = [member.name for member in fitting(job.tags, members)]
     count = lowest_count(job.tags)

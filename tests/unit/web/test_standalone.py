@@ -1,0 +1,110 @@
+"""The pages about standalone jobs: silence is not a success, and one machine does not hide another."""
+
+from __future__ import annotations
+
+import pytest
+
+from meshcron.domain.constants import HOUR_US, MINUTE_US
+from meshcron.domain.model import Status
+from meshcron.domain.pauses import Paused
+from meshcron.domain.standalone import Counts, LastResult, LocalJob
+from tests.unit.api.api_fake import NOW_US
+from tests.unit.api.samples import run
+from tests.unit.web.job_form import HIDDEN
+from tests.unit.web.reading import last_cell, page, words
+
+UNDELIVERED = "two has not received the last change to its standalone jobs."
+
+
+@pytest.fixture(autouse=True)
+def _backup(cluster):
+    """The machines one and two start the job. It is an hour after their runs."""
+    cluster.names |= {"node-1": "one", "node-2": "two"}
+    cluster.add_job("backup", standalone=True)
+    for machine in ("one", "two"):
+        cluster.add_holder("backup", machine)
+    cluster.wall_us = NOW_US + HOUR_US + 2 * MINUTE_US
+
+
+def test_silence_is_neither_a_success_nor_a_failure(admin, cluster):
+    run(cluster, "backup", "r1", two=Status.SUCCESS)
+    cluster.failed = {"two"}
+    cluster.add_holder("backup", "two", due_wall_us=NOW_US + HOUR_US)
+    assert last_cell(admin, "?status=no_report").startswith("no report from two since ")
+    assert all("No job matches" in page(admin, f"/ui/jobs?status={group}") for group in ("ok", "failed"))
+    overview = page(admin, "/ui/")
+    assert "1 job was not reported." in words(overview)
+    assert "backup may have run: no report from two since" in words(overview)
+    assert '<rect class="stalled"' in overview
+    assert "No report from two since" in words(page(admin, "/ui/jobs/backup"))
+    assert ["no report from" in page(admin, f"/ui/machines/{name}") for name in ("one", "two")] == [False, True]
+
+
+def test_a_job_whose_only_machine_is_offline_still_runs_there(admin, cluster):
+    cluster.add_job("own", standalone=True, tags={"role": "web"})
+    cluster.failed = set(cluster.names.values())
+    assert "on no machine" not in page(admin, "/ui/jobs/own")
+
+
+def test_a_pause_on_the_machine_is_shown(admin, cluster):
+    run(cluster, "backup", "r1", two=Status.SUCCESS)
+    cluster.add_holder("backup", "two", paused=Paused(""))
+    assert last_cell(admin, "?status=paused").startswith("paused paused on two")
+
+
+def test_the_success_of_another_machine_hides_no_failure(admin, cluster):
+    run(cluster, "backup", "r1", two=Status.FAILED)
+    run(cluster, "backup", "r2", one=Status.FAILED)
+    run(cluster, "backup", "r3", one=Status.SUCCESS)
+    cluster.add_holder("backup", "two", failure="failed")
+    assert last_cell(admin, "?status=failed").startswith("failed")
+    assert "backup failed 1 h ago on two" in words(page(admin, "/ui/"))
+    assert "The last run failed 1 h ago on two" in words(page(admin, "/ui/jobs/backup"))
+    assert 'class="status act"><svg' in page(admin, "/ui/machines/two").partition("<main")[2]
+    assert 'meshcron_job_failed{job_name="backup"} 1' in admin.get("/metrics").body.decode()
+    assert admin.send("/ui/jobs/backup", do="wait", run_id="r1").status == 303
+
+
+@pytest.mark.parametrize("path", ["/ui/", "/ui/jobs", "/ui/machines/two"])
+def test_a_change_that_has_not_arrived_is_shown_until_it_has(admin, cluster, path):
+    cluster.received["two"] = False
+    assert UNDELIVERED in words(page(admin, path))
+    cluster.received["two"] = True
+    assert UNDELIVERED not in words(page(admin, path))
+
+
+def test_pause_and_delete_name_the_machine_that_keeps_running_the_job(admin, cluster):
+    cluster.failed, cluster.received["two"] = {"two"}, False
+    shown = words(page(admin, admin.send("/ui/jobs/backup", do="pause").headers["Location"]))
+    assert "two has not received the last change to its jobs. Until then, this job runs there as before." in shown
+    assert b"keep running the job until they are back: two." in admin.send("/ui/jobs/backup", do="ask-delete").body
+    assert UNDELIVERED in words(page(admin, admin.send("/ui/jobs/backup", do="delete").headers["Location"]))
+
+
+def test_the_form_shows_a_refusal_at_its_field(admin, cluster):
+    hidden = dict(HIDDEN.findall(page(admin, "/ui/jobs/backup/edit")))
+    html = admin.post("/ui/jobs/backup/edit", **hidden | {"standalone": "true", "lock": "db"}).body.decode()
+    assert 'id="about-lock" class="wrong">Is not possible for a standalone job' in html
+
+
+@pytest.mark.parametrize(
+    ("status", "reason"),
+    [(Status.FAILED, Counts(80, 21, 1).merged_reason), (Status.LOST, "no report from two; the machine was removed")],
+)
+def test_a_range_is_not_described_as_one_run(admin, cluster, status, reason):
+    times = {"started_wall_us": 0, "finished_wall_us": 0, "until_wall_us": NOW_US + HOUR_US}
+    cluster.add_execution("backup", status, run_id="r1", agent="two", reason=reason, count=102, **times)
+    assert f"{reason[1:]}. This record covers the times from" in words(page(admin, "/ui/runs/r1"))
+    assert reason in words(history := page(admin, "/ui/history"))
+    assert "102 runs" not in history
+
+
+def test_a_machine_that_is_cut_off_shows_its_own_runs(admin, cluster):
+    cluster.leader, cluster.not_ready = "", "no majority of the voters"
+    last = LastResult("failed", "", NOW_US, cluster.wall_us - 5 * MINUTE_US, 1)
+    job = cluster.views["backup"].job
+    cluster.local = [LocalJob(job=job, next_wall_us=0, suppressed="", paused=None, running=0, last=last, unreported=3)]
+    overview = words(page(admin, "/ui/"))
+    assert ("Only standalone jobs can start." in overview, "backup failed 5 min ago" in overview) == (True, True)
+    assert "Only standalone jobs start." in page(admin, "/ui/machines")
+    assert "This job still runs" in page(admin, "/ui/jobs/backup")
