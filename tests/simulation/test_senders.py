@@ -22,6 +22,8 @@ from meshcron.core.members.roster_changes import change_since
 from meshcron.domain import commands
 from meshcron.domain.constants import OUTPUT_TAIL_BYTES, SECOND_US
 from meshcron.domain.model import Ending, Instant, Token
+from meshcron.domain.pauses import Paused
+from meshcron.domain.standalone import PauseLocally
 from meshcron.formats import entries, ledger_messages, messages
 from meshcron.formats.entries import ENTRY_BYTES_MAX
 from meshcron.formats.ledger_messages import Fence
@@ -77,8 +79,11 @@ class Scene:
         assert not isinstance(outcome, Exception), outcome
         world.run_for(5)
         world.lasts_us = 3600 * SECOND_US
+        self.held = put(world, "held", "@yearly", standalone=True, tags={"at": "5"})
+        world.run_for(2)
         put(world, "long", "@manually")
-        world.hold = lambda _source, _to, message: isinstance(message, messages.StartedReport)  # its row needs news
+        world.hold = lambda _source, _to, message: isinstance(message, messages.StartedReport | messages.LocalReports)
+        world.hosts[5].give(events.Proposed("pause", PauseLocally("held", Paused())))  # the rows need unheard news
         run_now(world, "long")
         world.run_for(2)
         self.leader: Host = led(world)
@@ -87,6 +92,7 @@ class Scene:
         (self.learner,) = [host for host in world.hosts[:4] if host.node_id not in voters]
         self.worker: Host = world.hosts[4]
         self.other_worker: Host = world.hosts[5]
+        self.grant: int = self.other_worker.agent.standalone.holds[self.held].mark.grant
         self.term: int = self.leader.agent.ledger.term
         self.ids: dict[Sender, str] = {
             "stranger": "f" * 32,
@@ -221,6 +227,22 @@ def result_ack(scene: Scene, sender: str, term: int) -> messages.ResultAck:
     return messages.ResultAck(tuple(scene.leader.agent.state.open), 1 << 61)
 
 
+def no_jobs(scene: Scene, sender: str, term: int) -> messages.Standing:
+    """You hold no standalone job."""
+    start_id = scene.other_worker.agent.runner.start_id
+    return messages.Standing(fence=Fence(0, term), serial=1 << 60, start_id=start_id, wall_us=1, listed=())
+
+
+def report_ack(scene: Scene, sender: str, term: int) -> messages.ReportAck:
+    return messages.ReportAck(((scene.held, scene.grant, 1 << 60),), 1)
+
+
+def local_reports(scene: Scene, sender: str, term: int) -> messages.LocalReports:
+    """I have stopped the standalone job."""
+    report = messages.Report("released", number=1 << 59)
+    return messages.LocalReports(1, (messages.JobReports(scene.held, scene.grant, (report,), 0),))
+
+
 def append(scene: Scene, sender: str, term: int) -> ledger_messages.Append:
     """I lead; and here is an entry of mine."""
     log = scene.leader.agent.ledger._raft.log
@@ -276,6 +298,8 @@ ROWS: dict[type, Row] = {
     messages.Run: Row("other_worker", order, IN_TERM),
     messages.Stop: Row("other_worker", stop, IN_TERM),
     messages.ResultAck: Row("follower", result_ack, MEMBERS),
+    messages.Standing: Row("other_worker", no_jobs, IN_TERM),
+    messages.ReportAck: Row("other_worker", report_ack, MEMBERS),
     ledger_messages.Append: Row("follower", append, IN_TERM),
     messages.WakeUp: Row("other_worker", lambda *_: messages.WakeUp("nas", "02:00:00:00:00:01@192.0.2.0/24"), MEMBERS),
     messages.RosterNews: Row("other_worker", news, MEMBERS),
@@ -332,6 +356,7 @@ ROWS: dict[type, Row] = {
     messages.Result: Row(
         "leader", lambda scene, _, term: messages.Result((ended(scene.theirs),)), frozenset({"voter", "old_leader"})
     ),
+    messages.LocalReports: Row("leader", local_reports, NOBODY),  # none of the senders holds the job
     # the shell's: a Call is judged by the token in it, the others are heard from whom we asked (tests of runtime)
     ledger_messages.SnapshotWanted: Row("leader", lambda *_: ledger_messages.SnapshotWanted(0, 0), NOBODY),
     messages.Call: Row(
@@ -392,6 +417,13 @@ def test_a_worker_tells_of_its_own_executions(scene: Scene) -> None:
         before = power(agent)
         agent.handle(events.MessageReceived(scene.worker.node_id, message), now)
         assert power(agent) != before
+
+
+def test_a_holder_reports_on_its_own_job(scene: Scene) -> None:
+    agent, now = scene.hearer("leader")
+    before = power(agent)
+    agent.handle(events.MessageReceived(scene.other_worker.node_id, local_reports(scene, "", 0)), now)
+    assert power(agent) != before
 
 
 def test_a_worker_s_words_are_bounded(scene: Scene) -> None:

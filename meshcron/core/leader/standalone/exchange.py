@@ -14,6 +14,7 @@ from meshcron.core.turn import Turn
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Member
 from meshcron.domain.rotation import rotation_of
+from meshcron.domain.standalone import Holder
 from meshcron.formats import entries
 from meshcron.formats.ledger_messages import Fence
 from meshcron.formats.messages import (
@@ -115,19 +116,20 @@ class Exchange:
             return
         if sum(len(one.reports) for one in message.items) > REPORTS_PER_MESSAGE:
             return
-        items = tuple(self._new(member, one) for one in message.items if one.reports)
+        held = [(one, holder) for one in message.items if (holder := self._holder(member, one))]
+        items = tuple(_after(one, holder.number) for one, holder in held if one.reports)
+        if not items:
+            return  # the machine drops them when it gets its list
         if all(not one.reports for one in items):
-            self._acknowledge(sender, message.items, turn)
+            self._acknowledge(sender, tuple(one for one, _ in held), turn)
         elif json_bytes(items) <= REPORTS_BYTES_MAX:
             self._proposed.add(sender)
             cluster_us = self._shared.clock.cluster_us(turn.now)
             self._shared.ledger.propose(entries.LocalRuns(cluster_us, sender, message.wall_us, items), turn)
 
-    def _new(self, member: Member, some: JobReports) -> JobReports:
-        """Leave out the reports that are applied. Only the log can tell that a machine holds no such job."""
+    def _holder(self, member: Member, some: JobReports) -> Holder | None:
         holder = self._state.holders.get(some.uid, member.number)
-        known = holder.number if holder and holder.grant == some.grant else 0
-        return replace(some, reports=tuple(_bounded(one) for one in some.reports if one.number > known))
+        return holder if holder and holder.grant == some.grant else None
 
     def applied(self, entry: entries.LocalRuns, turn: Turn) -> None:
         self._proposed.discard(entry.sender)
@@ -136,6 +138,11 @@ class Exchange:
     def _acknowledge(self, sender: str, items: tuple[JobReports, ...], turn: Turn) -> None:
         numbers = tuple((one.uid, one.grant, one.reports[-1].number) for one in items if one.reports)
         turn.after_writes(Send(sender, ReportAck(numbers, self._state.applied[0])))
+
+
+def _after(some: JobReports, number: int) -> JobReports:
+    """Leave out the reports that are applied."""
+    return replace(some, reports=tuple(_bounded(one) for one in some.reports if one.number > number))
 
 
 def _bounded(report: Report) -> Report:
