@@ -60,6 +60,7 @@ from tests.simulation.clock_rules import ClockRules
 from tests.simulation.conditions import Conditions
 from tests.simulation.etcd import Etcd
 from tests.simulation.etcd_client import Request
+from tests.simulation.local_starts import LocalStarts, is_of_a_holder
 from tests.simulation.network import LAN, Card, address_seen, machine_at
 from tests.simulation.tcp import TcpLinks
 from tests.simulation.world import START_WALL_US, Disk
@@ -761,6 +762,7 @@ class Cluster:
         """The chance that a crash is a power failure: no peer sees a connection closed or refused."""
         self.deaths = own_dice(seed, "deaths")
         self.conditions = Conditions(self, own_dice(seed, "conditions"))
+        self.local = LocalStarts(self)
         self.ordered: dict[str, int] = {}
         """The position of each execution in the order in which leaders ordered them, by id."""
         self.events = 0
@@ -1168,6 +1170,8 @@ class Cluster:
             if agent.ledger.leads and not host.uses_etcd:
                 self._check_copies(agent, agent.ledger.commit_index, agent.ledger.term)
             host.checked_commit = agent.ledger.commit_index
+        if agent.standalone.holds:
+            self.local.decided(host)
 
     @staticmethod
     def _check_rosters(raft: RaftState, checked: tuple[int, int]) -> None:
@@ -1195,6 +1199,7 @@ class Cluster:
             last_us, hold_us = self.hand_overs.get(cluster, (0, 0))
             assert state.hand_over[0] >= last_us + hold_us, "15: two hand-overs within the hold-down"
             self.hand_overs[cluster] = state.hand_over
+        self.local.committed(state)
         for uid, job in state.jobs.items():
             cursor = job.epoch, job.cursor_wall_us
             before = self.cursors.get((cluster, uid), cursor)
@@ -1479,7 +1484,10 @@ class Cluster:
 
     def check_overlap(self, one: Execution, other: Execution) -> None:
         """16: a run is decided only while its job has no open run, unless the job allows overlap. So two runs overlap
-        only if the first was recorded as lost, and nobody could know that it still runs or waits for a slot."""
+        only if the first was recorded as lost, and nobody could know that it still runs or waits for a slot.
+        The machines of a standalone job apply the rule each for itself."""
+        if one.node_id != other.node_id and (is_of_a_holder(one) or is_of_a_holder(other)):
+            return
         first, second = sorted((one, other), key=lambda told: self.ordered[told.id])
         if first.uid != second.uid or first.run_id == second.run_id or second.id not in self.alone:
             return

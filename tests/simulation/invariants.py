@@ -18,6 +18,7 @@ from meshcron.domain.model import Status
 from meshcron.domain.reasons import WAITING_FOR_PAUSE
 from meshcron.formats import entries
 from tests.simulation.cluster import Cluster, Host, unlike
+from tests.simulation.local_starts import is_of_a_holder
 from tests.simulation.world import Disk, unaccounted_ticks
 
 
@@ -64,7 +65,7 @@ def check_once_a_tick(leader: Host) -> None:
     found: Counter[tuple[int, str, int, str]] = Counter()
     runs: dict[tuple[int, str, int], set[str]] = defaultdict(set)
     for one in leader.disk.history.values():
-        if one.trigger not in ("schedule", "catch_up"):
+        if one.trigger not in ("schedule", "catch_up") or is_of_a_holder(one):
             continue
         epoch = one.run_id.split("-")[1]
         runs[one.uid, epoch, one.scheduled_wall_us].add(one.run_id)
@@ -126,7 +127,7 @@ def check_ends(world: Cluster, leader: Host) -> None:
         job = leader.agent.state.jobs.get(execution.uid)
         is_parked = execution.reason == WAITING_FOR_PAUSE and job and settled_us < due_us + job.job.start_deadline_us
         assert not old or lives or is_parked or execution.id in waiting, f"11: {execution} is open for ever"
-        if execution.status is Status.SUCCESS:
+        if execution.status is Status.SUCCESS and not execution.until_wall_us:
             assert world.starts[execution.id] == 1, f"6: {execution} succeeded, {world.starts[execution.id]} starts"
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from itertools import pairwise
 from typing import Any
 
 import msgspec
@@ -14,12 +13,11 @@ from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Execution, History, Job, Member, Resource, Status
 from meshcron.domain.notices import MACHINE_EVENTS, Receiver
-from meshcron.formats import entries
 from meshcron.formats.protocol import UNASKED
 from meshcron.formats.rows import SeenRow
 from meshcron.runtime.status import AgentInfo, AgentStatus
 from tests.simulation.cluster import Cluster, Host, unlike
-from tests.simulation.invariants import check_recorded
+from tests.simulation.invariants import check_recorded, check_rosters
 from tests.simulation.world import unaccounted_ticks
 
 START_BY_S = 125.0
@@ -121,7 +119,7 @@ def at_end(world: Cluster, *, restart: bool = True) -> None:
     settled_us = leader.agent.clock.wall_us(leader.now()) - int(SETTLED_S * SECOND_US)
     state = leader.agent.state
     for uid, job in state.jobs.items():
-        if state.epoch == 0:
+        if state.epoch == 0 and uid not in world.local.uids:
             wrong = unaccounted_ticks(leader.disk, uid, settled_us)
             assert not wrong, f"P2: job {job.job.name} has ticks without exactly one record: {wrong[:5]}"
     for execution in leader.disk.executions.values():
@@ -178,18 +176,8 @@ def obey_in_a_higher_term(world: Cluster, worker: Host) -> None:
 
 
 def single_steps(world: Cluster) -> list[frozenset[str]]:
-    """Every roster in the log; each differs from the one before by one voter, so that majorities overlap (13)."""
-    log = led(world).disk.log
-    found: list[frozenset[str]] = []
-    for index in sorted(log):
-        entry = entries.decode(log[index].body)
-        if isinstance(entry, entries.Formed):
-            found.append(frozenset({entry.member.node_id}))
-        elif isinstance(entry, entries.Roster):
-            found.append(frozenset(entry.voters))
-    for before, after in pairwise(found):
-        assert len(before ^ after) == 1, "13: more than one voter changed at once"
-    return found
+    """Every roster in the leader's log, checked."""
+    return check_rosters(led(world))
 
 
 def standing(host: Host) -> AgentStatus:
