@@ -24,11 +24,11 @@ class Ticks:
         self._file = file
         self.first = 0
 
-    def begin(self, prefix: str = "") -> None:
-        """Add the job, and wait for its first start. `prefix` is put before its command."""
+    def begin(self, prefix: str = "", **fields: object) -> None:
+        """Add the job with these fields, and wait for its first start. `prefix` is put before its command."""
         self._file.touch()
         command = f'{prefix}echo "$MESHCRON_SCHEDULED_AT" >> {self._file}'
-        self._agent.add(self._name, command, "* * * * * *", history={"runs": 1000, "days": 30})
+        self._agent.add(self._name, command, "* * * * * *", history={"runs": 1000, "days": 30}, **fields)
         self.wait_for_more(1)
         self.first = min(self.starts())
 
@@ -66,6 +66,15 @@ class Ticks:
         untrue = [tick for tick, state in states.items() if state == "success" and tick not in starts]
         assert not untrue, f"recorded as success, but never started: {untrue}"
         return {tick: state for tick, state in states.items() if self.first <= tick < end}
+
+    def wait_for_reports(self) -> None:
+        """Wait until the history has each start so far as a success. For a standalone job, which reports later."""
+        started = self.starts().keys()
+
+        def succeeded() -> set[int]:
+            return {seconds_of(one["scheduled_at"]) for one in self._agent.executions(self._name) if one["success"]}
+
+        wait_for(lambda: succeeded() >= started, "the reports")
 
     def _settled(self, before: int) -> list[dict[str, Any]]:
         """All records, or [] while a tick earlier than `before` is open."""

@@ -1,0 +1,198 @@
+"""A standalone job on the second of two real agents, while the first one or etcd is unavailable."""
+
+from __future__ import annotations
+
+import re
+import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from meshcron.net.keys import read_key
+from tests.checker import horizon_seconds
+from tests.integration.agent.commands import cli, restore
+from tests.integration.agent.real_agent import wait_for
+from tests.integration.agent.ticks import Ticks, seconds_of
+from tests.integration.mesh.real_cluster import MeshAgent, RealCluster
+from tests.ledgers import EMBEDDED, ETCD
+
+pytestmark = pytest.mark.slow
+
+WORKER = ("--voter", "never")
+ON_SECOND = {"standalone": True, "tags": {"meshcron.host": "second"}, "catch_up": "all"}
+
+BEYOND_ARMED = horizon_seconds(on_etcd=True) + 1
+"""More ticks than a leader can have armed."""
+
+VALUE = "hunter2-standalone"
+MARKER = "only-in-the-command"
+SECRETS = {"PASSWORD": "variable"}
+CHECK = f': {MARKER}; test "$PASSWORD" = "$(echo {VALUE[::-1]} | rev)" && '
+"""Lets the command write down its start only if it has the secret, but does not contain the value."""
+
+
+@contextmanager
+def two_machines(folder: Path, *flags: str, ledger: str = EMBEDDED) -> Iterator[RealCluster]:
+    """The leader `first`, and `second` with these flags. Each has a key file of its own."""
+    cluster = RealCluster(folder, ["first", "second"], ledger=ledger)
+    try:
+        own_key = shutil.copy(cluster.key_file, folder / "second.key")
+        cluster.agents[1] = MeshAgent(folder / "second", own_key, *flags, etcd=cluster.etcd)
+        cluster["first"].start()
+        wait_for(lambda: cluster["first"].leader_name, "a cluster")
+        cluster.heal(voters=2 if cluster.etcd else 1)
+        assert cluster.leader is cluster["first"]
+        yield cluster
+    finally:
+        cluster.close()
+
+
+def assert_complete(ticks: Ticks) -> None:
+    """Every tick so far has started once, and the history has it once."""
+    ticks.wait_for_more(2)
+    ticks.wait_for_reports()
+    assert set(ticks.check().values()) == {"success"}
+
+
+def files_with(agent: MeshAgent, *texts: str) -> set[str]:
+    """The files of the data directory that contain one of the texts."""
+    found = set()
+    for file in agent.folder.rglob("*"):
+        try:
+            content = file.read_bytes() if file.is_file() else b""
+        except FileNotFoundError:  # its run has ended meanwhile
+            continue
+        if any(text.encode() in content for text in texts):
+            found.add(file.name)
+    return found
+
+
+def test_no_tick_is_missed_while_the_only_voter_is_dead(folder: Path) -> None:
+    """Afterwards the history has each run with its output."""
+    with two_machines(folder) as cluster:
+        voter = cluster["first"]
+        ticks = Ticks(voter, folder / "ticks")
+        ticks.begin('echo "$MESHCRON_SCHEDULED_AT"; ', **ON_SECOND | {"catch_up": "skip"})
+        voter.kill()
+        ticks.wait_for_more(BEYOND_ARMED)
+        alone = ticks.starts()
+        assert alone == dict.fromkeys(range(ticks.first, max(alone) + 1), 1)
+
+        voter.start()
+        assert_complete(ticks)
+        records = [one for one in voter.executions("tick") if seconds_of(one["scheduled_at"]) in alone]
+        outputs = [voter.client("GET", f"/v1/executions/tick/{one['id']}/output").body.decode() for one in records]
+        assert sorted(map(seconds_of, map(str.strip, outputs))) == sorted(alone)
+
+
+@pytest.mark.named
+def test_a_worker_keeps_the_secret_until_the_job_leaves(folder: Path) -> None:
+    """The worker restarts without any other agent. Then the job moves to the voter, returns, and is deleted."""
+    with two_machines(folder, *WORKER) as cluster:
+        voter, worker = cluster.agents
+        voter.call("PUT", "/v1/secrets/PASSWORD", {"value": VALUE})
+        ticks = Ticks(voter, folder / "ticks")
+        ticks.begin(CHECK, **ON_SECOND, secrets=SECRETS)
+        voter.kill()
+        assert worker.stop() == 0
+        worker.start()
+        ticks.wait_for_more(BEYOND_ARMED)
+        assert files_with(worker, VALUE) == set()
+        cluster.heal()
+        assert_complete(ticks)
+
+        stored = b"".join(file.read_bytes() for file in worker.folder.glob("database*"))
+        [encrypted] = {one.decode() for one in re.findall(rb'\["PASSWORD","variable","([^"]+)"', stored)}
+        assert files_with(worker, MARKER)
+        cli("set", "tick", "--agent", "first", "--data-dir", voter.folder)
+        wait_for(lambda: not files_with(worker, encrypted, MARKER), "the erasure after the move")
+        assert_complete(ticks)
+        assert voter.executions("tick")[-1]["node_name"] == "first"
+
+        cli("set", "tick", "--agent", "second", "--data-dir", voter.folder)
+        wait_for(lambda: voter.executions("tick")[-1]["node_name"] == "second", "a run on the worker")
+        assert_complete(ticks)
+        assert files_with(worker, encrypted)
+        voter.call("DELETE", "/v1/jobs/tick")
+        wait_for(lambda: not files_with(worker, encrypted, MARKER), "the erasure after the deletion")
+        assert files_with(worker, VALUE) == set()
+        assert VALUE not in worker.log
+
+
+@pytest.mark.named
+def test_the_job_keeps_its_secret_through_key_rotations(folder: Path) -> None:
+    """The worker takes part in the first rotation, and misses the second. After each, it restarts alone."""
+    with two_machines(folder, *WORKER) as cluster:
+        voter, worker = cluster.agents
+
+        def restart_alone() -> None:
+            voter.pause()
+            if worker.running:
+                assert worker.stop() == 0
+            worker.start()
+            ticks.wait_for_more(BEYOND_ARMED)
+            cluster.heal()
+            wait_for(lambda: read_key(folder / "second.key") == read_key(cluster.key_file), "the new key")
+            assert_complete(ticks)
+
+        voter.call("PUT", "/v1/secrets/PASSWORD", {"value": VALUE})
+        ticks = Ticks(voter, folder / "ticks")
+        ticks.begin(CHECK, **ON_SECOND, secrets=SECRETS)
+        cli("key", "rotate", "--data-dir", voter.folder)
+        assert_complete(ticks)
+        restart_alone()
+
+        assert worker.stop() == 0
+        wait_for(lambda: [one["statusText"] for one in voter.members].count("alive") == 1, "the worker is offline")
+        cli("key", "rotate", "--yes", "--data-dir", voter.folder)
+        voter.call("PUT", "/v1/secrets/PASSWORD", {"value": VALUE})  # with a data key that the old key cannot open
+        assert read_key(folder / "second.key") != read_key(cluster.key_file)
+        restart_alone()  # with the old key
+        restart_alone()
+
+
+@pytest.mark.named
+def test_the_job_runs_while_etcd_is_stopped(folder: Path) -> None:
+    """Its machine is a replica, and restarts in that time."""
+    with two_machines(folder, ledger=ETCD) as cluster:
+        first, second = cluster.agents
+        assert cluster.etcd is not None
+        first.call("PUT", "/v1/secrets/PASSWORD", {"value": VALUE})
+        ticks = Ticks(first, folder / "ticks")
+        ticks.begin(CHECK, **ON_SECOND, secrets=SECRETS)
+        cluster.etcd.kill()
+        ticks.wait_for_more(BEYOND_ARMED)
+        assert second.stop() == 0
+        second.start()
+        ticks.wait_for_more(BEYOND_ARMED)
+        cluster.etcd.start()
+        cluster.heal()
+        assert_complete(ticks)
+
+
+@pytest.mark.named
+def test_a_worker_repeats_no_tick_after_a_restore(folder: Path) -> None:
+    """The restored cluster knows none of the runs since the backup. It gets those that were not yet reported."""
+    with two_machines(folder, *WORKER) as cluster:
+        voter = cluster["first"]
+        ticks = Ticks(voter, folder / "ticks")
+        ticks.begin(**ON_SECOND)
+        cli("backup", folder / "backup", "--data-dir", voter.folder)
+        ticks.wait_for_more(3)
+        voter.kill()
+        reported = max(ticks.starts())
+        ticks.wait_for_more(3)
+        shutil.rmtree(voter.folder)
+        restore(folder / "backup", voter.folder, "--key-file", cluster.key_file, "--yes")
+        cluster.heal()
+        ticks.wait_for_more(3)
+        starts = ticks.starts()
+        assert starts == dict.fromkeys(range(ticks.first, max(starts) + 1), 1)
+
+        def recorded() -> list[int]:
+            single = (one for one in voter.executions("tick") if one["success"] and one["count"] == 1)
+            return sorted(tick for one in single if reported < (tick := seconds_of(one["scheduled_at"])) <= max(starts))
+
+        wait_for(lambda: recorded() == list(range(reported + 1, max(starts) + 1)), "the reports")
