@@ -100,6 +100,16 @@ def test_nothing_that_may_still_change_is_touched() -> None:
     assert disk.forgotten == []
 
 
+def test_the_output_of_an_unreported_standalone_run_stays() -> None:
+    """A replica has no record of it yet, and a worker may be offline for longer than it keeps outputs."""
+    for is_replica in (True, False):
+        disk = Disk()
+        disk.add("unreported", status="", minutes_ago=10**6)
+        disk.add("pruned", status="", minutes_ago=10**6)
+        left = sweep(disk, is_replica=partial(bool, is_replica), is_unrecorded={"unreported"}.__contains__)
+        assert left == ["unreported"]
+
+
 def test_who_does_not_hold_the_log_keeps_what_it_ran_for_a_while() -> None:
     """It knows of no record: outputs of its own go by age, and beyond the cap."""
     disk = Disk()
