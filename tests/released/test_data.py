@@ -120,6 +120,21 @@ def test_secrets_still_decrypt(release: Release, tmp_path_factory: pytest.TempPa
         assert output_of(agent, execution) == recorded["output"]
 
 
+@pytest.mark.slow
+@only_af03d821
+def test_a_job_becomes_standalone(release: Release, tmp_path_factory: pytest.TempPathFactory) -> None:
+    """The job `secret` keeps its secrets when its machine starts it."""
+    [recorded] = [one for one in release.responses["executions"] if one["job_name"] == "secret"]
+    change = {"standalone": True, "schedule": "* * * * * *", "tags": {"meshcron.host": "one"}}
+    with upgraded(release, tmp_path_factory.mktemp("standalone")) as agent:
+        agent.call("PATCH", "/v1/jobs/secret", change)
+
+        def succeeded() -> list[dict[str, Any]]:
+            return [one for one in agent.executions("secret") if one["success"] and one["id"] != recorded["id"]]
+
+        assert output_of(agent, wait_for(succeeded, "a new successful run")[0]) == recorded["output"]
+
+
 @only_af03d821
 def test_the_cluster_keeps_its_members_and_its_rotated_key(agent: UpgradedAgent, release: Release) -> None:
     """The worker `two` is offline. It joined by an invitation that has one use left."""

@@ -1,0 +1,48 @@
+"""Standalone jobs beside an agent of af03d821, after its upgrade, and after a downgrade."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from meshcron.formats.protocol import PROTOCOL
+from tests.integration.agent.commands import cli
+from tests.integration.agent.real_agent import wait_for
+from tests.integration.agent.ticks import Ticks
+from tests.integration.mesh.real_cluster import FORM_SECONDS, MeshAgent, RealCluster
+from tests.released.releases import R_AF03D821, OldAgent
+
+pytestmark = [pytest.mark.slow, pytest.mark.parametrize("release", [R_AF03D821], indirect=True, ids=str)]
+
+WORKER = ("--voter", "never")
+
+
+def test_the_option_needs_the_upgrade_of_every_machine(tmp_path: Path, old_build: dict[str, str]) -> None:
+    """The error names the old worker. After its upgrade it runs the job. After a downgrade it is told to upgrade."""
+    cluster = RealCluster(tmp_path / "mixed", ["new", "veteran"])
+    new, folder = cluster["new"], cluster["veteran"].folder
+    old = cluster.agents[1] = OldAgent(folder, cluster.key_file, old_build, *WORKER)
+    try:
+        old.spawn()
+        cluster.heal(1, FORM_SECONDS)
+        add = ("add", "tick", "@daily", "--agent", "new", "--standalone", "--data-dir", new.folder, "--", "true")
+        assert "upgrade veteran" in cli(*add, code=2)
+        assert new.jobs() == []
+
+        assert old.stop() == 0
+        upgraded = cluster.agents[1] = MeshAgent(folder, cluster.key_file, *WORKER)
+        cluster.heal()
+        ticks = Ticks(new, tmp_path / "ticks")
+        ticks.begin(standalone=True, tags={"meshcron.host": "veteran"})
+        ticks.wait_for_reports()
+
+        assert upgraded.stop() == 0
+        cluster.agents[1] = old
+        old.spawn()
+        wait_for(lambda: "this agent only 4" in old.log or not old.running, "a refusal")
+        assert f"protocol {PROTOCOL}, this agent only 4" in old.log
+        assert "Traceback" not in old.log
+        assert list(folder.glob("set-aside*")) == []
+    finally:
+        cluster.close()
