@@ -27,6 +27,10 @@ IN_PROGRESS_US = 10 * SECOND_US
 RESUMED_US = 10 * SECOND_US
 """Runs that are due this long after the end of an outage must start again."""
 
+STANDALONE_IN_PROGRESS_US = SECOND_US
+STANDALONE_RESUMED_US = 15 * SECOND_US
+"""The same for standalone jobs, which stop only from a shutdown until the next start of the agent."""
+
 WRONG_CLOCK_S = 10
 """How long an agent runs in the past before its clock is corrected."""
 
@@ -37,6 +41,7 @@ daily job, which would then run as scheduled: an agent cannot know that its cloc
 CLOCK = "etc/faketimerc"
 STARTS = "root/starts"
 BOOT_MARK = "/run/reboot-required"
+SOON = "systemd-run --on-active=100ms --timer-property=AccuracySec=1ms"
 
 STAND_INS = {
     "restic": 'test "$RESTIC_PASSWORD" = correct-horse && { test "$1" != check || sleep 3600; }',
@@ -80,6 +85,7 @@ class Job:
     machines: tuple[str, ...]
     needs: tuple[str, ...]
     added_us: int
+    is_standalone: bool
 
     def due_times_us(self, until_us):
         if step_us := self.schedule.every_us:
@@ -94,6 +100,13 @@ class Outage:
     machine: str
     from_us: int
     to_us: int = INDEFINITE_US
+
+    def covers(self, machines, due_us):
+        return self.machine in machines and self.from_us <= due_us <= self.to_us
+
+
+def _latest(outages, machine):
+    return next(one for one in reversed(outages) if one.machine == machine)
 
 
 def wait_until(condition, what):
@@ -122,13 +135,16 @@ class Home:
         self.machines = {}
         self.jobs = {}
         self.outages = []
+        self.downtimes = []
+        """The outages of standalone jobs. A reboot by a job is not among them."""
 
     def __enter__(self):
         return self
 
     def __exit__(self, *_):
         """pytest shows this after a failure."""
-        print("---- outages", *self.outages, "---- starts", *self.starts(), sep="\n")
+        print("---- outages", *self.outages, "---- downtimes", *self.downtimes, sep="\n")
+        print("---- starts", *self.starts(), sep="\n")
         print("---- alerts", *(one["text"] for one in self._network.webhook.received()), sep="\n")
         print(self.machines[self.first].attempt("meshcron members; meshcron ls; meshcron history -n 1000").stdout)
 
@@ -191,7 +207,7 @@ class Home:
         self.meshcron(f"add {name} '{schedule.text}' {options} -- {shlex.quote(command)}")
         assert not 0 < schedule.once_us <= now_us(), f"{name} was added after its due time: the host is overloaded"
         machines = starts_on or ((on,) if on else (*self.machines,))
-        self.jobs[name] = Job(name, schedule, machines, (needs,) if needs else (), now_us())
+        self.jobs[name] = Job(name, schedule, machines, (needs,) if needs else (), now_us(), "--standalone" in options)
         if schedule.every_us:  # the comparison needs more than the last 100 runs
             self._get(f"/v1/jobs/{name}", """-X PATCH -d '{"history": {"runs": 1000}}'""")
 
@@ -199,7 +215,8 @@ class Home:
 
     def shut_down(self, name):
         self._begin_outage(name)
-        self.machines[name].run("systemd-run --on-active=100ms --timer-property=AccuracySec=1ms systemctl poweroff")
+        self._begin_downtime(name)
+        self.machines[name].run(f"{SOON} systemctl poweroff")
         wait_until(lambda: name not in self.members(statusText="alive"), f"{name} is offline")
 
     def leave(self, name):
@@ -210,9 +227,23 @@ class Home:
         self.machines[name].set_link("up")
         self._wait_until_online(name)
 
+    def reboot(self, name):
+        """Reboot a machine that has left."""
+        self.require_reboot(name)
+        self._begin_downtime(name)
+        self.machines[name].run(f"{SOON} systemctl reboot")
+        self._wait_for_new_boot(name)
+        self._end_downtime(name)
+
+    def stay_away(self, name, seconds):
+        """Wait until a machine has been cut off for this long."""
+        left_us = _latest(self.outages, name).from_us + IN_PROGRESS_US
+        time.sleep(max(0, seconds + 1 - (now_us() - left_us) / SECOND_US))
+
     def cut_power(self):
         for name in self.machines:
             self._begin_outage(name)
+            self._begin_downtime(name)
         with ThreadPoolExecutor() as pool:
             list(pool.map(lambda machine: machine.power_off(), self.machines.values()))
 
@@ -221,6 +252,7 @@ class Home:
             list(pool.map(lambda name: self.machines[name].boot(), names))
         for name in names:
             self._wait_until_online(name)
+            self._end_downtime(name)
 
     def power_on_when_woken(self, name):
         """Play the network card of a machine that is off."""
@@ -236,11 +268,14 @@ class Home:
     def wait_for_reboot(self, name, job):
         """Wait until a job has rebooted a machine that required it."""
         self._begin_outage(name, self.jobs[job].schedule.once_us)
+        self._wait_for_new_boot(name)
+        self._wait_until_online(name)
+
+    def _wait_for_new_boot(self, name):
         wait_until(
             lambda: self.machines[name].attempt(f"test ! -e {BOOT_MARK}").returncode == 0, f"{name} has rebooted"
         )
         wait_until(lambda: self.machines[name].attempt("systemctl is-active meshcron").returncode == 0, "the agent")
-        self._wait_until_online(name)
 
     def correct_clock(self, name):
         """Let the agent run in the past for a while, and then step its clock as NTP does."""
@@ -258,7 +293,15 @@ class Home:
         self.outages.append(Outage(name, (at_us or now_us()) - IN_PROGRESS_US))
 
     def _end_outage(self, name):
-        next(one for one in reversed(self.outages) if one.machine == name).to_us = now_us() + RESUMED_US
+        _latest(self.outages, name).to_us = now_us() + RESUMED_US
+
+    def _begin_downtime(self, name):
+        self.downtimes.append(Outage(name, now_us() - STANDALONE_IN_PROGRESS_US))
+
+    def _end_downtime(self, name):
+        started = "systemctl show --timestamp=us+utc -P ExecMainStartTimestamp meshcron"
+        started_us = int(self.machines[name].run(f'date -d "$({started})" +%s%6N'))
+        _latest(self.downtimes, name).to_us = started_us + STANDALONE_RESUMED_US
 
     def _wait_until_online(self, name):
         """The first machine lists itself as soon as its agent listens, with or without a leader."""
@@ -287,6 +330,10 @@ class Home:
 
     def history(self, job):
         return self.api(f"/v1/executions/{job}?_start=0&_end=5000")
+
+    def output(self, job, execution_id):
+        """The complete output, which the first machine fetches from the machine of the run."""
+        return self._get(f"/v1/executions/{job}/{execution_id}/output")
 
     def statuses(self, job):
         """The statuses in the history of a job, oldest first."""

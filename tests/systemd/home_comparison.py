@@ -49,7 +49,7 @@ class Comparison:
 
     def __init__(self, home):
         self._home = home
-        resumed_us = max(one.to_us for one in home.outages)
+        resumed_us = max(one.to_us for one in (*home.outages, *home.downtimes))
         frequent = [job for job in home.jobs.values() if job.schedule.every_us]
         for job in frequent:
             home.wait_for_next_runs(job.name, resumed_us)
@@ -76,19 +76,22 @@ class Comparison:
             run, job = Run(start.job, start.agent, start.tick_us), self._home.jobs[start.job]
             if start.start_us < start.tick_us - EARLY_US:
                 yield f"{run}: started {(start.tick_us - start.start_us) / SECOND_US:.1f} s early"
+            if job.is_standalone and start.start_us > run.due_us + job.schedule.every_us and not self._is_excused(run):
+                yield f"{run}: started after the next due time"
             if run.machine not in job.machines:
                 yield f"{run}: started on the wrong machine"
             if job.schedule.once_us not in (0, run.due_us) and run not in manual:
                 yield f"{run}: started, but was never due"
 
     def _wrong_records(self):
-        """The history has each start, and no success without one. Only an outage may interrupt or skip a run."""
-        recorded = {one.run for one in self._records if one.status != "skipped"}
-        yield from (f"{run}: started, but the history does not say so" for run in self._started.keys() - recorded)
+        """The history has each start once, and no success without one. Only an outage may interrupt or skip a run."""
+        recorded = Counter(one.run for one in self._records if one.status != "skipped")
+        yield from (f"{run}: recorded {count} times" for run, count in recorded.items() if count > 1)
+        yield from (f"{run}: started, but the history does not say so" for run in self._started if run not in recorded)
         for run, _, status, reason, *_ in self._records:
             if status == "success" and run not in self._started:
                 yield f"{run}: recorded as a success, but never started"
-            if status not in ("success", "skipped") and not (status == "lost" and self._is_in_outage(run)):
+            if status not in ("success", "skipped") and not (status == "lost" and self._is_excused(run)):
                 yield f"{run}: {status}: {reason}"
 
     def _missing_runs(self):
@@ -98,12 +101,23 @@ class Comparison:
                 records = [f"{one.status}: {one.reason}" for one in self._records if one.covers(run)]
                 if not records:
                     yield f"{run}: no record"
-                elif run not in self._started and not self._is_in_outage(run):
+                elif run not in self._started and not self._is_excused(run):
                     yield f"{run}: did not start, although its machines were available: {records}"
 
     def _is_in_outage(self, run):
         machines = {run.machine, self._home.first, *self._home.jobs[run.job].needs}
-        return any(one.machine in machines and one.from_us <= run.due_us <= one.to_us for one in self._home.outages)
+        return any(one.covers(machines, run.due_us) for one in self._home.outages)
+
+    def _is_excused(self, run):
+        """A standalone job needs nothing but the agent of its own machine."""
+        if self._home.jobs[run.job].is_standalone:
+            return any(one.covers({run.machine}, run.due_us) for one in self._home.downtimes)
+        return self._is_in_outage(run)
+
+    def outputs(self, job):
+        """The output of each successful run of a job, by its due time."""
+        found = (one for one in self._records if one.run.job == job and one.status == "success")
+        return {one.run.due_us: self._home.output(job, one.id) for one in found}
 
     def alerts(self):
         """The event type, job and machine of all alerts, sorted.

@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from tests.checker import now_us
+from tests.checker import SECOND_US, now_us
 from tests.systemd.home import AFTER_PARENT, AT, DAILY, HOURLY, Home, due_in, every, wait_until
 from tests.systemd.home_comparison import Comparison
 
@@ -14,7 +14,11 @@ RESTIC = "--secret RESTIC_PASSWORD"
 DUMP = "pg_dumpall | gzip > /srv/backup.gz"
 ETC_BACKUP = "tar -czf /var/backups/etc-$(date +%F).tar.gz /etc/hostname"
 PATCH = "apt-get -y upgrade && reboot"
+SNAPSHOT = 'restic backup /home/work && date -d "$MESHCRON_SCHEDULED_AT" "+saved %s"'
 NAS_OFF = 'case " $MESHCRON_WOKEN " in *" nas "*) shutdown +1;; esac'
+
+JOURNEY_S = 180
+"""How long the laptop is cut off."""
 
 POWER_CUT_S = 15
 """Long enough for due times to be missed: a run that is at most 10 s late still starts."""
@@ -27,7 +31,10 @@ def home(machines):
 
 
 def test_a_server_a_nas_a_laptop_and_a_pi(home):
-    """The server keeps working while the others come and go. It reports a missed backup and an interrupted job."""
+    """The server keeps working while the others come and go. It reports a missed backup and an interrupted job.
+
+    The laptop takes its snapshots even while it is away, and all of them reach the history.
+    """
     home.boot_new("server", "nas", "laptop", "pi")
     home.remove_hardware_clock("pi")
     home.install(sometimes_offline=("nas", "laptop"))
@@ -39,6 +46,8 @@ def test_a_server_a_nas_a_laptop_and_a_pi(home):
 
     comparison = Comparison(home)
     assert not (faults := comparison.faults()), "\n".join(faults)
+    snapshots = comparison.outputs("snapshot")
+    assert snapshots == {due_us: f"saved {due_us // SECOND_US}\n" for due_us in snapshots}
     assert comparison.alerts() == [
         ("clock", "", "pi"),  # after the reboot
         ("clock", "", "pi"),  # after the power cut
@@ -58,9 +67,11 @@ def evening(home):
     rolling_update(home)
     home.shut_down("nas")
 
+    home.add("snapshot", every(5), SNAPSHOT, on="laptop", options=f"{RESTIC} --standalone")
     options = f"{RESTIC} --start-deadline 30s"
     home.add("documents", due_in(40, DAILY), "restic backup /home/documents", on="laptop", options=options)
     home.meshcron("run documents --wait")
+    home.wait_for_next_runs("snapshot", now_us())
     assert home.needs_attention() == set()
     home.leave("laptop")
 
@@ -82,7 +93,7 @@ def rolling_update(home):
 
 
 def night(home):
-    """The laptop misses a backup, and the server wakes the NAS for another."""
+    """The laptop misses a backup and reboots without a network. The server wakes the NAS for another backup."""
     options = f"{RESTIC} --only-if on_ac_power --start-deadline 12h"
     home.add("laptop-backup", due_in(60, DAILY), "restic backup /home", on="laptop", needs="nas", options=options)
     options = f"{RESTIC} --parent laptop-backup --on-parent --lock restic"
@@ -93,6 +104,8 @@ def night(home):
     )
     home.add("nas-off", AFTER_PARENT, NAS_OFF, on="nas", options="--parent nas-backup --when always")
 
+    home.wait_for_next_runs("snapshot", now_us())
+    home.reboot("laptop")
     home.wait_for_statuses("documents", "success", "skipped")
     wait_until(lambda: home.needs_attention() == {"documents"}, "the Overview shows the missed backup")
     wait_until(lambda: any(one["job"] == "documents" for one in home.notices()), "the alert for the missed backup")
@@ -105,6 +118,7 @@ def night(home):
 
 def morning(home):
     """The laptop returns while the NAS is still on, and catches up the backup. Its two children follow."""
+    home.stay_away("laptop", JOURNEY_S)
     assert home.statuses("laptop-backup") == ["waiting"]
     home.come_back("laptop")
     for name in ("laptop-backup", "laptop-forget", "laptop-list"):
