@@ -34,7 +34,18 @@ from meshcron.api.cluster import (
     tokens,
 )
 from meshcron.api.cluster import backup as backups
-from meshcron.api.jobs import calendars, crontab_import, explain, job_sets, jobs, monitors, pauses, restore, upcoming
+from meshcron.api.jobs import (
+    calendars,
+    crontab_import,
+    explain,
+    job_sets,
+    jobs,
+    monitors,
+    pauses,
+    restore,
+    standalone,
+    upcoming,
+)
 from meshcron.api.runs import counts, day, executions, manual_runs, output, pings, runs, stats
 from meshcron.domain.diagnosis import Diagnosis
 from meshcron.domain.notices import Message, Receiver, ReceiverTestResult
@@ -105,6 +116,10 @@ ROUTES = (
     Route("/v1/calendars/{name}", calendars.CalendarHandler),
     Route("/v1/pause", pauses.PauseHandler),
     Route("/v1/unpause", pauses.UnpauseHandler),
+    Route("/v1/standalone", standalone.StandaloneHandler),
+    Route("/v1/local/jobs", standalone.LocalJobsHandler),
+    Route("/v1/local/pause", standalone.LocalPauseHandler),
+    Route("/v1/local/unpause", standalone.LocalUnpauseHandler),
     Route("/v1/leader", members.LeaderHandler),
     Route("/v1/isleader", members.IsLeaderHandler),
     Route("/v1/diagnosis", status.DiagnosisHandler),

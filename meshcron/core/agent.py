@@ -280,7 +280,10 @@ class Agent:
             self.ledger.send(turn, self.known.log_holders(), self.clock.cluster_us(turn.now))
         self.leadership.end_turn(turn)
         if (self.standalone.holds or self.standalone.digest) and not self._over:
+            digest = self.standalone.digest
             self.standalone.advance(turn, self._persists, self._durable)
+            if digest != self.standalone.digest >= 0:  # a user's request may be waiting for this confirmation
+                self._heartbeats.announce(turn)
         leader = self.leader
         self.known.connect(self.generation, leader, turn)
         self._cluster_log.leader_is(leader, turn)

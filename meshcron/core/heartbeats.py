@@ -117,7 +117,8 @@ class Heartbeats:
         return all(beat is None or beat.profile.protocol >= Change.SLOW_HEARTBEATS for beat in beats)
 
     def announce(self, turn: Turn) -> None:
-        """Send a heartbeat immediately, so that the others learn that this agent leads, or is shutting down."""
+        """Send a heartbeat immediately, so that the others learn that this agent leads, is shutting down, or has
+        stored its standalone jobs."""
         if self.next_wakeup() is not None:
             self.beat(turn)
 

@@ -86,6 +86,8 @@ class Holder(Struct, frozen=True, omit_defaults=True):
     """The pause that a user has set on the machine itself."""
     skip: SkipRecord | None = None
     """The machine's newest record, if it is one of skipped ticks."""
+    job_name: str = ""
+    """Kept here, because a machine may still run a job that was deleted."""
 
 
 class LastResult(Struct, frozen=True, array_like=True):

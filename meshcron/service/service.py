@@ -32,6 +32,7 @@ from meshcron.domain.model import (
 from meshcron.domain.notices import Receiver
 from meshcron.domain.pauses import Paused
 from meshcron.domain.rotation import Rotation, rotation_of
+from meshcron.domain.standalone import PauseLocally
 from meshcron.errors import NoLeader, OutcomeUnknown, SchedulesPaused, UnknownExecution, UnknownJob
 from meshcron.service.cluster_views import ALIVE, FAILED, MemberView
 from meshcron.service.sources import (
@@ -64,7 +65,7 @@ class Service:
     def __init__(
         self,
         *,
-        propose: Callable[[Command, str], Awaitable[object]],
+        propose: Callable[[Command | PauseLocally, str], Awaitable[object]],
         catalog: CatalogSource,
         tables: TableSource,
         cluster: ClusterSource,
@@ -83,7 +84,7 @@ class Service:
 
     # writes
 
-    async def write(self, kind: type[Outcome], command: Command, key: str = "") -> Outcome:
+    async def write(self, kind: type[Outcome], command: Command | PauseLocally, key: str = "") -> Outcome:
         """Commits a command and returns its outcome, which has the type `kind`. `key` identifies a repeated request.
 
         Raises the error with which the leader rejected the command, NoLeader, OutcomeUnknown.
@@ -227,7 +228,8 @@ class Service:
         known: dict[frozenset[tuple[str, str]], bool] = {}
 
         def can_run(job: Job) -> bool:
-            if job.standalone and self.job_uid(job.name) in self.catalog.holders.by_job:
+            holders = self.catalog.holders.of(self.job_uid(job.name)) if job.standalone else ()
+            if any(one.stage != "leaving" for one in holders):
                 return True
             wanted = without_counts(job.tags)
             tags = frozenset(wanted.items())

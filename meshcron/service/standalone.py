@@ -63,18 +63,26 @@ class MachineNotes:
         if holder.stage == "waiting":
             yield Note("waiting", name, f"{name} waits until {leaving} has stopped it")
             return
-        if holder.due_wall_us and self._is_overdue(holder):
-            yield Note("no_report", name, f"{NO_REPORT}{name}", since_wall_us=holder.due_wall_us)
+        if due_us := self._overdue_us(holder):
+            yield Note("no_report", name, f"{NO_REPORT}{name}", since_wall_us=due_us)
         if (pause := holder.paused) and not 0 < pause.until_wall_us <= self._now_us:
             by = f" by {author(pause.by)}" if pause.by else ""
             yield Note("paused", name, f"paused on {name}{by}", until_wall_us=pause.until_wall_us)
         if holder.stage == "leaving":
             yield Note("leaving", name, f"{name} has not confirmed that it has stopped it")
+        elif not holder.number and (self._is_outdated(holder.node_id) or holder.node_id in self._offline):
+            yield Note("outdated", name, f"{name} has not received it yet")
         elif self._is_outdated(holder.node_id):
             yield Note("outdated", name, f"{name} has not received the last change to its jobs")
 
-    def _is_overdue(self, holder: Holder) -> bool:
-        return holder.is_silent or holder.due_wall_us + OVERDUE_US <= self._now_us or holder.node_id in self._offline
+    def _overdue_us(self, holder: Holder) -> int:
+        """The oldest tick whose report is overdue, or 0. Without a leader, the job's next tick stays in the past."""
+        before_us = self._now_us - OVERDUE_US
+        if due_us := holder.due_wall_us:
+            return due_us if holder.is_silent or due_us <= before_us or holder.node_id in self._offline else 0
+        attrs = self._service.catalog.named(holder.job_name)
+        next_us = (attrs and attrs.uid == holder.uid and attrs.next_wall_us) or 0
+        return next_us if holder.reported_wall_us < next_us <= before_us else 0
 
     def _is_outdated(self, node_id: str) -> bool:
         if node_id not in self._outdated:

@@ -131,10 +131,8 @@ class JobLists:
         )
         holders = self._service.catalog.holders
         if view.job.standalone or view.uid in holders.by_job:
-            shown["standalone_state"] = {
-                "machines": sorted(one.name for one in holders.of(view.uid)),
-                "notes": [views.note(one) for one in (notes or MachineNotes(self._service)).of(view.uid)],
-            }
+            notes = notes or MachineNotes(self._service)
+            shown["standalone_state"] = views.standalone(holders.of(view.uid), notes.of(view.uid))
         return shown
 
     def _armed_us(self, view: JobView) -> int | None:

@@ -13,6 +13,7 @@ from meshcron.api.base.handler import Handler
 from meshcron.domain.commands import JobResponse, JobView
 from meshcron.domain.model import Job
 from meshcron.errors import InvalidRequest, PreconditionFailed, UnknownJob
+from meshcron.service.actions.delivery import undelivered
 from meshcron.service.actions.jobs import NO_JOB, Precondition, edit_job, save_job
 from meshcron.service.schema import forms
 from meshcron.service.schema.bodies import JsonObject
@@ -134,6 +135,7 @@ async def put(handler: Handler, body: JsonObject, name: str | None) -> JobJson:
     response = await save(handler, body, name, stored)
     handler.set_header("Location", f"/v1/jobs/{quote(response.view.job.name)}")
     more = dropped_fields(body, stored.job, response.view.job) if stored else paused_cluster(service)
+    more += await undelivered(service, [response.view.uid])
     return write_response(handler, response, warnings(service, body, response.view.job) + more)
 
 

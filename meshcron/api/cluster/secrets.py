@@ -14,6 +14,7 @@ from meshcron.api.base.parameters import IDEMPOTENCY_KEY, PAGE
 from meshcron.domain.model import SECRET_BYTES_MAX, Resource
 from meshcron.domain.rotation import EtcdKeys
 from meshcron.errors import InvalidRequest
+from meshcron.service.actions.delivery import undelivered
 from meshcron.service.admin.secrets import VALUE_CHARS_MIN, secret_of
 from meshcron.service.schema import fields
 from meshcron.service.schema.json_types import Named, Time, about
@@ -29,6 +30,9 @@ class SecretJson(Named):
     changed_at: Time
     changed_by: str
     jobs: NotRequired[Annotated[Sequence[str], about("The jobs that use the secret. Only in the list.")]]
+    warnings: NotRequired[
+        Annotated[list[str], about("The machines that still use the previous value for standalone jobs.")]
+    ]
 
 
 class SecretInput(TypedDict):
@@ -59,7 +63,12 @@ class SecretHandler(Handler):
         Section.SECRETS, "editor", "Create or replace a secret", IDEMPOTENCY_KEY, body=SecretInput, statuses=(201,)
     )
     async def put(self, name: str) -> SecretJson:
-        return _secret_json(await self.context.secrets.put(self.caller, name, self.body().get("value"), self.key))
+        service, secrets = self.context.service, self.context.secrets
+        result = _secret_json(await secrets.put(self.caller, name, self.body().get("value"), self.key))
+        users = secrets.users().get(name, []) if service.catalog.holders.by_job else []
+        if behind := await undelivered(service, [service.job_uid(job) for job in users]):
+            result["warnings"] = behind
+        return result
 
     @operation(Section.SECRETS, "editor", "Delete a secret", IDEMPOTENCY_KEY)
     async def delete(self, name: str) -> SecretJson:

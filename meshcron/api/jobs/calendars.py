@@ -7,6 +7,7 @@ from typing import Annotated, TypedDict
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import IDEMPOTENCY_KEY, PAGE
+from meshcron.service.actions.delivery import undelivered
 from meshcron.service.reads.calendars import CalendarJson, calendar_json
 from meshcron.service.schema import fields
 from meshcron.service.schema.json_types import about
@@ -40,7 +41,8 @@ class CalendarHandler(Handler):
         text = fields.text(self.body().get("text") or "", "text")
         calendar, warnings = await self.context.calendars.put(self.caller, name, text, self.key)
         result = calendar_json(calendar, self.context.calendars.users())
-        if warnings:
+        service = self.context.service
+        if warnings := [*warnings, *await undelivered(service, [service.job_uid(job) for job in result["jobs"]])]:
             result["warnings"] = warnings
         return result
 

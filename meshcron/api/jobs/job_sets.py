@@ -12,6 +12,7 @@ from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import Parameter
 from meshcron.errors import InvalidRequest, TooLarge
 from meshcron.pacing import batches, paced
+from meshcron.service.actions.delivery import undelivered
 from meshcron.service.actions.job_sets import Change, JobMistake, JobSet, apply_jobs
 from meshcron.service.job_metadata import source_of
 from meshcron.service.schema import fields
@@ -42,6 +43,9 @@ class ChangeJson(TypedDict):
 class AppliedJson(TypedDict):
     changes: list[ChangeJson]
     errors: list[JobMistake]
+    warnings: NotRequired[
+        Annotated[list[str], about("The machines that have not received a change to their standalone jobs.")]
+    ]
 
 
 class ExportHandler(Handler):
@@ -76,9 +80,15 @@ class ApplyHandler(Handler):
         jobs.reject_cycles()
         gone = {view.job.name for view in service.jobs(prune) if source and source_of(view.job) == source} - names
         jobs.reject_orphans(gone)
+        changes = [_change_json(one, jobs.warnings[one.name]) for one in jobs.changes]
+        result: AppliedJson = {"changes": changes, "errors": jobs.errors}
         if not dry_run:
+            uids = [service.job_uid(name) for name in gone]
             await apply_jobs(service, self.caller, jobs, gone)
-        return {"changes": [_change_json(one, jobs.warnings[one.name]) for one in jobs.changes], "errors": jobs.errors}
+            uids += [service.job_uid(one.name) for one in jobs.changes if one.action != "same"]
+            if behind := await undelivered(service, uids):
+                result["warnings"] = behind
+        return result
 
 
 def _change_json(change: Change, warnings: list[str]) -> ChangeJson:

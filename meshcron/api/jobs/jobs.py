@@ -25,6 +25,7 @@ from meshcron.api.base.parameters import ETAG, IF_MATCH, IF_NONE_MATCH, JOB_EDIT
 from meshcron.api.runs import runs
 from meshcron.errors import MissingField
 from meshcron.pacing import batches
+from meshcron.service.actions.delivery import undelivered
 from meshcron.service.actions.jobs import NO_JOB, acknowledge, delete_job, rename_job
 from meshcron.service.schema import fields, forms
 from meshcron.service.schema.bodies import JsonObject
@@ -121,14 +122,16 @@ class JobHandler(Handler):
         """The body is a JSON merge patch (RFC 7396)."""
         body = self.body()
         result = await edit(self, fields.name(name, "name"), lambda job: forms.job_patch(body, job))
-        return write_response(self, result, warnings(self.context.service, body, result.view.job))
+        behind = await undelivered(self.context.service, [result.view.uid])
+        return write_response(self, result, warnings(self.context.service, body, result.view.job) + behind)
 
     @operation(Section.JOBS, "editor", "Delete a job and its history", *JOB_EDIT)
     async def delete(self, name: str) -> JobJson:
         service = self.context.service
         stored = service.find_job(fields.name(name, "name"))
         required = if_revision(self.request.headers, stored.revision if stored else NO_JOB)
-        return write_response(self, await delete_job(service, self.caller, name, if_revision=required, key=self.key))
+        result = await delete_job(service, self.caller, name, if_revision=required, key=self.key)
+        return write_response(self, result, await undelivered(service, [result.view.uid]))
 
     @runs.run_operation
     async def post(self, name: str) -> JobJson:
@@ -139,7 +142,8 @@ class ToggleHandler(Handler):
     @operation(Section.JOBS, "operator", "Disable or enable a job", *JOB_EDIT)
     async def post(self, name: str) -> JobJson:
         result = await edit(self, fields.name(name, "name"), lambda job: replace(job, disabled=not job.disabled))
-        return write_response(self, result, managed_by_apply(result.view.job))
+        behind = await undelivered(self.context.service, [result.view.uid], stops=result.view.job.disabled)
+        return write_response(self, result, managed_by_apply(result.view.job) + behind)
 
 
 class RenameHandler(Handler):
@@ -152,7 +156,8 @@ class RenameHandler(Handler):
         stored, new_name = service.find_job(fields.name(name, "name")), fields.name(given, "new_name")
         required = if_revision(self.request.headers, stored.revision if stored else NO_JOB)
         result = await rename_job(service, self.caller, name, new_name, if_revision=required, key=self.key)
-        return write_response(self, result, managed_children(service, result.view))
+        behind = await undelivered(service, [result.view.uid])
+        return write_response(self, result, managed_children(service, result.view) + behind)
 
 
 class SeenHandler(Handler):

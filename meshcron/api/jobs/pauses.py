@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Annotated, TypedDict
+from typing import Annotated, NotRequired, TypedDict
 
 from meshcron.api.base.context import Context
 from meshcron.api.base.handler import Handler
@@ -13,10 +13,12 @@ from meshcron.api.base.parameters import IDEMPOTENCY_KEY
 from meshcron.domain.constants import INDEFINITE_US
 from meshcron.domain.pauses import Paused, of_job
 from meshcron.errors import InvalidRequest
+from meshcron.service.actions.delivery import undelivered
 from meshcron.service.actions.pauses import pause_job, pause_schedules, resume_schedules
 from meshcron.service.schema import fields
 from meshcron.service.schema.bodies import JsonObject
 from meshcron.service.schema.json_types import Duration, Name, Time, about
+from meshcron.service.standalone import MachineNotes
 from meshcron.text.times import instant_text
 
 
@@ -56,6 +58,9 @@ class PausesJson(PauseJson):
     allow_new_jobs: Annotated[bool, about("False while a pause makes the cluster reject new jobs.")]
     tags: list[TagPauseJson]
     jobs: list[JobPauseJson]
+    warnings: NotRequired[
+        Annotated[list[str], about("The machines on which the request has no effect on standalone jobs.")]
+    ]
 
 
 class PauseHandler(Handler):
@@ -68,7 +73,7 @@ class PauseHandler(Handler):
     @operation(Section.SCHEDULES, "operator", "Pause schedules", IDEMPOTENCY_KEY, optional_body=PauseInput)
     async def post(self) -> PausesJson:
         service, body = self.context.service, self.optional_body()
-        until_us = _until_us(body, self.context.wall_clock_us())
+        until_us = until_of(body, self.context.wall_clock_us())
         jobs, tag = _target(body)
         given = body.get("allow_new_jobs")
         # Dkron's pause, which has neither a body nor an end, rejects new jobs.
@@ -77,7 +82,7 @@ class PauseHandler(Handler):
             await _pause_jobs(self, jobs, until_us or INDEFINITE_US)
         else:
             await pause_schedules(service, self.caller, until_us, tag=tag, allow_new_jobs=allow, key=self.key)
-        return _active(self.context)
+        return await _changed(self.context, jobs, tag, stops=True)
 
 
 class UnpauseHandler(Handler):
@@ -88,7 +93,7 @@ class UnpauseHandler(Handler):
             await _pause_jobs(self, jobs, 0)
         else:
             await resume_schedules(self.context.service, self.caller, tag=tag, key=self.key)
-        return _active(self.context)
+        return await _changed(self.context, jobs, tag, stops=False)
 
 
 async def _pause_jobs(handler: Handler, names: Sequence[str], until_us: int) -> None:
@@ -98,6 +103,24 @@ async def _pause_jobs(handler: Handler, names: Sequence[str], until_us: int) -> 
         service.job(name)
     for name in names:
         await pause_job(service, handler.caller, name, until_us, precondition=required, key=key and f"{key}+{name}")
+
+
+async def _changed(context: Context, names: Sequence[str], tag: str, *, stops: bool) -> PausesJson:
+    """The active pauses, with warnings for the standalone jobs that a pause or its end does not reach."""
+    service = context.service
+    uids = [service.job_uid(name) for name in names] or list(service.catalog.holders.by_job)
+    warnings = await undelivered(service, uids, stops=stops, tag=tag)
+    notes = MachineNotes(service)
+    for uid in () if stops else uids:
+        warnings += [
+            f'{service.job_name(uid)} stays {note.words()}; run "meshcron resume --local" on {note.machine}'
+            for note in notes.of(uid)
+            if note.kind == "paused"
+        ]
+    result = _active(context)
+    if warnings:
+        result["warnings"] = warnings
+    return result
 
 
 def _target(body: JsonObject) -> tuple[Sequence[str], str]:
@@ -112,7 +135,7 @@ def _target(body: JsonObject) -> tuple[Sequence[str], str]:
     return jobs, tag
 
 
-def _until_us(body: JsonObject, now_us: int) -> int:
+def until_of(body: JsonObject, now_us: int) -> int:
     """When the pause ends; 0 = no end was given. Raises InvalidRequest."""
     if body.get("until") and body.get("for"):
         raise InvalidRequest("for", "cannot be used together with until", "send one of the two")
@@ -130,15 +153,18 @@ def _until_us(body: JsonObject, now_us: int) -> int:
 def _active(context: Context) -> PausesJson:
     service, now_us = context.service, context.wall_clock_us()
     whole, tags = service.pauses()
+    shown = pause_json(whole or Paused())
     jobs = [(attrs.job.name, of_job(attrs.job)) for attrs in context.job_cache.jobs()]
     return {
         "paused": whole is not None,
         "allow_new_jobs": service.allows_new_jobs(),
-        **_pause_json(whole or Paused()),
-        "tags": [{"tag": one.tag, **_pause_json(one)} for one in tags if one.covers(now_us)],
-        "jobs": [{"job": name, **_pause_json(one)} for name, one in jobs if one and one.covers(now_us)],
+        "until": shown["until"],
+        "by": shown["by"],
+        "tags": [{"tag": one.tag, **pause_json(one)} for one in tags if one.covers(now_us)],
+        "jobs": [{"job": name, **pause_json(one)} for name, one in jobs if one and one.covers(now_us)],
     }
 
 
-def _pause_json(pause: Paused) -> PauseJson:
+def pause_json(pause: Paused) -> PauseJson:
+    """The end and the author of a pause."""
     return {"until": instant_text(pause.until_wall_us) if pause.until_wall_us else None, "by": pause.by}

@@ -13,12 +13,13 @@ import ujson
 from meshcron.domain.commands import JobView
 from meshcron.domain.job_fields import BLANK_JOB, FIELDS
 from meshcron.domain.model import Job
+from meshcron.domain.standalone import Holder
 from meshcron.service.job_metadata import own_metadata
 from meshcron.service.last_run import LastRun
 from meshcron.service.missed_run import MissedRun
 from meshcron.service.schema import job_json
 from meshcron.service.schema.bodies import JsonObject
-from meshcron.service.schema.job_schema import JobJson, JobStateJson, NoteJson
+from meshcron.service.schema.job_schema import JobJson, JobStateJson, NoteJson, StandaloneJson
 from meshcron.service.seen import seen_missed, seen_of
 from meshcron.service.standalone import Note
 from meshcron.text.durations import go_format
@@ -95,8 +96,12 @@ def job(
     return shown
 
 
-def note(one: Note) -> NoteJson:
-    """A note about a machine of a standalone job."""
+def standalone(holders: Sequence[Holder], notes: Sequence[Note]) -> StandaloneJson:
+    """The machines of a standalone job, and the notes about them."""
+    return {"machines": sorted(one.name for one in holders), "notes": [_note(one) for one in notes]}
+
+
+def _note(one: Note) -> NoteJson:
     shown: NoteJson = {"kind": one.kind, "machine": one.machine, "text": one.text}
     if one.since_wall_us:
         shown["since"] = instant_text(one.since_wall_us)

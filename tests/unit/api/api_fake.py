@@ -58,7 +58,7 @@ from meshcron.domain.model import (
     Trigger,
 )
 from meshcron.domain.pauses import Paused
-from meshcron.domain.standalone import Holder, LocalJob
+from meshcron.domain.standalone import Holder, LocalJob, PauseLocally
 from meshcron.errors import Conflict, InvalidSchedule, NoLeader, NotFound, PreconditionFailed, UnknownJob
 from meshcron.formats.pending import WaitingRun
 from meshcron.formats.protocol import PROTOCOL
@@ -170,6 +170,7 @@ class FakeCluster(FakeNotifications):
     def add_holder(self, name: str, machine: str, stage: Any = "active", **more: Any) -> None:
         """Make a member start a job by itself, or change what the cluster knows about that."""
         number, node_id = next((at, one) for at, one in enumerate(self.names, 1) if self.names[one] == machine)
+        more = {"number": 1, "job_name": name} | more
         self.holders.put(Holder(self.views[name].uid, number, node_id, machine, stage, 0, **more))
 
     def add_waiting(self, name: str, run_id: str, kind: Any = "lock", due_us: int = 0) -> None:
@@ -483,6 +484,12 @@ class FakeCluster(FakeNotifications):
             case WakeMember(name=name):
                 node_id = next((one for one, known in self.names.items() if name in (one, known)), f"node-{name}")
                 return WakeResponse(self.names.get(node_id, name), node_id, ("agent1",))
+            case PauseLocally(name=name, pause=pause):
+                self.local = [
+                    msgspec.structs.replace(one, paused=pause) if name in ("", one.job.name) else one
+                    for one in self.local
+                ]
+                return ()
             case SetPaused():
                 self.paused_parts.pop(command.tag, None)
                 if command.paused:

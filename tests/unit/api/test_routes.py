@@ -89,6 +89,8 @@ NEEDED = {
     ("/v1/calendars/{name}", "DELETE"): "editor",
     ("/v1/pause", "POST"): "operator",
     ("/v1/unpause", "POST"): "operator",
+    ("/v1/local/pause", "POST"): "operator",
+    ("/v1/local/unpause", "POST"): "operator",
     ("/v1/leader", "GET"): "local",
     ("/v1/isleader", "GET"): "local",
     ("/v1/diagnosis", "GET"): "local",

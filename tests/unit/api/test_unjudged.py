@@ -159,8 +159,20 @@ def test_nobody_slips_through_where_the_leader_gives_way(
     assert cluster.commands == []
 
 
-def test_only_the_diagnosis_accepts_the_own_token_without_the_leader(port: int, leader: Leader) -> None:
+def test_the_diagnosis_accepts_the_own_token_without_the_leader(port: int, leader: Leader) -> None:
     """`meshcron doctor` must work on a machine that is cut off."""
     assert (Client(port, "its-own-token")("GET", "/v1/diagnosis").status, leader.asked) == (200, [])
     assert Client(port, "its-own-token")("GET", "/v1/").status == 401
     assert [Client(port, token)("GET", "/v1/diagnosis").status for token in ("wrong", None)] == [401, 401]
+
+
+@pytest.mark.parametrize(("method", "path"), [("GET", "jobs"), ("POST", "pause"), ("POST", "unpause")])
+def test_the_local_jobs_need_the_own_token(
+    method: str, path: str, port: int, leader: Leader, cluster: FakeCluster
+) -> None:
+    """The leader is never asked: it would confirm a token of any role. Nor may another agent forward the request."""
+    path = f"/v1/local/{path}"
+    assert [Client(port, token)(method, path).status for token in (SECRETS["local"], "wrong", None)] == [401] * 3
+    assert Client(port, "its-own-token")(method, path, None, {VIA_HEADER: "ours node-3"}).status == 503
+    assert cluster.commands == []
+    assert (Client(port, "its-own-token")(method, path).status, leader.asked) == (200, [])

@@ -60,6 +60,9 @@ class Holders:
         elif isinstance(entry, SETTINGS):
             applied.redefined |= state.holders.jobs
         applied.redefined |= applied.revised.keys() & state.holders.jobs
+        if isinstance(entry, entries.JobRename) and (job := state.jobs.get(entry.uid)):
+            for holder in state.holders.of(job.uid):
+                self.put(replace(holder, job_name=job.job.name))
         for one in self._context.ended:
             self._note_result(one.final)
 
@@ -133,7 +136,7 @@ class Holders:
 
     def _add(self, uid: int, member: Member, since_wall_us: int, *, is_new: bool) -> None:
         holder = Holder(uid, member.number, member.node_id, member.name, "waiting", since_wall_us, is_new=is_new)
-        self.put(holder)
+        self.put(replace(holder, job_name=self._state.jobs[uid].job.name))
 
     def _lose(self, holder: Holder, wall_us: int) -> None:
         """Drop the holder on a machine that is gone, and record the ticks that it has not reported as lost."""

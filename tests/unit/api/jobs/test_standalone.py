@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any
 
 import pytest
 
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.pauses import Paused
+from meshcron.domain.standalone import LastResult, LocalJob
+from meshcron.service.actions.delivery import WAIT_US, undelivered
 from meshcron.service.standalone import OVERDUE_US
 from meshcron.text.times import instant_text
+from tests.unit import virtual_time
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import NOW_US, FakeCluster
 
@@ -83,3 +87,132 @@ def test_a_missing_change_is_noted_only_if_it_is_certain(
 ) -> None:
     cluster.received["agent2"] = received
     assert [one["kind"] for one in notes(viewer)] == kinds
+
+
+def test_without_a_leader_a_past_tick_is_unreported(viewer: Client, cluster: FakeCluster) -> None:
+    """Only a leader notes due ticks, so the job's next tick stays in the past."""
+    due = viewer("GET", "/v1/jobs/backup").json["next"]
+    cluster.wall_us += 3600 * SECOND_US + OVERDUE_US
+    assert [(one["kind"], one["since"]) for one in notes(viewer)] == [("no_report", due)]
+
+
+# Changes
+
+RUNS = "agent2 is offline, and keeps running backup until it is back"
+KEEPS = "agent2 is offline, and keeps the previous settings of backup until it is back"
+JOB = {"name": "backup", "schedule": "@hourly", "command": "true", "standalone": True}
+
+
+def cut_off(cluster: FakeCluster) -> None:
+    cluster.failed, cluster.received["agent2"] = ["agent2"], False
+
+
+@pytest.mark.parametrize(
+    ("method", "path", "body", "warnings"),
+    [
+        ("PUT", "jobs/backup", JOB, [KEEPS]),
+        ("PATCH", "jobs/backup", {"command": "x"}, [KEEPS]),
+        ("POST", "jobs/backup/toggle", None, [RUNS]),
+        ("POST", "jobs/backup/rename", {"new_name": "b"}, [KEEPS]),
+        ("POST", "apply", {"jobs": [JOB]}, [KEEPS]),
+        ("POST", "apply", {"jobs": [JOB], "dry_run": True}, None),
+        ("POST", "pause", {"jobs": ["backup"]}, [RUNS]),
+        ("POST", "pause", None, [RUNS]),
+        ("POST", "pause", {"tag": "role=web"}, [RUNS]),
+        ("POST", "pause", {"tag": "role=db"}, None),
+        ("POST", "unpause", None, [KEEPS]),
+        ("POST", "jobs", {"name": "other", "schedule": "@daily", "command": "x"}, None),
+    ],
+)
+def test_a_write_names_the_machine_that_it_has_not_reached(
+    admin: Client, cluster: FakeCluster, method: str, path: str, body: Any, warnings: list[str] | None
+) -> None:
+    cut_off(cluster)
+    assert admin(method, f"/v1/{path}", body).json.get("warnings") == warnings
+
+
+@pytest.mark.parametrize(
+    ("path", "body"), [("secrets/KEY", {"value": "hunter2"}), ("calendars/holidays", {"text": "2099-01-01"})]
+)
+def test_so_does_a_change_of_what_the_job_uses(admin: Client, cluster: FakeCluster, path: str, body: Any) -> None:
+    cut_off(cluster)
+    assert "warnings" not in admin("PUT", f"/v1/{path}", body).json
+    cluster.add_job("backup", standalone=True, secrets={"KEY": "variable"}, skip=("holidays",))
+    assert admin("PUT", f"/v1/{path}", body).json["warnings"] == [KEEPS]
+
+
+def test_a_deleted_job_is_listed_until_its_machine_has_stopped_it(admin: Client, cluster: FakeCluster) -> None:
+    cut_off(cluster)
+    cluster.add_holder("backup", "agent2", "leaving")
+    assert admin("DELETE", "/v1/jobs/backup").json["warnings"] == [RUNS]
+    note = {"kind": "leaving", "machine": "agent2", "text": "agent2 has not confirmed that it has stopped it"}
+    assert admin("GET", "/v1/standalone").json == [
+        {"name": "backup", "deleted": True, "machines": ["agent2"], "notes": [note]}
+    ]
+
+
+def test_a_new_job_has_not_reached_an_offline_machine(admin: Client, cluster: FakeCluster) -> None:
+    """The leader has had no heartbeat of the machine since its own start."""
+    cluster.failed, cluster.received["agent2"] = ["agent2"], None
+    cluster.add_holder("backup", "agent2", number=0)
+    assert admin("PUT", "/v1/jobs/backup", JOB).json["warnings"] == [
+        "agent2 is offline, and has not received backup yet"
+    ]
+    assert [one["text"] for one in notes(admin)] == ["agent2 has not received it yet"]
+
+
+UNCONFIRMED = ["agent2 has not confirmed the change, and keeps running backup until it has received it"]
+
+
+@pytest.mark.parametrize(
+    ("confirms_seconds", "silent_us", "warnings", "seconds"),
+    [(0.09, 0, [], 0.1), (60, 0, UNCONFIRMED, 2), (60, WAIT_US, UNCONFIRMED, 0)],
+)
+def test_a_write_waits_briefly_for_a_machine_that_seems_online(
+    cluster: FakeCluster, confirms_seconds: float, silent_us: int, warnings: list[str], seconds: float
+) -> None:
+    """It does not wait for one that has been silent as long, so a series of writes waits only once."""
+    cluster.received["agent2"], cluster.silent_us = False, silent_us
+
+    async def write() -> tuple[list[str], float]:
+        loop = asyncio.get_running_loop()
+        began = loop.time()
+        loop.call_later(confirms_seconds, cluster.received.clear)
+        return await undelivered(cluster.service(), [cluster.views["backup"].uid], stops=True), loop.time() - began
+
+    assert virtual_time.run(write()) == (warnings, pytest.approx(seconds, abs=0.001))
+
+
+def test_resume_names_a_local_pause(admin: Client, cluster: FakeCluster) -> None:
+    cluster.add_holder("backup", "agent2", paused=Paused(by="anna"))
+    assert admin("POST", "/v1/unpause", {"jobs": ["backup"]}).json["warnings"] == [
+        'backup stays paused on agent2 by anna; run "meshcron resume --local" on agent2'
+    ]
+
+
+# On the machine itself
+
+
+def test_local_jobs_are_listed_paused_and_resumed(admin: Client, cluster: FakeCluster) -> None:
+    """The command is not shown. A request with an unknown name changes nothing."""
+    last = LastResult("failed", "exit code 1", NOW_US, NOW_US, 1)
+    job = cluster.views["backup"].job
+    cluster.local = [
+        LocalJob(job=job, next_wall_us=NOW_US, suppressed="", paused=None, running=0, last=last, unreported=3)
+    ]
+    shown = {
+        "name": "backup",
+        "schedule": "@daily",
+        "disabled": False,
+        "next": instant_text(NOW_US),
+        "next_skip_reason": "",
+        "paused": None,
+        "running": 0,
+        "last_run": {"status": "failed", "reason": "exit code 1", "scheduled_at": instant_text(NOW_US)},
+        "unreported": 3,
+    }
+    assert admin("POST", "/v1/local/pause", {"jobs": ["backup", "other"]}).status == 404
+    assert admin("GET", "/v1/local/jobs").json == [shown]
+    paused = {"until": instant_text(NOW_US + 60 * SECOND_US), "by": "admin"}
+    assert admin("POST", "/v1/local/pause", {"for": "1m"}).json == [shown | {"paused": paused}]
+    assert admin("POST", "/v1/local/unpause", {"jobs": ["backup"]}).json == [shown]

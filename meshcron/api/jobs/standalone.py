@@ -1,0 +1,141 @@
+"""Handlers for standalone jobs: what the cluster knows about their machines, and what this machine knows by itself."""
+
+from __future__ import annotations
+
+from typing import Annotated, ClassVar, TypedDict
+from urllib.parse import unquote
+
+from meshcron.api.access.auth import secret_of
+from meshcron.api.base.handler import Handler
+from meshcron.api.base.operation import Listing, Section, operation
+from meshcron.api.jobs.pauses import PauseEnd, PauseJson, pause_json, until_of
+from meshcron.domain.pauses import Paused
+from meshcron.domain.standalone import LocalJob, PauseLocally
+from meshcron.errors import NotFound, Unauthenticated
+from meshcron.formats.api_constants import UNIX_USER
+from meshcron.pacing import batches
+from meshcron.service.caller import LOCAL, split_local, with_unix_user
+from meshcron.service.forwarder import Forwarder
+from meshcron.service.schema import fields, views
+from meshcron.service.schema.bodies import JsonObject
+from meshcron.service.schema.job_schema import StandaloneJson
+from meshcron.service.schema.json_types import Name, Time, about
+from meshcron.service.standalone import MachineNotes
+from meshcron.text.times import instant_text
+
+
+class StandaloneJobJson(StandaloneJson):
+    """A job that machines start by themselves."""
+
+    name: str
+    deleted: Annotated[bool, about("The job was deleted, but its machines have not confirmed that yet.")]
+
+
+class LocalResultJson(TypedDict):
+    status: str
+    reason: str
+    scheduled_at: Time
+
+
+class LocalJobJson(TypedDict):
+    """A standalone job as this machine has stored it."""
+
+    name: str
+    schedule: str
+    disabled: bool
+    next: Time
+    next_skip_reason: Annotated[str, about("Why the next run will be skipped, such as a pause.")]
+    paused: Annotated[PauseJson | None, about("The pause that was set on this machine.")]
+    running: int
+    last_run: LocalResultJson | None
+    unreported: Annotated[int, about("The number of results that the cluster has not received yet.")]
+
+
+class LocalTarget(TypedDict, total=False):
+    jobs: Annotated[list[Name], about("Default: all standalone jobs of this machine.")]
+
+
+class LocalPauseInput(LocalTarget, PauseEnd, total=False):
+    """What to pause on this machine, and until when or for how long."""
+
+
+class StandaloneHandler(Handler):
+    @operation(Section.JOBS, "viewer", "List the standalone jobs with the state of their machines")
+    def get(self) -> Listing[StandaloneJobJson]:
+        service, notes = self.context.service, MachineNotes(self.context.service)
+        found = (service.catalog.holders.of(uid) for uid in sorted(service.catalog.holders.by_job))
+        rows: list[StandaloneJobJson] = [
+            {
+                "name": holders[0].job_name,
+                "deleted": service.job_by_uid(holders[0].uid) is None,
+                **views.standalone(holders, notes.of(holders[0].uid)),
+            }
+            for holders in found
+        ]
+        return Listing(batches(rows))
+
+
+class _OnThisMachine(Handler):
+    """Works without the cluster."""
+
+    LOCAL: ClassVar = True
+
+    async def verify_token(self, forwarder: Forwarder) -> None:
+        """Accepts only this agent's own token. The leader would confirm another token, but not its role."""
+        if not forwarder.is_own_token(secret_of(self.request.headers.get("Authorization", ""))):
+            raise Unauthenticated("this agent is not a replica, so it accepts only its own token for this path")
+
+    def jobs(self) -> list[LocalJobJson]:
+        now_us = self.context.wall_clock_us()
+        return [_local_json(one, now_us) for one in self.context.service.cluster.local_jobs()]
+
+    async def change(self, body: JsonObject, pause: Paused | None) -> list[LocalJobJson]:
+        """Pauses or resumes the jobs that a request names. Changes nothing if this machine lacks one of them."""
+        service, names = self.context.service, fields.items(body.get("jobs") or [], "jobs", fields.name)
+        if missing := set(names) - {one.job.name for one in service.cluster.local_jobs()}:
+            raise NotFound("standalone job on this machine", min(missing))
+        for name in names or [""]:
+            await service.write(tuple, PauseLocally(name, pause))
+        return self.jobs()
+
+
+class LocalJobsHandler(_OnThisMachine):
+    @operation(Section.JOBS, "viewer", "List the standalone jobs that this machine has stored")
+    def get(self) -> list[LocalJobJson]:
+        return self.jobs()
+
+
+class LocalPauseHandler(_OnThisMachine):
+    @operation(Section.SCHEDULES, "operator", "Pause standalone jobs on this machine", optional_body=LocalPauseInput)
+    async def post(self) -> list[LocalJobJson]:
+        body, caller = self.optional_body(), self.auth_result.caller
+        name = with_unix_user(caller.name if caller else LOCAL, unquote(self.request.headers.get(UNIX_USER, "")))
+        by = split_local(name)[1] if name.startswith(LOCAL) else name
+        return await self.change(body, Paused(until_wall_us=until_of(body, self.context.wall_clock_us()), by=by))
+
+
+class LocalUnpauseHandler(_OnThisMachine):
+    @operation(Section.SCHEDULES, "operator", "Resume standalone jobs on this machine", optional_body=LocalTarget)
+    async def post(self) -> list[LocalJobJson]:
+        return await self.change(self.optional_body(), None)
+
+
+def _local_json(one: LocalJob, now_us: int) -> LocalJobJson:
+    last: LocalResultJson | None = None
+    if one.last:
+        last = {
+            "status": one.last.status,
+            "reason": one.last.reason,
+            "scheduled_at": instant_text(one.last.scheduled_wall_us),
+        }
+    return {
+        "name": one.job.name,
+        "schedule": one.job.schedule,
+        "disabled": one.job.disabled,
+        "next": instant_text(one.next_wall_us),
+        "next_skip_reason": one.suppressed,
+        "paused": pause_json(one.paused) if one.paused and one.paused.covers(now_us) else None,
+        "running": one.running,
+        "last_run": last,
+        "unreported": one.unreported,
+    }

@@ -1,0 +1,65 @@
+"""Finds the machines that a change of their standalone jobs has not reached."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection
+
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.pauses import Paused
+from meshcron.domain.standalone import Holder
+from meshcron.service.cluster_views import FAILED, MemberView
+from meshcron.service.service import Service
+
+WAIT_US = 2 * SECOND_US
+"""How long a write waits for confirmations. A machine that has already been silent for this long is not waited for, so
+a series of writes waits only once for a machine that was just cut off."""
+
+POLL_SECONDS = 0.02
+"""A machine confirms as soon as it has written the change to its disk."""
+
+NAMED_MAX = 3
+"""The most jobs that a warning names."""
+
+
+async def undelivered(service: Service, uids: Collection[int], *, stops: bool = False, tag: str = "") -> list[str]:
+    """Waits briefly until the machines of these jobs have stored a change. Returns a warning for each that has not.
+
+    Call it once, after all writes of a request. `stops` means that the change was meant to stop the jobs. With `tag`,
+    only machines with that tag count. It returns immediately unless a machine starts one of the jobs by itself.
+    """
+    clock = asyncio.get_running_loop().time
+    deadline = clock() + WAIT_US / SECOND_US
+    while (behind := _behind(service, uids, tag)) and clock() < deadline:
+        if not any(_may_confirm(member) for member, _ in behind):
+            break
+        await asyncio.sleep(POLL_SECONDS)
+    return [_warning(member, holders, stops=stops) for member, holders in behind]
+
+
+def _behind(service: Service, uids: Collection[int], tag: str) -> list[tuple[MemberView, list[Holder]]]:
+    """The machines that have not confirmed their current jobs, each with its part in the given ones."""
+    held: dict[str, list[Holder]] = {}
+    for holder in (one for uid in uids for one in service.catalog.holders.of(uid) if one.stage != "waiting"):
+        held.setdefault(holder.node_id, []).append(holder)
+    behind = {node_id for node_id in held if not service.cluster.has_definitions(node_id)}
+    members = (one for one in (service.cluster.member_views() if behind else ()) if one.node_id in behind)
+    return [(one, held[one.node_id]) for one in members if not tag or Paused(tag).selects(one.tags, one.facts)]
+
+
+def _may_confirm(member: MemberView) -> bool:
+    return member.status != FAILED and (member.silent_us or 0) < WAIT_US
+
+
+def _warning(member: MemberView, holders: list[Holder], *, stops: bool) -> str:
+    is_offline = member.status == FAILED
+    state = f"{member.name} {'is offline' if is_offline else 'has not confirmed the change'}"
+    until = "it is back" if is_offline else "it has received it"
+    stored = [one for one in holders if one.number]
+    names = sorted(one.job_name for one in stored or holders)
+    jobs = ", ".join(names[:NAMED_MAX]) + (f" and {len(names) - NAMED_MAX} more" if len(names) > NAMED_MAX else "")
+    if not stored:
+        return f"{state}, and has not received {jobs} yet"
+    if stops or all(one.stage == "leaving" for one in stored):
+        return f"{state}, and keeps running {jobs} until {until}"
+    return f"{state}, and keeps the previous settings of {jobs} until {until}"
