@@ -16,7 +16,9 @@ from meshcron.cli.base.options import WIDE, filled, machine_names, with_client, 
 from meshcron.cli.base.screen import Screen, listed, pairs, terminal_width
 from meshcron.cli.base.tables import Layout
 from meshcron.cli.cluster.reassign import reassign
+from meshcron.cli.jobs.jobs import offline_machines
 from meshcron.cli.jobs.pauses import paused_members, paused_parts
+from meshcron.cli.jobs.standalone import Json, note_text, optional_list, pointing_to_local, print_local
 from meshcron.domain.diagnosis import EtcdHealth
 from meshcron.domain.model import DEFAULT_UMASK
 from meshcron.formats.api_constants import MEMBER_STATUS
@@ -45,23 +47,27 @@ SKEW_MS_SHOWN = 50
 def status(ctx: click.Context, client: Client, screen: Screen) -> None:
     """Show the status of this machine and its cluster.
 
-    The exit code is 4 if the agent cannot accept changes.
+    The standalone jobs of this machine are listed even without the cluster. The exit code is 4 if the agent cannot
+    accept changes.
     """
-    reason = why_not_ready(client)
+    reason, local = why_not_ready(client), optional_list(client, "local", "jobs")
+    state = {"ready": not reason, "reason": reason} | ({"standalone_jobs": local} if local else {})
     try:
         overview = client.get(url_path(""), wait_for_leader=not reason)
         members: list[Member] = client.get(url_path("members"), wait_for_leader=not reason)
     except ApiFailure as error:
         if not reason or error.code not in TRANSIENT_CODES:
             raise
+        if local:
+            screen.result(state, lambda: print_local(screen, local))
         raise Failure(f"not ready: {reason}", NO_AGENT) from None  # a non-replica cannot check tokens
-    screen.result(
-        {**overview, "ready": not reason, "reason": reason}, lambda: _show(client, screen, overview, members, reason)
-    )
+    screen.result(overview | state, lambda: _show(client, screen, overview, members, reason, local))
     ctx.exit(NO_AGENT if reason else 0)
 
 
-def _show(client: Client, screen: Screen, overview: dict[str, Any], members: list[Member], reason: str) -> None:
+def _show(
+    client: Client, screen: Screen, overview: dict[str, Any], members: list[Member], reason: str, local: list[Json]
+) -> None:
     mesh = overview.get("mesh", {})
     pauses = paused_parts(client, screen, whole=bool(mesh.get("paused")))
     screen.fields(
@@ -89,12 +95,26 @@ def _show(client: Client, screen: Screen, overview: dict[str, Any], members: lis
         ],
         wrapped={"scheduling"},
     )
+    if local:
+        screen.line("")
+        print_local(screen, local)
+    _warn_of_standalone(screen, [] if reason else optional_list(client, "standalone"))
     for warning in mesh.get("warnings", []):
         if not (mesh.get("etcd") and warning == reason):
             screen.warning(warning)
     if mesh.get("jobs") and not reason:
         _warn_of_old_imports(client, screen)
     _suggest_third_machine(screen, members, lambda: mesh)
+
+
+def _warn_of_standalone(screen: Screen, jobs: list[Json]) -> None:
+    """Print each note about a machine once, with the jobs that it applies to."""
+    found: dict[str, list[str]] = {}
+    for job in sorted(jobs, key=lambda job: str(job["name"])):
+        for note in job["notes"]:
+            found.setdefault(note_text(screen, note), []).append(job["name"] + (" (deleted)" if job["deleted"] else ""))
+    for text, names in found.items():
+        screen.warning(f"{listed(names)}: {text}")
 
 
 def _warn_of_old_imports(client: Client, screen: Screen) -> None:
@@ -203,12 +223,16 @@ def remove(client: Client, screen: Screen, name: str) -> None:
 
     Another machine takes over its vote, and its active runs get 10 minutes to finish. It keeps the cluster key.
     """
+    held = [job["name"] for job in optional_list(client, "standalone") if name in job["machines"]]
+    is_cut_off = held and name in offline_machines(client)
     try:
         response = client.call("DELETE", url_path("members", name))
     except ApiFailure as error:
         raise _with_nearest(client, name, error) from None
     _left(screen, response.value)
     screen.line("The machine still has the cluster key, and can use it to join again.")
+    if is_cut_off:
+        screen.warning(f"{name} is offline, and keeps running {listed(held)} until it is back or its agent is stopped")
     _warn_of_stranded(client, screen)
 
 
@@ -228,7 +252,8 @@ def _with_nearest(client: Client, name: str, error: ApiFailure) -> Failure:
 def leave(client: Client, screen: Screen) -> None:
     """Remove this machine from its cluster permanently."""
     try:
-        response = client.call("POST", url_path("leave"))
+        with pointing_to_local(client):
+            response = client.call("POST", url_path("leave"))
     except ApiFailure as error:
         if error.status != HTTPStatus.FORBIDDEN:
             raise

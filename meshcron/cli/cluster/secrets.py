@@ -49,6 +49,8 @@ def set_(client: Client, screen: Screen, name: str) -> None:
     with needs_newer_leader("secrets"):
         stored: Secret = client.call("PUT", url_path("secrets", name), body={"value": value}).value
     screen.result(stored, f'Saved secret "{name}". To use it: meshcron set JOB --secret {name}')
+    for text in stored.get("warnings", ()):
+        screen.warning(text)
     if warning := invisible.in_secret("the value", value):
         screen.warning(f"{warning}. If that is a mistake, set the secret again")
 

@@ -15,7 +15,7 @@ import click
 from meshcron.cli.base.client import Client, largest_field, url_path
 from meshcron.cli.base.failures import INTERRUPTED, USAGE, ApiFailure, Failure
 from meshcron.cli.base.options import NAME, job_names, with_client, with_screen
-from meshcron.cli.base.screen import Screen, clean
+from meshcron.cli.base.screen import Screen, clean, warn
 from meshcron.cli.files.job_files import FileJob, parse, read_jobs
 from meshcron.cli.jobs import advice
 from meshcron.cli.jobs.jobs import Job, find_job, get_job, with_nearest
@@ -121,7 +121,7 @@ def apply(
     store(client, jobs, changes, source)
     for at in range(0, len(pruned), SENT_JOBS_MAX):
         names = pruned[at : at + SENT_JOBS_MAX]
-        client.call("POST", url_path("apply"), body={"jobs": [], "source": source, "prune": names})
+        _write(client, {"jobs": [], "source": source, "prune": names})
         if not yes and not asks:
             what = f"--prune deleted these jobs and their history without confirmation: {', '.join(names)}"
             screen.warning(f"{what}. Add --yes if that is intended, or --dry-run to check first")
@@ -277,7 +277,12 @@ def store(client: Client, jobs: Sequence[FileJob], changes: Sequence[Job], sourc
     """Save the new and changed jobs."""
     changed = {change["name"] for change in changes if change["action"] != "same"}
     for chunk in _chunks([job for job in jobs if job.body["name"] in changed]):
-        client.call("POST", url_path("apply"), body=_sent(chunk, jobs, source))
+        _write(client, _sent(chunk, jobs, source))
+
+
+def _write(client: Client, body: Job) -> None:
+    for text in client.call("POST", url_path("apply"), body=body).value.get("warnings", ()):
+        warn(text)
 
 
 def _error_message(job: FileJob, error: Job) -> str:

@@ -41,6 +41,7 @@ from meshcron.cli.jobs.typed_schedule import (
     refuse_without_quotes,
     reject_informal,
 )
+from meshcron.domain.model import HOST_TAG
 from meshcron.formats.api_constants import MANUALLY
 from meshcron.text import durations
 
@@ -118,7 +119,9 @@ def add(
     job |= request_fields(request, {}) if request else {"command": command_line(command)}
     if "timezone" not in job and (zone := default_zone(schedule, os.environ)):
         job["timezone"] = zone
-    if _on_one(client, one, has_tags="tags" in job):
+    if job.get("standalone"):
+        _place_standalone(client, job, one)
+    elif _on_one(client, one, has_tags="tags" in job):
         job["tags"] = one_of(client, job.get("tags", {}))
     before = find_job(client, name) if replace else None
     response = _put(client, job, replace=replace, run_now=run_now)
@@ -155,6 +158,18 @@ def _on_one(client: Client, one: bool | None, *, has_tags: bool) -> bool:
         return False
     question = f"run it on one machine, or on all {count}?"
     return bool(click.prompt(question, type=click.Choice(["one", "all"]), default="all", err=True) == "one")
+
+
+def _place_standalone(client: Client, job: Job, one: bool | None) -> None:
+    """Like `_on_one`, but the single machine is this one, because no leader chooses it. Raises Failure for --one."""
+    if one:
+        why = "--one is not possible for a standalone job, because the leader would choose the machine for each run"
+        raise Failure(f"{why}. Try: --agent NAME", USAGE)
+    if one is None and "tags" not in job and _on_a_terminal() and (count := len(client.get(url_path("members")))) > 1:
+        name = client.get(url_path(""))["agent"]["name"]
+        question = f"run it on this machine ({name}), or on all {count}?"
+        if click.prompt(question, type=click.Choice(["this", "all"]), default="all", err=True) == "this":
+            job["tags"] = {HOST_TAG: name}
 
 
 def _on_a_terminal() -> bool:

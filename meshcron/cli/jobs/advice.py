@@ -9,10 +9,11 @@ from typing import Any, NamedTuple
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import nearest
-from meshcron.cli.base.screen import Screen, pairs
+from meshcron.cli.base.screen import Screen, listed, pairs
 from meshcron.cli.base.times import local_zone
 from meshcron.cli.jobs.deadlines import better_deadline_us, short_deadline
-from meshcron.cli.jobs.jobs import EVERY_AGENT, LEFT, Job, is_monitor, when_it_runs, where
+from meshcron.cli.jobs.jobs import EVERY_AGENT, LEFT, Job, is_monitor, paused_job, when_it_runs, where
+from meshcron.cli.jobs.standalone import note_text, notes_of
 from meshcron.cli.jobs.typed_schedule import parse_job, shows_local_time, spoken
 from meshcron.core.schedule.schedule import DEFAULT_TIMEZONE
 from meshcron.domain.model import DEFAULT_GRACE_US, OS_TAG, has_tags, lowest_count, tag_and_count, without_counts
@@ -59,11 +60,26 @@ def print_saved(screen: Screen, verb: str, job: Job, holds_from: str = "") -> No
         screen.line(f'{verb} job "{job["name"]}": {when_it_runs(job)}')
         screen.line(f"Runs on {_machines(job)}" + (", disabled" if job["disabled"] else ""))
         return
-    place = _machines(job) + (" (use --one for a single machine)" if where(job) == EVERY_AGENT else "")
+    option = "--agent NAME" if job.get("standalone") else "--one"
+    place = _machines(job) + (f" (use {option} for a single machine)" if where(job) == EVERY_AGENT else "")
     state = "disabled" if job["disabled"] else f"next {screen.when(job['next'])}"
     since = f"; the change takes effect at {screen.when(holds_from)}" if holds_from not in {"", job["next"]} else ""
     screen.line(f'{verb} job "{job["name"]}": {_when(screen, job)}')
     screen.line(f"Runs on {place}, {state}{since}")
+    _print_standalone(screen, job)
+
+
+def _print_standalone(screen: Screen, job: Job) -> None:
+    """Confirm which machines have stored a standalone job. The agent's warnings name the others."""
+    notes = notes_of(job)
+    others = {note["machine"] for note in notes if note["kind"] != "no_report"}
+    names = [name for name in job.get("standalone_state", {}).get("machines", ()) if name not in others]
+    if names and not job["disabled"] and not paused_job(screen, job):
+        starts = "starts it by itself" if len(names) == 1 else "start it by themselves"
+        screen.line(f"{job['name']}: {listed(names)} {starts}, even without the cluster")
+    for note in notes:
+        if note["kind"] in {"waiting", "paused"}:
+            screen.line(f"{job['name']}: {note_text(screen, note)}")
 
 
 def print_monitor(screen: Screen, verb: str, job: Job, show: Callable[[str], None]) -> None:

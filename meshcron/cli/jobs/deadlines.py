@@ -57,9 +57,10 @@ def short_deadline(job: Job, members: Sequence[Mapping[str, Any]], now_us: int) 
     required = sleepers.intersection(job.get("needs") or ()) | (targets if targets <= sleepers else set())
     if not required or not (deadline_us := better_deadline_us(job, now_us)):
         return None
+    run = "A run that is due while the machine is off or asleep, and" if job.get("standalone") else "A run that"
     message = (
         f'"{job["name"]}" depends on {listed(sorted(required))}, which {"is" if len(required) == 1 else "are"} '
-        f"sometimes offline. A run that cannot start within {durations.typed_format(DEFAULT_START_DEADLINE_US)} "
+        f"sometimes offline. {run} cannot start within {durations.typed_format(DEFAULT_START_DEADLINE_US)} "
         "(the default start deadline) is skipped"
     )
     return message, f"meshcron set {shlex.quote(job['name'])} --start-deadline {durations.typed_format(deadline_us)}"

@@ -16,6 +16,7 @@ from meshcron.cli.base.options import WIDE, filled, job_names, pair, require_pro
 from meshcron.cli.base.screen import Screen, listed, pairs, reason_text, terminal_width
 from meshcron.cli.base.tables import EMPTY, Layout
 from meshcron.cli.base.times import read
+from meshcron.cli.jobs.standalone import LOCAL_COMMANDS, hides_result, pointing_to_local, with_notes
 from meshcron.domain.constants import PAUSED_BY_FAILURES
 from meshcron.domain.reasons import waiting_text
 from meshcron.domain.results import FAILURES
@@ -97,13 +98,15 @@ def ls(
         query["disabled"] = "true" if disabled else "false"
     if no_agent:
         query["no_agent"] = "true"
-    jobs: list[Job] = client.get(url_path("jobs"), query)
+    with pointing_to_local(client):
+        jobs: list[Job] = client.get(url_path("jobs"), query)
     if status == SKIPPED:  # of the last tick; the API's status is that of the last run that ended
         jobs = [job for job in jobs if job.get("skip_reason") or job["status"] == SKIPPED]
     elif status == WAITING:
         jobs = [job for job in jobs if job.get("wait_reason") or job.get("waits_for")]
     elif status:  # an older agent does not know the parameter `state`
         jobs = [job for job in jobs if "last_run" in job or job["status"] == status.replace(UNTRIGGERED, "")]
+        jobs = [job for job in jobs if status != "success" or not hides_result(job)]
     if jobs:
         screen.result(jobs, lambda: _print_jobs(client, screen, query, jobs, LAYOUT._replace(wide=wide)))
     else:
@@ -123,6 +126,8 @@ def _print_jobs(client: Client, screen: Screen, query: dict[str, str], jobs: lis
     screen.table(TITLES, rows, layout)
     if mesh.get("paused"):
         screen.warning("all schedules are paused. Try: meshcron resume")
+    if not mesh.get("leader") and any("standalone_state" in job for job in jobs):
+        screen.warning(f"there is no leader, so new results are missing. {LOCAL_COMMANDS}")
 
 
 def offline_machines(client: Client) -> set[str]:
@@ -162,7 +167,7 @@ def _row(screen: Screen, job: Job, *, has_agent: bool, is_stalled: bool) -> tupl
         job["name"],
         when_it_runs(job),
         zone(job),
-        shown,
+        with_notes(screen, job, shown),
         screen.time_cell(job["next"]),
         last_run(screen, job),
         job["success_count"],
@@ -305,6 +310,8 @@ def rm(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
         removed.append(response.value)
         still_open = response.headers.get("X-Meshcron-Open", "")
         screen.line(f'Removed job "{name}".' + _still_open(still_open))
+        for text in response.value.get("warnings", ()):
+            screen.warning(text)
         for execution_id in _ids(still_open):
             screen.hint(f"To stop it: meshcron kill {shlex.quote(execution_id)}")
     screen.result(removed)

@@ -15,6 +15,7 @@ from meshcron.cli.base.failures import NOT_FOUND, USAGE, ApiFailure, Failure, un
 from meshcron.cli.base.options import filled, job_names, machine_names, pair, with_client, with_screen
 from meshcron.cli.base.screen import Screen, terminal_width
 from meshcron.cli.jobs.jobs import pause_end
+from meshcron.cli.jobs.standalone import pointing_to_local
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import FACT_PREFIX
 from meshcron.domain.pauses import Paused, author
@@ -29,12 +30,14 @@ TAGS = click.option("--tag", "tags", metavar="K=V", multiple=True, callback=pair
 AGENT = click.option(
     "--agent", metavar="NAME", callback=filled, shell_complete=machine_names, help="Only this machine."
 )
+LOCAL = click.option("--local", is_flag=True, help="Only the standalone jobs of this machine. Needs no cluster.")
 
 
 @click.command()
 @NAMES
 @TAGS
 @AGENT
+@LOCAL
 @click.option("--for", "length", metavar="TIME", help="Resume automatically after this duration, such as 2h.")
 @click.option("--until", metavar="TIME", help="Resume automatically at this time, such as 14:00, tomorrow, 2030-01-31.")
 @with_screen
@@ -45,6 +48,7 @@ def pause(
     names: tuple[str, ...],
     tags: dict[str, str],
     agent: str | None,
+    local: bool,
     length: str | None,
     until: str | None,
 ) -> None:
@@ -64,11 +68,14 @@ def pause(
         end = {"for": span_us / SECOND_US}
     elif until:
         end = {"until": times.instant("--until", until, screen.now_us, ahead=True, utc=screen.utc)}
+    if local:
+        _pause_locally(client, screen, names, tags, end)
+        return
     _before_change(client, names, tags, needs_body=bool(names or tags or end))
     members = client.get(url_path("members")) if tags else []
     if agent and agent not in (known := [one["Name"] for one in members]):
         raise unknown_machine(agent, known)
-    response = _change(client, "pause", names, tags, end if names or tags else end | {"allow_new_jobs": True})
+    response = _change(client, screen, "pause", names, tags, end if names or tags else end | {"allow_new_jobs": True})
     if not (names or tags or response.get("allow_new_jobs")):
         screen.warning(
             "the cluster refuses new jobs during this pause, because a machine is offline or runs an older version"
@@ -86,13 +93,19 @@ def pause(
 @NAMES
 @TAGS
 @AGENT
+@LOCAL
 @with_screen
 @with_client
-def resume(client: Client, screen: Screen, names: tuple[str, ...], tags: dict[str, str], agent: str | None) -> None:
+def resume(
+    client: Client, screen: Screen, names: tuple[str, ...], tags: dict[str, str], agent: str | None, local: bool
+) -> None:
     """Resume scheduled runs after a pause."""
     tags = _with_agent(tags, agent)
+    if local:
+        _resume_locally(client, screen, names, tags)
+        return
     before = _before_change(client, names, tags, needs_body=bool(names or tags))
-    response = _change(client, "unpause", names, tags, {})
+    response = _change(client, screen, "unpause", names, tags, {})
     members = client.get(url_path("members")) if tags else []
     unknown = [tag for tag in _tag_pairs(tags) if tag not in _paused_tags(before) and not _selected([tag], members)]
     screen.result(response)
@@ -105,6 +118,41 @@ def resume(client: Client, screen: Screen, names: tuple[str, ...], tags: dict[st
         raise Failure(
             f'no pause or machine matches {", ".join(unknown)}; "meshcron status" lists the pauses', NOT_FOUND
         )
+
+
+def _pause_locally(
+    client: Client, screen: Screen, names: tuple[str, ...], tags: dict[str, str], end: dict[str, object]
+) -> None:
+    jobs = _change_locally(client, screen, "pause", names, tags, end)
+    named, until = ", ".join(f'"{job["name"]}"' for job in jobs), pause_end(screen, jobs[0]["paused"] or {})
+    screen.line(
+        f"Paused {named} on this machine{until}. To resume: {shlex.join(['meshcron', 'resume', '--local', *names])}"
+    )
+
+
+def _resume_locally(client: Client, screen: Screen, names: tuple[str, ...], tags: dict[str, str]) -> None:
+    for job in _change_locally(client, screen, "unpause", names, tags, {}):
+        why = "it is disabled" if job["disabled"] else job["next_skip_reason"]
+        rest = f", but its next run is skipped: {why}" if why else f". Next run: {screen.when(job['next'])}"
+        screen.line(f'Resumed "{job["name"]}" on this machine{rest}')
+
+
+def _change_locally(
+    client: Client, screen: Screen, verb: str, names: tuple[str, ...], tags: dict[str, str], options: dict[str, object]
+) -> list[dict[str, Any]]:
+    """Pause or resume standalone jobs without the cluster, and return them. Raises Failure if there are none."""
+    if tags:
+        raise click.UsageError("use --local without --tag or --agent", click.get_current_context())
+    try:
+        response = client.call("POST", url_path("local", verb), body={"jobs": names} | options)
+    except ApiFailure as error:
+        if error.code != "no_such_path":
+            raise
+        raise Failure("this agent has no standalone jobs, because it runs an older version", NOT_FOUND) from None
+    if not (jobs := [job for job in response.value if not names or job["name"] in names]):
+        raise Failure("this machine has no standalone jobs; omit --local for other jobs", NOT_FOUND)
+    screen.result(jobs)
+    return jobs
 
 
 def _resumed_jobs(names: tuple[str, ...], before: dict[str, Any], after: dict[str, Any]) -> Iterator[str]:
@@ -161,21 +209,25 @@ def _before_change(client: Client, names: tuple[str, ...], tags: dict[str, str],
         raise click.UsageError(
             "specify either jobs or machines (--tag, --agent), not both", click.get_current_context()
         )
-    pauses = _read_pauses(client, wait_for_leader=True)
+    with pointing_to_local(client):
+        pauses = _read_pauses(client, wait_for_leader=True)
     if needs_body and not pauses:  # an older agent would ignore the body, and pause everything
         raise Failure("this agent can only pause the whole cluster. Try: upgrade meshcron there", USAGE)
     return pauses
 
 
 def _change(
-    client: Client, verb: str, names: tuple[str, ...], tags: dict[str, str], options: dict[str, object]
+    client: Client, screen: Screen, verb: str, names: tuple[str, ...], tags: dict[str, str], options: dict[str, object]
 ) -> dict[str, Any]:
     """Pause or resume, and return what is paused afterwards."""
     bodies: list[dict[str, object]] = [{"tag": tag} | options for tag in _tag_pairs(tags)]
     bodies = bodies or [({"jobs": names} if names else {}) | options]
     response: dict[str, Any] = {}
     for body in bodies:
-        response = client.call("POST", url_path(verb), body=body or None).value
+        with pointing_to_local(client):
+            response = client.call("POST", url_path(verb), body=body or None).value
+        for text in response.get("warnings", ()):
+            screen.warning(text)
     return response
 
 

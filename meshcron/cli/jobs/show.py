@@ -8,6 +8,7 @@ from meshcron.cli.base.client import Client
 from meshcron.cli.base.options import NAME, with_client, with_screen
 from meshcron.cli.base.screen import Screen, pairs
 from meshcron.cli.jobs.jobs import Job, get_job, is_monitor, paused_job, state, where, zone
+from meshcron.cli.jobs.standalone import note_text, notes_of, with_notes
 from meshcron.domain.field_types import Time
 from meshcron.domain.job_fields import ALL_FIELDS, FIELDS, MONITOR_KEYS, default_of, keys_of
 from meshcron.text.times import NEVER
@@ -40,7 +41,7 @@ def _print_job(screen: Screen, job: Job) -> None:
     paused = paused_job(screen, job)
     job["paused_until"] = paused.partition(" until ")[2] or (paused and "resumed manually")
     with_own_lines = {"disabled": False, "skip_reason": "", "waits_for": [], "wait_reason": ""}
-    job["status"] = state(job | with_own_lines)
+    job["status"] = with_notes(screen, job, state(job | with_own_lines))
     request = []
     if job.get("executor") == "http":
         request = [(key, value) for key, value in job["executor_config"].items() if value and key not in job]
@@ -63,6 +64,9 @@ def _details(screen: Screen, job: Job) -> list[tuple[str, object]]:
         elif key == "missed":
             machines = f" on {', '.join(value['agents'])}" if value["agents"] else ""
             rows.append((key, f"{screen.when(value['scheduled_at'])}{machines}"))
+        elif key == "standalone_state":
+            rows.append(("machines", ", ".join(value["machines"])))
+            rows += [("note", note_text(screen, note)) for note in notes_of(job)[1:]]  # the status has the first
         elif isinstance(value, dict):
             rows.append((key, pairs(value)))
         elif isinstance(value, list):

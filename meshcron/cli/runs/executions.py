@@ -15,10 +15,11 @@ from meshcron.cli.base.screen import Screen, reason_text, terminal_width
 from meshcron.cli.base.tables import EMPTY, Cell, Layout
 from meshcron.cli.base.times import instant, read, short
 from meshcron.cli.jobs.jobs import MACHINE_OFFLINE, SKIPPED, Job, get_job, offline_machines, with_nearest
+from meshcron.cli.jobs.standalone import warn_of_notes
 from meshcron.cli.runs.ids import is_id_alone, job_of_open, named_run
 from meshcron.domain import results
 from meshcron.domain.excerpts import excerpt_of
-from meshcron.domain.reasons import waiting_text
+from meshcron.domain.reasons import MERGED, waiting_text
 from meshcron.text import durations
 
 Execution = dict[str, Any]
@@ -104,6 +105,7 @@ def history(
     may_be_stalled = terminal_width() and not screen.as_json and any(each["status"] == "running" for each in found)
     offline = offline_machines(client) if may_be_stalled else set()
     screen.listing(found, TITLES, (_row(screen, each, offline) for each in found), empty, layout)
+    warn_of_notes(screen, job)
 
 
 def _before_first_run(job: Job, name: str) -> str:
@@ -154,7 +156,7 @@ def _duration(screen: Screen, execution: Execution) -> str:
 
 def _reason(execution: Execution) -> str:
     """The reason of an execution, with the error line of a failure or the number of ticks skipped together."""
-    count = int(execution.get("count", 1))
+    count = 1 if _is_merged(execution) else int(execution.get("count", 1))
     ticks = {0: " (many ticks)", 1: ""}.get(count, f" ({count} ticks)")
     error = excerpt_of(execution.get("output", "")).error if execution["status"] in results.FAILURES else ""
     reason = reason_text(execution["reason"])
@@ -182,7 +184,7 @@ def last_execution(client: Client, screen: Screen, name: str, *, follow: bool = 
         for execution in found:
             if _lost_before_start(execution):
                 lost = lost or execution["id"]
-            elif execution["status"] not in NOT_STARTED:
+            elif _has_output(execution):
                 if lost:
                     screen.note(f"{lost} is lost, and has no recorded start; showing {execution['id']}")
                 if awaited:
@@ -205,7 +207,12 @@ def execution_of_run(client: Client, screen: Screen, run: list[Execution], *, fo
 
 
 def _has_output(execution: Execution) -> bool:
-    return execution["status"] not in NOT_STARTED and not _lost_before_start(execution)
+    return execution["status"] not in NOT_STARTED and not (_lost_before_start(execution) or _is_merged(execution))
+
+
+def _is_merged(execution: Execution) -> bool:
+    """Whether a record only counts older runs of a standalone job. Its reason has their numbers."""
+    return str(execution["reason"]).startswith(MERGED)
 
 
 def _lost_before_start(execution: Execution) -> bool:

@@ -11,6 +11,7 @@ from meshcron.cli.base.failures import NOT_FOUND, Failure
 from meshcron.cli.base.options import ID, NAME, RAW, with_client, with_screen
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.jobs.jobs import SKIPPED, get_job
+from meshcron.cli.jobs.standalone import warn_of_notes
 from meshcron.cli.runs.executions import (
     OPEN,
     PAGE_SIZE,
@@ -48,6 +49,8 @@ def output(client: Client, screen: Screen, name: str, execution_id: str | None, 
     if follow and not screen.as_json and (run_id := _waiting_run(client, name, execution_id)):
         follow_run(client, screen, get_job(client, name) | {"wait_reason": ""}, run_id, raw=raw)  # none is printed yet
         return
+    if not execution_id:
+        warn_of_notes(screen, get_job(client, name))
     chosen = execution_id or last_execution(client, screen, name, follow=follow)
     if follow or not screen.as_json:
         cleaner = Cleaner(raw=raw)
