@@ -82,7 +82,7 @@ class MachineNotes:
             return due_us if holder.is_silent or due_us <= before_us or holder.node_id in self._offline else 0
         attrs = self._service.catalog.named(holder.job_name)
         next_us = (attrs and attrs.uid == holder.uid and attrs.next_wall_us) or 0
-        return next_us if holder.reported_wall_us < next_us <= before_us else 0
+        return next_us if holder.reported_wall_us < next_us <= before_us and not self._has_leader else 0
 
     def _is_outdated(self, node_id: str) -> bool:
         if node_id not in self._outdated:
@@ -92,6 +92,10 @@ class MachineNotes:
     @cached_property
     def _now_us(self) -> int:
         return self._service.cluster.cluster_wall_us()
+
+    @cached_property
+    def _has_leader(self) -> bool:
+        return any(one.leader for one in self._service.cluster.member_views())
 
     @cached_property
     def _offline(self) -> dict[str, MemberView]:

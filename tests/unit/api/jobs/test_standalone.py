@@ -93,6 +93,8 @@ def test_without_a_leader_a_past_tick_is_unreported(viewer: Client, cluster: Fak
     """Only a leader notes due ticks, so the job's next tick stays in the past."""
     due = viewer("GET", "/v1/jobs/backup").json["next"]
     cluster.wall_us += 3600 * SECOND_US + OVERDUE_US
+    assert notes(viewer) == []
+    cluster.leader = ""
     assert [(one["kind"], one["since"]) for one in notes(viewer)] == [("no_report", due)]
 
 
