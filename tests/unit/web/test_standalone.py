@@ -20,6 +20,7 @@ UNDELIVERED = "two has not received the last change to its standalone jobs."
 def _backup(cluster):
     """The machines one and two start the job. It is an hour after their runs."""
     cluster.names |= {"node-1": "one", "node-2": "two"}
+    cluster.leader = "one"
     cluster.add_job("backup", standalone=True)
     for machine in ("one", "two"):
         cluster.add_holder("backup", machine)
