@@ -67,7 +67,6 @@ class RunTracker:
         has_failed = final.run_failed or (track is not None and track.failed_run == final.run_id)
         if ended and ended[0].is_late:
             has_failed = final.run_failed or job.last_status != Status.SUCCESS.value
-        has_failed = has_failed or bool(self._state.holders.failure(job.uid))  # on another machine
         return RunResult(uid=job.uid, run_id=final.run_id, is_stale=has_failed)
 
     def _undecided(self, uid: int) -> set[str]:
@@ -91,7 +90,7 @@ class RunTracker:
         if job and final and (kind := kind_of(final)) != run.reported and not (can_change and kind == Status.SKIPPED):
             if not run.reported and kind != Status.SKIPPED:
                 self._context.rows += records.supersede(run.uid)
-            if not (run.is_stale and kind == Status.SUCCESS):
+            if not (kind == Status.SUCCESS and (run.is_stale or state.holders.failure(run.uid))):
                 about = next((one for one in ended if one.final is final), None)
                 result = Result(about or Ended(job, final, job.last_success_wall_us), bool(about), run.reported)
             run = replace(run, reported=kind)

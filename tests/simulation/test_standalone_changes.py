@@ -1,0 +1,344 @@
+"""Changes to standalone jobs and their machines, what is refused, and reports that make no sense."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+import pytest
+
+from meshcron.core import events
+from meshcron.core.leader.placement.intents import NO_MATCH
+from meshcron.domain import commands
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Job, Resource, Status, StoredSecret
+from meshcron.domain.standalone import Counts
+from meshcron.errors import Conflict, InvalidRequest
+from meshcron.formats.messages import JobReports, LocalReports, Report, ResultItem
+from tests.simulation.cluster import Host
+from tests.simulation.scenes import ask, at_end, changed, led, put, run_now
+from tests.simulation.standalone_scenes import EVERY_SECOND, WORKERS, Site, every, is_gapless
+
+
+def set_secret(site: Site, sealed: str) -> None:
+    body = msgspec.json.encode(StoredSecret(sealed=sealed)).decode()
+    site.do(commands.PutResource(Resource("secret", "TOKEN", body)))
+
+
+def rows_with(host: Host, text: str) -> list[str]:
+    """The tables of a machine's disk that contain a text."""
+    return sorted(name for name, rows in host.disk.tables.items() if text in repr(rows))
+
+
+# Edits
+
+
+def test_edit_that_keeps_the_schedule_costs_no_tick() -> None:
+    site = Site()
+    uid = site.add()
+    for at in range(12):
+        site.edit(uid, command=f"version {at}")
+        site.run(0.22)
+    site.finish(uid)
+    assert is_gapless(site.ticks(uid))
+    site.check_complete(uid)
+
+
+def test_new_schedule_applies_when_the_machine_is_back() -> None:
+    """It does not catch up the times of the new schedule at which it still followed the old one."""
+    site = Site()
+    uid = site.add(schedule=every(2), catch_up="all")
+    site.cut_off(3)
+    site.edit(uid, schedule="1-59/2 * * * * *")
+    site.run(10)
+    site.heal(8)
+    ticks = site.ticks(uid)
+    assert ticks == sorted(ticks)
+    assert [tick % 2 for tick in ticks] == sorted(tick % 2 for tick in ticks)
+    assert {tick % 2 for tick in ticks} == {0, 1}
+    assert max(one.at - one.tick for one in site.starts) < 2
+    site.finish(uid)
+    site.check_counted(uid)
+
+
+@pytest.mark.parametrize("is_off", [False, True])
+def test_disabled_time_is_not_caught_up(is_off: bool) -> None:
+    site = Site()
+    uid = site.add(schedule=every(30))
+    site.edit(uid, disabled=True)
+    if is_off:
+        site.worker.crash()
+    tick = site.run_to(15, of=30)
+    site.edit(uid, disabled=False)
+    if is_off:
+        site.worker.start()
+    site.run(16)
+    assert site.ticks(uid) == [tick + 30]
+
+
+def test_rename_keeps_the_ticks_and_the_backlog() -> None:
+    site = Site()
+    uid = site.add()
+    site.cut_off(3)
+    site.do(commands.RenameJob("job", "other"))
+    site.run(3)
+    site.heal()
+    assert [one.job.name for one in site.worker.agent.standalone.jobs()] == ["other"]
+    site.finish(uid)
+    assert is_gapless(site.ticks(uid))
+    site.check_complete(uid)
+
+
+@pytest.mark.parametrize("is_cut_off", [False, True])
+def test_deleted_job_leaves_nothing_to_a_new_one_of_its_name(is_cut_off: bool) -> None:
+    site = Site()
+    site.lasts = 2.5
+    old = site.add()
+    site.run(3)
+    if is_cut_off:
+        site.cut_off(1)
+    site.do(commands.DeleteJob("job"))
+    new = site.add(schedule="@yearly")
+    site.run(8)
+    site.heal(8)
+    state = led(site.world).agent.state
+    assert site.ticks(old)[-1] < site.now - 4
+    assert site.records(old) == site.records(new) == []
+    assert (list(state.holders.by_job), state.open, state.hidden, state.late) == ([new], {}, {}, {})
+    assert list(site.worker.agent.standalone.holds) == [new]
+    assert sorted(site.worker.disk.tables["standalone"]) == [f"job {new}", f"mark {new}"]
+    at_end(site.world)
+
+
+def test_job_returns_to_the_leader_and_becomes_standalone_again() -> None:
+    site = Site()
+    uid = site.add()
+    for at in range(6):
+        site.run(at * 0.9)
+        site.edit(uid, standalone=bool(at % 2))
+    site.run(5)
+    site.finish(uid)
+    assert is_gapless(sorted(site.ticks(uid)))
+    site.check_complete(uid)
+
+
+# Secrets
+
+
+def test_changed_secret_reaches_the_machine() -> None:
+    site = Site()
+    set_secret(site, "first-value")
+    uid = site.add(secrets={"TOKEN": "variable"})
+    site.cut_off(2)
+    set_secret(site, "second-value")
+    site.power_cycle(0)
+    site.run(10)
+    hold = site.worker.agent.standalone.holds[uid]
+    assert [one.sealed for one in hold.spec.secrets] == ["first-value"]
+    site.heal()
+    assert [one.sealed for one in hold.spec.secrets] == ["second-value"]
+
+
+@pytest.mark.parametrize("lasts", [0.01, 3])
+@pytest.mark.parametrize("how", ["delete", "move", "tag", "leave", "remove"])
+def test_secret_is_erased_when_the_job_leaves_the_machine(how: str, lasts: float) -> None:
+    site = Site()
+    site.lasts = lasts
+    set_secret(site, "the-value")
+    uid = site.add(secrets={"TOKEN": "variable"})
+    site.run_to(1.5)
+    assert rows_with(site.worker, "the-value") == ["specs", "standalone"]
+    if how == "move":
+        site.edit(uid, tags={"at": "0"})
+    elif how == "remove":
+        site.cut_off(5)
+        site.do(commands.RemoveMember("host1"))
+        site.run(3)
+    else:
+        changes = {
+            "delete": commands.DeleteJob("job"),
+            "tag": commands.AssignTags("host1", {"role": "none"}),
+            "leave": commands.RemoveMember("host1"),
+        }
+        site.do(changes[how])
+    site.heal(20)
+    assert rows_with(site.worker, "the-value") == []
+
+
+# Machines
+
+
+def test_job_without_a_matching_machine_is_skipped_until_one_joins() -> None:
+    site = Site()
+    site.add_receiver()
+    uid = site.add(tags={"role": "nas"}, catch_up="all")
+    site.run(4)
+    assert {reason for reason, _ in site.skips(uid)} == {NO_MATCH}
+    assert site.notices() == [("missed", "")]
+    site.world.add({"role": "nas"}, can_vote=False).start()
+    site.run(6)
+    site.finish(uid)
+    assert site.ticks(uid)[0] * SECOND_US > site.records(uid, Status.SKIPPED)[-1].scheduled_wall_us
+    assert is_gapless(site.ticks(uid))
+    site.check_complete(uid)
+
+
+def test_tag_moves_while_its_machine_is_cut_off() -> None:
+    """The new machine waits until the old one has stopped, and receivers learn why."""
+    site = Site(workers=2)
+    site.add_receiver()
+    site.do(commands.AssignTags("host2", {"backup": "yes"}))
+    uid = site.add(tags={"backup": "yes"}, start_deadline_us=10 * SECOND_US)
+    site.cut_off(3)
+    site.do(commands.AssignTags("host2", {"backup": None}))
+    site.do(commands.AssignTags("host1", {"backup": "yes"}))
+    site.run(35)
+    assert sorted(site.holders(uid)) == [("host1", "waiting"), ("host2", "leaving")]
+    reasons = {notice.reason for message in site.world.notified for notice in message.notices}
+    assert "no report from host2; it may have run" in reasons
+    site.heal(8)
+    assert site.holders(uid) == [("host1", "active")]
+    site.finish(uid)
+    old, new = site.ticks(uid, site.worker), site.ticks(uid, site.workers[0])
+    assert is_gapless(old)
+    assert is_gapless(new)
+    assert 0 < new[0] - old[-1] <= 2
+    site.check_complete(uid)
+
+
+def test_machine_that_restarts_with_other_tags_gives_the_job_up() -> None:
+    site = Site()
+    uid = site.add()
+    site.run_to(2.5)
+    site.worker.tags = {"role": "other"}
+    site.power_cycle(0)
+    site.run(3)
+    count = len(site.starts)
+    site.run(10)
+    assert (len(site.starts), site.holders(uid), site.worker.agent.standalone.holds) == (count, [], {})
+    site.check_counted(uid)
+
+
+def test_machine_that_leaves_reports_all_its_runs_first() -> None:
+    site = Site(workers=2)
+    site.lasts = 2.5
+    uid = site.add()
+    site.run(3)
+    site.do(commands.RemoveMember("host2"))
+    site.run(8)
+    assert site.holders(uid) == [("host1", "active")]
+    assert len(led(site.world).agent.state.members) == 2
+    site.finish(uid)
+    site.check_complete(uid)
+
+
+def test_removal_of_an_offline_machine_records_one_lost_range() -> None:
+    site = Site(workers=2)
+    uid = site.add()
+    last = site.run_to(0.7, of=2)
+    site.worker.crash()
+    site.run(10)
+    site.do(commands.RemoveMember("host2"))
+    site.run(3)
+    (lost,) = site.records(uid, Status.LOST)
+    assert (lost.agent, lost.scheduled_wall_us) == ("host2", (last + 1) * SECOND_US)
+    assert last + 10 <= lost.until_wall_us / SECOND_US <= site.now
+    assert is_gapless(site.ticks(uid, site.workers[0]))
+
+
+# What is refused
+
+REFUSED: list[dict[str, Any]] = [
+    {"tags": {"role": "worker:1"}},
+    {"lock": "db"},
+    {"parent_jobs": ("parent",)},
+    {"needs": ("host0",)},
+    {"wake": True},
+    {"max_parallel": 1},
+    {"reboots": True},
+    {"only_if": "true"},
+    {"concurrency": "queue"},
+    {"concurrency": "replace"},
+    {"on_lost": "rerun"},
+    {"retry_on": "other"},
+    {"ephemeral": True},
+    {"schedule": "@reboot"},
+]
+
+
+def test_options_that_need_the_cluster_are_refused() -> None:
+    site = Site()
+    put(site.world, "parent", "@manually")
+    uid = site.add(schedule="@yearly")
+    answers = [site.try_edit(uid, **options) for options in REFUSED]
+    assert [type(one) for one in answers] == [InvalidRequest] * len(REFUSED)
+    assert all("standalone" in str(one) for one in answers)
+    assert site.job(uid).revision == uid
+
+
+def test_limits_of_number_and_size() -> None:
+    site = Site()
+    with changed("meshcron.core.leader.standalone.edits.JOBS_MAX", 2):
+        uids = [site.add(name, "@yearly") for name in ("one", "two")]
+        third = Job(name="three", schedule=EVERY_SECOND, command="true", standalone=True, tags=WORKERS)
+        assert isinstance(ask(site.world, commands.PutJob(third)), Conflict)
+        site.edit(uids[0], command="changed")
+    secrets = {f"S{at}": "file" for at in range(6)}
+    for name in secrets:
+        body = msgspec.json.encode(StoredSecret(sealed="x" * 60_000)).decode()
+        site.do(commands.PutResource(Resource("secret", name, body)))
+    assert "too large" in str(site.try_edit(uids[0], secrets=secrets))
+    for uid in uids:
+        site.edit(uid, secrets=dict(list(secrets.items())[:5]))
+    site.run(2)
+    assert [len(hold.spec.secrets) for hold in site.worker.agent.standalone.holds.values()] == [5, 5]
+
+
+# Reports that make no sense
+
+
+def odd_reports(foreign_id: str) -> list[Report]:
+    result = ResultItem(execution_id=foreign_id, kind="ended", success=True)
+    most = 1 << 60
+    return [
+        Report("ended", result=result),
+        Report("ended", run=1),
+        Report("started", run=2, revision=most, result=result),
+        Report("ended", run=3, result=ResultItem(execution_id=foreign_id, kind="skipped", reason="x" * 5000)),
+        Report("started", run=4, revision=most, started_wall_us=1),
+        Report("skipped", tick_wall_us=most, until_wall_us=1, count=1 << 40),
+        Report("position", cursor_wall_us=most, counts=Counts(1 << 40, 1 << 40, 1 << 40), merged=(most, 0)),
+        Report("received"),
+        Report("released", cursor_wall_us=most),
+    ]
+
+
+@pytest.mark.parametrize("about", ["own", "foreign", "ordinary", "unknown"])
+def test_malformed_reports_change_nothing_of_other_machines(about: str) -> None:
+    site = Site(workers=2)
+    site.lasts = 1000
+    own = site.add("own", "@yearly")
+    foreign = site.add("foreign", every(10), tags={"at": "1"}, concurrency="forbid")
+    ordinary = put(site.world, "ordinary", "@manually", tags={"at": "2"})
+    run_now(site.world, "ordinary")
+    site.run_to(1, of=10)
+    state = site.voter.agent.state
+    uid = {"own": own, "foreign": foreign, "ordinary": ordinary, "unknown": 1 << 70}[about]
+    grant = next((one.grant for one in state.holders.of(uid)), 0)
+
+    def others() -> object:
+        jobs = [
+            (site.records(one), site.job(one).success_count, site.job(one).error_count) for one in (foreign, ordinary)
+        ]
+        return jobs, state.holders.of(foreign), [one for one in state.holders.of(own) if one.name == "host1"]
+
+    before = others()
+    assert len(state.open) == 2
+    reports = [report for id_ in sorted(state.open) for report in odd_reports(id_)[:-1]] + odd_reports("")[-1:]
+    for at, report in enumerate(reports):
+        some = JobReports(uid, grant, (msgspec.structs.replace(report, number=(1 << 59) + at),), -1)
+        site.voter.give(events.MessageReceived(site.worker.node_id, LocalReports(0, (some,), wanted=(uid,))))
+        site.run(0.05)
+    assert others() == before
+    assert foreign not in site.worker.agent.standalone.holds
+    assert bool(site.records(own)) == (about == "own")
