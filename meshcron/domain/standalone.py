@@ -69,7 +69,7 @@ class Holder(Struct, frozen=True, omit_defaults=True):
     since_wall_us: int
     """The job's current definition applies to later ticks."""
     grant: int = 0
-    """The log index at which it became active. Reports about an earlier time as a holder are ignored."""
+    """Identifies the entry by which it became active. Reports about an earlier time as a holder are ignored."""
     is_new: bool = False
     """True while it is certain that the machine has started no later tick, even under an earlier node id."""
     number: int = 0

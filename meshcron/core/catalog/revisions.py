@@ -29,3 +29,5 @@ def revise(context: EntryContext, state: JobState, job: Job) -> None:
     context.state.add_job(state)
     context.rows.append(job_row(state))
     context.applied.touched.add(state.uid)
+    if job.standalone:
+        context.applied.redefined.add(state.uid)

@@ -24,6 +24,9 @@ from meshcron.formats.rows import ExecutionRow
 SETTINGS = entries.Pause | entries.ClockStep | entries.ResourcePut | entries.ResourceDelete
 """The entries that can change the pauses, calendars or secrets of any job."""
 
+GENERATIONS = 65_521
+"""A prime that shortens a generation. It is part of each grant, because a recovery uses log indexes and uids again."""
+
 
 def machine_tags(state: State, member: int) -> tuple[dict[str, str], dict[str, str]]:
     """Return the tags and the host attributes of a member, as the log has them."""
@@ -59,7 +62,6 @@ class Holders:
             self._roster_changed(entry)
         elif isinstance(entry, SETTINGS):
             applied.redefined |= state.holders.jobs
-        applied.redefined |= applied.revised.keys() & state.holders.jobs
         if isinstance(entry, entries.JobRename) and (job := state.jobs.get(entry.uid)):
             for holder in state.holders.of(job.uid):
                 self.put(replace(holder, job_name=job.job.name))
@@ -114,9 +116,10 @@ class Holders:
             else:
                 self._add(uid, member, job.cursor_wall_us, is_new=is_new)
         holders = state.holders.of(uid)
+        grant = self._context.index + (state.generation % GENERATIONS << 32)
         if all(one.stage != "leaving" for one in holders):
             for holder in (one for one in holders if one.stage == "waiting"):
-                self.put(replace(holder, stage="active", grant=self._context.index))
+                self.put(replace(holder, stage="active", grant=grant))
         self._context.applied.redefined.add(uid)
         self._context.applied.touched.add(uid)
 
@@ -200,10 +203,16 @@ class Holders:
             self._context.applied.touched.add(job.uid)
             for holder in self._state.holders.of(job.uid) if not item.is_quiet else ():
                 known_us = max(holder.reported_wall_us, holder.since_wall_us)
-                if not holder.due_wall_us and item.last_wall_us > known_us:
+                if not holder.due_wall_us and item.last_wall_us > known_us and not self._is_paused(holder, item):
                     due_us = item.first_wall_us if item.first_wall_us > known_us else item.last_wall_us
                     self.put(replace(holder, due_wall_us=due_us))
         return None
+
+    def _is_paused(self, holder: Holder, tick: entries.LocalTick) -> bool:
+        """Whether a holder skips a tick because of a pause on its machine, or of one of its tags."""
+        parts = self._state.paused_parts.values()
+        of_tags = (part for part in parts if part.selects(*machine_tags(self._state, holder.member)))
+        return any(part and part.covers(tick.last_wall_us) for part in (holder.paused, *of_tags))
 
     def silent(self, entry: entries.HoldersSilent) -> object:
         """Notify once that a holder has not reported a tick. Its next report tells what has happened."""

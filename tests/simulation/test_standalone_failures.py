@@ -1,0 +1,464 @@
+"""Ten ways in which a standalone job could start twice, not at all, or be counted wrong."""
+
+from __future__ import annotations
+
+import copy
+
+import pytest
+
+from meshcron.domain import commands
+from meshcron.domain.constants import DAY_US, HOUR_US, SECOND_US
+from meshcron.domain.model import History, Status
+from meshcron.domain.reasons import MERGED, OVERLAP, WAS_LOST
+from meshcron.errors import Conflict
+from meshcron.formats import messages
+from tests.simulation.scenes import led, recover, run_now
+from tests.simulation.standalone_scenes import Site, every, is_gapless
+
+# 1. The option is set while a tick is armed or waiting
+
+
+@pytest.mark.parametrize("second", [0.0, 0.45, 0.97])
+def test_option_set_while_ticks_are_armed(second: float) -> None:
+    """The leader has ordered the next ticks. The machine begins after them, and the change costs no tick."""
+    site = Site()
+    uid = site.add(standalone=False)
+    site.run_to(3 + second)
+    site.edit(uid, standalone=True)
+    site.run(6)
+    site.finish(uid)
+    assert is_gapless(site.ticks(uid))
+    assert {one.is_local for one in site.records(uid)} == {False, True}
+    site.check_complete(uid)
+
+
+def test_option_set_while_a_tick_waits_for_its_machine() -> None:
+    """The leader catches up the tick that it has decided, and the machine does not."""
+    site = Site()
+    uid = site.add(schedule=every(60), standalone=False)
+    site.worker.crash()
+    tick = site.run_to(2, of=60)
+    site.edit(uid, standalone=True)
+    site.worker.start()
+    site.run_to(1, of=60)
+    assert site.ticks(uid) == [tick, tick + 60]
+    site.check_complete(uid, 60)
+
+
+# 2. The option is cleared, or the machine changed, as the holder is cut off
+
+MOVES = [{"standalone": False, "tags": {"at": "0"}}, {"tags": {"at": "0"}}]
+
+
+@pytest.mark.parametrize("move", [*MOVES, {"standalone": False}])
+def test_move_is_refused_while_the_holder_is_offline(move: dict[str, object]) -> None:
+    site = Site()
+    uid = site.add()
+    site.cut_off(5)
+    answer = site.try_edit(uid, **move)
+    assert isinstance(answer, Conflict)
+    assert "host1 cannot be reached" in str(answer)
+    assert site.holders(uid) == [("host1", "active")]
+
+
+@pytest.mark.parametrize("move", MOVES)
+def test_move_as_the_holder_is_cut_off_waits_for_its_last_tick(move: dict[str, object]) -> None:
+    """The leader has not noticed the partition. The old machine goes on, and the new one follows it without a gap."""
+    site = Site()
+    uid = site.add()
+    site.run(2)
+    site.cut_off()
+    site.edit(uid, **move)
+    site.run(20)
+    assert not site.ticks(uid, site.voter)
+    site.heal(8)
+    site.finish(uid)
+    assert is_gapless(site.ticks(uid))
+    assert site.ticks(uid, site.voter)
+    assert not site.worker.agent.standalone.holds
+    site.check_complete(uid)
+
+
+@pytest.mark.parametrize("move", MOVES)
+def test_move_as_the_holder_dies_waits_for_its_removal(move: dict[str, object]) -> None:
+    """The ticks until the removal are one lost record, and only later ones start."""
+    site = Site()
+    uid = site.add()
+    site.run_to(2.6)
+    site.worker.crash()
+    site.edit(uid, **move)
+    site.run(20)
+    site.do(commands.RemoveMember("host1"))
+    site.run(6)
+    (lost,) = site.records(uid, Status.LOST)
+    assert lost.reason == "no report from host1; the machine was removed"
+    assert lost.scheduled_wall_us // SECOND_US == site.ticks(uid, site.worker)[-1] + 1
+    assert site.ticks(uid, site.voter)[0] == lost.until_wall_us // SECOND_US + 1
+    assert is_gapless(site.ticks(uid, site.voter))
+
+
+def test_move_there_and_back_before_the_holder_has_stopped() -> None:
+    site = Site()
+    uid = site.add()
+    site.run(2)
+    site.cut_off()
+    site.edit(uid, tags={"at": "0"})
+    site.edit(uid, tags={"at": "1"})
+    site.run(5)
+    site.heal(8)
+    assert site.holders(uid) == [("host1", "active")]
+    site.finish(uid)
+    assert is_gapless(site.ticks(uid, site.worker))
+    assert site.ticks(uid)[-1] > site.now - 2
+    site.check_complete(uid)
+
+
+# 3. One-way partition
+
+
+@pytest.mark.parametrize("is_paused", [False, True])
+def test_lost_acknowledgements_count_nothing_twice(is_paused: bool) -> None:
+    """Reports arrive, but the machine does not learn it. It merges or extends them, and sends them again."""
+    site = Site()
+    uid = site.add(history=History(runs=100_000))
+    site.fails = lambda _host: int(site.now) % 7 == 0
+    site.run(2)
+    site.world.hold = lambda _source, _target, message: isinstance(message, messages.ReportAck)
+    if is_paused:
+        site.edit(uid, paused_until=site.world.true_wall_us + 10 * SECOND_US)
+    site.run(20 if is_paused else 120)
+    assert site.worker.agent.standalone.backlog.count >= (10 if is_paused else 100)
+    site.world.hold = None
+    site.world.release()
+    site.finish(uid)
+    site.check_complete(uid)
+
+
+@pytest.mark.parametrize("is_deaf", [False, True])
+def test_one_way_partition(is_deaf: bool) -> None:
+    site = Site(voters=3)
+    uid = site.add()
+    site.world.cuts |= {(one, site.worker) if is_deaf else (site.worker, one) for one in site.world.hosts[:3]}
+    site.run(15)
+    site.heal()
+    site.finish(uid)
+    assert is_gapless(site.ticks(uid))
+    site.check_complete(uid)
+
+
+# 4. Cut off during a run
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_cut_off_during_a_run_the_late_result_replaces_lost(restarts: bool) -> None:
+    site = Site()
+    site.add_receiver()
+    site.lasts = 15
+    uid = site.add(schedule=every(60))
+    tick = site.run_to(1, of=60)
+    assert [one.status for one in site.records(uid)] == [Status.RUNNING]
+    site.cut_off(10)
+    assert [one.status for one in site.records(uid)] == [Status.LOST]
+    if restarts:
+        site.worker.crash()
+        site.worker.start()
+    site.run(10)
+    site.heal(20)
+    assert site.ticks(uid) == [tick]
+    assert site.records(uid)[0].reason.startswith(WAS_LOST)
+    assert site.notices() == [("failure", "host1"), ("recovery", "host1")]
+    site.check_complete(uid, 60)
+
+
+@pytest.mark.parametrize("off", [1, 15])
+def test_power_cut_during_a_run_is_not_caught_up(off: int) -> None:
+    site = Site()
+    site.lasts = 15
+    uid = site.add(schedule=every(60))
+    tick = site.run_to(1, of=60)
+    site.power_cycle(off)
+    site.run(20)
+    assert site.ticks(uid) == [tick]
+    assert [one.status for one in site.records(uid)] == [Status.LOST]
+    assert (site.job(uid).success_count, site.job(uid).error_count) == (0, 1)
+
+
+def test_run_outlasts_a_change_of_leader_and_a_restart_of_its_agent() -> None:
+    site = Site(voters=3)
+    site.lasts = 12
+    uid = site.add(schedule=every(30))
+    site.run_to(1, of=30)
+    site.power_cycle(3, led(site.world))
+    site.worker.crash()
+    site.worker.start()
+    site.run(10)
+    assert [(one.status, one.reason) for one in site.records(uid)] == [(Status.SUCCESS, "")]
+    site.check_complete(uid, 30)
+
+
+# 5. A manual run or a retry meets a local start under `forbid`
+
+
+def test_forbid_skips_a_local_start_during_a_manual_run() -> None:
+    site = Site()
+    uid = site.add(schedule=every(10), concurrency="forbid")
+    site.run_to(8, of=10)
+    site.lasts, before = 5, len(site.starts)
+    run_now(site.world, "job")
+    site.run(8)
+    assert len(site.starts) == before + 1
+    assert site.skips(uid) == [(OVERLAP, 1)]
+
+
+def test_forbid_skips_a_manual_run_that_the_leader_orders_during_a_local_run() -> None:
+    """The report of the start has not arrived, so only the machine can tell."""
+    site = Site()
+    site.lasts = 5
+    uid = site.add(schedule=every(10), concurrency="forbid")
+    site.world.hold = lambda _source, _target, message: isinstance(message, messages.LocalReports)
+    tick = site.run_to(1, of=10)
+    run_now(site.world, "job")
+    site.run(1)
+    site.world.hold = None
+    site.run(6)
+    assert site.ticks(uid) == [tick]
+    found = [(one.trigger, one.status, one.reason) for one in site.records(uid)]
+    assert found == [("schedule", Status.SUCCESS, ""), ("manual", Status.SKIPPED, OVERLAP)]
+
+
+def test_forbid_keeps_a_retry_and_a_local_run_apart() -> None:
+    """The retry is due while the next tick runs. The simulator fails if two processes overlap."""
+    site = Site()
+    site.lasts, site.fails = 3, lambda _host: len(site.starts) == 0
+    uid = site.add(schedule=every(10), concurrency="forbid", retries=1, retry_delay_us=8 * SECOND_US)
+    tick = site.run_to(19, of=10)
+    assert [(one.tick, one.attempt) for one in site.starts] == [(tick, 1), (tick + 10, 1), (tick, 2)]
+    assert (site.job(uid).success_count, site.job(uid).error_count) == (2, 0)
+
+
+# 6. A new node id and no mark
+
+
+@pytest.mark.parametrize("clock_us", [0, -30 * SECOND_US])
+def test_wiped_machine_starts_only_later_ticks(clock_us: int) -> None:
+    """It has run ticks that nobody knows of. With its new disk it repeats none, even if its clock is behind."""
+    site = Site()
+    uid = site.add(catch_up="all")
+    site.run_to(2.6)
+    reported = site.ticks(uid)[-1]
+    site.cut_off(15)
+    site.worker.crash()
+    site.worker.wipe()
+    site.worker.turn_clock(clock_us)
+    site.worker.start()
+    before = site.ticks(uid)
+    site.heal(25 - clock_us / SECOND_US)
+    later = site.ticks(uid)[len(before) :]
+    assert is_gapless(later)
+    assert later[0] > before[-1]
+    (lost,) = site.records(uid, Status.LOST)
+    assert lost.scheduled_wall_us == (reported + 1) * SECOND_US
+    assert lost.until_wall_us >= before[-1] * SECOND_US
+
+
+@pytest.mark.parametrize("holder", [0, 3])
+def test_recover_repeats_no_tick(holder: int) -> None:
+    """The survivor has missed the last reports. The job is its own, or that of a worker."""
+    site = Site(voters=3)
+    uid = site.add(tags={"at": str(holder)}, catch_up="all")
+    site.run(2)
+    site.world.split([site.voter])
+    site.run(8)
+    for host in site.world.hosts[1:3]:
+        host.crash()
+    site.world.heal()
+    recover(site.voter)
+    site.run(30)
+    ticks = site.ticks(uid)
+    assert ticks == sorted(set(ticks))
+    assert ticks[-1] > site.now - 2
+    assert site.records(uid, Status.SUCCESS)[-1].scheduled_wall_us > (site.now - 2) * SECOND_US
+
+
+def test_recover_does_not_take_a_lost_job_for_a_new_one() -> None:
+    """The worker holds a job that the survivor has never seen. New jobs get the same log indexes again."""
+    site = Site(voters=3)
+    site.add("first", "@yearly")
+    site.world.split([site.voter])
+    site.run(3)
+    for at in range(6):
+        site.add(f"lost{at}")
+    for host in site.world.hosts[1:3]:
+        host.crash()
+    site.cut_off(5)
+    site.world.heal()
+    site.cut_off()
+    recover(site.voter)
+    site.run(1)
+    new = [site.add(f"new{at}", "@yearly") for at in range(12)]
+    site.heal(30)
+    assert [(site.records(uid), site.job(uid).success_count) for uid in new] == [([], 0)] * 12
+    assert {one.job.name for one in site.worker.agent.standalone.jobs()} == {"first", *(f"new{at}" for at in range(12))}
+
+
+# 7. The clock jumps
+
+
+@pytest.mark.parametrize("is_cut_off", [False, True])
+@pytest.mark.parametrize("jump_us", [365 * DAY_US, -365 * DAY_US])
+def test_clock_jumps_a_year_and_back(jump_us: int, is_cut_off: bool) -> None:
+    """The job resumes with the right clock, and repeats nothing."""
+    site = Site()
+    uid = site.add()
+    site.run(3)
+    if is_cut_off:
+        site.cut_off()
+    site.worker.turn_clock(jump_us)
+    site.run(12)
+    site.worker.turn_clock(-jump_us)
+    site.run(12)
+    assert is_gapless(site.ticks(uid)[-10:])
+    assert 0 <= site.now - site.ticks(uid)[-1] < 1.1
+    site.heal()
+    site.finish(uid)
+    site.check_counted(uid)
+
+
+def test_clock_of_a_boot_in_the_past_repeats_no_fixed_time() -> None:
+    """The machine has no battery, and boots an hour back: before the daily run that it has just done."""
+    site = Site()
+    uid = site.add(schedule="0 1 8 * * *")
+    tick = site.run_to(5, of=60)
+    site.cut_off()
+    site.worker.turn_clock(-HOUR_US)
+    site.power_cycle(1)
+    site.run(10)
+    site.worker.turn_clock(HOUR_US - 30 * SECOND_US)
+    site.run(30)
+    site.worker.turn_clock(30 * SECOND_US)
+    site.heal()
+    assert site.ticks(uid) == [tick]
+    assert site.worker.agent.standalone.jobs()[0].next_wall_us == tick * SECOND_US + DAY_US
+    site.check_counted(uid)
+
+
+def test_clock_that_was_ahead_does_not_hide_a_later_silence() -> None:
+    site = Site()
+    site.add_receiver()
+    uid = site.add(schedule=every(5), start_deadline_us=10 * SECOND_US)
+    site.worker.turn_clock(DAY_US)
+    site.run(10)
+    site.worker.turn_clock(-DAY_US)
+    site.run(10)
+    site.cut_off(30)
+    assert [one.is_silent for one in led(site.world).agent.state.holders.of(uid)] == [True]
+
+
+# 8. A holder that may vote boots alone
+
+
+@pytest.mark.slow
+def test_non_replica_that_boots_alone_forms_no_cluster() -> None:
+    """Above eight members, a machine that may vote has no log. For 15 minutes it runs its job, and stays a member."""
+    site = Site(voters=10, workers=0)
+    site.run(5)
+    alone = next(host for host in site.world.hosts if not host.agent.is_replica)
+    cluster, others = alone.agent.cluster, [host for host in site.world.hosts if host is not alone]
+    uid = site.add(schedule=every(30), tags={"at": str(alone.number)})
+    site.run(1)
+    for host in others:
+        host.crash()
+    site.power_cycle(1, alone)
+    site.run(15 * 60)
+    assert not alone.agent.leading
+    for host in others:
+        host.start()
+    site.run(10)
+    assert alone.agent.cluster == cluster
+    site.finish(uid)
+    assert len(site.ticks(uid)) >= 30
+    site.check_complete(uid, 30)
+
+
+def test_removed_holder_stops_when_it_is_told() -> None:
+    site = Site()
+    uid = site.add()
+    site.cut_off(5)
+    site.do(commands.RemoveMember("host1"))
+    site.run(5)
+    assert site.holders(uid) == []
+    site.heal(20)
+    count = len(site.starts)
+    site.cut_off()
+    site.power_cycle(1)
+    site.run(15)
+    assert len(site.starts) == count
+    assert site.worker.agent.standalone.jobs() == []
+
+
+# 9. A laptop returns with old results
+
+
+def test_returning_laptop_keeps_to_its_share_of_the_history() -> None:
+    site = Site(workers=2)
+    uid = site.add()
+    site.edit(uid, history=History(runs=40))
+    site.cut_off(60)
+    site.heal(3)
+    site.finish(uid)
+    theirs = [one for one in site.records(uid) if one.agent == "host2"]
+    assert [one.reason.startswith(MERGED) for one in theirs].count(True) == 1
+    assert len(theirs) <= 20 + 5
+    assert len([one for one in site.records(uid) if one.agent == "host1"]) >= 15
+    assert site.job(uid).success_count == len(site.starts)
+
+
+def test_returning_laptop_is_no_recovery_of_another_machine() -> None:
+    site = Site(workers=2)
+    site.add_receiver()
+    uid = site.add(schedule=every(5))
+    site.fails = lambda host: host is site.workers[0]
+    site.cut_off(30)
+    site.heal(70)
+    assert set(site.notices()) == {("failure", "host1")}
+    assert site.job(uid).last_status == "failed"
+    site.fails = lambda _host: False
+    site.run(300)
+    assert [one for one in site.notices() if one[0] != "failure"] == [("recovery", "host1")]
+    assert site.job(uid).last_status == "success"
+
+
+# 10. A cloned disk or a restored snapshot
+
+
+@pytest.mark.parametrize("during_a_run", [False])
+def test_restored_snapshot_repeats_no_reported_tick(during_a_run: bool) -> None:
+    """The leader tells the machine how far it had got. A run that the old disk has as unfinished keeps its result."""
+    site = Site()
+    site.lasts = 2
+    uid = site.add(schedule=every(5), catch_up="all")
+    site.run_to(1 if during_a_run else 3, of=5)
+    snapshot = copy.deepcopy(site.worker.disk)
+    site.run_to(18, of=5)
+    site.worker.ended.clear()
+    site.worker.roll_back(snapshot)
+    site.run(20)
+    site.finish(uid)
+    assert is_gapless(site.ticks(uid), 5)
+    assert site.ticks(uid)[-1] > site.now - 8
+    site.check_complete(uid, 5)
+
+
+def test_clone_beside_the_original_starts_nothing() -> None:
+    site = Site()
+    uid = site.add()
+    site.run_to(2.5)
+    clone = site.world.add(site.worker.tags, can_vote=False)
+    clone.copy_of(site.worker)
+    site.run(2)
+    clone.start()
+    site.run(20)
+    assert not clone.is_up
+    site.finish(uid)
+    assert is_gapless(site.ticks(uid))
+    site.check_complete(uid)

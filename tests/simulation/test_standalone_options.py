@@ -1,0 +1,354 @@
+"""The options of a standalone job: what its machine applies alone, and what follows once the leader has the results."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from meshcron.core.due_ticks import MISSED
+from meshcron.core.schedule.calendars import calendar_body
+from meshcron.domain import commands
+from meshcron.domain.constants import INDEFINITE_US, SECOND_US
+from meshcron.domain.model import Resource, Status
+from meshcron.domain.pauses import Paused
+from meshcron.domain.reasons import OVERLAP
+from meshcron.errors import NotFound
+from tests.simulation.scenes import led, put
+from tests.simulation.standalone_scenes import Site, every, is_gapless
+
+SCOPES = pytest.mark.parametrize("scope", ["job", "cluster", "tag", "machine"])
+
+
+def pause(site: Site, uid: int, scope: str, until: int | None) -> None:
+    """Pause until a second, for ever (0), or resume (None)."""
+    until_us = (until or 0) * SECOND_US
+    if scope == "job":
+        site.edit(uid, paused_until=0 if until is None else until_us or INDEFINITE_US)
+    elif scope == "machine":
+        paused = Paused(since_wall_us=site.world.true_wall_us, until_wall_us=until_us, by="anna")
+        assert site.pause_locally("job", None if until is None else paused) == ("job",)
+    else:
+        site.do(commands.SetPaused(until is not None, until_wall_us=until_us, tag="role=worker" * (scope == "tag")))
+
+
+# Pauses, blackouts and calendars
+
+
+@SCOPES
+def test_pause_expires_while_the_machine_is_cut_off(scope: str) -> None:
+    """The pause survives a restart. Its ticks are one record, and none is caught up."""
+    site = Site()
+    uid = site.add(catch_up="all")
+    last = site.run_to(0.2, of=2)
+    pause(site, uid, scope, last + 21)
+    site.cut_off(3)
+    site.power_cycle(2)
+    site.run(20)
+    assert [tick for tick in site.ticks(uid) if tick > last] == list(range(last + 21, last + 26))
+    site.heal()
+    site.finish(uid)
+    assert [("paused until" in reason, count) for reason, count in site.skips(uid)] == [(True, 20)]
+    site.check_complete(uid)
+
+
+@SCOPES
+def test_pause_and_resume(scope: str) -> None:
+    site = Site()
+    site.add_receiver()
+    uid = site.add(catch_up="all")
+    last = site.run_to(0.2, of=2)
+    pause(site, uid, scope, 0)
+    site.run(5)
+    pause(site, uid, scope, None)
+    site.run(3)
+    assert [tick - last for tick in site.ticks(uid) if tick > last] == [6, 7, 8]
+    site.finish(uid)
+    assert [count for _, count in site.skips(uid)] == [5]
+    assert site.notices() == []
+    site.check_complete(uid)
+
+
+@pytest.mark.parametrize("scope", ["job", "cluster", "tag"])
+def test_pause_reaches_a_machine_only_when_it_is_back(scope: str) -> None:
+    site = Site()
+    uid = site.add()
+    site.cut_off(3)
+    pause(site, uid, scope, 0)
+    site.run(5)
+    assert site.ticks(uid)[-1] > site.now - 1.1
+    site.heal(4)
+    count = len(site.starts)
+    site.run(3)
+    assert len(site.starts) == count
+    site.check_counted(uid)
+
+
+@pytest.mark.parametrize("scope", ["job", "cluster", "tag"])
+def test_tick_in_a_pause_is_not_caught_up_by_a_machine_that_was_off(scope: str) -> None:
+    """The machine is paused and shut down for maintenance. It boots after the pause has been lifted."""
+    site = Site()
+    uid = site.add(schedule=every(60))
+    pause(site, uid, scope, 0)
+    site.worker.crash()
+    site.run_to(15, of=60)
+    pause(site, uid, scope, None)
+    site.run(2)
+    site.worker.start()
+    site.run(10)
+    assert site.starts == []
+    assert [("paused" in reason, count) for reason, count in site.skips(uid)] == [(True, 1)]
+
+
+def test_pause_of_a_tag_spares_the_other_machines() -> None:
+    site = Site()
+    uid = site.add(tags=None)
+    last = site.run_to(0.2)
+    pause(site, uid, "tag", 0)
+    site.run(4)
+    assert (site.ticks(uid, site.worker)[-1], site.ticks(uid, site.voter)[-1]) == (last, last + 4)
+
+
+def test_local_pause_needs_no_cluster_and_is_reported_later() -> None:
+    site = Site()
+    one, other = site.add("one"), site.add("other")
+    site.cut_off()
+    last, paused = site.run_to(0.2), Paused(by="anna")
+    assert isinstance(site.pause_locally("unknown", paused), NotFound)
+    assert site.pause_locally("", paused) == ("one", "other")
+    site.run(2)
+    assert site.pause_locally("other", None) == ("other",)
+    site.heal(4)
+    assert (site.ticks(one)[-1], site.ticks(other)[-1]) == (last, last + 6)
+    holders = led(site.world).agent.state.holders
+    assert [holder.paused for uid in (one, other) for holder in holders.of(uid)] == [paused, None]
+    assert [job.suppressed for job in site.worker.agent.standalone.jobs()] == ["paused by anna", ""]
+
+
+def test_blackout_begins_and_ends_while_the_machine_is_cut_off() -> None:
+    site = Site()
+    uid = site.add(schedule=every(20), blackout=("08:01-08:02",), timezone="UTC")
+    site.cut_off()
+    minute = site.run_to(61, of=60)
+    assert [tick - minute for tick in site.ticks(uid) if tick >= minute] == [60]
+    site.heal()
+    assert site.skips(uid) == [("blackout 08:01-08:02", 3)]
+
+
+def test_calendar_and_its_changes_reach_the_machine() -> None:
+    def calendar(text: str) -> None:
+        site.do(commands.PutResource(Resource("calendar", "closed", calendar_body(text))))
+
+    site = Site()
+    calendar("2027-01-15 Inventory")
+    uid = site.add(skip=("closed",), timezone="UTC")
+    site.cut_off(5)
+    site.heal(3)
+    assert site.starts == []
+    calendar("2027-01-16")
+    site.run(2)
+    site.finish(uid)
+    assert [reason for reason, _ in site.skips(uid)] == ["calendar closed: Inventory"]
+    site.check_complete(uid)
+
+
+# Missed ticks, overlap and slots
+
+
+@pytest.mark.parametrize("is_cut_off", [False, True])
+@pytest.mark.parametrize(("catch_up", "caught_up"), [("skip", []), ("latest", [90]), ("all", [30, 60, 90])])
+def test_catch_up_after_a_power_cut(catch_up: str, caught_up: list[int], is_cut_off: bool) -> None:
+    """With `forbid`, the catch-ups follow each other."""
+    site = Site()
+    site.lasts = 1
+    uid = site.add(schedule=every(30), catch_up=catch_up, concurrency="forbid")
+    first = site.run_to(3, of=30)
+    if is_cut_off:
+        site.cut_off()
+    site.power_cycle(99)
+    site.run(20)
+    assert [tick - first for tick in site.ticks(uid)] == [0, *caught_up, 120]
+    site.heal()
+    assert sum(one.trigger == "catch_up" for one in site.records(uid)) == len(caught_up)
+    site.check_complete(uid, 30)
+
+
+def test_forbid_applies_per_machine() -> None:
+    site = Site()
+    site.lasts = 2.5
+    uid = site.add(tags=None, concurrency="forbid")
+    site.run(4)
+    site.cut_off(4)
+    site.heal()
+    site.finish(uid)
+    assert is_gapless(site.ticks(uid, site.worker), 3)
+    assert site.ticks(uid, site.worker) == site.ticks(uid, site.voter)
+    assert {reason for reason, _ in site.skips(uid)} == {OVERLAP}
+    site.check_complete(uid)
+
+
+@pytest.mark.parametrize(("catch_up", "started"), [("latest", [20]), ("skip", [])])
+def test_without_a_free_slot_a_tick_stays_undecided(catch_up: str, started: list[int]) -> None:
+    site = Site()
+    site.worker.slots = 1
+    site.power_cycle(0)
+    first = site.run_to(1, of=60) + 60
+    site.run(first - 2 - site.now)
+    site.lasts = 33
+    site.add("long", every(60))
+    uid = site.add(schedule="10,20 * * * * *", catch_up=catch_up)
+    site.cut_off(30)
+    assert site.ticks(uid) == []
+    site.lasts = 1
+    site.run(6)
+    assert [tick - first for tick in site.ticks(uid)] == started
+    site.heal()
+    assert [count for _, count in site.skips(uid)] == [2 - len(started)]
+
+
+@pytest.mark.parametrize("fault", ["cut off", "off", "past"])
+def test_one_time_job_runs_once(fault: str) -> None:
+    site = Site()
+    tick = site.run_to(0, of=60) + (-30 if fault == "past" else 10)
+    uid = site.add(schedule=f"@at 2027-01-15T08:0{tick // 60 % 60}:{tick % 60}Z")
+    site.cut_off(1)
+    site.power_cycle(30 if fault == "off" else 0)
+    site.run(15)
+    site.power_cycle(0)
+    site.heal(12)
+    site.edit(uid, command="changed")
+    site.run(2)
+    assert site.ticks(uid) == [tick]
+    assert site.job(uid).next_wall_us == 0
+    site.check_complete(uid)
+
+
+def test_expiry_stops_a_machine_that_is_cut_off() -> None:
+    site = Site()
+    last = site.run_to(0.5) + 5
+    uid = site.add(expires_at_wall_us=last * SECOND_US)
+    site.cut_off(10)
+    assert site.ticks(uid) == list(range(last - 4, last + 1))
+
+
+# Timeout and kill
+
+
+def test_timeout_applies_without_the_cluster_and_after_a_restart() -> None:
+    site = Site()
+    site.lasts = 100
+    uid = site.add(schedule=every(30), timeout_us=3 * SECOND_US)
+    site.cut_off()
+    site.run_to(1, of=30)
+    site.worker.crash()
+    site.worker.start()
+    site.run(4)
+    assert not site.worker.processes
+    site.heal()
+    assert [one.status for one in site.records(uid)] == [Status.TIMEOUT]
+
+
+@pytest.mark.parametrize("away", [0, 3, 10])
+def test_kill_reaches_a_run_and_causes_no_retry(away: int) -> None:
+    site = Site()
+    site.lasts = 100
+    uid = site.add(schedule=every(30), retries=1)
+    site.run_to(1, of=30)
+    if away:
+        site.cut_off()
+    site.do(commands.StopRun(site.records(uid)[0].run_id))
+    site.run(away)
+    site.heal()
+    assert not site.worker.processes
+    assert [one.status for one in site.records(uid)] == [Status.KILLED]
+    assert len(site.starts) == 1
+
+
+# What follows from results
+
+
+def test_only_current_results_are_retried() -> None:
+    """Of the failures during a partition, the newest and those of the last minute are retried."""
+    site = Site()
+    site.fails = lambda _host: True
+    uid = site.add(schedule=every(60), retries=1)
+    site.cut_off()
+    first = site.run_to(130, of=60)
+    site.fails = lambda _host: False
+    site.heal()
+    assert [(one.tick - first, one.attempt) for one in site.starts] == [(0, 1), (60, 1), (120, 1), (120, 2)]
+    assert (site.job(uid).success_count, site.job(uid).error_count) == (1, 2)
+
+
+@pytest.mark.parametrize(("deadline", "children"), [(3600, 1), (10, 0)])
+def test_only_current_results_start_children(deadline: int, children: int) -> None:
+    site = Site()
+    uid = site.add(schedule=every(60), start_deadline_us=deadline * SECOND_US)
+    child = put(site.world, "child", "@manually", parent_jobs=("job",), tags={"at": "0"})
+    site.cut_off()
+    site.run_to(80, of=60)
+    site.heal()
+    assert (len(site.ticks(uid)), len(site.ticks(child))) == (2, children)
+    site.run_to(1, of=60)
+    assert len(site.ticks(child)) == children + 1
+
+
+def test_only_current_failures_pause_the_job() -> None:
+    site = Site()
+    site.fails = lambda _host: True
+    uid = site.add(schedule=every(60), pause_after=2)
+    site.cut_off()
+    site.run_to(130, of=60)
+    site.heal()
+    assert (len(site.starts), site.job(uid).job.paused_until) == (3, 0)
+    site.run_to(61, of=60)
+    assert (len(site.starts), site.job(uid).job.paused_until) == (4, INDEFINITE_US)
+
+
+# Silence
+
+
+def silent_site(**more: Any) -> tuple[Site, int]:
+    site = Site()
+    site.add_receiver()
+    uid = site.add(schedule=every(5), start_deadline_us=10 * SECOND_US, **more)
+    site.run_to(1, of=5)
+    return site, uid
+
+
+def test_silence_is_notified_once_and_the_next_success_is_a_recovery() -> None:
+    site, uid = silent_site()
+    site.cut_off(100)
+    site.power_cycle(1, site.voter)
+    site.run(45)
+    assert site.notices() == [("missed", "host1")]
+    assert site.world.notified[0].notices[0].reason == "no report from host1; it may have run"
+    site.heal(20)
+    assert site.notices() == [("missed", "host1"), ("recovery", "host1")]
+    site.finish(uid)
+    site.check_complete(uid, 5)
+
+
+@SCOPES
+def test_silence_of_a_paused_machine_is_not_notified(scope: str) -> None:
+    site, uid = silent_site()
+    pause(site, uid, scope, 0)
+    site.worker.crash()
+    site.run(50)
+    assert site.notices() == []
+
+
+def test_long_run_is_no_silence() -> None:
+    site, _ = silent_site(concurrency="forbid")
+    site.lasts = 100
+    site.run(50)
+    assert site.notices() == []
+
+
+def test_machine_that_was_off_reports_what_it_has_missed() -> None:
+    site, uid = silent_site(catch_up="skip")
+    site.power_cycle(50)
+    site.run(5)
+    site.finish(uid)
+    assert site.skips(uid) == [(MISSED, 8)]
+    site.check_complete(uid, 5)
