@@ -51,7 +51,8 @@ class Upgrades:
             self._is_new = not supported
             if supported >= needed and supported > self._state.protocol:
                 upgrade = entries.ProtocolVersion(supported)  # an earlier job of the same batch may have proposed it
-                return list(wanted) if upgrade in self._ledger.waiting_entries() else [upgrade, *wanted]
+                is_spare = needed <= self._state.protocol and upgrade in self._ledger.waiting_entries()
+                return list(wanted) if is_spare else [upgrade, *wanted]
         if needed <= self._state.protocol:
             return list(wanted)
         too_old = self._too_old(needed, now)
