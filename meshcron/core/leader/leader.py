@@ -113,7 +113,8 @@ class LeaderTerm:
         return beat.profile.start_id if beat else ""
 
     def _unrecorded_tags(self) -> entries.MemberTags | None:
-        return self._member_tags.unrecorded(self._reported)
+        entry = self._member_tags.unrecorded(self._reported)
+        return entry if entry and entry not in self._ledger.waiting_entries() else None
 
     # Start and end of the term
 

@@ -329,10 +329,11 @@ class Runner:
         self._records.remember(seen, turn)
         self._start(seen, order, turn)
 
-    def erase_specs(self, uid: int, turn: Turn) -> None:
-        """Erase the commands and secrets of a job that has left this machine, unless a process still needs them."""
+    def erase_specs(self, uids: set[int], turn: Turn) -> None:
+        """Erase the commands and secrets of jobs that have left this machine, unless a process still needs them."""
         needed = (seen.order.digest for seen in self._seen.values() if seen.order and seen.state not in DEAD)
-        self._specs.erase(uid, needed, turn)
+        if uids:
+            self._specs.erase(uids, needed, turn)
 
     # Process events
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from datetime import UTC, datetime
 
 import msgspec
@@ -131,9 +131,9 @@ class Specs:
         self._specs[digest] = spec
         turn.write(SpecRow(digest, msgspec.json.encode(spec).decode()))
 
-    def erase(self, uid: int, needed: Iterable[str], turn: Turn) -> None:
-        """Evict the Specs of a job that are not `needed`, and have the storage erase them."""
-        if stale := sorted({digest for digest, spec in self._specs.items() if spec.uid == uid}.difference(needed)):
+    def erase(self, uids: Container[int], needed: Iterable[str], turn: Turn) -> None:
+        """Evict the Specs of these jobs that are not `needed`, and have the storage erase them."""
+        if stale := sorted({digest for digest, spec in self._specs.items() if spec.uid in uids}.difference(needed)):
             for digest in stale:
                 del self._specs[digest]
                 self._used.pop(digest, None)

@@ -11,6 +11,7 @@ from meshcron.core.catalog.secrets import sealed_for
 from meshcron.core.catalog.standalone.holders import machine_tags
 from meshcron.core.catalog.state.state import State
 from meshcron.domain.model import Job, Resource
+from meshcron.domain.pauses import Paused
 from meshcron.domain.standalone import Holder
 from meshcron.formats.messages import Definition, Listed
 
@@ -29,18 +30,26 @@ class Definitions:
 
     def __init__(self, state: State) -> None:
         self._state = state
-        self._digests: dict[int, dict[int, int]] = {}
-        """A cache, by uid and member number."""
+        self._digests: dict[int, dict[tuple[object, ...], int]] = {}
+        """A cache, by uid and by what differs between the holders of a job. Most of them share one definition."""
+        self._sums: dict[int, int] = {}
+        """A cache of `digest_on`, which each heartbeat asks for."""
 
     def forget(self, uids: Iterable[int] | None = None) -> None:
         """Drop the cached digests of these jobs, or of all."""
+        self._sums.clear()
         for uid in list(self._digests) if uids is None else uids:
             self._digests.pop(uid, None)
+
+    def _paused_parts(self, member: int) -> dict[str, Paused]:
+        """Return the pauses of the cluster and of a member's tags."""
+        state = self._state
+        parts = sorted(state.paused_parts.items())
+        return {tag: part for tag, part in parts if not tag or part.selects(*machine_tags(state, member))}
 
     def definition(self, holder: Holder) -> Definition:
         """Return the definition for an active holder."""
         state, job = self._state, self._state.jobs[holder.uid]
-        machine = machine_tags(state, holder.member)
         share = job.job.history.runs // len(state.holders.by_job[holder.uid])
         return Definition(
             uid=job.uid,
@@ -52,29 +61,28 @@ class Definitions:
             kept=min(KEPT_MAX, max(KEPT_MIN, share)),
             secrets=sealed_for(job.job, state.resources),
             pauses=state.pauses,
-            paused_parts={
-                tag: part for tag, part in sorted(state.paused_parts.items()) if not tag or part.selects(*machine)
-            },
+            paused_parts=self._paused_parts(holder.member),
             calendars=calendars_for(job.job, state),
         )
 
-    def digest(self, holder: Holder) -> int:
+    def _digest(self, holder: Holder, paused_tags: tuple[str, ...]) -> int:
         """Return the digest of a holder's definition. One that is leaving has no definition, and its grant instead."""
         if holder.stage != "active":
             return holder.grant and holder.grant ^ (holder.uid << 24)
-        known = self._digests.setdefault(holder.uid, {})
-        if holder.member not in known:
+        known, key = self._digests.setdefault(holder.uid, {}), (holder.grant, holder.since_wall_us, paused_tags)
+        if key not in known:
             hashed = hashlib.sha256(msgspec.json.encode(self.definition(holder))).digest()
-            known[holder.member] = int.from_bytes(hashed[:6], "big")
-        return known[holder.member]
+            known[key] = int.from_bytes(hashed[:6], "big")
+        return known[key]
 
     def listed(self, member: int) -> tuple[Listed, ...]:
         """Return the list of all that a member holds."""
+        paused_tags = tuple(self._paused_parts(member))
         return tuple(
             Listed(
                 one.uid,
                 one.grant,
-                self.digest(one),
+                self._digest(one, paused_tags),
                 one.stage == "leaving",
                 one.is_new,
                 one.number,
@@ -86,5 +94,7 @@ class Definitions:
 
     def digest_on(self, member: int) -> int:
         """Return what a member that is up to date says in its heartbeats: the sum of its digests."""
-        holders = self._state.holders
-        return sum(self.digest(holders.by_job[uid][member]) for uid in holders.by_member.get(member, ()))
+        if member not in self._sums:
+            paused_tags = tuple(self._paused_parts(member))
+            self._sums[member] = sum(self._digest(one, paused_tags) for one in self._state.holders.on(member))
+        return self._sums[member]

@@ -29,32 +29,42 @@ class LocalScheduler:
         self.next_wall_us = 0
         """When to look at the holds again."""
         self._looked_wall_us = 0
-        self._blocked_at: int | None = None
-        """`Runner.freed` when a due tick last had to wait for a slot, or for the end of a run."""
+        self._due: list[Hold] = []
+        """The holds whose due tick waits for a slot, or for the end of a run. The oldest tick is last."""
+        self._freed = 0
+        """`Runner.freed` when they were last tried."""
 
     def advance(self, turn: Turn) -> None:
         """Decide the ticks that are due, oldest first, as far as one turn allows."""
         wall_us, runner = turn.now.wall_us, self._runner
-        is_idle = self._looked_wall_us <= wall_us < self.next_wall_us and self._blocked_at in (None, runner.freed)
-        self._looked_wall_us = wall_us
-        if is_idle:
+        is_current, self._looked_wall_us = self._looked_wall_us <= wall_us < self.next_wall_us, wall_us
+        if is_current and (not self._due or self._freed == runner.freed):
             return
-        self.rules.spent = 0
+        self.rules.spent, self._freed = 0, runner.freed
+        if not is_current:
+            self._find_due(turn)
+        busy_jobs, blocked = cache(runner.busy_jobs), []
+        while self._due and runner.has_slot:
+            if self.rules.spent >= STARTS_PER_TURN:
+                self.look_again()
+                break
+            hold = self._due.pop()
+            is_busy = hold.state.job.concurrency == "forbid" and hold.mark.uid in busy_jobs()
+            if self._decide(hold, turn, is_busy=is_busy):
+                self.next_wall_us = min(self.next_wall_us, _tick_of(hold) or INDEFINITE_US)
+            else:
+                blocked.append(hold)
+        self._due += reversed(blocked)
+
+    def _find_due(self, turn: Turn) -> None:
+        """Look at all holds. A slot that becomes free does not need that."""
+        wall_us = turn.now.wall_us
         holds = [hold for hold in self._holds.values() if hold.definition]
         for hold in holds:
             if hold.state.cursor_wall_us > wall_us:
                 self._step_back(hold, turn)
-        due = sorted((one for one in holds if 0 < one.state.next_wall_us <= wall_us), key=_tick_of)
-        busy_jobs, blocked = cache(runner.busy_jobs), set()
-        for hold in due:
-            if self.rules.spent >= STARTS_PER_TURN:
-                break
-            is_busy = hold.state.job.concurrency == "forbid" and hold.mark.uid in busy_jobs()
-            if not runner.has_slot or not self._decide(hold, turn, is_busy=is_busy):
-                blocked.add(hold)
-        self._blocked_at = runner.freed if blocked else None
-        ticks = (hold.state.next_wall_us for hold in holds if hold not in blocked)
-        self.next_wall_us = min(filter(None, ticks), default=INDEFINITE_US)
+        self._due = sorted((one for one in holds if 0 < one.state.next_wall_us <= wall_us), key=_tick_of)[::-1]
+        self.next_wall_us = min((tick for tick in map(_tick_of, holds) if tick > wall_us), default=INDEFINITE_US)
 
     def look_again(self) -> None:
         self.next_wall_us = 0

@@ -64,11 +64,11 @@ class Standalone:
 
     def start(self, turn: Turn) -> None:
         """Drop the jobs that were stored under another node id, as in a data directory that was adopted."""
-        for hold in [one for one in self.holds.values() if one.mark.node_id != self._settings.node_id]:
-            self._drop(hold, turn)
+        self._drop([one for one in self.holds.values() if one.mark.node_id != self._settings.node_id], turn)
         for hold in self.holds.values():
             if hold.definition and not self._is_readable(hold.definition, turn):
                 self._stop(hold, turn)
+        self._erase_specs(turn)
 
     def _is_readable(self, definition: Definition, turn: Turn) -> bool:
         """Whether this machine can evaluate a job's schedule. It may lack the time zone."""
@@ -125,15 +125,15 @@ class Standalone:
         self._heard = message.fence, message.serial
         self._note_time(turn.now)
         grants = {(one.uid, fencing.cluster, one.grant) for one in message.listed}
-        for hold in list(self.holds.values()):
-            if (hold.mark.uid, hold.mark.cluster, hold.mark.grant) not in grants:
-                self._drop(hold, turn)
+        marks = (one.mark for one in self.holds.values())
+        self._drop([self.holds[one.uid] for one in marks if (one.uid, one.cluster, one.grant) not in grants], turn)
         given = {one.uid: one for one in message.definitions if self._is_readable(one, turn)}
         wanted = [one.uid for one in message.listed if not self._take(one, given.get(one.uid), message.wall_us, turn)]
         if wanted and (given or not message.definitions):
             turn.at_once(Send(sender, LocalReports(turn.now.wall_us, wanted=tuple(wanted))))
         elif not wanted:
             self._wait_until_boot_us = 0
+        self._erase_specs(turn)
         self._scheduler.look_again()
         self._unsaved = sum(hold.mark.digest for hold in self.holds.values()), 0
 
@@ -172,30 +172,34 @@ class Standalone:
         if hold.mark.stage == "leaving" and not hold.mark.running:
             hold.mark.stage = "released"
             self.backlog.add(hold, Report("released"), turn)
-        if not hold.definition:
-            self._runner.erase_specs(hold.mark.uid, turn)
 
-    def _drop(self, hold: Hold, turn: Turn) -> None:
-        uid = hold.mark.uid
-        hold.undefine(turn)
-        self._runner.erase_specs(uid, turn)
-        self._scheduler.rules.forget(uid)
-        self.backlog.acknowledge(uid, hold.mark.number, turn)
-        turn.write(Drop("standalone", (f"{MARK}{uid}",)))
-        del self.holds[uid]
+    def _erase_specs(self, turn: Turn) -> None:
+        self._runner.erase_specs({uid for uid, hold in self.holds.items() if not hold.definition}, turn)
+
+    def _drop(self, holds: list[Hold], turn: Turn) -> None:
+        self._runner.erase_specs({one.mark.uid for one in holds}, turn)
+        for hold in holds:
+            uid = hold.mark.uid
+            hold.undefine(turn)
+            self._scheduler.rules.forget(uid)
+            self.backlog.acknowledge(uid, hold.mark.number, turn)
+            turn.write(Drop("standalone", (f"{MARK}{uid}",)))
+            del self.holds[uid]
+            self._send_boot_us = 0  # the list may arrive before the acknowledgement, which then ends no wait
 
     def removed(self, turn: Turn) -> None:
         """Stop all jobs, because a member says that this machine was removed. If it is wrong, the leader resends
         them."""
         for hold in [one for one in self.holds.values() if one.definition]:
             self._stop(hold, turn)
+        self._erase_specs(turn)
 
     def _stop(self, hold: Hold, turn: Turn) -> None:
         """Erase a job's definition, but keep its mark and its reports."""
         hold.undefine(turn)
         hold.mark.digest, self.digest, self._unsaved = 0, UNCONFIRMED, None
         hold.save(turn)
-        self._runner.erase_specs(hold.mark.uid, turn)
+        self._scheduler.look_again()
 
     # Runs, for the runner
 
@@ -215,6 +219,8 @@ class Standalone:
         hold.mark.last = LastResult(status_of(item).value, item.reason, start.tick_wall_us, finished_us, code)
         self.backlog.add(hold, replace(start, kind="ended", result=item), turn)
         self._release_if_idle(hold, turn)
+        if not hold.definition:
+            self._runner.erase_specs({order.uid}, turn)
         return True
 
     # Reports
@@ -223,17 +229,14 @@ class Standalone:
         """Report the start of runs that go on. Their results can then not be merged, so this waits for an empty
         backlog of their job."""
         is_due, self._announce_boot_us = self._announce_boot_us > 0, 0
-        for hold in self.holds.values() if self._runner.leader and self._runner.busy else ():
-            if hold.mark.uid in self.backlog.reports:
-                continue
-            for id_, start in hold.mark.running.items():
-                if start.started_wall_us:
-                    continue
-                if is_due and (started_us := self._runner.started_wall_us(id_)):
+        if not self._runner.leader or not self._runner.busy:
+            return
+        self._announce_boot_us = turn.now.boot_us + ANNOUNCE_US
+        for hold in self.holds.values() if is_due else ():
+            for id_, start in hold.mark.running.items() if hold.mark.uid not in self.backlog.reports else ():
+                if not start.started_wall_us and (started_us := self._runner.started_wall_us(id_)):
                     hold.mark.running[id_] = replace(start, started_wall_us=started_us)
                     self.backlog.add(hold, hold.mark.running[id_], turn)
-                else:
-                    self._announce_boot_us = turn.now.boot_us + ANNOUNCE_US
 
     def _send(self, turn: Turn) -> None:
         self._send_boot_us = turn.now.boot_us + RESEND_US

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 
 import msgspec
 from msgspec import Struct
@@ -45,8 +45,8 @@ class HolderStates(Struct):
     def failure(self, uid: int) -> str:
         """Return the status of a failure that one of a job's machines has not recovered from. Silent ones do not
         count."""
-        holders: Collection[Holder] = self.of(uid) if uid in self.by_job else ()
-        return next((one.failure for one in holders if one.failure and not one.is_silent), "")
+        failing = [one for one in self.by_job.get(uid, {}).values() if one.failure and not one.is_silent]
+        return min(failing, key=lambda one: one.member).failure if failing else ""
 
     def put(self, holder: Holder) -> list[Row]:
         if self.get(holder.uid, holder.member) == holder:

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from itertools import islice
 
 from meshcron.core.catalog.state.state import JobState, State
+from meshcron.core.chunks import chunked
 from meshcron.core.clocks import ClusterClock
 from meshcron.core.due_ticks import RECENT_US, DueTicks, last_due, next_tick
 from meshcron.core.schedule.quiet import quiet_of_job
@@ -18,6 +19,9 @@ BEHIND_US = SECOND_US // 2
 """How far the cursor stays behind the clock, so that it does not compete with the starts, and follows their reports."""
 
 JOBS_PER_CHECK = 100
+
+HOLDERS_PER_ENTRY = 500
+"""Applying a tick may change each holder of its job. That many take a few milliseconds."""
 
 HEARING_US = 30 * SECOND_US
 """How long a new leader waits for reports before it calls a machine silent."""
@@ -37,7 +41,8 @@ class StandaloneWatch:
         jobs = (state.jobs[uid] for uid in state.holders.jobs if uid in state.holders.by_job)
         due = [one for one in jobs if 0 < one.next_wall_us <= wall_us - BEHIND_US and one.epoch == state.epoch]
         due.sort(key=lambda one: (one.next_wall_us, one.uid))
-        if ticks := tuple(self._tick(one, wall_us) for one in due[:JOBS_PER_CHECK]):
+        for some in chunked(due[:JOBS_PER_CHECK], lambda one: len(state.holders.by_job[one.uid]), HOLDERS_PER_ENTRY):
+            ticks = tuple(self._tick(one, wall_us) for one in some)
             yield entries.LocalTicks(cluster_us, now.wall_us, self._clock.offset_us, ticks)
         if led_us >= HEARING_US and (silent := tuple(islice(self._silent(wall_us), JOBS_PER_CHECK))):
             yield entries.HoldersSilent(cluster_us, silent)
