@@ -34,6 +34,7 @@ import page
 import readers
 import ring
 import simulator
+import standalone
 import starting
 import sustained
 import tick_cost
@@ -68,6 +69,8 @@ BY_NAME: dict[str, Measure] = {
     "page": page.measure,
     "events": followers.measure,
     "members": virtual_members.measure,
+    "standalone": standalone.measure_starts,
+    "arrival": standalone.measure_arrival,
 }
 """Measured only where they are asked for."""
 ALONE: dict[str, Measure] = {"starting": starting.measure}

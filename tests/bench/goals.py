@@ -78,5 +78,11 @@ ETCD_KILLED_S, ETCD_SUSTAINED_SHARE = 1.0, 0.8
 SEEN_KILLED_S, SEEN_CUT_S = 0.5, 2.5
 """From an agent's kill -9, or the cut of its cable, until all others call it failed."""
 
+STANDALONE_P50_S = 0.1
+"""The start lateness of 50 standalone jobs that are due together."""
+
+ARRIVAL_LATE_S = 0.2
+"""The latest start of any other job while a machine that returns reports a full backlog."""
+
 LOSS_PERCENT, FALSE_DEATHS = 20, 0
 """The packet loss, and how many living members may be reported as failed under that loss."""
