@@ -143,7 +143,7 @@ class Statuses:
             return status
         first = self._notes[uid][0]
         alike = [one for one in self._notes[uid] if one.kind == first.kind]
-        text = first.words(Times(self._now_us).stamp) + (f" (and {len(alike) - 1} more)" if alike[1:] else "")
+        text = first.words(Times(self._now_us).recent) + (f" (and {len(alike) - 1} more)" if alike[1:] else "")
         status = status._replace(note=text, unreported_us=min(one.since_wall_us for one in alike))
         if status.needs_attention or first.kind not in NOTED:
             return status

@@ -88,5 +88,6 @@ class Counting:
             return str(status)
         if uid not in self._succeeded_since:
             attrs = self._service.catalog.named(self._service.job_name(uid))
-            self._succeeded_since[uid] = self._last_runs.succeeded_us(attrs) if attrs else 0
+            may_have = attrs and not self._last_runs.failing_machines(attrs)
+            self._succeeded_since[uid] = self._last_runs.succeeded_us(attrs) if attrs and may_have else 0
         return "resolved" if self._succeeded_since[uid] > finished_us > 0 else "failed"

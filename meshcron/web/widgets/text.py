@@ -56,6 +56,10 @@ class Times:
         """`Fri 18 Dec, 02:00`."""
         return f"{self.date(wall_us)}, {self.clock(wall_us)}"
 
+    def recent(self, wall_us: int) -> str:
+        """Like `stamp`, but only the time of day if that is today."""
+        return self.clock(wall_us) if self.date(wall_us) == self.date(self.now_us) else self.stamp(wall_us)
+
     def full(self, wall_us: int) -> str:
         """The tooltip text: date and time, with seconds and zone."""
         return f"{self.date(wall_us)}, {self.clock(wall_us, seconds=True)} {self.zone_name(wall_us)}"

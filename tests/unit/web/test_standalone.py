@@ -38,7 +38,7 @@ def test_silence_is_neither_a_success_nor_a_failure(admin, cluster):
     assert "backup may have run: no report from two since" in words(overview)
     assert '<rect class="stalled"' in overview
     assert "No report from two since" in words(page(admin, "/ui/jobs/backup"))
-    assert ["no report from" in page(admin, f"/ui/machines/{name}") for name in ("one", "two")] == [False, True]
+    assert ["no report since" in words(page(admin, f"/ui/machines/{name}")) for name in ("one", "two")] == [False, True]
 
 
 def test_a_job_whose_only_machine_is_offline_still_runs_there(admin, cluster):
@@ -62,6 +62,7 @@ def test_the_success_of_another_machine_hides_no_failure(admin, cluster):
     assert "backup failed 1 h ago on two" in words(page(admin, "/ui/"))
     assert "The last run failed 1 h ago on two" in words(page(admin, "/ui/jobs/backup"))
     assert 'class="status act"><svg' in page(admin, "/ui/machines/two").partition("<main")[2]
+    assert '<rect class="act"' in page(admin, "/ui/history")
     assert 'meshcron_job_failed{job_name="backup"} 1' in admin.get("/metrics").body.decode()
     assert admin.send("/ui/jobs/backup", do="wait", run_id="r1").status == 303
 
@@ -77,7 +78,7 @@ def test_a_change_that_has_not_arrived_is_shown_until_it_has(admin, cluster, pat
 def test_pause_and_delete_name_the_machine_that_keeps_running_the_job(admin, cluster):
     cluster.failed, cluster.received["two"] = {"two"}, False
     shown = words(page(admin, admin.send("/ui/jobs/backup", do="pause").headers["Location"]))
-    assert "two has not received the last change to its jobs. Until then, this job runs there as before." in shown
+    assert "two has not received the last change to its jobs. Until it has, this job runs there as before." in shown
     assert b"keep running the job until they are back: two." in admin.send("/ui/jobs/backup", do="ask-delete").body
     assert UNDELIVERED in words(page(admin, admin.send("/ui/jobs/backup", do="delete").headers["Location"]))
 
