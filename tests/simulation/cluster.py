@@ -87,6 +87,9 @@ SAMPLED_ENTRIES = 200
 BACKLOG_MAX = 5_000
 """17: the limit for events that queue up while a machine is paused."""
 
+SLOW_COMMIT_US = 50_000
+"""35: a commit that takes this long excuses a late start."""
+
 SHORT = Timing(stable_us=2 * SECOND_US, lost_us=5 * SECOND_US)
 """The protocol's long timeouts, shortened so that they expire within a seed of one minute."""
 
@@ -264,6 +267,7 @@ class Host:
         """Somebody sets this machine's wall clock."""
         self.wall_shift_us += by_us
         self.world.clocks_turned = True
+        self.world.local.clock_turned(self, by_us)
 
     @property
     def endpoint(self) -> Endpoint:
@@ -360,6 +364,7 @@ class Host:
             protocol_schema=replace(PROTOCOL_SCHEMA, unasked=self.world.unasked),
         )
         self.recovers = False
+        self.world.local.agent_started(self)
         if not self.is_copy:
             self.world.tags[self.node_id] = self.tags
         self._agent = self.build(settings, self.disk.load())
@@ -453,6 +458,7 @@ class Host:
         if not self.paused_until_us or self.world.now_us < self.paused_until_us:
             return
         self.paused_until_us = 0
+        self.world.local.disturb(self)
         backlog, self.backlog = self.backlog, []
         for event in backlog:
             self.give(event)
@@ -656,6 +662,8 @@ class Host:
             delay = self.world.random.choice((50_000, 400_000, 1_500_000))
         if self.hanging_disk:
             delay = self.world.random.randrange(2 * SECOND_US, 5 * SECOND_US)
+        if delay >= SLOW_COMMIT_US:
+            self.world.local.disturb(self, delay)
 
         def durable() -> None:
             self.writing = False
@@ -713,6 +721,7 @@ class Host:
             output_truncated=False,
         )
         self.ended[execution_id] = ending
+        self.world.local.ended(self, execution_id)
         self.world.conditions.ended(execution_id, code)
         problem = self.world.conditions.output_problem()
         self.later(400, lambda: self.give(events.ProcessEnded(execution_id, ending, output_problem=problem)))
@@ -1171,7 +1180,7 @@ class Cluster:
                 self._check_copies(agent, agent.ledger.commit_index, agent.ledger.term)
             host.checked_commit = agent.ledger.commit_index
         if agent.standalone.holds:
-            self.local.decided(host)
+            self.local.watch(host)
 
     @staticmethod
     def _check_rosters(raft: RaftState, checked: tuple[int, int]) -> None:
@@ -1477,6 +1486,7 @@ class Cluster:
         if "MESHCRON_SCHEDULED_AT" in env:
             scheduled = datetime.fromisoformat(env["MESHCRON_SCHEDULED_AT"]).timestamp()
             self.late_us[execution_id] = self.true_wall_us - int(scheduled) * SECOND_US
+        self.local.check_start(host, self.told[execution_id])
         running = [self.told[other_id] for other in self.hosts for other_id in other.processes]
         for other_run in (one for one in running if not self.probes & {one.id, execution_id}):
             self.check_overlap(self.told[execution_id], other_run)

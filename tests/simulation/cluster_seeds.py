@@ -29,6 +29,7 @@ from tests.simulation.cluster import Cluster, Weather, applied_on, own_dice
 from tests.simulation.etcd_faults import EtcdFaults
 from tests.simulation.faults import JUMP_CHANCE, POLICIES, ROLES, Faults, some_jobs
 from tests.simulation.invariants import awaits_the_dead, check_all, is_rollout_stalled
+from tests.simulation.local_starts import is_reported
 from tests.simulation.networks import Networks
 
 SEEDS = int(os.environ.get("MESHCRON_SEEDS", "200"))
@@ -63,6 +64,12 @@ CONDITIONS_EVERY = 7
 
 JUMPS_EVERY = 5
 """In one seed in this many, and in every other long one, clocks jump by seconds, hours and years."""
+
+STANDALONE_EVERY = 4
+"""One seed in this many has standalone jobs, and so the newest protocol."""
+
+KEPT_REPORTS = (3, 100)
+"""How many reports of a standalone job a machine keeps, by the seed. If they are few, a partition fills the backlog."""
 
 FIXED_TIMES = ("* 0-59 0-23 * * *", "*/2 0-59 0-23 * * *", "*/3 0-59 0-23 * * *")
 LONG_FIXED_TIMES = ("0,10,20,30,40,50 0-23 * * *", "3,7,18,22,33,37,48,52 0-23 * * *")
@@ -103,6 +110,8 @@ LONG_TIMES_US = {
     "meshcron.core.leader.machine_watch.GRACE_US": 30 * SECOND_US,
     "meshcron.core.leader.notifier.ANSWER_US": 600 * SECOND_US,
     "meshcron.core.leader.notifier.LONG_LEAST_US": 60 * SECOND_US,
+    "meshcron.core.leader.standalone.watch.HEARING_US": 30 * SECOND_US,
+    "meshcron.core.catalog.standalone.reports.CURRENT_US": 60 * SECOND_US,
     "meshcron.core.leader.etcd_voters.SILENT_US": 30 * SECOND_US,
     "meshcron.core.ledger.etcd.writer.SNAPSHOT_RETRY_US": 30 * SECOND_US,
 }
@@ -180,6 +189,8 @@ def scaled(seed: int) -> Iterator[None]:
         patch.setattr("meshcron.core.ledger.log.KEPT_ENTRIES", own_dice(seed, "kept entries").choice(KEPT_ENTRIES))
         snapshot_bytes = own_dice(seed, "snapshots in etcd").choice(SNAPSHOT_AFTER_BYTES)
         patch.setattr("meshcron.core.ledger.etcd.writer.SNAPSHOT_AFTER_BYTES", snapshot_bytes)
+        kept_reports = own_dice(seed, "kept reports").choice(KEPT_REPORTS)
+        patch.setattr("meshcron.core.standalone.definitions.KEPT_MAX", kept_reports)
         for target, us in LONG_TIMES_US.items() if not is_long(seed) else ():
             patch.setattr(target, us // SCALE)
         if not is_long(seed):
@@ -195,6 +206,10 @@ def is_long(seed: int) -> bool:
 def has_jumps(seed: int) -> bool:
     """Whether the seed's clocks jump back and forth."""
     return seed // LONG_EVERY % 2 == 1 if is_long(seed) else seed % JUMPS_EVERY == 1
+
+
+def has_standalone_jobs(seed: int) -> bool:
+    return seed % STANDALONE_EVERY == STANDALONE_EVERY - 1
 
 
 def uses_tcp(seed: int) -> bool:
@@ -253,7 +268,7 @@ def live_through(seed: int, *, on_etcd: bool = False) -> Cluster:
     """A cluster forms, has trouble, then quiet. Everything follows from the seed."""
     if is_long(seed):
         return _two_hours(seed, on_etcd=on_etcd)
-    protocol = UNASKED if has_jumps(seed) else own_dice(seed, "protocol").choice(PROTOCOLS)
+    protocol = UNASKED if has_jumps(seed) or has_standalone_jobs(seed) else own_dice(seed, "protocol").choice(PROTOCOLS)
     world = Cluster(seed, replace(SCALED, agreed_us=SECOND_US), on_etcd=on_etcd, unasked=protocol)
     if uses_tcp(seed):
         world.use_tcp()
@@ -279,12 +294,15 @@ def live_through(seed: int, *, on_etcd: bool = False) -> Cluster:
     world.run_for(1)
     if own_dice(seed, "upgrade").random() < 0.5:
         world.unasked = UNASKED  # the protocol is raised during the faults, once a restarted agent leads
-    world.crash_chance = dice.choice((0, 0, 0.0002, 0.001))
+    crash_chance = dice.choice((0, 0, 0.0002, 0.001))
     straggle_us = dice.choice((30, 30, 3600 // SCALE)) * SECOND_US
     hosts_max = AGENTS_MAX if large else len(world.hosts) + 2
     kind = EtcdFaults if on_etcd else Faults
     faults = kind(world, hosts_max=hosts_max, schedules=schedules, straggle_us=straggle_us, scale=SCALE)
     faults.jump_chance = JUMP_CHANCE * has_jumps(seed)
+    if has_standalone_jobs(seed):
+        faults.add_standalone_jobs()
+    world.crash_chance = crash_chance
     ends = world.now_us + TROUBLE_S * SECOND_US
     while world.now_us < ends:
         world.run_for(dice.random() * 2)
@@ -310,6 +328,8 @@ def _two_hours(seed: int, *, on_etcd: bool) -> Cluster:
     kind = EtcdFaults if on_etcd else Faults
     faults = kind(world, hosts_max=len(world.hosts) + 1, schedules=schedules, straggle_us=HOUR_US, scale=1)
     faults.jump_chance = JUMP_CHANCE / 3 * has_jumps(seed)
+    if has_standalone_jobs(seed):
+        faults.add_standalone_jobs()
     late = own_dice(seed, "late")
     ends = world.now_us + LONG_TROUBLE_S * SECOND_US
     while world.now_us < ends:
@@ -412,6 +432,7 @@ def check(world: Cluster) -> None:
         return (
             empty
             and not state.open
+            and is_reported(world, leader)
             and not world.conditions.has_manual_runs(state)
             and all(applied == state.applied for applied in holders)
         )

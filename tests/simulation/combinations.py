@@ -14,12 +14,15 @@ from meshcron.domain import commands
 from meshcron.domain.constants import INDEFINITE_US, SECOND_US
 from meshcron.domain.job_fields import FIELDS
 from meshcron.domain.model import Resource
+from meshcron.domain.standalone import check_standalone
+from meshcron.errors import InvalidRequest
 from meshcron.formats import entries
 from meshcron.formats.protocol import UNASKED
 from meshcron.formats.wake import MAC_TAG
 from tests.simulation import invariants, options
 from tests.simulation.cluster import Cluster, own_dice
 from tests.simulation.cluster_seeds import SCALED, formed, scaled
+from tests.simulation.local_starts import is_reported
 from tests.simulation.promises import Promises
 from tests.simulation.scenes import changed
 
@@ -57,7 +60,8 @@ class Day:
         today = dice.random() < 0.2
         self._ask(commands.PutResource(Resource("calendar", "holidays", calendar_body(f"2027-01-{15 + (not today)}"))))
         self._ask(commands.PutResource(Resource("receiver", "ops", RECEIVER)))
-        for job in options.jobs_of(seed):
+        self._has_standalone = options.has_standalone(seed) and unasked == UNASKED
+        for job in options.jobs_of(seed, may_stand_alone=self._has_standalone):
             self._ask(commands.PutJob(job))
             if job.is_monitor:
                 self._ask(commands.SetPingUrl(job.name, job.name))
@@ -127,8 +131,24 @@ class Day:
             requests += [commands.RecordPing(job.name[:4], commands.Ping(one)) for one in ("start", "end", "fail")] * 3
         elif dice.random() < 0.03:
             self.promises.reshaped.add(chosen.uid)
-            return commands.PutJob(options.random_job(dice, job.name, list(job.parent_jobs)))
+            return commands.PutJob(
+                options.random_job(dice, job.name, list(job.parent_jobs), may_stand_alone=self._has_standalone)
+            )
+        elif self._has_standalone and dice.random() < 0.3:
+            return self._move(chosen) or dice.choice(requests)
         return dice.choice(requests)
+
+    def _move(self, chosen):
+        """Turn `standalone` on or off, or give the job other machines. Returns None if its options rule that out."""
+        job = replace(
+            chosen.job, standalone=True, tags=self.dice.choice((None, {"role": "web"}, {"at": "3"}, {"at": "4"}))
+        )
+        try:
+            check_standalone(job)
+        except InvalidRequest:
+            return None
+        self.promises.reshaped.add(chosen.uid)
+        return commands.PutJob(replace(job, standalone=self.dice.random() < 0.7))
 
     def end(self):
         """All machines return, and no job gets new runs. Those that wait must then start or be skipped."""
@@ -160,6 +180,7 @@ class Day:
         rows = leader.disk.tables["owed"].values()
         is_idle = not state.open and all(row.kind in ("join", "late", "progress") for row in rows)
         applied = {one.agent.state.applied for one in self.world.hosts if one.is_up and one.agent.is_replica}
+        is_idle = is_idle and is_reported(self.world, leader)
         is_whole = all(one.is_up for one in self.world.hosts) and len(applied) == 1
         return not requests and is_idle and is_whole and all(one.status.final for one in leader.disk.history.values())
 
@@ -171,6 +192,7 @@ def lived_through(seed, **how):
         day.live()
         leader = day.end()
         day.promises.check_results(leader)
+        day.world.local.check_healed(leader)
         invariants.check_once_a_tick(leader)
         invariants.check_recorded(leader.disk, day.world.pruned)
         invariants.check_replay(leader)

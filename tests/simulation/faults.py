@@ -11,7 +11,7 @@ import msgspec
 
 from meshcron.domain import commands
 from meshcron.domain.constants import HOUR_US, MINUTE_US, SECOND_US
-from meshcron.domain.model import Concurrency, Job
+from meshcron.domain.model import Concurrency, History, Job
 from meshcron.errors import Conflict
 from tests.simulation.cluster import Cluster, Host, Weather, own_dice
 from tests.simulation.networks import Networks
@@ -27,6 +27,12 @@ WANTED = (None, {"role": "web"}, {"role": "web:1"}, {"role": "web:2"}, {"role": 
 
 SCRATCH = ("one", "two")
 """Jobs of these names are edited, switched off and deleted."""
+
+STANDALONE = ("stays", "moves")
+"""The standalone jobs of a seed that has some. The second one changes its machines, and turns the option on and off."""
+
+RELOCATE_CHANCE = 0.25
+"""The chance, at each fault of such a seed, that the second job is edited."""
 
 PAUSES_US = (300_000, 2 * SECOND_US, 8 * SECOND_US)
 STEPS_US = (1_500_000, 20 * SECOND_US, 45 * SECOND_US, 3_600 * SECOND_US)
@@ -89,6 +95,8 @@ class Faults:
         self._stops = own_dice(world.seed, "stops")
         self._jumps = own_dice(world.seed, "jumps")
         self.jump_chance = 0.0
+        self._holders = own_dice(world.seed, "holders")
+        self._relocate_chance = 0.0
         self._asked: dict[str, int] = {}
         """When the removal of each member was requested, by node id."""
         self._lost_us = 0
@@ -132,6 +140,8 @@ class Faults:
             self._networks.move(self._moves.choice(self.world.hosts))
         if self._batches.random() < BATCH_CHANCE:
             self.write_together()
+        if self._holders.random() < self._relocate_chance:
+            self.relocate()
         if self._jumps.random() < self.jump_chance:
             self.jump_clocks()
             return
@@ -378,6 +388,33 @@ class Faults:
             tags=dice.choice(WANTED),
         )
 
+    def add_standalone_jobs(self) -> None:
+        self._relocate_chance = RELOCATE_CHANCE
+        for name in STANDALONE:
+            _put(self.world, self._standalone_job(name))
+
+    def relocate(self) -> None:
+        """Move a standalone job to other machines or to the leader, or run one by hand."""
+        dice = self._holders
+        job = msgspec.structs.replace(self._standalone_job(STANDALONE[1]), standalone=dice.random() < 0.7)
+        self.world.ask(commands.PutJob(job) if dice.random() < 0.7 else commands.RunJob(dice.choice(STANDALONE)))
+
+    def _standalone_job(self, name: str) -> Job:
+        dice = self._holders
+        return Job(
+            name=name,
+            schedule=dice.choice(self.schedules),
+            command="true",
+            standalone=True,
+            tags=dice.choice((None, {"role": "web"}, {"role": "web"}, {"role": "db"}, {"role": "mail"})),
+            concurrency=dice.choice(("allow", "forbid")),
+            catch_up=dice.choice(("skip", "latest", "all")),
+            retries=dice.choice((0, 0, 1)),
+            timeout_us=dice.choice((0, 0, 2 * SECOND_US)),
+            start_deadline_us=dice.choice((3, 20, 3600)) * SECOND_US,
+            history=History(runs=100_000),
+        )
+
     def write_together(self) -> None:
         """Send one batch of edits, manual runs and deletes. There are few jobs, so the calls often conflict. Some calls
         are repeated with their idempotency key."""
@@ -475,13 +512,13 @@ def some_jobs(world: Cluster, schedules: tuple[str, ...], deadlines_s: tuple[int
 
 
 def _put(world: Cluster, job: Job) -> None:
-    """Store a job. One with a lock is refused until a first heartbeat has told the leader each replica's version."""
+    """Store a job. A newer option is refused until a first heartbeat has told the leader each replica's version."""
     leader = world.leader()
 
     def knows_versions() -> bool:
         return all(host is leader or leader.agent.ring.beat_of(host.node_id) for host in world.hosts)
 
-    may_be_refused = job.lock and not knows_versions()
+    may_be_refused = (job.lock or job.standalone) and not knows_versions()
     call = world.ask(commands.PutJob(job))
     assert world.run_until(partial(world.answers.__contains__, call), 5), "no answer to a write"
     if may_be_refused and isinstance(world.answers[call], Conflict):

@@ -27,6 +27,7 @@ def check_all(world: Cluster, leader: Host, settled_us: int, steady: Iterable[st
     schedule never changed; `accounted`: whether each of their ticks must have a record."""
     assert leader.is_up
     jobs = {uid: state for uid, state in leader.agent.state.jobs.items() if state.job.name in steady}
+    world.local.check_healed(leader)
     for uid, state in jobs.items():
         wrong = unaccounted_ticks(leader.disk, uid, settled_us) if accounted else []
         assert not wrong, f"P2: job {state.job.name} has ticks without exactly one record: {wrong[:5]}"

@@ -1,59 +1,295 @@
-"""The invariants of standalone jobs, whose machines start them without an order. A start has no record at first."""
+"""The invariants of standalone jobs: 34 to 36, and 8 and 10 for starts that have no order and at first no record."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+import re
+from collections import Counter, defaultdict
 
-from meshcron.domain.model import Execution, Status
+from msgspec import Struct
 
-if TYPE_CHECKING:
-    from tests.simulation.cluster import Cluster, Host
+from meshcron.core.due_ticks import next_tick
+from meshcron.core.schedule.job_schedule import job_schedule
+from meshcron.core.standalone import backlog, definitions
+from meshcron.domain.constants import MINUTE_US, SECOND_US
+from meshcron.domain.model import Execution, Job, Status, has_tags
+from meshcron.domain.reasons import MERGED
+
+WAIT_US = 8 * SECOND_US
+"""How long a holder may wait for the leader after a start, a suspend or a jump of its clock."""
+
+ON_TIME_US = SECOND_US
+
+REPORTED_US = 3 * SECOND_US
+"""How long a result may take to reach the leader's disk when there are no faults."""
+
+REPEAT_US = 5 * MINUTE_US
+"""26: after a step back of this size, a real-time job repeats its ticks."""
 
 
-def is_of_a_holder(execution: Execution) -> bool:
+def is_of_a_holder(execution):
     """Whether it is an attempt of a run that a machine has started itself."""
     return "-s" in execution.run_id
+
+
+def is_reported(world, leader):
+    """Whether the members have their current standalone jobs, run none, and have reported all but skipped ticks."""
+    for host in (one for one in world.hosts if one.is_up and world.local.uids):
+        member, held = leader.agent.state.member_of(host.node_id), host.agent.standalone
+        if member and (
+            held.digest != leader.agent.shared.definitions.digest_on(member.number)
+            or any(hold.mark.running or hold.mark.stage != "active" for hold in held.holds.values())
+            or any(one.kind != "skipped" or one.merged for some in held.backlog.reports.values() for one in some)
+        ):
+            return False
+    return True
+
+
+class Start(Struct, frozen=True):
+    """The start of a tick's first attempt."""
+
+    host: object
+    name: str
+    node_id: str
+    id: str
+    at_us: int
+    back_us: int
+    """By how much the host's clock had been set back until then."""
+    job: Job | None
+    """The holder's definition; None = the leader has ordered it."""
+
+
+class Machine:
+    """What excuses a late or repeated start on one host."""
+
+    def __init__(self):
+        self.calm_us = self.started_us = self.back_us = 0
+        self.is_full = self.is_turned = False
+        self.due = {}
+        """By uid: the definition and the local pause that were last seen, and the next tick to check."""
+        self.ended_us = {}
+        """By uid: when a process of the job last ended."""
 
 
 class LocalStarts:
     """Follows the holders and what they start."""
 
-    def __init__(self, world: Cluster) -> None:
+    def __init__(self, world):
         self._world = world
-        self._granted: set[tuple[int, str, int]] = set()
-        """The uid, the node id and the grant of each committed holder."""
-        self.uids: set[int] = set()
+        self.uids = set()
         """The jobs that are or were standalone. Their ticks have a record for each machine."""
+        self._granted = set()
+        """The uid, the node id and the grant of each committed holder."""
+        self._timings = defaultdict(set)
+        self._machines = defaultdict(Machine)
+        self._ahead_us = 0
+        """How far any clock has been ahead of the true time."""
+        self._decided = {}
+        """The host, the definition and the last activity of each local start, by execution id."""
+        self._starts = defaultdict(list)
+        """By uid and tick."""
 
-    def committed(self, state) -> None:
+    def committed(self, state):
         self.uids |= state.holders.jobs
+        for uid in self.uids & state.jobs.keys():
+            self._timings[uid].add(state.jobs[uid].job.timing)
         for holders in state.holders.by_job.values():
             self._granted.update((one.uid, one.node_id, one.grant) for one in holders.values() if one.grant)
 
-    def decided(self, host: Host) -> None:
-        """8: the starts that an agent has just decided belong to committed holders. They then count as ordered."""
-        world = self._world
-        for hold in host.agent.standalone.holds.values():
-            for id_ in sorted(hold.mark.running.keys() - world.intended):
-                order = host.agent.runner._seen[id_].order
-                is_granted = (order.uid, host.node_id, hold.mark.grant) in self._granted
-                assert is_granted, f"8: {host.name} starts {order.run_id} and is no committed holder"
-                world.intended.add(id_)
-                world.ordered[id_] = len(world.ordered)
-                if hold.state.job.concurrency == "forbid":
-                    world.alone.add(id_)
-                world.told[id_] = Execution(
-                    id=id_,
-                    uid=order.uid,
-                    run_id=order.run_id,
-                    index=0,
-                    revision=order.revision,
-                    attempt=1,
-                    trigger="catch_up" if hold.mark.running[id_].is_catch_up else "schedule",
-                    scheduled_wall_us=order.scheduled_wall_us,
-                    due_cluster_us=0,
-                    start_by_cluster_us=0,
-                    node_id=host.node_id,
-                    agent=host.name,
-                    status=Status.RUNNING,
+    # What happens to a machine
+
+    def disturb(self, host, for_us=WAIT_US):
+        machine = self._machines[host]
+        machine.calm_us = max(machine.calm_us, self._world.now_us + for_us)
+
+    def agent_started(self, host):
+        self.disturb(host)
+        self._machines[host].started_us, self._machines[host].due = self._world.now_us, {}
+
+    def clock_turned(self, host, by_us):
+        self.disturb(host, WAIT_US + SECOND_US)  # the agent looks at its clock once a second
+        machine = self._machines[host]
+        machine.back_us, machine.is_turned, machine.due = machine.back_us + max(0, -by_us), True, {}
+        self._ahead_us = max(self._ahead_us, host.now().wall_us + max(0, -by_us) - self._world.true_wall_us)
+
+    def ended(self, host, execution_id):
+        self._machines[host].ended_us[self._world.told[execution_id].uid] = self._world.now_us
+        if execution_id in self._decided:
+            self._decided[execution_id] = *self._decided[execution_id][:2], self._world.now_us
+
+    # After each event of a holder
+
+    def watch(self, host):
+        machine, agent = self._machines[host], host.agent
+        was_full, machine.is_full = machine.is_full, not agent.runner.has_slot or agent.runner.stopping
+        if was_full or machine.is_full:
+            self.disturb(host, 0)
+        wall_us = host.now().wall_us
+        for uid, hold in agent.standalone.holds.items():
+            for id_ in hold.mark.running:
+                if id_ not in self._world.intended:
+                    self._note_decision(host, hold, id_)
+            if hold.definition:
+                self._check_on_time(host, hold, wall_us)
+            kept, needed = len(agent.standalone.backlog.reports.get(uid, ())), 2 * host.slots + 2
+            assert kept <= max(definitions.KEPT_MAX, needed), f"36: {host.name} keeps {kept} reports of one job"
+        most = max(backlog.REPORTS_MAX, len(agent.standalone.holds) * (2 * host.slots + 2))
+        assert agent.standalone.backlog.count <= most, f"36: {host.name} keeps more than {most} reports"
+
+    def _note_decision(self, host, hold, id_):
+        """8: a start without an order belongs to a committed holder. It then counts as ordered."""
+        world, order = self._world, host.agent.runner._seen[id_].order
+        is_granted = (order.uid, host.node_id, hold.mark.grant) in self._granted
+        assert is_granted, f"8: {host.name} starts {order.run_id} and is no committed holder"
+        self._decided[id_] = host, hold.definition, world.now_us
+        world.intended.add(id_)
+        world.ordered[id_] = len(world.ordered)
+        if hold.state.job.concurrency == "forbid":
+            world.alone.add(id_)
+        world.told[id_] = Execution(
+            id=id_,
+            uid=order.uid,
+            run_id=order.run_id,
+            index=0,
+            revision=order.revision,
+            attempt=1,
+            trigger="catch_up" if hold.mark.running[id_].is_catch_up else "schedule",
+            scheduled_wall_us=order.scheduled_wall_us,
+            due_cluster_us=0,
+            start_by_cluster_us=0,
+            node_id=host.node_id,
+            agent=host.name,
+            status=Status.RUNNING,
+        )
+
+    def _check_on_time(self, host, hold, wall_us):
+        """35: each tick has started a second later, unless it is suppressed or the machine itself was disturbed.
+
+        A tick that some clock has already shown is left out, because the job may have decided it then.
+        """
+        world, machine, definition = self._world, self._machines[host], hold.definition
+        seen, paused, tick = machine.due.get(definition.uid, (None, None, 0))
+        if seen is not definition or paused != hold.mark.paused:
+            shown_us = max(world.true_wall_us + self._ahead_us, *(one.now().wall_us for one in world.hosts))
+            tick = max(shown_us + ON_TIME_US, definition.since_wall_us)
+        elif not 0 < tick < wall_us - ON_TIME_US:
+            return
+        elif not any(one.host is host for one in self._starts[definition.uid, tick]):
+            due_us = world.now_us - (wall_us - tick) - SECOND_US // 10
+            is_running = any(world.told[id_].uid == definition.uid for id_ in host.processes)
+            was_busy = is_running or machine.ended_us.get(definition.uid, 0) >= due_us
+            is_excused = machine.calm_us >= due_us or (was_busy and definition.job.concurrency == "forbid")
+            assert is_excused or hold.quiet(hold.state, tick), f"35: {host.name} has not started the tick {tick}"
+        machine.due[definition.uid] = definition, hold.mark.paused, _tick_after(definition, tick)
+
+    # At each start
+
+    def check_start(self, host, told):
+        """34: a tick starts once on a machine, and not on both sides of a move."""
+        if told.attempt > 1 or told.is_check or told.trigger not in ("schedule", "catch_up"):
+            return
+        definition = self._decided[told.id][1] if told.is_local else None
+        back_us, job = self._machines[host].back_us, definition and definition.job
+        start = Start(host, host.name, host.node_id, told.id, self._world.now_us, back_us, job)
+        earlier = self._starts[told.uid, told.scheduled_wall_us]
+        for before in (one for one in earlier if one.job or job):
+            if before.name == start.name:
+                is_fixed = job and job_schedule(job, definition.created_wall_us).follows_wall_clock
+                is_right = self._is_forgotten(before, start) or (
+                    self._is_another_time(before, start) and not (is_fixed and self._has_one_mark(told.uid, before))
                 )
+                assert is_right, f"34: {start.name} starts the tick {told.scheduled_wall_us} twice"
+            elif not self._are_both_chosen(before, start):
+                is_right = self._is_another_time(before, start) or self._is_removed(before) or self._is_removed(start)
+                assert is_right, f"34: the tick {told.scheduled_wall_us} starts on {before.name} and on {start.name}"
+        earlier.append(start)
+
+    def _has_one_mark(self, uid, start):
+        return start.job and sum(one[:2] == (uid, start.node_id) for one in self._granted) == 1
+
+    def _is_another_time(self, before, start):
+        """Whether the clocks showed the tick a second time, more than five minutes later or after such a step."""
+        back_us = start.back_us - before.back_us if start.host is before.host else 0
+        return max(back_us, start.at_us - before.at_us if self._world.clocks_turned else 0) >= REPEAT_US
+
+    def _is_forgotten(self, before, start):
+        """Whether nobody could tell the machine of its earlier start."""
+        world = self._world
+        if before.node_id != start.node_id:
+            return start.back_us > before.back_us or self._is_removed(start)
+        if not world.rolled_back:
+            return False
+        has_waited = world.now_us - self._machines[start.host].started_us >= WAIT_US
+        is_alone = has_waited and not start.host.agent.standalone._heard[1]
+        return is_alone or world.record(before.id) is None
+
+    def _is_removed(self, start):
+        states = [one.agent.state for one in self._world.hosts if one.is_up and one.agent.is_replica]
+        newest = max(states, key=lambda one: (one.generation, one.applied), default=None)
+        return newest is not None and newest.member_of(start.node_id) is None
+
+    def _are_both_chosen(self, one, other):
+        """Whether both machines hold the job under one of the two definitions."""
+        if not (one.job and other.job):
+            return False
+        return one.job.tags == other.job.tags or any(
+            has_tags(first.job.tags or {}, second.host.tags, second.host.facts)
+            for first, second in ((one, other), (other, one))
+        )
+
+    # When it is quiet again
+
+    def check_healed(self, leader):
+        """Check the holders that are still members. A recovery or an old disk may have lost any report."""
+        world, state = self._world, leader.agent.state
+        if not self.uids or state.generation or world.rolled_back:
+            return
+        records = defaultdict(list)
+        for one in leader.disk.history.values():
+            if one.is_local:
+                records[one.uid, one.node_id].append(one)
+        for host in (one for one in world.hosts if one.is_up and state.member_of(one.node_id)):
+            for uid in sorted(self.uids & state.jobs.keys() - world.pruned):
+                self._check_counted(host, uid, records[uid, host.node_id])
+                self._check_covered(host, state.jobs[uid], records[uid, host.node_id])
+            listed = state.holders.on(state.member_of(host.node_id).number)
+            held = {uid for uid, hold in host.agent.standalone.holds.items() if hold.definition}
+            active = {one.uid for one in listed if one.stage == "active"}
+            assert held == active, f"35: {host.name} runs the jobs {held} instead of {active}"
+
+    def _check_counted(self, host, uid, records):
+        """36: each start has its own record, or is one of the runs that a merged record counts."""
+        world, own = self._world, {one.id: one for one in records}
+        merged = sum(sum(map(int, re.findall(r"\d+", one.reason)[:2])) for one in records if _is_merged(one))
+        without = 0
+        for id_, (_, definition, active_us) in self._decided.items():
+            is_over = id_ not in host.processes and world.now_us - active_us > REPORTED_US
+            if definition.uid == uid and id_ in host.disk.taken and is_over:
+                without += id_ not in own
+                is_known = id_ not in own or id_ not in host.ended or own[id_].finished_wall_us
+                assert is_known, f"36: the result of {own[id_].run_id} is not recorded"
+        assert without == merged, f"36: {without} starts on {host.name} have no record, and {merged} are merged"
+
+    def _check_covered(self, host, job, records):
+        """10: while a machine holds a job and its clock is right, each tick has one decision there."""
+        grants = sum(one[:2] == (job.uid, host.node_id) for one in self._granted)
+        if self._machines[host].is_turned or len(self._timings[job.uid]) > 1 or grants != 1 or not records:
+            return
+        singles = Counter(one.scheduled_wall_us for one in records if one.count == 1 and not _is_merged(one))
+        assert max(singles.values(), default=1) == 1, f"10: a tick of {job.job.name} has two records on {host.name}"
+        ranges = [(one.scheduled_wall_us, one.until_wall_us) for one in records if one.until_wall_us]
+        started = {
+            tick for (uid, tick), some in self._starts.items() if uid == job.uid for one in some if one.host is host
+        }
+        tick, last = min(one.scheduled_wall_us for one in records), max(one.scheduled_wall_us for one in records)
+        while 0 < tick < last:
+            is_decided = tick in singles or tick in started or any(first <= tick <= until for first, until in ranges)
+            assert is_decided, f"10: the tick {tick} of {job.job.name} has no record on {host.name}"
+            tick = _tick_after(job, tick)
+
+
+def _is_merged(record):
+    return record.reason.startswith(MERGED)
+
+
+def _tick_after(defined, wall_us):
+    return next_tick(job_schedule(defined.job, defined.created_wall_us), defined.job, wall_us)

@@ -40,6 +40,7 @@ OPTIONS = {
     "retry_delay": ("2s",),
     "retry_on": ("other",),
     "skip": (["holidays"],),
+    "standalone": (),
     "start_deadline": ("5s", "30s"),
     "starts_at": ("2027-01-15T08:00:40Z",),
     "tags": ({"role": "web"}, {"role": "web:1"}, {"role": "web:2"}, {"at": "3"}),
@@ -47,7 +48,8 @@ OPTIONS = {
     "wake": (True,),
     "when": ("failure", "always"),
 }
-"""The fields that affect scheduling, with the values to try. The parents of a job are among the jobs before it."""
+"""The fields that affect scheduling, with the values to try. The parents of a job are among the jobs before it.
+`standalone` excludes many others, so only the seeds of `has_standalone` draw it."""
 
 WITHOUT_EFFECT = {
     "every job has it": "name schedule command",
@@ -72,6 +74,17 @@ CHANCE = 0.33
 
 JOBS = 5
 
+NEEDS_THE_CLUSTER = {
+    *("ephemeral", "keep_going", "lock", "max_parallel", "needs", "on_lost", "on_parent", "only_if", "otherwise"),
+    *("parent_jobs", "reboots", "retry_on", "wake"),
+}
+"""The options that a standalone job cannot have with any value."""
+
+
+def has_standalone(seed: int) -> bool:
+    """Whether some jobs of a seed are standalone. That is every other seed that combines options."""
+    return seed % 8 == 4
+
 
 def accepted(body: dict[str, object]) -> Job:
     """Build a job from a body, without the options that the API refuses beside the others."""
@@ -83,8 +96,8 @@ def accepted(body: dict[str, object]) -> Job:
             assert refused.field in OPTIONS, refused
 
 
-def random_job(dice, name: str, earlier: list[str]) -> Job:
-    chosen = [key for key in OPTIONS if dice.random() < CHANCES.get(key, CHANCE)]
+def random_job(dice, name: str, earlier: list[str], *, may_stand_alone: bool) -> Job:
+    chosen = [key for key in OPTIONS if key != "standalone" and dice.random() < CHANCES.get(key, CHANCE)]
     body = {key: dice.choice(OPTIONS[key]) for key in chosen if OPTIONS[key]}
     body |= {"name": name, "schedule": dice.choice(SCHEDULES), "command": "true", "history": {"runs": 100_000}}
     if "parent_jobs" in chosen and earlier:
@@ -92,12 +105,15 @@ def random_job(dice, name: str, earlier: list[str]) -> Job:
         body["schedule"] = dice.choice(("@manually", "@manually", body["schedule"]))
     if "executor" in body:
         body = {key: value for key, value in body.items() if key in MONITOR_KEYS} | {"schedule": "@every 7s"}
+    elif may_stand_alone and body["schedule"] != "@reboot" and dice.random() < 0.5:
+        body["standalone"] = True
     return accepted(body)
 
 
-def jobs_of(seed: int) -> list[Job]:
+def jobs_of(seed: int, *, may_stand_alone: bool = True) -> list[Job]:
     dice, names = own_dice(seed, "options"), [f"job{at}" for at in range(JOBS)]
-    return [random_job(dice, name, names[:at]) for at, name in enumerate(names)]
+    may_stand_alone &= has_standalone(seed)
+    return [random_job(dice, name, names[:at], may_stand_alone=may_stand_alone) for at, name in enumerate(names)]
 
 
 def pairs_of(job: Job) -> set[tuple[str, str]]:
@@ -109,5 +125,7 @@ def pairs_of(job: Job) -> set[tuple[str, str]]:
 def is_refused(one: str, other: str) -> bool:
     """Whether the API refuses every job that has both options."""
     pair = {one, other}
+    if "standalone" in pair and pair & NEEDS_THE_CLUSTER:
+        return True
     is_monitor = bool(pair & {"executor", "grace"})
     return (is_monitor and not pair <= MONITOR_KEYS) or pair in ({"reboots", "retries"}, {"reboots", "on_lost"})

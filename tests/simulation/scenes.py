@@ -134,6 +134,7 @@ def at_end(world: Cluster, *, restart: bool = True) -> None:
                 other = unlike(theirs, state)
                 assert not other, f"5: {other} of {host.name} differ"
     check_recorded(leader.disk, world.pruned)
+    world.local.check_healed(leader)
 
 
 def once(found: Callable[[], None]) -> Callable[[], None]:

@@ -10,8 +10,10 @@ import pytest
 from meshcron.core.catalog.state.state import State
 from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
-from meshcron.domain.model import Job, Status
+from meshcron.domain.model import History, Job, Status
 from meshcron.domain.reasons import WAITING_FOR_EARLIER, WAITING_FOR_PREVIOUS
+from tests.simulation.cluster import own_dice
+from tests.simulation.cluster_seeds import has_standalone_jobs
 from tests.simulation.invariants import check_recorded
 from tests.simulation.replay import replayed
 from tests.simulation.world import World, unaccounted_ticks
@@ -45,6 +47,11 @@ def live_through(seed: int) -> World:
             )
         )
         world.run_for(0.2 + at * 0.1)
+    if has_standalone_jobs(seed):
+        own = own_dice(seed, "standalone")
+        policies = {"concurrency": own.choice(POLICIES[:2]), "catch_up": own.choice(("skip", "latest", "all"))}
+        job = Job(name="own", schedule="* * * * * *", command="true", standalone=True, **policies)
+        world.put(msgspec.structs.replace(job, history=History(runs=100_000)))
     world.run_for(2)
     world.crash_chance = dice.choice((0.0005, 0.002, 0.01))
     trouble_ends = world.boot_us + 60 * SECOND_US
