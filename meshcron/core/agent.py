@@ -54,6 +54,9 @@ WATCH_US = SECOND_US // 2
 APPLY_SLICE = 200
 """The maximum number of committed entries applied while handling one event."""
 
+APPLY_ROWS = 500
+"""With standalone jobs, a slice also ends at this many rows. All their machines may report at once, 50 results each."""
+
 OF_PROCESSES = events.ProcessesChanged | events.ProcessEvent
 
 FromLeader = messages.Run | messages.Stop | messages.ResultAck | messages.Standing | messages.ReportAck
@@ -483,7 +486,7 @@ class Agent:
         led = self.leadership.leading
         for _ in range(APPLY_SLICE):
             self._apply(self.ledger.take_committed(), turn)
-            if not self.ledger.has_committed():
+            if not self.ledger.has_committed() or (self.state.holders.by_job and len(turn.rows) >= APPLY_ROWS):
                 break
         turn.write(self.digest.row())
         if self.leadership.leading and not led:

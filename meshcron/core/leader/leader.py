@@ -317,7 +317,7 @@ class LeaderTerm:
         self._clock_watch.note_activity(turn.now)
         if not self.ready or not self._ledger.can_propose(turn.now.boot_us):
             return
-        if self.holders.is_changed:
+        if self.holders.is_changed or self.holders.unchecked:
             self.holders.compare_all(turn)
         self._calls.retry(turn)
         self._reports.flush(turn)

@@ -51,6 +51,8 @@ class Backlog:
         while hold.definition and len(self.reports[uid]) > hold.definition.kept and self._merge_oldest(uid, turn):
             pass
         while self.count > REPORTS_MAX or self.bytes > BYTES_MAX:
+            if len(self.reports[uid]) == max(map(len, self.reports.values())) and self._merge_oldest(uid, turn):
+                continue  # the usual case, without sorting all jobs
             longest = sorted(self.reports, key=lambda uid: -len(self.reports[uid]))
             if not any(self._merge_oldest(uid, turn) for uid in longest):
                 break

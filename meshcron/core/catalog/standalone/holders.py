@@ -54,8 +54,9 @@ class Holders:
         """Follow an entry that was just applied, whatever it has changed."""
         state, applied = self._state, self._context.applied
         if isinstance(entry, entries.JobPut | entries.JobDelete):
-            for uid in sorted(applied.touched & (state.holders.jobs | state.holders.by_job.keys())):
-                self._job_changed(uid)
+            for uid in sorted(applied.touched):
+                if uid in state.holders.jobs or uid in state.holders.by_job:
+                    self._job_changed(uid)
         elif isinstance(entry, entries.MemberTags):
             self._members_changed(one.number for one in entry.items if one.number in state.members)
         elif state.roster_index == self._context.index:
@@ -234,7 +235,8 @@ class Holders:
         """Remember which machines fail, so that the success of another one does not hide it."""
         if final.uid not in self._state.holders.by_job or final.uid not in self._state.jobs:
             return
-        holder = next((one for one in self._state.holders.of(final.uid) if one.node_id == final.node_id), None)
+        holders = self._state.holders.by_job[final.uid].values()
+        holder = next((one for one in holders if one.node_id == final.node_id), None)
         if holder and (final.status is Status.SUCCESS or problem_of(final) == "failure"):
             status = Status.FAILED if final.status is Status.SKIPPED else final.status
             self.put(replace(holder, failure="" if status is Status.SUCCESS else status.value))

@@ -33,6 +33,12 @@ REPEAT_US = SECOND_US
 REPORTS_BYTES_MAX = ENTRY_ITEMS_BYTES + 100 * REPORTS_PER_MESSAGE
 """The size of the reports in one entry, with the fields of each job."""
 
+HOLDERS_PER_TURN = 500
+"""Once the compared machines have that many jobs together, the others wait for the next turn."""
+
+DEFINITIONS_PER_MESSAGE = 200
+"""A machine stores that many in a few milliseconds, and then asks for the rest."""
+
 DEFINITION_BYTES_MAX = 350_000
 """The largest size of a job with its secrets and calendars. The rest of a message is for the list."""
 
@@ -49,6 +55,8 @@ class Exchange:
         self._sent_boot_us: dict[int, int] = {}
         self.is_changed = True
         """Whether definitions have changed since the digests of all machines were last compared."""
+        self.unchecked: dict[int, bool] = {}
+        """The members that are still to be compared, and whether a change is the reason."""
         self._proposed: set[str] = set()
         """The machines whose reports are proposed but not applied yet."""
         self._oversized: set[int] = set()
@@ -56,11 +64,16 @@ class Exchange:
     # Definitions
 
     def compare_all(self, turn: Turn) -> None:
-        """Send its list to each machine that is online and not up to date."""
-        is_changed, self.is_changed = self.is_changed, False
-        for member in self._state.members.values():
-            if self._shared.known.is_heard(member.node_id, turn.now):
-                self._compare(member, turn, at_once=is_changed)
+        """Send its list to each machine that is online and not up to date. Call it again while some are `unchecked`."""
+        if self.is_changed or not self.unchecked:
+            self.unchecked |= dict.fromkeys(self._state.members, self.is_changed)
+        self.is_changed, left = False, HOLDERS_PER_TURN
+        while self.unchecked and left > 0:
+            number = next(iter(self.unchecked))
+            member, at_once = self._state.members.get(number), self.unchecked.pop(number)
+            if member and self._shared.known.is_heard(member.node_id, turn.now):
+                left -= len(self._state.holders.by_member.get(number, ()))
+                self._compare(member, turn, at_once=at_once)
 
     def heard(self, node_id: str, turn: Turn) -> None:
         """Check the digest in a heartbeat that has just arrived."""
@@ -79,7 +92,8 @@ class Exchange:
         holders = (self._state.holders.get(one.uid, member.number) for one in listed if one.uid in wanted)
         found = (self._definitions.definition(one) for one in holders if one and one.stage == "active")
         room = MESSAGE_ITEMS_BYTES - json_bytes(listed)
-        some = tuple(next(chunked((one for one in found if self._fits(one, turn)), json_bytes, room), ()))
+        fitting = (one for one in found if self._fits(one, turn))
+        some = tuple(next(chunked(fitting, json_bytes, room, DEFINITIONS_PER_MESSAGE), ()))
         if wanted and not some:
             return
         self._serial += 1

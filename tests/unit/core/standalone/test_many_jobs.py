@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import cProfile
+from collections import Counter
 from collections.abc import Callable
 
 import pytest
 
 from meshcron.core import events
+from meshcron.core.agent import APPLY_ROWS, Agent
+from meshcron.core.ledger.interface import Committed
+from meshcron.core.turn import Turn
 from meshcron.domain import commands
 from meshcron.domain.model import Job
 from tests.unit.core.lab import Lab
@@ -57,6 +61,20 @@ def test_jobs_that_are_deleted_together_leave_without_pauses() -> None:
     together(lab, [commands.DeleteJob(f"job-{at}") for at in range(150)])
     lab.advance(0.5)
     assert (lab.agent.standalone.holds, lab.agent.state.holders.by_job) == ({}, {})
+
+
+def test_entries_that_are_committed_together_are_applied_in_short_turns(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each of these jobs writes several rows, so a slice of 200 entries would have over a thousand."""
+    applied: Counter[Turn] = Counter()
+    real = Agent._apply
+
+    def counted(agent: Agent, committed: Committed, turn: Turn) -> None:
+        real(agent, committed, turn)
+        applied[turn] = len(turn.rows)
+
+    monkeypatch.setattr(Agent, "_apply", counted)
+    assert len(with_jobs(300).agent.standalone.holds) == 300
+    assert APPLY_ROWS <= max(applied.values()) < 1.2 * APPLY_ROWS
 
 
 @pytest.mark.parametrize("event", ["a slot is free", "a heartbeat is compared"])
