@@ -223,15 +223,15 @@ def remove(client: Client, screen: Screen, name: str) -> None:
 
     Another machine takes over its vote, and its active runs get 10 minutes to finish. It keeps the cluster key.
     """
-    held = [job["name"] for job in optional_list(client, "standalone") if name in job["machines"]]
-    is_cut_off = held and name in offline_machines(client)
+    jobs = optional_list(client, "standalone") if name in offline_machines(client) else []
+    held = [job["name"] for job in jobs if name in job["machines"]]
     try:
         response = client.call("DELETE", url_path("members", name))
     except ApiFailure as error:
         raise _with_nearest(client, name, error) from None
     _left(screen, response.value)
     screen.line("The machine still has the cluster key, and can use it to join again.")
-    if is_cut_off:
+    if held:
         screen.warning(f"{name} is offline, and keeps running {listed(held)} until it is back or its agent is stopped")
     _warn_of_stranded(client, screen)
 
