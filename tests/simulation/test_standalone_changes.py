@@ -137,6 +137,7 @@ def test_changed_secret_reaches_the_machine() -> None:
     assert [one.sealed for one in hold.spec.secrets] == ["first-value"]
     site.heal()
     assert [one.sealed for one in hold.spec.secrets] == ["second-value"]
+    assert rows_with(site.worker, "first-value") == []
 
 
 @pytest.mark.parametrize("lasts", [0.01, 3])

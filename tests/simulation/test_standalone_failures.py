@@ -97,6 +97,19 @@ def test_move_as_the_holder_dies_waits_for_its_removal(move: dict[str, object]) 
     assert is_gapless(site.ticks(uid, site.voter))
 
 
+@pytest.mark.parametrize("move", MOVES)
+def test_move_as_the_holder_dies_is_notified(move: dict[str, object]) -> None:
+    """Nobody runs the job now, and that must not go unnoticed."""
+    site = Site()
+    site.add_receiver()
+    uid = site.add(schedule=every(5), start_deadline_us=10 * SECOND_US)
+    site.run_to(1, of=5)
+    site.worker.crash()
+    site.edit(uid, **move)
+    site.run(35)
+    assert site.notices().count(("missed", "host1")) == 1
+
+
 def test_move_there_and_back_before_the_holder_has_stopped() -> None:
     site = Site()
     uid = site.add()
@@ -274,10 +287,9 @@ def test_recover_repeats_no_tick(holder: int) -> None:
     site.world.heal()
     recover(site.voter)
     site.run(30)
-    ticks = site.ticks(uid)
-    assert ticks == sorted(set(ticks))
-    assert ticks[-1] > site.now - 2
-    assert site.records(uid, Status.SUCCESS)[-1].scheduled_wall_us > (site.now - 2) * SECOND_US
+    site.finish(uid)
+    assert site.ticks(uid)[-1] > site.now - 2
+    site.check_counted(uid)
 
 
 def test_recover_does_not_take_a_lost_job_for_a_new_one() -> None:
@@ -340,6 +352,37 @@ def test_clock_of_a_boot_in_the_past_repeats_no_fixed_time() -> None:
     assert site.ticks(uid) == [tick]
     assert site.worker.agent.standalone.jobs()[0].next_wall_us == tick * SECOND_US + DAY_US
     site.check_counted(uid)
+
+
+@pytest.mark.parametrize("jump_us", [365 * DAY_US, -365 * DAY_US, -20 * SECOND_US])
+def test_clock_of_the_leader_jumps_and_an_edit_does_not_stop_the_machine(jump_us: int) -> None:
+    site = Site()
+    uid = site.add()
+    site.run(2)
+    site.voter.turn_clock(jump_us)
+    site.run(8)
+    site.edit(uid, command="changed")
+    site.voter.turn_clock(-jump_us)
+    site.run(12)
+    site.finish(uid)
+    assert is_gapless(site.ticks(uid))
+    assert site.ticks(uid)[-1] > site.now - 2
+    site.check_complete(uid)
+
+
+@pytest.mark.parametrize("is_new", [False, True])
+def test_clock_of_the_leader_is_ahead_as_a_schedule_is_saved(is_new: bool) -> None:
+    """The times up to that of the wrong clock must not count as done."""
+    site = Site()
+    if not is_new:
+        site.add(schedule="@daily")
+    site.voter.turn_clock(365 * DAY_US)
+    site.run(8)
+    uid = site.add(schedule="0 1 8 * * *")
+    site.run(2)
+    site.voter.turn_clock(-365 * DAY_US)
+    tick = site.run_to(1, of=60)
+    assert site.ticks(uid) == [tick]
 
 
 def test_clock_that_was_ahead_does_not_hide_a_later_silence() -> None:
@@ -419,11 +462,11 @@ def test_returning_laptop_is_no_recovery_of_another_machine() -> None:
     uid = site.add(schedule=every(5))
     site.fails = lambda host: host is site.workers[0]
     site.cut_off(30)
-    site.heal(70)
+    site.heal(20)
     assert set(site.notices()) == {("failure", "host1")}
     assert site.job(uid).last_status == "failed"
     site.fails = lambda _host: False
-    site.run(300)
+    site.run(20)
     assert [one for one in site.notices() if one[0] != "failure"] == [("recovery", "host1")]
     assert site.job(uid).last_status == "success"
 
@@ -431,7 +474,7 @@ def test_returning_laptop_is_no_recovery_of_another_machine() -> None:
 # 10. A cloned disk or a restored snapshot
 
 
-@pytest.mark.parametrize("during_a_run", [False])
+@pytest.mark.parametrize("during_a_run", [False, True])
 def test_restored_snapshot_repeats_no_reported_tick(during_a_run: bool) -> None:
     """The leader tells the machine how far it had got. A run that the old disk has as unfinished keeps its result."""
     site = Site()
@@ -447,6 +490,18 @@ def test_restored_snapshot_repeats_no_reported_tick(during_a_run: bool) -> None:
     assert is_gapless(site.ticks(uid), 5)
     assert site.ticks(uid)[-1] > site.now - 8
     site.check_complete(uid, 5)
+
+
+def test_suspended_machine_asks_the_leader_before_it_catches_up() -> None:
+    site = Site()
+    uid = site.add(schedule=every(30))
+    site.cut_off()
+    site.worker.pause(45 * SECOND_US)
+    site.run(5)
+    site.edit(uid, disabled=True)
+    site.run(42)
+    site.heal(10)
+    assert site.starts == []
 
 
 def test_clone_beside_the_original_starts_nothing() -> None:

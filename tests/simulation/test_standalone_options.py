@@ -100,6 +100,18 @@ def test_tick_in_a_pause_is_not_caught_up_by_a_machine_that_was_off(scope: str) 
     assert [("paused" in reason, count) for reason, count in site.skips(uid)] == [(True, 1)]
 
 
+def test_edit_during_a_pause_of_the_cluster_records_no_tick_twice() -> None:
+    site = Site()
+    uid = site.add()
+    site.run_to(1.2)
+    pause(site, uid, "cluster", 0)
+    site.run_to(2.1)
+    site.edit(uid, command="changed")
+    pause(site, uid, "cluster", None)
+    site.run(2)
+    assert {one.agent for one in site.records(uid)} == {"host1"}
+
+
 def test_pause_of_a_tag_spares_the_other_machines() -> None:
     site = Site()
     uid = site.add(tags=None)

@@ -52,6 +52,8 @@ class Hold:
 
     def __init__(self, mark: Mark, definition: Definition | None = None) -> None:
         self.mark = mark
+        self.sent_number = mark.number
+        """No later report has left this machine. If the leader has one, the disk was rolled back."""
         self.state = JobState(BLANK_JOB, mark.uid, 0, 0, 0, mark.cursor_wall_us, mark.next_wall_us)
         """The position in the schedule, in the form that the tick rules read."""
         self.state.decided = mark.decided

@@ -158,6 +158,8 @@ class LocalScheduler:
         if not is_same and 0 < state.next_wall_us <= until_us:
             self._skip(hold, self.rules.skip(state, until_us, MISSED), turn)
         hold.define(new, turn)
+        if old and old.secrets != new.secrets:
+            self._runner.erase_specs({new.uid}, turn)
         if not is_same:
             cursor_us = max(state.cursor_wall_us, new.since_wall_us)
             hold.jump(cursor_us, cursor_us)

@@ -111,6 +111,7 @@ class Standalone:
             self._scheduler.rules.landed_wall_us = now.wall_us
             if self.holds:
                 self._wait_until_boot_us, self.digest, self._unsaved = now.boot_us + WAIT_US, UNCONFIRMED, None
+                self._send_boot_us = self._wait_until_boot_us  # new reports would hide a rollback
         self._wall_us = now.wall_us
 
     # Definitions
@@ -131,8 +132,8 @@ class Standalone:
         wanted = [one.uid for one in message.listed if not self._take(one, given.get(one.uid), message.wall_us, turn)]
         if wanted and (given or not message.definitions):
             turn.at_once(Send(sender, LocalReports(turn.now.wall_us, wanted=tuple(wanted))))
-        elif not wanted:
-            self._wait_until_boot_us = 0
+        elif not wanted and self._wait_until_boot_us:
+            self._wait_until_boot_us = self._send_boot_us = 0
         self._erase_specs(turn)
         self._scheduler.look_again()
         self._unsaved = sum(hold.mark.digest for hold in self.holds.values()), 0
@@ -140,8 +141,8 @@ class Standalone:
     def _take(self, listed: Listed, given: Definition | None, leader_wall_us: int, turn: Turn) -> bool:
         """Bring one job up to date. Returns False if that needs its definition."""
         hold = self.holds.get(listed.uid)
-        if hold and listed.number > hold.mark.number:
-            hold.mark.number = listed.number
+        if hold and listed.number > hold.sent_number:
+            hold.sent_number, hold.mark.number = listed.number, max(listed.number, hold.mark.number)
             self._scheduler.follow_leader(hold, listed.reported_wall_us)
             hold.save(turn)
         if hold and hold.mark.digest == listed.digest:
@@ -151,8 +152,7 @@ class Standalone:
         is_first = hold is None
         if hold is None:
             mark = Mark(listed.uid, self._runner.fencing.cluster, self._settings.node_id, listed.grant)
-            hold = self.holds[listed.uid] = Hold(mark)
-            mark.number = listed.number
+            hold = self.holds[listed.uid] = Hold(replace(mark, number=listed.number))
         hold.mark.digest = listed.digest
         floor_us = 0 if listed.is_new else max(leader_wall_us, listed.reported_wall_us)
         if given is None:
@@ -241,6 +241,8 @@ class Standalone:
     def _send(self, turn: Turn) -> None:
         self._send_boot_us = turn.now.boot_us + RESEND_US
         items = tuple(self.backlog.oldest(lambda uid: self.holds[uid].mark.grant))
+        for hold in (self.holds[one.uid] for one in items):
+            hold.sent_number = hold.mark.number
         turn.after_writes(Send(self._runner.leader, LocalReports(turn.now.wall_us, items)))
 
     def acknowledged(self, message: ReportAck, turn: Turn) -> None:

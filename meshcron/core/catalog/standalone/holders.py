@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from meshcron.core.catalog.entry_context import EntryContext
 from meshcron.core.catalog.members import NAME_TAKEN
 from meshcron.core.catalog.notify.notifications import Notifications
-from meshcron.core.catalog.state.state import State
+from meshcron.core.catalog.state.state import JobState, State
 from meshcron.core.catalog.ticks import jump_cursor
 from meshcron.domain.model import Execution, Job, Member, Status, effective_tags, execution_id, has_tags, local_run_id
 from meshcron.domain.reasons import NO_REPORT
@@ -40,6 +40,12 @@ def should_hold(state: State, job: Job, member: int) -> bool:
     if not job.standalone or found.leaving or NAME_TAKEN in found.name or member not in state.described:
         return False
     return has_tags(job.tags or {}, *machine_tags(state, member))
+
+
+def unreported_tick(job: JobState, holder: Holder) -> int:
+    """Return the oldest tick without a report, or 0. The cursor of a job rests while it returns to the leader."""
+    is_returning = not job.job.standalone and holder.reported_wall_us < job.next_wall_us
+    return holder.due_wall_us or (job.next_wall_us if is_returning else 0)
 
 
 class Holders:
@@ -219,14 +225,13 @@ class Holders:
         """Notify once that a holder has not reported a tick. Its next report tells what has happened."""
         for uid, member in entry.items:
             job, holder = self._state.jobs.get(uid), self._state.holders.get(uid, member)
-            if job and holder and holder.due_wall_us and not holder.is_silent:
-                self.put(replace(holder, is_silent=True))
+            if job and holder and (due_us := unreported_tick(job, holder)) and not holder.is_silent:
+                self.put(replace(holder, due_wall_us=due_us, is_silent=True))
                 self._context.applied.touched.add(uid)
                 why = "; it may have run"
                 if holder.stage == "waiting":
                     leaving = ", ".join(one.name for one in self._state.holders.of(uid) if one.stage == "leaving")
                     why = f", which waits until {leaving} has stopped the job"
-                due_us = holder.due_wall_us
                 about = self.range_of(holder, 0, due_us, due_us, 1, Status.LOST, f"{NO_REPORT}{holder.name}{why}")
                 self._notifications.silent(job, about, entry.cluster_us)
         return None

@@ -69,10 +69,14 @@ class LocalRuns:
             self._holders.release(holder, cursor_us)
 
     def _run(self, job: JobState | None, holder: Holder, report: Report, cluster_us: int, *, is_old: bool) -> None:
-        """Record the start or the result of a run. The run may be on record already, as running or as lost."""
+        """Record the start or the result of a run. The run may be on record already, as running or as lost.
+
+        If its record is final, the report comes from a disk that was rolled back, and changes nothing.
+        """
         run_id = local_run_id(holder.uid, holder.node_id, report.run)
         id_ = execution_id(self._state.cluster, run_id, holder.node_id, 1)
-        if job and id_ not in self._state.open and id_ not in self._state.late:
+        was_recorded = report.result and report.started_wall_us and report.run < holder.number
+        if job and not was_recorded and id_ not in self._state.open and id_ not in self._state.late:
             is_stored = report.result is not None or self._state.definition(job.uid, report.revision) is not None
             execution = Execution(
                 id=id_,

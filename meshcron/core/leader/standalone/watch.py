@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import islice
 
+from meshcron.core.catalog.standalone.holders import unreported_tick
 from meshcron.core.catalog.state.state import JobState, State
 from meshcron.core.chunks import chunked
 from meshcron.core.clocks import ClusterClock
@@ -65,5 +66,5 @@ class StandaloneWatch:
                 yield from (
                     (uid, one.member)
                     for one in holders.values()
-                    if 0 < one.due_wall_us < before_us and not one.is_silent
+                    if 0 < unreported_tick(job, one) < before_us and not one.is_silent
                 )
