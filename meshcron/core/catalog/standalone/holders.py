@@ -95,15 +95,16 @@ class Holders:
     def _roster_changed(self, entry: entries.Entry) -> None:
         state = self._state
         wall_us = max(state.clock.cluster_us, getattr(entry, "cluster_us", 0)) + state.clock.offset_us
+        why = "the machine was removed"
         if isinstance(entry, entries.Recovered):  # the lost entries may have had any report, and any holder
-            wall_us = entry.until_wall_us
+            wall_us, why = entry.until_wall_us, "the cluster was recovered"
             for holder in (one for uid in sorted(state.holders.by_job) for one in state.holders.of(uid)):
                 self.put(replace(holder, is_new=False))
         for number in sorted(state.holders.by_member):
             member = state.members.get(number)
             if member is None or NAME_TAKEN in member.name:
                 for holder in state.holders.on(number):
-                    self._lose(holder, wall_us)
+                    self._lose(holder, wall_us, why)
         if isinstance(entry, entries.MemberPut | entries.TagsAssigned):
             node_id = entry.member.node_id if isinstance(entry, entries.MemberPut) else entry.node_id
             self._members_changed(number for number, one in state.members.items() if one.node_id == node_id)
@@ -148,16 +149,18 @@ class Holders:
         holder = Holder(uid, member.number, member.node_id, member.name, "waiting", since_wall_us, is_new=is_new)
         self.put(replace(holder, job_name=self._state.jobs[uid].job.name))
 
-    def _lose(self, holder: Holder, wall_us: int) -> None:
+    def _lose(self, holder: Holder, wall_us: int, why: str) -> None:
         """Drop the holder on a machine that is gone, and record the ticks that it has not reported as lost."""
-        job = self._state.jobs.get(holder.uid)
+        job, last = self._state.jobs.get(holder.uid), min(holder.reported_wall_us, wall_us)
         if job and holder.stage != "waiting":
             is_due = holder.reported_wall_us < job.next_wall_us <= wall_us  # the cursor rests while a job returns
             if first := holder.due_wall_us or (job.next_wall_us if is_due else 0):
                 last = max(first, wall_us if is_due else job.cursor_wall_us)
-                reason = f"{NO_REPORT}{holder.name}; the machine was removed"
-                self.record(holder, first, last, int(first == last), Status.LOST, reason)
+                self.record(holder, first, last, int(first == last), Status.LOST, f"{NO_REPORT}{holder.name}; {why}")
         self.release(holder, wall_us)
+        if job and holder.uid not in self._state.holders.by_job and last > job.cursor_wall_us:
+            job.cursor_wall_us = last  # the leader's scheduler takes over, and must not record these ticks again
+            self._context.rows.append(job.state_row())
 
     def record(self, holder: Holder, first: int, last: int, count: int, status: Status, reason: str) -> Execution:
         """Store one record for a range of ticks on a holder's machine."""
