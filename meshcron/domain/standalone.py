@@ -70,6 +70,8 @@ class Holder(Struct, frozen=True, omit_defaults=True):
     """The job's current definition applies to later ticks."""
     grant: int = 0
     """Identifies the entry by which it became active. Reports about an earlier time as a holder are ignored."""
+    decided: tuple[tuple[int, int], ...] = ()
+    """The ranges of times that the job had decided by then. A machine without a mark starts with them."""
     is_new: bool = False
     """True while it is certain that the machine has started no later tick, even under an earlier node id."""
     number: int = 0

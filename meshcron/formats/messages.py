@@ -182,6 +182,7 @@ class Definition(Struct, frozen=True, kw_only=True, omit_defaults=True):
     job: Job
     created_wall_us: int
     since_wall_us: int
+    decided: tuple[tuple[int, int], ...]
     kept: int
     """How many of the job's reports the machine keeps."""
     secrets: tuple[SealedSecret, ...] = ()

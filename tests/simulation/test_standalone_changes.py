@@ -10,7 +10,7 @@ import pytest
 from meshcron.core import events
 from meshcron.core.leader.placement.intents import NO_MATCH
 from meshcron.domain import commands
-from meshcron.domain.constants import SECOND_US
+from meshcron.domain.constants import DAY_US, INDEFINITE_US, SECOND_US
 from meshcron.domain.model import Job, Resource, Status, StoredSecret
 from meshcron.domain.standalone import Counts
 from meshcron.errors import Conflict, InvalidRequest
@@ -343,3 +343,54 @@ def test_malformed_reports_change_nothing_of_other_machines(about: str) -> None:
     assert others() == before
     assert foreign not in site.worker.agent.standalone.holds
     assert bool(site.records(own)) == (about == "own")
+
+
+def test_a_job_that_was_handed_over_while_the_leaders_clock_was_ahead_runs() -> None:
+    """The machine inherits the times that the leader has decided, and not the year that its clock has jumped over."""
+    site = Site()
+    uid = put(site.world, "job", "0,10,20,30,40,50 0-59 0-23 * * *", tags=WORKERS)
+    site.voter.turn_clock(365 * DAY_US)
+    site.run(15)
+    site.edit(uid, standalone=True)
+    site.voter.turn_clock(-365 * DAY_US)
+    site.run(15)
+    site.starts.clear()
+    site.run(30)
+    assert len(site.ticks(uid)) == 3
+
+
+def test_a_job_that_was_handed_over_while_the_leaders_clock_was_behind_repeats_nothing() -> None:
+    """By the machine's clock, the last run is due after the hand-over, and would be caught up."""
+    site = Site()
+    uid = put(site.world, "job", "0 0-59 0-23 * * *", tags=WORKERS)
+    tick = site.run_to(15, of=60)
+    site.voter.turn_clock(-3 * DAY_US)
+    site.run(10)
+    site.edit(uid, standalone=True)
+    site.run(45)
+    assert [one for one in site.ticks(uid) if one >= tick] == [tick, tick + 60]
+
+
+def test_removing_a_machine_loses_no_run_of_a_paused_job() -> None:
+    site = Site()
+    uid = site.add(paused_until=INDEFINITE_US)
+    site.cut_off(10)
+    site.do(commands.RemoveMember(site.worker.name))
+    site.run(5)
+    assert (site.holders(uid), site.records(uid, Status.LOST)) == ([], [])
+
+
+@pytest.mark.parametrize("change", [{"standalone": False}, {"tags": {"at": "2"}}], ids=["to the leader", "to another"])
+def test_a_job_that_leaves_its_machine_while_the_leaders_clock_is_behind_repeats_nothing(
+    change: dict[str, Any],
+) -> None:
+    site = Site(workers=2)
+    uid = site.add(schedule="0 0-59 0-23 * * *", tags={"at": "1"})
+    site.voter.turn_clock(-3 * DAY_US)
+    site.run(10)
+    tick = site.run_to(15, of=60)
+    site.edit(uid, **change)
+    site.run(2)
+    site.voter.turn_clock(3 * DAY_US)
+    site.run(50)
+    assert [one for one in site.ticks(uid) if one >= tick] == [tick, tick + 60]

@@ -127,7 +127,7 @@ class Jobs:
             del self._state.revisions[key]
         keys: tuple[tuple[int, int], ...] = (*revisions, (state.uid, state.revision))
         self._context.rows += [Drop("jobs", keys), Drop("job_states", (state.uid,))]
-        if state.decided.since_wall_us is not None:
+        if state.decided.since_wall_us is not None or state.decided.ranges:
             self._context.rows.append(Drop("meta", (f"{DECIDED}{state.uid}",)))
 
     def prune(self, entry: entries.Prune) -> object:

@@ -58,6 +58,7 @@ class Definitions:
             job=job.job,
             created_wall_us=job.created_wall_us,
             since_wall_us=holder.since_wall_us,
+            decided=holder.decided,
             kept=min(KEPT_MAX, max(KEPT_MIN, share)),
             secrets=sealed_for(job.job, state.resources),
             pauses=state.pauses,
@@ -69,7 +70,10 @@ class Definitions:
         """Return the digest of a holder's definition. One that is leaving has no definition, and its grant instead."""
         if holder.stage != "active":
             return holder.grant and holder.grant ^ (holder.uid << 24)
-        known, key = self._digests.setdefault(holder.uid, {}), (holder.grant, holder.since_wall_us, paused_tags)
+        known, key = (
+            self._digests.setdefault(holder.uid, {}),
+            (holder.grant, holder.since_wall_us, holder.decided, paused_tags),
+        )
         if key not in known:
             hashed = hashlib.sha256(msgspec.json.encode(self.definition(holder))).digest()
             known[key] = int.from_bytes(hashed[:6], "big")

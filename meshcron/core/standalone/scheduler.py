@@ -10,6 +10,7 @@ from meshcron.core.runner.runner import STARTS_PER_TURN, Runner
 from meshcron.core.schedule.quiet import Quiet
 from meshcron.core.standalone.backlog import Backlog
 from meshcron.core.standalone.holds import Hold
+from meshcron.core.tick_rules import Decided
 from meshcron.core.turn import Turn
 from meshcron.domain.constants import INDEFINITE_US
 from meshcron.domain.model import execution_id, local_run_id
@@ -141,6 +142,7 @@ class LocalScheduler:
     def begin(self, hold: Hold, new: Definition, floor_wall_us: int, turn: Turn) -> None:
         """Start to schedule a job that has no mark. No tick up to `floor_wall_us` starts, by either clock."""
         hold.define(new, turn)
+        hold.state.decided = Decided(new.decided, new.since_wall_us)
         hold.state.cursor_wall_us = max(new.since_wall_us, floor_wall_us)
         if floor_wall_us and turn.now.wall_us > hold.state.cursor_wall_us:
             hold.jump(turn.now.wall_us, turn.now.wall_us)

@@ -12,14 +12,15 @@ from msgspec.structs import replace
 from meshcron.core.catalog.entry_context import EntryContext
 from meshcron.core.catalog.members import NAME_TAKEN
 from meshcron.core.catalog.notify.notifications import Notifications
-from meshcron.core.catalog.state.state import JobState, State
+from meshcron.core.catalog.state.state import DECIDED, JobState, State, json_text
 from meshcron.core.catalog.ticks import jump_cursor
+from meshcron.core.tick_rules import Range, with_range
 from meshcron.domain.model import Execution, Job, Member, Status, effective_tags, execution_id, has_tags, local_run_id
 from meshcron.domain.reasons import NO_REPORT
 from meshcron.domain.results import problem_of
 from meshcron.domain.standalone import Holder
 from meshcron.formats import entries
-from meshcron.formats.rows import ExecutionRow
+from meshcron.formats.rows import ExecutionRow, MetaRow
 
 SETTINGS = entries.Pause | entries.ClockStep | entries.ResourcePut | entries.ResourceDelete
 """The entries that can change the pauses, calendars or secrets of any job."""
@@ -46,6 +47,11 @@ def unreported_tick(job: JobState, holder: Holder) -> int:
     """Return the oldest tick without a report, or 0. The cursor of a job rests while it returns to the leader."""
     is_returning = not job.job.standalone and holder.reported_wall_us < job.next_wall_us
     return holder.due_wall_us or (job.next_wall_us if is_returning else 0)
+
+
+def _decided(job: JobState, until_wall_us: int) -> tuple[Range, ...]:
+    """Return the times that a job has decided, as if its cursor were at `until_wall_us`."""
+    return replace(job, cursor_wall_us=until_wall_us).decided_after(until_wall_us, until_wall_us).ranges
 
 
 class Holders:
@@ -84,7 +90,7 @@ class Holders:
         if job := self._state.jobs.get(uid):
             for holder in self._state.holders.of(uid):
                 since_us = max(job.cursor_wall_us, holder.since_wall_us if holder.stage == "waiting" else 0)
-                self.put(replace(holder, since_wall_us=since_us))
+                self.put(replace(holder, since_wall_us=since_us, decided=_decided(job, since_us)))
         self._assign(uid, sorted(self._state.members), is_new=True)
 
     def _members_changed(self, members: Iterable[int]) -> None:
@@ -139,21 +145,34 @@ class Holders:
             if holder.member in state.members and should_hold(state, job.job, holder.member):  # it was chosen again
                 self._add(holder.uid, state.members[holder.member], holder.since_wall_us, is_new=True)
             for other in (one for one in state.holders.of(holder.uid) if one.stage == "waiting"):
-                self.put(replace(other, since_wall_us=max(other.since_wall_us, until_wall_us)))
+                since_us = max(other.since_wall_us, until_wall_us)
+                decided = with_range(other.decided, (other.since_wall_us, since_us), since_us)
+                self.put(replace(other, since_wall_us=since_us, decided=decided))
             if not job.job.standalone and until_wall_us > job.cursor_wall_us:
                 job.cursor_wall_us = until_wall_us
                 self._context.rows.append(job.state_row())
         self._assign(holder.uid, [], is_new=False)
 
+    def keep_ahead(self, uid: int, cursor_wall_us: int) -> None:
+        """Remember the last ticks of a leaving machine whose clock is far ahead. The cluster's may be the wrong one."""
+        if job := self._state.jobs.get(uid):
+            recent = cursor_wall_us - job.job.start_deadline_us, cursor_wall_us
+            job.decided = replace(job.decided, ranges=with_range(job.decided.ranges, recent, job.cursor_wall_us))
+            self._context.rows.append(MetaRow(f"{DECIDED}{uid}", json_text(job.decided)))
+            for other in (one for one in self._state.holders.of(uid) if one.stage == "waiting"):
+                self.put(replace(other, decided=with_range(other.decided, recent, other.since_wall_us)))
+
     def _add(self, uid: int, member: Member, since_wall_us: int, *, is_new: bool) -> None:
         holder = Holder(uid, member.number, member.node_id, member.name, "waiting", since_wall_us, is_new=is_new)
-        self.put(replace(holder, job_name=self._state.jobs[uid].job.name))
+        job = self._state.jobs[uid]
+        self.put(replace(holder, job_name=job.job.name, decided=_decided(job, since_wall_us)))
 
     def _lose(self, holder: Holder, wall_us: int, why: str) -> None:
         """Drop the holder on a machine that is gone, and record the ticks that it has not reported as lost."""
         job, last = self._state.jobs.get(holder.uid), min(holder.reported_wall_us, wall_us)
         if job and holder.stage != "waiting":
             is_due = holder.reported_wall_us < job.next_wall_us <= wall_us  # the cursor rests while a job returns
+            is_due &= not (self._state.paused or job.next_wall_us < job.job.paused_until)
             if first := holder.due_wall_us or (job.next_wall_us if is_due else 0):
                 last = max(first, wall_us if is_due else job.cursor_wall_us)
                 self.record(holder, first, last, int(first == last), Status.LOST, f"{NO_REPORT}{holder.name}; {why}")
