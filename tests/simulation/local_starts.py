@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections import Counter, defaultdict
 
 from msgspec import Struct
@@ -12,7 +11,7 @@ from meshcron.core.schedule.job_schedule import job_schedule
 from meshcron.core.standalone import backlog, definitions
 from meshcron.domain.constants import MINUTE_US, SECOND_US
 from meshcron.domain.model import Execution, Job, Status, has_tags
-from meshcron.domain.reasons import MERGED
+from meshcron.domain.standalone import merged_counts
 
 WAIT_US = 8 * SECOND_US
 """How long a holder may wait for the leader after a start, a suspend or a jump of its clock."""
@@ -259,7 +258,7 @@ class LocalStarts:
     def _check_counted(self, host, uid, records):
         """36: each start has its own record, or is one of the runs that a merged record counts."""
         world, own = self._world, {one.id: one for one in records}
-        merged = sum(sum(map(int, re.findall(r"\d+", one.reason)[:2])) for one in records if _is_merged(one))
+        merged = sum(counts.succeeded + counts.failed for one in records if (counts := merged_counts(one.reason)))
         without = 0
         for id_, (_, definition, active_us) in self._decided.items():
             is_over = id_ not in host.processes and world.now_us - active_us > REPORTED_US
@@ -274,7 +273,7 @@ class LocalStarts:
         grants = sum(one[:2] == (job.uid, host.node_id) for one in self._granted)
         if self._machines[host].is_turned or len(self._timings[job.uid]) > 1 or grants != 1 or not records:
             return
-        singles = Counter(one.scheduled_wall_us for one in records if one.count == 1 and not _is_merged(one))
+        singles = Counter(one.scheduled_wall_us for one in records if one.count == 1 and not merged_counts(one.reason))
         assert max(singles.values(), default=1) == 1, f"10: a tick of {job.job.name} has two records on {host.name}"
         ranges = [(one.scheduled_wall_us, one.until_wall_us) for one in records if one.until_wall_us]
         started = {
@@ -285,10 +284,6 @@ class LocalStarts:
             is_decided = tick in singles or tick in started or any(first <= tick <= until for first, until in ranges)
             assert is_decided, f"10: the tick {tick} of {job.job.name} has no record on {host.name}"
             tick = _tick_after(job, tick)
-
-
-def _is_merged(record):
-    return record.reason.startswith(MERGED)
 
 
 def _tick_after(defined, wall_us):

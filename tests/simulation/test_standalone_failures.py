@@ -517,3 +517,15 @@ def test_clone_beside_the_original_starts_nothing() -> None:
     site.finish(uid)
     assert is_gapless(site.ticks(uid))
     site.check_complete(uid)
+
+
+def test_a_lost_run_is_counted_once_if_its_job_was_disabled_meanwhile() -> None:
+    site = Site()
+    site.lasts = 20
+    uid = site.add(schedule=every(60))
+    site.run_to(1, of=60)
+    site.cut_off(15)
+    assert len(site.records(uid, Status.LOST)) == 1
+    site.edit(uid, disabled=True)
+    site.heal(10)
+    site.check_counted(uid)

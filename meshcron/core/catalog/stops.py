@@ -8,7 +8,7 @@ from meshcron.domain.commands import StopResponse
 from meshcron.domain.model import Status
 from meshcron.errors import UnknownExecution
 from meshcron.formats import entries
-from meshcron.formats.pending import Pending, Progress, WaitingRun, execution_key, retry_key
+from meshcron.formats.pending import LateResult, Pending, Progress, WaitingRun, execution_key, retry_key
 from meshcron.formats.protocol import Change
 from meshcron.formats.rows import Drop
 
@@ -28,7 +28,9 @@ class Stops:
         """Cancel all pending runs of a job. They are recorded as `skipped`, except with `quietly` (for a deleted
         job)."""
         for value in self._state.pending_for(state.uid):
-            if quietly or not isinstance(value, Progress):  # it belongs to executions that may still be running
+            # These belong to executions that may still be running. A standalone job's machine reports each one.
+            is_kept = isinstance(value, Progress) or (isinstance(value, LateResult) and value.lost.is_local)
+            if quietly or not is_kept:
                 self._cancel(state, value, quietly=quietly)
 
     def _cancel(self, state: JobState, value: Pending, *, quietly: bool = False) -> None:
