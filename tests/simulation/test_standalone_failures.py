@@ -529,3 +529,18 @@ def test_a_lost_run_is_counted_once_if_its_job_was_disabled_meanwhile() -> None:
     site.edit(uid, disabled=True)
     site.heal(10)
     site.check_counted(uid)
+
+
+def test_catch_ups_that_wait_for_a_long_run_do_not_hold_up_other_jobs() -> None:
+    """Finding a job's hundred catch-ups takes the whole budget of a turn."""
+    site = Site()
+    site.add("behind", concurrency="forbid", catch_up="all")
+    other = site.add("other", every(2), concurrency="allow", catch_up="skip")
+    site.worker.crash()
+    site.run(120)
+    site.lasts = 1.5
+    site.worker.start()
+    last_event = site.world.events + 2000
+    site.world.run_until(lambda: site.world.events > last_event, 6)
+    assert site.world.events <= last_event, "the agent does not rest"
+    assert site.ticks(other)[-1] > site.now - 3

@@ -34,6 +34,8 @@ class LocalScheduler:
         """The holds whose due tick waits for a slot, or for the end of a run. The oldest tick is last."""
         self._freed = 0
         """`Runner.freed` when they were last tried."""
+        self._waiting: set[Hold] = set()
+        """The holds whose catch-up waits for the end of a run. Deciding it again could use up every turn."""
 
     def advance(self, turn: Turn) -> None:
         """Decide the ticks that are due, oldest first, as far as one turn allows."""
@@ -47,13 +49,15 @@ class LocalScheduler:
         busy_jobs, blocked = cache(runner.busy_jobs), []
         while self._due and runner.has_slot:
             if self.rules.spent >= STARTS_PER_TURN:
-                self.look_again()
+                self.next_wall_us = 0
                 break
             hold = self._due.pop()
             is_busy = hold.state.job.concurrency == "forbid" and hold.mark.uid in busy_jobs()
-            if self._decide(hold, turn, is_busy=is_busy):
+            if not (is_busy and hold in self._waiting) and self._decide(hold, turn, is_busy=is_busy):
+                self._waiting.discard(hold)
                 self.next_wall_us = min(self.next_wall_us, _tick_of(hold) or INDEFINITE_US)
             else:
+                self._waiting.add(hold)
                 blocked.append(hold)
         self._due += reversed(blocked)
 
@@ -68,13 +72,14 @@ class LocalScheduler:
         self.next_wall_us = min((tick for tick in map(_tick_of, holds) if tick > wall_us), default=INDEFINITE_US)
 
     def look_again(self) -> None:
-        self.next_wall_us = 0
+        self.next_wall_us, self._waiting = 0, set()
 
     def _step_back(self, hold: Hold, turn: Turn) -> None:
         """Move a job's cursor back to the clock. It remembers the times that it has decided."""
         wall_us = self.rules.landed_wall_us = turn.now.wall_us
         hold.state.next_wall_us = self.rules.tick_after_step(hold.state, wall_us)
         hold.jump(wall_us, wall_us + 1)
+        self._waiting.discard(hold)
         hold.save(turn)
 
     def _decide(self, hold: Hold, turn: Turn, *, is_busy: bool) -> bool:
