@@ -280,7 +280,7 @@ def test_kill_reaches_a_run_and_causes_no_retry(away: int) -> None:
 
 
 def test_only_current_results_are_retried() -> None:
-    """Of the failures during a partition, the newest and those of the last minute are retried."""
+    """Of the failures during a partition, only the newest is retried."""
     site = Site()
     site.fails = lambda _host: True
     uid = site.add(schedule=every(60), retries=1)

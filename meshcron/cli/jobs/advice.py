@@ -78,7 +78,7 @@ def _print_standalone(screen: Screen, job: Job) -> None:
         starts = "starts it by itself" if len(names) == 1 else "start it by themselves"
         screen.line(f"{job['name']}: {listed(names)} {starts}, even without the cluster")
     for note in notes:
-        if note["kind"] in {"waiting", "paused"}:
+        if note["kind"] in {"waiting", "paused"} and job.get("standalone"):
             screen.line(f"{job['name']}: {note_text(screen, note)}")
 
 

@@ -11,11 +11,11 @@ import click
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NOT_FOUND, ApiFailure, Failure
 from meshcron.cli.base.options import ID, NAME, WIDE, filled, job_names, machine_names, with_client, with_screen
-from meshcron.cli.base.screen import Screen, reason_text, terminal_width
+from meshcron.cli.base.screen import Screen, listed, reason_text, terminal_width
 from meshcron.cli.base.tables import EMPTY, Cell, Layout
 from meshcron.cli.base.times import instant, read, short
-from meshcron.cli.jobs.jobs import MACHINE_OFFLINE, SKIPPED, Job, get_job, offline_machines, with_nearest
-from meshcron.cli.jobs.standalone import warn_of_notes
+from meshcron.cli.jobs.jobs import MACHINE_OFFLINE, SKIPPED, Job, find_job, get_job, offline_machines, with_nearest
+from meshcron.cli.jobs.standalone import notes_of, warn_of_notes
 from meshcron.cli.runs.ids import is_id_alone, job_of_open, named_run
 from meshcron.domain import results
 from meshcron.domain.excerpts import excerpt_of
@@ -348,5 +348,10 @@ def _kill_runs(client: Client, name: str) -> list[Killed]:
             if error.exit_code != NOT_FOUND:
                 raise  # not found: it finished in the meantime
     if not killed:
+        if silent := [
+            note["machine"] for note in notes_of(find_job(client, name) or {}) if note["kind"] == "no_report"
+        ]:
+            why = f'no run of "{name}" is on record, but there is no report from {listed(silent)}'
+            raise Failure(f'{why}. "meshcron status" there shows whether it runs; end its process there', NOT_FOUND)
         raise Failure(f'"{name}" is not running; "meshcron history {name}" lists past runs', NOT_FOUND)
     return killed

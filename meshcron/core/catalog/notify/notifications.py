@@ -267,7 +267,7 @@ class Notifications:
             started_wall_us=final.started_wall_us,
             finished_wall_us=final.finished_wall_us,
             output_tail=final.output_tail,
-            count={"failure": track.failures, "missed": track.missed}.get(event, 1),
+            count={"failure": track.failures, "missed": max(1, track.missed)}.get(event, 1),
             last_success_wall_us=ended.last_success_wall_us,
             not_before_us=tick_us if tick_us > now_us else 0,
             paused_after=pausing_failures(ended.job.job) if event == "failure" else "",
@@ -295,7 +295,7 @@ class Notifications:
 
     def silent(self, job: JobState, about: Execution, cluster_us: int) -> None:
         """Queue the notification that the machine of a standalone job has not reported a tick. It has no record."""
-        track = replace(self._track(job), missed=max(1, self._track(job).missed), is_told=True)
+        track = replace(self._track(job), is_told=True)
         if subscriptions := list(subscriptions_of(self._state.receivers, job.job)):
             ended = Ended(job, replace(about, run_id=""), job.last_success_wall_us)
             self._notify(ended, ["missed"], track, subscriptions, cluster_us)

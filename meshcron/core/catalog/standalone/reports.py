@@ -9,7 +9,7 @@ from meshcron.core.catalog.outcomes import Outcomes
 from meshcron.core.catalog.standalone.holders import Holders
 from meshcron.core.catalog.state.state import JobState
 from meshcron.core.tick_rules import REPEAT_US
-from meshcron.domain.constants import MINUTE_US
+from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Execution, Status, execution_id, local_run_id
 from meshcron.domain.reasons import NO_EXIT_STATUS
 from meshcron.domain.standalone import Counts, Holder, SkipRecord
@@ -17,8 +17,9 @@ from meshcron.formats import entries
 from meshcron.formats.messages import JobReports, Report, ResultItem
 from meshcron.formats.rows import ExecutionRow
 
-CURRENT_US = MINUTE_US
-"""For this long, a result still causes retries and starts child jobs although the job has a newer one."""
+CURRENT_US = 10 * SECOND_US
+"""For this long, a result still causes retries and starts child jobs although the job has a newer one. That
+covers an election."""
 
 
 class LocalRuns:

@@ -203,3 +203,9 @@ def test_pause_and_resume_locally(cli: Any, agent: Any) -> None:
     )
     assert [one.body for one in agent.requests] == [{"jobs": ["backup"], "for": 7200.0}, {"jobs": []}]
     assert [cli("pause", "--local", *more).exit_code for more in ((), ("--agent", "nas"))] == [3, 2]
+
+
+def test_kill_does_not_deny_a_run_on_a_silent_machine(cli: Any, agent: Any) -> None:
+    agent.jobs["backup"] = standalone(SILENT)
+    agent.will_answer("GET", "/v1/jobs/backup/runs", Reply(200, []))
+    assert "there is no report from nas" in cli("kill", "backup").stderr
