@@ -544,3 +544,19 @@ def test_catch_ups_that_wait_for_a_long_run_do_not_hold_up_other_jobs() -> None:
     site.world.run_until(lambda: site.world.events > last_event, 6)
     assert site.world.events <= last_event, "the agent does not rest"
     assert site.ticks(other)[-1] > site.now - 3
+
+
+@pytest.mark.parametrize("tag", ["", "role=worker"])
+@pytest.mark.parametrize("is_behind_at_first", [True, False])
+def test_a_pause_stops_a_machine_whose_clock_is_behind(tag: str, is_behind_at_first: bool) -> None:
+    site = Site()
+    uid = site.add()
+    site.run(2)
+    site.worker.turn_clock(-HOUR_US * is_behind_at_first)
+    site.run(10)
+    site.do(commands.SetPaused(paused=True, tag=tag))
+    site.run(1)
+    before = site.ticks(uid)
+    site.worker.turn_clock(-HOUR_US * (not is_behind_at_first))
+    site.run(15)
+    assert site.ticks(uid) == before

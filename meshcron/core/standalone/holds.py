@@ -73,6 +73,13 @@ class Hold:
         self.spec_digest = spec_digest(self.spec)
 
     def define(self, new: Definition, turn: Turn) -> None:
+        """Store a definition. Its current pauses apply at once, even if this machine's clock is behind."""
+        now_us = turn.now.wall_us
+        pauses = tuple((since if until else min(since, now_us), until) for since, until in new.pauses)
+        parts = {
+            tag: replace(one, since_wall_us=min(one.since_wall_us, now_us)) for tag, one in new.paused_parts.items()
+        }
+        new = replace(new, pauses=pauses, paused_parts=parts)
         if self.definition is not None and self.definition.secrets != new.secrets:
             turn.write(LogCut(0, erase=True))
         self._use(new)

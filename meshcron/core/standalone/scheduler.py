@@ -79,6 +79,8 @@ class LocalScheduler:
         wall_us = self.rules.landed_wall_us = turn.now.wall_us
         hold.state.next_wall_us = self.rules.tick_after_step(hold.state, wall_us)
         hold.jump(wall_us, wall_us + 1)
+        if hold.definition:
+            hold.define(hold.definition, turn)
         self._waiting.discard(hold)
         hold.save(turn)
 
