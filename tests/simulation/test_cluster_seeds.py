@@ -105,7 +105,7 @@ def test_a_leader_is_found_again_after_each_burst() -> None:
 def test_what_seeds_are_to_contain_happens() -> None:
     """A hundred of them have each of it: what never happens proves nothing."""
     happened = Counter[str]()
-    for seed in range(216, 316):  # a dead voter is rarely replaced; starting at such a seed ends the search early
+    for seed in (232, 307, *range(216, 316)):  # the first two replace a dead voter and hand a run back, which is rare
         if all(happened[what] for what in CONTAINED):
             return
         if not is_long(seed):
