@@ -13,11 +13,11 @@ from typing import Literal
 import msgspec
 from msgspec import Struct
 
-from meshcron.domain.audit import Note
 from meshcron.domain.commands import Ping
 from meshcron.domain.invitations import Use
 from meshcron.domain.model import Job, LedgerKind, Member, Resource, ResourceKind, Token, Trigger
 from meshcron.domain.notices import Outage
+from meshcron.formats.audit import Note
 from meshcron.formats.messages import JobReports, ResultItem, StartedItem
 from meshcron.formats.wake import Wake
 

@@ -7,12 +7,12 @@ from typing import Protocol
 
 from msgspec import Struct
 
-from meshcron.domain.audit import Record
 from meshcron.domain.commands import JobView, PutJob, RunCounts
 from meshcron.domain.model import Execution, Job, Resource, ResourceKind, Selection, Status, Token
 from meshcron.domain.notices import Delivery
 from meshcron.domain.pauses import Paused
 from meshcron.domain.standalone import Holder, LocalJob
+from meshcron.formats.audit import Record
 from meshcron.formats.pending import WaitingRun
 from meshcron.service.cluster_views import AgentView, MemberView
 

@@ -9,8 +9,8 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
-from meshcron.domain.audit import Record, key_of
 from meshcron.domain.model import OPEN_STATUSES, Execution, Selection, Status
+from meshcron.formats.audit import Record, key_of
 from meshcron.formats.rows import BallotRow, Loaded, MarkRow
 from meshcron.store.log import read_log
 from meshcron.store.shapes import BY_TABLE, executions_from

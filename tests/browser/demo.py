@@ -25,7 +25,6 @@ from meshcron.api.server import ApiServer, serve
 from meshcron.core.due_ticks import next_tick
 from meshcron.core.schedule import schedule as grammar
 from meshcron.core.schedule.job_schedule import job_schedule
-from meshcron.domain.audit import Note, Record
 from meshcron.domain.constants import DAY_US, HOUR_US, SECOND_US
 from meshcron.domain.model import (
     AWAITS_AGENT,
@@ -40,6 +39,7 @@ from meshcron.domain.model import (
     without_counts,
 )
 from meshcron.domain.notices import Delivery, Receiver
+from meshcron.formats.audit import Note, Record
 from meshcron.service.cluster_views import AgentView, MemberView
 from meshcron.service.seen import Acknowledgment, with_seen
 from meshcron.service.sources import Explained

@@ -37,7 +37,7 @@ ROOMS: dict[str, set[str]] = {
     "version": set(),
     "systemd": set(),
     "vault": {"errors"},
-    "domain": {"domain"},
+    "domain": {"domain", "errors"},
     "formats": {"formats", "domain", "errors"},
     "text": {"text", "domain", "errors"},
     "config": {"domain.constants", "text.etcd_url", "text.toml_text", "text.values", "errors", "files"},

@@ -22,9 +22,9 @@ from meshcron.api.access.auth import Need
 from meshcron.api.base.local import LocalConnection
 from meshcron.api.base.operation import Item, Listing, Operation
 from meshcron.api.base.parameters import KEY_CHARS_MAX
-from meshcron.domain.audit import VIA
 from meshcron.errors import Forbidden, InvalidRequest, MeshcronError, NoLeader, OutcomeUnknown
 from meshcron.formats.api_constants import UNIX_USER, without_ping_secret
+from meshcron.formats.audit import VIA
 from meshcron.service.caller import Caller, with_unix_user
 from meshcron.service.forwarder import ADDRESS_HEADER, USER_HEADER
 from meshcron.service.schema.bodies import JsonObject, parse_object, printable

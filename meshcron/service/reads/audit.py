@@ -7,8 +7,8 @@ from typing import Annotated, Any
 
 from msgspec import Struct
 
-from meshcron.domain.audit import VIA, Record
 from meshcron.domain.rotation import KIND as CLUSTER_KEY
+from meshcron.formats.audit import VIA, Record
 from meshcron.pacing import paced
 from meshcron.service.caller import LOCAL, split_local
 from meshcron.service.job_metadata import SEEN

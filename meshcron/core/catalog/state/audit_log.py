@@ -19,11 +19,11 @@ from meshcron.core.catalog.state.idempotency import cached_response
 from meshcron.core.catalog.state.state import State, json_text
 from meshcron.core.ledger.interface import Committed
 from meshcron.domain import commands
-from meshcron.domain.audit import KEY, VIA, Note, Record, key_of
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Job
 from meshcron.domain.pauses import pausing_failures
 from meshcron.formats import entries
+from meshcron.formats.audit import KEY, VIA, Note, Record, key_of
 from meshcron.formats.protocol import Change
 from meshcron.formats.rows import Drop, MetaRow, Row
 from meshcron.text.durations import spaced

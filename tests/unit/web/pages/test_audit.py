@@ -6,10 +6,10 @@ from urllib.parse import quote
 
 import pytest
 
-from meshcron.domain.audit import Note, Record
 from meshcron.domain.constants import DAY_US, INDEFINITE_US
 from meshcron.domain.model import Job
 from meshcron.formats.api_constants import UNIX_USER
+from meshcron.formats.audit import Note, Record
 from meshcron.web.pages.audit import COUNT
 from meshcron.web.widgets.text import Times
 from tests.unit.api.api_fake import NODE_ID, NOW_US

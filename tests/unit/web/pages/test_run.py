@@ -7,8 +7,8 @@ import re
 import pytest
 from msgspec.structs import replace
 
-from meshcron.domain.audit import Note, Record
 from meshcron.domain.model import Job, Status
+from meshcron.formats.audit import Note, Record
 from tests.unit.web.reading import EVIL, page, words
 
 BLANK = Job(name="", schedule="")

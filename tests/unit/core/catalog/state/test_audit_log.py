@@ -6,9 +6,9 @@ import msgspec
 
 from meshcron.core.catalog.state import audit_log
 from meshcron.domain import commands
-from meshcron.domain.audit import KEY, Record
 from meshcron.domain.model import Job
 from meshcron.errors import Conflict
+from meshcron.formats.audit import KEY, Record
 from tests.unit.core.lab import Lab
 
 ACTOR = "deploy@10.0.0.9 via two"
