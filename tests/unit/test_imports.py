@@ -189,7 +189,7 @@ WALLS: dict[str, str] = {
 
 LIBRARIES: dict[str, str] = {
     "click": r"cli/.*",
-    "croniter": r"core/schedule/schedule\.py",
+    "croniter": r"core/schedule/cron_search\.py",
     "icalendar": r"runtime/calendars/ics\.py",
     "nacl": r"vault\.py|formats/backup\.py",
     "platformdirs": r"config\.py",

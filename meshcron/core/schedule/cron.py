@@ -1,4 +1,4 @@
-"""Parses the fields of a cron expression, and generates normalized patterns for croniter (schedule.py).
+"""Parses the fields of a cron expression, and generates normalized patterns for croniter (cron_search.py).
 
 croniter interprets some syntax differently: `7-7` is every minute, `*/1` restricts a day, and `R` is random. It also
 differs for reversed ranges, for `#` combined with the other day field, and for `L` combined with days. The generated

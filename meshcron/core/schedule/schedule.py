@@ -1,35 +1,21 @@
 """Parses a job's schedule and computes its ticks (scheduled times). Nothing here reads a clock or uses random numbers.
 
-croniter does the calendar search. It is given local time as if it were UTC, so it sees no daylight saving changes;
-wall_clock.py handles those. The rules are in docs/schedules.md.
+The rules are in docs/schedules.md.
 """
 
 from __future__ import annotations
 
 import re
 from abc import ABC, abstractmethod
-from collections.abc import Callable
-from copy import copy
 from dataclasses import dataclass
-from datetime import date
 from functools import lru_cache
 from itertools import pairwise
 from typing import Final, Literal
 
-from croniter import croniter
-
 from meshcron.core.schedule.cron import CronToken, read_fields
+from meshcron.core.schedule.cron_search import matcher_of, next_instant
 from meshcron.core.schedule.schedule_forms import NICKNAMES, period_words, read_instant, read_period
-from meshcron.core.schedule.wall_clock import (
-    DAY_S,
-    END_S,
-    FIRST_S,
-    latest_match,
-    latest_slot,
-    next_match,
-    next_slot,
-    wall_clock,
-)
+from meshcron.core.schedule.wall_clock import END_S, FIRST_S, latest_match, latest_slot, wall_clock
 from meshcron.core.schedule.words import clock_values, cron_words
 from meshcron.domain.constants import SECOND_US
 from meshcron.errors import InvalidSchedule
@@ -42,17 +28,8 @@ DEFAULT_TIMEZONE: Final = "UTC"
 
 Kind = Literal["cron", "every", "at", "manual", "reboot"]
 
-# A fifth Monday in February is the rarest date. It occurs every 28 years, with one gap of 40 (2072 to 2112).
-_YEARS_BETWEEN_MATCHES_MAX: Final = 50
-
-_YEAR_S: Final = 366 * DAY_S
-_FIRST_DAY: Final = date(1970, 1, 1).toordinal()
-
 _TEXTS_MAX: Final = 4096
 """The size of the cache of parsed cron expressions. Each takes a few hundred bytes."""
-
-# The size of the cache of matchers, at about 2 kB each. On a cache miss, building one takes 0.1-0.3 ms.
-_CALENDARS_MAX: Final = 4096
 
 _PREFIX: Final = re.compile(r"[ \t]*(?:CRON_TZ|TZ)=([^ \t]*)[ \t]*(.*?)[ \t]*")
 _OTHER_NICKNAMES: Final = "@every 1h, @at TIME, @manually, @reboot"
@@ -123,7 +100,9 @@ class CronSchedule(Schedule):
         instant = max(wall_us // SECOND_US, FIRST_S - 1)
         if instant >= END_S:
             return None
-        tick = _next(self.timezone, self.expression, instant, fixed=self.follows_wall_clock, both_days=self.both_days)
+        tick = next_instant(
+            self.timezone, self.expression, instant, fixed=self.follows_wall_clock, both_days=self.both_days
+        )
         return tick * SECOND_US if tick is not None and tick < END_S else None
 
     def latest_before(self, wall_us: int, after_us: int) -> int | None:
@@ -131,7 +110,7 @@ class CronSchedule(Schedule):
         if instant < FIRST_S:
             return None
         search = latest_slot if self.follows_wall_clock else latest_match
-        tick = search(wall_clock(self.timezone), _calendar(self.expression, self.both_days), instant)
+        tick = search(wall_clock(self.timezone), matcher_of(self.expression, self.both_days), instant)
         return tick * SECOND_US if tick is not None and tick * SECOND_US > max(after_us, -1) else None
 
     def describe(self) -> str:
@@ -268,7 +247,7 @@ def check_fires(schedule: Schedule, after_us: int) -> None:
         return
     if not isinstance(schedule, CronSchedule):
         raise InvalidSchedule("the time has passed", "a time in the future, or @manually")
-    if _calendar(schedule.expression, schedule.both_days).matches:
+    if matcher_of(schedule.expression, schedule.both_days).matches:
         raise InvalidSchedule(f"never fires: the clocks of {schedule.timezone} always skip the time", "another hour")
     raise InvalidSchedule("never fires: none of its months has that day", "another day or month")
 
@@ -294,68 +273,6 @@ def explain(schedule: Schedule, after_us: int, count: int = 5) -> Explanation:
         follows_wall_clock=schedule.follows_wall_clock,
         expression=schedule.expression if isinstance(schedule, CronSchedule) else "",
     )
-
-
-class CronMatcher:
-    """Finds the local times that match a cron expression, ignoring daylight saving changes.
-
-    A search mutates the shared croniter objects, so each search copies them, which takes 4 us. `fits` is an optional
-    filter for the matched days.
-    """
-
-    __slots__ = ("_fits", "_searches")
-
-    def __init__(self, searches: tuple[croniter, ...], fits: Callable[[date], bool] | None = None) -> None:
-        self._searches = searches
-        self._fits = fits
-
-    @property
-    def matches(self) -> bool:
-        """Whether any date matches the expression. February 30, for example, never does."""
-        return self.next(FIRST_S) is not None
-
-    def next(self, reading: int) -> int | None:
-        found = self._next(reading)
-        while found is not None and not self._counts(found):
-            if found - reading > _YEARS_BETWEEN_MATCHES_MAX * _YEAR_S:
-                return None
-            found = self._next(found - found % DAY_S + DAY_S - 1)
-        return found
-
-    def previous(self, reading: int) -> int | None:
-        found = self._previous(reading)
-        while found is not None and not self._counts(found):
-            if reading - found > _YEARS_BETWEEN_MATCHES_MAX * _YEAR_S:
-                return None
-            found = self._previous(found - found % DAY_S)
-        return found
-
-    def _next(self, reading: int) -> int | None:
-        return min((int(copy(search).get_next(float, reading)) for search in self._searches), default=None)
-
-    def _previous(self, reading: int) -> int | None:
-        return max((int(copy(search).get_prev(float, reading)) for search in self._searches), default=None)
-
-    def _counts(self, reading: int) -> bool:
-        return self._fits is None or self._fits(date.fromordinal(_FIRST_DAY + reading // DAY_S))
-
-
-@lru_cache(maxsize=4096)
-def _next(timezone: str, expression: str, instant: int, *, fixed: bool, both_days: bool) -> int | None:
-    """Return the first scheduled time after `instant`, in Unix seconds, or None if there is none.
-
-    The result is cached, because it is needed to validate a job, to propose it for the log, and to schedule it.
-    """
-    search = next_slot if fixed else next_match
-    return search(wall_clock(timezone), _calendar(expression, both_days), instant)
-
-
-@lru_cache(maxsize=_CALENDARS_MAX)
-def _calendar(expression: str, both_days: bool) -> CronMatcher:
-    fields = read_fields(expression)
-    patterns = fields.wider_patterns() if both_days else fields.patterns()
-    searches = (croniter(pattern, 0.0, max_years_between_matches=_YEARS_BETWEEN_MATCHES_MAX) for pattern in patterns)
-    return CronMatcher(tuple(searches), fields.has_day if both_days else None)
 
 
 def _cut_prefix(text: str, timezone: str) -> tuple[CronToken, str]:

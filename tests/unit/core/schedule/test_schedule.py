@@ -13,7 +13,8 @@ from cronsim import CronSim
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from meshcron.core.schedule.schedule import CronMatcher, check_fires, crontab_days_matter, explain, next_n, parse
+from meshcron.core.schedule.cron_search import CronMatcher
+from meshcron.core.schedule.schedule import check_fires, crontab_days_matter, explain, next_n, parse
 from meshcron.errors import InvalidSchedule
 
 SECOND_US = 1_000_000

@@ -9,7 +9,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from meshcron.core.schedule.schedule import CronMatcher, Schedule, check_fires, explain, parse
+from meshcron.core.schedule.cron_search import CronMatcher
+from meshcron.core.schedule.schedule import Schedule, check_fires, explain, parse
 from meshcron.errors import InvalidSchedule
 
 NOW_US = 1_780_000_000_000_000
