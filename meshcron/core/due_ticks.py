@@ -45,6 +45,9 @@ def next_tick(schedule: Schedule, job: Job, after_wall_us: int) -> int:
 
 def next_new_tick(schedule: Schedule, job: Job, after_wall_us: int, decided: Decided, landed_wall_us: int) -> int:
     """Like `next_tick`, but pass over the ticks that the job must not repeat."""
+    if decided.ranges and len(schedule.parts) > 1:
+        ticks = (next_new_tick(one, job, after_wall_us, decided, landed_wall_us) for one in schedule.parts)
+        return min(filter(None, ticks), default=0)
     tick, is_fixed = next_tick(schedule, job, after_wall_us), schedule.follows_wall_clock
     while tick and (until_us := repeated_until(decided.ranges, tick, is_fixed=is_fixed, landed_wall_us=landed_wall_us)):
         tick = next_tick(schedule, job, until_us)
@@ -152,6 +155,8 @@ class DueTicks:
         if after_us < tick:
             is_fixed = schedule.follows_wall_clock
             after_us = repeated_until(decided.ranges, tick, is_fixed=is_fixed, landed_wall_us=landed_wall_us)
+        if after_us < tick and len(schedule.parts) > 1:  # only a fixed-time part may have this tick
+            after_us = 0 if next_new_tick(schedule, state.job, tick - 1, decided, landed_wall_us) == tick else tick
         if after_us < tick:
             return None
         if state.job.is_monitor:  # `@every` counts from the last ping

@@ -39,3 +39,6 @@ REBOOT_TIMEOUT_US = 15 * MINUTE_US
 
 OUTPUT_TAIL_BYTES = 4096
 """The size of the output tail in an execution record. The full output stays on the machine that ran the job."""
+
+SCHEDULE_SEPARATOR = ";"
+"""Separates the cron expressions of a schedule that has several."""

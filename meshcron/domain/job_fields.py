@@ -218,7 +218,7 @@ FIELDS = (
         Group.GENERAL,
         "Schedule",
         "When the job runs: a cron expression such as '0 3 * * *', or @every 15m, @daily, @reboot, @manually. "
-        "Optional for a job with a parent.",
+        "Separate several cron expressions with semicolons. Optional for a job with a parent.",
         "--schedule SCHEDULE",
         required=True,
     ),

@@ -14,6 +14,7 @@ from functools import cache
 
 from msgspec import MsgspecError, Struct, json, structs
 
+from meshcron.domain.constants import SCHEDULE_SEPARATOR
 from meshcron.domain.job_fields import FIELDS
 from meshcron.domain.model import Job, Token
 from meshcron.domain.notices import MACHINE_EVENTS, Receiver
@@ -103,6 +104,8 @@ class Change:
     """The catalog expects no late result for a lost run of a monitor."""
     ONE_WAITING_MODEL = 5
     """Every waiting run has a record, and its run waits for it. A check only marks it, and the leader starts it."""
+    SEVERAL_SCHEDULES = 5
+    """A schedule may have several cron expressions. Older agents cannot parse it."""
     STANDALONE = 5
     """Machines hold standalone jobs, and report their runs."""
     UNLIMITED_REBOOTS = 5
@@ -142,6 +145,7 @@ class ProtocolSchema(Struct, frozen=True):
         fields = self._fields_need(entry)
         if isinstance(entry, JobPut):
             fields = max(fields, self._fields_need(entry.job), Change.MONITORS if entry.job.is_monitor else FIRST)
+            fields = max(fields, Change.SEVERAL_SCHEDULES if SCHEDULE_SEPARATOR in entry.job.schedule else FIRST)
         if isinstance(entry, entries.TokenPut):
             fields = max(fields, self._fields_need(entry.token))
         if isinstance(entry, entries.ResourcePut) and entry.resource.kind == "backup":

@@ -28,6 +28,8 @@ def test_the_option_needs_the_upgrade_of_every_machine(tmp_path: Path, old_build
         cluster.heal(1, FORM_SECONDS)
         add = ("add", "tick", "@daily", "--agent", "new", "--standalone", "--data-dir", new.folder, "--", "true")
         assert "upgrade veteran" in cli(*add, code=2)
+        several = ("add", "tick", "@daily; 0 12 * * *", "--data-dir", new.folder, "--", "true")
+        assert "upgrade veteran" in cli(*several, code=2)  # it could not parse the schedule either
         assert new.jobs() == []
 
         assert old.stop() == 0

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from meshcron.core.catalog.state.state import State
 from meshcron.core.schedule.job_schedule import job_schedule
 from meshcron.domain.constants import HOUR_US, MINUTE_US, SECOND_US
-from meshcron.domain.model import Execution, Status
+from meshcron.domain.model import Execution, Job, Status
 from meshcron.domain.reasons import WAITING_FOR_TURN, WAITING_TO_START
 from meshcron.formats.protocol import Change
 from meshcron.formats.rows import ExecutionRow, JobRow, MetaRow, Row
@@ -69,10 +69,16 @@ class ClockRules:
             assert existed, f"27: {run.run_id} catches up a time that precedes the job"
         if before is not None:
             self.repeats += 1
-            is_fixed = job_schedule(job.job, job.created_wall_us).follows_wall_clock
+            is_fixed = is_fixed_time(job.job, job.created_wall_us, tick)
             assert not is_fixed, f"26: {run.run_id} repeats a fixed time"
             back_us = sum(left - landed for left, landed in self._steps_back[before:])
             assert back_us >= 5 * MINUTE_US, f"26: {run.run_id} repeats a time after a step of {back_us} us"
+
+
+def is_fixed_time(job: Job, created_wall_us: int, tick: int) -> bool:
+    """Whether no real-time part of a job's schedule has this tick."""
+    parts = job_schedule(job, created_wall_us).parts
+    return all(one.follows_wall_clock for one in parts if len(parts) == 1 or one.next_after(tick - 1) == tick)
 
 
 def follows_the_clocks(world: Cluster) -> bool:

@@ -12,6 +12,7 @@ from meshcron.core.standalone import backlog, definitions
 from meshcron.domain.constants import MINUTE_US, SECOND_US
 from meshcron.domain.model import Execution, Job, Status, has_tags
 from meshcron.domain.standalone import merged_counts
+from tests.simulation.clock_rules import is_fixed_time
 
 WAIT_US = 8 * SECOND_US
 """How long a holder may wait for the leader after a start, a suspend or a jump of its clock."""
@@ -192,7 +193,7 @@ class LocalStarts:
         earlier = self._starts[told.uid, told.scheduled_wall_us]
         for before in (one for one in earlier if one.job or job):
             if before.name == start.name:
-                is_fixed = job and job_schedule(job, definition.created_wall_us).follows_wall_clock
+                is_fixed = job and is_fixed_time(job, definition.created_wall_us, told.scheduled_wall_us)
                 is_right = self._is_forgotten(before, start) or (
                     self._is_another_time(before, start) and not (is_fixed and self._has_one_mark(told.uid, before))
                 )

@@ -12,6 +12,7 @@ from tests.simulation.clock_rules import check_jobs_go_on, follows_the_clocks
 from tests.simulation.cluster import Cluster
 from tests.simulation.cluster_seeds import FIXED_TIMES, form
 from tests.simulation.scenes import ask, at_end, grown, led, put, run_now, runs_of
+from tests.simulation.standalone_scenes import Site
 
 YEAR_S = 365 * 24 * 3600
 
@@ -120,3 +121,18 @@ def test_a_later_rollout_does_not_overtake_one_from_before_the_step():
     assert [one.status for one in runs] == [Status.SUCCESS] * 6
     first, second = runs[0].run_id, runs[-1].run_id
     assert [one.run_id for one in runs] == [first] * 3 + [second] * 3
+
+
+@pytest.mark.parametrize("standalone", [False, True])
+def test_only_the_real_time_part_of_several_schedules_repeats(standalone):
+    site = Site()
+    uid = site.add(schedule="*/20 0-59 0-23 * * *; */30 * * * * *", standalone=standalone)
+    start = site.run_to(1, of=60)
+    before = len(site.ticks(uid))
+    site.run(360)
+    assert [tick - start for tick in site.ticks(uid)[before:][:5]] == [20, 30, 40, 60, 80]
+    before = len(site.ticks(uid))
+    for host in site.world.hosts:
+        host.turn_clock(-350 * SECOND_US)
+    site.run(100)
+    assert [tick - start for tick in site.ticks(uid)[before:]] == [30, 60, 90]

@@ -153,9 +153,10 @@ def zone_matters(schedule: Schedule, now_us: int) -> bool:
     """Whether the time zone matters for the description of a schedule. It does not for `@every 10s` or `*/5 * * * *`.
 
     It matters if the schedule has a fixed hour or day. It also matters if it has minutes that differ on the clock of
-    the
-    terminal, as in India.
+    the terminal, as in India.
     """
+    if len(schedule.parts) > 1:
+        return any(zone_matters(one, now_us) for one in schedule.parts)
     if not isinstance(schedule, CronSchedule):
         return False
     ahead = _ahead(schedule.timezone, now_us) // timedelta(minutes=1)
@@ -164,6 +165,8 @@ def zone_matters(schedule: Schedule, now_us: int) -> bool:
 
 def spoken(schedule: Schedule, now_us: int) -> str:
     """`daily at 03:00 UTC, 04:00 here`: a description, with the local time if that differs."""
+    if len(schedule.parts) > 1:
+        return "; ".join(spoken(one, now_us) for one in schedule.parts)
     args = schedule.describe()
     if not isinstance(schedule, CronSchedule) or not zone_matters(schedule, now_us):
         return args[0].lower() + args[1:]
@@ -177,6 +180,8 @@ def spoken(schedule: Schedule, now_us: int) -> str:
 
 def shows_local_time(schedule: Schedule, now_us: int) -> bool:
     """Whether `spoken` adds the local time to the time of the schedule."""
+    if len(schedule.parts) > 1:
+        return any(shows_local_time(one, now_us) for one in schedule.parts)
     if not isinstance(schedule, CronSchedule) or not zone_matters(schedule, now_us):
         return False
     tick = schedule.next_after(now_us)

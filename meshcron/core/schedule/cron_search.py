@@ -82,6 +82,7 @@ def next_instant(timezone: str, expression: str, instant: int, *, fixed: bool, b
 
 @lru_cache(maxsize=_CALENDARS_MAX)
 def matcher_of(expression: str, both_days: bool) -> CronMatcher:
+    """Return the matcher of a canonical expression. With `both_days`, a day must match both day fields."""
     fields = read_fields(expression)
     patterns = fields.wider_patterns() if both_days else fields.patterns()
     searches = (croniter(pattern, 0.0, max_years_between_matches=_YEARS_BETWEEN_MATCHES_MAX) for pattern in patterns)

@@ -3,10 +3,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from hashlib import sha256
 
-from meshcron.core.schedule.schedule import Schedule, parse
+from meshcron.core.schedule.schedule import Kind, Schedule, UnionSchedule, parse
 from meshcron.core.schedule.schedule_forms import period_words
 from meshcron.core.schedule.wall_clock import DAY_S, EPOCH_WEEKDAY, wall_clock
 from meshcron.domain.constants import SECOND_US
@@ -25,11 +26,22 @@ def job_schedule(job: Job, anchor_us: int) -> Schedule:
     found = parse(
         job.schedule, timezone=job.timezone, name=job.seed, anchor_us=anchor_us, crontab_days=job.crontab_days
     )
-    about = found.text, found.timezone, found.kind, found.follows_wall_clock
     if job.weeks > 1:
         day = wall_clock(found.timezone).reading(job.starts_at_wall_us // SECOND_US) // DAY_S
-        found = EveryFewWeeks(*about, found, job.weeks, day - (day + EPOCH_WEEKDAY) % WEEK_DAYS)
-    return JitteredSchedule(*about, found, job.jitter, job.seed) if job.jitter else found
+        monday = day - (day + EPOCH_WEEKDAY) % WEEK_DAYS
+        found = _with_parts(found, [EveryFewWeeks(*_about(one), one, job.weeks, monday) for one in found.parts])
+    if job.jitter:
+        delayed = [JitteredSchedule(*_about(one), one, found, job.jitter, job.seed) for one in found.parts]
+        found = _with_parts(found, delayed)
+    return found
+
+
+def _about(schedule: Schedule) -> tuple[str, str, Kind, bool]:
+    return schedule.text, schedule.timezone, schedule.kind, schedule.follows_wall_clock
+
+
+def _with_parts(schedule: Schedule, parts: Sequence[Schedule]) -> Schedule:
+    return parts[0] if len(parts) == 1 else UnionSchedule(*_about(schedule), tuple(parts))
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,10 +87,12 @@ class EveryFewWeeks(Schedule):
 class JitteredSchedule(Schedule):
     """A schedule that delays each scheduled time by up to `jitter_us`, but never past the following one.
 
-    The delay is deterministic: it is a hash of the job's seed and the scheduled time.
+    The delay is deterministic: it is a hash of the job's seed and the scheduled time. `inner` is a part of `whole`,
+    which determines the following time. So a time that several parts share gets one delay.
     """
 
     inner: Schedule
+    whole: Schedule
     jitter_us: int
     name: str
 
@@ -100,7 +114,7 @@ class JitteredSchedule(Schedule):
         return f"{self.inner.describe()}, up to {period_words(self.jitter_us).removeprefix('Every ')} later"
 
     def _delayed(self, tick: int) -> int:
-        following = self.inner.next_after(tick)
+        following = self.whole.next_after(tick)
         room_us = self.jitter_us if following is None else min(self.jitter_us, following - tick)
         chance = int.from_bytes(sha256(f"{self.name}|{tick // SECOND_US}".encode()).digest()[:8], "big")
         return tick + chance % max(room_us // SECOND_US, 1) * SECOND_US

@@ -17,11 +17,14 @@ from meshcron.core.schedule.cron_search import matcher_of, next_instant
 from meshcron.core.schedule.schedule_forms import NICKNAMES, period_words, read_instant, read_period
 from meshcron.core.schedule.wall_clock import END_S, FIRST_S, latest_match, latest_slot, wall_clock
 from meshcron.core.schedule.words import clock_values, cron_words
-from meshcron.domain.constants import SECOND_US
+from meshcron.domain.constants import SCHEDULE_SEPARATOR, SECOND_US
 from meshcron.errors import InvalidSchedule
 
 TEXT_CHARACTERS_MAX: Final = 256
 """A longer schedule is rejected before it is parsed: croniter needs 108 ms for 60 kB."""
+
+PARTS_MAX: Final = 10
+"""The most cron expressions in one schedule. Each search for a tick asks all of them."""
 
 DEFAULT_TIMEZONE: Final = "UTC"
 """The default is never the machine's own time zone, because all agents must compute the same scheduled times."""
@@ -33,6 +36,7 @@ _TEXTS_MAX: Final = 4096
 
 _PREFIX: Final = re.compile(r"[ \t]*(?:CRON_TZ|TZ)=([^ \t]*)[ \t]*(.*?)[ \t]*")
 _OTHER_NICKNAMES: Final = "@every 1h, @at TIME, @manually, @reboot"
+_WITHOUT_FIELDS: Final = ("@every", "@at", "@manually", "@reboot")
 _ODD: Final = re.compile(r"[^\t\x20-\x7e]")
 _SPREADS: Final = re.compile("[Hh~]")  # also matches THU; without a match, the job's name is irrelevant
 
@@ -69,6 +73,11 @@ class Schedule(ABC):
     def interval_us(self) -> int:
         """The interval between scheduled times if it never varies, otherwise 0."""
         return 0
+
+    @property
+    def parts(self) -> tuple[Schedule, ...]:
+        """The schedules of which this one is the union. The rules for clocks and days apply to each of them."""
+        return (self,)
 
     def count_between(self, after_us: int, upto_us: int, most: int) -> int | None:
         """Count the scheduled times after `after_us`, up to and including `upto_us`. Returns None if there are over
@@ -189,10 +198,32 @@ class OnceSchedule(Schedule):
 
 
 @dataclass(frozen=True, slots=True)
+class UnionSchedule(Schedule):
+    """Several cron expressions in one time zone. It follows the wall clock only if all of them do."""
+
+    inner: tuple[Schedule, ...]
+
+    def next_after(self, wall_us: int) -> int | None:
+        return min((tick for one in self.inner if (tick := one.next_after(wall_us)) is not None), default=None)
+
+    def latest_before(self, wall_us: int, after_us: int) -> int | None:
+        ticks = (one.latest_before(wall_us, after_us) for one in self.inner)
+        return max((tick for tick in ticks if tick is not None), default=None)
+
+    def describe(self) -> str:
+        first, *others = (one.describe() for one in self.inner)
+        return "; ".join([first, *(words[0].lower() + words[1:] for words in others)])
+
+    @property
+    def parts(self) -> tuple[Schedule, ...]:
+        return self.inner
+
+
+@dataclass(frozen=True, slots=True)
 class Explanation:
     """A schedule's description and next scheduled times, for display.
 
-    `expression` is the canonical cron expression, or "" for other kinds of schedule.
+    `expression` is the canonical cron expression, or "" for several expressions and for other kinds of schedule.
     """
 
     words: str
@@ -204,7 +235,7 @@ class Explanation:
 
 
 def parse(text: str, *, timezone: str = "", name: str = "", anchor_us: int = 0, crontab_days: bool = False) -> Schedule:
-    """Parse the text of a schedule, such as `0 3 * * *` or `@every 1h`.
+    """Parse the text of a schedule, such as `0 3 * * *`, `@every 1h` or `30 6 * * 1-5; 0 9 * * 6,0`.
 
     `timezone` is a name from the tz database, and defaults to UTC. `name` is the job's name: its hash picks the value
     of an `H` or `~` in a cron field. `anchor_us` is the job's creation time, from which `@every` counts. With
@@ -219,6 +250,8 @@ def parse(text: str, *, timezone: str = "", name: str = "", anchor_us: int = 0, 
     if odd:
         raise InvalidSchedule(f"the character {odd.group()!a} is not allowed in a schedule", "", odd.start() + 1)
     body, zone = _cut_prefix(text, timezone)
+    if SCHEDULE_SEPARATOR in body.text:
+        return _parse_union(text, body, zone, name, crontab_days=crontab_days)
     if not body.text:
         body.refuse("the schedule is empty", "such as 0 3 * * *, @daily or @every 1h")
     if body.text.startswith("@"):
@@ -235,21 +268,23 @@ def zone_of(text: str, timezone: str) -> str:
 def crontab_days_matter(schedule: Schedule) -> bool:
     """Whether `crontab_days` changes the days on which a schedule runs. The schedule must have been parsed with that
     option."""
-    return isinstance(schedule, CronSchedule) and schedule.both_days
+    return any(isinstance(one, CronSchedule) and one.both_days for one in schedule.parts)
 
 
 def check_fires(schedule: Schedule, after_us: int) -> None:
-    """Raise InvalidSchedule if the schedule never fires after `after_us`. `@manually` and `@reboot` always pass.
+    """Raise InvalidSchedule if a part of the schedule never fires after `after_us`. `@manually` and `@reboot` pass.
 
     The error has column 0.
     """
-    if schedule.kind in ("manual", "reboot") or schedule.next_after(after_us) is not None:
-        return
-    if not isinstance(schedule, CronSchedule):
-        raise InvalidSchedule("the time has passed", "a time in the future, or @manually")
-    if matcher_of(schedule.expression, schedule.both_days).matches:
-        raise InvalidSchedule(f"never fires: the clocks of {schedule.timezone} always skip the time", "another hour")
-    raise InvalidSchedule("never fires: none of its months has that day", "another day or month")
+    for one in schedule.parts:
+        if one.kind in ("manual", "reboot") or one.next_after(after_us) is not None:
+            continue
+        if not isinstance(one, CronSchedule):
+            raise InvalidSchedule("the time has passed", "a time in the future, or @manually")
+        never = "never fires" if one is schedule else f"{one.text} never fires"
+        if matcher_of(one.expression, one.both_days).matches:
+            raise InvalidSchedule(f"{never}: the clocks of {one.timezone} always skip the time", "another hour")
+        raise InvalidSchedule(f"{never}: none of its months has that day", "another day or month")
 
 
 def next_n(schedule: Schedule, after_us: int, n: int) -> list[int]:
@@ -296,6 +331,25 @@ def _cut_prefix(text: str, timezone: str) -> tuple[CronToken, str]:
     return CronToken(match.group(2), match.start(2) + 1), zone.text
 
 
+def _parse_union(text: str, body: CronToken, zone: str, name: str, *, crontab_days: bool) -> UnionSchedule:
+    parts: list[Schedule] = []
+    for piece in body.split(SCHEDULE_SEPARATOR):
+        part = CronToken(piece.text.strip(), piece.column + len(piece.text) - len(piece.text.lstrip()))
+        if not part.text:
+            part.refuse("a cron expression is missing", "put each ; between two expressions")
+        if len(parts) == PARTS_MAX:
+            part.refuse(f"a schedule has at most {PARTS_MAX} cron expressions", "combine some with lists, such as 6,18")
+        if _PREFIX.fullmatch(part.text):
+            part.refuse("all cron expressions have the same time zone", "put TZ= only before the first")
+        if not part.text.startswith("@"):
+            parts.append(_cron(part.text, zone, part, name, crontab_days=crontab_days))
+        elif (word := _cut_word(part)[0].lower()) in _WITHOUT_FIELDS:
+            part.refuse(f"{word} cannot be combined with another schedule", "use cron expressions, or a second job")
+        else:
+            parts.append(_parse_nickname(part.text, part, zone, 0))
+    return UnionSchedule(text, zone, "cron", all(one.follows_wall_clock for one in parts), tuple(parts))
+
+
 def _parse_nickname(text: str, body: CronToken, zone: str, anchor_us: int) -> Schedule:
     word, argument = _cut_word(body)
     nickname, shown = word.lower(), CronToken(word, 0).shown
@@ -304,7 +358,7 @@ def _parse_nickname(text: str, body: CronToken, zone: str, anchor_us: int) -> Sc
         return EverySchedule(text, zone, "every", False, period_us=read_period(argument), anchor_us=anchor_us)
     if nickname == "@at":
         return OnceSchedule(text, zone, "at", True, at_us=read_instant(argument))
-    if nickname not in NICKNAMES and nickname not in ("@manually", "@reboot"):
+    if nickname not in NICKNAMES and nickname not in _WITHOUT_FIELDS:
         body.refuse(f"{shown} is not a known schedule", f"{', '.join(NICKNAMES)}, {_OTHER_NICKNAMES}")
     if argument.text:
         argument.refuse(f"nothing may follow {shown}")

@@ -102,6 +102,7 @@ def test_a_field_of_a_job_needs_its_protocol_where_it_is_used() -> None:
     )
     assert later.needs(put) == FIRST
     assert later.needs(replace(put, job=replace(put.job, retries=3))) == 2
+    assert later.needs(replace(put, job=replace(put.job, schedule="@daily; 0 12 * * *"))) == 5
 
 
 @pytest.mark.parametrize(

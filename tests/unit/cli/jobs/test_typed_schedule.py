@@ -40,6 +40,7 @@ DECEMBER_US = 1_797_552_000 * 1_000_000
             "at 10 minutes past the hour, time zone UTC, 5h 30m behind local time",
         ),
         ("Asia/Kolkata", "*/10 * * * *", "", "every 10 minutes"),
+        ("Asia/Tokyo", "0 3 * * *; */5 * * * *", "", "daily at 03:00 UTC, 12:00 here; every 5 minutes"),
     ],
     indirect=["here"],
 )

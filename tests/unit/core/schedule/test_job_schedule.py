@@ -32,10 +32,14 @@ def test_every_second_week() -> None:
     assert schedule.describe().endswith(", every 2 weeks")
 
 
+SEVERAL = "0 3 * * MON; */20 3 * * *; 5 3 * * *"
+
 jobs = st.builds(
     Job,
     name=st.sampled_from("ab"),
-    schedule=st.sampled_from(["*/5 * * * *", "0 * * * *", "30 2 * * *", "@every 7m", "0 3 * * MON", "* * * * * *"]),
+    schedule=st.sampled_from(
+        ["*/5 * * * *", "0 * * * *", "30 2 * * *", "@every 7m", "0 3 * * MON", "* * * * * *", SEVERAL]
+    ),
     timezone=st.just(ZONE),
     weeks=st.sampled_from([0, 2, 3]),
     jitter=st.sampled_from([0, 10 * SECOND_US, 10 * MINUTE_US]),
