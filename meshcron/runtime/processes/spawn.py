@@ -8,6 +8,8 @@ import os
 import sys
 from contextlib import suppress
 
+import structlog
+
 from meshcron.runtime.processes import mask_output
 from meshcron.runtime.processes.barrier import STATUS_FD
 from meshcron.runtime.processes.host import syscalls
@@ -19,13 +21,18 @@ from meshcron.runtime.processes.trampoline import JOB_SCRIPT_FD
 
 _PR_SET_CHILD_SUBREAPER = 36
 
+_log = structlog.get_logger(__name__)
+
 
 def become_subreaper() -> None:
-    """Make orphaned descendants become the agent's children, so that it can find and reap them (prctl(2))."""
+    """Make orphaned descendants become the agent's children, so that it can find and reap them (prctl(2)).
+
+    An emulator or a sandbox may refuse that. Process 1 then inherits them, and the agent looks for them there too.
+    """
     libc = ctypes.CDLL(None, use_errno=True)
     if libc.prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0):
-        code = ctypes.get_errno()
-        raise OSError(code, os.strerror(code))
+        why = f"PR_SET_CHILD_SUBREAPER: {os.strerror(ctypes.get_errno())}"
+        _log.warning("cannot become the parent of orphaned processes; a timeout or a kill may miss some", why=why)
 
 
 def guard_descriptors() -> None:

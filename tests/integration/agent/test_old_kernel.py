@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from meshcron.runtime.processes.host.table import has_exited, process_stat
+from meshcron.runtime.processes.processes import STOP_GRACE_SECONDS
 from tests.integration.agent import old_kernel
 from tests.integration.agent.real_agent import RealAgent, meshcron, until_there, wait_for
 
@@ -59,3 +61,22 @@ def test_a_scheduled_job_gets_its_payload(agent: RealAgent) -> None:
     ended = wait_for(lambda: [one for one in agent.executions("cat") if one["status"] in {"success", "failed"}])
     assert (ended[0]["status"], ended[0]["output"]) == ("success", "hello")
     assert "Traceback" not in agent.log
+
+
+def test_without_a_subreaper_the_agent_warns_and_ends_orphans(tmp_path: Path) -> None:
+    """The job ignores TERM. Its orphan leaves the session, and does not become a child of the agent."""
+    agent, noted = RealAgent(tmp_path / "data", before=(*OLD_KERNEL, "--no-subreaper")), tmp_path / "pid"
+    agent.start()
+    try:
+        assert "cannot become the parent of orphaned processes" in agent.log
+        agent.add("wild", f"trap '' TERM; (setsid sleep 60 & echo $! >{noted}.new); mv {noted}.new {noted}; sleep 60")
+        agent.call("POST", "/v1/jobs/wild/run")
+        orphan = process_stat(int(wait_for(lambda: noted.exists() and noted.read_text(), "the orphan")))
+        assert orphan is not None
+        wait_for(lambda: process_stat(orphan.pid).session == orphan.pid, "its own session")
+        wait_for(lambda: statuses(agent, "wild") == ["running"], "the start")
+        assert meshcron("kill", "wild", MESHCRON_DATA_DIR=str(agent.folder)).returncode == 0
+        wait_for(lambda: statuses(agent, "wild") == ["killed"], "the kill", STOP_GRACE_SECONDS + 20)
+        wait_for(lambda: has_exited(orphan.pid, orphan.start), "the end of the orphan")
+    finally:
+        agent.stop()
