@@ -4,7 +4,7 @@ from collections import Counter
 from datetime import UTC, datetime
 from typing import NamedTuple
 
-from tests.checker import OPEN, SECOND_US, microseconds
+from tests.checker import OPEN, SECOND_US, microseconds, now_us
 from tests.systemd.home import wait_until
 
 EARLY_US = SECOND_US
@@ -54,6 +54,7 @@ class Comparison:
         for job in frequent:
             home.wait_for_next_runs(job.name, resumed_us)
         self._until_us = resumed_us + max(job.schedule.every_us for job in frequent) + 1
+        wait_until(lambda: now_us() > self._until_us + SECOND_US, "the last of those runs is due")
         wait_until(lambda: not any(one.status in OPEN for one in self._read_records()), "all runs have ended")
         wait_until(lambda: not any(one["waiting"] for one in home.api("/v1/notify")), "all alerts are delivered")
         self._records = self._read_records()
