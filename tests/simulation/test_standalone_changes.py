@@ -359,6 +359,20 @@ def test_a_job_that_was_handed_over_while_the_leaders_clock_was_ahead_runs() -> 
     assert len(site.ticks(uid)) == 3
 
 
+def test_a_machine_whose_clock_is_behind_repeats_no_tick_of_the_one_before() -> None:
+    """The old machine runs on between two edits, while the job's cursor rests."""
+    site = Site(workers=2)
+    uid = site.add(tags={"at": "2"})
+    site.run(2)
+    site.cut_off()
+    site.edit(uid, standalone=False)
+    site.run(6)
+    site.edit(uid, standalone=True, tags={"at": "1"})
+    site.workers[0].turn_clock(-30 * SECOND_US)
+    site.heal(45)
+    assert site.ticks(uid, site.workers[0])[0] > site.ticks(uid, site.worker)[-1]
+
+
 def test_a_job_that_was_handed_over_while_the_leaders_clock_was_behind_repeats_nothing() -> None:
     """By the machine's clock, the last run is due after the hand-over, and would be caught up."""
     site = Site()

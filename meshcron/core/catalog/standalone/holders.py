@@ -14,7 +14,7 @@ from meshcron.core.catalog.members import NAME_TAKEN
 from meshcron.core.catalog.notify.notifications import Notifications
 from meshcron.core.catalog.state.state import DECIDED, JobState, State, json_text
 from meshcron.core.catalog.ticks import jump_cursor
-from meshcron.core.tick_rules import Range, with_range
+from meshcron.core.tick_rules import REPEAT_US, Range, with_range
 from meshcron.domain.model import Execution, Job, Member, Status, effective_tags, execution_id, has_tags, local_run_id
 from meshcron.domain.reasons import NO_REPORT
 from meshcron.domain.results import problem_of
@@ -153,10 +153,11 @@ class Holders:
                 self._context.rows.append(job.state_row())
         self._assign(holder.uid, [], is_new=False)
 
-    def keep_ahead(self, uid: int, cursor_wall_us: int) -> None:
-        """Remember the last ticks of a leaving machine whose clock is far ahead. The cluster's may be the wrong one."""
+    def keep_decided(self, uid: int, cursor_wall_us: int) -> None:
+        """Remember the last ticks of a leaving machine. The job's own cursor may have rested, or follow another
+        clock."""
         if job := self._state.jobs.get(uid):
-            recent = cursor_wall_us - job.job.start_deadline_us, cursor_wall_us
+            recent = cursor_wall_us - max(job.job.start_deadline_us, REPEAT_US), cursor_wall_us
             job.decided = replace(job.decided, ranges=with_range(job.decided.ranges, recent, job.cursor_wall_us))
             self._context.rows.append(MetaRow(f"{DECIDED}{uid}", json_text(job.decided)))
             for other in (one for one in self._state.holders.of(uid) if one.stage == "waiting"):

@@ -67,8 +67,7 @@ class LocalRuns:
         self._holders.put(holder)
         self._context.applied.touched.add(holder.uid)
         if report.kind == "released":
-            if report.cursor_wall_us > cursor_us:
-                self._holders.keep_ahead(holder.uid, report.cursor_wall_us)
+            self._holders.keep_decided(holder.uid, report.cursor_wall_us)
             self._holders.release(holder, cursor_us)
 
     def _run(self, job: JobState | None, holder: Holder, report: Report, cluster_us: int, *, is_old: bool) -> None:
