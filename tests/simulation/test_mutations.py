@@ -322,7 +322,7 @@ MUTATIONS = (
         "apply checks again: the overlap",
         ticks.Ticks,
         "_holds",
-        "return not (state.open_ids if item.attempt > 1 else self._state.is_busy(state))",
+        "return not (self._state.blocks_retry(state, pending) if item.attempt > 1 else self._state.is_busy(state))",
         "return True",
         races.test_two_people_run_a_job_in_the_same_instant,
         "overlap under forbid",

@@ -249,6 +249,19 @@ def test_forbid_keeps_a_retry_and_a_local_run_apart() -> None:
     assert (site.job(uid).success_count, site.job(uid).error_count) == (2, 0)
 
 
+def test_a_retry_does_not_wait_for_a_run_on_another_machine() -> None:
+    site = Site(workers=2)
+
+    def fails(host) -> bool:
+        site.lasts = 0.01 if host is site.worker else 50
+        return host is site.worker and not site.ticks(uid, host)
+
+    site.fails = fails
+    uid = site.add(schedule=every(60), concurrency="forbid", retries=1, retry_delay_us=2 * SECOND_US)
+    site.run_to(5, of=60)
+    assert [(one.attempt, one.code) for one in site.starts if one.machine == site.worker.name] == [(1, 1), (2, 0)]
+
+
 # 6. A new node id and no mark
 
 

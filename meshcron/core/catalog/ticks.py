@@ -81,7 +81,7 @@ class Ticks:
             return is_next and not self._state.overlaps(state, pending)
         if state.job.concurrency == "allow" or not (item.targets or item.down):
             return True
-        return not (state.open_ids if item.attempt > 1 else self._state.is_busy(state))
+        return not (self._state.blocks_retry(state, pending) if item.attempt > 1 else self._state.is_busy(state))
 
     def _precedes_replacement(self, state: JobState, item: Intent, pending: WaitingRun | None) -> bool:
         """Whether a decision only makes a run wait or orders its check, beside the run that it is to replace."""

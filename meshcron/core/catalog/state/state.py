@@ -468,6 +468,12 @@ class State(PendingIndex):
         other_rollout = not run.is_rollout_step and self.rollouts.get(state.uid, set()) - {run.run_id}
         return bool(other_rollout) or self.has_other_run(state, run.run_id)
 
+    def blocks_retry(self, state: JobState, retry: WaitingRun | None) -> bool:
+        """Whether a retry would overlap an execution of its job. For a standalone job, only its own machine counts."""
+        if state.job.standalone and retry is not None:
+            return any(self.open[id_].node_id == retry.node_id for id_ in state.open_ids)
+        return bool(state.open_ids)
+
     def has_other_run(self, state: JobState, run_id: str) -> bool:
         """Whether a job has an unfinished run other than `run_id`."""
         if self.retrying[state.uid] > self.retrying_runs[run_id]:

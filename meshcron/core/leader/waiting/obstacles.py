@@ -196,7 +196,7 @@ class Obstacles:
         if run.has_machine:
             overlaps = self._state.overlaps(state, run)
         elif run.is_retry:
-            overlaps = bool(state.open_ids) and state.job.concurrency != "allow"
+            overlaps = self._state.blocks_retry(state, run) and state.job.concurrency != "allow"
         else:
             overlaps = not may_run(self._state, state)
         if not overlaps:
