@@ -1501,6 +1501,8 @@ class Cluster:
         first, second = sorted((one, other), key=lambda told: self.ordered[told.id])
         if first.uid != second.uid or first.run_id == second.run_id or second.id not in self.alone:
             return
+        if first.is_local and first.id not in self.alone and first.revision < second.revision:
+            return  # the edit that forbids an overlap may not have reached the machine
         assert first.status is Status.LOST, f"16: {second.run_id} overlaps {first.run_id}, which is {first.status}"
 
     def check_locks(self, one: Execution, other: Execution) -> None:

@@ -201,8 +201,9 @@ class Catalog:
             assert state.keeps_lock(holder.run_id), f"lock {lock} is held by a run that is over: {holder.run_id}"
         for uid, job in state.jobs.items():
             assert held[uid] == set(job.open_ids), f"open executions of job {uid} are counted wrong"
-            if len(job.open_ids) < 2 or job.job.concurrency != "forbid" or uid in state.holders.by_job:
-                continue  # the machines of a standalone job apply the policy themselves
+            is_per_machine = job.job.standalone or uid in state.holders.by_job
+            if len(job.open_ids) < 2 or job.job.concurrency != "forbid" or is_per_machine:
+                continue
             open_ = [state.open[id_] for id_ in job.open_ids]
             if all(execution.revision == job.revision for execution in open_):  # otherwise the job was edited meanwhile
                 runs = {execution.run_id for execution in open_}
