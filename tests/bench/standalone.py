@@ -151,7 +151,7 @@ def measure_arrival(bench: Bench) -> Iterator[Figure]:
         voters.start()
         voters.unite()
         began, ended = watch_arrival(voters.entrance, machine)
-        records = list(voters.entrance.history(""))
+        records = list({one["id"]: one for one in voters.entrance.history("")}.values())  # new runs shift the pages
     finally:
         cluster.stop()
     problem = wrong(ledger, [one for one in records if one["job_name"].startswith("away-")])
