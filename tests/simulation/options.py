@@ -13,7 +13,8 @@ from tests.simulation.cluster import own_dice
 SCHEDULES = ("*/3 * * * * *", "*/10 * * * * *", "@every 7s", "@every 20s", "@manually", "@reboot")
 
 SEVERAL = {"*/10 * * * * *": "*/20 * * * * *; 10/20 * * * * *; */30 0-59 0-23 * * *"}
-"""The same ticks from several cron expressions, of both kinds. Every second job has this form."""
+"""The same ticks from several cron expressions, of both kinds. It needs protocol 5, so only the seeds of
+`has_standalone` use this form."""
 
 OPTIONS = {
     "blackout": (["08:01-08:02"],),
@@ -103,8 +104,6 @@ def random_job(dice, name: str, earlier: list[str], *, may_stand_alone: bool) ->
     chosen = [key for key in OPTIONS if key != "standalone" and dice.random() < CHANCES.get(key, CHANCE)]
     body = {key: dice.choice(OPTIONS[key]) for key in chosen if OPTIONS[key]}
     body |= {"name": name, "schedule": dice.choice(SCHEDULES), "command": "true", "history": {"runs": 100_000}}
-    if len(earlier) % 2:
-        body["schedule"] = SEVERAL.get(body["schedule"], body["schedule"])
     if "parent_jobs" in chosen and earlier:
         body["parent_jobs"] = dice.sample(earlier, min(len(earlier), dice.choice((1, 1, 1, 2))))
         body["schedule"] = dice.choice(("@manually", "@manually", body["schedule"]))
@@ -112,6 +111,8 @@ def random_job(dice, name: str, earlier: list[str], *, may_stand_alone: bool) ->
         body = {key: value for key, value in body.items() if key in MONITOR_KEYS} | {"schedule": "@every 7s"}
     elif may_stand_alone and body["schedule"] != "@reboot" and dice.random() < 0.5:
         body["standalone"] = True
+    if may_stand_alone:
+        body["schedule"] = SEVERAL.get(body["schedule"], body["schedule"])
     return accepted(body)
 
 
