@@ -11,6 +11,7 @@ from meshcron.core.catalog.standalone.reports import LocalRuns
 from meshcron.core.standalone.backlog import Backlog
 from meshcron.core.standalone.scheduler import LocalScheduler
 from meshcron.core.standalone.standalone import Standalone
+from meshcron.core.tick_rules import REPEAT_US
 from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
 from tests.simulation.mutations import Mutation, mutate, why_broken
@@ -55,7 +56,11 @@ def the_clock_steps_back():
 
 
 def the_job_moves_from_a_machine_that_is_ahead(*, standalone=True):
-    world, worker = holding()
+    """The schedulers have run for a while, so the rules for a clock that has just jumped do not apply."""
+    world, worker = holding(disabled=True)
+    put(world, "yearly", "@yearly", standalone=True)
+    world.run_for(REPEAT_US / SECOND_US)
+    put(world, "job", standalone=True, tags={"role": "worker"})
     worker.turn_clock(4 * SECOND_US)
     world.run_for(3)
     put(world, "job", standalone=standalone, tags={"role": "web"})
