@@ -45,8 +45,9 @@ def test_every_field_moves_to_an_empty_cluster(agent: RealAgent, tmp_path: Path)
     add_resources(agent)
     plain = {"name": "backup", "schedule": "0 3 * * *", "command": "true", "crontab_days": True, "reboots": True}
     monitor = {"name": "router", "schedule": "@daily", "executor": "monitor", "grace": "5m"}
-    for summary in ("3 created\n", "3 unchanged\n"):
-        assert cli(agent, "apply", "-", given=json.dumps([EVERY_FIELD, plain, monitor])).endswith(summary)
+    alone = {"name": "snapshot", "schedule": "@yearly; 0 3 1 7 *", "command": "true", "standalone": True}
+    for summary in ("4 created\n", "4 unchanged\n"):
+        assert cli(agent, "apply", "-", given=json.dumps([EVERY_FIELD, plain, monitor, alone])).endswith(summary)
     exported = {key for job in agent.call("GET", "/v1/export") for key in job}
     assert exported >= definition(Job(name="", schedule="")).keys() - DERIVED
     saved = cli(agent, "export")

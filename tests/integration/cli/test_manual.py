@@ -46,7 +46,8 @@ def test_a_page_works_from_top_to_bottom(page, tmp_path, monkeypatch):
     """On a real agent. Its jobs run `true` or call that agent, not the backups and URLs of the examples."""
     monkeypatch.chdir(tmp_path)
     (tmp_path / "holidays.ics").write_text("2030-12-25\n")
-    agent = RealAgent(tmp_path / "data", "--name", "web1", "--tag", "role=db")
+    machine = "laptop" if page == "docs/standalone-jobs.md" else "web1"  # `--local` needs the job's own machine
+    agent = RealAgent(tmp_path / "data", "--name", machine, "--tag", "role=db")
     agent.start()
     try:
         for words, file in commands(page):

@@ -28,12 +28,13 @@ from meshcron.formats.rows import (
     Row,
     SeenRow,
     SpecRow,
+    StandaloneRow,
     TokenRow,
 )
 from meshcron.store.batch import fold
 from meshcron.store.log import LogBase, read_base, write_log
 from meshcron.store.shapes import BY_TABLE, SHAPES
-from meshcron.store.statements import schema, write_rows
+from meshcron.store.statements import STANDALONE_TABLE, schema, write_rows
 
 SMALL = st.integers(0, 3)
 TEXT = st.text(alphabet="ab\0é😀", max_size=3)
@@ -84,6 +85,7 @@ PUTS: st.SearchStrategy[Row] = st.one_of(
     ),
     st.builds(lambda key, n, b: SeenRow(key, "s", n, n, n, n, n, b, "o", "r"), names("s"), SMALL, st.booleans()),
     st.builds(SpecRow, names("d"), TEXT),
+    st.builds(StandaloneRow, names("l"), TEXT),
 )
 DROPS: st.SearchStrategy[Row] = st.one_of(
     st.builds(lambda keys: Drop("executions", tuple(keys)), st.lists(st.integers(0, 7).map(lambda n: f"e{n}"))),
@@ -93,6 +95,7 @@ DROPS: st.SearchStrategy[Row] = st.one_of(
     st.builds(lambda keys: Drop("owed", tuple(keys)), st.lists(names("o"))),
     st.builds(lambda keys: Drop("calls", tuple(keys)), st.lists(names("c"))),
     st.builds(lambda keys: Drop("seen", tuple(keys)), st.lists(names("s"))),
+    st.builds(lambda keys: Drop("standalone", tuple(keys)), st.lists(names("l"))),
     st.builds(DropHistory, st.integers(1, 2), st.integers(0, 3), st.integers(0, 9)),
 )
 ROWS = st.lists(st.one_of(PUTS, DROPS), max_size=25)
@@ -139,6 +142,7 @@ def write(connection: sqlite3.Connection, rows: list[Row]) -> None:
 
 
 def contents(connection: sqlite3.Connection) -> dict[str, dict[Any, Any]]:
+    connection.execute(STANDALONE_TABLE)  # it is created with its first row
     found = {}
     for shape in BY_TABLE.values():
         sql = f"SELECT {', '.join(shape.columns)} FROM {shape.table}"
