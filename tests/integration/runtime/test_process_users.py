@@ -60,20 +60,24 @@ def test_set_user_id_programs_work_as_under_cron(play: Play, trap: Path, strict:
 
 @as_root
 def test_a_limit_on_processes_leaves_out_what_the_user_runs_already(play: Play) -> None:
-    """The user has ten other processes. A job that may have eight starts seven beside its shell, and no more."""
+    """The user has ten other processes. A job that may have eight starts seven beside its shell, and no more.
+
+    The kernel counts a user's processes on the whole machine, so no other test may run as this user."""
+    uid = pwd.getpwnam("daemon").pw_uid
+    before = threads_of(uid)
 
     async def story(stage: Stage) -> None:
-        nobody: dict[str, Any] = {"run_as_user": "nobody", "cwd": "/"}
-        await stage.started("for n in 1 2 3 4 5 6 7 8 9; do sleep 60 & done; sleep 60", "others", **nobody)
-        await stage.until(lambda: threads_of(pwd.getpwnam("nobody").pw_uid) >= 12)
+        user: dict[str, Any] = {"run_as_user": "daemon", "cwd": "/"}
+        await stage.started("for n in 1 2 3 4 5 6 7 8 9; do sleep 60 & done; sleep 60", "others", **user)
+        await stage.until(lambda: threads_of(uid) >= before + 12)
         start = "for n in {}; do sleep 1 & done; wait; echo all"
         limits = Limits(processes=8)
-        assert await stage.output(start.format("1 2 3 4 5 6 7"), "seven", limits=limits, **nobody) == "all\n"
-        eight = await stage.run(start.format("1 2 3 4 5 6 7 8"), "eight", limits=limits, **nobody)
+        assert await stage.output(start.format("1 2 3 4 5 6 7"), "seven", limits=limits, **user) == "all\n"
+        eight = await stage.run(start.format("1 2 3 4 5 6 7 8"), "eight", limits=limits, **user)
         assert "fork" in eight.output_tail
         stage.processes.signal("others", force=True)
 
-    play(story, NOBODY)
+    play(story, RunAsPolicy(("daemon",)))
 
 
 @as_root
