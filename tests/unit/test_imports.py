@@ -91,6 +91,7 @@ ROOMS: dict[str, set[str]] = {
     | {"core.timing", "runtime.recovery.prefix", "store.database", "store.writer", "text.etcd_url", "vault"},
     "cli": INNER
     | {"cli", "config", "files", "vault", "version", "core.schedule.schedule", "net.keys"}
+    | {"runtime.containers.engine"}
     | {"daemon.etcd_wiring", "daemon.main", "daemon.offline", "runtime.doctor.survey", "runtime.invitations.newcomer"}
     | {
         "core.schedule.words",
@@ -161,7 +162,8 @@ WALLS: dict[str, str] = {
     "runtime.tasks": "",
     "runtime.encryption": "core.agent runtime.tasks",
     "runtime.notify": "runtime.tasks",
-    "runtime.processes": "core.events runtime.tasks",
+    "runtime.containers": "",
+    "runtime.processes": "core.events runtime.containers runtime.tasks",
     "runtime.cleanup": "runtime.processes",
     "runtime.shutdown": "",
     "runtime.calendars": "core.schedule",

@@ -1,0 +1,35 @@
+"""A stand-in for `docker ps` and `docker container inspect`, and their Podman equivalents. It rejects other calls.
+
+The tests in `systemd/` use the real engines.
+"""
+
+import json
+
+SCRIPT = """#!/bin/sh
+if [ -e "$0.error" ]; then /bin/cat "$0.error" >&2; exit 1; fi
+case "$*" in
+    "ps --quiet --no-trunc") /bin/cat "$0.ids" ;;
+    "container inspect "?*) /bin/cat "$0.json" ;;
+    *) echo "unknown command: $*" >&2; exit 125 ;;
+esac
+"""
+
+
+def fake_engine(program, containers, error=""):
+    """Write the program. `containers` has the labels by name. With `error`, each call fails with that message."""
+    prefix = "/" if program.name == "docker" else ""
+    inspected = [
+        {
+            "Id": name.encode().hex(),
+            "Name": prefix + name,
+            "State": {"Status": "running", "Pid": 100},
+            "Config": {"Labels": labels},
+        }
+        for name, labels in containers.items()
+    ]
+    program.with_suffix(".ids").write_text("".join(f"{one['Id']}\n" for one in inspected))
+    program.with_suffix(".json").write_text(json.dumps(inspected))
+    if error:
+        program.with_suffix(".error").write_text(error)
+    program.write_text(SCRIPT)
+    program.chmod(0o755)

@@ -1,0 +1,42 @@
+import pytest
+
+from meshcron.runtime.containers.engine import SERVICE_LABEL, Listing, matching, running
+from tests.fake_engine import fake_engine
+
+
+@pytest.fixture
+def programs(tmp_path, monkeypatch):
+    monkeypatch.setenv("PATH", str(tmp_path))
+    return tmp_path
+
+
+def test_both_engines_are_listed_and_each_container_once(programs):
+    """`db` has the same ID in both lists, as it has when `docker` calls Podman."""
+    fake_engine(programs / "docker", {"web": None, "db": {"a": "b"}})
+    fake_engine(programs / "podman", {"db": {"a": "b"}})
+    found = running()
+    assert [(one.engine, one.name, one.labels) for one in found.containers] == [
+        (f"{programs}/podman", "db", {"a": "b"}),
+        (f"{programs}/docker", "web", {}),
+    ]
+    assert found.errors == []
+
+
+def test_an_engine_that_fails_does_not_hide_the_other(programs):
+    fake_engine(programs / "docker", {}, error="WARNING: no swap\nCannot connect to the Docker daemon\n")
+    fake_engine(programs / "podman", {"db": {}})
+    found = running()
+    assert [one.name for one in found.containers] == ["db"]
+    assert found.errors == ["docker cannot list containers: Cannot connect to the Docker daemon"]
+
+
+def test_a_machine_without_an_engine(programs):
+    assert running() == Listing([], ["neither docker nor podman is in the PATH"])
+
+
+def test_a_container_s_name_wins_over_a_service_name(programs):
+    services = {"a-db-1": "db", "a-web-1": "web", "b-web-1": "web", "db": "other"}
+    fake_engine(programs / "docker", {name: {SERVICE_LABEL: service} for name, service in services.items()})
+    containers = running().containers
+    found = {name: [one.name for one in matching(containers, name)] for name in ("db", "web", "other", "we")}
+    assert found == {"db": ["db"], "web": ["a-web-1", "b-web-1"], "other": ["db"], "we": []}
