@@ -6,7 +6,7 @@ This module only stores and looks up data. Only the catalog changes the state, o
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
 import msgspec
@@ -497,6 +497,17 @@ class State(PendingIndex):
         nodes = {run.node_id for run in self.waiting_for(uid) if run.has_machine and run.awaits_agent}
         return sorted(one.name for one in self.members.values() if one.node_id in nodes) if nodes else []
 
+    def uses_of(self, member: Member, *, except_uid: int = 0) -> list[Execution]:
+        """Return the executions that keep a machine in use, oldest first: they are on it, or have it in `needs`.
+
+        An execution counts from its order, because it may start at any moment. A waiting run, a pending retry and an
+        `only_if` check do not count: they lose nothing if the machine goes offline. Neither does the job `except_uid`.
+        """
+        needing = {key for key in self.open_of if (job := self.definition(*key)) and member.name in job.needs}
+        found = (one for one in self.open.values() if one.uid != except_uid and not one.is_check)
+        uses = (one for one in found if one.node_id == member.node_id or (one.uid, one.revision) in needing)
+        return sorted(uses, key=lambda one: (one.index, one.id))
+
     def job_state(self, uid: int) -> JobState | None:
         """Return a job by its uid, including a deleted job that still has open executions."""
         return self.jobs.get(uid) or self.hidden.get(uid)
@@ -591,6 +602,13 @@ class State(PendingIndex):
 
 AGENTS_NAMED_MAX = 3
 """The maximum number of machines listed in the description of a lock's holder. Above that, only the count is shown."""
+
+
+def uses_text(state: State, uses: Iterable[Execution]) -> str:
+    """Name executions by their job and machine: `backup on laptop, scrub on nas`. Beyond three, they are counted."""
+    named = list(dict.fromkeys(f"{state.job_name(one.uid)} on {one.agent}" for one in uses))
+    rest = len(named) - AGENTS_NAMED_MAX
+    return ", ".join(named[:AGENTS_NAMED_MAX]) + (f" and {rest} more" if rest > 0 else "")
 
 
 def holder_text(state: State, lock: str) -> str:

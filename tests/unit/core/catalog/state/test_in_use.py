@@ -1,0 +1,51 @@
+"""When a machine is in use: `State.uses_of`."""
+
+from __future__ import annotations
+
+from meshcron.core.catalog.state.state import uses_text
+from meshcron.formats import entries
+from tests.unit.core.book import Book
+from tests.unit.core.disk import member
+
+LAPTOP, NAS, OTHER = (member(number).name for number in (1, 2, 3))
+
+
+def users(book: Book, **how: int) -> list[str]:
+    return [uses_text(book.state, book.state.uses_of(member(number), **how)) for number in (1, 2, 3)]
+
+
+def waiting_backup(**fields: object) -> Book:
+    book = Book(members=3)
+    book.apply(entries.ProtocolVersion(5))
+    book.put("backup", needs=(NAS,), **fields)
+    book.launch(1, "backup")
+    return book
+
+
+def test_a_run_uses_its_machine_and_the_needed_ones_from_its_order_to_its_end() -> None:
+    """It does so by the revision with which it started, also after an edit and after the job was deleted."""
+    book = waiting_backup()
+    assert users(book) == ["", "", ""]
+    (execution,) = book.launch_pending(book.waiting[0].key).opened
+    assert users(book, except_uid=execution.uid) == ["", "", ""]
+    book.put("backup", needs=(OTHER,))
+    book.apply(entries.JobDelete(execution.uid, 2))
+    book.restart()
+    assert users(book) == [f"backup on {LAPTOP}", f"backup on {LAPTOP}", ""]
+    book.end(execution)
+    assert users(book) == ["", "", ""]
+
+
+def test_a_check_uses_no_machine() -> None:
+    book = waiting_backup(only_if="false")
+    (check,) = book.launch_pending(book.waiting[0].key).opened
+    assert (check.is_check, users(book)) == (True, ["", "", ""])
+
+
+def test_the_text_names_three_runs_and_counts_the_rest() -> None:
+    book = Book()
+    for name in "abcde":
+        book.put(name)
+        book.launch(1, name)
+        book.launch(2, name)
+    assert users(book)[0] == f"a on {LAPTOP}, b on {LAPTOP}, c on {LAPTOP} and 2 more"
