@@ -50,6 +50,19 @@ def debian():
     return cached("debian", re.findall(r"^packages.*", SCRIPT.read_text(), re.MULTILINE), build)
 
 
+def download(root, packages):
+    """Fill /debs of a layer with the Debian packages, and with those of their dependencies that a machine lacks."""
+    (root / "debs/partial").mkdir(parents=True)
+    options = {
+        "Dir::State::status": debian() / "var/lib/dpkg/status",
+        "Dir::Cache::archives": root / "debs",
+        "Dir::Cache::pkgcache": "",
+        "Dir::Cache::srcpkgcache": "",
+    }
+    apt = ["apt-get", "-qq", "--download-only", "--no-install-recommends"]
+    subprocess.run([*apt, *(f"-o{name}={value}" for name, value in options.items()), "install", *packages], check=True)
+
+
 def requirements():
     return tomllib.loads((CHECKOUT / "pyproject.toml").read_text())["project"]["dependencies"]
 

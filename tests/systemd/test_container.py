@@ -7,15 +7,13 @@ import pytest
 
 from tests.integration.agent.real_agent import wait_for
 from tests.systemd import layers
+from tests.systemd.engines import STORAGE
 
 pytestmark = [pytest.mark.systemd, pytest.mark.named]
 
 PACKAGES = ("podman", "crun", "tini", "ca-certificates")
 PODMAN_COMPOSE = "podman-compose==1.6.0"  # Debian 12 has 1.0.3, which fails with `network_mode: host`
 
-# The machines can neither create device nodes, which the overlay driver needs, nor raise the limit on locked memory,
-# which crun needs for cgroups.
-STORAGE = '[storage]\ndriver = "vfs"\nrunroot = "/run/containers/storage"\ngraphroot = "/var/lib/containers/storage"\n'
 COMPOSE = (
     "cd /src/conf && PYTHONPATH=/compose python3 -m podman_compose --in-pod=0 --podman-run-args=--cgroups=disabled"
 )
@@ -40,17 +38,7 @@ def podman_layer():
     """/debs with the packages that Podman adds to a machine, and podman-compose in /compose."""
 
     def build(root):
-        (root / "debs/partial").mkdir(parents=True)
-        options = {
-            "Dir::State::status": layers.debian() / "var/lib/dpkg/status",
-            "Dir::Cache::archives": root / "debs",
-            "Dir::Cache::pkgcache": "",
-            "Dir::Cache::srcpkgcache": "",
-        }
-        apt = ["apt-get", "-qq", "--download-only", "--no-install-recommends"]
-        subprocess.run(
-            [*apt, *(f"-o{name}={value}" for name, value in options.items()), "install", *PACKAGES], check=True
-        )
+        layers.download(root, PACKAGES)
         pip = [sys.executable, "-m", "pip", "install", "--quiet", "--target", root / "compose", PODMAN_COMPOSE]
         subprocess.run(pip, check=True)
 
