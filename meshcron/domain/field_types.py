@@ -19,7 +19,9 @@ LINE_CHARS_MAX = 256
 class String(Struct, frozen=True):
     """A string. `text` may have several lines, as a command does. `most` limits a `line` or `regex`, in characters."""
 
-    format: Literal["line", "text", "regex", "name", "variable", "email", "account", "umask", "timezone"] = "line"
+    format: Literal[
+        "line", "text", "regex", "name", "variable", "email", "account", "umask", "timezone", "container"
+    ] = "line"
     most: int = LINE_CHARS_MAX
 
 

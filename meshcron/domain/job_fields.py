@@ -749,6 +749,16 @@ FIELDS = (
         protocol=5,
         summary="Standalone: runs even without the cluster",
     ),
+    Field(
+        "container",
+        String("container"),
+        Group.COMMAND,
+        "Container",
+        "Run the command in this running Docker or Podman container. The name of a Compose service works too.",
+        "--container NAME",
+        protocol=5,
+        summary="Container: {code}",
+    ),
 )
 """The fields of a job. JSON and exported files list them in this order, so a new row goes at the end."""
 

@@ -201,6 +201,7 @@ class Job(Struct, frozen=True, omit_defaults=True, kw_only=True):
     schedule_seed: str = ""
     otherwise: Literal["wait", "skip"] = "wait"
     standalone: bool = False
+    container: str = ""
 
     @property
     def seed(self) -> str:

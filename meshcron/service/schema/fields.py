@@ -228,6 +228,15 @@ def account(value: object, path: str) -> str:
     return found
 
 
+def container(value: object, path: str) -> str:
+    """The name of a container or a Compose service. It cannot start with a hyphen, so it is never read as an option."""
+    found = _string(value, path, LINE_CHARS_MAX)
+    if found and not re.fullmatch("[A-Za-z0-9][A-Za-z0-9_.-]*", found):
+        remedy = "use the name that docker ps or podman ps shows, such as db"
+        raise InvalidRequest(path, f"{printable(found)!r} is not the name of a container", remedy)
+    return found
+
+
 def umask(value: object, path: str) -> str:
     """A file mode creation mask, as three octal digits; "" is fine. A number is refused: 22 could mean 022 or 026."""
     if not isinstance(value, str):

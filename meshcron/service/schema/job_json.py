@@ -29,6 +29,7 @@ _FORMATS: dict[str, Check[str]] = {
     "account": fields.account,
     "umask": fields.umask,
     "timezone": fields.timezone,
+    "container": fields.container,
 }
 
 _MAPS: dict[str, Check[Any]] = {

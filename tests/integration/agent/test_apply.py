@@ -46,8 +46,11 @@ def test_every_field_moves_to_an_empty_cluster(agent: RealAgent, tmp_path: Path)
     plain = {"name": "backup", "schedule": "0 3 * * *", "command": "true", "crontab_days": True, "reboots": True}
     monitor = {"name": "router", "schedule": "@daily", "executor": "monitor", "grace": "5m"}
     alone = {"name": "snapshot", "schedule": "@yearly; 0 3 1 7 *", "command": "true", "standalone": True}
-    for summary in ("4 created\n", "4 unchanged\n"):
-        assert cli(agent, "apply", "-", given=json.dumps([EVERY_FIELD, plain, monitor, alone])).endswith(summary)
+    inside = {"name": "dump", "schedule": "@yearly", "command": "true", "container": "db"}
+    for summary in ("5 created\n", "5 unchanged\n"):
+        assert cli(agent, "apply", "-", given=json.dumps([EVERY_FIELD, plain, monitor, alone, inside])).endswith(
+            summary
+        )
     exported = {key for job in agent.call("GET", "/v1/export") for key in job}
     assert exported >= definition(Job(name="", schedule="")).keys() - DERIVED
     saved = cli(agent, "export")

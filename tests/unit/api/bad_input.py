@@ -24,6 +24,7 @@ BAD_FIELDS: list[tuple[str, object]] = [
     ("keep_going", True),
     ("otherwise", "skip"),
     ("standalone", "nas"),
+    *[("container", bad) for bad in (1, ["db"], "--privileged", "-u", "a b", "db\n", "/db", "a:b", "x" * 257)],
     ("reboots", "often"),
     ("on_parent", True),
     *[("name", bad) for bad in (1, True, [], {}, "", ".x", "a/b", "../x", "a b", "a\r\nb", "\u202ex", "x" * 129)],

@@ -115,6 +115,8 @@ REBOOTING_CHILD = Job(
     name="c", schedule="@manually", command="reboot", parent_jobs=("a",), reboots=True, on_parent=True
 )
 
+IN_CONTAINER = Job(name="dump", schedule="@daily", command="pg_dumpall", container="shop_db.1")
+
 BARE_PROCESS = {"executor_config": None, "run_as_user": "", "cwd": "", "env": None, "timeout_us": 0, "payload": ""}
 """What changes in FULL_JOB when its executor_config is cut down to command and shell."""
 
@@ -136,10 +138,10 @@ def test_full_job_differs_everywhere() -> None:
     only the agent sets it."""
     blank = Job(name="", schedule="")
     same = [field for field in Job.__struct_fields__ if getattr(FULL_JOB, field) == getattr(blank, field)]
-    assert same == ["executor", "listed", "paused_by", "grace_us", "reboots", "on_parent", "standalone"]
+    assert same == ["executor", "listed", "paused_by", "grace_us", "reboots", "on_parent", "standalone", "container"]
 
 
-@pytest.mark.parametrize("job", [REFERENCE_JOB, FULL_JOB, REBOOTING_CHILD])
+@pytest.mark.parametrize("job", [REFERENCE_JOB, FULL_JOB, REBOOTING_CHILD, IN_CONTAINER])
 def test_answers_read_back(job: Job) -> None:
     """What GET shows can be sent back and changes nothing, whether or not the job is still there."""
     assert forms.job_form(shown(job)) == job
