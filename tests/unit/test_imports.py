@@ -91,7 +91,7 @@ ROOMS: dict[str, set[str]] = {
     | {"core.timing", "runtime.recovery.prefix", "store.database", "store.writer", "text.etcd_url", "vault"},
     "cli": INNER
     | {"cli", "config", "files", "vault", "version", "core.schedule.schedule", "net.keys"}
-    | {"runtime.containers.engine"}
+    | {"runtime.containers.engine", "text.ofelia"}
     | {"daemon.etcd_wiring", "daemon.main", "daemon.offline", "runtime.doctor.survey", "runtime.invitations.newcomer"}
     | {
         "core.schedule.words",

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import http.client
 import json
-import os
 import re
-import shlex
 import urllib.request
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
@@ -18,13 +16,18 @@ from meshcron.cli.base.failures import NO_AGENT, NOT_FOUND, USAGE, Failure
 from meshcron.cli.base.inputs import read_input, too_large
 from meshcron.cli.base.options import with_client, with_screen
 from meshcron.cli.base.screen import Screen, listed
-from meshcron.cli.files.apply import checked, parent_names, parents_first, show, store, summary
+from meshcron.cli.files.apply import parents_first, show, store, summary
+from meshcron.cli.files.importing import (
+    NAME_IN_USE,
+    NAMES_SHOWN_MAX,
+    checked_zone,
+    importable,
+    not_imported,
+    print_enable_command,
+)
 from meshcron.cli.files.job_files import FILE_BYTES_MAX, FileJob, decoded
-from meshcron.cli.jobs.job_options import named_zone
 from meshcron.cli.jobs.jobs import LEFT, Job
-from meshcron.core.schedule.schedule import parse
 from meshcron.domain.model import has_tags, without_counts
-from meshcron.errors import InvalidSchedule
 from meshcron.files import FileTooLarge, read_at_most
 from meshcron.text.dkron import as_child, converted
 
@@ -43,9 +46,6 @@ BUILT_IN_TAGS = re.compile(r"(dc|region|server|version|rpc_addr|dkron_server|dkr
 WITHOUT_LOCAL_TIME = ("@every", "@at", "@manually", "@minutely", "TZ=", "CRON_TZ=")
 """The beginnings of schedules that do not depend on the time zone of Dkron's server."""
 
-NAMES_SHOWN_MAX = 10
-"""How many jobs a warning names."""
-
 DOWNLOAD_SECONDS = 30.0
 
 
@@ -61,53 +61,24 @@ def dkron(client: Client, screen: Screen, /, source: str, tz: str | None, dry_ru
     FILE contains the output of "curl http://DKRON:8080/v1/jobs". Jobs are added disabled, and existing jobs are not
     changed. Unsupported jobs are skipped, and the exit code is then 2.
     """
-    zone = _zone(tz or "")
+    zone = checked_zone(tz or "")
     found = _dkron_jobs(source)
     existing = {job["name"] for job in client.get(url_path("export"))}
     imported = {job["name"] for job in client.get(url_path("export"), {"source": DKRON})}
     bodies = {job["name"]: _from_dkron(job, zone) for job in found if job["name"] not in existing}
     conflicts = {job["name"] for job in found} & (existing - imported)
     for name in sorted(conflicts):
-        screen.warning(f"{name}: skipped, because the cluster has another job with this name")
+        screen.warning(f"{name}: {NAME_IN_USE}")
     ordered = [FileJob(source, bodies[name], "", {}) for name in parents_first(bodies)]
-    jobs, plan = _importable(client, screen, ordered, conflicts)
+    jobs, plan = importable(client, screen, ordered, conflicts, DKRON)
     screen.result(plan, lambda: show(screen, plan))
     _warn_of_differences(client, screen, [job.body for job in jobs], plan)
     if not dry_run:
         store(client, jobs, plan, DKRON)
         screen.line(summary(plan))
-        _print_enable_command(client, screen, found)
-    if skipped := sorted(bodies.keys() - {job.body["name"] for job in jobs}):
-        raise Failure(
-            f"not imported: {listed(skipped, NAMES_SHOWN_MAX)}. Correct these jobs, and repeat the import", USAGE
-        )
-
-
-def _zone(option: str) -> str:
-    """The time zone that --tz names. Raises Failure."""
-    zone = named_zone(option, os.environ)
-    try:
-        parse("@daily", timezone=zone)
-    except InvalidSchedule as error:
-        raise Failure(f"--tz: {error.why}. Try: --tz Europe/Berlin", USAGE) from None
-    return zone
-
-
-def _importable(
-    client: Client, screen: Screen, jobs: Sequence[FileJob], conflicts: set[str]
-) -> tuple[list[FileJob], list[Job]]:
-    """The jobs that can be stored, and their changes. Warns of each other job. Parents must come first in `jobs`."""
-    changes, errors = checked(client, jobs, DKRON)
-    skipped = set(conflicts)
-    for name, message in errors:
-        screen.warning(message)
-        skipped.add(name)
-    for job in jobs:
-        if parents := parent_names(job.body) & skipped:
-            screen.warning(f"{job.body['name']}: skipped, because its parent {min(parents)} is not imported")
-            skipped.add(job.body["name"])
-    kept = [job for job in jobs if job.body["name"] not in skipped]
-    return kept, [change for change in changes if change["name"] not in skipped]
+        print_enable_command(client, screen, [job["name"] for job in found if not job.get("disabled")], DKRON)
+    if skipped := bodies.keys() - {job.body["name"] for job in jobs}:
+        raise not_imported(skipped)
 
 
 def _warn_of_differences(client: Client, screen: Screen, bodies: Sequence[Job], plan: Sequence[Job]) -> None:
@@ -143,14 +114,6 @@ def _differences(body: Job, members: Sequence[Mapping[str, Any]]) -> Iterator[st
         matched = any(has_tags({key: value}, member["Tags"], member["facts"]) for member in members)
         if not matched and BUILT_IN_TAGS.fullmatch(tag := f"{key}={value}"):
             yield f"will not run: Dkron sets the tag {key} itself. Start the agents that should run it with --tag {tag}"
-
-
-def _print_enable_command(client: Client, screen: Screen, found: Sequence[dict[str, Any]]) -> None:
-    """Name the imported jobs that are enabled in Dkron and still disabled here, including those of earlier imports."""
-    disabled = {job["name"] for job in client.get(url_path("export"), {"source": DKRON}) if job.get("disabled")}
-    if names := [job["name"] for job in found if job["name"] in disabled and not job.get("disabled")]:
-        dashes = ["--"] if any(name.startswith("-") for name in names) else []
-        screen.note(f"The jobs are disabled. Stop Dkron, then run: meshcron enable {shlex.join([*dashes, *names])}")
 
 
 def _from_dkron(job: dict[str, Any], zone: str = "") -> dict[str, Any]:

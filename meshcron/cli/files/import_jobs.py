@@ -1,16 +1,15 @@
-"""The commands import crontab and import dkron: jobs from another scheduler."""
+"""The group import, and the command import crontab."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
 from typing import Any
 
 import click
 from msgspec.structs import replace
 
 from meshcron.cli.base.client import Client, url_path
-from meshcron.cli.base.failures import INTERRUPTED, USAGE, Failure
+from meshcron.cli.base.failures import USAGE, Failure
 from meshcron.cli.base.groups import Group
 from meshcron.cli.base.inputs import sending
 from meshcron.cli.base.options import machine_names, with_client, with_screen
@@ -25,6 +24,8 @@ from meshcron.cli.files.crontabs import (
     write_back,
 )
 from meshcron.cli.files.import_dkron import dkron
+from meshcron.cli.files.import_ofelia import ofelia
+from meshcron.cli.files.importing import ask
 from meshcron.domain.model import named_machines
 from meshcron.text.cron.cron_environment import UNLIKE_CRON
 from meshcron.text.cron.crontab import BYTE_ORDER_MARK, DIALECTS, TAKEN_OVER, is_anacrontab
@@ -50,7 +51,7 @@ RECOMMEND_STANDALONE = (
 
 @click.group("import", cls=Group)
 def import_() -> None:
-    """Import jobs from a crontab or from Dkron."""
+    """Import jobs from a crontab, Dkron or Ofelia."""
 
 
 @import_.command("crontab")
@@ -151,7 +152,7 @@ def _import_crontabs(
     if dry_run or not (new or (known and take_over)):
         return
     if not yes:
-        _ask(
+        ask(
             "Enable these jobs in meshcron, and comment them out in the crontab?"
             if take_over
             else "Add the new jobs as disabled?"
@@ -167,14 +168,6 @@ def _import_crontabs(
             else "the same command with --take-over"
         )
         screen.note(f"{new} added, disabled: cron still runs them. To let meshcron run them, use {how}")
-
-
-def _ask(question: str) -> None:
-    """Ask for confirmation. Raises Failure unless the user agrees."""
-    with suppress(click.Abort):
-        if click.confirm(question, default=True, err=True):
-            return
-    raise Failure("nothing was changed. To skip the confirmation, add --yes", INTERRUPTED)
 
 
 def _import(
@@ -287,7 +280,7 @@ def give_back_lines(client: Client, screen: Screen, found: Sequence[Crontab], *,
     if dry_run or not rows:
         return
     if not yes:
-        _ask("Restore these lines in the crontab, and disable their jobs?")
+        ask("Restore these lines in the crontab, and disable their jobs?")
     for one, new, lines in zip(found, restored, jobs, strict=True):
         _restore(client, one, new.text, filter(None, lines.values()))
     copies = [one.place for one in found if not is_read_by_cron(one)]
@@ -360,3 +353,4 @@ def _restore(client: Client, one: Crontab, text: str, names: Iterable[str]) -> N
 
 
 import_.add_command(dkron)
+import_.add_command(ofelia)

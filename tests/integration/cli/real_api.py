@@ -40,9 +40,9 @@ def api() -> Iterator[dict[str, str]]:
 
 @pytest.fixture
 def cli(api: dict[str, str]) -> Cli:
-    def run(*args: str, code: int = 0, token: str = "") -> Result:
+    def run(*args: str, code: int = 0, token: str = "", typed: str = "") -> Result:
         env = {"MESHCRON_URL": api["url"], "MESHCRON_TOKEN": token or api["token"]}
-        result = CliRunner().invoke(root, args, env=env, prog_name="meshcron")
+        result = CliRunner().invoke(root, args, input=typed, env=env, prog_name="meshcron")
         assert result.exit_code == code, result.output
         assert "internal error" not in result.stderr
         return result

@@ -1,0 +1,77 @@
+"""Ofelia's behavior is taken from its source: cli/docker-labels.go, core/execjob.go, and args.go of gobs/args."""
+
+import random
+import shlex
+from contextlib import suppress
+
+import pytest
+
+from meshcron.text.ofelia import Labelled, command_line, job_body, labelled_jobs
+
+REQUIRED = {"schedule": "@daily", "command": "true"}
+
+
+def body(**values):
+    return job_body(Labelled("db", "job-exec", "dump", REQUIRED | values))
+
+
+def test_labels_are_grouped_by_job_if_the_container_is_enabled():
+    labels = {
+        "ofelia.job-exec.dump.Schedule": "@daily",
+        "ofelia.job-exec.dump.command": "true",
+        "ofelia.job-run.dump.image": "debian",
+        "ofelia.slack-webhook": "x",
+        "other.job-exec.dump.user": "x",
+    }
+    assert labelled_jobs("db", labels) == labelled_jobs("db", labels | {"ofelia.enabled": "false"}) == []
+    assert labelled_jobs("db", labels | {"ofelia.enabled": "true"}) == [
+        Labelled("db", "job-exec", "dump", REQUIRED),
+        Labelled("db", "job-run", "dump", {"image": "debian"}),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("command", "arguments"),
+    [
+        (" uname  -a ", ["uname", "-a"]),
+        ("""sh -c 'echo "$A" > b' """, """sh|-c|echo "$A" > b""".split("|")),
+        (r"""sh -c "date +\%F \"x\"" ''""", ["sh", "-c", 'date +%F "x"', ""]),
+        ('echo --a="b c" it\'s', ["echo", '--a="b', 'c"', "it's"]),
+        ("echo a\\ b > 'c' d", ["echo", "a b", "> 'c' d"]),
+        ("echo 'not closed", ["echo", "not closed"]),
+    ],
+)
+def test_a_command_keeps_its_arguments(command, arguments):
+    assert shlex.split(command_line(command)) == arguments
+
+
+def test_any_command_can_be_split_again_or_is_refused():
+    chance = random.Random(1)
+    for _ in range(2000):
+        arguments = ["".join(chance.choices("a '\"`\\>#{\n$", k=chance.randint(0, 6))) for _ in range(3)]
+        escaped = ["'" + one.replace("\\", "\\\\").replace("'", "\\'") + "'" for one in arguments]
+        assert shlex.split(command_line(" ".join(escaped))) == arguments
+        with suppress(ValueError):
+            line = command_line("".join(arguments))
+            assert shlex.join(shlex.split(line)) == line
+
+
+def test_environment_is_one_variable_or_an_array():
+    assert body(environment="A=b=c")["env"] == {"A": "b=c"}
+    assert body(environment='["A=1", "B="]')["env"] == {"A": "1", "B": ""}
+
+
+@pytest.mark.parametrize(
+    ("values", "reason"),
+    [
+        ({"schedule": " "}, "the label ofelia.job-exec.dump.schedule is missing"),
+        ({"container": "web"}, "it runs in another container"),
+        ({"no-overlap": "yes"}, "no-overlap must be true or false"),
+        ({"command": 'curl -d {"a": 1}'}, "begins with a bracket"),
+        *(({"environment": text}, "environment must be") for text in ("A", "[1]", "['A=1']", "[" * 100_000)),
+    ],
+    ids=range(8),
+)
+def test_a_job_that_would_behave_differently_is_refused(values, reason):
+    with pytest.raises(ValueError, match=reason):
+        body(**values)
