@@ -65,6 +65,11 @@ FORGET_AFTER_US_MIN = 10_000_000
 
 FORGET_AFTER_US_MAX = 365 * 86_400 * 10**6
 
+IDLE_AFTER_US_MIN = 1_000_000
+"""Lower limit of `idle_after`. The leader checks once a second."""
+
+IDLE_AFTER_US_MAX = 86_400 * 10**6
+
 ETCD_TLS_KEYS = ("ledger_ca", "ledger_cert", "ledger_key")
 ETCD_KEYS = ("ledger", *ETCD_TLS_KEYS, "ledger_user", "ledger_password_file")
 """The keys that say where etcd is and how to connect to it."""
@@ -303,6 +308,19 @@ class Config:
     )
     sometimes_offline: bool = _key(
         values.switch, False, "This machine is often offline, like a laptop: no alert, and no vote if another can vote."
+    )
+    when_idle: str = _key(
+        values.text,
+        "",
+        "Shell command that suspends or powers off this machine once the jobs that woke it are done. Implies "
+        "sometimes_offline.",
+        "COMMAND",
+    )
+    idle_after_us: int = _key(
+        values.duration(IDLE_AFTER_US_MIN, IDLE_AFTER_US_MAX),
+        "5m",
+        "How long this machine must be unused, with no run due within the same time, before when_idle runs.",
+        "TIME",
     )
     priority: int = _key(
         values.integer(0, PRIORITY_MAX),

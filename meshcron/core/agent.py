@@ -29,6 +29,7 @@ from meshcron.core.members.members import KnownMembers
 from meshcron.core.members.outages import Outages
 from meshcron.core.members.ring import Ring
 from meshcron.core.runner.runner import Runner
+from meshcron.core.runner.when_idle import WhenIdle
 from meshcron.core.settings import Settings
 from meshcron.core.shared import Shared
 from meshcron.core.standalone.definitions import Definitions
@@ -112,6 +113,7 @@ class Agent:
             runner=self.runner,
             standalone=self.standalone,
             definitions=Definitions(self.state),
+            when_idle=WhenIdle(settings.idle_after_us, loaded, self.runner, self.clock),
             known=self.known,
             descriptions=self._descriptions,
             outages=Outages(self.state, loaded.meta),
@@ -403,6 +405,9 @@ class Agent:
             case messages.WakeUp():
                 if own or self.can_vote(sender):
                     turn.at_once(SendMagicPackets(message))
+            case messages.Idle():
+                if self.can_vote(sender):
+                    self.shared.when_idle.heard(message, turn)
             case messages.RosterNews():
                 if self.can_vote(sender):
                     self.known.take_news(message)

@@ -173,6 +173,12 @@ class SendMagicPackets(Struct, frozen=True):
     request: WakeUp
 
 
+class RunWhenIdle(Struct, frozen=True):
+    """Run the `when_idle` command of this machine's configuration."""
+
+    after: int = 0
+
+
 class LogLine(Struct, frozen=True):
     """Log an event that concerns a machine, such as joining the cluster or going offline."""
 
@@ -310,6 +316,7 @@ Effect = (
     | ForgetProcess
     | Deliver
     | SendMagicPackets
+    | RunWhenIdle
     | Alarm
     | LogLine
     | Halt

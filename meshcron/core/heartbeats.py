@@ -56,6 +56,7 @@ class Heartbeats:
         self._known = shared.known
         self._leadership = leadership
         self._digest = digest
+        self._when_idle = shared.when_idle
         self._descriptions = shared.descriptions
         self._outages = shared.outages
         self._start_over = shared.start_over
@@ -151,6 +152,7 @@ class Heartbeats:
             stopping=self._runner.stopping,
             awake_us=turn.now.boot_us - self._known.awake_boot_us,
             standalone=self._standalone.digest or UNSET,
+            idle=self._when_idle.state,
         )
         self._latest = beat
         turn.at_once(Publish(HEARTBEATS, beat))

@@ -50,6 +50,8 @@ class Settings(Struct, frozen=True, kw_only=True):
     timing: Timing = LAN
     down_after_us: int = 2 * MINUTE_US
     """How long a machine or the leader must be missing before receivers are notified."""
+    idle_after_us: int = 0
+    """How long this machine must be unused before `when_idle` runs; 0 = it has no such command."""
     generation: int = 0
     """The generation that a manual recovery of this data directory creates, with this agent as the only voter. 0 =
     there was no recovery, or the log already records it."""

@@ -14,6 +14,7 @@ from meshcron.core.members.members import KnownMembers
 from meshcron.core.members.outages import Outages
 from meshcron.core.members.ring import Ring
 from meshcron.core.runner.runner import Runner
+from meshcron.core.runner.when_idle import WhenIdle
 from meshcron.core.settings import Settings
 from meshcron.core.standalone.definitions import Definitions
 from meshcron.core.standalone.standalone import Standalone
@@ -39,6 +40,8 @@ class Shared(Struct, frozen=True, kw_only=True):
     """The standalone jobs that this machine holds."""
     definitions: Definitions
     """What the holders of standalone jobs must have stored."""
+    when_idle: WhenIdle
+    """Whether this machine has run its `when_idle` command."""
     known: KnownMembers
     """The member list with addresses, including this agent."""
     descriptions: Descriptions

@@ -23,6 +23,7 @@ from meshcron.core.effects import (
     Persist,
     Publish,
     Respond,
+    RunWhenIdle,
     Send,
     SendJoinRequest,
     SendMagicPackets,
@@ -35,7 +36,9 @@ from meshcron.core.effects import (
 from meshcron.domain.model import Instant
 from meshcron.formats.rows import Row
 
-Deferrable = Send | Respond | StartProcess | CancelProcess | ForgetProcess | StartOver | Deliver | UploadSnapshot
+Deferrable = (
+    Send | Respond | StartProcess | CancelProcess | ForgetProcess | StartOver | Deliver | UploadSnapshot | RunWhenIdle
+)
 Immediate = (
     Send
     | Publish

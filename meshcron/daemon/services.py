@@ -26,6 +26,7 @@ from meshcron.runtime.peers.key_rotation import KeyRotation
 from meshcron.runtime.peers.other_clusters import OtherClusters
 from meshcron.runtime.peers.receiver_tests import ReceiverTests
 from meshcron.runtime.processes.host.disk import DataDisk
+from meshcron.runtime.processes.host.idle_command import IdleCommand
 from meshcron.runtime.recovery import backup, voter_note
 from meshcron.runtime.schedules import Schedules
 from meshcron.runtime.status import AgentStatus
@@ -45,7 +46,9 @@ def start_services(context: Context, parts: Parts, tasks: Tasks) -> tuple[Api, A
     tasks.start("others", voter_note.keep_noted(context.data_dir, parts.agent, node_id, parts.mesh.remember))
     tasks.start("other clusters", _other_clusters(context, parts).watch(context.shutdown.halt))
     parts.mesh.accept_invitations(Issuer(parts.agent, lambda: keys.key, parts.driver.propose, wall_clock_us, tasks))
-    status = _status(context, parts, tasks)
+    when_idle = IdleCommand(config.when_idle)
+    parts.driver.on_idle = lambda: tasks.start("when_idle", when_idle.run())
+    status = _status(context, parts, tasks, when_idle)
     service = _service(context, parts, status)
     keyring = Keyring(service, keys.vault)
     app: Api
@@ -76,7 +79,7 @@ def _other_clusters(context: Context, parts: Parts) -> OtherClusters:
     return OtherClusters(parts.agent, parts.mesh, context.keys.found.source)
 
 
-def _status(context: Context, parts: Parts, tasks: Tasks) -> AgentStatus:
+def _status(context: Context, parts: Parts, tasks: Tasks, when_idle: IdleCommand) -> AgentStatus:
     node_id = context.store.identity.node_id
     info = wiring.agent_info(context.config, node_id, context.keys.key.fingerprint, context.started_wall_us)
     disk, others = DataDisk(context.data_dir), _other_clusters(context, parts)
@@ -91,6 +94,7 @@ def _status(context: Context, parts: Parts, tasks: Tasks) -> AgentStatus:
         parts.mesh.unreached_seconds,
         etcd,
         parts.mesh.connected_host,
+        when_idle.warning,
     )
 
 

@@ -66,6 +66,7 @@ def core_settings(
         expect=config.expect,
         timing=SLOW if config.timing == "slow" else LAN,
         down_after_us=config.down_after_us,
+        idle_after_us=config.idle_after_us if config.when_idle else 0,
         version=version(),
         page=config.page,
         ping_page=config.ping_page,
@@ -76,7 +77,7 @@ def core_settings(
 
 def _built_in_tags(config: Config) -> dict[str, str]:
     tags = host_attributes(config.name, config.run_as)
-    if config.sometimes_offline:
+    if config.sometimes_offline or config.when_idle:
         tags |= {SOMETIMES_OFFLINE: "true"}
     if config.forget_after_us:
         tags |= {FORGET_AFTER_TAG: typed_format(config.forget_after_us)}

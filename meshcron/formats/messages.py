@@ -167,6 +167,27 @@ class WakeUp(Struct, frozen=True, tag="wake_up"):
     """The machine's `meshcron.mac` tag (wake.py)."""
 
 
+class Idle(Struct, frozen=True, tag="idle"):
+    """The leader's notice that a machine which a job has woken is idle. It is repeated until `IdleState` confirms it.
+
+    Since protocol 5. Only agents whose heartbeats have an `IdleState` get it.
+    """
+
+    fence: Fence
+    woken_us: int
+    """Identifies the wake-up by the time of its first packet."""
+    until_cluster_us: int
+    """When the notice expires."""
+
+
+class IdleState(Struct, frozen=True, array_like=True):
+    """What a machine with `when_idle` reports in its heartbeats. The command itself never leaves the machine."""
+
+    after_us: int
+    done_us: int
+    """The `Idle.woken_us` for which the command last ran; 0 = none."""
+
+
 # Standalone jobs, since protocol 5
 
 REPORTS_PER_MESSAGE = 50
@@ -382,6 +403,8 @@ class Heartbeat(Struct, frozen=True, tag="heartbeat", kw_only=True):
     """The time since the sender's machine last booted or resumed; 0 = not sent."""
     standalone: int | UnsetType = UNSET
     """The sum of the digests of the standalone jobs that the sender has stored. Left out if there are none."""
+    idle: IdleState | UnsetType = UNSET
+    """Left out if the sender has no `when_idle`."""
 
 
 class Hello(Struct, frozen=True, tag="hello"):
@@ -602,6 +625,7 @@ MeshMessage = (
     | Stop
     | StopAck
     | WakeUp
+    | Idle
     | Standing
     | LocalReports
     | ReportAck

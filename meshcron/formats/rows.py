@@ -145,7 +145,10 @@ class SpecRow(Struct, frozen=True, array_like=True):
 
 
 class StandaloneRow(Struct, frozen=True, array_like=True):
-    """A definition, a mark or a report of a standalone job that this machine holds, as JSON. It is local."""
+    """A definition, a mark or a report of a standalone job that this machine holds, as JSON. It is local.
+
+    One more row says when `when_idle` last ran.
+    """
 
     key: str
     value: str

@@ -186,6 +186,8 @@ class Driver:
         """Catalog writes that are not durable yet: (write number, applied log index, rows)."""
         self._on_durable: DurableCallback | None = None
         self._deliverer: Deliverer | None = None
+        self.on_idle: Callable[[], None] = lambda: None
+        """Starts the `when_idle` command, and returns at once."""
         self.index_on_disk = agent.state.applied[0]
         """The index of the last log entry whose effects are visible to readers of the database."""
         self._held: deque[Effect] = deque()
@@ -453,6 +455,8 @@ class Driver:
                 self._processes.forget(effect.execution_id)
             case effects.Deliver():
                 self._deliver(effect)
+            case effects.RunWhenIdle():
+                self.on_idle()
             case effects.Alarm():
                 log.warning(effect.text, code=effect.code)
             case effects.LogLine():

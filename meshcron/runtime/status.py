@@ -145,6 +145,7 @@ class AgentStatus:
         unreached_seconds: Callable[[str], float] = lambda _: 0.0,
         etcd: Callable[[], EtcdHealth | None] = lambda: None,
         connected_host: Callable[[str], str] = lambda _: "",
+        idle_warning: Callable[[], str] = str,
     ) -> None:
         """`refused` returns the counts of rejected connections and messages by (port, reason).
 
@@ -152,6 +153,7 @@ class AgentStatus:
         network, or "" if there is none. `unreached_seconds` returns how long this agent has had no connection to a
         given member. `etcd` returns the latest check of etcd, or None if this agent does not connect to etcd.
         `connected_host` returns the address at which this agent is connected to a given member, or "".
+        `idle_warning` returns why `when_idle` has failed, or "".
         """
         self._agent = agent
         self._info = info
@@ -162,6 +164,7 @@ class AgentStatus:
         self._unreached_seconds = unreached_seconds
         self._etcd = etcd
         self._connected_host = connected_host
+        self._idle_warning = idle_warning
 
     def change_key(self, fingerprint: str) -> None:
         """Update the reported fingerprint after a rotation of the cluster key."""
@@ -214,7 +217,7 @@ class AgentStatus:
         if self._agent.is_replica:
             yield "receivers", unreached(self._agent.state.deliveries())
             yield "jobs", self._calendars_running_out()
-        yield "configuration", [self._name_conflict()]
+        yield "configuration", [self._name_conflict(), self._idle_warning()]
 
     def _wrong_clocks(self) -> Iterator[str]:
         now, roster = self._now(), self._agent.roster()

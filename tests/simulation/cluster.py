@@ -176,6 +176,8 @@ class Host:
         self.slots = 8
         self.facts: dict[str, str] = {}
         self.down_after_us = 120 * SECOND_US
+        self.idle_after_us = 0
+        """0 = it has no `when_idle`."""
         self.log: list[str] = []
         self.expect = 0
         """How many agents must be seen before this agent forms a cluster."""
@@ -348,6 +350,7 @@ class Host:
             tags=self.tags,
             facts=self.facts,
             down_after_us=self.down_after_us,
+            idle_after_us=self.idle_after_us,
             slots=self.slots,
             horizon_us=3 * SECOND_US,
             cluster=f"{self.world.random.getrandbits(128):032x}",

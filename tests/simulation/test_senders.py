@@ -302,6 +302,7 @@ ROWS: dict[type, Row] = {
     messages.ReportAck: Row("other_worker", report_ack, MEMBERS),
     ledger_messages.Append: Row("follower", append, IN_TERM),
     messages.WakeUp: Row("other_worker", lambda *_: messages.WakeUp("nas", "02:00:00:00:00:01@192.0.2.0/24"), MEMBERS),
+    messages.Idle: Row("other_worker", lambda _, __, term: messages.Idle(Fence(0, term), 1, 1 << 61), NOBODY),
     messages.RosterNews: Row("other_worker", news, MEMBERS),
     messages.RosterChange: Row("other_worker", change, MEMBERS),
     messages.Heartbeat: Row("follower", heartbeat, IN_TERM),

@@ -32,6 +32,7 @@ from meshcron.core.leader.scheduling.scheduler import Scheduler
 from meshcron.core.leader.standalone.exchange import Exchange
 from meshcron.core.leader.standalone.watch import StandaloneWatch
 from meshcron.core.leader.upgrades import Upgrades
+from meshcron.core.leader.wake.idle import IdleWatch
 from meshcron.core.leader.wake.waker import Waker
 from meshcron.core.ledger.interface import Committed
 from meshcron.core.shared import Shared
@@ -81,6 +82,7 @@ class LeaderTerm:
         self._reboots = Reboots(shared)
         hand_backs = HandBacks(shared.state, self._intents)
         self._waker = Waker(shared, self._intents)
+        self._idle = IdleWatch(shared, self._intents, self._waker, self._scheduler.rules)
         self._dispatch = Dispatch(shared, self._start_of, hand_backs.is_movable, self._waker.woken)
         self.upgrades = Upgrades(shared)
         proposals = Proposals(
@@ -183,6 +185,7 @@ class LeaderTerm:
             if not self._cold:
                 self._machine_watch.watch(self._intents.candidates, turn.now.boot_us - self._led_boot_us, turn)
                 self._waker.watch(turn)
+                self._idle.watch(turn)
 
     def detect_failures(self, turn: Turn) -> bool:
         """Recompute the set of failed members. Returns True if the set changed."""
@@ -345,6 +348,7 @@ class LeaderTerm:
         entry = committed.entry
         self._dispatch.closed(applied.closed + applied.moved)
         self._dispatch.opened(applied.opened, turn)
+        self._idle.closed(applied.closed, turn.now)
         if applied.stopping:
             self._dispatch.stopping(applied.stopping, turn)
         self._scheduler.touched(applied.touched | self._about.pop(committed.index, set()))

@@ -129,11 +129,11 @@ class Waker:
             return ""
         if self._woken is None or self._woken[0] != (run_id, now):
             members = (self._state.members[number] for number in wakes.runs[run_id])
-            names = sorted(one.name for one in members if self._has_woken(one, wakes.machines[one.number], now))
+            names = sorted(one.name for one in members if self.has_woken(one, wakes.machines[one.number], now))
             self._woken = (run_id, now), " ".join(names)
         return self._woken[1]
 
-    def _has_woken(self, member: Member, wake: Wake, now: Instant) -> bool:
+    def has_woken(self, member: Member, wake: Wake, now: Instant) -> bool:
         """Whether a machine's last boot or resume followed the first packet. An agent that only returns has neither."""
         beat = self._ring.beat_of(member.node_id)
         if member.node_id == self._own:

@@ -1,0 +1,119 @@
+"""Decides when a machine that a job has woken is idle, and tells it. The machine then runs its own `when_idle`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from meshcron.core.catalog.state.state import JobState
+from meshcron.core.due_ticks import DueTicks
+from meshcron.core.effects import Send
+from meshcron.core.leader.placement.intents import IntentBuilder
+from meshcron.core.leader.placement.selector import Candidate, matches
+from meshcron.core.leader.wake import demands
+from meshcron.core.leader.wake.waker import Waker
+from meshcron.core.shared import Shared
+from meshcron.core.turn import Turn
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Execution, Instant, Member
+from meshcron.formats.ledger_messages import Fence
+from meshcron.formats.messages import Idle, IdleState
+from meshcron.formats.pending import WaitingRun
+
+VALID_US = 2 * SECOND_US
+"""How long the message `Idle` is valid. By the time that a delayed one arrives, a run may have started."""
+
+QUIET_PERIODS_MAX = 10
+"""Through how many pauses, blackouts and calendar days a job's next run is searched for."""
+
+
+class IdleWatch:
+    """Watches the woken machines during one leader term. A new leader counts `idle_after` from its own start."""
+
+    def __init__(self, shared: Shared, intents: IntentBuilder, waker: Waker, rules: DueTicks) -> None:
+        self._state = shared.state
+        self._clock = shared.clock
+        self._ledger = shared.ledger
+        self._ring = shared.ring
+        self._fencing = shared.runner.fencing
+        self._intents = intents
+        self._waker = waker
+        self._rules = rules
+        self._used_boot_us: dict[int, int] = {}
+        """The machines that have yet to run their command, by member number, and when each was last in use."""
+
+    def closed(self, executions: Iterable[Execution], now: Instant) -> None:
+        """Note the runs that have ended. A short one starts and ends between two calls of `watch`."""
+        for one in executions if self._used_boot_us else ():
+            if one.started_wall_us and not one.is_check:
+                job = self._state.job_state(one.uid)
+                for member in filter(None, map(self._state.members.get, self._used_boot_us)):
+                    if member.node_id == one.node_id or (job and member.name in job.job.needs):
+                        self._used_boot_us[member.number] = now.boot_us
+
+    def watch(self, turn: Turn) -> None:
+        """Tell the machines that are idle, until their heartbeats confirm it. Call this once a second."""
+        now, before, self._used_boot_us = turn.now, self._used_boot_us, {}
+        for one in self._intents.candidates:
+            if one.number not in self._state.wakes.machines or not (idle := self._pending(one, now)):
+                continue
+            member = self._state.members[one.number]
+            used_us = now.boot_us if self._is_held(one, member, now) else before.get(one.number, now.boot_us)
+            self._used_boot_us[one.number] = used_us
+            if now.boot_us - used_us >= idle.after_us and not self._is_due(one, member, idle.after_us, now):
+                fence = Fence(self._fencing.fence.generation, self._ledger.term)
+                woken_us = self._state.wakes.machines[one.number].first_us
+                turn.at_once(Send(one.node_id, Idle(fence, woken_us, self._clock.cluster_us(now) + VALID_US)))
+
+    def _pending(self, one: Candidate, now: Instant) -> IdleState | None:
+        """Return the settings of a machine that a job has woken, and that has not run its command since."""
+        wake, beat = self._state.wakes.machines[one.number], self._ring.beat_of(one.node_id)
+        if wake.is_manual or beat is None or not beat.idle or beat.idle.done_us == wake.first_us:
+            return None
+        return beat.idle if self._waker.has_woken(self._state.members[one.number], wake, now) else None
+
+    def _is_held(self, one: Candidate, member: Member, now: Instant) -> bool:
+        """Whether a machine is in use, is paused, or has a vote that the cluster may need."""
+        is_paused = self._intents.quiet.of_machine(one, self._clock.wall_us(now))
+        return bool(member.voter or is_paused or self._state.uses_of(member))
+
+    def _is_due(self, one: Candidate, member: Member, within_us: int, now: Instant) -> bool:
+        """Whether a run that would use a machine is waiting, or is due within `within_us`."""
+        wall_us, until_us = self._clock.wall_us(now), self._clock.cluster_us(now) + within_us
+        for run in self._state.waiting.values():
+            job = self._state.jobs.get(run.uid)
+            if job is None or run.due_cluster_us > until_us or not self._would_use(job, run, one, member, now):
+                continue
+            if run.trigger == "manual" or not self._intents.quiet.of_job(job, wall_us):
+                return True
+        for job in self._state.jobs.values():
+            # A job with `wake` has woken the machine ahead of its tick, or would wake it again at once.
+            until_us = wall_us + max(within_us, demands.AHEAD_US * job.job.wake)
+            is_near = 0 < job.next_wall_us <= until_us
+            if is_near and self._would_use(job, None, one, member, now) and self._has_tick(job, until_us):
+                return True
+        return False
+
+    def _would_use(self, job: JobState, run: WaitingRun | None, one: Candidate, member: Member, now: Instant) -> bool:
+        """Whether a run would be on a machine or need it. It needs nothing while its own machines are unavailable."""
+        is_needed, wall_us = member.name in job.job.needs, self._clock.wall_us(now)
+        if run and run.node_id:
+            machines = [own for own in self._intents.candidates if own.node_id in run.node_id.split()]
+        elif not job.job.is_monitor and (is_needed or matches(job.job.tags, one)):
+            plan = self._intents.build(job, now, tick_wall_us=wall_us, due_cluster_us=0, trigger="schedule")
+            machines = [own for own in self._intents.candidates if own.number in plan.targets]
+        else:
+            return False
+        is_manual = run is not None and run.trigger == "manual"
+        ready = (own for own in machines if is_manual or not self._intents.quiet.of_machine(own, wall_us))
+        return any(not own.failed and (is_needed or own is one) for own in ready)
+
+    def _has_tick(self, job: JobState, until_wall_us: int) -> bool:
+        """Whether a job has a tick until then that no pause, blackout or calendar suppresses."""
+        tick = job.next_wall_us
+        for _ in range(QUIET_PERIODS_MAX):
+            if not (quiet := self._intents.quiet.of_job(job, tick)):
+                break
+            if quiet.until_wall_us > until_wall_us:
+                return False
+            tick = self._rules.next_tick(job, quiet.until_wall_us - 1)
+        return 0 < tick <= until_wall_us
