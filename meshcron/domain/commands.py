@@ -106,6 +106,8 @@ class SetPaused(Struct, frozen=True, tag="set_paused"):
     """The user who paused scheduling. The name appears in the records of skipped ticks."""
     allow_new_jobs: bool = False
     """Whether jobs can be created during a pause of the whole cluster."""
+    drain: bool = False
+    """Whether the runs that need the paused machine wait too."""
 
 
 class ClearHistory(Struct, frozen=True, tag="clear_history"):

@@ -31,6 +31,13 @@ WAITING_FOR_PAUSE = "waiting for the end of a pause"
 WAITING_FOR_PREVIOUS = "waiting for the previous run"
 WAITING_FOR_EARLIER = "waiting for an earlier run"
 WAITING_FOR_LOCK = "waiting for lock "
+WAITING_FOR_REBOOT = "waiting for the reboot of "
+WAITING_FOR_RESUME = "waiting for the end of the pause of "
+"""The prefixes for a run whose own or needed machine is drained. The machine's name follows."""
+
+IN_USE = "in use"
+INTERRUPTED = "interrupted "
+"""The prefix for the runs that still used a machine when its reboot stopped waiting."""
 
 OVERLAP = "overlap: the last run is still open"
 OVERLAP_WAITING = "overlap: one run waits already"

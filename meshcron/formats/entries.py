@@ -234,7 +234,10 @@ class Intent(Struct, frozen=True, array_like=True):
     held: tuple[int, ...] = ()
     """Selected members that are paused. Each gets a `skipped` record with `reason`. Since protocol 3."""
     waits: str = ""
-    """The new reason of the run `pending_key`, which keeps waiting. Before protocol 5, the job has conditions."""
+    """The new reason of the run `pending_key`, which keeps waiting. Before protocol 5, the job has conditions.
+
+    With `reason` IN_USE, the run is a reboot that waits for the runs on its machine. Since protocol 5.
+    """
 
 
 class Intents(AuditedEntry, frozen=True, tag="intents", omit_defaults=True):
@@ -375,6 +378,8 @@ class Pause(AuditedEntry, frozen=True, tag="pause", omit_defaults=True):
     by: str = ""
     allow_new_jobs: bool = False
     """Whether jobs can be created during a pause of the whole cluster. Since protocol 4."""
+    drain: bool = False
+    """Whether the runs that need the paused machine wait too. Since protocol 5."""
 
 
 class PingUrlSet(AuditedEntry, frozen=True, tag="ping_url_set", omit_defaults=True):

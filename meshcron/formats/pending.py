@@ -9,12 +9,15 @@ from typing import Literal
 
 from msgspec import Struct
 
-from meshcron.domain.constants import SECOND_US
+from meshcron.domain.constants import HOUR_US, SECOND_US
 from meshcron.domain.model import AWAITS_AGENT, CATCH_UP_TRIGGERS, Execution, Trigger
 from meshcron.domain.reasons import WAITING_FOR_TURN, WAITING_FOR_VOTERS, WAITING_TO_START
 
 PASSED_US = 10 * SECOND_US
 """For how long a check that has passed allows the command to be ordered."""
+
+DRAIN_US = HOUR_US
+"""How long a reboot waits for the runs that use its machine."""
 
 Kind = Literal["retry", "child", "reboot", "queued", "replace", "lock", "away", "turn", "check"]
 """How a run came to wait. The words are stored. Use the properties of WaitingRun to tell them apart."""
@@ -54,6 +57,8 @@ class WaitingRun(Struct, frozen=True, kw_only=True):
     """The machines on which the check has failed in this round."""
     is_unneeded: bool = False
     """True if all of these checks have answered no, and none had an error."""
+    draining_us: int = 0
+    """Since when a reboot has waited for the runs that use its machine, and held back new ones; 0 = it does not."""
 
     @property
     def has_machine(self) -> bool:

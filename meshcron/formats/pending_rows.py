@@ -28,6 +28,7 @@ _DETAILS: dict[str, Any] = {
     "passed_us": 0,
     "tried": (),
     "is_unneeded": False,
+    "draining_us": 0,
 }
 """The array in `env` of a run with a record, with the values that may be left out."""
 

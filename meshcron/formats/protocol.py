@@ -96,6 +96,8 @@ class Change:
     """The machine event `clock`. Older agents cannot read a receiver that subscribes to it."""
     DECIDED_TIMES = 5
     """A job remembers which times it has decided, so that no jump of the clock repeats or loses a run."""
+    DRAINS = 5
+    """A reboot waits until its machine is not in use, and new runs wait for the reboot."""
     MISSED_RUNS = 5
     """A run that several machines miss counts once among the missed runs in a row."""
     MUTED_MONITORS = 5
@@ -237,7 +239,7 @@ ENTRY_FIELDS: dict[type[Struct], dict[str, int]] = {
     entries.MachineStates: {"clocks": Change.CLOCK_EVENTS},
     entries.MemberPut: {"expired": 4},
     entries.Queued: {"named": 3},
-    entries.Pause: {"until_wall_us": 3, "tag": 3, "by": 3, "allow_new_jobs": 4},
+    entries.Pause: {"until_wall_us": 3, "tag": 3, "by": 3, "allow_new_jobs": 4, "drain": Change.DRAINS},
     entries.Results: {"moves": 4},
     entries.Skip: {"joins": 3, "late": Change.DECIDED_TIMES},
     entries.StopEntry: {"reason": 3},

@@ -15,7 +15,7 @@ from meshcron.core.catalog.waiting.store import WaitingStore
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import STATUS_CHANGES, Execution, Job, Status
 from meshcron.domain.pauses import is_muted
-from meshcron.domain.reasons import WAS_LOST, Reason, reason_of
+from meshcron.domain.reasons import INTERRUPTED, WAS_LOST, Reason, reason_of
 from meshcron.formats import entries
 from meshcron.formats.messages import ResultItem
 from meshcron.formats.pending import LateResult, WaitingRun, retry_key
@@ -42,7 +42,8 @@ class Outcomes:
         for item in entry.items:
             execution = self._state.open.get(item.execution_id)
             if execution and not execution.is_check and (execution.status, Status.RUNNING) in STATUS_CHANGES:
-                running = replace(execution, status=Status.RUNNING, reason="", started_wall_us=item.started_wall_us)
+                reason = _interruption(execution)
+                running = replace(execution, status=Status.RUNNING, reason=reason, started_wall_us=item.started_wall_us)
                 self._state.add_open(running)
                 self._context.rows.append(ExecutionRow(running))
         return None
@@ -231,17 +232,24 @@ def status_of(item: ResultItem) -> Status:
     }[item.kind]
 
 
+def _interruption(execution: Execution) -> str:
+    """Return the reason of a reboot that was ordered while its machine was in use; otherwise an empty string."""
+    return execution.reason if execution.reason.startswith(INTERRUPTED) and not execution.status.final else ""
+
+
 def finished(execution: Execution, item: ResultItem) -> Execution | None:
     """Return the execution updated with its final result, or None if STATUS_CHANGES forbids the transition."""
     status = status_of(item)
     if (execution.status, status) not in STATUS_CHANGES:
         return None
-    final = replace(
-        execution,
-        status=status,
-        reason=execution.reason if status is Status.SKIPPED and execution.stop and execution.reason else item.reason,
-        started_wall_us=item.started_wall_us or execution.started_wall_us,
-    )
+    if status is not Status.SKIPPED:
+        reason = "; ".join(filter(None, (item.reason, _interruption(execution))))
+    else:
+        reason = (
+            execution.reason if execution.stop and execution.reason and not _interruption(execution) else item.reason
+        )
+    started_wall_us = item.started_wall_us or execution.started_wall_us
+    final = replace(execution, status=status, reason=reason, started_wall_us=started_wall_us)
     if item.ending is None:
         return final
     return replace(

@@ -97,7 +97,8 @@ class Pauses:
             raise Conflict("tag", f"{TAGS_MAX} tags are already paused", "resume some of them")
         else:
             since = old.since_wall_us if old else entry.wall_us
-            self._write_part(Paused(entry.tag, since, entry.until_wall_us, entry.by))
+            drain = entry.drain or bool(old and old.drain)
+            self._write_part(Paused(entry.tag, since, entry.until_wall_us, entry.by, drain=drain))
 
     def clock_stepped(self, before_wall_us: int, now_wall_us: int) -> None:
         """Adjust the pauses after the clock stepped back, so that a pause that has ended does not apply a second

@@ -7,10 +7,11 @@ from msgspec.structs import replace
 from meshcron.core.catalog.entry_context import DecideAgain, EntryContext
 from meshcron.core.catalog.state.lock_queue import may_queue
 from meshcron.core.catalog.state.state import DECIDED, JobState, json_text
+from meshcron.core.catalog.waiting.drains import drained, hold_reason, reboot_waits_for
 from meshcron.core.catalog.waiting.store import WaitingStore
 from meshcron.domain.commands import JobResponse
 from meshcron.domain.model import CATCH_UP_TRIGGERS, Execution, Status, execution_id, manual_run_id, tick_run_id
-from meshcron.domain.reasons import WAITING_FOR_LOCK, WAITING_FOR_PREVIOUS
+from meshcron.domain.reasons import IN_USE, WAITING_FOR_LOCK, WAITING_FOR_PREVIOUS
 from meshcron.formats import entries
 from meshcron.formats.entries import UNCHANGED, Intent
 from meshcron.formats.pending import WaitingRun
@@ -51,7 +52,7 @@ class Ticks:
             )
             pending = self._state.waiting[item.pending_key] if item.pending_key else None
             if pending is not None and item.waits:
-                self._away.explain(state, pending, item.waits, entry.cluster_us)
+                self._away.explain(state, pending, item.waits, entry.cluster_us, drains=item.reason == IN_USE)
                 continue
             if pending is not None:
                 self._context.drop_pending(pending)
@@ -72,6 +73,8 @@ class Ticks:
         starts_nothing = pending is not None and not (item.targets or item.down) and self._state.has_one_waiting_model
         if item.revision != state.revision or (self._state.paused and item.trigger != "manual" and not starts_nothing):
             return False
+        if item.targets and pending is not None and pending.has_machine and self._awaits_drain(state, item, pending):
+            return False
         if self._precedes_replacement(state, item, pending):
             return True
         if not self._state.locks.allows(state.job, item):
@@ -82,6 +85,14 @@ class Ticks:
         if state.job.concurrency == "allow" or not (item.targets or item.down):
             return True
         return not (self._state.blocks_retry(state, pending) if item.attempt > 1 else self._state.is_busy(state))
+
+    def _awaits_drain(self, state: JobState, item: Intent, run: WaitingRun) -> bool:
+        """Whether an order would start a run on a drained machine, or reboot one that is in use."""
+        member, now_us = self._state.members[item.targets[0]], self._state.clock.cluster_us
+        return bool(
+            hold_reason(self._state, state, member.node_id, run.trigger, now_us)
+            or reboot_waits_for(self._state, state, run, member, now_us)
+        )
 
     def _precedes_replacement(self, state: JobState, item: Intent, pending: WaitingRun | None) -> bool:
         """Whether a decision only makes a run wait or orders its check, beside the run that it is to replace."""
@@ -107,6 +118,7 @@ class Ticks:
             self._away.decided(state, item, pending)
             return
         is_held = state.job.has_conditions or (item.trigger == "catch_up" and self._state.has_one_waiting_model)
+        closed, has_started = drained(self._state, state, self._state.clock.cluster_us), False
         for number in item.targets:
             member = self._state.members.get(number)
             if member is None:
@@ -126,13 +138,14 @@ class Ticks:
                 agent=member.name,
                 env=item.env,
             )
-            if is_held:
+            if is_held or member.node_id in closed:
                 self._away.hold(state, execution)
                 continue
             self._context.open(execution)
+            has_started = True
             if item.trigger in CATCH_UP_TRIGGERS:
                 self._away.replace_older(state, member.node_id, item.tick_wall_us)
-        if item.targets and not is_held:
+        if has_started:
             self._context.rows += self._state.locks.take(state.uid, state.job, run_id)
         if item.down or item.held or not item.targets:
             self._not_launched(state, item, run_id, pending)

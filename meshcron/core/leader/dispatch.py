@@ -319,6 +319,8 @@ class Dispatch:
         from_us = execution.due_cluster_us
         if execution.trigger == "catch_up" and execution.attempt == 1:
             from_us = min(from_us, execution.scheduled_wall_us - self._clock.offset_us)
+            if not execution.is_check:  # a drain may have moved the deadline
+                return max(from_us + self._job(execution).start_deadline_us, execution.start_by_cluster_us)
         return from_us + self._job(execution).start_deadline_us
 
     def _job(self, execution: Execution) -> Job:

@@ -145,6 +145,7 @@ class Proposals:
             tag=command.tag,
             by=command.by,
             allow_new_jobs=command.allow_new_jobs and command.paused and not command.tag,
+            drain=command.drain,
         )
 
     def _member(self, name: str) -> Member:

@@ -27,6 +27,7 @@ DETAILS = {
     "passed_us": 58,
     "tried": ("n1", "n2"),
     "is_unneeded": True,
+    "draining_us": 7,
 }
 
 
@@ -55,4 +56,4 @@ def test_other_values_come_back(value):
 def test_a_row_has_only_what_its_protocol_knows():
     details = (AWAITS_AGENT, 0), ("waiting for nas", 0), ("waiting for nas", 58)
     rows = [row_of(replace(RUN, reason=reason, passed_us=passed_us)) for reason, passed_us in details]
-    assert [len(json.loads(row.env)) for row in rows] == [4, 6, 11]
+    assert [len(json.loads(row.env)) for row in rows] == [4, 6, 12]

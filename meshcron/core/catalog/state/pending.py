@@ -45,6 +45,8 @@ class PendingIndex:
         """How many executions of each rollout wait, by run id."""
         self.rollouts: dict[int, set[str]] = {}
         """The ids of the runs in `rollout_steps`, by job uid."""
+        self.draining: set[str] = set()
+        """The keys of the reboots that wait for the runs on their machines."""
         self.retrying: Counter[int] = Counter()
         """The number of waiting retries of each job."""
         self.retrying_runs: Counter[str] = Counter()
@@ -90,6 +92,8 @@ class PendingIndex:
         self.waiting[run.key] = run
         self.run_waiting.setdefault(run.run_id, set()).add(run.key)
         self._count(run, 1)
+        if run.draining_us:
+            self.draining.add(run.key)
         if run.has_machine:
             self.away.setdefault(run.node_id, {}).setdefault(run.uid, set()).add(run.key)
         if run.is_rollout_step:
@@ -99,6 +103,7 @@ class PendingIndex:
         del self.waiting[run.key]
         _discard(self.run_waiting, run.run_id, run.key)
         self._count(run, -1)
+        self.draining.discard(run.key)
         if run.has_machine:
             _discard(self.away[run.node_id], run.uid, run.key)
             if not self.away[run.node_id]:

@@ -204,6 +204,8 @@ class State(PendingIndex):
         """The number of open executions on each agent, by node id."""
         self.open_of: Counter[tuple[int, int]] = Counter()
         """The number of open executions of each job revision, by uid and revision."""
+        self.open_reboots: set[str] = set()
+        """The ids of the open executions whose command reboots its machine."""
         self.members: dict[int, Member] = {}
         self.described: dict[int, Described] = {}
         """The tags and host attributes that members last reported, by member number."""
@@ -394,10 +396,13 @@ class State(PendingIndex):
             self.open_of[execution.uid, execution.revision] += 1
             if state := self.job_state(execution.uid):
                 state.open_ids.add(execution.id)
+            if (job := self.definition(execution.uid, execution.revision)) and job.reboots and not execution.is_check:
+                self.open_reboots.add(execution.id)
         self.open[execution.id] = execution
 
     def remove_open(self, execution: Execution) -> None:
         del self.open[execution.id]
+        self.open_reboots.discard(execution.id)
         self.run_open[execution.run_id].discard(execution.id)
         if not self.run_open[execution.run_id]:
             del self.run_open[execution.run_id]
@@ -440,13 +445,14 @@ class State(PendingIndex):
         return bool(self.run_open.get(run_id)) or run_id in self.retrying_runs
 
     def keeps_lock(self, run_id: str) -> bool:
-        """Whether a run keeps its lock. It does from a check to its command, and between the steps of a rollout."""
+        """Whether a run keeps its lock. It does from a check or a drain to its command, and between rollout steps."""
         if self._is_active(run_id):
             return True
         has_begun = self.active_us(run_id) > 0
         if not self.has_one_waiting_model:
             return has_begun and run_id in self.rollout_steps
-        return any(run.passed_us or (has_begun and run.awaits_only_rollout) for run in self.waiting_of(run_id))
+        waiting = self.waiting_of(run_id)
+        return any(run.passed_us or run.draining_us or (has_begun and run.awaits_only_rollout) for run in waiting)
 
     def machines_of(self, run_id: str) -> set[str]:
         """Return the node ids of the machines that have a part in an unfinished run."""

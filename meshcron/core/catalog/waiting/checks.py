@@ -80,7 +80,7 @@ class Checks:
         return None
 
     def _after_failure(self, run: WaitingRun, item: ResultItem, cluster_us: int) -> WaitingRun:
-        run = replace(run, reason=_failure(item), not_before_us=cluster_us + CHECK_INTERVAL_US)
+        run = replace(run, reason=_failure(item), not_before_us=cluster_us + CHECK_INTERVAL_US, draining_us=0)
         if not self._state.has_one_waiting_model:
             return run
         is_no = item.kind == "ended" and item.ending is not None and item.ending.exit_code in ANSWERS_NO

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from meshcron.core.catalog.children import Children
 from meshcron.core.catalog.entry_context import EntryContext, waiting_execution
 from meshcron.core.catalog.state.state import JobState, State
+from meshcron.core.catalog.waiting.drains import in_use_by
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import (
     AWAITS_AGENT,
@@ -21,11 +22,14 @@ from meshcron.domain.model import (
 )
 from meshcron.domain.reasons import (
     GAVE_UP,
+    INTERRUPTED,
     NOT_NEEDED,
     OVERLAP_WAITING,
     SUPERSEDED,
     WAITING_FOR_CHECK,
     WAITING_FOR_PAUSE,
+    WAITING_FOR_REBOOT,
+    WAITING_FOR_RESUME,
     WAITING_FOR_TURN,
     WAITING_TO_START,
 )
@@ -236,7 +240,7 @@ class WaitingStore:
         """Whether an execution counts as waiting. It does not if it is about to start, or only waits for the rest of a
         rollout that has begun."""
         is_next = run.awaits_only_rollout if self._state.has_one_waiting_model else run.is_rollout_step
-        return not run.passed_us and not (is_next and self._state.active_us(run.run_id))
+        return not (run.passed_us or run.draining_us) and not (is_next and self._state.active_us(run.run_id))
 
     def _is_one_too_many(self, state: JobState, run: WaitingRun) -> bool:
         """Whether a manual run would wait beside another, although the runs of its job must not overlap."""
@@ -293,16 +297,28 @@ class WaitingStore:
 
     # The leader's decisions
 
-    def explain(self, state: JobState, run: WaitingRun, reason: str, cluster_us: int) -> None:
-        """Change what a run waits for. A pause stops its deadline, unless it has a scheduled time to keep."""
-        run = replace(run, reason=reason)
+    def explain(self, state: JobState, run: WaitingRun, reason: str, cluster_us: int, *, drains: bool) -> None:
+        """Change what a run waits for. With `drains`, it is a reboot that waits for the runs on its machine.
+
+        A drain stops the deadline of every run that it concerns. A pause does, unless it has a scheduled time to keep.
+        """
+        if drains or run.draining_us:
+            self._note_activity(run, cluster_us)
+        if drains:
+            self._context.rows += self._state.locks.take(state.uid, state.job, run.run_id)
+        run = replace(run, reason=reason, draining_us=(run.draining_us or cluster_us) * drains)
         if self._state.has_one_waiting_model:
             is_paused = reason == WAITING_FOR_PAUSE and run.trigger not in ("schedule", "catch_up")
+            is_paused = is_paused or drains or reason.startswith((WAITING_FOR_REBOOT, WAITING_FOR_RESUME))
             run = replace(run, passed_us=0, excused_us=run.excused_at(cluster_us), paused_us=cluster_us * is_paused)
             self._context.given_up.add(run.run_id)  # it may lose its lock, or no longer be awaited
         self.store(run)
         if run.is_triggered and reason == WAITING_FOR_PAUSE:
             self._limit_children(state, run.node_id)
+
+    def _note_activity(self, run: WaitingRun, cluster_us: int) -> None:
+        """A drain is progress in a rollout, so the other machines do not give up."""
+        self._children.rollout_step_began(replace(waiting_execution(self._state, run), due_cluster_us=cluster_us))
 
     def decided(self, state: JobState, item: Intent, run: WaitingRun) -> None:
         """Order the check or the command of a waiting execution, or skip it."""
@@ -319,11 +335,15 @@ class WaitingStore:
             agent=member.name,
         )
         if state.job.only_if and not run.has_passed(member.node_id, item.due_cluster_us):
+            if run.draining_us:
+                self._note_activity(run, item.due_cluster_us)
             self._start_check(execution, run)
         else:
+            uses = in_use_by(self._state, state, member)
             self.start(
                 execution,
                 is_rollout_step=run.is_rollout_step or (state.job.is_rollout and self._state.has_one_waiting_model),
+                reason=uses and INTERRUPTED + uses,
             )
         self._context.rows += self._state.locks.take(state.uid, state.job, execution.run_id)
 
@@ -339,9 +359,9 @@ class WaitingStore:
         self._context.rows.append(Drop("executions", (execution.id,)))
         self._context.open(check)
 
-    def start(self, execution: Execution, *, is_rollout_step: bool) -> None:
+    def start(self, execution: Execution, *, is_rollout_step: bool, reason: str = "") -> None:
         """Order the job's own command for an execution that has waited."""
-        self._context.open(replace(execution, reason=""))
+        self._context.open(replace(execution, reason=reason))
         if is_rollout_step:
             self._children.rollout_step_began(execution)
 

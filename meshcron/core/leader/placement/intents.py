@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 
 from msgspec.structs import replace
 
 from meshcron.core.catalog.state.state import JobState, State
+from meshcron.core.catalog.waiting.drains import drained
 from meshcron.core.clocks import ClusterClock
 from meshcron.core.leader.placement.neighbors import Neighbors
 from meshcron.core.leader.placement.quiet_times import QuietTimes
@@ -22,6 +23,8 @@ START_WINDOW_US = 120 * SECOND_US
 """How long an agent may still accept a run request after it is due or decided. This determines the intent's
 `start_by`."""
 
+DRAINED_LOAD = 1 << 32
+"""The load that is added to a drained machine, so that every other online machine is preferred."""
 
 NO_MATCH = "no agent matches its tags"
 NO_MEMBER = "its agent is no member any more"
@@ -69,6 +72,11 @@ class IntentBuilder:
         unknown.
         """
         return self._state.open_on[one.node_id] + self._decided[one.number]
+
+    def _cost(self, state: JobState) -> Callable[[Candidate], int]:
+        """Return the function by which a job ranks the online machines."""
+        closed = drained(self._state, state, self._state.clock.cluster_us)
+        return (lambda one: self._load(one) + DRAINED_LOAD * (one.node_id in closed)) if closed else self._load
 
     def least_busy(self, candidates: Iterable[Candidate]) -> Candidate | None:
         """Return the candidate with the smallest load, or None if there is none."""
@@ -167,15 +175,17 @@ class IntentBuilder:
         if trigger == "reboot":
             # The agent has just started, so ignore the failure detector, whose result may be older.
             return Selected(tuple(one.number for one in self._alone(node_id)), ())
-        candidates = self.candidates
+        candidates, cost = self.candidates, self._cost(state)
         if paused:
             candidates = [replace(one, failed=True) if one.number in paused else one for one in candidates]
         if state.job.wake:  # among offline machines, prefer one that may be woken
-            return select(state.job.tags, candidates, lambda one: self._wake_cost(one, is_paused=one.number in paused))
-        return select(state.job.tags, candidates, self._load)
+            return select(
+                state.job.tags, candidates, lambda one: self._wake_cost(one, paused) if one.failed else cost(one)
+            )
+        return select(state.job.tags, candidates, cost)
 
-    def _wake_cost(self, one: Candidate, *, is_paused: bool) -> int:
-        return 2 * is_paused + bool(self.neighbors.obstacle(one)) if one.failed else self._load(one)
+    def _wake_cost(self, one: Candidate, paused: Mapping[int, Quiet]) -> int:
+        return 2 * (one.number in paused) + bool(self.neighbors.obstacle(one))
 
     def _named(self, node_ids: str) -> Selected:
         """Select the members that a user chose by name. `node_ids` is a space-separated list."""
@@ -205,5 +215,5 @@ class IntentBuilder:
             return select(None, same, self._load)
         taken = {node_id, *self._state.machines_of(run_id)}
         others = [one for one in self.candidates if one.node_id not in taken and not one.failed]
-        selected = select(state.job.tags, others, self._load, at_most=1)
+        selected = select(state.job.tags, others, self._cost(state), at_most=1)
         return selected if selected.targets or not same else select(None, same, self._load)

@@ -20,6 +20,7 @@ from meshcron.domain.constants import HOUR_US, SECOND_US
 from meshcron.domain.model import Instant, Job, is_named_run
 from meshcron.domain.reasons import (
     GAVE_UP,
+    IN_USE,
     WAITING_FOR_CHECK,
     WAITING_FOR_LOCK,
     WAITING_FOR_PREVIOUS,
@@ -79,7 +80,7 @@ class Decisions:
         is_replacing = machine and obstacle.reason == WAITING_FOR_PREVIOUS and self._state.replaces_late(state.job)
         if machine and is_replacing and (replacing := self._replace(state, run, machine, now)):
             return replacing
-        return self._explain(state, run, now, obstacle.reason)
+        return self._explain(state, run, now, obstacle)
 
     # Skipping
 
@@ -115,7 +116,8 @@ class Decisions:
         if not active_us:
             return until_us, too_late(job, run.reason)
         running = (self._state.open[id_] for id_ in self._state.run_open.get(run.run_id, ()))
-        if run.run_id in self._state.retrying_runs or any(not one.is_check for one in running):
+        is_draining = any(self._state.waiting[key].run_id == run.run_id for key in self._state.draining)
+        if is_draining or run.run_id in self._state.retrying_runs or any(not one.is_check for one in running):
             active_us = now_us
         limit_us = max(STALL_US, job.start_deadline_us)
         return active_us + run.excused_at(now_us) + limit_us, f"{GAVE_UP}{run.reason} after {spaced(limit_us)}"
@@ -125,12 +127,14 @@ class Decisions:
 
     # Waiting
 
-    def _explain(self, state: JobState, run: WaitingRun, now: Instant, reason: str) -> list[Decision]:
+    def _explain(self, state: JobState, run: WaitingRun, now: Instant, obstacle: Obstacle) -> list[Decision]:
         """Return the decision that updates the reason of a run, if it is outdated."""
         is_shown = (
             not run.is_retry if self._state.has_one_waiting_model else run.has_machine and state.job.has_conditions
         )
-        return [replace(self._skip(state, run, now, ""), waits=reason)] if is_shown and reason != run.reason else []
+        if not is_shown or obstacle.reason == run.reason:
+            return []
+        return [replace(self._skip(state, run, now, IN_USE if obstacle.drains else ""), waits=obstacle.reason)]
 
     def _queue_or_skip(self, state: JobState, run: WaitingRun, now: Instant) -> list[Decision]:
         """Apply the job's concurrency policy and lock to a new child or `@reboot` run, as to a scheduled one."""
@@ -186,7 +190,7 @@ class Decisions:
         intent = self._intent(state, run, now, due_us, Selected((machine.number,), ()))
         if is_strict and not is_check:
             intent = replace(intent, start_by_cluster_us=due_us + ORDER_VALID_US)
-        elif job.only_if or self._state.active_us(run.run_id):
+        elif job.only_if or self._state.active_us(run.run_id) or run.excused_at(due_us):
             intent = replace(intent, start_by_cluster_us=self._intents.window_us(due_us, now))
         self._intents.decided([intent])
         if job.reboots and not (is_strict and is_check):

@@ -6,6 +6,7 @@ from collections import deque
 from collections.abc import Iterable, Iterator
 
 from meshcron.core.catalog.state.state import JobState, State
+from meshcron.core.catalog.waiting.drains import drained
 from meshcron.core.catalog.waiting.store import is_unbound, may_move
 from meshcron.core.leader.placement.intents import IntentBuilder
 from meshcron.core.leader.placement.selector import Candidate, matches
@@ -64,17 +65,18 @@ class Machines:
     def choose(self, state: JobState, run: WaitingRun, wall_us: int) -> Candidate | None:
         """Return an online machine for a waiting execution, or None if there is none.
 
-        If any machine will do, one that is offline or has failed the check gives way to another.
+        If any machine will do, one that is offline, is drained or has failed the check gives way to another.
         """
-        if run.tried and is_unbound(state, run):
-            untried = (one for one in self._matching(state) if one.node_id not in run.tried)
+        closed = set() if state.job.reboots else drained(self._state, state, self._state.clock.cluster_us)
+        if (run.tried or run.node_id in closed) and is_unbound(state, run) and not run.draining_us:
+            untried = (one for one in self._matching(state) if one.node_id not in (*run.tried, *closed))
             for one in untried:
                 if run.trigger == "manual" or not self._intents.quiet.of_machine(one, wall_us):
                     return one
         if (own := self._online.get(run.node_id)) or not may_move(state, run):
             return own
         self.watching.add(run.key)
-        return next(self._matching(state), None)
+        return min(self._matching(state), key=lambda one: one.node_id in closed, default=None)
 
     def _matching(self, state: JobState) -> Iterator[Candidate]:
         return (one for one in self._online.values() if matches(state.job.tags, one))

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from meshcron.core.catalog.state.state import JobState, State
+from meshcron.core.catalog.waiting.drains import hold_reason, reboot_waits_for
 from meshcron.core.clocks import ClusterClock
 from meshcron.core.leader.placement.availability import Availability
 from meshcron.core.leader.placement.intents import IntentBuilder
@@ -39,6 +40,10 @@ BACKOFF_MAX_US = 60 * SECOND_US
 WAKE_POLL_US = 30 * SECOND_US
 """How often the leader checks whether a machine that a run waits for can still be woken."""
 
+DRAIN_GRACE_US = 30 * SECOND_US
+"""How long a machine stays drained while its reboot waits for the voters. They lag briefly after each entry, and a new
+leader has to observe them first."""
+
 
 class Obstacle(NamedTuple):
     """What a run waits for."""
@@ -48,6 +53,8 @@ class Obstacle(NamedTuple):
     """The cluster time of the next look; 0 = an event will cause it."""
     is_absence: bool = False
     """True if a machine is offline. With `catch_up: skip`, a scheduled run does not wait for that."""
+    drains: bool = False
+    """True if a reboot waits for the runs that use its machine."""
 
 
 class Obstacles:
@@ -74,6 +81,8 @@ class Obstacles:
         self.rollouts = Rollouts(state, availability)
         self._not_before: dict[str, int] = {}
         """The end of the backoff of each run that was declined repeatedly, in cluster time."""
+        self._blocked_us: dict[str, int] = {}
+        """Since when the voters have kept each reboot waiting that drains its machine, in cluster time."""
         self._now_us = 0
         """The cluster time of this turn."""
 
@@ -89,6 +98,7 @@ class Obstacles:
         self.locks.forget(key)
         if key not in self._state.waiting:
             self._not_before.pop(key, None)
+            self._blocked_us.pop(key, None)
 
     def due_us(self, run: WaitingRun) -> int:
         """Return when a run was due, in cluster time. The clock may have been set back since a run was queued."""
@@ -101,11 +111,12 @@ class Obstacles:
         if self._state.paused and run.trigger != "manual":
             return Obstacle(run.reason if run.awaits_agent else WAITING_FOR_PAUSE)
         if machine is None and run.has_machine:
-            return self._absence(state.job, run)
+            return (None if run.awaits_agent else self._drain(state, run, run.node_id)) or self._absence(state.job, run)
         if machine is None:
             return self._quiet(state, run, None, now) or self._overlap(state, run) or self._lock(state, run)
         return (
             self._quiet(state, run, machine, now)
+            or self._drain(state, run, machine.node_id)
             or self._earlier_runs(state.job, run, machine, now)
             or self._needed_machines(state.job, run, now)
             or self._delay(state.job, run, machine)
@@ -143,8 +154,14 @@ class Obstacles:
         until_us = min(self._now_us + POLL_US, max(self._now_us + 1, quiet.until_wall_us - self._clock.offset_us))
         return Obstacle(WAITING_FOR_PAUSE if quiet.pause else f"waiting for the end of {quiet.reason}", until_us)
 
+    def _drain(self, state: JobState, run: WaitingRun, node_id: str) -> Obstacle | None:
+        if not (reason := hold_reason(self._state, state, node_id, run.trigger, self._now_us)):
+            return None
+        self.order.begin(run, 0)
+        return Obstacle(reason, self._now_us + POLL_US)
+
     def _earlier_runs(self, job: Job, run: WaitingRun, machine: Candidate, now: Instant) -> Obstacle | None:
-        if run.trigger != "catch_up" or machine.node_id != run.node_id:
+        if run.trigger != "catch_up" or machine.node_id != run.node_id or run.draining_us:
             return None
         last_us = run.due_cluster_us + job.start_deadline_us - min(MINUTE_US, job.start_deadline_us // 2)
         if (until_us := min(last_us, self.order.until_us(run))) > self._now_us:
@@ -213,8 +230,20 @@ class Obstacles:
     def _rollout_step(self, state: JobState, run: WaitingRun, now: Instant, *, is_next: bool) -> Obstacle | None:
         if not state.job.is_rollout:
             return None
-        reason = WAITING_FOR_VOTERS if run.reason == WAITING_FOR_VOTERS else WAITING_FOR_TURN
-        if is_next and not (reason := self.rollouts.obstacle(state, run, now)):
-            return None
-        self.rollouts.add(run, self.machines.name_of(run))
-        return Obstacle(reason, self._now_us + POLL_US if is_next else 0)
+        reason = run.reason if run.reason == WAITING_FOR_VOTERS or run.draining_us else WAITING_FOR_TURN
+        obstacle = self._next_step(state, run, now) if is_next else Obstacle(reason)
+        if obstacle:
+            self.rollouts.add(run, self.machines.name_of(run))
+        return obstacle
+
+    def _next_step(self, state: JobState, run: WaitingRun, now: Instant) -> Obstacle | None:
+        """Return what the first machine in a rollout's queue waits for: the voters, or the runs that use it."""
+        poll_us = self._now_us + POLL_US
+        if reason := self.rollouts.obstacle(state, run, now):
+            is_brief = (
+                run.draining_us and self._now_us < self._blocked_us.setdefault(run.key, self._now_us) + DRAIN_GRACE_US
+            )
+            return Obstacle(run.reason if is_brief else reason, poll_us)
+        self._blocked_us.pop(run.key, None)
+        uses = reboot_waits_for(self._state, state, run, self._state.member_of(run.node_id), self._now_us)
+        return Obstacle(f"waiting for {uses}", poll_us, drains=True) if uses else None

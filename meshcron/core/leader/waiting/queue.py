@@ -12,6 +12,7 @@ from meshcron.core.leader.waiting.decisions import Decision, Decisions
 from meshcron.core.leader.waiting.obstacles import Obstacles
 from meshcron.core.leader.waiting.review_queue import REVIEWS_PER_TURN
 from meshcron.domain.model import Instant, lowest_count
+from meshcron.domain.reasons import WAITING_TO_START
 from meshcron.formats import entries
 from meshcron.formats.rows import Drop, JobRow, PendingRow, Row
 
@@ -48,10 +49,17 @@ class WaitingRuns:
         self._requeue(self._reviews.release(uid))
 
     def _requeue(self, keys: Iterable[str]) -> None:
-        """A run whose check has passed goes first, before anything else can get in its way."""
+        """A run whose check has passed goes first, before anything else can get in its way.
+
+        So does a tick that was to be armed on a drained machine: it must move before the next tick replaces it.
+        """
         for key in keys:
             if (run := self._state.waiting.get(key)) and not run.is_checking:
-                self._reviews.add(key, 0 if run.passed_us else self._obstacles.due_us(run))
+                job = self._state.jobs.get(run.uid)
+                is_armed = (
+                    run.reason == WAITING_TO_START and run.trigger == "schedule" and job and not job.job.has_conditions
+                )
+                self._reviews.add(key, 0 if run.passed_us or is_armed else self._obstacles.due_us(run))
 
     def next_cluster_us(self) -> int | None:
         """Return the cluster time of the next look: 0 if one is due immediately, None if none is scheduled."""

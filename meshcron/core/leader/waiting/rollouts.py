@@ -18,7 +18,7 @@ class Rollouts:
     def __init__(self, state: State, availability: Availability) -> None:
         self._state = state
         self._availability = availability
-        self._queues: dict[int, dict[str, tuple[bool, bool, int, str, bool, bool, str]]] = {}
+        self._queues: dict[int, dict[str, tuple[int, bool, int, str, bool, bool, str]]] = {}
         """The sort key of each queued execution, by job uid and key."""
         self._epoch = state.epoch
         """The clock epoch in which the sort keys were computed."""
@@ -28,12 +28,13 @@ class Rollouts:
     def add(self, run: WaitingRun, machine: str) -> None:
         """Queue an execution on the machine with this name.
 
-        One whose check has passed goes first, then the older runs. In a run, the voters go last, and the leader last of
-        all.
+        One that drains its machine goes first, then one whose check has passed, then the older runs. In a run, the
+        voters go last, and the leader last of all.
         """
         is_leader, is_voter = run.node_id == self._availability.leader, self._availability.is_voter(run.node_id)
         is_recent = not predates_step(self._state, run.scheduled_wall_us, run.due_cluster_us)
-        sort_key = not run.passed_us, is_recent, run.scheduled_wall_us, run.run_id, is_leader, is_voter, machine
+        rank = 0 if run.draining_us else 1 if run.passed_us else 2
+        sort_key = rank, is_recent, run.scheduled_wall_us, run.run_id, is_leader, is_voter, machine
         self._queues.setdefault(run.uid, {})[run.key] = sort_key
 
     def has(self, run: WaitingRun) -> bool:
