@@ -22,6 +22,7 @@ from meshcron.formats.wake import MAC_TAG
 from tests.simulation import invariants, options
 from tests.simulation.cluster import Cluster, own_dice
 from tests.simulation.cluster_seeds import SCALED, formed, scaled
+from tests.simulation.idle_machines import IDLE_AFTER_US, IdleMachines
 from tests.simulation.local_starts import is_reported
 from tests.simulation.promises import Promises
 from tests.simulation.scenes import changed
@@ -48,10 +49,12 @@ class Day:
         dice = self.dice = own_dice(seed, "day")
         world.conditions = self.promises = promises(world, own_dice(seed, "conditions"))
         world.silent_chance, world.tap, self._off = 0.5, self._wake, set()
+        self._idle = IdleMachines(world, self.promises.reshaped)
         voters = dice.choice((1, 3, 3))
         for at in range(5):
             host = world.add({"role": "web" if at else "db", "at": str(at)}, can_vote=at < voters)
             host.boot_start, host.facts = 1, {MAC_TAG: f"{mac(host)}@192.0.2.0/24"}
+            host.idle_after_us = 0 if host.can_vote else IDLE_AFTER_US
             self.promises.passing |= {host} if dice.random() < 0.75 else set()
         for host in world.hosts:
             host.start()
@@ -74,17 +77,23 @@ class Day:
         for _ in range(round(seconds / STEP_S)):
             self.world.run_for(STEP_S)
             self.promises.look()
+            self._idle.look()
 
-    def _wake(self, _host, effect):
+    def _wake(self, source, effect):
+        if isinstance(effect, effects.RunWhenIdle):
+            self._idle.ran(source)
+            return True
         is_packet = isinstance(effect, effects.SendMagicPackets)
         for host in self.world.hosts if is_packet else ():
             if mac(host) in effect.request.interfaces:
+                self._idle.woken |= {host}
                 self.world.later(SECOND_US, lambda host=host: self._power_on(host))
         return is_packet
 
     def _power_on(self, host):
         if host in self._off and not host.is_up:
             self._off.remove(host)
+            host.booted_boot_us = host.now().boot_us
             host.start()
 
     def _power_off(self, *hosts):

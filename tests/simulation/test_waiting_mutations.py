@@ -1,4 +1,4 @@
-"""Removes a rule for each of the invariants 28 to 33 from the source. The seeds that combine options must notice."""
+"""Removes a rule for each of invariants 28 to 33 and 37 from the code. The seeds that combine options must notice."""
 
 from __future__ import annotations
 
@@ -11,7 +11,9 @@ from meshcron.core.catalog.children import Children
 from meshcron.core.catalog.entry_context import EntryContext
 from meshcron.core.catalog.waiting.store import WaitingStore
 from meshcron.core.leader.waiting.obstacles import Obstacles
+from meshcron.core.leader.wake.idle import IdleWatch
 from meshcron.core.runner.reboots import RebootWaits
+from meshcron.core.runner.when_idle import WhenIdle
 from tests.simulation.combinations import combined, lived_through
 from tests.simulation.mutations import Mutation, mutate, why_broken
 
@@ -76,6 +78,24 @@ MUTATIONS = (
         "state.jobs.get(before.uid), bool(state.run_open.get(run_id))",
         partial(seeds_from, 16),
         "^33: ",
+    ),
+    Mutation(
+        "a machine remembers that when_idle has run",
+        WhenIdle,
+        "heard",
+        "self.state = IdleState(self.state.after_us, message.woken_us)",
+        "pass",
+        partial(seeds_from, 24),
+        "^37: .* twice",
+    ),
+    Mutation(
+        "when_idle waits for idle_after",
+        IdleWatch,
+        "watch",
+        "now.boot_us - used_us >= idle.after_us and ",
+        "",
+        partial(seeds_from, 24),
+        "^37: .* has just used it",
     ),
 )
 

@@ -14,12 +14,15 @@ pytestmark = [pytest.mark.systemd, pytest.mark.named]
 INSTALL = "/opt/meshcron/bin/meshcron install"
 MAGIC = bytes.fromhex("ff" * 6 + "02000a4d0003" * 16)
 FIREWALL = "table ip own { chain out { type filter hook output priority 0; udp dport 9 drop; }; }\n"
-SLEEP = 'case " $MESHCRON_WOKEN " in *" m3 "*) shutdown +1;; esac'
-"""The command in docs/jobs.md."""
+WHEN_IDLE = "when_idle='echo inhibited by anna; exit 1' idle_after=3s"
+FAILURE = "when_idle failed, so this machine stayed on: exit code 1: inhibited by anna"
 
 
 def test_a_neighbor_wakes_the_machine_and_the_job_runs(machines):
-    """The leader's firewall drops its own packets, so only those of the worker m2 arrive."""
+    """The leader's firewall drops its own packets, so only those of the worker m2 arrive.
+
+    Afterwards the machine's `when_idle` fails, and `status` and `doctor` say so.
+    """
     leader, neighbor, nas = (machines.add_with_package() for _ in range(3))
     leader.run(INSTALL)
     leader.run("nft -f -", stdin=FIREWALL)
@@ -56,12 +59,14 @@ def test_a_neighbor_wakes_the_machine_and_the_job_runs(machines):
     tick = int(time.time()) + 160
     at = f"@at {datetime.fromtimestamp(tick, UTC):%Y-%m-%dT%H:%M:%SZ}"
     leader.run(f"meshcron add backup '{at}' --agent m1 --needs m3 --wake -- 'echo \"woken: $MESHCRON_WOKEN\"'")
-    leader.run(f"meshcron add nas-off --parent backup --when always --agent m3 -- '{SLEEP}'")
+    nas.run(f"meshcron config set {WHEN_IDLE} && sync")
     nas.power_off()
     leader.run("systemctl restart meshcron")
     with wake_listener(machines.namespace, 150) as card:
         boot_on_packet(card)
     assert time.time() < tick
     time.sleep(tick - time.time())
-    wait_for(lambda: nas.attempt("test -e /run/systemd/shutdown/scheduled").returncode == 0, "the shutdown", 60)
+    wait_for(lambda: "when_idle failed" in nas.journal(), "when_idle", 60)
     assert leader.run("meshcron output backup") == "woken: m3\n"
+    assert FAILURE in nas.run("meshcron status 2>&1")
+    assert FAILURE in nas.attempt("meshcron doctor").stdout

@@ -26,7 +26,8 @@ def wake(client: Client, screen: Screen, machine: str, wait: bool) -> None:
     """Switch a machine on with Wake-on-LAN.
 
     Online machines on its network send the packet. Wake-on-LAN must be enabled in the firmware and on the network
-    interface of the machine. Example: meshcron wake nas --wait
+    interface of the machine. The machine then stays on: its when_idle command does not run.
+    Example: meshcron wake nas --wait
     """
     member = find_member(client, machine)
     with needs_route(client, "wake", Change.WAKE):

@@ -1,1 +1,1 @@
-"""Decides which offline machines are woken with Wake-on-LAN, and when. Start with `waker.py`."""
+"""Decides which offline machines are woken with Wake-on-LAN, and when they are idle again. Start with `waker.py`."""
