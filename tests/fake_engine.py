@@ -1,5 +1,6 @@
 """A stand-in for `docker ps` and `docker container inspect`, and their Podman equivalents. It rejects other calls.
 
+For `exec` it runs the shell script that a test has written to PROGRAM.exec.
 The tests in `systemd/` use the real engines.
 """
 
@@ -10,6 +11,7 @@ if [ -e "$0.error" ]; then /bin/cat "$0.error" >&2; exit 1; fi
 case "$*" in
     "ps --quiet --no-trunc") /bin/cat "$0.ids" ;;
     "container inspect "?*) /bin/cat "$0.json" ;;
+    "exec "?*) . "$0.exec" ;;
     *) echo "unknown command: $*" >&2; exit 125 ;;
 esac
 """

@@ -190,6 +190,8 @@ class ProcessEnded(Struct, frozen=True):
     """An additional reason to store with the exit code, such as an exceeded resource limit."""
     output_problem: str | None = None
     """Why `fail_on_output` fails the execution: "" if it does not, and None if the output was not searched."""
+    unstopped: str = ""
+    """A warning that the command may still be running, because the agent cannot signal it in its container."""
 
 
 class ProcessLost(Struct, frozen=True):

@@ -270,7 +270,7 @@ FIELDS = (
         String("account"),
         Group.ENVIRONMENT,
         "User",
-        "Run as this user. The agent's run_as setting must allow it.",
+        "Run as this user. The agent's run_as setting must allow it, except in a container.",
         "--user USER",
         unset="the agent's user",
         summary="User: {}",

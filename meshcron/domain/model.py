@@ -295,6 +295,9 @@ class Spec(Struct, frozen=True, omit_defaults=True, kw_only=True):
     """With `http` the payload is the request."""
     umask: str = ""
     fail_on_output: str = ""
+    container: str = ""
+    must_stop: bool = False
+    """True if the command may start in its container only if the agent can stop it there."""
 
 
 class Barrier(Struct, frozen=True):
@@ -321,6 +324,8 @@ class Launch(Struct, frozen=True, kw_only=True):
     executor: str = "shell"
     umask: str = ""
     fail_on_output: str = ""
+    container: str = ""
+    must_stop: bool = False
     barrier: Barrier | None = None
     """None = the command starts at once."""
 

@@ -139,7 +139,7 @@ def _warn_of_mistakes(client: Client, screen: Screen, known: Mapping[str, FileJo
         if change["action"] != "same":
             found += [advice.Advice("", f"{job['name']}: {text}") for text in advice.agent_warnings(change)]
             found += advice.likely_mistakes(job, job, members)
-            if user := job.get("run_as_user"):
+            if (user := job.get("run_as_user")) and not job.get("container"):
                 screen.note(f"{file.place('run_as_user')}: {advice.run_as_note(user)}")
         for each in found:
             screen.warning(

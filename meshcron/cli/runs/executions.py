@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from contextlib import suppress
 from http import HTTPStatus
 from typing import Any
@@ -9,7 +10,7 @@ from typing import Any
 import click
 
 from meshcron.cli.base.client import Client, url_path
-from meshcron.cli.base.failures import NOT_FOUND, ApiFailure, Failure
+from meshcron.cli.base.failures import JOB_FAILED, NOT_FOUND, ApiFailure, Failure
 from meshcron.cli.base.options import ID, NAME, WIDE, filled, job_names, machine_names, with_client, with_screen
 from meshcron.cli.base.screen import Screen, listed, reason_text, terminal_width
 from meshcron.cli.base.tables import EMPTY, Cell, Layout
@@ -18,12 +19,16 @@ from meshcron.cli.jobs.jobs import MACHINE_OFFLINE, SKIPPED, Job, find_job, get_
 from meshcron.cli.jobs.standalone import notes_of, warn_of_notes
 from meshcron.cli.runs.ids import is_id_alone, job_of_open, named_run
 from meshcron.domain import results
+from meshcron.domain.constants import LEFT_RUNNING
 from meshcron.domain.excerpts import excerpt_of
 from meshcron.domain.reasons import MERGED, waiting_text
 from meshcron.text import durations
 
 Execution = dict[str, Any]
 """An execution as the API returns it."""
+
+REPORT_SECONDS = 3.0
+"""How long `kill` waits to learn whether the agent could signal a command in a container."""
 
 Killed = dict[str, Any]
 """The response to a kill request: a run with the executions that were open."""
@@ -280,6 +285,23 @@ def kill(client: Client, screen: Screen, name: str, execution_id: str | None) ->
         if not response["executions"]:
             waited = f"Canceled waiting run {response['run_id']}."
             screen.line(_canceled(client, name, execution_id) if execution_id else waited)
+    if left := _left_running(client, name, responses):
+        raise Failure(f"{left} (end it there, or restart the container)", JOB_FAILED)
+
+
+def _left_running(client: Client, name: str, responses: list[Killed]) -> str:
+    """The agent's report that it cannot signal a command in a container, or "". Such an execution ends at once."""
+    ids = {one for response in responses for one in response["executions"] if one not in response.get("offline", {})}
+    until = time.monotonic() + REPORT_SECONDS
+    with suppress(ApiFailure):  # the job was removed
+        while ids and client.get(url_path("jobs", name)).get("container") and time.monotonic() < until:
+            time.sleep(REPORT_SECONDS / 10)
+            for execution in [client.get(url_path("executions", name, one)) for one in sorted(ids)]:
+                if LEFT_RUNNING in (execution.get("reason") or ""):
+                    return f"{execution['id']} is recorded as killed, but {execution['reason']}"
+                if execution["status"] != "running":
+                    ids.discard(execution["id"])
+    return ""
 
 
 def _canceled(client: Client, name: str, execution_id: str) -> str:

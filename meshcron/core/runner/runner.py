@@ -433,7 +433,7 @@ class Runner:
         item = ResultItem(
             execution_id=event.execution_id,
             kind=seen.ending_as or "ended",
-            reason=reason,
+            reason="; ".join(filter(None, (reason, event.unstopped))),
             started_wall_us=seen.started_wall_us,
             success=not failure and not seen.ending_as,
             # A file's time is too coarse for a short run that ended without an agent.

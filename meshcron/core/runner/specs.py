@@ -50,11 +50,13 @@ def spec_of(job: Job, uid: int, revision: int, secrets: tuple[SealedSecret, ...]
         executor=job.executor,
         umask=job.umask,
         fail_on_output=job.fail_on_output,
+        container=job.container,
+        must_stop=bool(job.container and (job.timeout_us or job.lock or job.concurrency == "replace")),
     )
 
 
 def check_of(job: Job, uid: int, revision: int, secrets: tuple[SealedSecret, ...] = ()) -> Spec:
-    """Build the Spec of a job's `only_if` command, which gets the job's user, directory and environment."""
+    """Build the Spec of a job's `only_if` command, which gets the job's container, user, directory and environment."""
     return Spec(
         uid=uid,
         revision=revision,
@@ -65,6 +67,7 @@ def check_of(job: Job, uid: int, revision: int, secrets: tuple[SealedSecret, ...
         run_as_user=job.run_as_user,
         secrets=secrets,
         umask=job.umask,
+        container=job.container,
     )
 
 
@@ -108,6 +111,8 @@ def launch_of(order: Order, spec: Spec, agent: str, barrier: Barrier | None = No
         executor=spec.executor,
         umask=spec.umask,
         fail_on_output=spec.fail_on_output,
+        container=spec.container,
+        must_stop=spec.must_stop,
         barrier=barrier,
     )
 

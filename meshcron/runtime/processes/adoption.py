@@ -92,6 +92,8 @@ class Adoptions:
                 process.why = MACHINE_RESTARTED
         process.stopped, process.memory_bytes = stopped, memory_bytes
         process.wait = status.wait
+        if not (process.over and rebooted):  # the PIDs in a record from before the boot mean nothing
+            process.container_record = directory
         self._adopted(process, started_wall_us)
 
     def _find(self, execution_id: str, directory: str, pid: int, process_start: int) -> Process | None:

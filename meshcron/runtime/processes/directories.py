@@ -3,6 +3,7 @@
     open/<execution id>/status, output      from the spawn until `retire`
     open/<execution id>/stopped             from the stop signal until the execution has exited
     open/<execution id>/search              the verdict of `fail_on_output` (search/verdict.py)
+    open/<execution id>/container           the processes in a container (container/inside.py)
     kept/<execution id>                     the output of a finished execution, if it wrote anything
     spare/<execution id>                    emptied output files of pruned executions
 

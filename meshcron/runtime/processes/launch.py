@@ -24,7 +24,9 @@ from msgspec.structs import replace
 
 from meshcron.domain.model import DEFAULT_UMASK, Launch
 from meshcron.errors import InvalidRequest
+from meshcron.formats.env_file import env_file
 from meshcron.runtime.processes.barrier import WAIT_COMMAND, WAIT_VARIABLE, wait_script
+from meshcron.runtime.processes.container import command as in_container
 from meshcron.runtime.processes.host.agent_limits import lowering
 from meshcron.runtime.processes.host.network_mounts import NetworkMounts
 from meshcron.runtime.processes.host.table import ENV_MARK, threads_of
@@ -140,6 +142,8 @@ class Plan(Struct, frozen=True):
     barrier_fds: dict[int, int] = {}
     """The descriptors for the start barrier (`Place.descriptors`)."""
     fail_on_output: str = ""
+    in_container: bool = False
+    """If True, `script` is the env file for the engine's client."""
 
 
 class Planner:
@@ -166,6 +170,8 @@ class Planner:
 
         Raises InvalidRequest, with the remedy, if the command certainly cannot run.
         """
+        if launch.container:
+            return self._plan_in_container(launch, directory)
         user = self._user(launch.run_as_user)
         files_directory = directory_of(self._files_root, launch.execution_id)
         secrets = open_secrets(launch, self._vault, files_directory)
@@ -193,6 +199,23 @@ class Planner:
             script, env, gid = job_script(env, directories, arguments), user.environment(), user.gid
         plan = Plan(argv, env, script, payload, user.uid, gid, mark.encode(), launch.limits.memory_bytes, secrets)
         return replace(plan, fail_on_output=launch.fail_on_output)
+
+    def _plan_in_container(self, launch: Launch, directory: str) -> Plan:
+        """The job's user, directory and variables apply only in the container, never to the engine's client."""
+        secrets = open_secrets(launch, self._vault, directory_of(self._files_root, launch.execution_id))
+        variables = {**launch.env, **secrets.env}
+        _check_texts(launch, variables)
+        command = [SHELL, "-c", launch.command] if launch.shell else _words(launch.command)
+        arguments, env = (
+            _waiting(launch, in_container.arguments(launch, command, directory)),
+            in_container.environment(),
+        )
+        if launch.barrier:
+            env[WAIT_VARIABLE] = wait_script(launch.barrier)
+        self._check_size(arguments)
+        argv = [SHELL, "-c", self._first + PLAIN, directory, "/", *arguments]
+        plan = Plan(argv, env, env_file(variables), _bytes("payload", launch.payload), self._own.uid, None, b"")
+        return replace(plan, secrets=secrets, fail_on_output=launch.fail_on_output, in_container=True)
 
     def _user(self, name: str) -> User:
         if not name:
@@ -290,12 +313,7 @@ class Planner:
             return [self._program(interpreter, env.get("PATH", ""), directory), *argument, self._script_path(launch)]
         if launch.shell:
             return [SHELL, "-c", launch.command]
-        try:
-            arguments = shlex.split(launch.command)
-        except ValueError as error:
-            raise InvalidRequest("command", f"cannot be split into words: {error}", "close the quotation") from None
-        if not arguments:
-            raise InvalidRequest("command", "is empty", "name a program")
+        arguments = _words(launch.command)
         return [self._program(arguments[0], env.get("PATH", ""), directory), *arguments[1:]]
 
     def _script_path(self, launch: Launch) -> str:
@@ -341,13 +359,24 @@ class Planner:
             raise InvalidRequest("command", "command and environment are too long together", "use the payload")
 
 
+def _words(command: str) -> list[str]:
+    """Split the command of a job without a shell into its arguments."""
+    try:
+        arguments = shlex.split(command)
+    except ValueError as error:
+        raise InvalidRequest("command", f"cannot be split into words: {error}", "close the quotation") from None
+    if not arguments:
+        raise InvalidRequest("command", "is empty", "name a program")
+    return arguments
+
+
 def _waiting(launch: Launch, command: list[str]) -> list[str]:
     """Make `command` wait at the launch's start barrier, if there is one, as late in its startup as possible."""
     if launch.barrier is None:
         return command
     if launch.executor == "http":
         return [*command, SHELL, "-c", WAIT_COMMAND]
-    if launch.shell and not _script(launch):
+    if launch.shell and not _script(launch) and not launch.container:
         return [SHELL, "-c", WAIT_COMMAND + launch.command]
     return [SHELL, "-c", WAIT_COMMAND + 'exec "$@"', SHELL, *command]
 

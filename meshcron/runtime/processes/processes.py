@@ -56,6 +56,9 @@ WATCH_IDLE_SECONDS = 1.0
 STOP_GRACE_SECONDS = 10.0
 """How long a job that was being stopped may keep running after an agent restart, before it is killed."""
 
+CLIENT_SECONDS = 2.0
+"""How long a container engine's client may take to exit after its command was killed. Podman cleans up in that time."""
+
 MASKED_WITHIN_SECONDS = 2.0
 """How long to wait for a finished job's output to be masked.
 
@@ -245,7 +248,10 @@ class Processes:
         if not process.stopped:
             with suppress(OSError):  # a full disk must not prevent stopping a job
                 self._directories.stop_mark(execution_id).touch()
-        if force:
+        if force and not process.is_killed_inside and process.signal_inside(signal.SIGKILL, table):
+            process.stopped, process.is_killed_inside, process.fatal = True, True, signal.SIGKILL
+            self._loop.call_later(CLIENT_SECONDS, self.signal, execution_id, True)
+        elif force:
             process.signal(signal.SIGKILL, table)
             process.repeat_kill(self._loop, self._processes)
         else:
@@ -288,17 +294,17 @@ class Processes:
     def _survives(self, process: Process) -> bool:
         """Whether an execution was told to stop, but some of its processes ignored TERM and outlived its wrapper shell.
 
-        Always False for an execution that was not told to stop. Such an execution ends with its wrapper shell, and may
-        leave a daemon behind.
+        An execution that was not told to stop ends with its wrapper shell, and may leave a daemon behind. But a command
+        in a container outlives a client that crashes, and the execution lasts as long as that command.
         """
-        if not process.stopped:
-            return False
-        if self._table is not None and process.pid in self._table:
+        if process.stopped and self._table is not None and process.pid in self._table:
             self._lose_table()  # it may predate the trampoline's exit, and would then show no survivors
         try:
-            return process.has_survivors(self._processes())
-        except OSError:  # out of descriptors: the next check tries again
-            return True
+            return (process.stopped and process.has_survivors(self._processes())) or process.runs_inside(
+                self._processes
+            )
+        except OSError as error:  # out of descriptors: the next check tries again
+            return error.errno in SHORTAGE_ERRORS
 
     def _finish(self, process: Process) -> None:
         process.masked_by = process.masked_by or self._loop.time() + MASKED_WITHIN_SECONDS
@@ -330,12 +336,15 @@ class Processes:
     def _conclude(self, process: Process, started_wall_us: int = 0) -> None:
         """Emit the result of an execution whose wrapper shell has exited, or ProcessLost if the result is unknown."""
         directory = self._directories.path(process.execution_id)
-        why = process.why or NO_EXIT_STATUS
+        why, unstopped = process.why or NO_EXIT_STATUS, ""
         try:
             if process.wait and self._waiting.conclude(process):
                 return
             ending = ending_of(process, directory, self._wall_clock_us(), self._shell_reports)
             problem = verdict.problem(directory) if process.is_searched else None
+            if process.container_record:
+                record = process.inside()
+                process.why, unstopped = process.why or record.not_started, record.unstoppable
         except OSError as error:
             if error.errno in SHORTAGE_ERRORS:
                 self._loop.call_later(WATCH_SECONDS, self._conclude, process, started_wall_us)
@@ -355,7 +364,7 @@ class Processes:
         self._outputs.settle(process)
         self._watch_within(WATCH_SECONDS)
         if ending:
-            self._emit(ProcessEnded(process.execution_id, ending, started_wall_us, process.why, problem))
+            self._emit(ProcessEnded(process.execution_id, ending, started_wall_us, process.why, problem, unstopped))
         else:
             self._emit(ProcessLost(process.execution_id, why))
 

@@ -13,6 +13,7 @@ import structlog
 from msgspec import Struct
 
 from meshcron.domain.model import Ending
+from meshcron.runtime.processes.container import inside
 from meshcron.runtime.processes.host.table import (
     ProcessCriteria,
     ProcessStat,
@@ -82,6 +83,34 @@ class Process(Struct):
     """True after enforcing the output size limit has failed, so that the warning is logged only once."""
     wait: Wait | None = None
     """The start barrier, until the command is known to have started."""
+    container_record: str = ""
+    """The directory that may have a record of processes in a container, or "" if the job is known to have none."""
+    is_killed_inside: bool = False
+    """True once the processes in the container got KILL."""
+
+    def inside(self) -> inside.Inside:
+        """The record of the job's processes in a container. It is empty for other jobs. Raises OSError."""
+        return inside.read(self.container_record) if self.container_record else inside.Inside(self.execution_id)
+
+    def runs_inside(self, table: Callable[[], Table]) -> bool:
+        """Whether the command still runs in its container, or after a stop any of its processes. Raises OSError."""
+        record = self.inside()
+        if record.command is None:
+            return False
+        return (
+            bool(record.processes(table()))
+            if self.stopped
+            else not has_exited(record.command.pid, record.command.start)
+        )
+
+    def signal_inside(self, number: int, table: Table | None) -> bool:
+        """Send a signal to the job's processes in its container, and return whether there are any."""
+        found: frozenset[ProcessStat] = frozenset()
+        with suppress(OSError):  # out of descriptors; KILL is repeated
+            found = self.inside().processes(table) if table else found
+        for stat in found:
+            signal_process(stat, number)
+        return bool(found)
 
     def signal(self, number: int, table: Table | None) -> None:
         """Send a signal to the execution's process group.
@@ -105,6 +134,7 @@ class Process(Struct):
         if number == signal.SIGKILL or is_over:
             for stat in self.known:
                 signal_process(stat, number)
+            self.signal_inside(number, table)  # otherwise container/program.py forwards TERM
 
     def has_exited_unnoticed(self) -> bool:
         """Whether the wrapper shell has exited, although no pidfd and no waitid will report that."""
@@ -149,13 +179,14 @@ class Process(Struct):
 
         def again(left: int) -> None:
             try:
-                found = table().family(criteria, known)
+                now = table()
+                found = now.family(criteria, known)
             except OSError:  # out of descriptors
                 loop.call_later(KILL_AGAIN_SECONDS, again, left)
                 return
             for stat in found:
                 signal_process(stat, signal.SIGKILL)
-            if found and left:
+            if (self.signal_inside(signal.SIGKILL, now) or found) and left:
                 loop.call_later(KILL_AGAIN_SECONDS, again, left - 1)
 
         loop.call_later(KILL_AGAIN_SECONDS, again, KILLS_MAX)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ctypes
 import fcntl
 import os
 import sys
@@ -19,8 +18,6 @@ from meshcron.runtime.processes.mask_output import VALUES_FD
 from meshcron.runtime.processes.search import verdict
 from meshcron.runtime.processes.trampoline import JOB_SCRIPT_FD
 
-_PR_SET_CHILD_SUBREAPER = 36
-
 _log = structlog.get_logger(__name__)
 
 
@@ -29,9 +26,10 @@ def become_subreaper() -> None:
 
     An emulator or a sandbox may refuse that. Process 1 then inherits them, and the agent looks for them there too.
     """
-    libc = ctypes.CDLL(None, use_errno=True)
-    if libc.prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0):
-        why = f"PR_SET_CHILD_SUBREAPER: {os.strerror(ctypes.get_errno())}"
+    try:
+        syscalls.set_child_subreaper()
+    except OSError as error:
+        why = f"PR_SET_CHILD_SUBREAPER: {error.strerror}"
         _log.warning("cannot become the parent of orphaned processes; a timeout or a kill may miss some", why=why)
 
 

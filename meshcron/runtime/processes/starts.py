@@ -389,6 +389,8 @@ class Starts:
             process.uid, process.mark = asked.plan.uid, asked.plan.mark
             process.memory_bytes, process.wait = asked.plan.memory_bytes, asked.wait
             process.is_searched = bool(asked.plan.fail_on_output)
+            if asked.plan.in_container:
+                process.container_record = self._directories.path(execution_id)
             self._stranger = 0, 0  # the unknown child may be this one, and its pid may be reused later
             self._started(process, outcome.wall_us, asked.stop)
         self._start_soon()

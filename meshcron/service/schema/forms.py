@@ -16,10 +16,11 @@ import msgspec
 from meshcron.domain.constants import JOB_ROLE, RANKS, ROLES
 from meshcron.domain.field_types import Map, Object, Time
 from meshcron.domain.job_fields import BLANK_JOB, FIELDS, MONITOR_KEYS, default_of, keys_of
-from meshcron.domain.model import JOB_BYTES_MAX, Job
+from meshcron.domain.model import JOB_BYTES_MAX, Job, Limits
 from meshcron.domain.standalone import check_standalone
 from meshcron.errors import InvalidRequest, MissingField, TooLarge
 from meshcron.formats.api_constants import MANUALLY
+from meshcron.formats.env_file import env_file
 from meshcron.service.admin.tokens import TokenForm
 from meshcron.service.job_metadata import keep_marks
 from meshcron.service.schema import fields, http_jobs, job_json, views
@@ -364,6 +365,7 @@ def _whole_job(job: Job, name: str | None) -> Job:
     if 0 < job.expires_at_wall_us <= job.starts_at_wall_us:
         raise InvalidRequest("expires_at", "is not after starts_at", "or the job could never run")
     _check_conditions(job)
+    _check_container(job)
     check_standalone(job)
     _check_size(job)
     return job
@@ -383,6 +385,34 @@ def _check_conditions(job: Job) -> None:
     if job.reboots and (job.retries or job.on_lost == "rerun"):
         key = "retries" if job.retries else "on_lost"
         raise InvalidRequest(key, "has no effect, because a reboot is never repeated", f"remove {key} or reboots")
+
+
+def _check_container(job: Job) -> None:
+    if not job.container:
+        return
+    engine = "the container engine starts the command"
+    files = [name for name, form in (job.secrets or {}).items() if form == "file"]
+    is_script = job.shell and job.command.removeprefix("\ufeff").startswith("#!")
+    refused = (
+        ("executor", job.executor == "http", "the agent sends the request itself", "clear container"),
+        ("command", is_script, "the file of a #! script would be outside of it", "remove the #! line to use /bin/sh"),
+        (f"secrets.{min(files, default='')}", files, "the file would be outside of it", "pass it as a variable"),
+        ("cwd", job.cwd and not job.cwd.startswith("/"), "the path is relative", "use an absolute path"),
+        ("umask", job.umask, engine, "run umask in the command"),
+        ("nice", job.nice, engine, "run nice in the command"),
+        (
+            "limits",
+            job.limits != Limits() or MEM_LIMIT in (job.executor_config or {}),
+            engine,
+            "set the limits on the container",
+        ),
+        ("reboots", job.reboots, "a container cannot reboot its machine", "clear container"),
+        ("standalone", job.standalone, "only the leader knows which machine has it", "turn standalone off"),
+    )
+    for key, is_set, why, remedy in refused:
+        if is_set:
+            raise InvalidRequest(key, f"is not possible in a container: {why}", remedy)
+    env_file(job.env or {})
 
 
 def _check_monitor(job: Job) -> None:

@@ -21,6 +21,7 @@ SHARED_MEMORY = "/dev/shm"  # noqa: S108 - only new files and directories with a
 (RemoveIPC)."""
 
 _MFD_CLOEXEC = 1
+_PR_SET_CHILD_SUBREAPER = 36
 _TFD_TIMER_ABSTIME = 1
 
 _libc = ctypes.CDLL(None, use_errno=True)
@@ -47,6 +48,11 @@ def pidfd_send_signal(pidfd: int, number: int) -> None:
         signal.pidfd_send_signal(pidfd, number)
     else:
         _syscall(_PIDFD_SEND_SIGNAL, pidfd, number, 0, 0)
+
+
+def set_child_subreaper() -> None:
+    """Make this process the parent of its orphaned descendants (prctl(2)). Raises OSError."""
+    _checked(_libc.prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0))
 
 
 def memory_file(name: str) -> int:

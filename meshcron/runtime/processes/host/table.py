@@ -120,7 +120,7 @@ def is_trampoline(pid: int, directory: str) -> bool:
     A process shows no arguments during its exec, and then the status file alone decides. On a busy machine this lasts
     for milliseconds after the spawn returns (fs/exec.c releases the parent together with the old memory).
     """
-    arguments = _arguments(pid)
+    arguments = arguments_of(pid)
     if any(arguments) and os.fsencode(directory) not in arguments:
         return False
     try:
@@ -177,6 +177,25 @@ class Table:
     def __contains__(self, pid: int) -> bool:
         return pid in self._by_pid
 
+    def get(self, pid: int) -> ProcessStat | None:
+        return self._by_pid.get(pid)
+
+    def since(self, start: int) -> list[ProcessStat]:
+        """Return the processes that started at `start` or later."""
+        return [stat for stat in self._by_pid.values() if stat.start >= start]
+
+    def has_mark(self, pid: int, mark: bytes) -> bool:
+        """Whether a process was started with the environment entry `mark`."""
+        return mark in self._trace(pid).environment
+
+    def with_descendants(self, stats: Iterable[ProcessStat]) -> frozenset[ProcessStat]:
+        """Return those of `stats` that still run, and their descendants."""
+        fresh = found = {now for stat in stats if (now := self.get(stat.pid)) and now.start == stat.start}
+        while fresh:
+            fresh = {child for stat in fresh for child in self._by_parent[stat.pid]} - found
+            found |= fresh
+        return frozenset(found)
+
     def trampolines(self, prefix: str) -> dict[str, int]:
         """Find the running wrapper shells of jobs, and return a map from execution directory to PID.
 
@@ -197,7 +216,7 @@ class Table:
         """Return the PID of the job's command, given the PID of its wrapper shell. Returns 0 if the command is not
         running."""
         for child in self._by_parent[pid]:
-            if _arguments(child.pid) != _arguments(pid):  # between fork and exec they are the same
+            if arguments_of(child.pid) != arguments_of(pid):  # between fork and exec they are the same
                 return child.pid
         return 0
 
@@ -217,22 +236,15 @@ class Table:
         the job's output or have its MESHCRON_EXECUTION value. It never includes process 1 or a process in the agent's
         session. An orphan that left the session, closed the output and cleared its environment cannot be found.
         """
-        found = {stat for stat in known if self._by_pid.get(stat.pid, stat).start == stat.start}
+        found = set(known)
         if criteria.session:
             found.update(self._by_session[criteria.session])
         found.update(orphan for orphan in self._orphans(criteria) if self._trace(orphan.pid).leads_to(criteria))
-        fresh = found
-        while fresh:
-            fresh = {child for stat in fresh for child in self._by_parent[stat.pid]} - found
-            found |= fresh
         own_session = os.getsid(0)
         return frozenset(
             stat
-            for stat in found
-            if stat.pid in self._by_pid
-            and stat.pid != 1
-            and stat.session != own_session
-            and stat.start >= criteria.start
+            for stat in self.with_descendants(found)
+            if stat.pid != 1 and stat.session != own_session and stat.start >= criteria.start
         )
 
     def left_behind(self, session: int, start: int) -> frozenset[ProcessStat]:
@@ -286,7 +298,8 @@ def _pids() -> list[int]:
     return [int(name) for name in os.listdir(PROC) if name.isdigit()]  # noqa: PTH208 - names only, no paths
 
 
-def _arguments(pid: int) -> list[bytes]:
+def arguments_of(pid: int) -> list[bytes]:
+    """Return the command line of a process, or [] if the process is gone."""
     try:
         return (PROC / str(pid) / "cmdline").read_bytes().split(b"\0")
     except OSError:
@@ -298,7 +311,7 @@ def _directory_candidates(pid: int) -> list[bytes]:
 
     These are the process's arguments. During its exec it shows none, so the directory of its standard error is used.
     """
-    arguments = _arguments(pid)
+    arguments = arguments_of(pid)
     if any(arguments):
         return arguments
     try:

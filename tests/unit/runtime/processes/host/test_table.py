@@ -91,10 +91,10 @@ def test_a_trampoline_in_its_exec_is_known_by_its_status_file(
         subprocess.Popen(["sleep", "60"], stderr=status, start_new_session=True) as process,
     ):
         try:
-            while not any(table._arguments(process.pid)):
+            while not any(table.arguments_of(process.pid)):
                 pass  # still in its exec
             assert not is_trampoline(process.pid, str(folder))
-            monkeypatch.setattr(table, "_arguments", lambda _: words)
+            monkeypatch.setattr(table, "arguments_of", lambda _: words)
             assert is_trampoline(process.pid, str(folder))
             assert not is_trampoline(process.pid, str(folder.parent / "b"))
             assert Table.taken().trampolines(f"{folder.parent}/") == {str(folder): process.pid}

@@ -1,0 +1,1 @@
+"""Runs a job in a container through `docker exec` or `podman exec`, and stops it there. Start with `program.py`."""

@@ -1,0 +1,50 @@
+"""The options that a job in a container refuses, and what its machine is told."""
+
+from typing import Any
+
+import pytest
+
+from meshcron.core.runner.specs import check_of, spec_of
+from meshcron.errors import InvalidRequest
+from meshcron.service.schema import forms
+
+JOB = {"name": "dump", "schedule": "@daily", "command": "pg_dumpall"}
+
+
+@pytest.mark.parametrize(
+    ("fields", "key"),
+    [
+        ({"executor": "http", "command": "", "executor_config": {"url": "http://db.example/"}}, "executor"),
+        ({"command": "#!/bin/bash\ntrue"}, "command"),
+        ({"secrets": {"A": "variable", "KEY": "file"}}, "secrets.KEY"),
+        ({"cwd": "data"}, "cwd"),
+        ({"umask": "022"}, "umask"),
+        ({"nice": 5}, "nice"),
+        ({"limits": {"memory": "1GiB"}}, "limits"),
+        ({"executor_config": {"mem_limit": "1GB"}}, "limits"),
+        ({"reboots": True}, "reboots"),
+        ({"standalone": True}, "standalone"),
+        ({"env": {"A": "b\nC=d"}}, "env.A"),
+        ({"env": {"A": "b\r"}}, "env.A"),
+    ],
+)
+def test_an_option_that_cannot_apply_is_refused(fields: dict[str, Any], key: str) -> None:
+    forms.job_form(JOB | fields)
+    with pytest.raises(InvalidRequest, match=f"^{key}.* a container: "):
+        forms.job_form(JOB | fields | {"container": "db"})
+
+
+@pytest.mark.parametrize(
+    ("fields", "must_stop"),
+    [
+        ({"concurrency": "forbid"}, False),
+        ({"timeout": "1m"}, True),
+        ({"lock": "db"}, True),
+        ({"concurrency": "replace"}, True),
+    ],
+)
+def test_the_options_that_need_an_agent_that_can_stop_the_command(fields: dict[str, Any], must_stop: bool) -> None:
+    """The check runs in the container too. For a job without a container, older agents get the same Spec as before."""
+    job = forms.job_form(JOB | fields | {"container": "db", "only_if": "pg_isready"})
+    specs = spec_of(job, 1, 1), check_of(job, 1, 1), spec_of(forms.job_form(JOB | fields), 1, 1)
+    assert [(spec.container, spec.must_stop) for spec in specs] == [("db", must_stop), ("db", False), ("", False)]
