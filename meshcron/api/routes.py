@@ -110,6 +110,7 @@ ROUTES = (
     Route("/v1/invitations/{id}", invitations.InvitationHandler),
     Route("/v1/members/{name}/tags", members.MemberTagsHandler),
     Route("/v1/members/{name}/wake", members.MemberWakeHandler),
+    Route("/v1/containers", members.ContainersHandler),
     Route("/v1/leave", members.LeaveHandler),
     Route("/v1/jobs/{name}/next", upcoming.NextTicksHandler),
     Route("/v1/calendars", calendars.CalendarsHandler),

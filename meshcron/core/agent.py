@@ -356,6 +356,9 @@ class Agent:
                 self._no_quorum.delivered(event.id, event.result, turn)
                 if self.leadership.term is not None:
                     self.leadership.term.delivered(event.id, event.result, turn.now)
+            case events.ContainersListed():
+                if self.leadership.term is not None:
+                    self.leadership.term.containers_listed(event.node_id, event.listing, turn.now)
             case events.TagsChanged():
                 self.known.tags = event.tags
                 if self.leadership.term is not None:

@@ -179,6 +179,12 @@ class RunWhenIdle(Struct, frozen=True):
     after: int = 0
 
 
+class ListContainers(Struct, frozen=True):
+    """Ask a member, which may be this agent, for its running containers. One ContainersListed event always follows."""
+
+    node_id: str
+
+
 class LogLine(Struct, frozen=True):
     """Log an event that concerns a machine, such as joining the cluster or going offline."""
 
@@ -316,6 +322,7 @@ Effect = (
     | ForgetProcess
     | Deliver
     | SendMagicPackets
+    | ListContainers
     | RunWhenIdle
     | Alarm
     | LogLine

@@ -10,6 +10,7 @@ from meshcron.domain.commands import Command
 from meshcron.domain.model import Ending
 from meshcron.domain.notices import SendResult
 from meshcron.domain.standalone import PauseLocally
+from meshcron.formats.containers import MachineContainers
 from meshcron.formats.etcd_values import Head, LeaderRecord, StoredSnapshot
 from meshcron.formats.messages import Endpoint, GateMessage, Hello, Message
 from meshcron.formats.rows import Loaded, LogRow
@@ -148,6 +149,13 @@ class Resumed(Struct, frozen=True):
     """This machine has just resumed from suspend or hibernation."""
 
 
+class ContainersListed(Struct, frozen=True):
+    """The response to ListContainers. If the member did not respond, the listing has an error."""
+
+    node_id: str
+    listing: MachineContainers
+
+
 class ProcessStarted(Struct, frozen=True):
     """A job's process has started.
 
@@ -282,6 +290,7 @@ Event = (
     | EndpointChanged
     | InterfacesChanged
     | Resumed
+    | ContainersListed
     | ProcessEvent
     | ProcessesChanged
     | EtcdResponse

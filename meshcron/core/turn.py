@@ -19,6 +19,7 @@ from meshcron.core.effects import (
     ForgetProcess,
     Halt,
     InstallSnapshot,
+    ListContainers,
     LogLine,
     Persist,
     Publish,
@@ -45,6 +46,7 @@ Immediate = (
     | SendSnapshot
     | SendJoinRequest
     | SendMagicPackets
+    | ListContainers
     | Connect
     | CancelProcess
     | SignalProcess

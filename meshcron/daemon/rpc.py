@@ -12,10 +12,11 @@ from meshcron.runtime.credentials import (
     random_id,
 )
 from meshcron.runtime.doctor.report import Reporter
+from meshcron.runtime.peers.containers import Inventory
 from meshcron.runtime.peers.forwarding import RequestServer, read_here
 from meshcron.runtime.peers.key_rotation import KeyRotation
 from meshcron.runtime.peers.receiver_tests import ReceiverTests
-from meshcron.runtime.peers.rpc import KEY, PROBE, RESPONSE_BYTES_MAX, TEST_RECEIVER, RpcResponse, Serve
+from meshcron.runtime.peers.rpc import CONTAINERS, KEY, PROBE, RESPONSE_BYTES_MAX, TEST_RECEIVER, RpcResponse, Serve
 from meshcron.runtime.processes.processes import Processes
 
 
@@ -37,11 +38,17 @@ class RpcRouter:
         receiver_tests: ReceiverTests,
         reporter: Reporter,
         rotation: KeyRotation,
+        inventory: Inventory,
     ) -> None:
         """Begin to accept calls."""
         own_api = partial(ask_inside, app, most=RESPONSE_BYTES_MAX)
         self._requests = RequestServer(agent, read_here(processes), own_api, self.passing_secret)
-        self._direct = {TEST_RECEIVER: receiver_tests.answer, PROBE: reporter.answer, KEY: rotation.answer}
+        self._direct = {
+            TEST_RECEIVER: receiver_tests.answer,
+            PROBE: reporter.answer,
+            KEY: rotation.answer,
+            CONTAINERS: inventory.answer,
+        }
 
     async def serve(self, sender: str, call: Call) -> RpcResponse:
         """Handle an RPC from another agent: either its own request, or an API request that it forwards."""

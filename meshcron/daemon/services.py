@@ -21,6 +21,7 @@ from meshcron.runtime.driver import monotonic_seconds, now, wall_clock_us
 from meshcron.runtime.encryption import keep_receivers_encrypted
 from meshcron.runtime.invitations.issuer import Issuer
 from meshcron.runtime.notify.sender import Sender
+from meshcron.runtime.peers.containers import Inventory
 from meshcron.runtime.peers.forwarding import MeshForwarder, read_here
 from meshcron.runtime.peers.key_rotation import KeyRotation
 from meshcron.runtime.peers.other_clusters import OtherClusters
@@ -49,7 +50,9 @@ def start_services(context: Context, parts: Parts, tasks: Tasks) -> tuple[Api, A
     when_idle = IdleCommand(config.when_idle)
     parts.driver.on_idle = lambda: tasks.start("when_idle", when_idle.run())
     status = _status(context, parts, tasks, when_idle)
-    service = _service(context, parts, status)
+    inventory = Inventory(parts.agent, parts.mesh.calls, tasks, parts.driver.handle)
+    parts.driver.list_containers = inventory.begin
+    service = _service(context, parts, status, inventory)
     keyring = Keyring(service, keys.vault)
     app: Api
     rotation = KeyRotation(
@@ -70,7 +73,13 @@ def start_services(context: Context, parts: Parts, tasks: Tasks) -> tuple[Api, A
     reporter = Reporter(parts.agent, status, parts.mesh, wiring.mesh_settings(config), now)
     app = _api(context, parts, service, receiver_tests=receiver_tests, reporter=reporter, rotation=rotation)
     context.rpc.open(
-        parts.agent, parts.processes, app, receiver_tests=receiver_tests, reporter=reporter, rotation=rotation
+        parts.agent,
+        parts.processes,
+        app,
+        receiver_tests=receiver_tests,
+        reporter=reporter,
+        rotation=rotation,
+        inventory=inventory,
     )
     return app, status
 
@@ -98,7 +107,7 @@ def _status(context: Context, parts: Parts, tasks: Tasks, when_idle: IdleCommand
     )
 
 
-def _service(context: Context, parts: Parts, status: AgentStatus) -> Service:
+def _service(context: Context, parts: Parts, status: AgentStatus, inventory: Inventory) -> Service:
     return Service(
         propose=parts.driver.propose,
         catalog=parts.agent.state,
@@ -106,6 +115,7 @@ def _service(context: Context, parts: Parts, status: AgentStatus) -> Service:
         cluster=status,
         schedules=Schedules(parts.agent, now),
         read_output=read_here(parts.processes),
+        containers=inventory.of_all,
     )
 
 

@@ -227,7 +227,7 @@ class Job(Struct, frozen=True, omit_defaults=True, kw_only=True):
     @property
     def has_conditions(self) -> bool:
         """Whether each execution waits until the leader finds its conditions met, instead of being ordered ahead."""
-        return bool(self.needs or self.wake or self.only_if or self.is_rollout)
+        return bool(self.needs or self.wake or self.only_if or self.is_rollout or self.container)
 
     @property
     def is_monitor(self) -> bool:

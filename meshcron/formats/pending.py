@@ -59,6 +59,8 @@ class WaitingRun(Struct, frozen=True, kw_only=True):
     """True if all of these checks have answered no, and none had an error."""
     draining_us: int = 0
     """Since when a reboot has waited for the runs that use its machine, and held back new ones; 0 = it does not."""
+    follows_container: bool = False
+    """True if it starts on the matching machine that has the job's container. `node_id` is then only a placeholder."""
 
     @property
     def has_machine(self) -> bool:

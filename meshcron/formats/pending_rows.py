@@ -29,6 +29,7 @@ _DETAILS: dict[str, Any] = {
     "tried": (),
     "is_unneeded": False,
     "draining_us": 0,
+    "follows_container": False,
 }
 """The array in `env` of a run with a record, with the values that may be left out."""
 

@@ -94,6 +94,8 @@ class Change:
 
     CLOCK_EVENTS = 5
     """The machine event `clock`. Older agents cannot read a receiver that subscribes to it."""
+    CONTAINERS = 5
+    """Agents list their containers on request."""
     DECIDED_TIMES = 5
     """A job remembers which times it has decided, so that no jump of the clock repeats or loses a run."""
     DRAINS = 5

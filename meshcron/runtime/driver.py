@@ -186,6 +186,8 @@ class Driver:
         """Catalog writes that are not durable yet: (write number, applied log index, rows)."""
         self._on_durable: DurableCallback | None = None
         self._deliverer: Deliverer | None = None
+        self.list_containers: Callable[[str], None]
+        """Performs ListContainers. It must be set before the event loop continues after `start`."""
         self.on_idle: Callable[[], None] = lambda: None
         """Starts the `when_idle` command, and returns at once."""
         self.index_on_disk = agent.state.applied[0]
@@ -457,6 +459,8 @@ class Driver:
                 self._deliver(effect)
             case effects.RunWhenIdle():
                 self.on_idle()
+            case effects.ListContainers():
+                self.list_containers(effect.node_id)
             case effects.Alarm():
                 log.warning(effect.text, code=effect.code)
             case effects.LogLine():

@@ -34,6 +34,7 @@ from meshcron.domain.pauses import Paused
 from meshcron.domain.rotation import Rotation, rotation_of
 from meshcron.domain.standalone import PauseLocally
 from meshcron.errors import NoLeader, OutcomeUnknown, SchedulesPaused, UnknownExecution, UnknownJob
+from meshcron.formats.containers import MachineContainers
 from meshcron.service.cluster_views import ALIVE, FAILED, MemberView
 from meshcron.service.sources import (
     CatalogSource,
@@ -71,6 +72,7 @@ class Service:
         cluster: ClusterSource,
         schedules: ScheduleSource,
         read_output: Callable[[str, int, int], OutputChunk],
+        containers: Callable[[], Awaitable[Sequence[MachineContainers]]],
     ) -> None:
         self._propose = propose
         self.catalog = catalog
@@ -78,6 +80,8 @@ class Service:
         self.cluster = cluster
         self.schedules = schedules
         self._read_output = read_output
+        self.containers = containers
+        """Asks each member for its running containers. That may take several seconds."""
         self._names: list[str] = []
         self._names_at = (0, 0, 0)
         """The last applied entry when the names were checked."""

@@ -38,9 +38,10 @@ from meshcron.core.settings import Settings
 from meshcron.core.timing import Timing
 from meshcron.domain import commands, notices
 from meshcron.domain.constants import SECOND_US
-from meshcron.domain.model import Ending, Execution, Instant, Launch, Member, Status, is_named_run
+from meshcron.domain.model import HOST_TAG, Ending, Execution, Instant, Launch, Member, Status, is_named_run
 from meshcron.domain.notices import SOMETIMES_OFFLINE, SendResult
 from meshcron.formats import entries, ledger_messages, messages
+from meshcron.formats.containers import LISTING_SECONDS, MachineContainers
 from meshcron.formats.messages import Endpoint, MemberInfo
 from meshcron.formats.protocol import PROTOCOL_SCHEMA, UNASKED, Change
 from meshcron.formats.rows import (
@@ -175,6 +176,9 @@ class Host:
         self.priority = priority
         self.slots = 8
         self.facts: dict[str, str] = {}
+        self.containers: list[str] = []
+        self.listings = 0
+        """The names of its running containers, and how often it has listed them."""
         self.down_after_us = 120 * SECOND_US
         self.idle_after_us = 0
         """0 = it has no `when_idle`."""
@@ -634,6 +638,8 @@ class Host:
                 assert told == effect.message, "a message that is sent again says something else"
                 world.notified.append(effect.message)
                 self.later(DELIVERY_US, lambda: self.give(events.Delivered(effect.message.id, SendResult())))
+            case effects.ListContainers():
+                self._list_containers(effect.node_id)
             case effects.LogLine():
                 self.log.append(f"{effect.text}: {effect.machine}")
             case effects.ForgetProcess():
@@ -650,6 +656,16 @@ class Host:
                 assert world.etcd is not None, f"there is no etcd for {effect}"
                 assert self.uses_etcd, f"{self.name} contacts etcd without the setting"
                 Request(world.etcd, self, effect).start()
+
+    def _list_containers(self, node_id: str) -> None:
+        """Ask a host for its containers, like runtime/peers/containers.py."""
+        asked = self.world.by_node(node_id)
+        delay_us, listing = round(LISTING_SECONDS * SECOND_US), MachineContainers(node_id, error="no response")
+        if asked is not None and asked.is_up and (self, asked) not in self.world.cuts:
+            asked.listings += 1
+            names = {name: [one for one in asked.containers if one == name] for name in asked.containers}
+            delay_us, listing = 50_000, MachineContainers(asked.name, names)
+        self.later(delay_us, lambda: self.give(events.ContainersListed(node_id, listing)))
 
     def _persist(self, n: int, write: Callable[[], None]) -> None:
         """Queue a write. There is one writer, and all that is queued during a commit forms its next group."""
@@ -1271,7 +1287,8 @@ class Cluster:
         job = None if is_named_run(told.run_id) else agent.state.definition(told.uid, told.revision)
         for key, value in ((job.tags if job is not None else None) or {}).items():
             wanted = value.partition(":")[0]
-            assert self.tags[told.node_id].get(key) == wanted or self._stays(agent, told), (
+            actual = told.agent if key == HOST_TAG else self.tags[told.node_id].get(key)
+            assert actual == wanted or self._stays(agent, told), (
                 f"7: {told.run_id} runs on {told.agent}, no {key}={wanted}"
             )
 

@@ -86,6 +86,7 @@ LONG_TIMES_US = {
     "meshcron.core.leader.member_changes.DRAIN_US": 600 * SECOND_US,
     "meshcron.core.leader.placement.intents.START_WINDOW_US": 120 * SECOND_US,
     "meshcron.core.leader.waiting.decisions.STALL_US": 3600 * SECOND_US,
+    "meshcron.core.leader.waiting.containers.REPEAT_US": 60 * SECOND_US,
     "meshcron.core.runner.reboots.AFTER_FAILURE_US": 70 * SECOND_US,
     "meshcron.core.catalog.waiting.checks.CHECK_INTERVAL_US": 60 * SECOND_US,
     "meshcron.core.ledger.voters.DEAD_US": 600 * SECOND_US,

@@ -12,13 +12,13 @@ from tests.simulation.cluster import Cluster
 from tests.simulation.scenes import ask, led, put, run_now, runs_of, voters_are
 
 
-def cluster(seed=1, voters=3, workers=(), *, on_etcd=False):
-    """Returns the cluster, which has a receiver, and its workers."""
+def cluster(seed=1, voters=3, workers=(), *, on_etcd=False, role=""):
+    """Returns the cluster, which has a receiver, and its workers. Their role is their name by default."""
     world = Cluster(seed, on_etcd=on_etcd)
     for _ in range(voters):
         world.add({"role": "server"})
     for name in workers:
-        world.add({"role": name}, can_vote=False).name = name
+        world.add({"role": role or name}, can_vote=False).name = name
     for host in world.hosts:
         host.boot_start = 1
         host.start()

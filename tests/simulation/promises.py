@@ -45,6 +45,8 @@ class Promises(Conditions):
         self._up_us = defaultdict(int)
         self._unpaused_us = defaultdict(int)
         """When each host was last seen up, and not paused."""
+        self._container_us = defaultdict(int)
+        """When each host last had a container."""
         self._rebooting = {}
         """The hosts that a command is going to reboot or has rebooted, with its execution and their current boot."""
         self._checked_us = {}
@@ -59,6 +61,7 @@ class Promises(Conditions):
         for host in world.hosts:
             self._up_us[host] = world.now_us if host.is_up else self._up_us[host]
             self._unpaused_us[host] = self._unpaused_us[host] if self.is_paused(host) else world.now_us
+            self._container_us[host] = world.now_us if host.containers else self._container_us[host]
         if leader is not self._leader or not (leader and leader.agent.leadership.term.ready):
             self._leader, self._waiting_us = leader, {}
         elif not leader.agent.leadership.term._cold:
@@ -104,6 +107,10 @@ class Promises(Conditions):
             assert needed.is_up or self._is_recent(self._up_us[needed]), f"30: {job.name} starts without {needed.name}"
         is_allowed = told.trigger == "manual" or not self.is_paused(host) or self._is_recent(self._unpaused_us[host])
         assert is_allowed, f"30: {job.name} starts on {host.name}, which is paused"
+        if job.container:
+            world.happened["ran in a container"] += 1
+            has_it = host.containers or self._is_recent(self._container_us[host])
+            assert has_it, f"30: {job.name} starts on {host.name}, which lacks its container"
         checked_us = self._checked_us.get((told.run_id, told.index, told.node_id), 0)
         assert not job.only_if or self._is_recent(checked_us, CHECKED_US), f"30: the check of {job.name} is outdated"
         if job.max_parallel and told.uid not in self.reshaped:
@@ -179,6 +186,7 @@ def _check_success(job, run):
     Without conditions, a machine that was offline does not count. It catches up by itself.
     """
     first = [one for one in run if one.attempt == 1]
+    assert not job.container or len(first) <= 1, f"32: {run[0].run_id} has several executions for one container"
     if job.has_conditions:
         first = [one for one in first if reason_of(one.reason) not in EXCUSED]
     else:

@@ -172,7 +172,7 @@ WALLS: dict[str, str] = {
     "runtime.credentials": "",
     "runtime.peers": (
         "core.agent core.effects core.events core.heartbeats core.leader core.members runtime.processes runtime.tasks "
-        "runtime.credentials"
+        "runtime.containers runtime.credentials"
     ),
     "runtime.etcd": "core.effects core.events core.ledger runtime.notify runtime.peers runtime.tasks",
     "runtime.agent_file": "runtime.credentials",

@@ -49,6 +49,12 @@ class MemberJson(TypedDict):
     clock_skew_ms: Annotated[int, about("How far its clock is ahead of the voters' median.")]
 
 
+class ContainersJson(TypedDict):
+    machine: str
+    names: Annotated[dict[str, list[str]], about("The containers that each usable value of `container` refers to.")]
+    error: Annotated[str, about("Why the list may be incomplete, or empty.")]
+
+
 class Leaving(Named):
     leaving: bool
 
@@ -68,6 +74,13 @@ class MembersHandler(Handler):
     @operation(Section.CLUSTER, "local", "List the members", *PAGE)
     def get(self) -> Listing[MemberJson]:
         return self.table([member_json(each) for each in self.context.service.cluster.member_views()])
+
+
+class ContainersHandler(Handler):
+    @operation(Section.CLUSTER, "editor", "List the running containers of each member", *PAGE)
+    async def get(self) -> Listing[ContainersJson]:
+        machines = await self.context.service.containers()
+        return self.table([ContainersJson(machine=one.machine, names=one.names, error=one.error) for one in machines])
 
 
 class MemberHandler(Handler):

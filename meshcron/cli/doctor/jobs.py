@@ -10,6 +10,7 @@ from meshcron.cli.base.screen import NAMES_SHOWN, listed
 from meshcron.cli.cluster.cluster import Member
 from meshcron.cli.cluster.reassign import machines_of, paused_machines
 from meshcron.cli.doctor.findings import Finding, counted, from_warnings
+from meshcron.cli.jobs.advice import unstoppable
 from meshcron.cli.jobs.deadlines import short_deadline
 from meshcron.cli.jobs.jobs import Job
 from meshcron.domain import model
@@ -47,6 +48,7 @@ def check_jobs(report: Diagnosis, client: Client, now_us: int) -> Iterator[Findi
         asleep += ", or is standalone" if any(job.get("standalone") for job in jobs) else ""
         yield Finding("jobs", "ok", f"every enabled job has an online machine{asleep}")
     yield from _short_deadlines(jobs, members, now_us)
+    yield from (Finding("jobs", "warning", one.text, one.command) for job in jobs for one in unstoppable(job))
     yield from _woken_voters(jobs, members)
     yield from _unreported(jobs, members)
     yield from _standalone_advice(report, jobs, members)
@@ -122,7 +124,12 @@ def _standalone_advice(report: Diagnosis, jobs: Sequence[Job], members: Sequence
 
 
 def _could_be_standalone(job: Job) -> bool:
-    if job.get("standalone") or job["schedule"] == MANUALLY or job.get("executor") == model.MONITOR:
+    if (
+        job.get("standalone")
+        or job.get("container")
+        or job["schedule"] == MANUALLY
+        or job.get("executor") == model.MONITOR
+    ):
         return False
     attributes = {key: job[key] for key in model.Job.__struct_fields__ if key in job}  # enough for this check
     attributes["standalone"] = True

@@ -15,6 +15,7 @@ from meshcron.cli.base.options import filled, with_client, with_screen
 from meshcron.cli.base.screen import Screen, clean_lines, pairs
 from meshcron.cli.base.tables import INDENT
 from meshcron.cli.jobs.advice import print_saved, warn
+from meshcron.cli.jobs.containers import NOT_ALL, machine_with
 from meshcron.cli.jobs.job_options import (
     arguments,
     check_agent_supports,
@@ -99,7 +100,8 @@ def add(
 
     A single argument after -- is passed to the shell unchanged. Several arguments are quoted, so that each stays one
     argument. With --http, the job sends a request instead, and --body makes POST the default method. A job with a
-    --parent needs no schedule. To change an existing job, use "meshcron set".
+    --parent needs no schedule. A job with --container is pinned to the machine that has the container, unless you
+    give tags or --one. To change an existing job, use "meshcron set".
     """
     if schedule is None:
         if not (fields["parent_jobs"] and fields[PREFIX + "url"]):
@@ -119,10 +121,7 @@ def add(
     job |= request_fields(request, {}) if request else {"command": command_line(command)}
     if "timezone" not in job and (zone := default_zone(schedule, os.environ)):
         job["timezone"] = zone
-    if job.get("standalone"):
-        _place_standalone(client, job, one)
-    elif _on_one(client, one, has_tags="tags" in job):
-        job["tags"] = one_of(client, job.get("tags", {}))
+    _place(client, job, one)
     before = find_job(client, name) if replace else None
     response = _put(client, job, replace=replace, run_now=run_now)
     screen.result(response.value)
@@ -147,6 +146,19 @@ def _only_name_before_dashes(command: tuple[str, ...]) -> bool:
     """Whether `--` directly follows the name, so that no schedule was given."""
     count: int = click.get_current_context().meta[AFTER_DASHES]
     return count == len(command) + 1
+
+
+def _place(client: Client, job: Job, one: bool | None) -> None:
+    """Complete the tags of a new job."""
+    if job.get("container") and not one:
+        if one is not None:
+            raise Failure(f"{NOT_ALL}. Leave it out, or use --one to follow the container", USAGE)
+        if "tags" not in job:
+            job["tags"] = {HOST_TAG: machine_with(client, job["container"])}
+    elif job.get("standalone"):
+        _place_standalone(client, job, one)
+    elif _on_one(client, one, has_tags="tags" in job):
+        job["tags"] = one_of(client, job.get("tags", {}))
 
 
 def _on_one(client: Client, one: bool | None, *, has_tags: bool) -> bool:

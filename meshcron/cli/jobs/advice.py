@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shlex
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
@@ -11,12 +12,21 @@ from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import nearest
 from meshcron.cli.base.screen import Screen, listed, pairs
 from meshcron.cli.base.times import local_zone
+from meshcron.cli.jobs.containers import cluster_containers, would_wait
 from meshcron.cli.jobs.deadlines import better_deadline_us, short_deadline
 from meshcron.cli.jobs.jobs import EVERY_AGENT, LEFT, Job, is_monitor, paused_job, when_it_runs, where
 from meshcron.cli.jobs.standalone import note_text, notes_of
 from meshcron.cli.jobs.typed_schedule import parse_job, shows_local_time, spoken
 from meshcron.core.schedule.schedule import DEFAULT_TIMEZONE
-from meshcron.domain.model import DEFAULT_GRACE_US, OS_TAG, has_tags, lowest_count, tag_and_count, without_counts
+from meshcron.domain.model import (
+    DEFAULT_GRACE_US,
+    HOST_TAG,
+    OS_TAG,
+    has_tags,
+    lowest_count,
+    tag_and_count,
+    without_counts,
+)
 from meshcron.errors import InvalidSchedule
 from meshcron.formats.api_constants import MANUALLY
 from meshcron.text import durations, tag_warning
@@ -35,6 +45,8 @@ CRONTAB_VARIABLES = {
 
 OPERATORS = frozenset({"&&", "||", "|", "|&", ";", "&", ">", ">>", "<", "<<", "2>", "2>>", "&>", "2>&1", ">&2"})
 """Shell operators. They only take effect if the whole command is one argument."""
+
+ENGINE_EXEC = re.compile(r"\s*(?:\S*/)?(docker|podman)\s+(?:container\s+)?exec\s")
 
 
 class Advice(NamedTuple):
@@ -102,6 +114,11 @@ def _machines(job: Job) -> str:
     if job.get("on_parent"):
         return f"{_machines(job | {'on_parent': False})} by its schedule, and after its parent {where(job)}"
     count, tags = lowest_count(job["tags"]), without_counts(job["tags"])
+    if container := job.get("container"):
+        if HOST_TAG in tags:
+            return f"{tags[HOST_TAG]}, in container {container}"
+        among = "" if tags in ({}, {OS_TAG: "linux"}) else f" with {pairs(tags)}"
+        return f"the machine{among} that has container {container}"
     if not count:
         return f"machines with {where(job)}" if tags else "all machines"
     machines = "one machine" if count == 1 else f"{count} machines"
@@ -129,10 +146,13 @@ def warn(client: Client, screen: Screen, job: Job, typed: Job, command: Sequence
     _warn_of_operators(screen, job, command)
     if user := typed.get("run_as_user"):
         screen.note(run_as_note(user))
-    needs_members = job["tags"] or typed.get("parent_jobs") or better_deadline_us(job, screen.now_us)
+    is_placed = bool(job.get("container")) and ("container" in typed or "tags" in typed)
+    needs_members = is_placed or job["tags"] or typed.get("parent_jobs") or better_deadline_us(job, screen.now_us)
     members = client.get(url_path("members")) if needs_members else []
     if found := short_deadline(job, members, screen.now_us):
         screen.warning(". Try: ".join(found))
+    if is_placed and (text := would_wait(job, members, cluster_containers(client))):
+        screen.warning(text)
     for advice in (*likely_mistakes(job, typed, members), *unmatched_tags(job, members)):
         screen.warning(advice.text + (f". Try: {advice.command}" if advice.command else ""))
 
@@ -161,11 +181,22 @@ def likely_mistakes(job: Job, typed: Job, members: Sequence[Mapping[str, Any]]) 
         yield Advice(
             "command", r"\% is a crontab escape. meshcron passes both characters to the command; write % instead"
         )
+    yield from unstoppable(job)
     count = sum(member["Status"] != LEFT for member in members)
-    if typed.get("parent_jobs") and not job["tags"] and not job.get("on_parent") and count > 1:
+    if typed.get("parent_jobs") and not (job["tags"] or job.get("on_parent") or job.get("container")) and count > 1:
         text = f'"{job["name"]}" has no tags, so it runs on all {count} machines, wherever its parent ran'
         option = "--on-parent" if len(typed["parent_jobs"]) == 1 else "--agent NAME"
         yield Advice("parent_jobs", text, f"meshcron set {shlex.quote(job['name'])} {option}")
+
+
+def unstoppable(job: Job) -> Iterator[Advice]:
+    """A warning if a job relies on stopping a command that it starts with `docker exec` or `podman exec`."""
+    found = None if job.get("container") else ENGINE_EXEC.match(job["command"])
+    has_timeout = durations.microseconds(str(job.get("timeout", "")))
+    if found and (has_timeout or job.get("lock") or job.get("concurrency") == "replace"):
+        effect = f"stops only {found[1]} exec, and the command keeps running in the container"
+        suggestion = f"meshcron set {shlex.quote(job['name'])} --container NAME -- COMMAND"
+        yield Advice("command", f'a timeout or kill of "{job["name"]}" {effect}', suggestion)
 
 
 def _warn_of_operators(screen: Screen, job: Job, command: Sequence[str]) -> None:

@@ -245,6 +245,8 @@ def where(job: Job) -> str:
     """The tags of a job, or EVERY_AGENT. A monitor runs on no machine."""
     if job.get("on_parent"):
         return f"where {job['parent_jobs'][0]} ran"
+    if job.get("container") and not job["tags"]:
+        return f"where container {job['container']} runs"
     return "external (monitor)" if is_monitor(job) else pairs(job["tags"]) or EVERY_AGENT
 
 

@@ -14,6 +14,7 @@ from meshcron.cli.base.options import NAME, with_client, with_screen
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.jobs.add import HOLDS_FROM
 from meshcron.cli.jobs.advice import print_saved, warn
+from meshcron.cli.jobs.containers import NOT_ALL
 from meshcron.cli.jobs.job_options import check_agent_supports, command_line, given_fields, one_of, option, settings
 from meshcron.cli.jobs.jobs import Job, get_job, with_nearest
 from meshcron.cli.jobs.request_options import PREFIX, refuse_command, request_fields, take_request, without_request
@@ -95,7 +96,7 @@ def set_(
     elif request or without_headers:
         changes |= request_fields(request, get_job(client, name), without_headers)
     if one is not None:
-        changes["tags"] = _placed(client, get_job(client, name)["tags"], changes.get("tags", {}), one=one)
+        changes["tags"] = _placed(client, get_job(client, name), changes, one=one)
     if not changes:
         raise click.UsageError("name a setting to change, such as --schedule '30 2 * * *'", ctx)
     try:
@@ -149,9 +150,12 @@ def _clear(client: Client, job: str, changes: Job, cleared: str, allowed: Iterab
         changes[field] = None
 
 
-def _placed(client: Client, tags: Job, changed: Job, *, one: bool) -> Job:
+def _placed(client: Client, stored: Job, changes: Job, *, one: bool) -> Job:
     """The tags that --one or --all gives a job, together with the other changed tags."""
-    wanted = {key: value for key, value in (tags | changed).items() if value is not None}
+    if not one and (stored | changes).get("container"):
+        raise Failure(f"{NOT_ALL}. To follow it among all machines, use --clear tag", USAGE)
+    changed: Job = changes.get("tags", {})
+    wanted = {key: value for key, value in (stored["tags"] | changed).items() if value is not None}
     if one:
         return changed | one_of(client, wanted)
     every: Job = {key: value.rpartition(":")[0] or value for key, value in wanted.items()}

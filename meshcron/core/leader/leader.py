@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from meshcron.core.catalog.entry_context import Applied
-from meshcron.core.effects import Respond
+from meshcron.core.effects import ListContainers, Respond
 from meshcron.core.leader.calls import WriteRequest, WriteRequests
 from meshcron.core.leader.clock_watch import ClockWatch
 from meshcron.core.leader.dispatch import Dispatch
@@ -42,6 +42,7 @@ from meshcron.domain.model import Instant, Member, effective_tags
 from meshcron.domain.notices import SendResult
 from meshcron.errors import NoLeader
 from meshcron.formats import entries
+from meshcron.formats.containers import MachineContainers
 from meshcron.formats.entries import Entry
 from meshcron.formats.ledger_messages import Fence
 from meshcron.formats.messages import Admit, Result, RunAck, StartedReport, StopAck
@@ -312,6 +313,9 @@ class LeaderTerm:
         """Handle the result of an attempt to send a notification."""
         self._notifier.delivered(message, result, now)
 
+    def containers_listed(self, node_id: str, listing: MachineContainers, now: Instant) -> None:
+        self._scheduler.waiting.containers.listed(node_id, listing, self._clock.cluster_us(now))
+
     def decide(self, turn: Turn) -> None:
         """Propose all log entries that are due: deferred requests, results, notifications and scheduled runs.
 
@@ -328,6 +332,8 @@ class LeaderTerm:
         if not self._calls.stepping and not self._cold:
             for uids, entry in self._scheduler.decide(turn.now):
                 self._propose(entry, turn, uids)
+            for node_id in self._scheduler.waiting.containers.take_requests():
+                turn.at_once(ListContainers(node_id))
 
     def propose_call(self, call: WriteRequest, turn: Turn) -> None:
         """Propose a client's write request, or respond with an error if this leader is not ready yet."""

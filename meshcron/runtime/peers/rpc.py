@@ -17,6 +17,7 @@ import structlog
 from msgspec import Struct
 
 from meshcron.errors import NoLeader, OutcomeUnknown, TooLarge
+from meshcron.formats.containers import LISTING_SECONDS
 from meshcron.formats.messages import Call, Message, Reply
 from meshcron.runtime.tasks import Tasks
 
@@ -54,8 +55,11 @@ KEY = "KEY"
 PROBE = "PROBE"
 """The RPC method that makes an agent test its connections to the caller's ports (doctor/report.py)."""
 
+CONTAINERS = "CONTAINERS"
+"""The RPC method that makes an agent list its running containers (containers.py). Since protocol 5."""
+
 DIRECT_SECONDS: Mapping[str, float] = MappingProxyType(
-    {OUTPUT: CALL_SECONDS, TEST_RECEIVER: 25.0, PROBE: 8.0, KEY: 3.0}
+    {OUTPUT: CALL_SECONDS, TEST_RECEIVER: 25.0, PROBE: 8.0, KEY: 3.0, CONTAINERS: LISTING_SECONDS}
 )
 """The timeouts, by method, of the calls that go to one specific agent instead of the leader."""
 
@@ -105,7 +109,7 @@ CALL_DIGITS = 16
 KEY_HEADER = "Idempotency-Key"
 """A write with this header takes effect once, even if the leader changes (core/catalog/state/idempotency.py)."""
 
-READS = frozenset({"GET", "HEAD", OUTPUT, PROBE, KEY})
+READS = frozenset({"GET", "HEAD", OUTPUT, PROBE, KEY, CONTAINERS})
 """The methods that are safe to repeat."""
 
 OPEN_MAX = 256

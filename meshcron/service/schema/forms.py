@@ -16,7 +16,7 @@ import msgspec
 from meshcron.domain.constants import JOB_ROLE, RANKS, ROLES
 from meshcron.domain.field_types import Map, Object, Time
 from meshcron.domain.job_fields import BLANK_JOB, FIELDS, MONITOR_KEYS, default_of, keys_of
-from meshcron.domain.model import JOB_BYTES_MAX, Job, Limits
+from meshcron.domain.model import HOST_TAG, JOB_BYTES_MAX, Job, Limits, lowest_count
 from meshcron.domain.standalone import check_standalone
 from meshcron.errors import InvalidRequest, MissingField, TooLarge
 from meshcron.formats.api_constants import MANUALLY
@@ -392,6 +392,7 @@ def _check_container(job: Job) -> None:
         return
     engine = "the container engine starts the command"
     files = [name for name, form in (job.secrets or {}).items() if form == "file"]
+    wakes_any = job.wake and HOST_TAG not in (job.tags or {})
     is_script = job.shell and job.command.removeprefix("\ufeff").startswith("#!")
     refused = (
         ("executor", job.executor == "http", "the agent sends the request itself", "clear container"),
@@ -407,6 +408,10 @@ def _check_container(job: Job) -> None:
             "set the limits on the container",
         ),
         ("reboots", job.reboots, "a container cannot reboot its machine", "clear container"),
+        ("tags", lowest_count(job.tags) > 1, "only one machine runs the job", "remove the count"),
+        ("on_parent", job.on_parent, "the job runs where its container is", "turn on_parent off"),
+        ("retry_on", job.retry_on == "other", "a retry follows the container", "clear retry_on"),
+        ("wake", wakes_any, "a machine that is off cannot list its containers", "name the machine with --agent"),
         ("standalone", job.standalone, "only the leader knows which machine has it", "turn standalone off"),
     )
     for key, is_set, why, remedy in refused:

@@ -23,6 +23,8 @@ def wanted(job: Job) -> str:
     if job.on_parent and job.parent_jobs:
         return f"where {job.parent_jobs[0]} ran"
     tags, count = tags_text(job), lowest_count(job.tags)
+    if job.container:
+        return f"container {job.container} on {tags}" if tags else f"container {job.container}"
     if tags:
         return f"{_some(count)} of {tags}" if count else tags
     return f"any {_some(count)}" if count else "all machines"
@@ -42,6 +44,8 @@ def found(job: Job, members: Sequence[MemberView]) -> str:
     if not fit:
         return f"on no machine: {_no_match(job)}" if alive else "on no machine: no machine is online"
     names = named(fit)
+    if job.container and len(fit) > 1:
+        return f"on whichever of {names} has the container"
     if count and count < len(fit):
         return f"on {_some(count)} of {names}"
     return f"on all {alive} machines" if len(fit) == alive > 1 else f"on {names}"

@@ -60,6 +60,7 @@ from meshcron.domain.model import (
 from meshcron.domain.pauses import Paused
 from meshcron.domain.standalone import Holder, LocalJob, PauseLocally
 from meshcron.errors import Conflict, InvalidSchedule, NoLeader, NotFound, PreconditionFailed, UnknownJob
+from meshcron.formats.containers import MachineContainers
 from meshcron.formats.pending import WaitingRun
 from meshcron.formats.protocol import PROTOCOL
 from meshcron.runtime.calendars.reader import CalendarReader
@@ -604,7 +605,11 @@ class FakeCluster(FakeNotifications):
             cluster=self,
             schedules=self,
             read_output=self.read_output,
+            containers=self.containers,
         )
+
+    async def containers(self) -> Sequence[MachineContainers]:
+        return [MachineContainers("agent1", {"db": ["shop-db-1"], "shop-db-1": ["shop-db-1"]})]
 
     def no_leader(self) -> None:
         """Nobody leads any more."""

@@ -56,4 +56,4 @@ def test_other_values_come_back(value):
 def test_a_row_has_only_what_its_protocol_knows():
     details = (AWAITS_AGENT, 0), ("waiting for nas", 0), ("waiting for nas", 58)
     rows = [row_of(replace(RUN, reason=reason, passed_us=passed_us)) for reason, passed_us in details]
-    assert [len(json.loads(row.env)) for row in rows] == [4, 6, 12]
+    assert [len(json.loads(row.env)) for row in rows] == [4, 6, 13]

@@ -31,6 +31,7 @@ class Reader(FakeCluster):
             cluster=self,
             schedules=self,
             read_output=self.read_output,
+            containers=self.containers,
         )
         self.missed_runs = MissedRuns(service)
 

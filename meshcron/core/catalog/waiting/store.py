@@ -57,7 +57,7 @@ TOO_MANY_TICKS = f"agent down, and {TICKS_MAX} later runs wait for it"
 
 def runs_anywhere(job: Job) -> bool:
     """Whether any one of the matching machines may run a job."""
-    return lowest_count(job.tags) == 1 and not job.on_parent
+    return (lowest_count(job.tags) == 1 or bool(job.container)) and not job.on_parent
 
 
 def predates_step(state: State, scheduled_wall_us: int, due_cluster_us: int) -> bool:
@@ -216,6 +216,8 @@ class WaitingStore:
     def put(self, state: JobState, run: WaitingRun) -> None:
         """Store a waiting execution. It is skipped instead if another one takes its place, or if too many wait."""
         why = ""
+        if state.job.container and run.revision == state.revision:  # an older run may have several executions
+            run = replace(run, follows_container=not is_named_run(run.run_id) and run.trigger != "reboot")
         if run.catches_up and self._is_limited(run):
             since_us = self.replace_older(state, run.node_id, run.scheduled_wall_us, down_until_us=run.due_cluster_us)
             if since_us and run.since_us == run.due_cluster_us:

@@ -111,7 +111,7 @@ class IntentBuilder:
         """
         scheduled = trigger in ("schedule", "catch_up")
         paused = {} if trigger == "manual" else self._paused(tick_wall_us if scheduled else self._clock.wall_us(now))
-        if selected is None and attempt > 1 and not named:
+        if selected is None and attempt > 1 and not named and not state.job.container:
             selected = self._for_retry(state, run_id, node_id)
         elif selected is None:
             selected = self._named(node_id) if named else self._selected(state, trigger, node_id, paused)
@@ -182,7 +182,8 @@ class IntentBuilder:
             return select(
                 state.job.tags, candidates, lambda one: self._wake_cost(one, paused) if one.failed else cost(one)
             )
-        return select(state.job.tags, candidates, cost)
+        # A run in a container has one execution, which moves to the right machine while it waits.
+        return select(state.job.tags, candidates, cost, at_most=1 if state.job.container else None)
 
     def _wake_cost(self, one: Candidate, paused: Mapping[int, Quiet]) -> int:
         return 2 * (one.number in paused) + bool(self.neighbors.obstacle(one))

@@ -23,6 +23,8 @@ class LockQueue:
         """The locks reserved for a run whose entry is not applied yet, with the run's job uid and id."""
         self._wanted: dict[str, str] = {}
         """The lock for which each run waits, by key."""
+        self._kept: dict[str, str] = {}
+        """The ids of the runs that keep their reservation until they are looked at again, by key."""
 
     def freed(self, undecided: Container[int]) -> list[str]:
         """Remove the runs whose lock has become free from the queue, and return their keys.
@@ -32,7 +34,8 @@ class LockQueue:
         """
         if not self._promised and not self._waiting:
             return []
-        self._promised = {lock: run for lock, run in self._promised.items() if run[0] in undecided}
+        kept = set(self._kept.values())
+        self._promised = {lock: run for lock, run in self._promised.items() if run[0] in undecided or run[1] in kept}
         free = [lock for lock in self._waiting if self._is_free(lock)]
         return [key for lock in free for key in self._waiting.pop(lock)]
 
@@ -49,6 +52,10 @@ class LockQueue:
         self._promised[lock] = job.uid, run.run_id
         return True
 
+    def keep(self, run: WaitingRun) -> None:
+        """Keep the reservation of a run that is about to start, so that no later run overtakes it."""
+        self._kept[run.key] = run.run_id
+
     def wait(self, lock: str, key: str) -> None:
         """Queue a run for a lock."""
         self.forget(key)
@@ -57,6 +64,7 @@ class LockQueue:
 
     def forget(self, key: str) -> None:
         """Remove a run from the queue."""
+        self._kept.pop(key, None)
         if (lock := self._wanted.pop(key, "")) in self._waiting:
             self._waiting[lock].discard(key)
 

@@ -10,6 +10,7 @@ from meshcron.core.catalog.waiting.drains import drained
 from meshcron.core.catalog.waiting.store import is_unbound, may_move
 from meshcron.core.leader.placement.intents import IntentBuilder
 from meshcron.core.leader.placement.selector import Candidate, matches
+from meshcron.core.leader.waiting.containers import ContainerSearch
 from meshcron.core.leader.waiting.review_queue import REVIEWS_PER_TURN, ReviewQueue
 from meshcron.formats.pending import WaitingRun
 
@@ -21,6 +22,7 @@ class Machines:
         self._state = state
         self._intents = intents
         self._reviews = reviews
+        self.containers = ContainerSearch(reviews)
         self._changed: deque[str] = deque(state.away)
         """The node ids of the machines whose runs must be queued. There may be thousands, so this spans several
         turns."""
@@ -67,6 +69,8 @@ class Machines:
 
         If any machine will do, one that is offline, is drained or has failed the check gives way to another.
         """
+        if searched := self.searched(state, run):
+            return self.containers.holder(state.job.container, searched)
         closed = set() if state.job.reboots else drained(self._state, state, self._state.clock.cluster_us)
         if (run.tried or run.node_id in closed) and is_unbound(state, run) and not run.draining_us:
             untried = (one for one in self._matching(state) if one.node_id not in (*run.tried, *closed))
@@ -77,6 +81,15 @@ class Machines:
             return own
         self.watching.add(run.key)
         return min(self._matching(state), key=lambda one: one.node_id in closed, default=None)
+
+    def searched(self, state: JobState, run: WaitingRun) -> list[Candidate]:
+        """Return the online machines on which to look for the job's container, if it has one."""
+        if not state.job.container:
+            return []
+        if not run.follows_container:
+            return [self._online[run.node_id]] if run.node_id in self._online else []
+        self.watching.add(run.key)
+        return list(self._matching(state))
 
     def _matching(self, state: JobState) -> Iterator[Candidate]:
         return (one for one in self._online.values() if matches(state.job.tags, one))

@@ -22,6 +22,7 @@ from meshcron.domain.constants import MINUTE_US, SECOND_US
 from meshcron.domain.model import AWAITS_AGENT, Instant, Job
 from meshcron.domain.reasons import (
     WAITING_FOR_CHECK,
+    WAITING_FOR_CONTAINER,
     WAITING_FOR_EARLIER,
     WAITING_FOR_LOCK,
     WAITING_FOR_PAUSE,
@@ -110,6 +111,8 @@ class Obstacles:
         """Return the first thing that keeps a run from starting. If there is none, its lock is reserved."""
         if self._state.paused and run.trigger != "manual":
             return Obstacle(run.reason if run.awaits_agent else WAITING_FOR_PAUSE)
+        if run.has_machine and (missing := self._container(state, run, machine)):
+            return missing
         if machine is None and run.has_machine:
             return (None if run.awaits_agent else self._drain(state, run, run.node_id)) or self._absence(state.job, run)
         if machine is None:
@@ -123,7 +126,31 @@ class Obstacles:
             or self._overlap(state, run)
             or self._lock(state, run)
             or self._rollout_step(state, run, now, is_next=is_next)
+            or self._last_listing(state, run, machine)
         )
+
+    def _container(self, state: JobState, run: WaitingRun, holder: Candidate | None) -> Obstacle | None:
+        """Wait while the job's machines have no container with its name, or several."""
+        if not (machines := self.machines.searched(state, run)):
+            return None
+        search, name = self.machines.containers, state.job.container
+        is_pending = search.refresh(run, machines, self._now_us, is_missing=holder is None)
+        if holder:
+            return None
+        if is_pending:
+            if not run.reason.startswith(WAITING_FOR_CONTAINER) and self.locks.promise(state, run):
+                self.locks.keep(run)
+            return Obstacle(run.reason)
+        reason = f"{WAITING_FOR_CONTAINER}{name} ({search.why_not(name, machines)})"
+        return Obstacle(reason, search.next_refresh_us(machines), is_absence=True)
+
+    def _last_listing(self, state: JobState, run: WaitingRun, holder: Candidate) -> Obstacle | None:
+        """Wait until the machine confirms that it still has the container."""
+        machines = self.machines.searched(state, run)
+        if not machines or not self.machines.containers.confirm(run, holder, machines, self._now_us):
+            return None
+        self.locks.keep(run)
+        return Obstacle(run.reason)
 
     def _absence(self, job: Job, run: WaitingRun) -> Obstacle:
         name = self.machines.name_of(run)

@@ -25,6 +25,7 @@ class WaitingRuns:
         self._obstacles = obstacles
         self._decisions = decisions
         self._reviews = obstacles.reviews
+        self.containers = obstacles.machines.containers
         self._is_idle = False
         """True if the last review found no waiting run, and has released all reservations."""
         self._requeue(key for key, run in state.waiting.items() if not run.awaits_agent)

@@ -310,6 +310,7 @@ def test_the_end_of_a_run(story: Story, goes_on: bool) -> None:
         cluster=cluster,
         schedules=cluster,
         read_output=cluster.read_output,
+        containers=cluster.containers,
     )
     assert service.run_goes_on(run_id) is goes_on
     assert service.index() == book.index

@@ -1,0 +1,75 @@
+"""Finds the machine that has the container of a waiting run, by asking the job's machines. Nothing is stored."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from meshcron.core.leader.placement.selector import Candidate
+from meshcron.core.leader.waiting.review_queue import ReviewQueue
+from meshcron.domain.constants import MINUTE_US, SECOND_US
+from meshcron.formats.containers import MachineContainers, why_not_one
+from meshcron.formats.pending import WaitingRun
+
+REPEAT_US = MINUTE_US
+"""How often a machine lists its containers while a run waits."""
+
+FRESH_US = 2 * SECOND_US
+"""A run starts only if its machine has reported the container this recently."""
+
+
+class ContainerSearch:
+    """The last listing of each machine and the pending requests, during one leader term."""
+
+    def __init__(self, reviews: ReviewQueue) -> None:
+        self._reviews = reviews
+        self._listings: dict[str, MachineContainers] = {}
+        self._listed_us: dict[str, int] = {}
+        """By node id: the listing, and the cluster time of its arrival."""
+        self._pending: dict[str, dict[str, int]] = {}
+        """For each machine that was asked, the keys of the runs that need its response, with their due times."""
+        self._unsent: list[str] = []
+
+    def holder(self, name: str, machines: Iterable[Candidate]) -> Candidate | None:
+        """Return the machine with the container, if the last listings have exactly one with this name."""
+        known = (one for one in machines if one.node_id in self._listings)
+        found = [one for one in known for _ in self._listings[one.node_id].names.get(name, ())]
+        return found[0] if len(found) == 1 else None
+
+    def why_not(self, name: str, machines: Iterable[Candidate]) -> str:
+        """Explain why there is no holder. All of the machines must have responded."""
+        return why_not_one(name, (self._listings[one.node_id] for one in machines))
+
+    def refresh(self, run: WaitingRun, machines: Iterable[Candidate], now_us: int, *, is_missing: bool) -> bool:
+        """Ask the machines whose listing has expired. Returns whether there are any.
+
+        If the container is missing, it may have moved, so a listing from before the run was due has expired too.
+        """
+        due_us = min(run.due_cluster_us, now_us) - FRESH_US if is_missing else now_us - REPEAT_US
+        return self._ask(run, machines, max(due_us, now_us - REPEAT_US))
+
+    def confirm(self, run: WaitingRun, holder: Candidate, machines: Iterable[Candidate], now_us: int) -> bool:
+        """Ask for the listings that a run needs before it starts. Returns whether it must wait for any."""
+        return self._ask(run, machines, now_us - REPEAT_US) or self._ask(run, [holder], now_us - FRESH_US)
+
+    def _ask(self, run: WaitingRun, machines: Iterable[Candidate], since_us: int) -> bool:
+        """Ask the machines that have not responded after `since_us`. The run is looked at after each response."""
+        stale = [one.node_id for one in machines if self._listed_us.get(one.node_id, since_us) <= since_us]
+        for node_id in stale:
+            if node_id not in self._pending:
+                self._unsent.append(node_id)
+            self._pending.setdefault(node_id, {})[run.key] = run.due_cluster_us
+        return bool(stale)
+
+    def next_refresh_us(self, machines: Sequence[Candidate]) -> int:
+        """Return the cluster time at which the oldest listing of these machines expires."""
+        return min(self._listed_us[one.node_id] for one in machines) + REPEAT_US
+
+    def take_requests(self) -> list[str]:
+        """Return the node ids of the machines to ask now."""
+        unsent, self._unsent = self._unsent, []
+        return unsent
+
+    def listed(self, node_id: str, listing: MachineContainers, cluster_us: int) -> None:
+        self._listings[node_id], self._listed_us[node_id] = listing, cluster_us
+        for key, due_us in self._pending.pop(node_id, {}).items():
+            self._reviews.add(key, min(due_us, cluster_us))

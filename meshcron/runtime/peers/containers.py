@@ -1,0 +1,82 @@
+"""Lists the containers of the cluster's machines on request: for the leader, and for the API."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from http import HTTPStatus
+
+import msgspec
+
+from meshcron.core.agent import Agent
+from meshcron.core.events import ContainersListed, Event
+from meshcron.errors import NoLeader
+from meshcron.formats.containers import LISTING_SECONDS, MachineContainers
+from meshcron.formats.messages import Call
+from meshcron.formats.protocol import Change
+from meshcron.runtime.containers import engine
+from meshcron.runtime.peers.rpc import CONTAINERS, RemoteCalls, RpcResponse, unavailable
+from meshcron.runtime.tasks import Tasks
+from meshcron.service.schema.bodies import printable
+
+TEXT_CHARS_MAX = 150
+"""The maximum length of an error or a name from another machine. Both may become part of a stored reason."""
+
+
+class Inventory:
+    """Asks other agents for their containers, and serves the same request."""
+
+    def __init__(self, agent: Agent, calls: RemoteCalls, tasks: Tasks, handle: Callable[[Event], None]) -> None:
+        self._agent = agent
+        self._calls = calls
+        self._tasks = tasks
+        self._handle = handle
+        self._own = agent.known.profile().node_id
+        self._listing: asyncio.Future[engine.Listing] | None = None
+        """Concurrent requests share one listing, so an engine that hangs occupies only one thread."""
+
+    def begin(self, node_id: str) -> None:
+        """Perform the effect ListContainers."""
+
+        async def report() -> None:
+            self._handle(ContainersListed(node_id, await self._of(node_id)))
+
+        self._tasks.start("containers", report())
+
+    async def of_all(self) -> list[MachineContainers]:
+        """The containers of each member, sorted by its name."""
+        members = sorted(self._agent.roster(), key=lambda one: one.name)
+        return await asyncio.gather(*(self._of(one.node_id) for one in members))
+
+    async def answer(self, sender: str, _call: Call) -> RpcResponse:
+        """Respond to another agent. Only a member that may become the leader can ask."""
+        if not self._agent.can_vote(sender):
+            return unavailable(NoLeader("only a replica may list containers"))
+        return RpcResponse(HTTPStatus.OK, {}, msgspec.json.encode(await self._here()), 0)
+
+    async def _of(self, node_id: str) -> MachineContainers:
+        member = self._agent.known.member(node_id)
+        try:
+            async with asyncio.timeout(LISTING_SECONDS):
+                found = await (self._here() if node_id == self._own else self._ask(node_id))
+        except (TimeoutError, NoLeader, msgspec.DecodeError):
+            found = MachineContainers("", error="no response")
+        names = {name: [printable(one, TEXT_CHARS_MAX) for one in theirs] for name, theirs in found.names.items()}
+        return MachineContainers(member.name if member else node_id, names, printable(found.error, TEXT_CHARS_MAX))
+
+    async def _ask(self, node_id: str) -> MachineContainers:
+        beat = self._agent.ring.beat_of(node_id)
+        if beat is None or node_id in self._agent.ring.failed:
+            return MachineContainers("", error="offline")
+        if beat.profile.protocol < Change.CONTAINERS:
+            return MachineContainers("", error="its version of meshcron is too old")
+        response = await self._calls.ask(node_id, CONTAINERS, "/", {})
+        return msgspec.json.decode(response.body if response else b"", type=MachineContainers)
+
+    async def _here(self) -> MachineContainers:
+        if self._listing is None or self._listing.done():
+            self._listing = asyncio.get_running_loop().run_in_executor(None, engine.running)
+        listing = await asyncio.shield(self._listing)
+        usable = sorted({name for one in listing.containers for name in (one.name, one.service) if name})
+        names = {name: [one.name for one in engine.matching(listing.containers, name)] for name in usable}
+        return MachineContainers("", names, ", ".join(listing.errors))

@@ -1,0 +1,90 @@
+"""`add`, `set` and `doctor` for jobs in containers: a voter and a worker, with a stand-in for Docker on each."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.fake_engine import fake_engine
+from tests.integration.agent.commands import cli
+from tests.integration.agent.real_agent import wait_for
+from tests.integration.mesh.real_cluster import FORM_SECONDS, RealCluster
+
+pytestmark = pytest.mark.slow
+
+SERVICE = {"com.docker.compose.service": "db"}
+
+
+@pytest.fixture(scope="module")
+def voter(tmp_path_factory):
+    """The voter `pi` has the container `web`. The worker `nas` has another, and the Compose service `db`."""
+    real = RealCluster(tmp_path_factory.mktemp("containers"), ["pi", "nas"])
+    try:
+        for name, voter, containers in (("pi", "auto", {}), ("nas", "never", {"shop-db-1": SERVICE})):
+            (path := real.folder / f"{name}-bin").mkdir()
+            fake_engine(path / "docker", containers | {"web": {}})
+            real[name].start("--voter", voter, PATH=str(path))
+        real.heal(1, FORM_SECONDS)
+        yield real["pi"]
+    finally:
+        real.close()
+
+
+def add(agent, name, *options, command="true", code=0):
+    return cli("add", name, "@yearly", "--data-dir", agent.folder, *options, "--", command, code=code)
+
+
+def test_the_api_lists_the_containers_of_all_machines(voter):
+    assert voter.call("GET", "/v1/containers") == [
+        {"machine": "nas", "names": {"db": ["shop-db-1"], "shop-db-1": ["shop-db-1"], "web": ["web"]}, "error": ""},
+        {"machine": "pi", "names": {"web": ["web"]}, "error": ""},
+    ]
+
+
+@pytest.mark.parametrize(
+    ("options", "tags", "said"),
+    [
+        ((), {"meshcron.host": "nas"}, "Runs on nas, in container db"),
+        (("--one",), {"meshcron.os": "linux:1"}, "Runs on the machine that has container db"),
+        (("--tag", "role=db"), {"role": "db"}, "Runs on the machine with role=db that has container db"),
+    ],
+)
+def test_add_pins_a_job_unless_its_machines_are_given(voter, options, tags, said):
+    output = add(voter, "dump", "--replace", "--container", "db", *options)
+    job = voter.call("GET", "/v1/jobs/dump")
+    assert (job["tags"], job["container"], said in output, "will wait" in output) == (tags, "db", True, False)
+    assert ["container", "db"] in map(str.split, cli("show", "dump", "--data-dir", voter.folder).splitlines())
+
+
+@pytest.mark.parametrize(
+    ("options", "error"),
+    [
+        (("web",), 'container "web" is ambiguous (several match: web on nas, web on pi); choose a machine with'),
+        (("webb",), 'no machine has the container "webb" (not running on nas, pi), did you mean "web"?'),
+        (("db", "--all"), "--all is not possible for a job in a container"),
+        (("db", "--tag", "role=db:2"), "only one machine runs the job"),
+        (("db", "--one", "--wake"), "a machine that is off cannot list its containers"),
+        (("db", "--retry-on", "other"), "a retry follows the container"),
+        (("db", "--parent", "dump", "--on-parent"), "the job runs where its container is"),
+    ],
+)
+def test_add_refuses(voter, options, error):
+    assert error in " ".join(add(voter, "refused", "--container", *options, code=2).split())
+    assert "refused" not in voter.jobs()
+
+
+def test_set_warns_that_runs_will_wait_and_the_run_says_why(voter):
+    there = ("--data-dir", voter.folder)
+    add(voter, "moved", "--agent", "pi")
+    warning = "will wait for container db (not running on pi). nas has it, but does not match the job's tags"
+    assert warning in cli("set", "moved", "--container", "db", *there)
+    assert "--all is not possible" in cli("set", "moved", "--all", *there, code=2)
+    assert "will wait" in cli("set", "moved", "--container", "web", "--clear", "tag", *there)
+    cli("run", "moved", *there)
+    why = "waiting for container web (several match: web on nas, web on pi)"
+    wait_for(lambda: [one["reason"] for one in voter.executions("moved")] == [why], "the reason")
+
+
+def test_add_and_doctor_recommend_the_option(voter):
+    advice = "meshcron set outside --container NAME -- COMMAND"
+    assert advice in add(voter, "outside", "--agent", "nas", "--timeout", "1h", command="docker exec db pg_dumpall")
+    assert advice in cli("doctor", "--data-dir", voter.folder)

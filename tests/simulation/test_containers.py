@@ -1,0 +1,141 @@
+"""Runs that follow their container, or wait for it."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from meshcron.domain import commands
+from meshcron.domain.constants import SECOND_US
+from tests.simulation.condition_scenes import alerts, cluster, fail_over, finish, records, start
+from tests.simulation.conditions import Conditions
+from tests.simulation.scenes import ask, led, put, run_now, runs_of
+
+ABSENT = "waiting for container db (not running on a, b)"
+DB = {"container": "db", "tags": {"role": "docker"}}
+
+
+def two_hosts(voters=1):
+    """The workers a and b have the tags of DB. The voters do not."""
+    return cluster(voters=voters, workers=("a", "b"), role="docker")
+
+
+def ran_on(world, uid):
+    return [one.agent for one in sorted(runs_of(world, uid), key=lambda one: one.index) if one.started_wall_us]
+
+
+def edit(world, uid, **changes):
+    ask(world, commands.PutJob(replace(led(world).agent.state.jobs[uid].job, **changes)))
+
+
+@pytest.mark.parametrize("tags", [{"role": "docker"}, {"role": "docker:1"}, None])
+def test_a_job_follows_its_container_without_a_delay(tags):
+    world, a, b = two_hosts()
+    uid = put(world, "job", "@manually", container="db", tags=tags)
+    for has, lacks in ((b, a), (a, b), (b, a)):
+        has.containers, lacks.containers = ["db"], ["web"]
+        run_now(world, "job")
+        world.run_for(3)
+    assert (ran_on(world, uid), records(world, uid)) == (["b", "a", "b"], [("success", "")] * 3)
+
+
+def test_a_run_waits_while_no_matching_machine_has_the_container_even_with_a_new_leader():
+    world, _, b = two_hosts(voters=3)
+    world.hosts[0].containers = ["db"]
+    uid = start(world, **DB)
+    assert records(world, uid) == [("armed", ABSENT)]
+    fail_over(world)
+    edit(world, uid, owner="ops")
+    b.containers = ["db"]
+    finish(world, uid, 61)
+    assert (ran_on(world, uid), records(world, uid)) == (["b"], [("success", "")])
+
+
+@pytest.mark.parametrize(("on_a", "on_b", "found"), [(1, 1, "db on a, db on b"), (0, 2, "db on b, db on b")])
+def test_a_run_waits_while_several_containers_match(on_a, on_b, found):
+    world, a, b = two_hosts()
+    a.containers, b.containers = ["db"] * on_a, ["db"] * on_b
+    uid = start(world, **DB)
+    assert records(world, uid) == [("armed", f"waiting for container db (several match: {found})")]
+    a.containers, b.containers = [], ["db"]
+    finish(world, uid, 61)
+    assert ran_on(world, uid) == ["b"]
+
+
+def test_a_run_that_waits_in_vain_is_reported_as_missed():
+    world, *_ = two_hosts()
+    uid = put(world, "job", "@every 100s", start_deadline_us=10 * SECOND_US, **DB)
+    world.run_for(190)
+    reason = f"gave up {ABSENT}: start_deadline is 10 s"
+    assert (records(world, uid)[0], alerts(world)[0]) == (("skipped", reason), ("missed", reason))
+
+
+def test_machines_list_only_once_a_minute_and_before_a_start():
+    world, a, b = two_hosts()
+    world.run_for(120)
+    assert [host.listings for host in world.hosts] == [0, 0, 0]
+    uid = start(world, **DB)
+    world.run_for(150)
+    assert [host.listings for host in world.hosts] == [0, 3, 3]
+    a.containers = ["db"]
+    finish(world, uid, 61)
+    for _ in range(5):
+        world.run_for(5)
+        run_now(world, "job")
+    finish(world, uid)
+    assert (a.listings, b.listings, len(ran_on(world, uid))) == (9, 4, 6)
+
+
+def test_a_run_starts_when_the_machine_with_its_container_returns():
+    world, _, b = two_hosts()
+    b.containers = ["db"]
+    b.crash()
+    world.run_for(10)
+    uid = start(world, **DB)
+    assert records(world, uid) == [("armed", "waiting for container db (not running on a)")]
+    b.start()
+    finish(world, uid, 10)
+    assert ran_on(world, uid) == ["b"]
+
+
+def test_a_retry_follows_the_container_from_a_machine_that_is_offline():
+    world, a, b = two_hosts()
+    world.conditions = Conditions(world, world.random)
+    world.conditions.fails = lambda host: host is a
+    a.containers = ["db"]
+    uid = start(world, retries=1, retry_delay_us=20 * SECOND_US, **DB)
+    world.run_for(1)
+    a.crash()
+    b.containers = ["db"]
+    world.run_for(25)
+    assert (ran_on(world, uid), [status for status, _ in records(world, uid)]) == (["a", "b"], ["failed", "success"])
+
+
+def test_a_run_on_a_named_machine_waits_for_the_container_there():
+    world, a, b = two_hosts()
+    b.containers = ["db"]
+    uid = put(world, "job", "@manually", **DB)
+    ask(world, commands.RunJob("job", on=("a",)))
+    world.run_for(1)
+    assert records(world, uid) == [("armed", "waiting for container db (not running on a)")]
+    a.containers = ["db"]
+    finish(world, uid, 61)
+    assert ran_on(world, uid) == ["a"]
+
+
+def test_a_run_that_already_has_two_machines_does_not_start_twice_in_the_container():
+    world, _, b = two_hosts()
+    b.containers = ["db"]
+    uid = start(world, tags=DB["tags"], needs=("nas",), start_deadline_us=10 * SECOND_US)
+    edit(world, uid, container="db", needs=())
+    finish(world, uid)
+    assert ran_on(world, uid) == ["b"]
+
+
+def test_a_run_keeps_its_place_at_the_lock_while_its_machine_lists():
+    world, a, _ = two_hosts()
+    a.containers, world.lasts_us = ["db"], 5 * SECOND_US
+    uids = [start(world, name, lock="db", **job) for name, job in (("x", {}), ("dump", DB), ("y", {"needs": ("a",)}))]
+    world.run_for(20)
+    started = [min(one.started_wall_us for one in runs_of(world, uid)) for uid in uids]
+    assert 0 < started[0] < started[1] < started[2]
