@@ -681,7 +681,8 @@ FIELDS = (
         Group.CONDITIONS,
         "Reboots the machine",
         "The command reboots its machine. The run succeeds when the machine is back within the timeout, or without one "
-        "15 minutes after the command. A majority of the voters stays online.",
+        "15 minutes after the command. A majority of the voters stays online. It waits up to an hour for the runs "
+        "that use the machine.",
         "--reboots/--no-reboots",
         protocol=4,
         summary="Reboots: succeeds when the machine is back",

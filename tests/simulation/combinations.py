@@ -33,6 +33,8 @@ COMBINED_EVERY = 4
 TROUBLE_S = 70
 STALLED_S = 200
 STEP_S = 0.25
+DRAIN_US = 8 * SECOND_US
+"""The hour for which a reboot waits. It is longer than an order is valid."""
 
 RECEIVER = '{"kind": "webhook", "to": "http://localhost/", "on": ["failure", "recovery", "missed", "success"]}'
 
@@ -196,7 +198,11 @@ class Day:
 
 def lived_through(seed, **how):
     """Raises AssertionError with the number of the invariant that does not hold."""
-    with scaled(seed), changed("meshcron.core.leader.wake.waker.OFFLINE_US", 3 * SECOND_US):
+    with (
+        scaled(seed),
+        changed("meshcron.core.leader.wake.waker.OFFLINE_US", 3 * SECOND_US),
+        changed("meshcron.formats.pending.DRAIN_US", DRAIN_US),
+    ):
         day = Day(seed, **how)
         day.live()
         leader = day.end()

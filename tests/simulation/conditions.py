@@ -7,12 +7,13 @@ from collections import Counter
 from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import History, Job
+from meshcron.formats import pending
 
 DEADLINE_US = 20 * SECOND_US
 
 
 class Conditions:
-    """Decides how checks and reboots end, and checks invariants 22 to 24 as things happen."""
+    """Decides how checks and reboots end, and checks invariants 22 to 24 and 38 as things happen."""
 
     def __init__(self, world, dice):
         self.world = world
@@ -34,6 +35,10 @@ class Conditions:
         self.commands = []
         """The host of each command of a job with conditions, in the order of their starts."""
         self._jobs = {}
+        self._standalone = set()
+        """The executions of standalone jobs that the leader has ordered."""
+        self._waited_us = {}
+        """For how long the run of each reboot had been due when it was ordered, from protocol 5 on."""
         self._passed = set()
         self._started = Counter()
 
@@ -80,8 +85,14 @@ class Conditions:
         """23: a rollout never has more executions ordered than `max_parallel`, except for the one check that decides
         whether to replace them."""
         job = agent.state.definition(execution.uid, execution.revision)
+        if job and job.standalone:
+            self._standalone.add(execution.id)
         if job is None or not job.has_conditions:
             return
+        if job.reboots and agent.state.protocol >= 5:
+            self._waited_us[execution.id] = (
+                execution.due_cluster_us + agent.state.clock.offset_us - execution.scheduled_wall_us
+            )
         self._jobs[execution.id] = job
         state = agent.state.jobs.get(execution.uid)
         if job.max_parallel and state and state.revision == execution.revision:
@@ -106,6 +117,8 @@ class Conditions:
         assert self._started[told.run_id, told.index] == 1, f"22: {told.run_id} starts twice on {host.name}"
         assert not job.only_if or (told.run_id, told.index) in self._passed, f"22: {job.name} starts without its check"
         self.starts(host, job, told)
+        if execution_id in self._waited_us:
+            self._check_unused(host, told)
         has_failed = self.fails(host)
         if job.reboots and (not has_failed or self.reboots_anyway()):
             self.will_reboot(host, told)
@@ -113,6 +126,30 @@ class Conditions:
         if has_failed:
             return 1, 1000
         return (0, self.dice.choice((1000, 60 * SECOND_US))) if job.reboots else None
+
+    def _check_unused(self, host, reboot):
+        """38: a reboot starts only on a machine that is not in use, or after the hour.
+
+        A process that the leader has given up does not count. A standalone job may start at any time.
+        """
+        world, leader = self.world, self.world.leader()
+        running = [
+            world.told[id_] for one in world.hosts for id_ in one.processes if leader and id_ in leader.agent.state.open
+        ]
+        others = [
+            one
+            for one in running
+            if one.uid != reboot.uid and not (one.is_check or one.is_local or one.id in self._standalone)
+        ]
+        uses = [
+            one
+            for one in others
+            if one.node_id == host.node_id or (one.id in self._jobs and host.name in self._jobs[one.id].needs)
+        ]
+        is_forced = reboot.reason.startswith("interrupted ")
+        world.happened["interrupted"] += is_forced
+        assert not uses or is_forced, f"38: {host.name} reboots while {uses[0].run_id} on {uses[0].agent} uses it"
+        assert not is_forced or self._waited_us[reboot.id] >= pending.DRAIN_US, f"38: {host.name} reboots too early"
 
     def starts(self, host, job, told):
         """Check more at the start of a command (promises.py)."""

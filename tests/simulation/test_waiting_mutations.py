@@ -1,4 +1,4 @@
-"""Removes a rule for each of invariants 28 to 33 and 37 from the code. The seeds that combine options must notice."""
+"""Removes a rule for invariants 28 to 33, 37 and 38 from the code. The seeds that combine options must notice."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ import pytest
 
 from meshcron.core.catalog.children import Children
 from meshcron.core.catalog.entry_context import EntryContext
+from meshcron.core.catalog.state.state import State
 from meshcron.core.catalog.waiting.store import WaitingStore
 from meshcron.core.leader.waiting.obstacles import Obstacles
 from meshcron.core.leader.wake.idle import IdleWatch
@@ -40,7 +41,7 @@ MUTATIONS = (
         "explain",
         "self._limit_children(state, run.node_id)",
         "pass",
-        partial(seeds_from, 448),
+        partial(seeds_from, 1896),
         "^29: ",
     ),
     Mutation(
@@ -96,6 +97,15 @@ MUTATIONS = (
         "",
         partial(seeds_from, 24),
         "^37: .* has just used it",
+    ),
+    Mutation(
+        "a reboot waits for the runs that need its machine",
+        State,
+        "uses_of",
+        " or (one.uid, one.revision) in needing",
+        "",
+        partial(seeds_from, 120),
+        "^38: ",
     ),
 )
 
