@@ -9,13 +9,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from meshcron.domain.constants import INDEFINITE_US, PAUSED_BY_FAILURES, SECOND_US
-from meshcron.domain.model import FACT_PREFIX, Job, has_tags
+from meshcron.domain.model import Job, has_tags
 
 UNKNOWN_USER = "somebody"
 """The stored name of a user who has a machine's local token and reported no Unix user."""
-
-HOST_TAG = f"{FACT_PREFIX}host"
-"""The key of the tag by which a single machine is paused."""
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
@@ -32,7 +29,7 @@ class Paused(Struct, frozen=True, omit_defaults=True):
     allow_new_jobs: bool = False
     """Whether jobs can be created during a pause of the whole cluster. Dkron's pause refuses them."""
     drain: bool = False
-    """Whether the runs that need the machine wait too. Only a pause of HOST_TAG has this."""
+    """Whether the runs that need the machine wait too. Only the pause of one machine, by its name, has this."""
 
     def covers(self, wall_us: int) -> bool:
         """Whether the given time falls within the pause."""

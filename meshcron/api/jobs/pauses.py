@@ -11,6 +11,7 @@ from meshcron.api.base.job_writes import precondition
 from meshcron.api.base.operation import Section, operation
 from meshcron.api.base.parameters import IDEMPOTENCY_KEY
 from meshcron.domain.constants import INDEFINITE_US
+from meshcron.domain.model import HOST_TAG
 from meshcron.domain.pauses import Paused, of_job
 from meshcron.errors import InvalidRequest
 from meshcron.service.actions.delivery import undelivered
@@ -38,6 +39,7 @@ class PauseInput(PauseTarget, PauseEnd, total=False):
     allow_new_jobs: Annotated[
         bool, about("Accept new jobs while the cluster is paused. Default: true if the pause has an end.")
     ]
+    drain: Annotated[bool, about("Also hold the runs that need the machine. Requires the tag meshcron.host=NAME.")]
 
 
 class PauseJson(TypedDict):
@@ -53,11 +55,17 @@ class JobPauseJson(PauseJson):
     job: str
 
 
+class DrainJson(TypedDict):
+    machine: str
+    used_by: Annotated[str, about('Such as "backup on laptop". Empty if the machine is not in use.')]
+
+
 class PausesJson(PauseJson):
     paused: Annotated[bool, about("Whether the whole cluster is paused.")]
     allow_new_jobs: Annotated[bool, about("False while a pause makes the cluster reject new jobs.")]
     tags: list[TagPauseJson]
     jobs: list[JobPauseJson]
+    drained: Annotated[list[DrainJson], about("The machines that were paused with drain.")]
     warnings: NotRequired[
         Annotated[list[str], about("The machines on which the request has no effect on standalone jobs.")]
     ]
@@ -78,10 +86,15 @@ class PauseHandler(Handler):
         given = body.get("allow_new_jobs")
         # Dkron's pause, which has neither a body nor an end, rejects new jobs.
         allow = bool(until_us) if given is None else fields.flag(given, "allow_new_jobs")
+        drain = body.get("drain") is not None and fields.flag(body["drain"], "drain")
+        if drain and not tag.startswith(f"{HOST_TAG}="):
+            raise InvalidRequest("drain", "applies to one machine", f'send "tag": "{HOST_TAG}=NAME" with it')
         if jobs:
             await _pause_jobs(self, jobs, until_us or INDEFINITE_US)
         else:
-            await pause_schedules(service, self.caller, until_us, tag=tag, allow_new_jobs=allow, key=self.key)
+            await pause_schedules(
+                service, self.caller, until_us, tag=tag, allow_new_jobs=allow, drain=drain, key=self.key
+            )
         return await _changed(self.context, jobs, tag, stops=True)
 
 
@@ -155,6 +168,7 @@ def _active(context: Context) -> PausesJson:
     whole, tags = service.pauses()
     shown = pause_json(whole or Paused())
     jobs = [(attrs.job.name, of_job(attrs.job)) for attrs in context.job_cache.jobs()]
+    drained = [one.tag.partition("=")[2] for one in tags if one.drain and one.covers(now_us)]
     return {
         "paused": whole is not None,
         "allow_new_jobs": service.allows_new_jobs(),
@@ -162,6 +176,7 @@ def _active(context: Context) -> PausesJson:
         "by": shown["by"],
         "tags": [{"tag": one.tag, **pause_json(one)} for one in tags if one.covers(now_us)],
         "jobs": [{"job": name, **pause_json(one)} for name, one in jobs if one and one.covers(now_us)],
+        "drained": [{"machine": name, "used_by": service.catalog.used_by(name)} for name in drained],
     }
 
 

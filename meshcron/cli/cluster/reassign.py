@@ -78,7 +78,9 @@ def _move_pause(client: Client, screen: Screen, pauses: Mapping[str, Pause], old
     """If both names are paused, the later end applies."""
     ends = [pauses[name]["until"] for name in (old, new) if name in pauses]
     end = {"until": max(ends, key=lambda until: times.read(until) or 0)} if all(ends) else {}
-    client.call("POST", url_path("pause"), body={"tag": f"{HOST_TAG}={new}", **end})
+    is_drained = any(one["machine"] == old for one in client.get(url_path("pause")).get("drained", ()))
+    drain = {"drain": True} if is_drained else {}
+    client.call("POST", url_path("pause"), body={"tag": f"{HOST_TAG}={new}", **end, **drain})
     client.call("POST", url_path("unpause"), body={"tag": f"{HOST_TAG}={old}"})
     screen.line(f"Moved the pause of {old}: {new} is paused{pause_end(screen, end)}.")
 

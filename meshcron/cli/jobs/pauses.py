@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+import time
 from collections.abc import Iterator
 from http import HTTPStatus
 from typing import Any
@@ -11,7 +12,7 @@ import click
 
 from meshcron.cli.base import times
 from meshcron.cli.base.client import Client, url_path
-from meshcron.cli.base.failures import NOT_FOUND, USAGE, ApiFailure, Failure, unknown_machine
+from meshcron.cli.base.failures import JOB_FAILED, NOT_FOUND, USAGE, ApiFailure, Failure, unknown_machine
 from meshcron.cli.base.options import filled, job_names, machine_names, pair, with_client, with_screen
 from meshcron.cli.base.screen import Screen, terminal_width
 from meshcron.cli.jobs.jobs import pause_end
@@ -22,6 +23,9 @@ from meshcron.domain.pauses import Paused, author
 
 NAMED_MAX = 3
 """The maximum number of paused jobs that a line names. More jobs are only counted."""
+
+POLL_SECONDS = 0.5
+"""How often `pause --wait` asks whether the machine is still in use."""
 
 NO_PAUSE = "No active pause for"
 
@@ -40,6 +44,11 @@ LOCAL = click.option("--local", is_flag=True, help="Only the standalone jobs of 
 @LOCAL
 @click.option("--for", "length", metavar="TIME", help="Resume automatically after this duration, such as 2h.")
 @click.option("--until", metavar="TIME", help="Resume automatically at this time, such as 14:00, tomorrow, 2030-01-31.")
+@click.option(
+    "--wait",
+    is_flag=True,
+    help="With --agent: also hold the runs that need the machine, and wait until it is not in use.",
+)
 @with_screen
 @with_client
 def pause(
@@ -51,42 +60,67 @@ def pause(
     local: bool,
     length: str | None,
     until: str | None,
+    wait: bool,
 ) -> None:
     """Pause scheduled runs of jobs, machines or the cluster.
 
     Without JOB, --tag or --agent, all jobs of the cluster are paused. Running jobs continue, and you can still add,
     change and manually run jobs. Scheduled runs are recorded as skipped: "meshcron resume" does not catch up on them.
     """
-    if length and until:
-        raise click.UsageError("use --for or --until, not both", click.get_current_context())
-    tags = _with_agent(tags, agent)
-    end: dict[str, object] = {}
-    if length:
-        span_us = times.length_us(length)
-        if not span_us:
-            raise Failure(f'--for: "{length}" is not a duration. Try: 30m, 2h or 3d', USAGE)
-        end = {"for": span_us / SECOND_US}
-    elif until:
-        end = {"until": times.instant("--until", until, screen.now_us, ahead=True, utc=screen.utc)}
+    if wait and not agent:
+        raise click.UsageError("--wait waits for one machine: add --agent NAME", click.get_current_context())
+    tags, end = _with_agent(tags, agent), _end(screen, length, until)
     if local:
         _pause_locally(client, screen, names, tags, end)
         return
-    _before_change(client, names, tags, needs_body=bool(names or tags or end))
+    before = _before_change(client, names, tags, needs_body=bool(names or tags or end))
+    if wait and "drained" not in before:
+        raise Failure("this agent is too old for --wait, so nothing was paused. Try: upgrade meshcron there", USAGE)
     members = client.get(url_path("members")) if tags else []
     if agent and agent not in (known := [one["Name"] for one in members]):
         raise unknown_machine(agent, known)
+    end |= {"drain": True} if wait else {}
     response = _change(client, screen, "pause", names, tags, end if names or tags else end | {"allow_new_jobs": True})
     if not (names or tags or response.get("allow_new_jobs")):
         screen.warning(
             "the cluster refuses new jobs during this pause, because a machine is offline or runs an older version"
         )
-    screen.result(response)
     which = "".join(f" {shlex.quote(arg)}" for arg in (*names, *_tag_options(tags)))
     for message in _describe_pause(screen, response, names, tags):
         screen.line(f"{message}. To resume: meshcron resume{which}")
     for tag in _tag_pairs(tags):
         if not _selected([tag], members):
             screen.warning(f"no machine has {tag}, so the pause has no effect. Try: meshcron members")
+    screen.result(_wait_until_unused(client, screen, agent, response) if wait and agent else response)
+
+
+def _end(screen: Screen, length: str | None, until: str | None) -> dict[str, object]:
+    """The part of a request that says when the pause ends."""
+    if length and until:
+        raise click.UsageError("use --for or --until, not both", click.get_current_context())
+    if length:
+        if not (span_us := times.length_us(length)):
+            raise Failure(f'--for: "{length}" is not a duration. Try: 30m, 2h or 3d', USAGE)
+        return {"for": span_us / SECOND_US}
+    return {"until": times.instant("--until", until, screen.now_us, ahead=True, utc=screen.utc)} if until else {}
+
+
+def _wait_until_unused(client: Client, screen: Screen, agent: str, pauses: dict[str, Any]) -> dict[str, Any]:
+    """Return the pauses once a drained machine is not in use. Raises Failure if its pause ends before that."""
+    shown, deadline = "", 0.0
+    while used_by := next((one["used_by"] for one in pauses["drained"] if one["machine"] == agent), None):
+        if used_by != shown:
+            screen.hint(f"Waiting for {used_by}")
+        shown = used_by
+        time.sleep(POLL_SECONDS)
+        try:
+            pauses, deadline = client.get(url_path("pause")), 0.0
+        except Failure as failure:
+            deadline = client.wait_for_agent(failure, deadline)
+    if used_by is None:
+        raise Failure(f"the pause of {agent} has ended, so it may be in use. Try: pause it again", JOB_FAILED)
+    screen.line(f"{agent} is not in use.")
+    return pauses
 
 
 @click.command()

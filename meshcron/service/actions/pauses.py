@@ -26,10 +26,17 @@ async def pause_job(
 
 
 async def pause_schedules(
-    service: Service, caller: Caller, until_us: int, *, tag: str = "", allow_new_jobs: bool = True, key: str = ""
+    service: Service,
+    caller: Caller,
+    until_us: int,
+    *,
+    tag: str = "",
+    allow_new_jobs: bool = True,
+    drain: bool = False,
+    key: str = "",
 ) -> None:
     """Pauses scheduled runs on the machines with `tag`, or everywhere. `until_us` 0 = until they are resumed."""
-    command = SetPaused(True, caller.actor, until_us, tag, display_name(service, caller), allow_new_jobs)
+    command = SetPaused(True, caller.actor, until_us, tag, display_name(service, caller), allow_new_jobs, drain)
     await service.write(bool, command, key)
 
 

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import json
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 
 from tests.integration.agent.conftest import agent
@@ -29,6 +32,27 @@ def test_a_paused_machine_runs_no_tick(agent):
     cli("resume", "--agent", "one")
     wait_for(lambda: "success" in statuses(), "a run")
     assert "paused" not in cli("members")
+
+
+@pytest.mark.slow
+def test_wait_returns_when_the_machine_is_not_in_use(agent, tmp_path):
+    """The backup runs until a file exists. The first wait fails, because its pause ends before that."""
+    words, done = ("pause", "--agent", "one", "--wait", "--data-dir", agent.folder), tmp_path / "done"
+    agent.add("backup", schedule="@manually", command=f"until test -e {done}; do sleep 0.05; done")
+    agent.call("POST", "/v1/jobs/backup/run")
+    try:
+        ended = meshcron(*words, "--for", "1s")
+        assert (ended.returncode, "the pause of one has ended" in ended.stderr) == (1, True), ended
+        assert ended.stderr.count("Waiting for backup on one\n") == 1
+        with ThreadPoolExecutor() as pool:
+            waiting = pool.submit(meshcron, *words, "--json")
+            drained = wait_for(lambda: agent.call("GET", "/v1/pause")["drained"], "the pause")
+            assert (drained, waiting.done()) == ([{"machine": "one", "used_by": "backup on one"}], False)
+            done.touch()
+    finally:
+        done.touch()
+    assert json.loads(waiting.result().stdout)["drained"] == [{"machine": "one", "used_by": ""}]
+    assert [one["status"] for one in agent.executions("backup")] == ["success"]
 
 
 @pytest.mark.slow

@@ -554,6 +554,11 @@ class State(PendingIndex):
         """Describe the run that holds a lock, such as `backup-db on db1`; "" if the lock is free."""
         return holder_text(self, lock)
 
+    def used_by(self, name: str) -> str:
+        """Name the runs that keep the machine with this name in use, such as `backup on laptop`; "" if none does."""
+        member = next((one for one in self.members.values() if one.name == name), None)
+        return uses_text(self, self.uses_of(member)) if member else ""
+
     def jobs_with_lock(self, lock: str) -> Collection[int]:
         """Return the uids of the jobs that use a lock."""
         return self.locks.jobs.get(lock, ())

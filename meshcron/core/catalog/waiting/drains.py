@@ -6,8 +6,7 @@ The leader and the catalog both apply these rules, because a run and a reboot ma
 from __future__ import annotations
 
 from meshcron.core.catalog.state.state import JobState, State, uses_text
-from meshcron.domain.model import Member, Trigger
-from meshcron.domain.pauses import HOST_TAG
+from meshcron.domain.model import HOST_TAG, Member, Trigger
 from meshcron.domain.reasons import WAITING_FOR_REBOOT, WAITING_FOR_RESUME
 from meshcron.formats import pending
 from meshcron.formats.pending import WaitingRun

@@ -10,7 +10,7 @@ from meshcron.text.times import instant_text
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import SECRETS, FakeCluster
 
-NOTHING = {"paused": False, "allow_new_jobs": True, "until": None, "by": "", "tags": [], "jobs": []}
+NOTHING = {"paused": False, "allow_new_jobs": True, "until": None, "by": "", "tags": [], "jobs": [], "drained": []}
 
 
 @pytest.fixture
@@ -121,6 +121,9 @@ def test_a_pause_that_allows_new_jobs(editor: Client, cluster: FakeCluster, body
         ({"tag": "role=web", "jobs": ["a"]}, "tag"),
         ({"jobs": "a"}, "jobs"),
         ({"allow_new_jobs": "maybe"}, "allow_new_jobs"),
+        ({"tag": "meshcron.host=nas", "drain": "maybe"}, "drain"),
+        ({"tag": "role=web", "drain": True}, "drain"),
+        ({"drain": True}, "drain"),
     ],
 )
 def test_bad_input(operator: Client, cluster: FakeCluster, body: object, field: str) -> None:

@@ -172,3 +172,12 @@ def test_unreadable_pauses_are_not_hidden_silently(cli, agent, command, status, 
     result = cli(command)
     assert result.exit_code == 0
     assert ("paused machines and jobs are not shown: the cause" in result.stderr) is warns
+
+
+def test_wait_needs_one_machine_and_an_agent_that_can_drain(cli: Any, agent: Any) -> None:
+    """An older agent would pause the machine, and never say whether it is in use."""
+    agent.will_answer("GET", "/v1/pause", Reply(200, NOTHING))
+    without, old = cli("pause", "--tag", "role=web", "--wait"), cli("pause", "--agent", "nas", "--wait")
+    assert (without.exit_code, "add --agent NAME" in without.stderr) == (2, True)
+    assert (old.exit_code, "too old for --wait" in old.stderr) == (2, True)
+    assert [one for one in agent.requests if one.method == "POST"] == []
