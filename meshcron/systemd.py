@@ -1,21 +1,48 @@
-"""systemd integration: the start notification (sd_notify(3)) and journal log priorities (sd-daemon(3))."""
+"""systemd integration: the start notification (sd_notify(3)), journal log priorities (sd-daemon(3)), and the commands
+that messages recommend with and without systemd."""
 
 from __future__ import annotations
 
 import os
 import socket
+from pathlib import Path
 
 EXIT_CONFIGURATION = 78
 """EX_CONFIG of sysexits.h. The unit does not restart an agent that exits with it."""
 
-HOW_TO_START = '"systemctl start meshcron" (without the service: "meshcron up")'
-"""The commands that start an agent, for use in messages. An agent started by "meshcron up" exits with its terminal."""
+BOOTED = Path("/run/systemd/system")
+"""Exists if systemd runs this machine (sd_booted(3))."""
+
+BOOT_FILE = Path("/etc/meshcron/service")
+"""Exists if the service is installed without systemd, and names its program."""
+
+BOOT_LOG = Path("/var/log/meshcron.log")
+"""The log of that service."""
 
 PRIORITIES = {"critical": 2, "error": 3, "warning": 4, "info": 6, "debug": 7}
 """The syslog priority of each log level."""
 
 NOTIFY_SECONDS = 1.0
 """Timeout for sending a notification when systemd's queue is full."""
+
+
+def is_replaced() -> bool:
+    """Whether the service is installed without systemd (cli/machine/boot)."""
+    return os.path.exists(BOOT_FILE) and not os.path.isdir(BOOTED)  # noqa: PTH110, PTH112 - never raise
+
+
+def command(verb: str) -> str:
+    """The command to "start", "stop" or "restart" the service, for use in messages."""
+    return f"meshcron service {verb}" if is_replaced() else f"systemctl {verb} meshcron"
+
+
+def see_log() -> str:
+    """Where the service logs, for use in messages."""
+    return f"{BOOT_LOG} has the log" if is_replaced() else '"journalctl -u meshcron" shows the log'
+
+
+HOW_TO_START = f'"{command("start")}" (without the service: "meshcron up")'
+"""The commands that start an agent, for use in messages. An agent started by "meshcron up" exits with its terminal."""
 
 
 def waits_for_start() -> bool:
@@ -25,9 +52,9 @@ def waits_for_start() -> bool:
 
 def how_to_add(key: str, value: str) -> str:
     """The commands that add a value to a list in the configuration of this agent, for use in its messages."""
-    if not waits_for_start():
+    if not waits_for_start() and not is_replaced():
         return f"meshcron up --{key.replace('_', '-')} {value}"
-    return f'"meshcron config set {key} {value}" (append its current values), then "systemctl restart meshcron"'
+    return f'"meshcron config set {key} {value}" (append its current values), then "{command("restart")}"'
 
 
 def notify_started() -> None:

@@ -88,6 +88,7 @@ SECTIONS: dict[str, dict[str, Entry]] = {
         "install": Entry("machine.install:install", "Install or upgrade the system service, and start it."),
         "join": Entry("machine.join:join", "Join the cluster that invited this machine."),
         "uninstall": Entry("machine.uninstall:uninstall", "Leave the cluster, and remove the system service."),
+        "service": Entry("machine.start_stop:service_", "Start, stop or restart the system service."),
         "up": Entry("cluster.agent:up", "Start an agent on this machine, in the foreground."),
         "config": Entry("machine.configure:config_", "Show or change the configuration of this machine."),
         "doctor": Entry("doctor.command:doctor", "Diagnose problems of this machine and its cluster."),

@@ -27,7 +27,7 @@ def test_each_dependency_is_pinned_within_its_range() -> None:
     assert unpinned == []
 
 
-@pytest.mark.parametrize("installer", ["scripts/install", "scripts/deb", "conf/Dockerfile"])
+@pytest.mark.parametrize("installer", ["scripts/install", "scripts/deb", "scripts/bundle", "conf/Dockerfile"])
 def test_each_installer_uses_the_pinned_versions(installer: str) -> None:
     """A quick check: the tests in tests/systemd run the installers."""
     words = (ROOT / installer).read_text().replace('"', "").split()

@@ -13,6 +13,7 @@ from meshcron.cli.doctor.findings import Finding, counted, from_warnings, withou
 from meshcron.cli.doctor.network import others
 from meshcron.domain.backups import BACKUP_AGE_US_MAX
 from meshcron.domain.diagnosis import Diagnosis, EtcdHealth, MachineReport
+from meshcron.systemd import see_log
 from meshcron.text import durations
 from meshcron.text.clocks import wrong_clock
 
@@ -100,7 +101,7 @@ def check_quorum(report: Diagnosis, *, has_other_problem: bool) -> Iterator[Find
     if report.why_no_writes:
         otherwise = "check again in a few seconds" if on_etcd else "start the other machines"
         first = "fix the problems above first" if has_other_problem else otherwise
-        remedy = f'{first}; "journalctl -u meshcron" shows the log of the agent'
+        remedy = f"{first}; {see_log()} of the agent"
         yield Finding("quorum", "problem", f"not ready: {without_own_name(report.why_no_writes)}", remedy)
         return
     machines = report.machines

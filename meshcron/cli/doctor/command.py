@@ -25,6 +25,7 @@ from meshcron.errors import MeshcronError
 from meshcron.files import AGENT_FILE
 from meshcron.net.keys import ClusterKey
 from meshcron.runtime.doctor.survey import Survey, survey
+from meshcron.systemd import see_log
 from meshcron.version import version
 
 
@@ -103,7 +104,7 @@ class Examination:
         if failure.exit_code == NOT_ALLOWED:
             self.incomplete = NOT_ALLOWED
             return Finding("agent", "not_checked", _reason(failure), "run this command as root, or use --token-file")
-        remedy = f"start or restart the agent; {service.SEE_LOG}"
+        remedy = f"start or restart the agent; {see_log()}"
         return Finding("agent", "problem", _reason(failure), remedy)
 
     def _machine(self) -> Iterator[Finding]:
@@ -187,7 +188,7 @@ class Examination:
 
 
 def _data_dir(given: local.ConnectionOptions) -> tuple[Path, bool]:
-    """The data directory, and whether it is that of the systemd service."""
+    """The data directory, and whether it is that of the service."""
     is_named = given.data_dir is not None or bool(given.environment.get("MESHCRON_DATA_DIR", "").strip())
     found = ROOT_DATA_DIR
     with suppress(MeshcronError):  # the check of the configuration reports it

@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Iterator
 from pathlib import Path
 
-from meshcron import config
+from meshcron import config, systemd
 from meshcron.cli.base.failures import Failure, from_error, one_line
 from meshcron.cli.base.local import AgentRecord
 from meshcron.cli.doctor.findings import Finding
@@ -37,11 +37,11 @@ def read_configuration(data_dir: Path | None, *, is_service: bool) -> tuple[Conf
 
 
 def check_stopped_agent(settings: Config | None, data_dir: Path, *, is_service: bool) -> Iterator[Finding]:
-    """Why no agent runs. `is_service`: the data directory belongs to the systemd service."""
+    """Why no agent runs. `is_service`: the data directory belongs to the service."""
     if is_service and service.running():
-        yield Finding("agent", "problem", "the agent is starting, and does not respond yet", service.SEE_LOG)
+        yield Finding("agent", "problem", "the agent is starting, and does not respond yet", systemd.see_log())
         return
-    start = "systemctl restart meshcron" if is_service else f"meshcron up --data-dir {shlex.quote(str(data_dir))}"
+    start = systemd.command("restart") if is_service else f"meshcron up --data-dir {shlex.quote(str(data_dir))}"
     conflicts = list(port_conflicts(settings)) if settings else []
     for one in conflicts:
         remedy = f"free the port or change {one.key} in the configuration, then: {start}"
@@ -50,13 +50,11 @@ def check_stopped_agent(settings: Config | None, data_dir: Path, *, is_service: 
         return
     if not is_service:
         yield Finding("agent", "problem", f"the agent is not running (data directory {data_dir})", start)
-    elif service.show("SubState") in {"failed", "auto-restart"}:
+    elif service.failed():
         message = f"the agent is not running: the service failed. Last log line: {service.last_log_line() or 'none'}"
-        yield Finding("agent", "problem", one_line(message), f"fix the cause ({service.SEE_LOG}), then: {start}")
+        yield Finding("agent", "problem", one_line(message), f"fix the cause ({systemd.see_log()}), then: {start}")
     else:
-        yield Finding(
-            "agent", "problem", "the agent is not running: the service is stopped", "systemctl start meshcron"
-        )
+        yield Finding("agent", "problem", "the agent is not running: the service is stopped", systemd.command("start"))
 
 
 def read_key(settings: Config | None, record: AgentRecord) -> tuple[ClusterKey | None, Finding | None]:

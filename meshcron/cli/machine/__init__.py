@@ -1,4 +1,4 @@
-"""Commands that change this machine's installation: `install`, `uninstall`, `join`, `restore` and `config`.
+"""Commands that change this machine's installation: `install`, `uninstall`, `service`, `join`, `restore`, `config`.
 
 Start with `install.py`.
 """

@@ -9,7 +9,7 @@ from typing import Any, Literal, NamedTuple
 
 import click
 
-from meshcron import config
+from meshcron import config, systemd
 from meshcron.cli.base import local
 from meshcron.cli.base.failures import JOB_FAILED, USAGE, Failure
 from meshcron.cli.base.groups import Group
@@ -21,9 +21,6 @@ from meshcron.config import FILE_KEYS, RELOADED, Key, Setting
 from meshcron.errors import InvalidRequest, MeshcronError
 
 State = Literal["in_use", "needs_reload", "needs_restart", "overridden", "not_running", "unknown"]
-
-RESTART = "systemctl restart meshcron"
-RELOAD = "systemctl reload meshcron"
 
 
 class Target(NamedTuple):
@@ -142,7 +139,7 @@ def _check_time_zone(zone: str) -> None:
 
 
 def _target(file: str | None, data_dir: Path | None) -> Target:
-    """Unless the user names a file or a data directory, root means the systemd service."""
+    """Unless the user names a file or a data directory, root means the service."""
     named = config.named_file({"config": file}, os.environ)
     if not (named or data_dir or os.environ.get("MESHCRON_DATA_DIR")) and os.geteuid() == 0 and service.installed():
         return _service_target()
@@ -233,10 +230,11 @@ def _note_differences(screen: Screen, target: Target, rows: Sequence[Row]) -> No
 def _effect(row: Row, target: Target) -> str:
     why = target.agent.why if isinstance(target.agent, Unknown) else ""
     still = f"The running agent still uses {_shown(row.in_use)}."
+    restart = f"Restart it: {systemd.command('restart')}"
     return {
         "in_use": "The running agent uses this value.",
-        "needs_reload": f"{still} Reload it: {RELOAD}",
-        "needs_restart": f"{still} Restart it: {RESTART}",
+        "needs_reload": f"{still} {restart if systemd.is_replaced() else 'Reload it: systemctl reload meshcron'}",
+        "needs_restart": f"{still} {restart}",
         "overridden": f"This has no effect: {row.source} overrides the file with {_shown(row.value)}. "
         f"To use the file's value, start the agent without {row.source}.",
         "not_running": "No running agent was found. The value applies at the next start, "

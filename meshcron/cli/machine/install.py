@@ -5,15 +5,18 @@ from __future__ import annotations
 import os
 import shutil
 import stat
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 
 import click
 
+from meshcron import systemd
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import JOB_FAILED, USAGE, Failure
 from meshcron.cli.base.options import with_screen
 from meshcron.cli.base.screen import Screen, progress
-from meshcron.cli.machine import join, layout, service, unit
+from meshcron.cli.machine import bundle, join, layout, service, unit
+from meshcron.cli.machine.boot import control
 from meshcron.version import version
 
 
@@ -25,40 +28,64 @@ from meshcron.version import version
 def install(screen: Screen, /, invite: str | None, no_start: bool, replace_unit: bool) -> None:
     """Install or upgrade the system service, and start it.
 
-    Needs root and systemd. Writes the unit and the shell completion, links the command into /usr/local/bin, and waits
-    until the agent is ready. Data and configuration are kept, and running jobs continue.
+    Needs root. Writes the systemd unit and the shell completion, links the command into /usr/local/bin, and waits until
+    the agent is ready. Without systemd, it prints the line for the machine's boot task. A bundle is first copied to
+    /usr/local/meshcron. Data and configuration are kept, and running jobs continue.
     """
     if invite is not None and no_start:
         raise Failure('--invite starts the agent; after --no-start, run "meshcron join CODE" instead', USAGE)
     code = None if invite is None else join.read_code(invite)
-    _check_machine(no_start=no_start)
-    program = layout.program()
-    service.settings()  # a wrong configuration must not stop an agent that runs
-    _set_up(screen, program, replace_unit=replace_unit)
+    # While an image is built, systemd is there but does not run.
+    with_unit = service.has_systemd() or (no_start and bool(shutil.which("systemctl")) and not systemd.is_replaced())
+    _check_machine(with_unit=with_unit, replace_unit=replace_unit)
+    source = bundle.running()
+    program = [] if source else layout.program()
+    settings = service.settings()  # a wrong configuration must not stop an agent that runs
+    if not with_unit:
+        control.refuse_other_agent(settings.data_dir)
+    if source:
+        with progress(f"Copying the bundle to {bundle.HOME}"):
+            program = bundle.install(source)
+    _set_up(screen, program, with_unit=with_unit, replace_unit=replace_unit)
     if code is not None:
-        _report(screen, join.join_with_service(code))
+        with _naming_boot_line():
+            client = join.join_with_service(code, program)
+        _report(screen, client)
         return
-    service.systemctl("enable", service.NAME)
+    if with_unit:
+        service.systemctl("enable", service.NAME)
+    else:
+        control.enable(program)
     if no_start:
         _report_not_started(screen)
         return
-    with progress("Starting the agent") as update:
+    with _naming_boot_line(), progress("Starting the agent") as update:
         service.restart()
         client = service.wait_until_ready(report=lambda reason: update(f"Waiting for the agent: {reason}"))
     _report(screen, client)
 
 
-def _check_machine(*, no_start: bool) -> None:
-    """Refuse a machine that cannot run the service. While an image is built, systemd is there but does not run."""
-    if not service.has_systemd() and not (no_start and shutil.which("systemctl")):
-        message = "systemd does not run on this machine, so no service was installed"
-        raise Failure(f'{message}. Let your init system or container run "meshcron up"', USAGE)
+def _check_machine(*, with_unit: bool, replace_unit: bool) -> None:
+    """Refuse a machine that cannot run the service."""
+    if replace_unit and not with_unit:
+        raise Failure("systemd does not run on this machine, so there is no unit; leave out --replace-unit", USAGE)
     service.require_root("install")
-    if layout.UNIT.is_char_device():
+    if with_unit and layout.UNIT.is_char_device():
         raise Failure("the service is masked. Try: systemctl unmask meshcron", USAGE)
 
 
-def _set_up(screen: Screen, program: Sequence[str], *, replace_unit: bool) -> None:
+@contextmanager
+def _naming_boot_line() -> Iterator[None]:
+    """The agent may become ready after this command has failed. It must still start at the next boot."""
+    try:
+        yield
+    except Failure as failure:
+        if not systemd.is_replaced():
+            raise
+        raise Failure(f"{failure}. The line for the boot task is: {control.boot_line()}", failure.exit_code) from None
+
+
+def _set_up(screen: Screen, program: Sequence[str], *, with_unit: bool, replace_unit: bool) -> None:
     """Write the files of the service."""
     with layout.changing_files():
         if owner := layout.foreign_owner(program):
@@ -67,10 +94,10 @@ def _set_up(screen: Screen, program: Sequence[str], *, replace_unit: bool) -> No
                 "On a shared machine, install it as root, outside of home directories"
             )
         layout.make_directory(layout.CONFIGURATION / "conf.d")
-        if not layout.UNIT.exists() and (kept := layout.read_unit(layout.KEPT_UNIT)):
+        if with_unit and not layout.UNIT.exists() and (kept := layout.read_unit(layout.KEPT_UNIT)):
             layout.write(layout.UNIT, kept, 0o600)
             layout.KEPT_UNIT.unlink()
-        if layout.UNIT.exists() or not layout.from_package():
+        if with_unit and (layout.UNIT.exists() or not layout.from_package()):
             _write_unit(screen, program, replace_unit=replace_unit)
         if not layout.from_package():
             layout.write_completions(click.get_current_context().find_root().command)
@@ -109,11 +136,23 @@ def _write_unit(screen: Screen, program: Sequence[str], *, replace_unit: bool) -
 
 
 def _report_not_started(screen: Screen) -> None:
-    screen.result({"version": version(), "ready": False})
+    screen.result({"version": version(), "ready": False} | _boot_line())
     if service.running():
-        screen.line(f"Installed meshcron {version()}. The running agent is unchanged until: systemctl restart meshcron")
+        when = f"The running agent is unchanged until: {systemd.command('restart')}"
     else:
-        screen.line(f"Installed meshcron {version()}. It starts at the next boot, or with: systemctl start meshcron")
+        when = f"It starts at the next boot, or with: {systemd.command('start')}"
+    screen.line(f"Installed meshcron {version()}. {when}")
+    _print_boot_line(screen)
+
+
+def _boot_line() -> dict[str, str]:
+    return {"boot_line": control.boot_line()} if systemd.is_replaced() else {}
+
+
+def _print_boot_line(screen: Screen) -> None:
+    for line in _boot_line().values():
+        screen.line("This machine has no systemd. Add this line to a task that root runs at boot, such as rc.local:")
+        screen.line(f"  {line}")
 
 
 def _report(screen: Screen, client: Client) -> None:
@@ -123,7 +162,7 @@ def _report(screen: Screen, client: Client) -> None:
     if started != version():
         message = f"the service runs meshcron {started}, not {version()}: its ExecStart points to another program"
         raise Failure(f'{message}. "systemctl cat meshcron" shows where to correct it', JOB_FAILED)
-    screen.result({"version": started, "ready": True, "name": name, "machines": machines})
+    screen.result({"version": started, "ready": True, "name": name, "machines": machines} | _boot_line())
     cluster = "the only machine of its cluster" if machines == 1 else f"one of {machines} machines in its cluster"
     screen.line(f"Installed meshcron {started}. {name} is ready, and is {cluster}.")
     steps = [
@@ -132,3 +171,4 @@ def _report(screen: Screen, client: Client) -> None:
         ("Open the web UI:", "meshcron ui"),
     ]
     screen.fields(steps)
+    _print_boot_line(screen)

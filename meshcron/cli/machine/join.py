@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -68,10 +68,11 @@ def read_code(argument: str) -> InvitationCode:
         raise Failure(f"standard input {error}; {SAVE_AS_UTF_8}", USAGE) from None
 
 
-def join_with_service(code: InvitationCode) -> Client:
+def join_with_service(code: InvitationCode, program: Sequence[str] = ()) -> Client:
     """Restart the service as a member of the code's cluster, and wait until it is ready.
 
-    If the invitation is refused, an agent that was running is started again with its old data.
+    If the invitation is refused, an agent that was running is started again with its old data. `program` is for
+    `service.enable`.
     """
     from meshcron.runtime.invitations import newcomer  # noqa: PLC0415 - loads much of the agent
 
@@ -86,7 +87,7 @@ def join_with_service(code: InvitationCode) -> Client:
             if was_running:
                 service.start()
             raise
-        service.systemctl("enable", service.NAME)  # not earlier: without the key, a boot would create another cluster
+        service.enable(program)  # not earlier: without the key, a boot would create another cluster
         update("Starting the agent")
         service.start()
         client = service.wait_until_ready(report=lambda reason: update(f"Joining: {reason}"))

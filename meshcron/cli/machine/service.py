@@ -1,4 +1,4 @@
-"""Controls the systemd service of this machine. Functions raise Failure with the cause and the remedy."""
+"""Controls the service of this machine, through systemd or `boot/`. Functions raise Failure with cause and remedy."""
 
 from __future__ import annotations
 
@@ -8,27 +8,26 @@ import shutil
 import subprocess
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
 import click
 
-from meshcron import config
+from meshcron import config, systemd
 from meshcron.cli.base.client import RETRY_SECONDS, Client, url_path
 from meshcron.cli.base.failures import JOB_FAILED, NO_AGENT, NOT_ALLOWED, USAGE, Failure
 from meshcron.cli.base.local import ConnectionOptions, find, recorded
 from meshcron.cli.cluster import agent, shipped
 from meshcron.cli.cluster.cluster import why_not_ready
 from meshcron.cli.machine import layout, unit
+from meshcron.cli.machine.boot import control
 from meshcron.files import AGENT_FILE
 
 NAME = "meshcron.service"
 
 READY_SECONDS = 60.0
 """How long to wait for a started agent. It finds its cluster within seconds."""
-
-SEE_LOG = '"journalctl -u meshcron" shows the log'
 
 SELINUX_ENFORCE = Path("/sys/fs/selinux/enforce")
 
@@ -38,7 +37,7 @@ EXIT_EXEC = "203"
 
 def has_systemd() -> bool:
     """Whether systemd runs this machine (sd_booted(3))."""
-    return Path("/run/systemd/system").is_dir() and shutil.which("systemctl") is not None
+    return systemd.BOOTED.is_dir() and shutil.which("systemctl") is not None
 
 
 def require_root(command: str) -> None:
@@ -49,8 +48,21 @@ def require_root(command: str) -> None:
 
 
 def installed() -> bool:
-    """Whether systemd has the unit."""
-    return has_systemd() and show("LoadState") not in {"not-found", ""}
+    """Whether the service is set up."""
+    return show("LoadState") not in {"not-found", ""} if has_systemd() else systemd.is_replaced()
+
+
+def enable(program: Sequence[str] = ()) -> None:
+    """Let the service start at a boot. Without systemd, `program` replaces the one that it runs."""
+    if has_systemd():
+        systemctl("enable", NAME)
+    elif program:
+        control.enable(program)
+
+
+def failed() -> bool:
+    """Whether the agent has ended with an error, and has not been restarted yet."""
+    return show("SubState") in {"failed", "auto-restart"} if has_systemd() else control.state().failed
 
 
 def running() -> bool:
@@ -60,7 +72,7 @@ def running() -> bool:
 
 def main_pid() -> int:
     """The process ID of the service's agent; 0 = none."""
-    return int(show("MainPID") or 0) if has_systemd() else 0
+    return int(show("MainPID") or 0) if has_systemd() else control.state().agent
 
 
 def manages(directory: Path) -> bool:
@@ -70,17 +82,27 @@ def manages(directory: Path) -> bool:
 
 def start() -> None:
     """Start the service, unless it runs. The agent then listens, but may still be looking for its cluster."""
-    _launch("start")
+    if has_systemd():
+        _launch("start")
+    else:
+        control.start(data_dir(), READY_SECONDS)
 
 
 def restart() -> None:
     """Stop the service if it runs, and start it. Running jobs continue."""
-    _launch("restart")
+    if has_systemd():
+        _launch("restart")
+    else:
+        stop()
+        start()
 
 
 def stop() -> None:
     """Stop the service. Running jobs continue."""
-    systemctl("stop", NAME)
+    if has_systemd():
+        systemctl("stop", NAME)
+    else:
+        control.stop()
 
 
 def reload() -> None:
@@ -97,8 +119,8 @@ def wait_until_ready(seconds: float = READY_SECONDS, report: Callable[[str], Non
     """Wait until the agent accepts writes, and return its client. `report` gets each reason for waiting."""
     deadline = time.monotonic() + seconds
     while True:
-        if show("SubState") in {"failed", "dead", "auto-restart"}:
-            raise Failure(f"the agent has stopped: {last_log_line()}; {SEE_LOG}", JOB_FAILED)
+        if show("SubState") in {"failed", "dead", "auto-restart"} if has_systemd() else not running():
+            raise Failure(f"the agent has stopped: {last_log_line()}; {systemd.see_log()}", JOB_FAILED)
         try:
             connected = client()
             if not (reason := why_not_ready(connected)):
@@ -109,7 +131,9 @@ def wait_until_ready(seconds: float = READY_SECONDS, report: Callable[[str], Non
         except Failure as failure:
             reason = str(failure)
         if time.monotonic() > deadline:
-            raise Failure(f"the service runs, but is not ready after {seconds:g} s: {reason}; {SEE_LOG}", NO_AGENT)
+            raise Failure(
+                f"the service runs, but is not ready after {seconds:g} s: {reason}; {systemd.see_log()}", NO_AGENT
+            )
         report(reason)
         time.sleep(RETRY_SECONDS)
 
@@ -149,7 +173,7 @@ def invocation() -> tuple[dict[str, object], dict[str, str]]:
 
 def show(name: str) -> str:
     """One property of the service."""
-    return systemctl("show", "--value", f"--property={name}", NAME).strip()
+    return systemctl("show", f"--property={name}", NAME).strip().removeprefix(f"{name}=")  # --value needs systemd 230
 
 
 def systemctl(*arguments: str) -> str:
@@ -178,7 +202,7 @@ def _launch(verb: str) -> None:
             )
             raise Failure(message, JOB_FAILED) from None
         if line := last_log_line(began):
-            raise Failure(f"the agent did not start: {line}; {SEE_LOG}", JOB_FAILED) from None
+            raise Failure(f"the agent did not start: {line}; {systemd.see_log()}", JOB_FAILED) from None
         raise failure from None
 
 
@@ -190,7 +214,9 @@ def _selinux_enforces() -> bool:
 
 
 def last_log_line(since: float = 0.0) -> str:
-    """The agent's last line in the journal."""
+    """The agent's last line in the log."""
+    if not has_systemd():
+        return control.last_log_line()
     _run("journalctl", "--sync")
     selection = f"--since=@{since:.6f}" if since else "--lines=1"  # together, they select the first line
     lines = _run("journalctl", "--quiet", "--output=cat", f"_SYSTEMD_UNIT={NAME}", selection).stdout
@@ -204,6 +230,8 @@ def variables() -> dict[str, str]:
 
 def _unit_files() -> list[str]:
     """The texts of the unit and its drop-ins. Without a service, those that the next `install` will use."""
+    if systemd.is_replaced():
+        return []
     if installed():
         paths = [Path(path) for path in (show("FragmentPath"), *shlex.split(show("DropInPaths")))]
     else:

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import click
 
+from meshcron import systemd
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import INTERRUPTED, NO_AGENT, NOT_FOUND, Failure
 from meshcron.cli.base.options import with_screen
@@ -16,13 +17,14 @@ from meshcron.cli.base.screen import Screen
 from meshcron.cli.cluster.cluster import why_not_ready
 from meshcron.cli.files import crontabs
 from meshcron.cli.files.import_jobs import give_back_lines, uncomment_lines
-from meshcron.cli.machine import layout, leaving, service, unit
+from meshcron.cli.machine import bundle, layout, leaving, service, unit
+from meshcron.cli.machine.boot import control
 from meshcron.files import LOCAL_FILE
 from meshcron.formats.messages import REMOVED
 
 
 @click.command()
-@click.option("--purge", is_flag=True, help="Also delete the data, the key, the configuration and /opt/meshcron.")
+@click.option("--purge", is_flag=True, help="Also delete the data, the key, the configuration and the program.")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation before a purge.")
 @click.option("--force", is_flag=True, help="Do not contact the cluster: neither leave it nor disable any job.")
 @with_screen
@@ -40,7 +42,8 @@ def uninstall(screen: Screen, /, purge: bool, yes: bool, force: bool) -> None:
     client = _client(data) if installed and not force else None
     if purge and not yes:
         what = f"{data} and {layout.CONFIGURATION}, with all jobs, history and keys on this machine"
-        program = f", and the program in {sys.prefix}" if Path(sys.prefix) == layout.ENVIRONMENT else ""
+        place = bundle.HOME if bundle.running() else layout.ENVIRONMENT
+        program = f", and the program in {place}" if bundle.running() or Path(sys.prefix) == place else ""
         _confirm(f"Delete {what}{program}?")
     with redirect_stdout(sys.stderr), layout.changing_files():  # standard output is for the result
         steps = Screen(as_json=False, utc=screen.utc, now_us=screen.now_us)
@@ -68,7 +71,7 @@ def _client(data: Path) -> Client | None:
     if not service.running():
         if not (data / LOCAL_FILE).exists():
             return None
-        message = 'the agent is stopped, so it cannot leave its cluster. Start it with "systemctl start meshcron"'
+        message = f'the agent is stopped, so it cannot leave its cluster. Start it with "{systemd.command("start")}"'
         raise Failure(f"{message}. {leaving.FORCE}", NO_AGENT)
     client = service.client()
     if (reason := why_not_ready(client)) and REMOVED not in reason:
@@ -95,6 +98,11 @@ def _withdraw(client: Client, screen: Screen) -> bool:
 
 def _remove_service(screen: Screen) -> None:
     service.stop()
+    if systemd.is_replaced():
+        for file in (systemd.BOOT_FILE, *layout.COMPLETIONS.values()):
+            file.unlink(missing_ok=True)
+        screen.line('Remove the line with "meshcron service start" from the boot task. It no longer starts an agent.')
+        return
     service.systemctl("disable", service.NAME)
     text = layout.read_unit()
     if text and (unit.is_edited(text) or unit.agent_arguments(text, {})):
@@ -130,7 +138,7 @@ def _purge(screen: Screen, data: Path) -> None:
 
     if data.exists():
         delete_data(data)
-    for path in (layout.CONFIGURATION, layout.DROP_INS, *layout.saved_units()):
+    for path in (layout.CONFIGURATION, layout.DROP_INS, *layout.saved_units(), *control.files()):
         layout.remove(path)
     if service.has_systemd():
         service.systemctl("daemon-reload")
@@ -138,7 +146,12 @@ def _purge(screen: Screen, data: Path) -> None:
 
 
 def _remove_program(screen: Screen, *, purge: bool) -> None:
-    """Delete a program from a checkout if asked to purge. Any other belongs to the tool that installed it."""
+    """Delete a checkout's or a bundle's program if asked to purge. Any other belongs to the tool that installed it."""
+    if bundle.running():
+        if purge:
+            bundle.remove()
+        _report_program(screen, bundle.HOME, purge=purge)
+        return
     environment = Path(sys.prefix)
     if purge and layout.LINK.is_symlink() and layout.LINK.resolve().is_relative_to(environment.resolve()):
         layout.LINK.unlink()
@@ -146,10 +159,12 @@ def _remove_program(screen: Screen, *, purge: bool) -> None:
         screen.line(
             "The program is still installed. Remove it with the tool that installed it, such as apt, pipx or uv."
         )
-    elif purge:
+        return
+    if purge:
         shutil.rmtree(environment.resolve())
-        screen.line(f"Deleted the program in {environment}.")
-    else:
-        screen.line(
-            f'The program is still installed in {environment}. "meshcron uninstall --purge" deletes it and the data.'
-        )
+    _report_program(screen, environment, purge=purge)
+
+
+def _report_program(screen: Screen, place: Path, *, purge: bool) -> None:
+    kept = f'The program is still installed in {place}. "meshcron uninstall --purge" deletes it and the data.'
+    screen.line(f"Deleted the program in {place}." if purge else kept)

@@ -22,10 +22,10 @@ def machine(monkeypatch, tmp_path):
     monkeypatch.setattr(install, "_set_up", lambda *_, **__: pytest.fail("the checks have passed"))
 
 
-def test_without_systemd(cli, monkeypatch):
+def test_without_systemd_there_is_no_unit_to_replace(cli, monkeypatch):
     monkeypatch.setattr(service, "has_systemd", lambda: False)
-    done = cli("install")
-    assert (done.exit_code, 'run "meshcron up"' in done.stderr) == (2, True)
+    done = cli("install", "--replace-unit")
+    assert (done.exit_code, "leave out --replace-unit" in done.stderr) == (2, True)
 
 
 @pytest.mark.parametrize("command", ["install", "uninstall"])

@@ -1,0 +1,95 @@
+"""How a bundle is copied. tests/systemd/test_bundle.py installs real bundles."""
+
+import hashlib
+import shutil
+import subprocess
+
+import pytest
+
+from meshcron.cli.base.failures import Failure
+from meshcron.cli.machine import bundle, layout
+
+
+@pytest.fixture(autouse=True)
+def machine(monkeypatch, tmp_path):
+    monkeypatch.setattr(bundle, "HOME", tmp_path / "home")
+    monkeypatch.setattr(bundle, "_sync", lambda _: None)  # would wait for the files of all other tests
+    monkeypatch.setattr(layout, "LINK", tmp_path / "link")
+    monkeypatch.setattr(layout, "foreign_owner", lambda _: "")
+    monkeypatch.setattr(layout, "from_package", lambda: False)
+
+
+def unpacked(directory, python="exit 0"):
+    """A bundle whose launcher contains the name of its directory."""
+    files = {bundle.LAUNCHER: directory.name, bundle.PYTHON: f"#!/bin/sh\n{python}\n", "a b": "text"}
+    (directory / bundle.PYTHON).parent.mkdir(parents=True)
+    for name, text in files.items():
+        (directory / name).write_text(text)
+    sums = [f"{hashlib.sha256(text.encode()).hexdigest()}  {name}\n" for name, text in files.items()]
+    (directory / bundle.SUMS).write_text("".join(sums))
+    return directory
+
+
+def installed():
+    """The current bundle, and all bundles."""
+    copies = sorted((copy / bundle.LAUNCHER).read_text() for copy in bundle.HOME.glob("bundle-*"))
+    return (bundle.HOME / "current/meshcron").read_text(), copies
+
+
+def test_only_the_listed_files_are_copied_and_only_root_may_change_them(tmp_path):
+    source = unpacked(tmp_path / "one")
+    (source / "a b").chmod(0o666)
+    (source / "invitation.txt").touch()
+    assert bundle.install(source) == [f"{bundle.HOME}/current/meshcron"]
+    copy = (bundle.HOME / "current").resolve()
+    modes = {path.name: path.stat().st_mode & 0o777 for path in (copy, *copy.rglob("*"))}
+    executable = dict.fromkeys((copy.name, "meshcron", "python", "bin", "python3"), 0o755)
+    assert modes == executable | {"a b": 0o644, "SHA256SUMS": 0o644}
+
+
+def test_an_upgrade_keeps_the_previous_copy_and_those_in_use(tmp_path):
+    """The Python of a job that began two upgrades ago still needs its files."""
+    bundle.install(unpacked(tmp_path / "1"))
+    python = shutil.copy("/bin/sh", bundle.HOME / "current" / bundle.PYTHON)
+    with subprocess.Popen(["sh"], executable=python, stdin=subprocess.PIPE):
+        for name in "234":
+            bundle.install(unpacked(tmp_path / name))
+    assert installed() == ("4", ["1", "3", "4"])
+    bundle.install((bundle.HOME / "current").resolve())
+    assert installed() == ("4", ["1", "3", "4"])
+
+
+@pytest.mark.parametrize(
+    ("python", "damage", "said"),
+    [
+        ("", lambda source: (source / "a b").unlink(), "a b cannot be read"),
+        ("", lambda source: (source / "a b").write_text("te"), "a b has changed"),
+        ("", lambda source: (source / bundle.SUMS).unlink(), "SHA256SUMS cannot be read"),
+        ("echo GLIBC_2.25 not found >&2; exit 1", lambda _: None, "does not run on this machine: GLIBC_2.25"),
+    ],
+)
+def test_a_bad_bundle_changes_nothing(tmp_path, python, damage, said):
+    bundle.install(unpacked(tmp_path / "old"))
+    damage(unpacked(tmp_path / "new", python))
+    with pytest.raises(Failure, match=said):
+        bundle.install(tmp_path / "new")
+    assert installed() == ("old", ["old"])
+
+
+@pytest.mark.parametrize(
+    ("check", "value", "said"), [("foreign_owner", "ann", "ann owns it"), ("from_package", True, "from a package")]
+)
+def test_a_directory_of_another_user_and_a_package_are_refused(tmp_path, monkeypatch, check, value, said):
+    monkeypatch.setattr(layout, check, lambda *_: value)
+    with pytest.raises(Failure, match=said):
+        bundle.install(unpacked(tmp_path / "one"))
+    assert list(bundle.HOME.glob("*")) == []
+
+
+def test_a_linked_directory_loses_only_the_bundles(tmp_path):
+    """The system partition of a NAS is small, so the directory may be a link to a volume."""
+    (tmp_path / "volume/mine").mkdir(parents=True)
+    bundle.HOME.symlink_to(tmp_path / "volume")
+    assert layout.link(bundle.install(unpacked(tmp_path / "one")))
+    bundle.remove()
+    assert ([path.name for path in (tmp_path / "volume").iterdir()], layout.LINK.is_symlink()) == (["mine"], False)
