@@ -129,6 +129,15 @@ def test_a_run_that_will_not_use_the_machine_in_time_does_not_keep_it_on(why):
     idles_once(lan, 1, IDLE_S)
 
 
+@pytest.mark.parametrize("holder", ["nas", "server"])
+def test_a_job_that_follows_its_container_is_due_only_where_the_container_is(holder):
+    lan = woken()
+    lan.world.hosts[holder == "nas"].containers = ["db"]
+    put(lan.world, "dump", "@every 7s" if holder == "nas" else "@every 1s", container="db")
+    lan.world.run_for(4 * IDLE_S)
+    assert (len(lan.woken) > 2, bool(lan.idled)) == (True, holder == "server")
+
+
 def test_a_tick_after_the_end_of_a_pause_keeps_it_on():
     lan = woken()
     put(lan.world, "other", "@every 1s", paused_until=lan.world.true_wall_us + (2 * IDLE_S - 1) * SECOND_US, **ON_NAS)

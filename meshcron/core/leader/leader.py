@@ -83,7 +83,7 @@ class LeaderTerm:
         self._reboots = Reboots(shared)
         hand_backs = HandBacks(shared.state, self._intents)
         self._waker = Waker(shared, self._intents)
-        self._idle = IdleWatch(shared, self._intents, self._waker, self._scheduler.rules)
+        self._idle = IdleWatch(shared, self._intents, self._waker, self._scheduler)
         self._dispatch = Dispatch(shared, self._start_of, hand_backs.is_movable, self._waker.woken)
         self.upgrades = Upgrades(shared)
         proposals = Proposals(

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from meshcron.core.catalog.state.state import JobState
-from meshcron.core.due_ticks import DueTicks
 from meshcron.core.effects import Send
 from meshcron.core.leader.placement.intents import IntentBuilder
 from meshcron.core.leader.placement.selector import Candidate, matches
+from meshcron.core.leader.scheduling.scheduler import Scheduler
 from meshcron.core.leader.wake import demands
 from meshcron.core.leader.wake.waker import Waker
 from meshcron.core.shared import Shared
@@ -29,7 +29,7 @@ QUIET_PERIODS_MAX = 10
 class IdleWatch:
     """Watches the woken machines during one leader term. A new leader counts `idle_after` from its own start."""
 
-    def __init__(self, shared: Shared, intents: IntentBuilder, waker: Waker, rules: DueTicks) -> None:
+    def __init__(self, shared: Shared, intents: IntentBuilder, waker: Waker, scheduler: Scheduler) -> None:
         self._state = shared.state
         self._clock = shared.clock
         self._ledger = shared.ledger
@@ -37,7 +37,7 @@ class IdleWatch:
         self._fencing = shared.runner.fencing
         self._intents = intents
         self._waker = waker
-        self._rules = rules
+        self._scheduler = scheduler
         self._used_boot_us: dict[int, int] = {}
         """The machines that have yet to run their command, by member number, and when each was last in use."""
 
@@ -96,16 +96,26 @@ class IdleWatch:
     def _would_use(self, job: JobState, run: WaitingRun | None, one: Candidate, member: Member, now: Instant) -> bool:
         """Whether a run would be on a machine or need it. It needs nothing while its own machines are unavailable."""
         is_needed, wall_us = member.name in job.job.needs, self._clock.wall_us(now)
-        if run and run.node_id:
+        if run and run.node_id and not run.follows_container:
             machines = [own for own in self._intents.candidates if own.node_id in run.node_id.split()]
         elif not job.job.is_monitor and (is_needed or matches(job.job.tags, one)):
-            plan = self._intents.build(job, now, tick_wall_us=wall_us, due_cluster_us=0, trigger="schedule")
-            machines = [own for own in self._intents.candidates if own.number in plan.targets]
+            machines = self._machines_of(job, now)
         else:
             return False
         is_manual = run is not None and run.trigger == "manual"
         ready = (own for own in machines if is_manual or not self._intents.quiet.of_machine(own, wall_us))
         return any(not own.failed and (is_needed or own is one) for own in ready)
+
+    def _machines_of(self, job: JobState, now: Instant) -> list[Candidate]:
+        """Return the machines that a job would get now. A container may be on any of them until it has been found."""
+        if job.job.container:
+            matching = [one for one in self._intents.candidates if not one.failed and matches(job.job.tags, one)]
+            holder = self._scheduler.waiting.containers.holder(job.job.container, matching)
+            return [holder] if holder else matching
+        plan = self._intents.build(
+            job, now, tick_wall_us=self._clock.wall_us(now), due_cluster_us=0, trigger="schedule"
+        )
+        return [one for one in self._intents.candidates if one.number in plan.targets]
 
     def _has_tick(self, job: JobState, until_wall_us: int) -> bool:
         """Whether a job has a tick until then that no pause, blackout or calendar suppresses."""
@@ -115,5 +125,5 @@ class IdleWatch:
                 break
             if quiet.until_wall_us > until_wall_us:
                 return False
-            tick = self._rules.next_tick(job, quiet.until_wall_us - 1)
+            tick = self._scheduler.rules.next_tick(job, quiet.until_wall_us - 1)
         return 0 < tick <= until_wall_us
