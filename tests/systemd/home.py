@@ -240,6 +240,11 @@ class Home:
         left_us = _latest(self.outages, name).from_us + IN_PROGRESS_US
         time.sleep(max(0, seconds + 1 - (now_us() - left_us) / SECOND_US))
 
+    def restart_agent(self, name):
+        self._begin_outage(name)
+        self.machines[name].run("systemctl restart meshcron")
+        self._wait_until_online(name)
+
     def cut_power(self):
         for name in self.machines:
             self._begin_outage(name)
@@ -254,10 +259,14 @@ class Home:
             self._wait_until_online(name)
             self._end_downtime(name)
 
+    def listen_for_packets(self):
+        """Return a socket that receives all Wake-on-LAN packets."""
+        return wake_listener(self._network.namespace, TIMEOUT_S)
+
     def power_on_when_woken(self, name):
         """Play the network card of a machine that is off."""
         magic = bytes.fromhex("ff" * 6 + self.machines[name].mac.replace(":", "") * 16)
-        with wake_listener(self._network.namespace, TIMEOUT_S) as card:
+        with self.listen_for_packets() as card:
             assert card.recv(2048) == magic
         self.power_on(name)
 

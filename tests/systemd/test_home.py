@@ -1,5 +1,6 @@
 """An ordinary home, with default settings: machines that sleep, leave, and boot with a wrong clock."""
 
+import select
 import time
 
 import pytest
@@ -15,7 +16,10 @@ DUMP = "pg_dumpall | gzip > /srv/backup.gz"
 ETC_BACKUP = "tar -czf /var/backups/etc-$(date +%F).tar.gz /etc/hostname"
 PATCH = "apt-get -y upgrade && reboot"
 SNAPSHOT = 'restic backup /home/work && date -d "$MESHCRON_SCHEDULED_AT" "+saved %s"'
-NAS_OFF = 'case " $MESHCRON_WOKEN " in *" nas "*) shutdown +1;; esac'
+LONG_BACKUP = "until rm /run/finish 2>/dev/null; do sleep 0.2; done"
+"""A backup that lasts until the test ends it."""
+
+IDLE_AFTER_S = 5
 
 JOURNEY_S = 180
 """How long the laptop is cut off."""
@@ -102,7 +106,6 @@ def night(home):
     home.add(
         "nas-backup", due_in(60, DAILY), "restic backup /srv", on="server", needs="nas", options=f"{RESTIC} --wake"
     )
-    home.add("nas-off", AFTER_PARENT, NAS_OFF, on="nas", options="--parent nas-backup --when always")
 
     home.wait_for_next_runs("snapshot", now_us())
     home.reboot("laptop")
@@ -112,8 +115,6 @@ def night(home):
 
     home.power_on_when_woken("nas")
     home.wait_for_statuses("nas-backup", "success")
-    home.wait_for_statuses("nas-off", "success")
-    home.machines["nas"].run("test -e /run/systemd/shutdown/scheduled && shutdown -c")
 
 
 def morning(home):
@@ -136,6 +137,65 @@ def power_cut(home):
     home.wait_for_next_runs("dump", now_us())
     home.power_on("nas", "laptop")
     home.wait_for_statuses("repository-check", "lost")
+
+
+def test_two_machines_share_the_nas(home):
+    """The NAS neither reboots nor powers off during a backup. It is woken once for two, and powers off after both."""
+    home.boot_new("server", "nas", "laptop")
+    home.install(sometimes_offline=("laptop",))
+    settings = f"when_idle='date +%s%6N >>/root/idle; poweroff' idle_after={IDLE_AFTER_S}s"
+    home.machines["nas"].run(f"meshcron config set {settings} && systemctl restart meshcron")
+    home.add("dump", every(5), DUMP, on="server")
+    wait_until(lambda: home.members(voter=True) == {"server"}, "only the server votes")
+
+    reboot_during_a_backup(home)
+    two_backups_at_night(home)
+
+    comparison = Comparison(home)
+    assert not (faults := comparison.faults()), "\n".join(faults)
+    assert comparison.alerts() == []
+
+
+def reboot_during_a_backup(home):
+    """The rolling reboot of the NAS waits for the laptop's backup, and says so."""
+    home.add("photos", due_in(10, DAILY), LONG_BACKUP, on="laptop", needs="nas")
+    home.wait_for_statuses("photos", "running")
+    home.require_reboot("nas")
+    options = "--max-parallel 1 --reboots --only-if 'test -f /run/reboot-required' --otherwise skip"
+    home.add("patch", due_in(10, DAILY), "reboot", options=options, starts_on=("nas",))
+    waiting = ("nas", "waiting for photos on laptop")
+    wait_until(lambda: waiting in [(one["node_name"], one["reason"]) for one in home.history("patch")], "the wait")
+    time.sleep(IDLE_AFTER_S)
+    home.machines["nas"].run("test -e /run/reboot-required")
+    home.machines["laptop"].run("touch /run/finish")
+    home.wait_for_reboot("nas", "patch")
+    home.wait_for_statuses("photos", "success")
+    wait_until(lambda: sorted(home.statuses("patch")) == ["skipped", "skipped", "success"], "the rollout")
+
+
+def two_backups_at_night(home):
+    """The server's backup ends at once. The laptop's goes on while the leader restarts."""
+    nas = home.machines["nas"]
+    home.shut_down("nas")
+    schedule = due_in(150, DAILY)
+    home.add("nas-backup", schedule, "restic backup /srv", on="server", needs="nas", options=f"{RESTIC} --wake")
+    home.add("laptop-backup", schedule, LONG_BACKUP, on="laptop", needs="nas", options="--wake")
+    home.power_on_when_woken("nas")
+    with home.listen_for_packets() as card:
+        home.wait_for_statuses("nas-backup", "success")
+        home.wait_for_statuses("laptop-backup", "running")
+        time.sleep(2 * IDLE_AFTER_S)
+        home.restart_agent("server")
+        time.sleep(3 * IDLE_AFTER_S)
+        nas.run("test ! -e /root/idle")
+
+        finished_us = now_us()
+        home.machines["laptop"].run("touch /run/finish")
+        home.wait_for_statuses("laptop-backup", "success")
+        wait_until(lambda: "nas" not in home.members(statusText="alive"), "the NAS has powered off")
+        assert select.select([card], [], [], 0)[0] == []
+    [idle_us] = map(int, (nas.disk / "root/idle").read_text().split())
+    assert idle_us - finished_us >= IDLE_AFTER_S * SECOND_US
 
 
 def test_a_pi_as_a_cluster_of_one(home):
