@@ -13,7 +13,8 @@ from meshcron.core.schedule.calendars import calendar_body
 from meshcron.domain import commands
 from meshcron.domain.constants import INDEFINITE_US, SECOND_US
 from meshcron.domain.job_fields import FIELDS
-from meshcron.domain.model import Resource
+from meshcron.domain.model import HOST_TAG, Resource, has_tags, without_counts
+from meshcron.domain.reasons import WAITING_FOR_CONTAINER
 from meshcron.domain.standalone import check_standalone
 from meshcron.errors import InvalidRequest
 from meshcron.formats import entries
@@ -55,7 +56,7 @@ class Day:
         voters = dice.choice((1, 3, 3))
         for at in range(5):
             host = world.add({"role": "web" if at else "db", "at": str(at)}, can_vote=at < voters)
-            host.boot_start, host.facts = 1, {MAC_TAG: f"{mac(host)}@192.0.2.0/24"}
+            host.boot_start, host.facts = 1, {MAC_TAG: f"{mac(host)}@192.0.2.0/24", HOST_TAG: host.name}
             host.idle_after_us = 0 if host.can_vote else IDLE_AFTER_US
             self.promises.passing |= {host} if dice.random() < 0.75 else set()
         for host in world.hosts:
@@ -66,7 +67,9 @@ class Day:
         self._ask(commands.PutResource(Resource("calendar", "holidays", calendar_body(f"2027-01-{15 + (not today)}"))))
         self._ask(commands.PutResource(Resource("receiver", "ops", RECEIVER)))
         self._has_standalone = options.has_standalone(seed) and unasked == UNASKED
-        for job in options.jobs_of(seed, may_stand_alone=self._has_standalone):
+        self._moves = own_dice(seed, "moves") if options.has_containers(seed) and unasked == UNASKED else None
+        world.hosts[3].containers = ["db"]
+        for job in options.jobs_of(seed, is_newest=unasked == UNASKED):
             self._ask(commands.PutJob(job))
             if job.is_monitor:
                 self._ask(commands.SetPingUrl(job.name, job.name))
@@ -110,7 +113,14 @@ class Day:
     def live(self):
         for _ in range(TROUBLE_S):
             self.strike()
+            if self._moves and self._moves.random() < 0.15:  # sometimes the container is stopped, or runs twice
+                self._start_container(self._moves.sample(self.world.hosts, self._moves.choice((0, 1, 1, 1, 1, 2))))
             self.run_for(1)
+
+    def _start_container(self, holders):
+        """The container runs on these hosts, and on no others."""
+        for host in self.world.hosts:
+            host.containers = ["db"] if host in holders else []
 
     def strike(self):
         """Something happens to a machine, or the operator acts."""
@@ -173,10 +183,19 @@ class Day:
             leader = world.leader()
             if leader is not None and self._is_over(leader):
                 return leader
+            if leader is not None:
+                self._bring_container(leader.agent.state)
             before, finished = finished, max(finished, sum(one.status.final for one in world.told.values()))
             idle_s = idle_s + 1 if finished == before else 0
         waiting = [one for one in world.leader().disk.executions.values() if not one.status.final]
         raise AssertionError(f"28: a run never ends: {waiting[:1]} {list(world.leader().disk.tables['owed'])}")
+
+    def _bring_container(self, state):
+        """Move the container to where one of the runs that wait for it can start."""
+        if run := next((one for one in state.waiting.values() if one.reason.startswith(WAITING_FOR_CONTAINER)), None):
+            wanted = without_counts(state.jobs[run.uid].job.tags)
+            matching = [one for one in self.world.hosts if has_tags(wanted, one.tags, one.facts)]
+            self._start_container(matching[:1] if run.follows_container else [self.world.by_node(run.node_id)])
 
     def _is_over(self, leader):
         state, paused = leader.agent.state, filter(self.promises.is_paused, self.world.hosts)

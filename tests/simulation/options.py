@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import json
 from itertools import combinations
 
 from meshcron.domain.job_fields import ALL_FIELDS, MONITOR_KEYS, default_of
-from meshcron.domain.model import Job
+from meshcron.domain.model import HOST_TAG, Job
 from meshcron.errors import InvalidRequest
+from meshcron.service.schema import views
 from meshcron.service.schema.forms import job_form
 from tests.simulation.cluster import own_dice
 
@@ -20,6 +22,7 @@ OPTIONS = {
     "blackout": (["08:01-08:02"],),
     "catch_up": ("skip", "all"),
     "concurrency": ("forbid", "queue", "replace"),
+    "container": (),
     "disabled": (True,),
     "ephemeral": (True,),
     "executor": ("monitor",),
@@ -53,13 +56,13 @@ OPTIONS = {
     "when": ("failure", "always"),
 }
 """The fields that affect scheduling, with the values to try. The parents of a job are among the jobs before it.
-`standalone` excludes many others, so only the seeds of `has_standalone` draw it."""
+`standalone` excludes many others, so only the seeds of `has_standalone` draw it. Likewise for `container`."""
 
 WITHOUT_EFFECT = {
     "every job has it": "name schedule command",
     "it describes the job": "displayname owner metadata processors paused_by",
     "it only moves the ticks": "timezone crontab_days weeks schedule_seed",
-    "only the process sees it": "run_as_user executor_config env cwd umask shell payload nice limits secrets container",
+    "only the process sees it": "run_as_user executor_config env cwd umask shell payload nice limits secrets",
     "it applies after a run": "owner_email notify history success_exit_codes",
     "the API checks it": "parameters",
 }
@@ -90,6 +93,11 @@ def has_standalone(seed: int) -> bool:
     return seed % 8 == 4
 
 
+def has_containers(seed: int) -> bool:
+    """Whether some jobs of a seed run in a container that moves. That is every fourth seed that combines options."""
+    return seed % 16 == 8
+
+
 def accepted(body: dict[str, object]) -> Job:
     """Build a job from a body, without the options that the API refuses beside the others."""
     while True:
@@ -101,7 +109,9 @@ def accepted(body: dict[str, object]) -> Job:
 
 
 def random_job(dice, name: str, earlier: list[str], *, may_stand_alone: bool) -> Job:
-    chosen = [key for key in OPTIONS if key != "standalone" and dice.random() < CHANCES.get(key, CHANCE)]
+    chosen = [
+        key for key in OPTIONS if key not in ("standalone", "container") and dice.random() < CHANCES.get(key, CHANCE)
+    ]
     body = {key: dice.choice(OPTIONS[key]) for key in chosen if OPTIONS[key]}
     body |= {"name": name, "schedule": dice.choice(SCHEDULES), "command": "true", "history": {"runs": 100_000}}
     if "parent_jobs" in chosen and earlier:
@@ -116,10 +126,20 @@ def random_job(dice, name: str, earlier: list[str], *, may_stand_alone: bool) ->
     return accepted(body)
 
 
-def jobs_of(seed: int, *, may_stand_alone: bool = True) -> list[Job]:
+def in_container(job: Job) -> Job:
+    """Move a job into a container. One that wakes its machine must name it."""
+    if job.is_monitor:
+        return job
+    body = json.loads(views.encode(views.definition(job))) | {"container": "db"}
+    return accepted(body | ({"tags": {HOST_TAG: "host3"}} if job.wake else {}))
+
+
+def jobs_of(seed: int, *, is_newest: bool = True) -> list[Job]:
+    """`is_newest` is whether the cluster has the newest protocol."""
     dice, names = own_dice(seed, "options"), [f"job{at}" for at in range(JOBS)]
-    may_stand_alone &= has_standalone(seed)
-    return [random_job(dice, name, names[:at], may_stand_alone=may_stand_alone) for at, name in enumerate(names)]
+    may_stand_alone = is_newest and has_standalone(seed)
+    jobs = [random_job(dice, name, names[:at], may_stand_alone=may_stand_alone) for at, name in enumerate(names)]
+    return [in_container(job) if is_newest and has_containers(seed) and dice.random() < 0.6 else job for job in jobs]
 
 
 def pairs_of(job: Job) -> set[tuple[str, str]]:
@@ -132,6 +152,8 @@ def is_refused(one: str, other: str) -> bool:
     """Whether the API refuses every job that has both options."""
     pair = {one, other}
     if "standalone" in pair and pair & NEEDS_THE_CLUSTER:
+        return True
+    if "container" in pair and pair & {"on_parent", "reboots", "retry_on", "standalone"}:
         return True
     is_monitor = bool(pair & {"executor", "grace"})
     return (is_monitor and not pair <= MONITOR_KEYS) or pair in ({"reboots", "retries"}, {"reboots", "on_lost"})

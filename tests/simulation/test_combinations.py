@@ -27,6 +27,7 @@ def test_options_work_together(seed):
 @pytest.mark.slow
 def test_the_seeds_contain_what_the_promises_are_about():
     happened, wanted = Counter(), ("runs waited", "rebooted", "child started", "check failed", "took its turn")
+    wanted += ("ran in a container",)
     with suppress(StopIteration):
         seeds = iter(combined(range(100)))
         while not all(happened[what] for what in wanted):
