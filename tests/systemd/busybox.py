@@ -17,6 +17,7 @@ INIT = """
     hostname nas
     mount -t proc proc "$1/proc"
     mount -t tmpfs tmpfs "$1/run"
+    mount -t tmpfs tmpfs "$1/dev/shm"
     for name in null zero urandom; do touch "$1/dev/$name" && mount --bind "/dev/$name" "$1/dev/$name"; done
     if [ -n "$2" ]; then
         mount -t binfmt_misc binfmt_misc "$1/proc/sys/fs/binfmt_misc"
@@ -52,7 +53,7 @@ class BusyBox(Machine):
     def __init__(self, machines, architecture):
         self.name, self.machines, self.disk = "nas", machines, machines.directory / "nas"
         self.emulated = architecture == "arm64"
-        for directory in ("bin", "dev", "etc", "proc", "root", "run", "tmp", "var"):
+        for directory in ("bin", "dev/shm", "etc", "proc", "root", "run", "tmp", "var/lib"):
             (self.disk / directory).mkdir(parents=True)
         shutil.copytree(glibc(architecture), self.disk / "lib64")
         (self.disk / "lib").symlink_to("lib64")

@@ -3,10 +3,13 @@
 import functools
 import re
 import shutil
+import signal
 import subprocess
+import sys
 
 import pytest
 
+from tests.integration.agent import old_kernel
 from tests.integration.agent.real_agent import wait_for
 from tests.systemd import layers
 from tests.systemd.busybox import BusyBox
@@ -133,11 +136,17 @@ def test_a_nas_joins_and_keeps_its_agent_running(machines, debian, archive):
         nas.power_off()
         nas.boot()
         assert "meshcron service start" in nas.attempt("meshcron doctor").stdout
-        nas.run(BOOT_LINE)
+        nas.run(f"trap '' QUIT; {BOOT_LINE}")
         killed = agent(nas)
         assert nas.run(f"grep Seccomp: /proc/{killed[0]}/status").split()[1] == "2"
         nas.run(f"kill -9 {killed[0]}")
         assert agent(nas)[0] != killed[0]
+        ignored = nas.run(f"grep SigIgn: /proc/{agent(nas)[0]}/status").split()[1]
+        assert int(ignored, 16) & 1 << signal.SIGQUIT - 1 == 0, "jobs would inherit this from the boot task"
+
+        nas.run("read supervisor agent </run/meshcron.pid; kill -9 $supervisor")
+        assert f'"kill {agent(nas)[0]}"' in nas.attempt("meshcron service stop").stderr
+        nas.run(f"pid={agent(nas)[0]}; kill $pid; while [ -e /proc/$pid/exe ]; do sleep 1; done; {BOOT_LINE}")
 
         assert "meshcron service restart" in nas.run("meshcron config set http 192.0.2.1:8080")
         failed = nas.attempt("meshcron service restart")
@@ -193,3 +202,11 @@ def test_the_contents(archive, tmp_path, architecture):
     needed = re.findall(r"GLIBC_2\.(\d+)", subprocess.check_output(["readelf", "-V", *programs], text=True))
     print(f"{architecture}: glibc 2.{max(map(int, needed))}")
     assert max(map(int, needed)) <= 26
+
+
+def test_tls_works_without_getrandom(archive, tmp_path):
+    """OpenSSL falls back to /dev/urandom only if the kernel also reports an old version, which glibc 2.28 refuses."""
+    subprocess.run(["tar", "xf", archive("amd64"), "--strip-components=1", "-C", tmp_path], check=True)
+    old = ["unshare", "--ipc", "setarch", "--uname-2.6", sys.executable, "-I", old_kernel.__file__]
+    python = [tmp_path / "python/bin/python3", "-I", "-S", "-c", "import ssl; ssl.create_default_context()"]
+    subprocess.run([*old, *python], check=True)

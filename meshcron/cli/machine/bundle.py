@@ -125,7 +125,11 @@ def _damaged(file: Path, why: str) -> Failure:
 def _check(copy: Path) -> None:
     """Load the agent's libraries, which fails with a glibc that is too old."""
     command = [str(copy / PYTHON), "-I", "-c", "import meshcron.daemon.main"]
-    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, errors="replace", check=False)
+    try:
+        done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, errors="replace", check=False)
+    except PermissionError:
+        message = f"programs in {HOME} cannot be executed"
+        raise Failure(f"{message}. Make it a link to a disk that is mounted without noexec", JOB_FAILED) from None
     if done.returncode:
         why = done.stderr.strip().rpartition("\n")[2] or f"exit code {done.returncode}"
         message = f"this bundle does not run on this machine: {why}"

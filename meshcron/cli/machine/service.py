@@ -22,6 +22,7 @@ from meshcron.cli.cluster import agent, shipped
 from meshcron.cli.cluster.cluster import why_not_ready
 from meshcron.cli.machine import layout, unit
 from meshcron.cli.machine.boot import control
+from meshcron.errors import MeshcronError
 from meshcron.files import AGENT_FILE
 
 NAME = "meshcron.service"
@@ -103,6 +104,8 @@ def stop() -> None:
         systemctl("stop", NAME)
     else:
         control.stop()
+        with suppress(MeshcronError):  # a wrong configuration must not prevent a stop
+            control.refuse_other_agent(data_dir())
 
 
 def reload() -> None:

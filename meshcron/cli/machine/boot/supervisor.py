@@ -27,6 +27,9 @@ LOG_BYTES_MAX = 5 * 1024 * 1024
 LOG_CHECK_SECONDS = 60.0
 
 STOPS = {signal.SIGTERM, signal.SIGINT}
+RESET = signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}
+"""Jobs would inherit the signals that a boot task ignores."""
+
 STDERR_FD = 2
 
 
@@ -57,7 +60,7 @@ def supervise(state_file: str, log_file: str, command: list[str]) -> None:
 def _run(command: list[str], state: int, log_file: str) -> str:
     """Run the agent once. Returns how it failed; "" = it was meant to stop."""
     try:
-        pid = os.posix_spawn(command[0], command, os.environ, setsigmask=(), setsigdef=STOPS)
+        pid = os.posix_spawn(command[0], command, os.environ, setsigmask=(), setsigdef=RESET)
     except OSError as error:
         return f"cannot be executed ({error})"
     _record(state, pid)
