@@ -138,6 +138,7 @@ UNSCALED_US = {
         ),
         "only combinations.py wakes machines, and test_wake.py has the scenarios",
     ),
+    "meshcron.core.leader.waiting.obstacles.DRAIN_GRACE_US": "only combinations.py has jobs that reboot",
     "meshcron.core.leader.scheduling.monitors.EARLY_US": "an upper bound; half the time between two ticks is less",
     "meshcron.core.catalog.pauses.FAR_WALL_US": "means never",
     "meshcron.core.leader.dispatch.LAST_US": "means after all others",

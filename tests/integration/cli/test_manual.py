@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shlex
 from itertools import pairwise
@@ -10,6 +11,8 @@ import click
 import pytest
 
 from meshcron.cli.root import COMMANDS, root
+from meshcron.runtime.containers.engine import ENGINES
+from tests.fake_engine import fake_engine
 from tests.integration.agent.real_agent import ROOT, RealAgent, meshcron
 
 PAGES = ["README.md", *(f"docs/{page.name}" for page in sorted((ROOT / "docs").glob("*.md")))]
@@ -48,7 +51,9 @@ def test_a_page_works_from_top_to_bottom(page, tmp_path, monkeypatch):
     (tmp_path / "holidays.ics").write_text("2030-12-25\n")
     machine = "laptop" if page == "docs/standalone-jobs.md" else "web1"  # `--local` needs the job's own machine
     agent = RealAgent(tmp_path / "data", "--name", machine, "--tag", "role=db")
-    agent.start()
+    for engine in ENGINES:
+        fake_engine(tmp_path / engine, {"db": {}})
+    agent.start(PATH=f"{tmp_path}:{os.environ['PATH']}")
     try:
         for words, file in commands(page):
             if words[0] in ELSEWHERE or words[:2] == ["members", "rm"] or (words[0] == "exec" and "--reboots" in words):

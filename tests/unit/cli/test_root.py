@@ -40,8 +40,8 @@ def test_every_command_has_help(cli: Any, name: str) -> None:
     ("path", "command"), list(leaves(root)), ids=lambda value: value if isinstance(value, str) else ""
 )
 def test_every_command_prints_json(path: str, command: click.Command) -> None:
-    """All but the agent itself, which writes a log."""
-    assert any("--json" in option.opts for option in command.params) is (path != "up")
+    """All but the agent and its supervisor, which write a log."""
+    assert any("--json" in option.opts for option in command.params) is (path not in {"up", "service supervise"})
 
 
 @pytest.mark.parametrize(
