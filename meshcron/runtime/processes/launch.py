@@ -28,6 +28,7 @@ from meshcron.formats.env_file import env_file
 from meshcron.runtime.processes.barrier import WAIT_COMMAND, WAIT_VARIABLE, wait_script
 from meshcron.runtime.processes.container import command as in_container
 from meshcron.runtime.processes.host.agent_limits import lowering
+from meshcron.runtime.processes.host.environment import public_environment
 from meshcron.runtime.processes.host.network_mounts import NetworkMounts
 from meshcron.runtime.processes.host.table import ENV_MARK, threads_of
 from meshcron.runtime.processes.secrets import NONE, Opened, directory_of, files_root, open_secrets, with_encoded_forms
@@ -206,10 +207,8 @@ class Planner:
         variables = {**launch.env, **secrets.env}
         _check_texts(launch, variables)
         command = [SHELL, "-c", launch.command] if launch.shell else _words(launch.command)
-        arguments, env = (
-            _waiting(launch, in_container.arguments(launch, command, directory)),
-            in_container.environment(),
-        )
+        arguments = _waiting(launch, in_container.arguments(launch, command, directory))
+        env = public_environment()  # so that the client uses the same engine as the agent's list of containers
         if launch.barrier:
             env[WAIT_VARIABLE] = wait_script(launch.barrier)
         self._check_size(arguments)

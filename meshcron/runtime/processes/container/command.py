@@ -1,8 +1,7 @@
-"""Builds the command line and the environment with which the agent starts program.py."""
+"""Builds the command line with which the agent starts program.py."""
 
 from __future__ import annotations
 
-import os
 import sys
 from pathlib import Path
 
@@ -22,11 +21,3 @@ def arguments(launch: Launch, command: list[str], directory: str) -> list[str]:
     request = program.Request(directory, launch.container, options, command, launch.must_stop)
     packages = [*(path for path in sys.path if Path(path).is_absolute()), str(Path(__file__).parents[4])]
     return [sys.executable, "-I", "-S", "-c", _START, ":".join(packages), msgspec.json.encode(request).decode()]
-
-
-def environment() -> dict[str, str]:
-    """The agent's environment, so that the client uses the same engine as the agent's list of containers.
-
-    The agent's own settings are left out, because some are secret.
-    """
-    return {name: value for name, value in os.environ.items() if not name.startswith(("MESHCRON_", "NOTIFY_SOCKET"))}

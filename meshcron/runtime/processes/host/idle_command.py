@@ -3,20 +3,18 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import subprocess
 import tempfile
 
 import structlog
+
+from meshcron.runtime.processes.host.environment import public_environment
 
 SHOWN_BYTES = 300
 """How much of the output of a failed command is shown."""
 
 POLL_SECONDS = 0.1
 """How often to check whether the command has exited. A thread that waits for it would block the agent's shutdown."""
-
-PRIVATE = ("MESHCRON_", "NOTIFY_SOCKET")
-"""The agent's variables that the command does not get. MESHCRON_KEY is the cluster key."""
 
 log = structlog.get_logger("meshcron")
 
@@ -43,7 +41,6 @@ class IdleCommand:
 
     async def _attempt(self) -> str:
         """Return why the command has failed, or ""."""
-        env = {name: value for name, value in os.environ.items() if not name.startswith(PRIVATE)}
         with tempfile.TemporaryFile() as output:  # not a pipe, which a background process would keep open
             process = subprocess.Popen(  # noqa: ASYNC220 - in the agent's session, so the Reaper leaves it alone
                 ["/bin/sh", "-c", self._command],
@@ -51,7 +48,7 @@ class IdleCommand:
                 stdout=output,
                 stderr=output,
                 cwd="/",
-                env=env,
+                env=public_environment(),
             )
             while (code := process.poll()) is None:  # noqa: ASYNC110 - see POLL_SECONDS
                 await asyncio.sleep(POLL_SECONDS)
