@@ -28,14 +28,17 @@ def edit(world, uid, **changes):
     ask(world, commands.PutJob(replace(led(world).agent.state.jobs[uid].job, **changes)))
 
 
+@pytest.mark.parametrize("seconds", [1, 3])
 @pytest.mark.parametrize("tags", [{"role": "docker"}, {"role": "docker:1"}, None])
-def test_a_job_follows_its_container_without_a_delay(tags):
+def test_a_job_follows_its_container_without_a_delay(tags, seconds):
+    """Also if the last listing is recent, as when a script moves the container and then runs the job."""
     world, a, b = two_hosts()
     uid = put(world, "job", "@manually", container="db", tags=tags)
     for has, lacks in ((b, a), (a, b), (b, a)):
         has.containers, lacks.containers = ["db"], ["web"]
         run_now(world, "job")
-        world.run_for(3)
+        world.run_for(seconds)
+    finish(world, uid, 3)
     assert (ran_on(world, uid), records(world, uid)) == (["b", "a", "b"], [("success", "")] * 3)
 
 

@@ -17,6 +17,11 @@ FRESH_US = 2 * SECOND_US
 """A run starts only if its machine has reported the container this recently."""
 
 
+def _before_due_us(run: WaitingRun, now_us: int) -> int:
+    """Return the last time before a run was due. For a run that is decided ahead, a fresh listing must suffice."""
+    return run.due_cluster_us - 1 if run.due_cluster_us <= now_us else now_us - FRESH_US
+
+
 class ContainerSearch:
     """The last listing of each machine and the pending requests, during one leader term."""
 
@@ -44,12 +49,13 @@ class ContainerSearch:
 
         If the container is missing, it may have moved, so a listing from before the run was due has expired too.
         """
-        due_us = min(run.due_cluster_us, now_us) - FRESH_US if is_missing else now_us - REPEAT_US
+        due_us = _before_due_us(run, now_us) if is_missing else now_us - REPEAT_US
         return self._ask(run, machines, max(due_us, now_us - REPEAT_US))
 
     def confirm(self, run: WaitingRun, holder: Candidate, machines: Iterable[Candidate], now_us: int) -> bool:
         """Ask for the listings that a run needs before it starts. Returns whether it must wait for any."""
-        return self._ask(run, machines, now_us - REPEAT_US) or self._ask(run, [holder], now_us - FRESH_US)
+        fresh_us = max(now_us - FRESH_US, _before_due_us(run, now_us))
+        return self._ask(run, machines, now_us - REPEAT_US) or self._ask(run, [holder], fresh_us)
 
     def _ask(self, run: WaitingRun, machines: Iterable[Candidate], since_us: int) -> bool:
         """Ask the machines that have not responded after `since_us`. The run is looked at after each response."""
