@@ -144,7 +144,7 @@ def warn(client: Client, screen: Screen, job: Job, typed: Job, command: Sequence
     for text in agent_warnings(job):
         screen.warning(text)
     _warn_of_operators(screen, job, command)
-    if user := typed.get("run_as_user"):
+    if (user := typed.get("run_as_user")) and not job.get("container"):
         screen.note(run_as_note(user))
     is_placed = bool(job.get("container")) and ("container" in typed or "tags" in typed)
     needs_members = is_placed or job["tags"] or typed.get("parent_jobs") or better_deadline_us(job, screen.now_us)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -10,7 +11,7 @@ import msgspec
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import USAGE, Failure, did_you_mean, nearest
 from meshcron.cli.jobs.jobs import Job
-from meshcron.domain.model import has_tags, without_counts
+from meshcron.domain.model import HOST_TAG, has_tags, without_counts
 from meshcron.formats.containers import MachineContainers, why_not_one
 
 NOT_ALL = "--all is not possible for a job in a container, because it runs on the one machine that has the container"
@@ -43,4 +44,6 @@ def would_wait(job: Job, members: Sequence[Mapping[str, Any]], machines: Sequenc
         return ""
     elsewhere = [one.machine for one in machines if name in one.names and one.machine not in theirs]
     hint = f". {elsewhere[0]} has it, but does not match the job's tags" if elsewhere else ""
+    if len(elsewhere) == 1 and wanted.keys() == {HOST_TAG}:
+        hint += f". Try: {shlex.join(['meshcron', 'set', job['name'], '--agent', elsewhere[0]])}"
     return f'runs of "{job["name"]}" will wait for container {name} ({why}){hint}'

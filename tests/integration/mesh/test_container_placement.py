@@ -49,7 +49,8 @@ def test_the_api_lists_the_containers_of_all_machines(voter):
     ],
 )
 def test_add_pins_a_job_unless_its_machines_are_given(voter, options, tags, said):
-    output = add(voter, "dump", "--replace", "--container", "db", *options)
+    output = add(voter, "dump", "--replace", "--container", "db", "--user", "postgres", *options)
+    assert "run_as" not in output
     job = voter.call("GET", "/v1/jobs/dump")
     assert (job["tags"], job["container"], said in output, "will wait" in output) == (tags, "db", True, False)
     assert ["container", "db"] in map(str.split, cli("show", "dump", "--data-dir", voter.folder).splitlines())
@@ -76,7 +77,7 @@ def test_set_warns_that_runs_will_wait_and_the_run_says_why(voter):
     there = ("--data-dir", voter.folder)
     add(voter, "moved", "--agent", "pi")
     warning = "will wait for container db (not running on pi). nas has it, but does not match the job's tags"
-    assert warning in cli("set", "moved", "--container", "db", *there)
+    assert f"{warning}. Try: meshcron set moved --agent nas" in cli("set", "moved", "--container", "db", *there)
     assert "--all is not possible" in cli("set", "moved", "--all", *there, code=2)
     assert "will wait" in cli("set", "moved", "--container", "web", "--clear", "tag", *there)
     cli("run", "moved", *there)
