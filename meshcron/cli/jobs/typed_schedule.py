@@ -23,6 +23,8 @@ FIELD = re.compile(r"[0-9*][0-9*/,-]*")
 EVERY = re.compile(r"every (?:(\d+) )?(second|minute|hour|day)s?")
 JOB_NAME = re.compile(r"\w[\w.-]*")
 
+CRON_FIELDS = 5
+
 FIELDS_MAX = 7
 """A time zone and six fields."""
 
@@ -36,7 +38,11 @@ def is_name(text: str) -> bool:
 
 
 def refuse_command_in(text: str, name: str = "NAME", *, exists: bool = False) -> None:
-    """Raise Failure if the schedule is a whole crontab line. With `exists`, suggest `set` instead of `add`."""
+    """Raise Failure if the schedule is a whole crontab line, or lacks a semicolon. With `exists`, suggest `set`."""
+    fields = text.split()
+    parts = [" ".join(fields[at : at + CRON_FIELDS]).rstrip(",") for at in range(0, len(fields), CRON_FIELDS)]
+    if len(parts) > 1 and not is_schedule(text) and is_schedule(meant := "; ".join(parts)):
+        raise Failure(f"schedule: separate cron expressions with a semicolon. Try: {shlex.quote(meant)}", USAGE)
     if found := split_line(text):
         message = f'"{found[1]}" is not part of a schedule; put the command after --'
         raise Failure(f"{message}. Try: {_right_line(name, *found, exists=exists)}", USAGE)

@@ -139,6 +139,14 @@ def test_habits_from_a_crontab(cli: Any, command: str) -> None:
     assert (line.exit_code, "put the command after --" in line.stderr) == (2, True)
 
 
+@pytest.mark.parametrize("separator", [" ", ", ", "\n"])
+def test_expressions_without_a_semicolon(cli: Any, separator: str) -> None:
+    """The second expression is not mistaken for a command."""
+    result = cli("next", f"30 6 * * 1-5{separator}0 9 * * 6,0", env=NO_AGENT)
+    said = "meshcron: schedule: separate cron expressions with a semicolon. Try: '30 6 * * 1-5; 0 9 * * 6,0'\n"
+    assert (result.exit_code, result.stderr) == (2, said)
+
+
 def test_a_typed_schedule_follows_the_crontab_rule(cli: Any, agent: Any) -> None:
     """`next` and `explain` tell what `add` will store; a job that exists is told by its own rule."""
     text = "0 0 1-7 * */7"
