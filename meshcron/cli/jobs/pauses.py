@@ -85,7 +85,7 @@ def pause(
         screen.warning(
             "the cluster refuses new jobs during this pause, because a machine is offline or runs an older version"
         )
-    which = "".join(f" {shlex.quote(arg)}" for arg in (*names, *_tag_options(tags)))
+    which = "".join(f" {shlex.quote(arg)}" for arg in (("--agent", agent) if agent else (*names, *_tag_options(tags))))
     for message in _describe_pause(screen, response, names, tags):
         screen.line(f"{message}. To resume: meshcron resume{which}")
     for tag in _tag_pairs(tags):

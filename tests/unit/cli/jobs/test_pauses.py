@@ -34,6 +34,15 @@ def test_for_a_time(cli: Any, agent: Any) -> None:
     assert body(agent) == {"for": 7200.0, "allow_new_jobs": True}
 
 
+def test_a_machine_is_resumed_as_it_was_paused(cli: Any, agent: Any) -> None:
+    """The suggested command has --agent, not the tag that it stands for."""
+    pauses(agent, [], ["meshcron.host=web1"])
+    agent.will_answer(
+        "POST", "/v1/pause", Reply(200, NOTHING | {"tags": [{"tag": "meshcron.host=web1", "until": None}]})
+    )
+    assert cli("pause", "--agent", "web1").stdout.endswith(". To resume: meshcron resume --agent web1\n")
+
+
 def test_machines_with_a_tag(cli: Any, agent: Any) -> None:
     """What else is paused is named, so that nobody forgets it."""
     one = {"tag": "role=web", "until": None, "by": "anna"}
