@@ -116,6 +116,10 @@ class Forbidden(MeshcronError):
 
     code = "forbidden"
 
+    def __init__(self, why: str, hint: str = "") -> None:
+        super().__init__(why)
+        self.hint = hint
+
 
 class TooManyAttempts(MeshcronError):
     """One client address has sent too many invalid tokens. Nothing was stored."""

@@ -58,6 +58,8 @@ ADDRESS = re.compile(r"[\w.:%-]{1,64}")
 VERIFY_PATH = "/v1/leader"
 """The path that is used to check a token at the leader. Every role may read it, like the status of an agent."""
 
+ON_A_WORKER = 'a worker (voter = "never") has no such token; use another machine, or set MESHCRON_TOKEN'
+
 NOT_VERIFIED = "this agent could not verify the token when the request arrived; try again"
 
 JSON_HEADER = "application/json; charset=UTF-8"
@@ -145,7 +147,8 @@ class Handler(RequestHandler):
         if need == "open" or (caller and caller.may(need)):
             return
         if caller is None or caller.jobs is None:
-            raise Forbidden(f"this needs a token with the role {need}")
+            hint = ON_A_WORKER if caller and caller.role == "local" else ""
+            raise Forbidden(f"this needs a token with the role {need}", hint)
         operation = self.OPERATIONS.get("GET" if self.request.method == "HEAD" else self.request.method or "")
         caller.check_job(self.job_uid() if operation and operation.job_tokens else 0)
 

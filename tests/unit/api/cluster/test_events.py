@@ -77,6 +77,11 @@ def test_who_may(port: int, admin: Client, stranger: Client) -> None:
     assert admin("POST", "/v1/events").status == 405
 
 
+def test_a_worker_learns_why_it_may_not(port: int) -> None:
+    """Its user has given no token, and cannot list the tokens either."""
+    assert b"use another machine, or set MESHCRON_TOKEN" in Client(port, SECRETS["local"])("GET", "/v1/events").body
+
+
 def test_too_many(port: int, admin: Client, changes: Changes) -> None:
     """One more gets an error that says what to do, and a place once another one has left."""
     changes.clients_max = 1
