@@ -71,6 +71,5 @@ def print_enable_command(client: Client, screen: Screen, wanted: Sequence[str], 
 
 def not_imported(names: Iterable[str]) -> Failure:
     """The error at the end of an import that skipped these jobs."""
-    return Failure(
-        f"not imported: {listed(sorted(names), NAMES_SHOWN_MAX)}. Correct these jobs, and repeat the import", USAGE
-    )
+    remedy = 'Correct these jobs and repeat the import, or create them with "meshcron add"'
+    return Failure(f"not imported: {listed(sorted(names), NAMES_SHOWN_MAX)}. {remedy}", USAGE)

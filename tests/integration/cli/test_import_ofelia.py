@@ -69,6 +69,7 @@ def test_unsupported_jobs_are_listed_and_the_others_imported(cli, containers):  
     assert "db-host: skipped, because it is a job-local" in output
     assert "db-five: the first of the five fields is the minute" in output
     assert "not imported: db-bad, db-host." in output
+    assert 'or create them with "meshcron add"' in output
     assert list(jobs(cli)) == ["db-five"]
 
 
