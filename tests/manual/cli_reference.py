@@ -38,7 +38,7 @@ def row(name: str, command: click.Command) -> str:
     options = [
         f"`{'/'.join([*one.opts, *one.secondary_opts])}`"
         for one in command.params
-        if isinstance(one, click.Option) and one.opts[0] not in {*COMMON_OPTIONS, *linked}
+        if isinstance(one, click.Option) and not one.hidden and one.opts[0] not in {*COMMON_OPTIONS, *linked}
     ]
     cells = (
         f"`{' '.join([name, *arguments])}`",

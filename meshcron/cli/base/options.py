@@ -21,6 +21,9 @@ from meshcron.errors import MeshcronError
 OLDEST_KNOWN_PROTOCOL = 3
 """The protocol that is assumed for an agent whose status shows no sign of a later one."""
 
+ALIAS_NAMES = "meshcron.alias_names"
+"""The key in click's context for the names that were given with `--agent`."""
+
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
@@ -172,15 +175,43 @@ def _all(
     return command
 
 
-ON = click.option(
-    "--on",
-    "agents",
-    metavar="AGENT",
-    multiple=True,
-    callback=filled,
-    shell_complete=machine_names,
-    help="Run on this machine (repeatable).",
-)
+def on_machine(
+    description: str, *, repeatable: bool = False, allow_empty_alias: bool = False
+) -> Callable[[Callable[P, None]], Callable[P, None]]:
+    """The option `--on NAME` and its hidden alias `--agent`, as the parameter `agent`, or `agents` if repeatable.
+
+    They are two options, because scripts may rely on what only the alias accepts: a repetition, of which the last name
+    counts, and in some commands an empty name, which selects no machine.
+    """
+
+    def keep_alias(ctx: click.Context, param: click.Parameter, names: tuple[str, ...]) -> None:
+        ctx.meta[ALIAS_NAMES] = names if allow_empty_alias else filled(ctx, param, names)
+
+    def merge(ctx: click.Context, param: click.Parameter, names: tuple[str, ...]) -> tuple[str, ...] | str | None:
+        every = (*filled(ctx, param, names), *ctx.meta[ALIAS_NAMES])
+        if repeatable:
+            return every
+        if len(every) > 1 and not ctx.resilient_parsing:
+            remedy = "use --tag for several machines" if any("--tag" in one.opts for one in ctx.command.params) else ""
+            if names:
+                raise click.UsageError(f"--on takes one machine; {remedy or 'run the command once for each'}", ctx)
+            warn(f"--agent is repeated, and only the last name counts: {every[-1]}" + (remedy and f"; {remedy}"))
+        return every[-1] if every else None
+
+    option = partial(click.option, metavar="NAME", multiple=True, shell_complete=machine_names)
+    options = (
+        option("--on", "agents" if repeatable else "agent", callback=merge, help=description),
+        option("--agent", "on_alias", callback=keep_alias, is_eager=True, expose_value=False, hidden=True),
+    )
+    return partial(_all, options)
+
+
+def on_as_typed() -> str:
+    """The spelling of `on_machine` that the user typed, for output that scripts have always received with it."""
+    return "--agent" if click.get_current_context().meta[ALIAS_NAMES] else "--on"
+
+
+ON = on_machine("Run on this machine (repeatable).", repeatable=True)
 
 
 @contextmanager

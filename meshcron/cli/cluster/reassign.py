@@ -25,12 +25,12 @@ Pause = Mapping[str, Any]
 
 
 def machines_of(job: Job) -> set[str]:
-    """The machines that a job names with --agent or --needs."""
+    """The machines that a job names with --on or --needs."""
     return named_machines(job["tags"], job.get("needs") or ())
 
 
 def paused_machines(client: Client) -> dict[str, Pause]:
-    """The pauses that were set with --agent, by the name of the machine."""
+    """The pauses that were set with --on, by the name of the machine."""
     prefix = f"{HOST_TAG}="
     pauses: Iterable[Pause] = client.get(url_path("pause"))["tags"]
     return {one["tag"].removeprefix(prefix): one for one in pauses if one["tag"].startswith(prefix)}
@@ -44,7 +44,7 @@ def paused_machines(client: Client) -> dict[str, Pause]:
 def reassign(client: Client, screen: Screen, old: str, new: str) -> None:
     """Move jobs and a pause from a machine's old name to its new name.
 
-    Use it after you have renamed or replaced a machine. It changes --agent and --needs in every job, including jobs
+    Use it after you have renamed or replaced a machine. It changes --on and --needs in every job, including jobs
     from crontabs. NEW must be a machine of the cluster, and OLD must no longer be one.
     """
     _check_names(client, old, new)

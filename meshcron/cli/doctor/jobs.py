@@ -66,7 +66,7 @@ def _unknown_names(jobs: Sequence[Job], paused: set[str], known: set[str]) -> It
             message = f"no machine is named {name}, so {counted(len(theirs), 'job')} cannot run: {listed(theirs)}"
             yield Finding("jobs", "problem", message, remedy)
         else:
-            remedy += f"; otherwise: meshcron resume --agent {shlex.quote(name)}"
+            remedy += f"; otherwise: meshcron resume --on {shlex.quote(name)}"
             yield Finding("jobs", "warning", f"no machine is named {name}, so its pause has no effect", remedy)
 
 

@@ -12,7 +12,7 @@ from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import USAGE, Failure
 from meshcron.cli.base.groups import Group
 from meshcron.cli.base.inputs import sending
-from meshcron.cli.base.options import machine_names, with_client, with_screen
+from meshcron.cli.base.options import on_machine, with_client, with_screen
 from meshcron.cli.base.screen import Screen, warn
 from meshcron.cli.files.crontabs import (
     Crontab,
@@ -59,12 +59,7 @@ def import_() -> None:
 @click.option("--user", metavar="NAME", help="Owner of the crontab (default: the current user).")
 @click.option("--system", is_flag=True, help="Import /etc/crontab and /etc/cron.d, or a FILE with a user column.")
 @click.option("--all-agents", is_flag=True, help="Import the crontabs of all machines in the cluster.")
-@click.option(
-    "--agent",
-    metavar="NAME",
-    shell_complete=machine_names,
-    help="Machine that runs the jobs (default: this one).",
-)
+@on_machine("Machine that runs the jobs (default: this one).", allow_empty_alias=True)
 @click.option("--tz", metavar="ZONE", help="Time zone of the crontab (default: this machine's).")
 @click.option("--dialect", type=click.Choice(list(DIALECTS)), help="Cron implementation (default: detected).")
 @click.option("--standalone", is_flag=True, help="Let the machine start the jobs even without the cluster.")
@@ -102,7 +97,7 @@ def crontab(
         raise Failure("--give-back cannot be used with --take-over, --all-agents or standard input", USAGE)
     if all_agents and (take_over or file or user or system or agent or tz or dialect):
         raise Failure(
-            "--all-agents cannot be used with FILE, --user, --system, --agent, --tz, --dialect or --take-over. "
+            "--all-agents cannot be used with FILE, --user, --system, --on, --tz, --dialect or --take-over. "
             "To take over a crontab, use --take-over on its machine",
             USAGE,
         )

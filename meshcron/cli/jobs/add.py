@@ -176,7 +176,7 @@ def _place_standalone(client: Client, job: Job, one: bool | None) -> None:
     """Like `_on_one`, but the single machine is this one, because no leader chooses it. Raises Failure for --one."""
     if one:
         why = "--one is not possible for a standalone job, because the leader would choose the machine for each run"
-        raise Failure(f"{why}. Try: --agent NAME", USAGE)
+        raise Failure(f"{why}. Try: --on NAME", USAGE)
     if one is None and "tags" not in job and _on_a_terminal() and (count := len(client.get(url_path("members")))) > 1:
         name = client.get(url_path(""))["agent"]["name"]
         question = f"run it on this machine ({name}), or on all {count}?"

@@ -72,7 +72,7 @@ def print_saved(screen: Screen, verb: str, job: Job, holds_from: str = "") -> No
         screen.line(f'{verb} job "{job["name"]}": {when_it_runs(job)}')
         screen.line(f"Runs on {_machines(job)}" + (", disabled" if job["disabled"] else ""))
         return
-    option = "--agent NAME" if job.get("standalone") else "--one"
+    option = "--on NAME" if job.get("standalone") else "--one"
     place = _machines(job) + (f" (use {option} for a single machine)" if where(job) == EVERY_AGENT else "")
     state = "disabled" if job["disabled"] else f"next {screen.when(job['next'])}"
     since = f"; the change takes effect at {screen.when(holds_from)}" if holds_from not in {"", job["next"]} else ""
@@ -185,7 +185,7 @@ def likely_mistakes(job: Job, typed: Job, members: Sequence[Mapping[str, Any]]) 
     count = sum(member["Status"] != LEFT for member in members)
     if typed.get("parent_jobs") and not (job["tags"] or job.get("on_parent") or job.get("container")) and count > 1:
         text = f'"{job["name"]}" has no tags, so it runs on all {count} machines, wherever its parent ran'
-        option = "--on-parent" if len(typed["parent_jobs"]) == 1 else "--agent NAME"
+        option = "--on-parent" if len(typed["parent_jobs"]) == 1 else "--on NAME"
         yield Advice("parent_jobs", text, f"meshcron set {shlex.quote(job['name'])} {option}")
 
 

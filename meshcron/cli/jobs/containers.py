@@ -29,10 +29,10 @@ def machine_with(client: Client, name: str) -> str:
     if not (why := why_not_one(name, machines)):
         return holders[0]
     if holders:
-        remedy = "use the full name of one" if len(holders) == 1 else "choose a machine with --agent NAME"
+        remedy = "use the full name of one" if len(holders) == 1 else "choose a machine with --on NAME"
         raise Failure(f'container "{name}" is ambiguous ({why}); {remedy}', USAGE)
     close = nearest(name, [known for one in machines for known in one.names])
-    remedy = did_you_mean([close]) if close else "; start it, or name its machine with --agent NAME"
+    remedy = did_you_mean([close]) if close else "; start it, or name its machine with --on NAME"
     raise Failure(f'no machine has the container "{name}" ({why}){remedy}', USAGE)
 
 
@@ -45,5 +45,5 @@ def would_wait(job: Job, members: Sequence[Mapping[str, Any]], machines: Sequenc
     elsewhere = [one.machine for one in machines if name in one.names and one.machine not in theirs]
     hint = f". {elsewhere[0]} has it, but does not match the job's tags" if elsewhere else ""
     if len(elsewhere) == 1 and wanted.keys() == {HOST_TAG}:
-        hint += f". Try: {shlex.join(['meshcron', 'set', job['name'], '--agent', elsewhere[0]])}"
+        hint += f". Try: {shlex.join(['meshcron', 'set', job['name'], '--on', elsewhere[0]])}"
     return f'runs of "{job["name"]}" will wait for container {name} ({why}){hint}'

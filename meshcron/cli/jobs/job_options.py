@@ -12,7 +12,7 @@ import click
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NO_AGENT, USAGE, Failure
 from meshcron.cli.base.inputs import STDIN, read_input, too_large
-from meshcron.cli.base.options import machine_names, pair, require_protocol, secret_forms
+from meshcron.cli.base.options import on_machine, pair, require_protocol, secret_forms
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.base.times import instant, local_zone
 from meshcron.cli.jobs.jobs import WITHOUT_ZONE
@@ -93,12 +93,7 @@ def option(field: Field) -> Callable[..., Any]:
     return click.option(*field.flags, name, metavar=field.metavar or None, help=text, **parsing)
 
 
-AGENT = click.option(
-    "--agent",
-    metavar="NAME",
-    shell_complete=machine_names,
-    help="Run on this machine only; short for --tag meshcron.host=NAME.",
-)
+ON = on_machine("Run on this machine only; short for --tag meshcron.host=NAME.", allow_empty_alias=True)
 ONE = click.option("--one/--all", "one", default=None, help="Run on one of the matching machines, or on all of them.")
 
 
@@ -107,7 +102,7 @@ def settings(command: Callable[..., None]) -> Callable[..., None]:
     options: list[Callable[..., Any]] = []
     for group in sorted(Group, key=lambda group: group in {Group.REQUEST, Group.TLS}):  # http jobs last
         options += [option(field) for field in in_group(group) if field.option and not field.required]
-        options += [AGENT, ONE] if group is Group.MACHINES else []
+        options += [ON, ONE] if group is Group.MACHINES else []
     for add_option in reversed(options):
         command = add_option(command)
     return command

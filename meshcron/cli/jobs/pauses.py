@@ -13,7 +13,7 @@ import click
 from meshcron.cli.base import times
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import JOB_FAILED, NOT_FOUND, USAGE, ApiFailure, Failure, unknown_machine
-from meshcron.cli.base.options import filled, job_names, machine_names, pair, with_client, with_screen
+from meshcron.cli.base.options import filled, job_names, on_as_typed, on_machine, pair, with_client, with_screen
 from meshcron.cli.base.screen import Screen, terminal_width
 from meshcron.cli.jobs.jobs import pause_end
 from meshcron.cli.jobs.standalone import pointing_to_local
@@ -31,23 +31,21 @@ NO_PAUSE = "No active pause for"
 
 NAMES = click.argument("names", metavar="[JOB]...", nargs=-1, callback=filled, shell_complete=job_names)
 TAGS = click.option("--tag", "tags", metavar="K=V", multiple=True, callback=pair, help="Only machines with this tag.")
-AGENT = click.option(
-    "--agent", metavar="NAME", callback=filled, shell_complete=machine_names, help="Only this machine."
-)
+ON = on_machine("Only this machine.")
 LOCAL = click.option("--local", is_flag=True, help="Only the standalone jobs of this machine. Needs no cluster.")
 
 
 @click.command()
 @NAMES
 @TAGS
-@AGENT
+@ON
 @LOCAL
 @click.option("--for", "length", metavar="TIME", help="Resume automatically after this duration, such as 2h.")
 @click.option("--until", metavar="TIME", help="Resume automatically at this time, such as 14:00, tomorrow, 2030-01-31.")
 @click.option(
     "--wait",
     is_flag=True,
-    help="With --agent: also hold the runs that need the machine, and wait until it is not in use.",
+    help="With --on: also hold the runs that need the machine, and wait until it is not in use.",
 )
 @with_screen
 @with_client
@@ -64,11 +62,11 @@ def pause(
 ) -> None:
     """Pause scheduled runs of jobs, machines or the cluster.
 
-    Without JOB, --tag or --agent, all jobs of the cluster are paused. Running jobs continue, and you can still add,
+    Without JOB, --tag or --on, all jobs of the cluster are paused. Running jobs continue, and you can still add,
     change and manually run jobs. Scheduled runs are recorded as skipped: "meshcron resume" does not catch up on them.
     """
     if wait and not agent:
-        raise click.UsageError("--wait waits for one machine: add --agent NAME", click.get_current_context())
+        raise click.UsageError("--wait waits for one machine: add --on NAME", click.get_current_context())
     tags, end = _with_agent(tags, agent), _end(screen, length, until)
     if local:
         _pause_locally(client, screen, names, tags, end)
@@ -85,9 +83,10 @@ def pause(
         screen.warning(
             "the cluster refuses new jobs during this pause, because a machine is offline or runs an older version"
         )
-    which = "".join(f" {shlex.quote(arg)}" for arg in (("--agent", agent) if agent else (*names, *_tag_options(tags))))
+    selection = (on_as_typed(), agent) if agent else (*names, *_tag_options(tags))
+    undo = shlex.join(["meshcron", "resume", *selection])
     for message in _describe_pause(screen, response, names, tags):
-        screen.line(f"{message}. To resume: meshcron resume{which}")
+        screen.line(f"{message}. To resume: {undo}")
     for tag in _tag_pairs(tags):
         if not _selected([tag], members):
             screen.warning(f"no machine has {tag}, so the pause has no effect. Try: meshcron members")
@@ -126,7 +125,7 @@ def _wait_until_unused(client: Client, screen: Screen, agent: str, pauses: dict[
 @click.command()
 @NAMES
 @TAGS
-@AGENT
+@ON
 @LOCAL
 @with_screen
 @with_client
@@ -176,7 +175,7 @@ def _change_locally(
 ) -> list[dict[str, Any]]:
     """Pause or resume standalone jobs without the cluster, and return them. Raises Failure if there are none."""
     if tags:
-        raise click.UsageError("use --local without --tag or --agent", click.get_current_context())
+        raise click.UsageError("use --local without --tag or --on", click.get_current_context())
     try:
         response = client.call("POST", url_path("local", verb), body={"jobs": names} | options)
     except ApiFailure as error:
@@ -231,18 +230,16 @@ def _selected(tags: list[str], members: list[dict[str, Any]]) -> set[str]:
 
 
 def _with_agent(tags: dict[str, str], agent: str | None) -> dict[str, str]:
-    """`--agent NAME` is short for `--tag meshcron.host=NAME`."""
+    """`--on NAME` is short for `--tag meshcron.host=NAME`."""
     if agent and tags:
-        raise click.UsageError("use --tag or --agent, not both", click.get_current_context())
+        raise click.UsageError("use --tag or --on, not both", click.get_current_context())
     return {f"{FACT_PREFIX}host": agent} if agent else tags
 
 
 def _before_change(client: Client, names: tuple[str, ...], tags: dict[str, str], *, needs_body: bool) -> dict[str, Any]:
     """Check the request, and return what is paused now. Raises Failure if the agent is too old for the request."""
     if names and tags:
-        raise click.UsageError(
-            "specify either jobs or machines (--tag, --agent), not both", click.get_current_context()
-        )
+        raise click.UsageError("specify either jobs or machines (--tag, --on), not both", click.get_current_context())
     with pointing_to_local(client):
         pauses = _read_pauses(client, wait_for_leader=True)
     if needs_body and not pauses:  # an older agent would ignore the body, and pause everything

@@ -131,7 +131,7 @@ def _clear(client: Client, job: str, changes: Job, cleared: str, allowed: Iterab
     arg, key = _option_and_key(cleared)
     if arg == "header":  # `request_fields` removes headers
         return
-    if arg == "agent":
+    if arg in {"on", "agent"}:
         arg, key = "tag", HOST_TAG
     params = click.get_current_context().command.params
     fields = {opt.removeprefix("--"): str(param.name) for param in params for opt in param.opts}

@@ -11,7 +11,7 @@ import click
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import JOB_FAILED, NOT_FOUND, ApiFailure, Failure
-from meshcron.cli.base.options import ID, NAME, WIDE, filled, job_names, machine_names, with_client, with_screen
+from meshcron.cli.base.options import ID, NAME, WIDE, filled, job_names, on_machine, with_client, with_screen
 from meshcron.cli.base.screen import Screen, listed, reason_text, terminal_width
 from meshcron.cli.base.tables import EMPTY, Cell, Layout
 from meshcron.cli.base.times import instant, read, short
@@ -70,7 +70,7 @@ MS_US = 1000
     "--status", "statuses", type=click.Choice(STATUSES), multiple=True, help="Only runs in this state (repeatable)."
 )
 @click.option("--problems", is_flag=True, help="Only failed, timed-out, killed, lost and skipped runs.")
-@click.option("--agent", metavar="NAME", shell_complete=machine_names, help="Only runs on this machine.")
+@on_machine("Only runs on this machine.", allow_empty_alias=True)
 @click.option(
     "--since", metavar="TIME", help='Only runs scheduled since: 2h (ago), yesterday, 20:00, "2030-01-31 20:00".'
 )

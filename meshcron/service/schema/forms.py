@@ -411,7 +411,7 @@ def _check_container(job: Job) -> None:
         ("tags", lowest_count(job.tags) > 1, "only one machine runs the job", "remove the count"),
         ("on_parent", job.on_parent, "the job runs where its container is", "turn on_parent off"),
         ("retry_on", job.retry_on == "other", "a retry follows the container", "clear retry_on"),
-        ("wake", wakes_any, "a machine that is off cannot list its containers", "name the machine with --agent"),
+        ("wake", wakes_any, "a machine that is off cannot list its containers", "name the machine with --on"),
         ("standalone", job.standalone, "only the leader knows which machine has it", "turn standalone off"),
     )
     for key, is_set, why, remedy in refused:

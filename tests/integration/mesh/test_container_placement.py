@@ -77,7 +77,7 @@ def test_set_warns_that_runs_will_wait_and_the_run_says_why(voter):
     there = ("--data-dir", voter.folder)
     add(voter, "moved", "--agent", "pi")
     warning = "will wait for container db (not running on pi). nas has it, but does not match the job's tags"
-    assert f"{warning}. Try: meshcron set moved --agent nas" in cli("set", "moved", "--container", "db", *there)
+    assert f"{warning}. Try: meshcron set moved --on nas" in cli("set", "moved", "--container", "db", *there)
     assert "--all is not possible" in cli("set", "moved", "--all", *there, code=2)
     assert "will wait" in cli("set", "moved", "--container", "web", "--clear", "tag", *there)
     cli("run", "moved", *there)

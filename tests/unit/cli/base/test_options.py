@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from meshcron.cli.root import COMMANDS
-from tests.unit.cli.conftest import make_member
+from tests.unit.cli.conftest import Reply, make_job, make_member
 
 
 def complete(cli: Any, words: str, **env: str) -> list[str]:
@@ -28,7 +28,7 @@ def test_names_of_jobs_complete(cli: Any, agent: Any, command: str) -> None:
     "words",
     [
         *("tag", "members rm", "run a --on", "exec --on", "history --agent", "pause --agent", "resume --agent"),
-        *("import crontab --agent", "add a @daily --agent", "set a --agent"),
+        *("import crontab --agent", "add a @daily --agent", "set a --agent", "add a @daily --on", "pause --on"),
     ],
 )
 def test_names_of_machines_complete(cli: Any, agent: Any, words: str) -> None:
@@ -90,3 +90,47 @@ def test_an_empty_name_is_refused(cli: Any, agent: Any, words: list[str], field:
     assert result.exit_code == 2
     assert result.stderr == f'meshcron: invalid value for {field}: it is empty; see "meshcron {command} --help"\n'
     assert agent.requests == []
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        *("add b @daily --replace {} web1 -- true", "set a {} web1", "run a {} web1 {} web2", "exec {} web1 -- true"),
+        *("history {} web1", "pause {} web1", "resume {} web1", "import crontab - {} web1 --tz UTC --user root"),
+    ],
+)
+def test_both_spellings_select_a_machine(cli: Any, agent: Any, words: str) -> None:
+    """--on and --agent send the same requests, and one of them names the machine."""
+    agent.members = [make_member("web1"), make_member("web2")]
+    sent = []
+    for spelling in ("--on", "--agent"):
+        agent.jobs, agent.requests = {"a": make_job("a")}, []
+        agent.will_answer("GET", "/v1/pause", Reply(200, {"paused": False, "jobs": [], "tags": [], "pauses": []}))
+        cli(*words.replace("{}", spelling).split(), input="@daily true\n")
+        sent.append([(one.method, one.path, one.query, one.body) for one in agent.requests])
+    assert sent[0] == sent[1]
+    assert "web1" in str(sent[0])
+
+
+@pytest.mark.parametrize("options", ["--on a --on b", "--on a --agent b", "--agent a --on b"])
+def test_on_refuses_a_second_machine(cli: Any, agent: Any, options: str) -> None:
+    result = cli("add", "x", "@daily", *options.split(), "--", "true")
+    assert (result.exit_code, agent.requests) == (2, [])
+    assert "--on takes one machine; use --tag for several machines" in result.stderr
+
+
+def test_a_repeated_agent_warns_and_the_last_name_counts(cli: Any, agent: Any) -> None:
+    result = cli("add", "x", "@daily", "--agent", "two", "--agent", "one", "--", "true")
+    assert (result.exit_code, agent.jobs["x"]["tags"]) == (0, {"meshcron.host": "one"})
+    assert "--agent is repeated, and only the last name counts: one" in result.stderr
+
+
+def test_an_empty_machine_is_refused_where_it_never_worked(cli: Any) -> None:
+    """`add --agent ""` has always meant all machines. An unset variable must not pause the whole cluster."""
+    assert [cli("add", "x", "@daily", flag, "", "--", "true").exit_code for flag in ("--on", "--agent")] == [2, 0]
+    assert [cli("pause", flag, "").exit_code for flag in ("--on", "--agent")] == [2, 2]
+
+
+def test_clear_on(cli: Any, agent: Any) -> None:
+    agent.jobs["a"] = make_job("a", tags={"meshcron.host": "one", "role": "db"})
+    assert (cli("set", "a", "--clear", "on").exit_code, agent.jobs["a"]["tags"]) == (0, {"role": "db"})

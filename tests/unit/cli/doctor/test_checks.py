@@ -251,7 +251,7 @@ def test_a_job_names_a_machine_that_was_renamed(doctor, agent, settings, strande
 def test_a_pause_names_a_machine_that_was_renamed(doctor, agent):
     tags = [{"tag": tag} for tag in ("meshcron.host=nas", "meshcron.host=one", "role=web")]
     agent.will_answer("GET", "/v1/pause", Reply(200, {"tags": tags}))
-    remedy = f"{RENAMED}; otherwise: meshcron resume --agent nas"
+    remedy = f"{RENAMED}; otherwise: meshcron resume --on nas"
     assert doctor()[1]["jobs"] == ("warning", "no machine is named nas, so its pause has no effect", remedy)
 
 

@@ -493,7 +493,7 @@ def test_an_unclear_notify_is_refused(cli: Any, agent: Any, word: str) -> None:
 def test_a_child_without_machines_is_advised_to_follow_its_parent(cli: Any, agent: Any) -> None:
     agent.members = [make_member("one"), make_member("two")]
     assert "meshcron set prune --on-parent" in cli("add", "prune", "--parent", "restic", "--", "true").stderr
-    assert "meshcron set both --agent NAME" in cli("add", "both", "--parent", "a", "--parent", "b", "--", "true").stderr
+    assert "meshcron set both --on NAME" in cli("add", "both", "--parent", "a", "--parent", "b", "--", "true").stderr
 
 
 def test_a_schedule_is_not_needed_after_a_parent(cli: Any, agent: Any) -> None:

@@ -34,13 +34,14 @@ def test_for_a_time(cli: Any, agent: Any) -> None:
     assert body(agent) == {"for": 7200.0, "allow_new_jobs": True}
 
 
-def test_a_machine_is_resumed_as_it_was_paused(cli: Any, agent: Any) -> None:
-    """The suggested command has --agent, not the tag that it stands for."""
+@pytest.mark.parametrize("option", ["--on", "--agent"])
+def test_a_machine_is_resumed_as_it_was_paused(cli: Any, agent: Any, option: str) -> None:
+    """The suggested command has the typed option, not the tag that it stands for."""
     pauses(agent, [], ["meshcron.host=web1"])
     agent.will_answer(
         "POST", "/v1/pause", Reply(200, NOTHING | {"tags": [{"tag": "meshcron.host=web1", "until": None}]})
     )
-    assert cli("pause", "--agent", "web1").stdout.endswith(". To resume: meshcron resume --agent web1\n")
+    assert cli("pause", option, "web1").stdout.endswith(f". To resume: meshcron resume {option} web1\n")
 
 
 def test_machines_with_a_tag(cli: Any, agent: Any) -> None:
@@ -187,6 +188,6 @@ def test_wait_needs_one_machine_and_an_agent_that_can_drain(cli: Any, agent: Any
     """An older agent would pause the machine, and never say whether it is in use."""
     agent.will_answer("GET", "/v1/pause", Reply(200, NOTHING))
     without, old = cli("pause", "--tag", "role=web", "--wait"), cli("pause", "--agent", "nas", "--wait")
-    assert (without.exit_code, "add --agent NAME" in without.stderr) == (2, True)
+    assert (without.exit_code, "add --on NAME" in without.stderr) == (2, True)
     assert (old.exit_code, "too old for --wait" in old.stderr) == (2, True)
     assert [one for one in agent.requests if one.method == "POST"] == []

@@ -99,7 +99,7 @@ def test_add_confirms_the_machines_that_have_the_job(cli: Any, agent: Any) -> No
     agent.will_answer("POST", "/v1/jobs", Reply(201, job))
     result = cli("add", "backup", "@every 10s", "--standalone", "--", "true")
     assert result.stdout.splitlines()[1:] == [
-        "Runs on all machines (use --agent NAME for a single machine), next -",
+        "Runs on all machines (use --on NAME for a single machine), next -",
         "backup: one starts it by itself, even without the cluster",
     ]
     assert result.stderr.endswith("warning: nas is offline\n")
@@ -109,7 +109,7 @@ def test_add_confirms_the_machines_that_have_the_job(cli: Any, agent: Any) -> No
 def test_add_refuses_one(cli: Any, agent: Any) -> None:
     result = cli("add", "backup", "@daily", "--standalone", "--one", "--", "true")
     assert (result.exit_code, agent.jobs) == (2, {})
-    assert result.stderr.endswith("because the leader would choose the machine for each run. Try: --agent NAME\n")
+    assert result.stderr.endswith("because the leader would choose the machine for each run. Try: --on NAME\n")
 
 
 @pytest.mark.usefixtures("supported")
