@@ -10,7 +10,8 @@ from meshcron.domain.field_types import Field, FieldType, Group
 from meshcron.domain.job_fields import default_text, in_group
 
 PAGE = Path(__file__).parents[2] / "docs" / "job-fields.md"
-MARK = "<!-- The rest of this page is generated: scripts/manual -->\n"
+START = "<!-- Generated: scripts/manual -->\n"
+END = "<!-- End of the generated part -->\n"
 
 
 def type_name(kind: FieldType) -> str:
@@ -46,4 +47,5 @@ def page() -> str:
     for group in Group:
         lines += ["", f"## {group}", "", "| key | type | default | option | description |", "|---|---|---|---|---|"]
         lines += map(row, in_group(group))
-    return PAGE.read_text(encoding="utf-8").partition(MARK)[0] + MARK + "\n".join(lines) + "\n"
+    text = PAGE.read_text(encoding="utf-8")
+    return text[: text.index(START)] + START + "\n".join(lines) + "\n\n" + text[text.index(END) :]

@@ -1,7 +1,7 @@
 """Schedules against two oracles that share no code with us: a dumb walk over every second, and cronsim.
 
 The zones and years are those whose clocks do something odd; the jobs are made so that they meet the change. Every
-difference to cronsim has a row in DIFFERENCES (docs/schedules.md tells users about the same rows).
+difference to cronsim has a row in DIFFERENCES (core/schedule/DESIGN.md lists the same rows).
 """
 
 from __future__ import annotations
