@@ -2,8 +2,6 @@
 
 import json
 import shlex
-import shutil
-import subprocess
 
 from tests.systemd import layers
 
@@ -36,18 +34,7 @@ def layer(engine):
     """What installing the engine changes on a machine."""
 
     def build(root):
-        script = """
-            mount -t overlay overlay -o "lowerdir=$2/download:$3,upperdir=$1,workdir=$2/work" "$2/mnt"
-            mount --bind /dev "$2/mnt/dev"
-            chroot "$2/mnt" env -i PATH=/usr/sbin:/usr/bin DEBIAN_FRONTEND=noninteractive sh -c 'dpkg -i /debs/*.deb'
-        """
-        scratch = root.with_suffix(".scratch")
-        shutil.rmtree(scratch, ignore_errors=True)
-        layers.download(scratch / "download", PACKAGES[engine])
-        (scratch / "work").mkdir()
-        (scratch / "mnt").mkdir()
-        subprocess.run(["unshare", "--mount", "bash", "-ec", script, "-", root, scratch, layers.debian()], check=True)
-        shutil.rmtree(scratch)
+        layers.install(root, PACKAGES[engine])
         path, text = CONFIGURATION[engine]
         (root / path[1:]).parent.mkdir(exist_ok=True)
         (root / path[1:]).write_text(text)

@@ -63,6 +63,22 @@ def download(root, packages):
     subprocess.run([*apt, *(f"-o{name}={value}" for name, value in options.items()), "install", *packages], check=True)
 
 
+def install(root, packages):
+    """Fill a layer with what installing the Debian packages changes on a machine."""
+    script = """
+        mount -t overlay overlay -o "lowerdir=$2/download:$3,upperdir=$1,workdir=$2/work" "$2/mnt"
+        mount --bind /dev "$2/mnt/dev"
+        chroot "$2/mnt" env -i PATH=/usr/sbin:/usr/bin DEBIAN_FRONTEND=noninteractive sh -c 'dpkg -i /debs/*.deb'
+    """
+    scratch = root.with_suffix(".scratch")
+    shutil.rmtree(scratch, ignore_errors=True)
+    download(scratch / "download", packages)
+    (scratch / "work").mkdir()
+    (scratch / "mnt").mkdir()
+    subprocess.run(["unshare", "--mount", "bash", "-ec", script, "-", root, scratch, debian()], check=True)
+    shutil.rmtree(scratch)
+
+
 def requirements():
     return tomllib.loads((CHECKOUT / "pyproject.toml").read_text())["project"]["dependencies"]
 

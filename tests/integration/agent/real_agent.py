@@ -54,11 +54,12 @@ def environment(**more: str) -> dict[str, str]:
     return clean | {"PYTHONPATH": str(ROOT)} | more
 
 
-def meshcron(*words: str | Path, **variables: str) -> subprocess.CompletedProcess[str]:
+def meshcron(*words: str | Path, stdin: str | None = None, **variables: str) -> subprocess.CompletedProcess[str]:
     """Run a meshcron command and wait for it."""
     return subprocess.run(
         [sys.executable, "-m", "meshcron", *map(str, words)],
         env=environment(**variables),
+        input=stdin,
         capture_output=True,
         text=True,
         check=False,

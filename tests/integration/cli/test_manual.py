@@ -68,7 +68,7 @@ def test_a_page_works_from_top_to_bottom(page, tmp_path, monkeypatch):
             harmless = [*words[: words.index("--") + 1], "true"] if "--" in words else words
             if "--http" in harmless:
                 harmless[harmless.index("--http") + 1] = f"{agent.url}/health"
-            done = meshcron(*harmless, MESHCRON_DATA_DIR=str(agent.folder))
+            done = meshcron(*harmless, stdin="a secret", MESHCRON_DATA_DIR=str(agent.folder))
             assert done.returncode == 0, done
             if file:
                 (tmp_path / file).write_text(done.stdout)

@@ -1,0 +1,238 @@
+"""Each recipe of docs/recipes.md works as it is written. Run with `-s` to see the traffic of the second site."""
+
+import os
+import re
+import shlex
+import stat
+import time
+
+import pytest
+import yaml
+
+from tests.integration.agent.real_agent import ROOT, wait_for
+from tests.netns.network import wake_listener
+from tests.systemd import engines, layers
+from tests.systemd.clusters import INSTALL, online
+
+pytestmark = [pytest.mark.systemd, pytest.mark.named]
+
+TOOLS = ("restic", "rsync", "wireguard-tools", "wireguard-go", "libpam-systemd", "polkitd")
+
+
+def layer(name, packages):
+    return layers.cached(name, (packages, layers.debian().name), lambda root: layers.install(root, packages))
+
+
+def section(title):
+    return (ROOT / "docs/recipes.md").read_text().split(f"\n## {title}")[1].split("\n## ")[0]
+
+
+def blocks(title, language="bash"):
+    """The blocks of the recipe whose heading starts with `title`. A shell block stops at its first error."""
+    found = re.findall(rf"^```{language}\n(.*?)^```", section(title), re.MULTILINE | re.DOTALL)
+    return [f"set -e\n{block}" if language == "bash" else block for block in found]
+
+
+def named(machines, name, *extra_layers):
+    """A machine with this host name, the package and the tools."""
+    machine = machines.add(*machines.package_layers, *extra_layers, layer("recipes", TOOLS))
+    machine.run(f"echo {name} >/etc/hostname && hostname {name} && echo 127.0.1.1 {name} >>/etc/hosts")
+    return machine
+
+
+def invitation(output):
+    return re.search(r"mi1-\S+", output)[0]
+
+
+def join(member, machine):
+    machine.run(f"{INSTALL} --invite {invitation(member.run('meshcron invite'))}")
+
+
+def statuses(machine, job):
+    return [one["status"] for one in machine.json(f"meshcron history {job} --json")]
+
+
+@pytest.fixture
+def web1(machines):
+    machine = named(machines, "web1")
+    machine.run(INSTALL)
+    return machine
+
+
+def test_restic_can_restore_the_backup_and_a_failure_alerts(machines, web1):
+    [script] = blocks("Back up with restic")
+    web1.run(script.replace("https://ntfy.sh/TOPIC", machines.webhook.url), stdin="correct horse\n")
+    assert (
+        web1.run("RESTIC_PASSWORD='correct horse' restic -r /mnt/backup/restic dump latest /etc/hostname") == "web1\n"
+    )
+
+    assert web1.attempt("rm -r /mnt/backup; meshcron run backup --wait").returncode
+    wait_for(lambda: "Is there a repository" in str(machines.webhook.received()), "the alert", 60)
+
+
+def test_a_dump_has_the_data_and_survives_a_failed_one(machines):
+    """The container gets PostgreSQL from the machine's /usr, because the machines reach no registry."""
+    web1 = named(machines, "web1", layer("postgres", ("postgresql-15",)), engines.layer("podman"))
+    web1.run(f"engine=podman\n{engines.IMPORT_IMAGES}")
+    web1.run(f"systemctl stop postgresql 'postgresql@*' && install -d -o postgres /srv/dumps && {INSTALL}")
+    shared = " ".join(f"-v {path}:{path}:ro" for path in ("/usr", "/lib", "/lib64", "/etc/passwd"))
+    variables = "-e PATH=/usr/lib/postgresql/15/bin:/bin -e PGHOST=/tmp -e PGDATA=/tmp/data"
+    engines.start_container(web1, "podman", "db", options=f"{shared} {variables} -v /srv/dumps:/backup")
+    inside = "podman exec -u postgres db"
+    web1.run(f"{inside} sh -c 'initdb --no-sync && pg_ctl -l /tmp/log -o -k/tmp start && createdb shop'")
+
+    [script] = blocks("Dump a database")
+    web1.run(f"{script}meshcron run dump --wait")
+    assert web1.attempt(f"{inside} pg_ctl stop; meshcron run dump --wait").returncode
+    assert "CREATE DATABASE shop" in web1.run("cat /srv/dumps/all.sql")
+
+
+def test_the_nas_wakes_for_the_copy_and_powers_off(machines, web1):
+    """The test plays the network card of the NAS, and shortens `idle_after`."""
+    nas = named(machines, "nas")
+    join(web1, nas)
+    key = web1.run("ssh-keygen -q -N '' -f .ssh/id_ed25519 && cat .ssh/id_ed25519.pub")
+    nas.run("mkdir -p .ssh && cat >.ssh/authorized_keys && systemctl enable --now ssh", stdin=key)
+    nas.run("meshcron config set idle_after 3s")
+    web1.run(f"echo {nas.address} nas >>/etc/hosts && ssh-keyscan nas >.ssh/known_hosts && echo hello >/srv/file")
+
+    on_nas, on_web1 = blocks("Copy to a NAS")
+    nas.run(on_nas)
+    web1.run(on_web1)
+    nas.power_off()
+    wait_for(lambda: online(web1) == ["web1"], "the NAS is offline", 60)
+    with wake_listener(machines.namespace, 180) as card:
+        web1.run("meshcron run nas-copy")
+        assert bytes.fromhex(nas.mac.replace(":", "")) * 16 in card.recv(2048)
+    nas.boot()
+    wait_for(lambda: statuses(web1, "nas-copy") == ["success"], "the copy", 120)
+    wait_for(lambda: "is off" in machines.script("run", nas.name, "true").stderr, "the power-off", 120)
+    assert (nas.disk / "srv/web1/file").read_text() == "hello\n"
+
+
+REPOSITORY = """set -e
+mkdir -p /repository kernel/DEBIAN
+control() { printf 'Package: kernel\\nVersion: %s\\nArchitecture: all\\nMaintainer: a\\nDescription: b\\n' $1; }
+control 1 >kernel/DEBIAN/control && dpkg -b kernel old.deb && dpkg -i old.deb
+printf '#!/bin/sh\\n%s\\n' "$postinst" >kernel/DEBIAN/postinst && chmod 755 kernel/DEBIAN/postinst
+control 2 >kernel/DEBIAN/control && dpkg -b kernel /repository/new.deb
+cd /repository
+{ control 2; echo Filename: ./new.deb; stat -c 'Size: %s' new.deb; } >Packages
+echo SHA256: $(sha256sum <new.deb | cut -c-64) >>Packages
+echo 'deb [trusted=yes] file:/repository ./' >/etc/apt/sources.list
+"""
+"""Installs version 1 of a package, and offers version 2, which runs `$postinst`."""
+
+
+def test_all_machines_upgrade_and_only_one_reboots(machines, web1):
+    web2 = named(machines, "web2")
+    join(web1, web2)
+    web1.run(f"postinst=true\n{REPOSITORY}")
+    web2.run(f"postinst='touch /run/reboot-required'\n{REPOSITORY}")
+    boot_id = "cat /proc/sys/kernel/random/boot_id"
+    before = [machine.run(boot_id) for machine in (web1, web2)]
+
+    [script] = blocks("Install updates")
+    web1.run(f"{script}meshcron run upgrade --wait")
+    wait_for(lambda: sorted(statuses(web1, "reboot")) == ["skipped", "success"], "the reboot", 180)
+    assert web1.run(boot_id) == before[0]
+    assert web2.run(boot_id) != before[1]
+    assert [machine.run("dpkg-query -W kernel") for machine in (web1, web2)] == ["kernel\t2\n"] * 2
+
+
+ONLY_WIREGUARD = """table inet internet { chain in {
+    type filter hook input priority 0; iifname eth0 udp dport 51820 accept; iifname eth0 drop;
+}; }
+"""
+
+
+def connect_by_wireguard(pair):
+    """Afterwards nothing but the tunnel passes between the two machines."""
+    keys = [machine.run("umask 077; wg genkey | tee key | wg pubkey").strip() for machine in pair]
+    for own, other in ((0, 1), (1, 0)):
+        pair[own].run("nft -f -", stdin=ONLY_WIREGUARD)
+        pair[own].run(f"""set -e
+            mkdir /dev/net && ln -s /tun /dev/net/tun
+            systemd-run -p Type=forking wireguard-go wg0
+            wg set wg0 listen-port 51820 private-key key \
+                peer {keys[other]} endpoint {pair[other].address}:51820 allowed-ips 10.8.0.{other + 1}
+            ip address add 10.8.0.{own + 1}/24 dev wg0 && ip link set wg0 up
+        """)
+
+
+def test_a_second_site_joins_through_the_tunnel(machines, tmp_path):
+    (tmp_path / "devices").mkdir()  # the machines cannot create device nodes
+    os.mknod(tmp_path / "devices/tun", stat.S_IFCHR | 0o600, os.makedev(10, 200))
+    web1, cabin = (named(machines, name, tmp_path / "devices") for name in ("web1", "cabin"))
+    web1.run(INSTALL)
+    connect_by_wireguard((web1, cabin))
+
+    invite, on_cabin, add = blocks("Add a second site")
+    cabin.run(on_cabin.replace("scripts/install", INSTALL).replace("CODE", invitation(web1.run(invite))))
+    web1.run(f"{add}meshcron run cabin-etc --wait")
+    assert "etc/passwd" in cabin.run("tar -tzf /var/backups/etc.tar.gz")
+
+    def transferred():
+        return sum(web1.json("ip -s -j link show eth0")[0]["stats64"][way]["bytes"] for way in ("rx", "tx"))
+
+    time.sleep(10)
+    start, before = time.monotonic(), transferred()
+    time.sleep(30)
+    measured = (transferred() - before) / (time.monotonic() - start) / 1000
+    print(f"idle traffic: {measured:.1f} kB/s")
+    assert measured == pytest.approx(int(re.search(r"(\d+) kB/s", section("Add a second site"))[1]), rel=0.25)
+
+
+def test_each_tailscale_login_gets_its_role(web1):
+    [script] = blocks("Sign in through Tailscale")
+    web1.run(script.replace("tailscale serve", "true"))
+
+    def status(login, request):
+        headers = {"Host": "web1.example.ts.net", "Origin": "https://web1.example.ts.net", "X-Forwarded-Proto": "https"}
+        headers |= {"X-Forwarded-For": "100.64.0.7", "Tailscale-User-Login": login}
+        options = " ".join(f"-H '{name}: {value}'" for name, value in headers.items())
+        return int(web1.run(f"curl -s -o /dev/null -w '%{{http_code}}' {options} 127.0.0.1:8080{request}"))
+
+    web1.run("meshcron add hello @manually --one -- true")
+    assert status("bob@example.org", "/v1/jobs") == 200
+    assert status("bob@example.org", "/v1/jobs/hello -X DELETE") == 403
+    assert status("alice@example.org", "/v1/jobs/hello -X DELETE") == 200
+    assert status("alice@example.org", "/ui/settings") == 200
+    assert status("carol@example.org", "/v1/jobs") == 403
+    assert status("", "/v1/jobs") == 401
+
+
+def test_the_requests_of_home_assistant_read_and_run_the_job(machines, web1):
+    assistant = machines.add()
+    assistant.run(f"echo {web1.address} web1 >>/etc/hosts")
+    web1.run("meshcron add backup @daily --one -- true")
+    [script], [text] = blocks("Add a sensor"), blocks("Add a sensor", "yaml")
+    token = web1.run(script).split()[-1]
+    configuration = yaml.safe_load(text.replace("!secret meshcron", f"Bearer {token}"))
+    [sensor], [button] = configuration["sensor"], configuration["template"][0]["button"]
+    command = configuration["rest_command"][button["press"][0]["action"].removeprefix("rest_command.")]
+
+    def send(method, url, headers):
+        return assistant.json(f"curl -sSf -X {method.upper()} -H 'Authorization: {headers['Authorization']}' {url}")
+
+    def read():
+        return send("get", sensor["resource"], sensor["headers"])
+
+    field = re.search(r"value_json\.(\w+)", sensor["value_template"])[1]
+    wait_for(lambda: not web1.attempt("meshcron show backup").returncode, "the leader", 30)
+    assert read()[field] == ""
+    send(**command)
+    wait_for(lambda: read()[field] == "success", "the run", 30)
+    assert all(read()[name] for name in sensor["json_attributes"])
+
+
+def test_a_user_service_runs_jobs_and_starts_at_boot(machines):
+    machine = machines.add(layer("recipes", TOOLS))
+    machine.run("useradd -m -s /bin/bash alice && cp -r /src ~alice/src && chown -R alice ~alice")
+    [script] = blocks("Run a user service")
+    assert "(alice)" in machine.run(f"su -l alice -c {shlex.quote(f'cd src; {script}')}", timeout=300)
+
+    machine.boot()
+    again = "setpriv --reuid alice --reset-env ~alice/.local/bin/meshcron run hello --wait"  # without a login
+    wait_for(lambda: "(alice)" in machine.attempt(again).stdout, "the service", 60)
+    machine.run("test -f ~alice/.local/state/meshcron/local.token")
