@@ -26,6 +26,7 @@ from meshcron.web.static_files import StaticFileHandler
 ROUTES = (
     Route("/", HomeHandler),
     Route("/ui", overview.OverviewPage),
+    Route("/ui/upcoming", overview.UpcomingPage),
     Route("/ui/jobs", jobs.JobsPage),
     Route("/ui/jobs/{name}", job.JobPage),
     Route("/ui/jobs/{name}/edit", edit.EditJob),

@@ -43,6 +43,7 @@ def pages(cluster: DemoCluster) -> dict[str, str]:
 
     return {
         "overview": "/ui/",
+        "upcoming": "/ui/upcoming",
         "jobs": "/ui/jobs",
         "job": "/ui/jobs/photos-to-usb",
         "job-chain": "/ui/jobs/restic-backup",

@@ -38,6 +38,7 @@ def test_a_chain_from_its_runs_to_its_deletion(page, agent):
     expect(page).to_have_url(dump)
     for name in ("upload", "dump"):
         page.goto(f"{agent.url}/ui/jobs/{name}")
+        page.locator("summary", has_text="More").click()
         press(page, "Delete")
         expect(page.get_by_role("heading", level=1)).to_have_text(f"Delete the job {name}?")
         press(page, "Delete")
@@ -79,6 +80,30 @@ def test_inviting_and_pausing_a_machine(page, agent):
         agent.call("DELETE", "/v1/jobs/skipped-here")
         press(page, "Resume")
     assert agent.call("GET", "/v1/pause")["tags"] == []
+
+
+@without_script
+def test_editing_the_tags_of_a_machine(page, agent):
+    page.goto(f"{agent.url}/ui/machines")
+    page.locator(".machines .name a").click()
+    page.get_by_label("Add or change tags").fill("room='first floor' disk=ssd")
+    press(page, "Set tags")
+    press(page, "Remove the tag disk")
+    assert agent.call("GET", "/v1/members")[0]["assigned_tags"] == {"room": "first floor"}
+    press(page, "Remove the tag room")
+    expect(page.locator(".tags")).not_to_contain_text("room")
+
+
+@without_script
+def test_enter_in_the_menu_of_a_job_pauses_it(page, agent):
+    agent.add("resting", "true")
+    page.goto(f"{agent.url}/ui/jobs/resting")
+    for name in ("More", "Pause"):
+        page.locator("summary", has_text=name).click()
+    page.get_by_label("Until").press("Enter")
+    expect(page.locator(".notice")).to_contain_text("This job is paused")
+    assert agent.executions("resting") == []
+    agent.call("DELETE", "/v1/jobs/resting")
 
 
 def test_on_a_phone(chromium):

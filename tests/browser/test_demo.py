@@ -35,7 +35,7 @@ def names(page: Page) -> list[str]:
 def test_from_the_counts_to_the_timeline(chromium: Browser, url: str) -> None:
     with signed_in(chromium, url, viewport=PHONE) as page:
         expect(page.locator(".tiles a")).to_have_text(
-            ["2 failing", "1 missed", "2 running", "3 waiting", "27 OK", "1 acknowledged", "4 of 5 machines online"]
+            ["2 failing", "1 missed", "3 waiting", "27 OK", "1 acknowledged", "4 of 5 machines online"]
         )
         expect(page.locator("#timeline [aria-current]")).to_have_text("24 hours")
         expect(page.locator("#timeline li")).to_have_count(15)
@@ -78,11 +78,23 @@ def test_sort_group_and_select(chromium: Browser, url: str, cluster: DemoCluster
 def test_enter_in_the_pause_menu_does_not_run_the_job(chromium: Browser, url: str, cluster: DemoCluster) -> None:
     with signed_in(chromium, url) as page:
         page.goto("/ui/jobs/fstrim")
+        page.locator("summary", has_text="More").click()
         page.locator("summary", has_text="Pause").click()
         with page.expect_navigation():
             page.get_by_label("Until").press("Enter")
     assert [type(command) for command, _ in cluster.commands] == [PutJob]
     assert cluster.views["fstrim"].job.paused_until == INDEFINITE_US
+
+
+def test_import_proposes_the_zone_of_the_browser_once(chromium: Browser, url: str) -> None:
+    with signed_in(chromium, url, timezone_id="Asia/Tokyo") as page:
+        page.goto("/ui/import")
+        expect(page.get_by_label("Time zone")).to_have_value("Asia/Tokyo")
+        page.get_by_label("Time zone").fill("")
+        page.get_by_role("textbox", name="Crontab").fill("0 3 * * * true")
+        with page.expect_navigation():
+            page.get_by_role("button", name="Show the plan").click()
+        expect(page.get_by_label("Time zone")).to_have_value("")
 
 
 @pytest.mark.parametrize(("width", "scheme"), [(1280, "light"), (390, "dark")])

@@ -34,7 +34,7 @@ def renewed(page: Page, text: str) -> None:
 
 def test_from_the_failure_to_its_log(page: Page) -> None:
     """Woken at night: the headline, the reason, the log, and once more."""
-    expect(page.get_by_role("heading", level=1)).to_have_text("1 job needs attention.")
+    expect(page.get_by_role("heading", level=1)).to_have_text("Needs attention")
     expect(page.locator(".need pre")).to_have_text("copying <script>alert(1)</script><img src=x onerror=alert(2)>")
     page.get_by_role("link", name="View output").click()
     expect(page.locator(".log li:last-child")).to_contain_text("<script>alert(1)</script>")
@@ -94,12 +94,11 @@ def test_switch_off_and_on(page: Page) -> None:
     off = page.locator(".filters a", has_text="Disabled")
     expect(off).to_have_text("Disabled 2")
     off.click()
-    page.get_by_role("link", name="good").click()
-    page.get_by_role("button", name="Enable").click()
-    expect(page.get_by_role("button", name="Disable")).to_be_visible()
-    page.goto(re.sub("/ui/.*", "/ui/jobs/long", page.url))
-    page.get_by_role("button", name="Enable").click()
-    expect(page.get_by_role("button", name="Disable")).to_be_visible()
+    for name in ("good", "long"):
+        page.goto(re.sub("/ui/.*", f"/ui/jobs/{name}", page.url))
+        page.locator("summary", has_text="More").click()
+        page.get_by_role("button", name="Enable").click()
+        expect(page.get_by_text("This job is disabled")).to_have_count(0)
 
 
 def test_make_a_job_and_change_it(page: Page, with_script: bool) -> None:

@@ -16,6 +16,7 @@ from meshcron.service.actions.monitors import replace_ping_url
 from meshcron.service.actions.pauses import pause_job
 from meshcron.service.actions.runs import allowed_machines, run_job
 from meshcron.service.job_metadata import is_managed
+from meshcron.service.reads.absences import absences
 from meshcron.service.reads.chains import chain_of
 from meshcron.service.schema import fields, forms
 from meshcron.service.seen import seen_missed, seen_of
@@ -73,6 +74,7 @@ class JobPage(Page):
             notes_shown=NOTES_SHOWN,
             seen=seen_of(attributes),
             missed=missed,
+            absent=await absences(service, job, missed.reason, missed.agents, missed.due_us) if missed else [],
             seen_missed=missed and seen_missed(job, missed.due_us),
             where=where,
             job_summary=job_summary,

@@ -2,21 +2,25 @@
 
 from __future__ import annotations
 
+import shlex
 from typing import ClassVar, NamedTuple
 
 from meshcron.domain.model import Job, has_tags, without_counts
-from meshcron.errors import NotFound
+from meshcron.errors import Conflict, InvalidRequest, NotFound
 from meshcron.pacing import paced
 from meshcron.service.actions.pauses import pause_schedules, resume_schedules
 from meshcron.service.cluster_views import MemberView
+from meshcron.service.schema import fields
 from meshcron.service.sources import JobAttributes
 from meshcron.service.standalone import MachineNotes, Note
 from meshcron.service.timeline import RunSummary, run_of
+from meshcron.text import values
 from meshcron.web.job_status import NOTED
 from meshcron.web.page import Page, unknown_action
 from meshcron.web.pages.history import Filter, RunSearch
 from meshcron.web.pages.machines import host_tag, machine_states, pauses_of
 from meshcron.web.widgets import links, where
+from meshcron.web.widgets.form_fields import FormFields
 from meshcron.web.widgets.text import end_of_pause, schedule_words
 
 JOBS_SHOWN = 100
@@ -42,6 +46,9 @@ class MachinePage(Page):
     HERE = "Machines"
 
     async def get(self, name: str) -> None:
+        await self._show(name, FormFields({"tags": ""}, {}))
+
+    async def _show(self, name: str, form: FormFields) -> None:
         service, now_us, member = self.context.service, self.context.wall_clock_us(), self._member(name)
         attributes = host_tag(member) | member.facts
         matching = [
@@ -55,6 +62,7 @@ class MachinePage(Page):
             "machine.html",
             name,
             member=member,
+            form=form,
             own_tag=_own_tag(member),
             is_waking=bool(self.query.text("waking")),
             pauses=[*filter(None, service.pauses()[:1]), *pauses_of(service, member, now_us)],
@@ -66,7 +74,7 @@ class MachinePage(Page):
         )
 
     async def post(self, name: str) -> None:
-        """Wakes, pauses or resumes the machine, or removes it after confirmation."""
+        """Wakes, pauses or resumes the machine, changes its tags, or removes it after confirmation."""
         service, form, member = self.context.service, self.form(), self._member(name)
         match form.get("do"):
             case "wake":
@@ -78,6 +86,15 @@ class MachinePage(Page):
                 self.go(links.machine_url(name))
             case "resume":
                 await resume_schedules(service, self.caller, tag=_own_tag(member))
+                self.go(links.machine_url(name))
+            case "tag":
+                self.check_role("admin")
+                await self._set_tags(name, form.get("tags", ""))
+            case "untag":
+                self.check_role("admin")
+                await self.context.members.assign_tags(
+                    self.caller, name, fields.tag_changes({form.get("key", ""): None})
+                )
                 self.go(links.machine_url(name))
             case "ask-remove":
                 self.check_role("admin")
@@ -96,6 +113,16 @@ class MachinePage(Page):
             case _:
                 raise unknown_action()
 
+    async def _set_tags(self, name: str, typed: str) -> None:
+        """After an error, the form keeps its text."""
+        try:
+            await self.context.members.assign_tags(self.caller, name, _tag_changes(typed))
+        except (InvalidRequest, Conflict) as error:
+            self.set_status(self.context.refusal(error, self.request.headers).status)
+            await self._show(name, FormFields({"tags": typed}, {"tags": error}))
+        else:
+            self.go(links.machine_url(name))
+
     def _member(self, name: str) -> MemberView:
         found = next((one for one in self.context.service.cluster.member_views() if one.name == name), None)
         if found is None:
@@ -109,6 +136,19 @@ class MachinePage(Page):
         last = job_cache.resolved(run_of(job_cache.whole_run(newest, machine), now_us), job.name) if newest else None
         note = next((one for one in notes.of(attributes.uid) if one.machine == machine and one.kind in NOTED), None)
         return MachineJob(job, schedule_words(job_cache.ahead(job, 0).words, job), where.wanted(job), last, note)
+
+
+def _tag_changes(typed: str) -> dict[str, str | None]:
+    """Parses `role=web room='first floor'`, like the arguments of `meshcron tag`. Raises InvalidRequest."""
+    try:
+        pairs = shlex.split(typed)
+    except ValueError:
+        raise InvalidRequest("tags", "a quote or backslash is incomplete", 'room="first floor"') from None
+    if not pairs:
+        raise InvalidRequest("tags", "enter at least one tag", "role=web")
+    if any(pair.endswith(",") for pair in pairs):
+        raise InvalidRequest("tags", "separate tags with spaces, not commas", "role=web zone=a")
+    return fields.tag_changes(values.tags("tags", pairs))
 
 
 def _own_tag(member: MemberView) -> str:

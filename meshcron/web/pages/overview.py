@@ -1,4 +1,7 @@
-"""The Overview page: counts by status, what needs attention and why, running and upcoming jobs, and the timeline."""
+"""The Overview page: counts by status, what needs attention and why, running and upcoming jobs, and the timeline.
+
+Also the full list of upcoming jobs.
+"""
 
 from __future__ import annotations
 
@@ -19,6 +22,7 @@ from meshcron.service.cluster_views import ALIVE, FAILED
 from meshcron.service.job_cache import JobCache
 from meshcron.service.last_success import LastSuccess, last_success
 from meshcron.service.missed_run import MissedRun
+from meshcron.service.reads.absences import Absence, absences
 from meshcron.service.reads.upcoming import Tick, next_ticks
 from meshcron.service.sources import JobAttributes
 from meshcron.service.timeline import RunSummary, run_of, usual_us
@@ -27,13 +31,16 @@ from meshcron.web.page import STATE_HEADER, Page, unknown_action
 from meshcron.web.timeline import RANGES, Timeline
 from meshcron.web.widgets import links, where
 from meshcron.web.widgets.markup import Markup
-from meshcron.web.widgets.text import end_of_pause
+from meshcron.web.widgets.text import end_of_pause, schedule_words
 
 FAILING_MAX = 10
 """How many failing jobs, and how many that missed a run, are shown in detail. A link leads to the others."""
 
 LISTED_MAX = 5
 """The length of the other lists: jobs that cannot run, that wait, that are running and that are upcoming."""
+
+UPCOMING_MAX = 200
+"""How many jobs the Upcoming page lists. Jobs, sorted by the next run, has the others."""
 
 FAILURES_READ_MAX = 200
 """How many failed executions of each status are read to find recovered jobs."""
@@ -72,6 +79,15 @@ class Running(Struct, frozen=True):
     """Its machine is offline, so nobody knows whether it is still running."""
 
 
+class Due(Struct, frozen=True):
+    """A job on the Upcoming page."""
+
+    at_us: int
+    job: Job
+    schedule: str
+    children: Sequence[str]
+
+
 class JobsSummary(Struct, frozen=True, kw_only=True):
     """The page's data about jobs. It is the same for all users."""
 
@@ -81,7 +97,7 @@ class JobsSummary(Struct, frozen=True, kw_only=True):
     counts: Mapping[str, int]
     """The number of jobs in each of GROUPS."""
     failing: Sequence[Failing]
-    missing: Sequence[tuple[JobAttributes, MissedRun, LastSuccess]]
+    missing: Sequence[tuple[JobAttributes, MissedRun, LastSuccess, Sequence[Absence]]]
     """The jobs that need attention only because of a missed run, each with its last success on that machine."""
     blocked: Mapping[str, Sequence[Blocked]]
     recovered: Sequence[str]
@@ -151,7 +167,7 @@ class OverviewPage(Page):
         state, now_us, jobs = self.made_of, times.now_us, job_cache.jobs()
         statuses = Statuses(job_cache, now_us)
         failing = [self._failing(one, now_us) for one in job_cache.failing()[:FAILING_MAX]]
-        missing = [self._missing(one) for one in job_cache.missing()[:FAILING_MAX]]
+        missed = [(one, job_cache.missed()[one.uid]) for one in job_cache.missing()[:FAILING_MAX]]
         running = [one for one in service.open_executions() if one.status is Status.RUNNING]
         running.sort(key=lambda one: (one.node_id not in statuses.offline, one.started_wall_us))
         shown = [self._running(one, statuses, now_us) for one in running[:LISTED_MAX]]
@@ -165,6 +181,7 @@ class OverviewPage(Page):
             for group in ("unrunnable", "no_report", "late")
             if counts[group]
         }
+        missing = [await self._missing(one, run) for one, run in missed]
         upcoming, hides_frequent = await _upcoming(job_cache, now_us)
         recovered = await self._recovered(now_us)
         timeline = Timeline(job_cache, times, by_uid, statuses.stalled_runs)
@@ -192,10 +209,12 @@ class OverviewPage(Page):
         found = last_success(self.context.service, attributes, run.decisive_part.agent, run.run_id, run.due_us)
         return Failing(attributes, run, found, missed)
 
-    def _missing(self, attributes: JobAttributes) -> tuple[JobAttributes, MissedRun, LastSuccess]:
-        run = self.job_cache.missed()[attributes.uid]
-        machine = next(iter(run.agents), "")
-        return attributes, run, last_success(self.context.service, attributes, machine, run.run_id, run.due_us)
+    async def _missing(
+        self, attributes: JobAttributes, run: MissedRun
+    ) -> tuple[JobAttributes, MissedRun, LastSuccess, Sequence[Absence]]:
+        service = self.context.service
+        last = last_success(service, attributes, next(iter(run.agents), ""), run.run_id, run.due_us)
+        return attributes, run, last, await absences(service, attributes.job, run.reason, run.agents, run.due_us)
 
     def _blocked(self, attributes: JobAttributes, status: JobStatus, now_us: int) -> Blocked:
         service = self.context.service
@@ -227,6 +246,32 @@ class OverviewPage(Page):
                 ):
                     names.add(found.job.name)
         return names
+
+
+class UpcomingPage(Page):
+    """`/ui/upcoming`."""
+
+    NEEDS: ClassVar = {"GET": "viewer"}
+    HERE = "Overview"
+
+    async def get(self) -> None:
+        """Lists each job once, so that one that runs every second does not hide the others."""
+        service, job_cache, now_us = self.context.service, self.job_cache, self.context.wall_clock_us()
+        ticks = await next_ticks(job_cache, now_us, now_us + DAY_US, UPCOMING_MAX + 1, same_job_max=1)
+        rows = []
+        async for tick in paced(ticks[:UPCOMING_MAX]):
+            if view := service.catalog.job_view(tick.name):  # it may have been deleted meanwhile
+                schedule = schedule_words(job_cache.ahead(view.job, 0).words, view.job)
+                children = [one.job.name for one in service.jobs(view.dependents) if not one.job.disabled]
+                rows.append(Due(tick.at_us, view.job, schedule, children))
+        self.show_page(
+            "upcoming.html",
+            "Upcoming",
+            rows=rows,
+            has_more=len(ticks) > UPCOMING_MAX,
+            why_not=service.cluster.why_not_ready(),
+            where=where,
+        )
 
 
 async def _upcoming(job_cache: JobCache, now_us: int) -> tuple[list[Tick], bool]:

@@ -17,6 +17,7 @@ from meshcron.domain.results import FAILURES
 from meshcron.errors import Conflict, NoLeader
 from meshcron.service.actions.runs import kill_run, run_job
 from meshcron.service.last_success import last_success
+from meshcron.service.reads.absences import absences
 from meshcron.service.reads.chains import chain_of, related_runs, triggered_by
 from meshcron.service.reads.executions import definition_of, is_over, read_output
 from meshcron.service.timeline import RunSummary, run_of, usual_us
@@ -82,6 +83,8 @@ class RunPage(Page):
         execution = next(one for one in executions if one.public_id == part.id)
         offline, usual = service.offline(), usual_us(others)
         state = states.of_run(run.status, run.parts, offline)
+        is_skipped, machines = part.status == "skipped", [part.agent] if part.agent else []
+        last_us = max(execution.scheduled_wall_us, execution.until_wall_us)
         self.show_page(
             "run.html",
             name,
@@ -89,6 +92,9 @@ class RunPage(Page):
             run=run,
             state=state,
             outcome=_outcome(run, state, usual, times),
+            absent=await absences(service, view.job, execution.reason, machines, last_us)
+            if view and is_skipped
+            else [],
             part=part,
             execution=execution,
             offline_ids=offline,

@@ -104,6 +104,10 @@ document.addEventListener('click', event => {
   for (const menu of $$('.menu[open]')) if (!menu.contains(event.target)) menu.open = false;
 });
 
+// ---- Import: propose the browser's time zone, unless the agent has a default.
+const zoneInput = $('[data-browser-zone]'), zone = zoneInput && Intl.DateTimeFormat().resolvedOptions().timeZone;
+if (zone && !zoneInput.value && !/^(Etc\/)?(UTC|Unknown)$/.test(zone)) zoneInput.value = zone;
+
 // ---- Jobs: "Select all", and the number of selected jobs.
 document.documentElement.classList.add('script');
 document.addEventListener('change', event => {

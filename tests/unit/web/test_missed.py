@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
-from meshcron.domain.constants import HOUR_US
+from meshcron.domain.constants import HOUR_US, MINUTE_US
 from meshcron.domain.model import Status
+from meshcron.service.cluster_views import FAILED
+from meshcron.web.widgets.text import Times
 from tests.unit.api.samples import run
 from tests.unit.web.reading import last_cell, page, words
 
@@ -48,8 +51,7 @@ def test_every_page_shows_a_missed_run(admin, cluster, reason, text):
     miss(cluster, reason=reason)
     overview = page(admin, "/ui/")
     assert "<title>(1) Overview" in overview
-    assert "0 failing 1 missed 0 running 0 waiting 0 OK" in words(overview)
-    assert "1 job needs attention." in words(overview)
+    assert words(overview).startswith("1 missed 2 of 2 machines online Needs attention")
     assert "Last success on nas: never." in words(overview)
     for path in ("/ui/", "/ui/jobs/backup"):
         assert "missed a run 1 h ago on nas" in words(page(admin, path))
@@ -63,6 +65,47 @@ def test_every_page_shows_a_missed_run(admin, cluster, reason, text):
         "reason": reason,
         "acknowledged": False,
     }
+
+
+def succeed(cluster, name, agent, *minutes):
+    """Runs at these minutes after the missed one. Returns how the pages show the times."""
+    times = [cluster.wall_us - HOUR_US + minute * MINUTE_US for minute in minutes]
+    for at_us in times:
+        when = {"scheduled_wall_us": at_us, "started_wall_us": at_us, "finished_wall_us": at_us + 1}
+        cluster.add_execution(name, Status.SUCCESS, run_id=f"{name}{agent}{at_us}", agent=agent, **when)
+    return [Times(cluster.wall_us).recent(at_us) for at_us in times]
+
+
+@pytest.mark.parametrize(
+    ("reason", "text"),
+    [
+        (DEADLINE, "nas went offline after {nas[1]} and was back by {nas[2]}."),
+        ("missed: nobody could run it in time", "It still started a job at {pi[0]}, and did so again by {pi[1]}."),
+    ],
+)
+def test_the_runs_around_it_tell_when_the_outage_was(admin, cluster, reason, text):
+    """A standalone job proves nothing, because it also runs on a machine that is cut off."""
+    miss(cluster, reason=reason)
+    cluster.add_job("other")
+    cluster.add_job("own", standalone=True)
+    succeed(cluster, "own", "nas", -1, 1)
+    nas, pi = succeed(cluster, "other", "nas", -30, -20, *range(17, 59)), succeed(cluster, "other", "pi", -5, 5)
+    for path in ("/ui/", "/ui/jobs/backup", "/ui/runs/r2"):
+        assert text.format(nas=nas, pi=pi) in words(page(admin, path)), path
+
+
+def test_an_outage_without_evidence_gets_no_times(admin, cluster):
+    miss(cluster)
+    assert "went offline" not in words(page(admin, "/ui/jobs/backup"))
+
+
+@pytest.mark.parametrize(("silent_minutes", "is_same_outage"), [(70, True), (50, False)])
+def test_a_machine_that_is_still_offline(admin, cluster, monkeypatch, silent_minutes, is_same_outage):
+    miss(cluster)
+    nas = replace(cluster.member_views()[1], name="nas", status=FAILED, silent_us=silent_minutes * MINUTE_US)
+    monkeypatch.setattr(cluster, "member_views", lambda: [nas])
+    since = Times(cluster.wall_us).recent(cluster.wall_us - nas.silent_us)
+    assert (f"nas has been offline since {since}." in words(page(admin, "/ui/jobs/backup"))) == is_same_outage
 
 
 def test_it_is_acknowledged_until_the_next_one(admin, cluster):

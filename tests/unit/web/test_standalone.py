@@ -34,7 +34,7 @@ def test_silence_is_neither_a_success_nor_a_failure(admin, cluster):
     assert last_cell(admin, "?status=no_report").startswith("no report from two since ")
     assert all("No job matches" in page(admin, f"/ui/jobs?status={group}") for group in ("ok", "failed"))
     overview = page(admin, "/ui/")
-    assert "1 job was not reported." in words(overview)
+    assert "1 not reported" in words(overview)
     assert "backup may have run: no report from two since" in words(overview)
     assert '<rect class="stalled"' in overview
     assert "No report from two since" in words(page(admin, "/ui/jobs/backup"))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from html import unescape
 
 import pytest
 from msgspec.structs import replace
@@ -123,7 +124,7 @@ def test_a_machine_shows_its_jobs_runs_and_tags(admin, cluster):
     first, second = (words(page(admin, f"/ui/machines/{name}")) for name in ("agent1", "agent2"))
     assert ("everywhere OK" in first, "failed" in first, "pinned" in first) == (True, False, False)
     assert ("everywhere failed exit 11" in second, "pinned" in second, "other" in second) == (True, True, False)
-    assert "Tags role= web meshcron.os= linux built-in" in second
+    assert "Tags role= web configuration meshcron.os= linux built-in" in second
     assert 'href="http://10.0.0.2:8080/ui/"' in page(admin, "/ui/machines/agent2")
     assert admin.get("/ui/machines/gone").status == 404
 
@@ -179,3 +180,30 @@ def test_a_wrong_clock_does_not_change_the_uptime(cluster):
     member = cluster.member_views()[0]
     fast = replace(member, clock_skew_ms=300_000, condition=replace(member.condition, started_wall_us=301_000_000))
     assert fast.uptime_us(61_000_000) == 60_000_000
+
+
+@pytest.mark.parametrize(
+    ("typed", "error"),
+    [
+        ("web", "Try: web=web"),
+        (" ", "Enter at least one tag"),
+        ("a=1, b=2", "not commas"),
+        ("a='1", "quote or backslash"),
+        ("meshcron.os=x", "reserved for built-in tags"),
+        ("role=web:2", "cannot be selected by a job"),
+    ],
+)
+def test_wrong_tags_stay_in_the_form(admin, cluster, typed, error):
+    response = admin.send("/ui/machines/agent1", do="tag", tags=typed)
+    html = unescape(response.body.decode())
+    assert (response.status, cluster.commands) == (400, [])
+    assert error in html
+    assert f'value="{typed}"' in html
+
+
+def test_only_an_admin_changes_tags(visit, cluster):
+    editor = visit().sign_in("editor")
+    assert "Set tags" not in page(editor, "/ui/machines/agent1")
+    for action in ("tag", "untag"):
+        assert editor.send("/ui/machines/agent1", do=action, tags="a=1", key="a").status == 403
+    assert cluster.commands == []

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from meshcron.domain.constants import DAY_US, HOUR_US, MINUTE_US, SECOND_US
 from meshcron.domain.model import Status
+from meshcron.web.pages import overview
 from tests.unit.api.api_fake import NOW_US
 from tests.unit.web.reading import fail, listed, page, text, words
 
@@ -40,7 +41,7 @@ def ran(cluster, name, *ages_us, status=Status.SUCCESS):
 
 
 def test_each_count_links_to_exactly_its_jobs(admin, cluster):
-    """A killed run is no success, and a failing job that runs again is both failing and running."""
+    """A killed run is no success, and a failing job that runs again is still failing."""
     ran(cluster, "good", HOUR_US)
     ran(cluster, "killed", HOUR_US, status=Status.KILLED)
     fail(cluster, "acknowledged")
@@ -55,13 +56,35 @@ def test_each_count_links_to_exactly_its_jobs(admin, cluster):
     assert {label: listed(admin, url) for label, url in links.items()} == {
         "1 failing": ["again"],
         "1 cannot run": ["typo"],
-        "1 running": ["again"],
         "1 waiting": ["locked"],
         "1 OK": ["good"],
         "1 acknowledged": ["acknowledged"],
     }
     assert "7 jobs , including 1 killed , 1 not run yet ." in words(page(admin, "/ui/"))
     assert "locked is waiting: lock db is held by again on agent1" in words(page(admin, "/ui/"))
+
+
+def test_a_healthy_cluster_shows_no_zeros(admin, cluster):
+    ran(cluster, "good", HOUR_US)
+    assert list(tiles(admin)) == ["1 OK", "2 of 2 machines online"]
+
+
+def test_upcoming_lists_each_job_of_the_next_day_once(admin, cluster, monkeypatch):
+    for name, schedule, in_us in [
+        ("nightly", "0 23 * * *", 23 * HOUR_US),
+        ("often", "@every 1s", SECOND_US),
+        ("later", "0 1 2 * *", 25 * HOUR_US),
+    ]:
+        cluster.add_job(name, schedule=schedule)
+        cluster.views[name] = replace(cluster.views[name], next_wall_us=NOW_US + in_us)
+    cluster.add_job("off", disabled=True)
+    assert 'href="/ui/upcoming"' in page(admin, "/ui/")
+    names = r'<td class="name">\s*<a href="/ui/jobs/([^"]*)"'
+    assert re.findall(names, page(admin, "/ui/upcoming")) == ["often", "nightly"]
+    assert "sort=next" not in page(admin, "/ui/upcoming")
+    monkeypatch.setattr(overview, "UPCOMING_MAX", 1)
+    assert re.findall(names, page(admin, "/ui/upcoming")) == ["often"]
+    assert "sort=next" in page(admin, "/ui/upcoming")
 
 
 def test_an_offline_machine_is_on_every_page(admin, cluster):
@@ -72,7 +95,7 @@ def test_an_offline_machine_is_on_every_page(admin, cluster):
     cluster.failed = {"agent3"}
     assert header(admin) == "1 machine offline"
     shown = words(page(admin, "/ui/"))
-    assert "2 of 3 machines online 1 machine is offline. 1 job" in shown
+    assert "2 of 3 machines online Warnings 1 job" in shown
     assert "The cluster stops if it loses another voting machine. agent3 is offline" in shown
 
 
@@ -88,10 +111,10 @@ def test_a_run_on_an_offline_machine_does_not_look_running(admin, cluster):
     cluster.add_job("backup")
     times = dict.fromkeys(("scheduled_wall_us", "started_wall_us"), NOW_US - MINUTE_US)
     cluster.add_execution("backup", Status.RUNNING, node_id="node-2", agent="agent2", **times)
-    assert {"1 running", "0 waiting"} <= tiles(admin).keys()
+    assert (listed(admin, "/ui/jobs?status=running"), "1 waiting" in tiles(admin)) == (["backup"], False)
     assert '<rect class="run"' in timeline(admin)
     cluster.failed = {"agent2"}
-    assert {"0 running", "1 waiting"} <= tiles(admin).keys()
+    assert (listed(admin, "/ui/jobs?status=running"), "1 waiting" in tiles(admin)) == ([], True)
     assert "State unknown: the machine is offline." in page(admin, "/ui/")
     assert "agent2 went offline" in page(admin, "/ui/jobs")
     for path in ("/ui/", "/ui/jobs"):
