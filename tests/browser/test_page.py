@@ -34,7 +34,7 @@ def renewed(page: Page, text: str) -> None:
 
 def test_from_the_failure_to_its_log(page: Page) -> None:
     """Woken at night: the headline, the reason, the log, and once more."""
-    expect(page.get_by_role("heading", level=1)).to_have_text("Needs attention")
+    expect(page.get_by_role("heading", level=1)).to_have_text("A job needs attention.")
     expect(page.locator(".need pre")).to_have_text("copying <script>alert(1)</script><img src=x onerror=alert(2)>")
     page.get_by_role("link", name="View output").click()
     expect(page.locator(".log li:last-child")).to_contain_text("<script>alert(1)</script>")

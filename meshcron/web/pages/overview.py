@@ -42,6 +42,9 @@ LISTED_MAX = 5
 UPCOMING_MAX = 200
 """How many jobs the Upcoming page lists. Jobs, sorted by the next run, has the others."""
 
+FOLLOWERS_MAX = 20
+"""How many dependent jobs it names for each. The job's page has the chain."""
+
 FAILURES_READ_MAX = 200
 """How many failed executions of each status are read to find recovered jobs."""
 
@@ -85,7 +88,8 @@ class Due(Struct, frozen=True):
     at_us: int
     job: Job
     schedule: str
-    children: Sequence[str]
+    followers: Sequence[str]
+    """Its enabled children, their children, and so on."""
 
 
 class JobsSummary(Struct, frozen=True, kw_only=True):
@@ -262,8 +266,7 @@ class UpcomingPage(Page):
         async for tick in paced(ticks[:UPCOMING_MAX]):
             if view := service.catalog.job_view(tick.name):  # it may have been deleted meanwhile
                 schedule = schedule_words(job_cache.ahead(view.job, 0).words, view.job)
-                children = [one.job.name for one in service.jobs(view.dependents) if not one.job.disabled]
-                rows.append(Due(tick.at_us, view.job, schedule, children))
+                rows.append(Due(tick.at_us, view.job, schedule, self._followers(view.dependents)))
         self.show_page(
             "upcoming.html",
             "Upcoming",
@@ -272,6 +275,15 @@ class UpcomingPage(Page):
             why_not=service.cluster.why_not_ready(),
             where=where,
         )
+
+    def _followers(self, children: Sequence[str]) -> list[str]:
+        found, waiting = list[str](), list(children)
+        while waiting and len(found) < FOLLOWERS_MAX:
+            view = self.context.service.catalog.job_view(waiting.pop(0))
+            if view and not view.job.disabled and view.job.name not in found:
+                found.append(view.job.name)
+                waiting += view.dependents
+        return found
 
 
 async def _upcoming(job_cache: JobCache, now_us: int) -> tuple[list[Tick], bool]:

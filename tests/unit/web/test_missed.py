@@ -51,7 +51,7 @@ def test_every_page_shows_a_missed_run(admin, cluster, reason, text):
     miss(cluster, reason=reason)
     overview = page(admin, "/ui/")
     assert "<title>(1) Overview" in overview
-    assert words(overview).startswith("1 missed 2 of 2 machines online Needs attention")
+    assert words(overview).startswith("1 missed 2 of 2 machines online A job needs attention.")
     assert "Last success on nas: never." in words(overview)
     for path in ("/ui/", "/ui/jobs/backup"):
         assert "missed a run 1 h ago on nas" in words(page(admin, path))

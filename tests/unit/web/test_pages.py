@@ -29,7 +29,7 @@ def test_overview_says_who_needs_somebody_and_why(admin: Browser, cluster: FakeC
     cluster.add_job("fine")
     html = page(admin, "/ui/")
     assert "<title>(1) Overview · meshcron</title>" in html
-    assert "1 failing 2 of 2 machines online Needs attention 2 jobs" in words(html)
+    assert "1 failing 2 of 2 machines online A job needs attention. 2 jobs" in words(html)
     assert "no space left copying exit 1 · Last success on agent1: never." in words(html)
     assert f'href="/ui/runs/{run_id}?of=' in html
     assert "Run again" in html
@@ -47,7 +47,7 @@ def test_acknowledge_a_failure(admin: Browser, cluster: FakeCluster) -> None:
     assert "backup" not in words(page(admin, "/ui/jobs?status=failed"))
     assert "backup" in words(page(admin, "/ui/jobs?status=acknowledged"))
     fail(cluster, "backup")
-    assert "Needs attention" in words(page(admin, "/ui/"))
+    assert "A job needs attention." in words(page(admin, "/ui/"))
 
 
 def test_switched_off_job_needs_nobody(admin: Browser, cluster: FakeCluster) -> None:
@@ -268,7 +268,7 @@ def test_a_job_that_no_agent_can_run(admin, cluster):
     cluster.add_job("typo", tags={"role": "wbe"})
     cluster.add_job("off", tags={"role": "wbe"}, disabled=True)
     said = words(page(admin, "/ui/"))
-    assert "1 cannot run 2 of 2 machines online Warnings" in said
+    assert "1 cannot run 2 of 2 machines online There are warnings." in said
     assert "typo cannot run: no online machine matches role=wbe" in said
 
 

@@ -77,7 +77,11 @@ def test_upcoming_lists_each_job_of_the_next_day_once(admin, cluster, monkeypatc
     ]:
         cluster.add_job(name, schedule=schedule)
         cluster.views[name] = replace(cluster.views[name], next_wall_us=NOW_US + in_us)
-    cluster.add_job("off", disabled=True)
+    cluster.add_job("off", disabled=True, parent_job="nightly")
+    for name, parent in [("child", "nightly"), ("grandchild", "child")]:
+        cluster.add_job(name, schedule="@manually", parent_job=parent)
+        cluster.views[name] = replace(cluster.views[name], next_wall_us=None)
+    assert "nightly can lead to child , grandchild " in words(page(admin, "/ui/upcoming"))
     assert 'href="/ui/upcoming"' in page(admin, "/ui/")
     names = r'<td class="name">\s*<a href="/ui/jobs/([^"]*)"'
     assert re.findall(names, page(admin, "/ui/upcoming")) == ["often", "nightly"]
@@ -95,7 +99,7 @@ def test_an_offline_machine_is_on_every_page(admin, cluster):
     cluster.failed = {"agent3"}
     assert header(admin) == "1 machine offline"
     shown = words(page(admin, "/ui/"))
-    assert "2 of 3 machines online Warnings 1 job" in shown
+    assert "2 of 3 machines online There are warnings. 1 job" in shown
     assert "The cluster stops if it loses another voting machine. agent3 is offline" in shown
 
 
@@ -116,6 +120,7 @@ def test_a_run_on_an_offline_machine_does_not_look_running(admin, cluster):
     cluster.failed = {"agent2"}
     assert (listed(admin, "/ui/jobs?status=running"), "1 waiting" in tiles(admin)) == ([], True)
     assert "State unknown: the machine is offline." in page(admin, "/ui/")
+    assert "was running when" not in page(admin, "/ui/")
     assert "agent2 went offline" in page(admin, "/ui/jobs")
     for path in ("/ui/", "/ui/jobs"):
         main = page(admin, path).partition("<main")[2].partition("</main>")[0]
