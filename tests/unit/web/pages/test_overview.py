@@ -77,10 +77,10 @@ def test_upcoming_lists_each_job_of_the_next_day_once(admin, cluster, monkeypatc
     ]:
         cluster.add_job(name, schedule=schedule)
         cluster.views[name] = replace(cluster.views[name], next_wall_us=NOW_US + in_us)
-    cluster.add_job("off", disabled=True, parent_job="nightly")
-    for name, parent in [("child", "nightly"), ("grandchild", "child")]:
-        cluster.add_job(name, schedule="@manually", parent_job=parent)
-        cluster.views[name] = replace(cluster.views[name], next_wall_us=None)
+    cluster.add_job("off", disabled=True)
+    for parent, name in [("nightly", "child"), ("child", "grandchild")]:
+        cluster.views[name] = replace(cluster.add_job(name, parent_jobs=(parent,)), next_wall_us=None)
+        cluster.views[parent] = replace(cluster.views[parent], dependents=("off", name))
     assert "nightly can lead to child , grandchild " in words(page(admin, "/ui/upcoming"))
     assert 'href="/ui/upcoming"' in page(admin, "/ui/")
     names = r'<td class="name">\s*<a href="/ui/jobs/([^"]*)"'
