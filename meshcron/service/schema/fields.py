@@ -300,6 +300,11 @@ def tag_changes(body: Mapping[str, object]) -> dict[str, str | None]:
     return {key.strip(): None if value is None else tags[key.strip()] for key, value in body.items()}
 
 
+def tag_assignments(pairs: list[str]) -> dict[str, str | None]:
+    """Like `tag_changes`, from `K=V` strings."""
+    return tag_changes(values.tags("tags", pairs))
+
+
 def env(value: object, path: str) -> dict[str, str]:
     """A map of environment variables. The prefix MESHCRON_ is reserved."""
     found = texts(value, path)

@@ -14,7 +14,6 @@ from meshcron.service.schema import fields
 from meshcron.service.sources import JobAttributes
 from meshcron.service.standalone import MachineNotes, Note
 from meshcron.service.timeline import RunSummary, run_of
-from meshcron.text import values
 from meshcron.web.job_status import NOTED
 from meshcron.web.page import Page, unknown_action
 from meshcron.web.pages.history import Filter, RunSearch
@@ -148,7 +147,7 @@ def _tag_changes(typed: str) -> dict[str, str | None]:
         raise InvalidRequest("tags", "enter at least one tag", "role=web")
     if any(pair.endswith(",") for pair in pairs):
         raise InvalidRequest("tags", "separate tags with spaces, not commas", "role=web zone=a")
-    return fields.tag_changes(values.tags("tags", pairs))
+    return fields.tag_assignments(pairs)
 
 
 def _own_tag(member: MemberView) -> str:

@@ -106,6 +106,7 @@ def test_a_machine_that_is_still_offline(admin, cluster, monkeypatch, silent_min
     monkeypatch.setattr(cluster, "member_views", lambda: [nas])
     since = Times(cluster.wall_us).recent(cluster.wall_us - nas.silent_us)
     assert (f"nas has been offline since {since}." in words(page(admin, "/ui/jobs/backup"))) == is_same_outage
+    assert words(page(admin, "/ui/")).count("has been offline") == 1
 
 
 def test_it_is_acknowledged_until_the_next_one(admin, cluster):
