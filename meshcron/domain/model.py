@@ -385,7 +385,15 @@ class Token(Struct, frozen=True, kw_only=True):
 
     Since protocol 4. Other tokens omit the field, so they are encoded as in earlier protocols.
     """
+    parent: str | UnsetType = UNSET
+    """Set on a remembered device: the `sha256` of the token behind its sign-in. Since protocol 5.
 
+    A device has no secret. Only a session cookie can name it.
+    """
+
+
+DEVICES_PER_TOKEN_MAX = 20
+"""One more device replaces the token's oldest. The catalog applies this limit, so a change needs a new protocol."""
 
 ResourceKind = Literal["backup", "calendar", "cluster_key", "invitation", "receiver", "secret"]
 

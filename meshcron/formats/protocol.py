@@ -98,6 +98,8 @@ class Change:
     """Agents list their containers on request."""
     DECIDED_TIMES = 5
     """A job remembers which times it has decided, so that no jump of the clock repeats or loses a run."""
+    DEVICES = 5
+    """A token with a parent is a remembered device of the web UI."""
     DRAINS = 5
     """A reboot waits until its machine is not in use, and new runs wait for the reboot."""
     MISSED_RUNS = 5
@@ -251,7 +253,7 @@ ENTRY_FIELDS: dict[type[Struct], dict[str, int]] = {
 RECEIVER_FIELDS: dict[str, int] = dict.fromkeys(("format", "headers", "ca", "sealed", "data_key"), 4)
 """Fields added to the body of a receiver, each with the protocol that added it."""
 
-TOKEN_FIELDS: dict[str, int] = {"jobs": Change.JOB_TOKENS}
+TOKEN_FIELDS: dict[str, int] = {"jobs": Change.JOB_TOKENS, "parent": Change.DEVICES}
 """Fields added to a token, each with the protocol that added it. The API uses the same names."""
 
 UNASKED = 5

@@ -108,7 +108,7 @@ def _members(found: Iterable[Sequence[Any]]) -> list[MemberRow]:
     return [MemberRow(member) for member in msgspec.convert(named, list[Member], strict=False)]
 
 
-_TOKEN_COLUMNS = tuple(name for name in Token.__struct_fields__ if name != "jobs")
+_TOKEN_COLUMNS = tuple(name for name in Token.__struct_fields__ if name not in {"jobs", "parent"})
 
 _JOBS = " jobs "
 """Follows the hash of a job token in the column `sha256`, and precedes the uids of its jobs.
@@ -117,8 +117,13 @@ The limit is in the token's own row, so no partial copy can separate them. A bui
 reads the row, but never finds the hash.
 """
 
+_PARENT = " parent "
+"""Likewise follows the hash of a device, and precedes the hash of its parent."""
+
 
 def _token_values(token: Token) -> tuple[SqlValue, ...]:
+    if token.parent:
+        token = replace(token, sha256=token.sha256 + _PARENT + token.parent)
     if token.jobs is not msgspec.UNSET:
         token = replace(token, sha256=token.sha256 + _JOBS + " ".join(map(str, token.jobs)))
     return tuple(getattr(token, name) for name in _TOKEN_COLUMNS)
@@ -130,6 +135,8 @@ def _tokens(found: Iterable[Sequence[Any]]) -> list[TokenRow]:
         if isinstance(one["sha256"], str) and _JOBS in one["sha256"]:
             one["sha256"], _, uids = one["sha256"].partition(_JOBS)
             one["jobs"] = uids.split()
+        if isinstance(one["sha256"], str) and _PARENT in one["sha256"]:
+            one["sha256"], _, one["parent"] = one["sha256"].partition(_PARENT)
     return [TokenRow(token) for token in msgspec.convert(named, list[Token], strict=False)]
 
 

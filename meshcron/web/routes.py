@@ -43,6 +43,7 @@ ROUTES = (
     Route("/ui/receivers/{name}", notify.ReceiverPage),
     Route("/ui/runs/{id}", run.RunPage),
     Route("/ui/login", login.Login),
+    Route("/ui/remember", login.RememberPage),
     Route("/ui/logout", login.LogoutPage),
     Route("/ui/static/{version}/{name}", StaticFileHandler),
     Route("/ui/{page}", NoSuchPage),

@@ -60,9 +60,11 @@ def pages(cluster: DemoCluster) -> dict[str, str]:
         "machine-offline": "/ui/machines/media",
         "settings": "/ui/settings",
         "receiver": "/ui/receivers/phone",
+        "receiver-edit": "/ui/settings?edit=phone",
         "audit": "/ui/audit",
         "docs": "/docs",
         "login": "/ui/login",
+        "remember": "/ui/remember",
         "not-found": "/ui/nothing",
     }
 

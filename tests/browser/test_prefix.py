@@ -21,8 +21,9 @@ def test_every_request_stays_under_the_prefix(chromium: Browser, tmp_path: Path)
         with chromium.new_context() as context:
             page, urls = context.new_page(), list[str]()
             page.on("request", lambda request: urls.append(request.url))
+            page.goto(f"{agent.url}/cron{agent.call('POST', '/v1/login-links')['path']}")
             with page.expect_response("**/v1/events") as events:
-                page.goto(f"{agent.url}/cron{agent.call('POST', '/v1/login-links')['path']}")
+                page.get_by_role("button", name="Remember this device").click()
             assert events.value.ok
             page.goto(f"{agent.url}/cron/ui/jobs/live")
             with page.expect_request("**/output?*"):

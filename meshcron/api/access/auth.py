@@ -11,6 +11,7 @@ from ipaddress import IPv6Address, ip_address, ip_network
 from typing import Literal
 
 from msgspec import UNSET
+from msgspec.structs import replace
 from tornado.httputil import HTTPHeaders
 
 from meshcron.api.access.proxy import Proxies
@@ -138,15 +139,24 @@ class Authenticator:
         return _proxied(name, min(token.role, role, key=RANKS.index), via[:8])
 
     def _signed_in(self, session: str, remote: str) -> Caller:
-        """Identifies the caller by a cookie. Raises Unauthenticated if the cookie or its token is no longer valid.
+        token = self.session_token(session)
+        if token is None:
+            raise Unauthenticated("your session has expired; sign in again")
+        return _holder(token, remote)
+
+    def session_token(self, session: str) -> Token | None:
+        """The token or device of a cookie, with the role that the cookie grants. None if it is no longer valid.
 
         The own token of any agent is accepted, because a user who can read it can also read the cluster key.
         """
         ticket = self.tickets.read_session(session, self._wall_clock_us())
         token = self._token_by_hash(ticket.token_sha256) if ticket else None
-        if token is None or self._has_expired(token):
-            raise Unauthenticated("your session has expired; sign in again")
-        return _holder(token, remote)
+        if ticket is None or token is None or self._has_expired(token):
+            return None
+        parent = self._token_by_hash(token.parent) if token.parent else token
+        if parent is None or self._has_expired(parent):
+            return None
+        return replace(token, role=min(token.role, parent.role, ticket.role or token.role, key=RANKS.index))
 
     def _anonymous(self, remote_ip: str) -> Caller:
         if not self._settings.trust_lan and not is_loopback(remote_ip):

@@ -1,7 +1,7 @@
 """Signs and checks the tickets of the web UI: session cookies and one-time login links.
 
 No agent stores a session. A ticket names its token, and is signed with a key that every member derives from the cluster
-key. So a session is valid on every agent, and ends with its token.
+key. So a session is valid on every agent, and ends with its token. The token of a remembered device is the device.
 """
 
 from __future__ import annotations
@@ -13,7 +13,9 @@ import hmac
 import msgspec
 from msgspec import Struct
 
-from meshcron.domain.constants import SECOND_US
+from meshcron.domain.constants import SECOND_US, Role
+from meshcron.domain.model import Token
+from meshcron.service.admin.credentials import new_id
 
 SESSION_US = 12 * 3600 * SECOND_US
 """How long a browser stays signed in: a working day."""
@@ -21,11 +23,14 @@ SESSION_US = 12 * 3600 * SECOND_US
 LINK_US = 60 * SECOND_US
 """How long the link of `meshcron ui` is valid: long enough to copy it into a browser."""
 
+ROLE_LINK_US = 600 * SECOND_US
+"""How long a link with a role is valid: long enough to fetch a phone and to accept the certificate."""
+
 TICKET_CHARS_MAX = 1024
 """A longer ticket is rejected without being decoded."""
 
 USED_LINKS_MAX = 4096
-"""The maximum number of used links that are tracked. Each expires after LINK_US, so normal use stays far below."""
+"""The maximum number of used links that are tracked. Each expires within minutes, so normal use stays far below."""
 
 MAC_BYTES = 16
 """128 bits of a signature are enough, and make the link short."""
@@ -39,6 +44,9 @@ class Ticket(Struct, frozen=True, array_like=True):
     expires_wall_us: int
     nonce: bytes = b""
     """Makes each link unique."""
+    role: Role | None = None
+    """The highest role that the ticket grants; None = the role of the token."""
+    is_device: bool = False
 
     @property
     def token_sha256(self) -> str:
@@ -53,24 +61,32 @@ class Tickets:
         self._key = key
         self._used: dict[bytes, int] = {}
         """Nonces of used links, and when each link expires."""
+        self._start = new_id()
+        """Part of each link's signature. A restart forgets which links were used, so it must invalidate them all."""
         self.cookie = f"meshcron-{self._mac('name').hex()[:8]}"
         """Name of the cookie. Browsers share cookies among the ports of a machine, which may run two clusters."""
 
-    def session(self, token_sha256: str, now_wall_us: int) -> str:
-        """The session cookie for a token."""
-        return self._sign("session", Ticket(bytes.fromhex(token_sha256), now_wall_us + SESSION_US))
+    def session(self, token_sha256: str, now_wall_us: int, role: Role | None = None) -> str:
+        """The session cookie for a token. Older agents would ignore `role`, so they must not accept its signature."""
+        ticket = Ticket(bytes.fromhex(token_sha256), now_wall_us + SESSION_US, role=role)
+        return self._sign("limited session" if role else "session", ticket)
+
+    def device(self, device: Token) -> str:
+        """The session cookie for a remembered device."""
+        return self._sign("session", Ticket(bytes.fromhex(device.sha256), device.expires_wall_us, is_device=True))
 
     def read_session(self, text: str, now_wall_us: int) -> Ticket | None:
         """The ticket in a cookie; None if it is forged or expired."""
-        return self._read("session", text, now_wall_us)
+        return self._read("session", text, now_wall_us) or self._read("limited session", text, now_wall_us)
 
-    def link(self, token_sha256: str, node_id: str, nonce: bytes, now_wall_us: int) -> str:
+    def link(self, token_sha256: str, node_id: str, nonce: bytes, now_wall_us: int, role: Role | None = None) -> str:
         """A ticket that signs in once, at the agent `node_id`: only that agent knows whether it was used."""
-        return self._sign(f"link {node_id}", Ticket(bytes.fromhex(token_sha256), now_wall_us + LINK_US, nonce))
+        ticket = Ticket(bytes.fromhex(token_sha256), now_wall_us + (ROLE_LINK_US if role else LINK_US), nonce, role)
+        return self._sign(f"link {node_id} {self._start}", ticket)
 
     def use_link(self, text: str, node_id: str, now_wall_us: int) -> Ticket | None:
         """Consumes a link and returns its ticket; None if the link was already used or is not valid here."""
-        ticket = self._read(f"link {node_id}", text, now_wall_us)
+        ticket = self._read(f"link {node_id} {self._start}", text, now_wall_us)
         self._used = {nonce: expires for nonce, expires in self._used.items() if expires > now_wall_us}
         if ticket is None or ticket.nonce in self._used or len(self._used) >= USED_LINKS_MAX:
             return None

@@ -21,6 +21,7 @@ class TokenJson(Named):
     created_at: Time
     expires_at: Time
     node_id: Annotated[str, about("The only agent on which the token is valid, or empty.")]
+    device: NotRequired[Annotated[bool, about("True for a browser that the web UI remembers.")]]
     token: NotRequired[Annotated[str, about("The secret. Only the response to POST has it.")]]
 
 
@@ -64,6 +65,8 @@ def token_json(token: Token, secret: str = "", jobs: Sequence[str] = ()) -> Toke
     }
     if token.jobs:
         result["role"], result["jobs"] = JOB_ROLE, list(jobs)
+    if token.parent:
+        result["device"] = True
     if secret:
         result["token"] = secret
     return result

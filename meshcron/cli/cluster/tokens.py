@@ -33,7 +33,7 @@ def token() -> None:
 @with_screen
 @with_client
 def list_(client: Client, screen: Screen) -> None:
-    """List tokens. Their secrets are not stored."""
+    """List tokens and remembered devices. Their secrets are not stored."""
     tokens: list[Token] = client.get(url_path("tokens"))
     screen.result(tokens)
     screen.table(
@@ -111,6 +111,8 @@ def rm(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
 
 def _role(token: Token) -> str:
     """The role of a token, or the jobs of a job token."""
+    if token.get("device"):
+        return f"device: {token['role']}"
     return f"job: {', '.join(token['jobs']) or 'all deleted'}" if "jobs" in token else str(token["role"])
 
 

@@ -14,7 +14,9 @@ from meshcron.core.catalog.state.idempotency import mask_responses
 from meshcron.core.catalog.state.state import LoggedClock, json_text, resource_key
 from meshcron.core.ledger_traits import TRAITS
 from meshcron.domain.invitations import invitation_of
-from meshcron.domain.model import Member, Resource, Status
+from meshcron.domain.model import DEVICES_PER_TOKEN_MAX, Member, Resource, Status, Token
+from meshcron.domain.rotation import KIND as CLUSTER_KEY
+from meshcron.domain.rotation import rotation_of
 from meshcron.errors import Conflict, NotFound
 from meshcron.formats import entries
 from meshcron.formats.messages import ResultItem
@@ -79,6 +81,7 @@ class Cluster:
             self._lose_pending(run)  # before members are removed, so that the records have their names
         self._alone(entry.member)
         self._drop_invitations()  # the lost entries may include a use or a revocation
+        self._drop_devices()
         self._state.recovered, self._state.generation = (entry.until_wall_us, self._context.index), entry.generation
         self._context.rows.append(MetaRow("recovered", f"{entry.until_wall_us} {self._context.index}"))
         self._context.rows.append(MetaRow("generation", str(entry.generation)))
@@ -123,24 +126,38 @@ class Cluster:
         self._context.rows.append(state.state_row())
 
     def token_put(self, entry: entries.TokenPut) -> object:
-        """Add an API token. Raises Conflict if its name is taken."""
+        """Add an API token or a device. Raises Conflict if its name is taken, or the device's parent is gone."""
         clash = next((old for old in self._state.token_map.values() if old.name == entry.token.name), None)
         if clash is not None and clash.id != entry.token.id:
             raise Conflict(
                 "name", f"a token named {entry.token.name!r} already exists", "choose another name or revoke it"
             )
+        if entry.token.parent:
+            self._make_room(entry.token, entry.token.parent)
         self._state.token_map[entry.token.id] = entry.token
         self._context.rows.append(TokenRow(entry.token))
-        if not entry.token.node_id:
+        if not entry.token.node_id and not entry.token.parent:
             self._context.use()  # only a user's token marks the cluster as used, not an agent's local token
         return entry.token
 
+    def _make_room(self, device: Token, parent: str) -> None:
+        """Remove all expired devices, and the parent's oldest device if it has too many."""
+        if self._state.token_by_hash(parent) is None:
+            raise Conflict("token", "the token of this session was revoked", "sign in again")
+        self._context.drop_tokens(lambda one: bool(one.parent) and one.expires_wall_us <= device.created_wall_us)
+        siblings = [one.id for one in self._state.tokens() if one.parent == parent]
+        oldest = siblings[: 1 - DEVICES_PER_TOKEN_MAX]
+        self._context.drop_tokens(lambda one: one.id in oldest)
+
+    def _drop_devices(self) -> None:
+        self._context.drop_tokens(lambda one: bool(one.parent))
+
     def token_revoke(self, entry: entries.TokenRevoke) -> object:
-        """Remove an API token. Raises NotFound."""
-        token = self._state.token_map.pop(entry.id, None)
+        """Remove an API token and its devices. Raises NotFound."""
+        token = self._state.token_map.get(entry.id)
         if token is None:
             raise NotFound("token", entry.id)
-        self._context.rows.append(Drop("tokens", (entry.id,)))
+        self._context.drop_tokens(lambda one: one.id == entry.id)
         return token
 
     def resource_put(self, entry: entries.ResourcePut) -> Resource:
@@ -150,7 +167,11 @@ class Cluster:
             self._drop_invitations(expired_by_wall_us=invitation_of(resource).created_wall_us)
         else:
             self._context.use()
-        return self._store(resource)
+        fingerprint = rotation_of(self._state.resources).fingerprint
+        self._store(resource)
+        if resource.kind == CLUSTER_KEY and rotation_of(self._state.resources).fingerprint != fingerprint:
+            self._drop_devices()  # their cookies are signed with the old key
+        return resource
 
     def _store(self, resource: Resource) -> Resource:
         self._state.resources[resource.kind, resource.name] = resource

@@ -3,12 +3,14 @@ changes."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from msgspec import Struct
 from msgspec.structs import replace
 
 from meshcron.core.catalog.state.idempotency import expire_responses
 from meshcron.core.catalog.state.state import JobState, LoggedClock, State, description_key, json_text
-from meshcron.domain.model import Execution, Status, Trigger, execution_id
+from meshcron.domain.model import Execution, Status, Token, Trigger, execution_id
 from meshcron.domain.reasons import Reason, reason_of
 from meshcron.errors import MeshcronError
 from meshcron.formats.entries import Described
@@ -113,7 +115,13 @@ class EntryContext:
         self.rows.append(MetaRow("roster", str(self.index)))
 
     def drop_tokens_of(self, node_ids: frozenset[str]) -> None:
-        for token in [token for token in self.state.token_map.values() if token.node_id in node_ids]:
+        self.drop_tokens(lambda token: token.node_id in node_ids)
+
+    def drop_tokens(self, is_dropped: Callable[[Token], bool]) -> None:
+        """Remove the selected tokens and their devices."""
+        tokens = self.state.token_map.values()
+        parents = {token.sha256 for token in tokens if is_dropped(token)}
+        for token in [token for token in tokens if is_dropped(token) or token.parent in parents]:
             del self.state.token_map[token.id]
             self.rows.append(Drop("tokens", (token.id,)))
 

@@ -82,7 +82,7 @@ def contents_of(chunks: Iterable[tuple[str, bytes]]) -> Contents:
                 case JobRow(current=True, hidden=False):
                     found.counts["jobs"] += msgspec.json.decode(row.definition).get("listed", True)
                 case TokenRow():
-                    found.counts["tokens"] += not row.token.node_id
+                    found.counts["tokens"] += not row.token.node_id and not row.token.parent
                 case _:
                     pass
     kept = (one for one in found.resources if one.kind in USER_RESOURCES and not one.name.startswith(DATA_KEY))

@@ -79,6 +79,10 @@ class Receivers(Resources):
         message = Message(id=new_id(), receiver=name, to=to, notices=(notice,))
         return await self._send(message, self._keyring.decrypted(name, receiver))
 
+    def decrypted(self, name: str) -> Receiver:
+        """A receiver with its credentials. Raises NotFound, LockedReceiver."""
+        return self._keyring.decrypted(name, receiver_of(self.get(name)))
+
     def require_replica(self) -> None:
         """Raises Conflict unless this agent is a replica. Other agents do not know the receivers."""
         if self._forwarder is not None and not self._forwarder.can_authenticate():

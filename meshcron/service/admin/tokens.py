@@ -7,12 +7,15 @@ from collections.abc import Callable
 from msgspec import UNSET, Struct
 
 from meshcron.domain.commands import PutToken, RevokeToken
-from meshcron.domain.constants import Role
+from meshcron.domain.constants import RANKS, SECOND_US, Role
 from meshcron.domain.model import Token
 from meshcron.errors import InvalidRequest
 from meshcron.service.admin.credentials import new_id, new_secret, token_hash
-from meshcron.service.caller import Caller
+from meshcron.service.caller import LOCAL, Caller
 from meshcron.service.service import Service
+
+DEVICE_US = 30 * 24 * 3600 * SECOND_US
+"""How long a remembered device stays signed in."""
 
 
 class TokenForm(Struct, frozen=True):
@@ -49,6 +52,24 @@ class Tokens:
         )
         stored = await self._service.write(Token, PutToken(token=token, actor=caller.actor), key)
         return stored, secret if stored.sha256 == token.sha256 else ""
+
+    async def remember(self, caller: Caller, parent: Token, name: str) -> Token:
+        """Adds a device for a caller who signed in with `parent`. Raises Conflict.
+
+        The name gets a number, so it is unique. In the audit log it must not look like a local token.
+        """
+        now_us, id_ = self._wall_clock_us(), new_id()
+        name = name.capitalize() if f"{name} ".startswith(LOCAL) else name
+        device = Token(
+            id=id_,
+            name=f"{name} #{id_[:6]}",
+            role=min(caller.role, parent.role, key=RANKS.index),
+            sha256=token_hash(new_secret()),
+            created_wall_us=now_us,
+            expires_wall_us=min(now_us + DEVICE_US, parent.expires_wall_us or now_us + DEVICE_US),
+            parent=parent.sha256,
+        )
+        return await self._service.write(Token, PutToken(token=device, actor=caller.actor))
 
     def _uid(self, name: str) -> int:
         if uid := self._service.job_uid(name):

@@ -1,4 +1,4 @@
-"""Shows the receivers of notifications: a list for the Settings page, and a page for each receiver."""
+"""Shows the receivers of notifications: a list and forms for the Settings page, and a page for each receiver."""
 
 from __future__ import annotations
 
@@ -9,11 +9,20 @@ from typing import Any, ClassVar
 from msgspec import Struct
 
 from meshcron.api.base.context import Context
-from meshcron.domain.notices import FORMATS, NO_MACHINE_ALERTS, Delivery, EventType, Receiver, ReceiverTestResult
+from meshcron.domain.notices import (
+    FORMATS,
+    HIDDEN,
+    NO_MACHINE_ALERTS,
+    RECEIVER_EVENTS,
+    Delivery,
+    EventType,
+    Receiver,
+    ReceiverTestResult,
+)
 from meshcron.errors import Conflict, InvalidRequest
 from meshcron.service.admin.credentials import new_id
 from meshcron.service.admin.receivers import Receivers, last_delivery, receiver_of
-from meshcron.service.schema.receiver_form import recipients
+from meshcron.service.schema.receiver_form import receiver_variants, recipients
 from meshcron.text.headers import header_lines
 from meshcron.text.receivers import redacted_address
 from meshcron.web.page import Page
@@ -47,6 +56,8 @@ KINDS = MappingProxyType(
 )
 """Kinds of receivers that the form offers."""
 
+FORMAT_CHOICES = MappingProxyType({"": "Detect from the URL"} | {name: name for name in FORMATS})
+
 OPTIONS = ("format", "headers", "ca")
 """The fields in the collapsed section of the form."""
 
@@ -60,6 +71,12 @@ WRITE_ONLY = MappingProxyType(
     }
 )
 """The fields whose values are never sent back to the browser, with their hints."""
+
+SHOWN = ("digest", "timezone", "server", "sender", "format", "ca")
+"""The text fields whose stored values the form for editing shows."""
+
+CREDENTIALS = MappingProxyType({"password": "password or key", "headers": "headers", "template": "template"})
+"""The fields that are kept if they are left empty, with their names in a sentence."""
 
 TESTS_KEPT = 32
 """The agent keeps the results of this many tests in memory, so that several admins can test at the same time."""
@@ -84,7 +101,7 @@ def listed(context: Context, added: str = "") -> list[ShownReceiver]:
     for name, receiver in context.service.receivers().items():
         found.append(_shown(name, receiver, deliveries, context.receivers))
         if name == added and "machine_down" not in receiver.on:
-            found[-1].warnings.append(f"{NO_MACHINE_ALERTS}. Try: remove it and add it again when they do")
+            found[-1].warnings.append(f"{NO_MACHINE_ALERTS}. Try: edit its events when they do")
     return found
 
 
@@ -110,8 +127,51 @@ def form_values(texts: Mapping[str, str] = BLANK, error: InvalidRequest | Confli
         "hints": hints,
         "has_options": any(texts[key] for key in OPTIONS),
         "kinds": KINDS,
-        "formats": {"": "Detect from the URL"} | {name: name for name in FORMATS},
+        "formats": FORMAT_CHOICES,
     }
+
+
+def _edit_texts(receiver: Receiver) -> dict[str, str]:
+    """The initial values of the form that edits a receiver. A URL is a credential."""
+    checked = {f"on-{event}": event in receiver.on for event in RECEIVER_EVENTS} | {"every_job": receiver.every_job}
+    checked |= {f"remove-{key}": False for key in CREDENTIALS}
+    return {
+        "to": receiver.to if receiver.kind == "mail" else "",
+        **dict.fromkeys(CREDENTIALS, ""),
+        **{key: getattr(receiver, key) for key in SHOWN},
+        **{key: "true" if value else "false" for key, value in checked.items()},
+    }
+
+
+def retyped(form: Mapping[str, str], stored: Receiver) -> dict[str, str]:
+    """The values of that form after `form` was submitted, without credentials."""
+    secret = {*CREDENTIALS, *(() if stored.kind == "mail" else ("to",))}
+    return {key: text if key in secret else form.get(key, text) for key, text in _edit_texts(stored).items()}
+
+
+def edited(form: Mapping[str, str], old: Receiver) -> Receiver:
+    """Applies the form to a decrypted receiver. Raises InvalidRequest, also if a credential would be lost."""
+    texts = {key: form.get(key, text) for key, text in _edit_texts(old).items()}
+    to = texts["to"].strip()
+    if old.kind != "mail" and to.endswith(HIDDEN) and to != redacted_address(old):
+        raise InvalidRequest("to", "is incomplete", "enter the whole URL, or leave the field empty to keep it")
+    events = dict.fromkeys((*old.on, *RECEIVER_EVENTS))
+    body: dict[str, object] = {
+        "kind": old.kind,
+        "to": to if to or old.kind == "mail" else redacted_address(old),
+        "on": [event for event in events if texts[f"on-{event}"] == "true"],
+        "every_job": texts["every_job"] == "true",
+        **{key: texts[key].replace("\r\n", "\n") for key in SHOWN},
+    }
+    for key in CREDENTIALS:
+        if texts[key].strip() or texts[f"remove-{key}"] == "true":
+            body[key] = header_lines(texts[key].splitlines()) if key == "headers" else texts[key].replace("\r\n", "\n")
+    (new,) = receiver_variants(body, old)
+    for key, name in CREDENTIALS.items():
+        if key not in body and getattr(old, key) != getattr(new, key):
+            why = f"the stored {name} cannot be kept with another server or format"
+            raise InvalidRequest(key, why, "fill in this field, or select Remove below it")
+    return new
 
 
 def _settings(receiver: Receiver) -> dict[str, str]:

@@ -1,4 +1,4 @@
-"""The Settings page: receivers, secrets, tokens, the last backup, retention limits and versions."""
+"""The Settings page: receivers, secrets, tokens, devices, the last backup, retention limits and versions."""
 
 from __future__ import annotations
 
@@ -11,14 +11,17 @@ from meshcron.domain.backups import BACKUP_AGE_US_MAX
 from meshcron.domain.constants import JOB_ROLE
 from meshcron.domain.model import History
 from meshcron.errors import Conflict, InvalidRequest, NotFound
+from meshcron.service.admin.receivers import receiver_of
 from meshcron.service.admin.secrets import secret_of
 from meshcron.service.schema.fields import NOT_A_VARIABLE
 from meshcron.service.schema.forms import token_form
 from meshcron.service.schema.receiver_form import receiver_variants
+from meshcron.text.receivers import redacted_address
 from meshcron.web.page import Form, Page, unknown_action
 from meshcron.web.pages import notify
 from meshcron.web.widgets import links
-from meshcron.web.widgets.form_fields import FormFields
+from meshcron.web.widgets.form_fields import FormFields, message
+from meshcron.web.widgets.markup import join
 
 ROLES = MappingProxyType(
     {
@@ -49,10 +52,14 @@ class SettingsPage(Page):
     HERE = "Settings"
 
     async def get(self) -> None:
-        await self._show()
+        """Shows the settings, or with `?edit=` the form of a receiver."""
+        if name := self.query.text("edit"):
+            self._show_receiver(name, {})
+        else:
+            await self._show()
 
     async def post(self) -> None:
-        """Adds a token, a receiver or a secret, or removes one after confirmation."""
+        """Adds a token, a receiver or a secret, changes a receiver, or removes one after confirmation."""
         form = self.form()
         match form.get("do"):
             case "make":
@@ -64,6 +71,8 @@ class SettingsPage(Page):
                 self.go(URL)
             case "tell":
                 await self._add_receiver(form)
+            case "change":
+                await self._change_receiver(form)
             case "ask-forget":
                 name = form.get("receiver", "")
                 effect = "It gets no more notifications, and its pending notifications are dropped."
@@ -99,12 +108,16 @@ class SettingsPage(Page):
         token = next((token for token in self.context.service.catalog.tokens() if token.id == token_id), None)
         if token is None:
             raise NotFound("token", token_id)
-        effect = "Requests with this token are rejected immediately."
-        warning = (
-            "You signed in with this token, and will need another one." if self.caller.token_id == token.id else ""
-        )
+        devices = [one.id for one in self.context.service.catalog.tokens() if one.parent == token.sha256]
+        if token.parent:
+            kind, effect, warning = "device", "It is signed out immediately.", "You are using this device."
+        else:
+            kind, effect = "token", "Requests with this token are rejected immediately."
+            effect += " Its remembered devices are signed out." if devices else ""
+            warning = "You signed in with this token, and will need another one."
+        warning = warning if self.caller.token_id in {token.id, *devices} else ""
         self.confirm(
-            f"Revoke the token {token.name}?", effect, "Revoke", URL, {"do": "revoke", "id": token.id}, warning
+            f"Revoke the {kind} {token.name}?", effect, "Revoke", URL, {"do": "revoke", "id": token.id}, warning
         )
 
     async def _add_receiver(self, form: Form) -> None:
@@ -118,6 +131,38 @@ class SettingsPage(Page):
         else:
             is_complete = added.kind == "ping" or "machine_down" in added.on
             self.go(URL if is_complete else links.page_url("settings", added=name))
+
+    async def _change_receiver(self, form: Form) -> None:
+        name, receivers = form.get("receiver", ""), self.context.receivers
+        try:
+            await receivers.put(self.caller, name, [notify.edited(form, receivers.decrypted(name))])
+        except (InvalidRequest, Conflict) as error:
+            self.set_status(HTTPStatus.BAD_REQUEST)
+            self._show_receiver(name, form, error)
+        else:
+            self.go(URL)
+
+    def _show_receiver(
+        self, name: str, form: Mapping[str, str], error: InvalidRequest | Conflict | None = None
+    ) -> None:
+        stored = receiver_of(self.context.receivers.get(name))
+        texts = notify.retyped(form, stored)
+        wrong = {error.field.partition(".")[0]: error} if error else {}
+        problem = [message(error)] if error and not wrong.keys() <= texts.keys() else []
+        if any(form.get(key) and not text for key, text in texts.items()):
+            problem.append(join(" Nothing was saved. Enter the new URL, password, headers or template again."))
+        self.show_page(
+            "receiver_edit.html",
+            f"Edit {name}",
+            name=name,
+            stored=stored,
+            address=redacted_address(stored),
+            form=FormFields(texts, wrong),
+            problem=join(*problem),
+            events=notify.EVENTS,
+            formats=notify.FORMAT_CHOICES,
+            credentials=notify.CREDENTIALS,
+        )
 
     async def _set_secret(self, form: Form) -> None:
         """The value is never sent back, even after an error."""
@@ -143,11 +188,19 @@ class SettingsPage(Page):
         service = self.context.service
         known, members, users = service.catalog.tokens(), service.cluster.member_views(), self.context.secrets.users()
         names = {member.node_id: member.name for member in members}
+        parents = {
+            one.sha256: f"local token of {names[one.node_id]}" if one.node_id in names else one.name for one in known
+        }
+        now_us = self.context.wall_clock_us()
         variables: Mapping[str, object] = {
             "receivers": notify.listed(self.context, self.query.text("added") or ""),
             "secrets": [(one.name, secret_of(one), users.get(one.name, ())) for one in self.context.secrets.all()],
             "secret_form": FormFields({"secret": "", "value": ""}, {}),
-            "tokens": [token for token in known if not token.node_id],
+            "tokens": [token for token in known if not token.node_id and not token.parent],
+            "devices": [
+                (one, parents.get(one.parent, "")) for one in known if one.parent and one.expires_wall_us > now_us
+            ],
+            "own_id": self.caller.token_id,
             "job_names": self.context.tokens.job_names,
             "local_tokens": [names[token.node_id] for token in known if token.node_id in names],
             "token_form": FormFields(NEW_TOKEN, {}),

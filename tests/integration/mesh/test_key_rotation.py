@@ -12,6 +12,7 @@ from meshcron.net.keys import read_key
 from tests.integration.agent.real_agent import RealAgent, meshcron, wait_for
 from tests.integration.mesh.real_cluster import MeshAgent, RealCluster, Watch
 from tests.integration.notify.loopback import Hook
+from tests.unit.web.conftest import Browser
 
 pytestmark = pytest.mark.slow
 
@@ -64,6 +65,21 @@ def results(agent: RealAgent, job: str) -> set[tuple[str, str]]:
     return {(name, status) for name, status in found if status not in {"armed", "running"}}
 
 
+def devices(cluster: RealCluster) -> int:
+    return sum("device" in token for token in cluster.leader.call("GET", "/v1/tokens"))
+
+
+def remember_devices(four: RealCluster) -> None:
+    """A follower and the worker each forward a sign-out, and a sign-in that is remembered."""
+    token = four.leader.call("POST", "/v1/tokens", {"name": "anna", "role": "viewer"})["token"]
+    for agent in (next(one for one in four.followers if one.is_replica), four["four"]):
+        browser = Browser(agent.client.port)
+        browser.send("/ui/login", token=token, remember="on")
+        browser.send("/ui/logout", form_on="/ui/")
+        browser.send("/ui/login", token=token, remember="on")
+    assert devices(four) == 2
+
+
 @pytest.fixture
 def hook() -> Iterator[Hook]:
     with Hook() as running:
@@ -81,7 +97,9 @@ def test_jobs_with_secrets_run_through_two_rotations(four: RealCluster, hook: Ho
     four.leader.call("PUT", "/v1/secrets/PASSWORD", {"value": VALUE})
     watch.wait_for_more(2)
     link = four["one"].call("POST", "/v1/login-links")["path"]
+    remember_devices(four)
     second = rotate(four.leader)
+    assert devices(four) == 0
     fresh = four["one"].call("POST", "/v1/login-links")["path"]
     assert ["Set-Cookie" in four["one"].client("GET", path).headers for path in (link, fresh)] == [False, True]
     tested = meshcron("notify", "test", "chat", "--data-dir", four["one"].folder)

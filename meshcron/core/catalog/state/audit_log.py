@@ -73,12 +73,14 @@ def _what(command: commands.Command, state: State, wall_us: int) -> tuple[str, s
             seconds = round((command.until_wall_us - wall_us) / SECOND_US)
             detail = f"for {spaced(seconds * SECOND_US)}" if seconds > 0 else ""
             return "cluster.pause" if command.paused else "cluster.resume", command.tag, detail
+        case commands.PutToken() if command.token.parent:
+            return "device.create", command.token.name, f"role {command.token.role}"
         case commands.PutToken():
             jobs = ", ".join(state.job_name(uid) or "a deleted job" for uid in command.token.jobs or ())
             return "token.create", command.token.name, f"jobs {jobs}" if jobs else f"role {command.token.role}"
         case commands.RevokeToken():
             token = state.token_map.get(command.id)
-            return "token.delete", token.name if token else "", ""
+            return "device.delete" if token and token.parent else "token.delete", token.name if token else "", ""
         case commands.PutResource(resource=resource):
             verb = "change" if (resource.kind, resource.name) in state.resources else "create"
             stored = f"{resource.kind}.{verb}", resource.name, ""

@@ -12,12 +12,14 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from meshcron.domain.constants import SECOND_US
-from meshcron.domain.model import Resource, Status, Token
+from meshcron.domain.model import DEVICES_PER_TOKEN_MAX, Resource, Status, Token
+from meshcron.domain.rotation import Rotation
 from meshcron.errors import Conflict, NotFound, UnknownJob
 from meshcron.formats import entries
 from meshcron.formats.messages import StartedItem
+from meshcron.formats.protocol import PROTOCOL_SCHEMA
 from tests.unit.core.book import Book
-from tests.unit.core.disk import TOKEN, second
+from tests.unit.core.disk import TOKEN, member, second
 from tests.unit.core.random_log import RandomLog
 
 
@@ -84,6 +86,45 @@ def test_a_token_nobody_has_cannot_be_revoked(book: Book) -> None:
     """A second revocation finds nothing."""
     book.apply(entries.TokenRevoke("t1"))
     assert isinstance(book.apply(entries.TokenRevoke("t1")).outcome, NotFound)
+
+
+def add_device(book: Book, number: int, parent: Token = TOKEN) -> Token:
+    """A device that is created at second `number`, and expires 100 seconds later."""
+    name, times = f"d{number}", {"created_wall_us": second(number), "expires_wall_us": second(number + 100)}
+    device = replace(TOKEN, id=name, name=name, sha256=name, parent=parent.sha256, **times)
+    book.apply(entries.TokenPut(device))
+    return device
+
+
+def test_devices_end_with_their_token(book: Book) -> None:
+    """Those of other tokens stay. A device that was requested just before the revocation is refused."""
+    other = replace(TOKEN, id="t2", name="other", sha256="11")
+    book.apply(entries.TokenPut(other))
+    add_device(book, 1)
+    kept = add_device(book, 2, other)
+    book.apply(entries.TokenRevoke(TOKEN.id))
+    add_device(book, 3)
+    assert book.state.tokens() == [other, kept]
+    assert PROTOCOL_SCHEMA.needs(entries.TokenPut(kept)) == 5
+
+
+def test_a_new_device_replaces_the_oldest_and_the_expired(book: Book) -> None:
+    """No token can fill the catalog. A device does not keep a new cluster from merging into another."""
+    devices = [add_device(book, number + 1) for number in range(DEVICES_PER_TOKEN_MAX + 2)]
+    assert book.state.tokens() == [TOKEN, *devices[2:]]
+    late = add_device(book, 100 + DEVICES_PER_TOKEN_MAX)
+    assert book.state.tokens() == [TOKEN, *devices[-2:], late]
+    assert book.state.unused
+
+
+@pytest.mark.parametrize(
+    "entry", [entries.ResourcePut(Rotation("new").as_resource()), entries.Recovered(member(1), second(9))]
+)
+def test_a_rotation_or_a_recovery_removes_all_devices(book: Book, entry: entries.Entry) -> None:
+    """Their cookies are signed with the old key, or their revocation may be among the lost entries."""
+    add_device(book, 1)
+    book.apply(entry)
+    assert book.state.tokens() == [TOKEN]
 
 
 # ---- resources

@@ -96,7 +96,7 @@ def test_one_time_link(browser: Browser, visit: Visit) -> None:
     path, other = link(browser), visit(node_id="node-2")
     assert other.get(path).status == 401
     answer = browser.get(path)
-    assert (answer.status, answer.headers["Location"]) == (303, "/ui/")
+    assert (answer.status, answer.headers["Location"]) == (303, "/ui/remember")
     assert signed_in(browser)
     browser.cookie = ""
     assert browser.get(path).status == 401

@@ -31,7 +31,7 @@ def test_add_and_remove(admin: Browser, cluster: FakeCluster) -> None:
     assert (made.status, made.headers["Location"]) == (303, PATH)
     said = words(page(admin, PATH))
     events = "failures, recoveries, missed runs, machine offline, machine back online, no leader, wrong clock"
-    assert f"chat https://example.org/... {events} none yet Send test Remove" in said
+    assert f"chat https://example.org/... {events} none yet Send test Edit Remove" in said
     assert "hunter2" not in said
     cluster.delivered = [Delivery(receiver="chat", said="it is down", at_wall_us=NOW_US - 180 * 10**6)]
     assert "failed 3 min ago it is down" in words(page(admin, PATH))
@@ -44,7 +44,7 @@ def test_a_receiver_without_machine_alerts_gets_a_warning(admin: Browser, cluste
     cluster.protocols = dict.fromkeys(cluster.names.values(), 3)
     made = admin.send(PATH, do="tell", receiver="ops", to="ops@example.org")
     shown = words(page(admin, made.headers["Location"]))
-    assert "failures, recoveries, missed runs none yet Send test Remove it has no machine alerts" in shown
+    assert "failures, recoveries, missed runs none yet Send test Edit Remove it has no machine alerts" in shown
 
 
 def test_a_wrong_address_is_explained(admin: Browser, cluster: FakeCluster) -> None:
