@@ -2,28 +2,80 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 from msgspec.structs import replace
-from playwright.sync_api import Page, expect
+from playwright.sync_api import Browser, Page, expect
 
 from meshcron.domain.model import Limits
-from tests.browser.demo import DemoCluster
+from tests.browser.demo import DemoCluster, served, signed_in
 from tests.browser.screenshots import problems
 
 pytestmark = pytest.mark.browser
 
 
+def open_all(page: Page) -> None:
+    page.locator(".editor details").evaluate_all("groups => groups.forEach(group => group.open = true)")
+
+
+@pytest.mark.parametrize("with_script", [True, False])
+def test_a_nightly_job_takes_five_controls(chromium: Browser, cluster: DemoCluster, with_script: bool) -> None:
+    """All five are on the first screen of a phone, and the only other input is the schedule that the preset sets."""
+    options = {"viewport": {"width": 390, "height": 800}, "java_script_enabled": with_script}
+    with served(cluster) as url, signed_in(chromium, url, **options) as page:
+        page.goto("/ui/new")
+        inputs = page.locator(".editor :is(input, select, textarea):visible").all()
+        assert [one.get_attribute("name") for one in inputs] == ["name", "preset", "schedule", "where", "command"]
+        create = page.get_by_role("button", name="Create job")
+        expect(create).to_be_in_viewport(ratio=1)
+        page.get_by_label("Name", exact=True).fill("nightly")
+        page.get_by_label("Schedule preset").select_option(label="Every night at 03:00")
+        page.get_by_role("combobox", name="Where").select_option(label="nas")
+        page.get_by_role("textbox", name="Command", exact=True).fill("date")
+        create.click()
+        page.wait_for_url("**/ui/jobs/nightly")
+    job = cluster.views["nightly"].job
+    assert (job.schedule, job.tags, job.command) == ("0 3 * * *", {"meshcron.host": "nas"}, "date")
+
+
+def test_choices_and_the_yaml_stay_in_sync(phone: Page, cluster: DemoCluster) -> None:
+    """The user finds a container, checks one parent, and adds another in the YAML."""
+    cluster.add_job("a")
+    phone.goto("/ui/jobs/a/edit")
+    open_all(phone)
+    where, yaml = phone.get_by_role("combobox", name="Where"), phone.get_by_role("textbox", name="YAML")
+    where.select_option(label="Find containers…")
+    expect(phone.locator("#about-where")).to_contain_text("Found 1 container.")
+    where.select_option(label="Container db on agent1")
+    phone.get_by_role("checkbox", name="restic-backup").check()
+    expect(yaml).to_have_value(re.compile(r"- restic-backup\n.*container: db", re.DOTALL))
+    yaml.fill(yaml.input_value().replace("- restic-backup", "- apt-upgrade"))
+    expect(phone.get_by_role("checkbox", name="apt-upgrade")).to_be_checked()
+    phone.get_by_role("checkbox", name="transcode").check()
+    phone.get_by_role("button", name="Save", exact=True).click()
+    phone.wait_for_url("**/ui/jobs/a")
+    job = cluster.views["a"].job
+    assert (job.parent_jobs, job.container, job.tags) == (
+        ("apt-upgrade", "transcode"),
+        "db",
+        {"meshcron.host": "agent1"},
+    )
+
+
 def test_create_a_job(phone: Page, cluster: DemoCluster) -> None:
-    """The form proposes the browser's zone and requires "one or all". Checkboxes and the YAML stay in sync."""
+    """The form proposes the browser's zone and requires a place. Checkboxes and the YAML stay in sync."""
     phone.goto("/ui/new")
+    phone.get_by_text("YAML", exact=True).click()
     yaml = phone.get_by_role("textbox", name="YAML")
     expect(yaml).to_have_value("timezone: Asia/Tokyo\n")
     yaml.fill("name: new\nschedule: 0 3 * * *\ntimezone: Asia/Tokyo\ncommand: date\nephemeral: true")
-    expect(phone.locator("summary", has_text="Scheduling")).to_contain_text("Ephemeral")
+    expect(phone.locator("summary", has_text="More options")).to_contain_text("Ephemeral")
     phone.get_by_role("button", name="Create job").click()
-    machines = phone.get_by_label("Run on one machine or all?")
+    machines = phone.locator("[name=where]")
     expect(machines).to_be_focused()
-    machines.select_option(label="One machine")
+    machines.select_option(label="Any one machine")
+    phone.get_by_text("More options").click()
     phone.get_by_text("Environment", exact=True).click()
     phone.get_by_label("Use a shell").uncheck()
     expect(yaml).to_have_value(
@@ -42,6 +94,7 @@ def test_edit_one_field(phone: Page, cluster: DemoCluster) -> None:
     cluster.add_job("a", schedule="0 3 */2 * 1", command="\n a\r\n", payload="\nx\r\n", env=env, disabled=True)
     job = cluster.views["a"].job
     phone.goto("/ui/jobs/a/edit")
+    phone.get_by_text("More options").click()
     phone.get_by_text("Timeout and limits").click()
     phone.get_by_label("Memory limit").fill("512MiB")
     expect(phone.locator("summary", has_text="Timeout and limits")).to_contain_text("Memory limit")
@@ -53,9 +106,9 @@ def test_edit_one_field(phone: Page, cluster: DemoCluster) -> None:
 def test_all_groups_are_accessible(phone: Page) -> None:
     """With every group of an http job open and an error shown, axe finds nothing and nothing is cut off."""
     phone.goto("/ui/new")
+    open_all(phone)
     phone.get_by_label("Action").select_option("http")
     expect(phone.get_by_role("textbox", name="Command", exact=True)).to_be_hidden()
-    phone.locator("details.form-group").evaluate_all("groups => groups.forEach(group => group.open = true)")
     phone.get_by_label("Niceness").fill("20")
     expect(phone.locator("#about-nice")).to_contain_text("0 to 19")
     expect(phone.get_by_label("Niceness")).to_have_attribute("aria-invalid", "true")
@@ -74,7 +127,8 @@ def test_all_groups_are_accessible(phone: Page) -> None:
 def test_an_invalid_field_can_be_corrected(phone: Page, field: str, invalid: str, valid: str) -> None:
     """The preview has synced the YAML before the form is sent. The error is shown at the field, and only there."""
     phone.goto("/ui/new")
-    phone.get_by_label("Run on one machine or all?").select_option(label="One machine")
+    open_all(phone)
+    phone.locator("[name=where]").select_option(label="Any one machine")
     for name, value in {"name": "my-job", "schedule": "0 4 * * *", "command": "date", field: invalid}.items():
         phone.locator(f".editor [name={name}]").fill(value)
     expect(phone.locator(f"#about-{field}")).to_have_class("wrong")

@@ -146,11 +146,12 @@ def test_form_and_yaml_write_each_other(page: Page, with_script: bool) -> None:
     page.get_by_role("link", name="New job").click()
     page.wait_for_url("**/ui/new")
     look, yaml = page.get_by_role("button", name="Preview"), page.locator("[name=yaml]")
+    page.get_by_text("YAML", exact=True).click()
     yaml.fill("command: echo 1\nnice: 3\ntags: {meshcron.host: far}")
     if not with_script:
         look.click()
     expect(page.locator("[name=command]")).to_have_value("echo 1", timeout=WAIT_MS)
-    expect(page.locator("[name=on]")).to_have_value("=far", timeout=WAIT_MS)
+    expect(page.locator("[name=where] :checked")).to_have_text("far (not found)", timeout=WAIT_MS)
     page.get_by_label("Name", exact=True).fill("both")
     if not with_script:
         look.click()

@@ -28,18 +28,19 @@ from meshcron.service.cluster_views import ALIVE, MemberView, fitting
 from meshcron.service.job_metadata import own_metadata
 from meshcron.service.schema import fields, forms
 from meshcron.service.sources import Explained
+from meshcron.web import job_choices, job_form
+from meshcron.web.job_choices import CONTAINERS, PRESET, PRESETS, SCHEDULE_SHOWN, WHERE, WHERE_SHOWN, Place
 from meshcron.web.page import Page
-from meshcron.web.widgets import form_fields, job_form, job_yaml, links, where
+from meshcron.web.widgets import form_fields, job_yaml, links, where
 from meshcron.web.widgets.form_fields import FormFields
 from meshcron.web.widgets.job_fields import (
     ALL,
     FALSE,
     INPUTS,
     ON,
-    ONE,
-    ONLY,
     TRUE,
     UNANSWERED,
+    YAML_ONLY,
     Texts,
     checksums,
     form_values,
@@ -109,13 +110,16 @@ class JobForm(Page):
     NEEDS: ClassVar = {"GET": "editor", "POST": "editor"}
     HERE = "Jobs"
     _is_saved = False
+    _containers = ""
+    """The containers that the user has asked for since the form was opened."""
+    _where_hint = ""
 
     def stored(self) -> Stored:
         """The job that the form starts from. Raises UnknownJob."""
         raise NotImplementedError
 
     def get(self, *_: str) -> None:
-        """Shows the form. Like `meshcron add`, a blank form asks "one or all" if there are several machines."""
+        """Shows the form. Like `meshcron add`, a blank form asks where it runs if there are several machines."""
         stored = self.stored()
         draft, is_blank = self._draft(stored), stored.job == BLANK_JOB
         if is_blank:
@@ -126,7 +130,10 @@ class JobForm(Page):
     async def post(self, *_: str) -> None:
         """Saves or previews the job. `write_error` shows an error in the form."""
         form, draft = self.form(), self._submitted()
-        if form.get("do") == "check":
+        self._containers = form.get(CONTAINERS, "")
+        if form.get(WHERE) == CONTAINERS:
+            await self._find_containers()
+        if form.get("do") == "check" or form.get(WHERE) == CONTAINERS:
             self._show(draft)
             return
         stored, service = self.stored(), self.context.service
@@ -136,7 +143,7 @@ class JobForm(Page):
         name = fields.name(draft.texts["name"], "name")
         job = forms.job_patch(patch(draft.texts, job, self._systems()), replace(job, name=name))
         if draft.texts[ON] == UNANSWERED and not job.is_monitor:
-            raise InvalidRequest(ON, "choose whether the job runs on one machine or on all")
+            raise InvalidRequest(ON, "choose where the job runs")
         await save_job(service, self.caller, as_stored(job, service), stored.job, if_revision=stored.revision)
         self._is_saved = True
         if form.get("do") != "run":
@@ -162,13 +169,20 @@ class JobForm(Page):
                 return
         super().write_error(status_code, **kwargs)
 
+    async def _find_containers(self) -> None:
+        """Asks all machines, which can take seconds. So it happens only when the user chooses it."""
+        try:
+            self._containers, self._where_hint = job_choices.found(await self.context.service.containers())
+        except MeshcronError as error:
+            self._where_hint = f"Cannot list the containers: {error}. Enter the name under More options."
+
     def _is_unsaved_form(self) -> bool:
         return self.request.method == "POST" and not self._is_saved
 
     def _values(self, job: Job) -> Texts:
         """The form values of a job.
 
-        `crontab_days` is stored only if it changes the schedule. Otherwise the box is checked, so that a schedule that
+        `crontab_days` is stored only if it changes the schedule. Otherwise its input is true, so that a schedule that
         the user enters works as in cron.
         """
         follows_cron = job.crontab_days or not self._as_stored(replace(job, crontab_days=True)).crontab_days
@@ -193,7 +207,9 @@ class JobForm(Page):
         form = self.form()
         name = {"name": self.path_args[0]} if self.path_args else {}
         rest = {key: form.get(key, "").replace("\r\n", "\n") for key in Draft.__struct_fields__[1:]}
-        return Draft(normalized(self._values(self.stored().job) | form | name), **rest)
+        picked = {key: job_choices.joined(key, form.all(key)) for key in job_choices.PICKED if key in form}
+        texts = normalized(self._values(self.stored().job) | form | picked | name)
+        return Draft(normalized(job_choices.chosen(texts, form)), **rest)
 
     def _yaml_to_form(self, draft: Draft) -> tuple[Draft, Job]:
         """Copies edits from the YAML to the form. Returns the form and the YAML's job. Raises InvalidRequest."""
@@ -257,14 +273,23 @@ class JobForm(Page):
         draft, job = self._synced(draft, errors)
         texts, name = draft.texts, self.path_args[0] if self.path_args else ""
         preview = self._preview(texts, job, errors)
-        form = FormFields(texts | {"yaml": draft.yaml}, errors)
+        for hidden, visible in ({ON: WHERE} | dict.fromkeys(YAML_ONLY, "yaml")).items():
+            if hidden in errors:
+                errors.setdefault(visible, errors.pop(hidden))
+        service, place, schedule = self.context.service, Place.of(texts), texts["schedule"]
+        shown = {WHERE_SHOWN: place.value, SCHEDULE_SHOWN: schedule, CONTAINERS: self._containers}
+        choices = {WHERE: place.value, PRESET: schedule if schedule in PRESETS else "", "yaml": draft.yaml}
+        form = FormFields(texts | shown | choices, errors)
+        places = job_choices.places(place, service.cluster.member_views(), self._containers)
         self.show_page(
             "edit.html",
             f"Edit {name}" if name else "New job",
             name=name,
             draft=draft,
             form=form,
-            sections=list(job_form.sections(form, texts, self._placements(texts[ON]), is_new=not name)),
+            hidden=[form.hidden(key) for key in (ON, *YAML_ONLY, *shown)],
+            first=job_form.first_screen(form, texts, places, self._where_hint, is_new=not name),
+            sections=list(job_form.sections(form, texts, job_choices.existing(service, name))),
             caret=form_fields.caret(errors.get("schedule"), texts["schedule"]),
             notice=notice,
             preview=preview,
@@ -305,15 +330,6 @@ class JobForm(Page):
         job = replace(job, name=texts["name"], schedule=schedule, timezone=zone, crontab_days=days)
         job = forms.with_fields(job, {key: json_value(INPUTS[key], texts[key]) for key in SHIFTING_KEYS})
         return replace(explained, next_wall_us=service.schedules.coming_of(job, NEXT_RUNS_SHOWN))
-
-    def _placements(self, chosen: str) -> dict[str, str]:
-        """The choices of where a job runs, with their labels."""
-        names = {member.name for member in self.context.service.cluster.member_views()}
-        if chosen.startswith(ONLY):
-            names.add(chosen.removeprefix(ONLY))
-        choices = {UNANSWERED: "Select an option"} if chosen == UNANSWERED else {}
-        choices |= {ONE: "One machine", ALL: "All matching machines"}
-        return choices | {f"{ONLY}{name}": f"Only {name}" for name in sorted(names)}
 
     def _systems(self) -> list[str]:
         return [

@@ -14,21 +14,33 @@ function setValue(field, value) {
   else field.value = value;
 }
 
+// A list of checkboxes with one name.
+const picks = (parent, name) => parent.querySelector(`[id="picks-${CSS.escape(name)}"]`);
+const checked = list => [...list.querySelectorAll(':checked')].map(box => box.value).sort().join('\n');
+
+function updateControl(field, fresh) {
+  const value = valueOf(field), freshValue = valueOf(fresh);
+  const isCleared = field === lastEdited && !field.options && !value.trim();
+  const hasChanged = freshValue !== value && freshValue !== value.trim() && !isCleared;
+  if (fresh.options && (hasChanged || field.textContent !== fresh.textContent)) field.innerHTML = fresh.innerHTML;
+  if (hasChanged) setValue(field, freshValue);
+  field.ariaInvalid = fresh.ariaInvalid;
+  field.required = fresh.required;
+}
+
 function update(page) {
   const editor = $('.editor', page);
   $('#preview').innerHTML = $('#preview', page).innerHTML;
   for (const name of new Set(new FormData(editor).keys())) {
-    const field = control(form, name), fresh = control(editor, name);
-    if (!field) continue; // the agent was upgraded and has a new field
-    const value = valueOf(field), freshValue = valueOf(fresh);
-    const isCleared = field === lastEdited && !value.trim();
-    if (freshValue !== value && freshValue !== value.trim() && !isCleared) {
-      if (fresh.options) field.innerHTML = fresh.innerHTML;
-      setValue(field, freshValue);
+    const field = control(form, name), list = picks(form, name), freshList = picks(editor, name);
+    if (!field || !list !== !freshList) continue; // the agent was upgraded, or the list has become too long
+    if (!list) updateControl(field, control(editor, name));
+    else if (checked(list) !== checked(freshList)) list.replaceWith(freshList);
+    const about = page.getElementById(`about-${name}`);
+    document.getElementById(`about-${name}`)?.replaceWith(about);
+    if (about?.matches('.wrong')) {
+      for (const group of form.querySelectorAll('details')) group.open ||= group.contains(about);
     }
-    field.ariaInvalid = fresh.ariaInvalid;
-    if (fresh.ariaInvalid) field.closest('details')?.setAttribute('open', '');
-    document.getElementById(`about-${name}`)?.replaceWith(page.getElementById(`about-${name}`));
   }
   const summaries = editor.querySelectorAll('.in-use');
   form.querySelectorAll('.in-use').forEach((summary, at) => summary.textContent = summaries[at]?.textContent);
@@ -48,6 +60,10 @@ $('[data-check]').hidden = true;
 form.addEventListener('input', event => {
   form.noValidate = form.elements.executor.value === 'monitor'; // a hidden required input would block the form
   lastEdited = event.target;
+  const {preset, schedule, where} = form.elements;
+  if (lastEdited === preset && preset.value) schedule.value = preset.value;
+  if (lastEdited === schedule) preset.value = '';
+  if (where.value === 'containers') $('#about-where').textContent = 'Asking the machines…';
   latestRequest++; // a pending response would overwrite this edit
   clearTimeout(timer);
   timer = setTimeout(check, DEBOUNCE_MS);
@@ -58,8 +74,11 @@ const storageKey = location.pathname + location.search, saved = sessionStorage.g
 const zone = Intl.DateTimeFormat().resolvedOptions().timeZone ?? 'UTC';
 sessionStorage.removeItem(storageKey);
 if (saved && document.referrer.includes('/ui/login')) {
-  for (const [name, value] of new URLSearchParams(saved)) {
-    if (name !== 'form_key' && control(form, name)) setValue(control(form, name), value);
+  const values = new URLSearchParams(saved);
+  for (const [name, value] of values) {
+    const boxes = picks(form, name)?.querySelectorAll('[type=checkbox]');
+    if (boxes) boxes.forEach(box => box.checked = values.getAll(name).includes(box.value));
+    else if (name !== 'form_key' && control(form, name)) setValue(control(form, name), value);
   }
   check();
 } else if ('proposeZone' in form.dataset && !form.elements.timezone.value && !/^(Etc\/)?(UTC|Unknown)$/.test(zone)) {

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from meshcron.errors import Conflict, InvalidRequest, InvalidSchedule
 from meshcron.web.widgets.markup import Markup, join, tag
@@ -28,10 +28,37 @@ class FormFields:
 
     def choice(self, name: str, title: str, options: Mapping[str, str], hint: object = "", **more: object) -> Markup:
         """A drop-down list. `options` maps each value to its label."""
-        shown = [
-            tag("option", label, value=value, selected=value == self._texts[name]) for value, label in options.items()
-        ]
+        return self.grouped(name, title, {"": options}, hint, **more)
+
+    def grouped(
+        self, name: str, title: str, groups: Mapping[str, Mapping[str, str]], hint: object = "", **more: object
+    ) -> Markup:
+        """A drop-down list with its options under headings. The heading "" is not shown."""
+        shown = list[object]()
+        for heading, options in groups.items():
+            group = [
+                tag("option", text, value=value, selected=value == self._texts[name]) for value, text in options.items()
+            ]
+            shown.append(tag("optgroup", group, label=heading) if heading and group else group)
         return self._labelled(name, title, hint, tag("select", shown, name=name, **(self._described(name) | more)))
+
+    def picks(self, name: str, title: str, options: Mapping[str, str], checked: Sequence[str], hint: object) -> Markup:
+        """A checkbox for each option. The checked values come first and keep their order, even if they are no option.
+
+        An empty hidden input shows that the form has the field, even if nothing is checked.
+        """
+        labels = {value: options.get(value, f"{value} (not found)") for value in checked} | dict(options)
+        boxes = [
+            tag("label", tag("input", type="checkbox", name=name, value=value, checked=value in checked), " ", label)
+            for value, label in labels.items()
+        ]
+        listed = tag("div", tag("input", type="hidden", name=name, value=""), boxes or "None yet.", id=f"picks-{name}")
+        about = self._about(name, hint)
+        return tag("fieldset", tag("legend", title), listed, about, class_="picks", aria_describedby=f"about-{name}")
+
+    def hidden(self, name: str) -> Markup:
+        """An input that only carries its value."""
+        return tag("input", type="hidden", name=name, value=self._texts[name])
 
     def checkbox(self, name: str, title: str, hint: object = "") -> Markup:
         """A checkbox that sends `true` or `false`. Browsers omit an unchecked box, so a hidden input precedes it."""

@@ -39,6 +39,9 @@ UNANSWERED, ALL, ONE, ONLY = "", "all", "one", "="
 
 NAMES = (*INPUTS, ON)
 
+YAML_ONLY = ("processors", "schedule_seed", "crontab_days")
+"""The fields that nobody sets by hand. Only the YAML shows them, and hidden inputs carry their values."""
+
 TRUE, FALSE = "true", "false"
 
 _REQUEST = frozenset(field.key for field in REQUEST_FIELDS)
@@ -218,7 +221,9 @@ def _parsed(kind: types.FieldType, field: Field, text: str) -> object:
         case types.Integer() | types.Size() | types.Number():
             return _number(text)
         case types.List(item):
-            if can_be_none(field) and text == NO_RECEIVERS:
+            if can_be_none(field) and NO_RECEIVERS in _words(text):
+                if text != NO_RECEIVERS:
+                    raise InvalidRequest(field.key, "an item and the choice of none are both selected", "clear one")
                 return []
             parts = map(str.strip, text.split("\n")) if has_lines(field) else _words(text)
             return [_parsed(item, field, part) for part in parts if part] or None
@@ -243,7 +248,11 @@ def _words(text: str) -> list[str]:
 
 def _map(of: str, key: str, text: str) -> Mapping[str, object]:
     if of == "secrets":
-        return {name: form or "variable" for name, _, form in (word.partition(":") for word in _words(text))}
+        secrets = dict[str, str]()
+        for name, _, form in (word.partition(":") for word in _words(text)):
+            if secrets.setdefault(name, form or "variable") != (form or "variable"):
+                raise InvalidRequest(key, f"the secret {printable(name)} is selected twice", "a variable or a file")
+        return secrets
     if of != "maps":
         return variables(text, key)
     try:

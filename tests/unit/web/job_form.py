@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from html.parser import HTMLParser
 
+from meshcron.web.job_choices import PICKED, joined
 from tests.unit.web.conftest import Browser
 from tests.unit.web.reading import page
 
@@ -21,7 +22,10 @@ class _Form(HTMLParser):
 
     def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
         given = {key: value or "" for key, value in attrs}
-        if tag == "input" and (given.get("type") != "checkbox" or "checked" in given):
+        if given.get("type") == "checkbox" and given["name"] in PICKED:  # the agent joins repeated names like this
+            if "checked" in given:
+                self.values[given["name"]] = joined(given["name"], [self.values[given["name"]], given["value"]])
+        elif tag == "input" and (given.get("type") != "checkbox" or "checked" in given):
             self.values[given["name"]] = re.sub("[\r\n]", "", given["value"])
         elif tag == "select":
             self._select = given["name"]

@@ -52,7 +52,7 @@ def test_error_opens_the_rest_of_the_form(admin: Browser) -> None:
     form = new_form(admin) | {"name": "a", "command": "x", "schedule": "@daily", "env": "1A=2"}
     html = admin.post("/ui/new", **form).body.decode()
     assert "1A is not the name of a variable. Try: letters, digits and _" in words(html)
-    assert re.findall(r"<details[^>]* open>\s*<summary>(\w+)", html) == ["Environment"]
+    assert re.findall(r"<details[^>]* open>\s*<summary>\s*(\w+)", html) == ["More", "Environment"]
 
 
 def test_name_that_is_taken(admin: Browser, cluster: FakeCluster) -> None:
@@ -166,7 +166,7 @@ def test_a_new_job_needs_an_answer_to_one_or_all(admin: Browser, cluster: FakeCl
     form = fields(page(admin, "/ui/new")) | {"name": "a", "command": "x", "schedule": "@daily"}
     response = admin.post("/ui/new", **form)
     assert (response.status, cluster.views) == (400, {})
-    assert 'id="about-on" class="wrong">Choose whether the job runs on one machine or on all.' in response.body.decode()
+    assert 'id="about-where" class="wrong">Choose where the job runs.' in response.body.decode()
     assert admin.post("/ui/new", **form | {"on": "one", "tags": "role=web"}).status == 303
     assert cluster.views["a"].job.tags == {"role": "web:1"}
     assert fields(page(admin, "/ui/new?from=a"))["on"] == "one"

@@ -1,0 +1,25 @@
+"""The job form of the current build keeps the jobs of a release."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from urllib.parse import urlencode
+
+from tests.released.releases import R_AF03D821
+from tests.released.upgraded import upgraded
+from tests.unit.web.job_form import fields
+
+
+def test_saving_an_unchanged_form_changes_no_field(tmp_path: Path) -> None:
+    with upgraded(R_AF03D821, tmp_path) as agent:
+        client, before = agent.client, agent.call("GET", "/v1/export")
+        assert [job["name"] for job in before] == [job["name"] for job in R_AF03D821.responses["jobs"]]
+        headers = {"Content-Type": "application/x-www-form-urlencoded", "Origin": f"http://127.0.0.1:{client.port}"}
+        for job in before:
+            path = f"/ui/jobs/{job['name']}/edit"
+            form = {
+                name: text.replace("\n", "\r\n") for name, text in fields(client("GET", path).body.decode()).items()
+            }
+            response = client("POST", path, headers=headers, raw=urlencode(form).encode())
+            assert response.status == 303, (path, response.body)
+        assert agent.call("GET", "/v1/export") == before
