@@ -129,7 +129,7 @@ def filled(ctx: click.Context, param: click.Parameter, value: Any) -> Any:
                 warn(warning)
     if "" in names:
         hint = (param.metavar or param.human_readable_name).strip("[].")
-        raise click.BadParameter("it is empty", ctx, param, hint)
+        raise click.BadParameter("it is empty", ctx, param, param.opts[0] if isinstance(param, click.Option) else hint)
     return value
 
 

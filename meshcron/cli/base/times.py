@@ -50,13 +50,21 @@ def instant(option: str, text: str, now_us: int, *, ahead: bool = False, utc: bo
     here = UTC if utc else None
     now = datetime.fromtimestamp(now_us // SECOND_US, UTC).astimezone(here)
     try:
-        moment = datetime.fromisoformat(text) if _DATE.match(text) else _named(text.lower(), now, ahead=ahead)
+        moment = day_and_time(text, now, ahead=ahead)
     except (ValueError, OverflowError):
         message = "30d, tomorrow, 2030-01-31" if ahead else "2h, yesterday, 2030-01-31"
         raise Failure(f'{option}: "{text}" is not a time. Try: {message} or "2030-01-31 20:00"', USAGE) from None
     if moment.tzinfo is None:
         moment = moment.replace(tzinfo=here).astimezone(here)
     return iso(int(moment.timestamp()) * SECOND_US + moment.microsecond)
+
+
+def day_and_time(text: str, now: datetime, *, ahead: bool) -> datetime:
+    """Parse a date, a named day or a time of day. The result is naive unless the text has an offset.
+
+    Raises ValueError or OverflowError for anything else.
+    """
+    return datetime.fromisoformat(text) if _DATE.match(text) else _named(text.lower(), now, ahead=ahead)
 
 
 def length_us(text: str) -> int | None:

@@ -17,6 +17,9 @@ from meshcron.formats.invitation_code import COMMAND
 Invitation = dict[str, Any]
 """An invitation as the API returns it."""
 
+INSTALLERS = {"a checkout": "scripts/install", "an unpacked bundle": "./meshcron install"}
+"""The commands that install meshcron on a machine that does not have it yet."""
+
 
 @click.group(cls=Group, invoke_without_command=True)
 @click.option("--uses", type=int, metavar="N", help="Number of machines that can join (default: 1).")
@@ -42,10 +45,11 @@ def invite(
     screen.hint(f"Invitation {created['id']} admits {machines} until {screen.when(created['expires_at'])}.")
     if "prerequisite" in created:
         screen.note(created["prerequisite"])
-    screen.hint(
-        "Keep it secret. Run this as root on the new machine (the install script of a checkout takes --invite too):"
-    )
+    screen.hint("Keep it secret. If the new machine has meshcron, run this there as root:")
     screen.result(created, f"{COMMAND} {created['code']}")
+    for place, installer in INSTALLERS.items():
+        screen.hint(f"Or in {place}:")
+        screen.hint(f"sudo {installer} --invite {created['code']}")
 
 
 @invite.command("ls")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import shlex
 import sys
 from typing import Any
@@ -11,6 +10,7 @@ import click
 
 from meshcron.cli.base.client import ApiResponse, Client, url_path
 from meshcron.cli.base.failures import USAGE, ApiFailure, Failure
+from meshcron.cli.base.long_help import LongHelp
 from meshcron.cli.base.options import filled, with_client, with_screen
 from meshcron.cli.base.screen import Screen, clean_lines, pairs
 from meshcron.cli.base.tables import INDENT
@@ -20,7 +20,7 @@ from meshcron.cli.jobs.job_options import (
     arguments,
     check_agent_supports,
     command_line,
-    default_zone,
+    complete_schedule,
     given_fields,
     one_of,
     settings,
@@ -46,14 +46,17 @@ from meshcron.domain.model import HOST_TAG
 from meshcron.formats.api_constants import MANUALLY
 from meshcron.text import durations
 
-EXAMPLES = """\b
-meshcron add hello '@every 10s' -- echo hello
-meshcron add backup '0 3 * * *' --tag role=db:1 --timeout 2h -- \\
+EXAMPLES = """\
+# Every night at 03:00 (minute hour day month weekday), on the machine nas
+meshcron add backup '0 3 * * *' --tz Europe/Berlin --on nas -- \\
     'pg_dumpall | gzip > /srv/backup.gz'
-meshcron add refresh '*/15 * * * *' --one \\
-    --http https://shop.example.org/refresh
+meshcron add hello '@every 10s' --all -- echo hello
+meshcron add once '@at 22:00' --tz local --tag role=web -- apt-get update
+meshcron add refresh @hourly --one --http https://example.org/refresh
 """
-"""The text below the help. \\b stops click from wrapping the lines."""
+
+COMMON = ("--tz", "--on", "--one", "--tag", "--timeout", "--retries", "--user", "--env", "--secret", "--run-now")
+"""The options with which the help begins."""
 
 HOLDS_FROM = "X-Meshcron-From"
 """The response header with the first scheduled time to which a change applies."""
@@ -66,7 +69,7 @@ AFTER_DASHES = "meshcron.after_dashes"
 """The key in click's context for the number of arguments after `--`."""
 
 
-class _CountsArguments(click.Command):
+class _CountsArguments(LongHelp):
     """A command that counts its arguments after `--`."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
@@ -75,7 +78,7 @@ class _CountsArguments(click.Command):
         return super().parse_args(ctx, args)
 
 
-@click.command(cls=_CountsArguments, epilog=EXAMPLES)
+@click.command(cls=_CountsArguments, examples=EXAMPLES, common=COMMON)
 @click.argument("name", callback=filled)
 @click.argument("schedule", metavar="SCHEDULE", required=False)
 @click.argument("command", metavar="-- COMMAND...", nargs=-1)
@@ -107,6 +110,7 @@ def add(
         if not (fields["parent_jobs"] and fields[PREFIX + "url"]):
             raise click.UsageError('missing argument "SCHEDULE"')
         schedule = MANUALLY
+    schedule, command = _with_time_argument(schedule, command)
     refuse_without_name((name, schedule, *command))
     if fields["parent_jobs"] and _only_name_before_dashes(command) and not is_schedule(schedule):
         schedule, command = MANUALLY, (schedule, *command)
@@ -119,8 +123,7 @@ def add(
     request = take_request(job)
     refuse_command(request, has_command=bool(command))
     job |= request_fields(request, {}) if request else {"command": command_line(command)}
-    if "timezone" not in job and (zone := default_zone(schedule, os.environ)):
-        job["timezone"] = zone
+    complete_schedule(screen, job)
     _place(client, job, one)
     before = find_job(client, name) if replace else None
     response = _put(client, job, replace=replace, run_now=run_now)
@@ -140,6 +143,14 @@ def _print_command(screen: Screen, command: str) -> None:
     screen.hint(f"the command is: {lines[0]}" if len(lines) == 1 else "the command is:")
     for line in lines if len(lines) > 1 else ():
         screen.hint(INDENT + line)
+
+
+def _with_time_argument(schedule: str, command: tuple[str, ...]) -> tuple[str, tuple[str, ...]]:
+    """Move the time of `@at 22:00 -- COMMAND` from the command into the schedule."""
+    count: int = len(command) - click.get_current_context().meta[AFTER_DASHES]
+    if schedule.lower() != "@at" or count <= 0:
+        return schedule, command
+    return " ".join((schedule, *command[:count])), command[count:]
 
 
 def _only_name_before_dashes(command: tuple[str, ...]) -> bool:

@@ -164,7 +164,9 @@ def agent_warnings(response: Mapping[str, Any]) -> list[str]:
 
 def run_as_note(user: str) -> str:
     """What a job needs in order to run as another user."""
-    return f'The job needs run_as = ["{user}"] in the agent configuration, and fails on machines without it.'
+    needs = f'The job needs run_as = ["{user}"] in the agent configuration, and fails on machines without it.'
+    allow = f'"meshcron config set run_as {shlex.quote(user)}" (append its current values)'
+    return f'{needs} To allow it, run as root on each machine: {allow}, then "meshcron service restart".'
 
 
 def likely_mistakes(job: Job, typed: Job, members: Sequence[Mapping[str, Any]]) -> Iterator[Advice]:

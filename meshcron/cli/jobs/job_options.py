@@ -12,11 +12,13 @@ import click
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NO_AGENT, USAGE, Failure
 from meshcron.cli.base.inputs import STDIN, read_input, too_large
+from meshcron.cli.base.long_help import SectionOption
 from meshcron.cli.base.options import on_machine, pair, require_protocol, secret_forms
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.base.times import instant, local_zone
 from meshcron.cli.jobs.jobs import WITHOUT_ZONE
 from meshcron.cli.jobs.request_options import PREFIX, request_parsing
+from meshcron.cli.jobs.typed_schedule import has_informal_time, with_exact_time
 from meshcron.domain import field_types as types
 from meshcron.domain.field_types import Field, FieldType, Group
 from meshcron.domain.job_fields import FIELDS, REQUEST_FIELDS, default_text, in_group
@@ -81,7 +83,7 @@ def arguments(key: str, value: object) -> list[str]:
     ]
 
 
-def option(field: Field) -> Callable[..., Any]:
+def option(field: Field, *, hidden: bool = False) -> Callable[..., Any]:
     """The option that sets a field. Its parameter is named after the key."""
     name, parsing = field.key, _parsing(field.type)
     if field in REQUEST_FIELDS:
@@ -90,7 +92,8 @@ def option(field: Field) -> Callable[..., Any]:
     notes += [f"Default: {default}."] if (default := default_text(field)) else []
     notes += ["Repeatable."] if parsing.get("multiple") else []
     text = " ".join([field.description, *notes])
-    return click.option(*field.flags, name, metavar=field.metavar or None, help=text, **parsing)
+    shown = {"metavar": field.metavar or None, "help": text, "section": field.group, "hidden": hidden}
+    return click.option(*field.flags, name, cls=SectionOption, **shown | parsing)
 
 
 ON = on_machine("Run on this machine only; short for --tag meshcron.host=NAME.", allow_empty_alias=True)
@@ -101,7 +104,8 @@ def settings(command: Callable[..., None]) -> Callable[..., None]:
     """Adds the options of all job fields to a command, except `--schedule`, which is an argument of `add`."""
     options: list[Callable[..., Any]] = []
     for group in sorted(Group, key=lambda group: group in {Group.REQUEST, Group.TLS}):  # http jobs last
-        options += [option(field) for field in in_group(group) if field.option and not field.required]
+        fields = [field for field in in_group(group) if field.option and not field.required]
+        options += [option(field, hidden=group is Group.MONITOR) for field in fields]  # `monitor add` shows them
         options += [ON, ONE] if group is Group.MACHINES else []
     for add_option in reversed(options):
         command = add_option(command)
@@ -130,9 +134,16 @@ def check_agent_supports(client: Client, given: Mapping[str, Any]) -> None:
             require_protocol(client, field.flags[0] if field.flags else field.key, field.protocol)
 
 
+def complete_schedule(screen: Screen, job: dict[str, Any]) -> None:
+    """Gives a new job the configured time zone unless it has one, and turns `@at 22:00` into a time in that zone."""
+    if "timezone" not in job and (zone := default_zone(job["schedule"], os.environ)):
+        job["timezone"] = zone
+    job["schedule"] = with_exact_time(screen, job["schedule"], job.get("timezone", ""))
+
+
 def default_zone(schedule: str, environment: Mapping[str, str]) -> str:
     """The configured time zone for a new job. It is "" for UTC, and if the schedule has or needs no zone."""
-    if "TZ=" in schedule or schedule.lower().startswith(WITHOUT_ZONE):
+    if "TZ=" in schedule or (schedule.lower().startswith(WITHOUT_ZONE) and not has_informal_time(schedule)):
         return ""
     from meshcron import config  # noqa: PLC0415 - as in local.data_dir
 

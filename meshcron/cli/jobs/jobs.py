@@ -44,6 +44,10 @@ UNDO_MAX = 20
 EVERY_AGENT = "every agent"
 """Where a job without tags runs."""
 
+ON_TAG = "meshcron.host"
+ONE_TAG = ("meshcron.os", "linux:1")
+"""The key that --on sets, and the tag that --one gives a job without tags. domain/model.py is too slow to import."""
+
 SKIPPED = "skipped"
 WAITING = "waiting"
 NO_AGENT = "no online agent has its tags"
@@ -72,6 +76,7 @@ FIRST_JOB = "No jobs yet. Try: meshcron add hello '@every 10s' -- echo hello"
 )
 @click.option("--disabled/--enabled", default=None, help="Only disabled or only enabled jobs.")
 @click.option("--no-agent", is_flag=True, help="Only jobs whose tags match no online machine.")
+@click.option("--sort", type=click.Choice(["name", "next"]), help="Order by name (default), or by the next run.")
 @WIDE
 @with_screen
 @with_client
@@ -83,6 +88,7 @@ def ls(
     status: str | None,
     disabled: bool | None,
     no_agent: bool,
+    sort: str | None,
     wide: bool,
 ) -> None:
     """List jobs with their state and next run.
@@ -107,11 +113,19 @@ def ls(
     elif status:  # an older agent does not know the parameter `state`
         jobs = [job for job in jobs if "last_run" in job or job["status"] == status.replace(UNTRIGGERED, "")]
         jobs = [job for job in jobs if status != "success" or not hides_result(job)]
+    if sort or not screen.as_json:  # by default, JSON has the order of the API
+        jobs.sort(key=_by_next_run if sort == "next" else lambda job: (job["name"],))
     if jobs:
         screen.result(jobs, lambda: _print_jobs(client, screen, query, jobs, LAYOUT._replace(wide=wide)))
     else:
         screen.result(jobs)
         screen.hint("No jobs match these filters. Try: meshcron ls" if query or status else FIRST_JOB)
+
+
+def _by_next_run(job: Job) -> tuple[Any, ...]:
+    """A sort key: the earliest next run first, and jobs without one last."""
+    next_us = read(job["next"])
+    return next_us is None, next_us or 0, job["name"]
 
 
 def _print_jobs(client: Client, screen: Screen, query: dict[str, str], jobs: list[Job], layout: Layout) -> None:
@@ -120,8 +134,7 @@ def _print_jobs(client: Client, screen: Screen, query: dict[str, str], jobs: lis
     may_be_stalled = terminal_width() and mesh.get("failed") and any(job["status"] == "running" for job in jobs)
     stalled = _running_only_offline(client) if may_be_stalled else set()
     rows = [
-        _row(screen, job, has_agent=job["name"] not in without_agent, is_stalled=job["name"] in stalled)
-        for job in sorted(jobs, key=lambda job: str(job["name"]))
+        _row(screen, job, has_agent=job["name"] not in without_agent, is_stalled=job["name"] in stalled) for job in jobs
     ]
     screen.table(TITLES, rows, layout)
     if mesh.get("paused"):
@@ -172,7 +185,7 @@ def _row(screen: Screen, job: Job, *, has_agent: bool, is_stalled: bool) -> tupl
         last_run(screen, job),
         job["success_count"],
         job["error_count"],
-        where(job),
+        _where_in_words(job) if terminal_width() else where(job),
     )
 
 
@@ -248,6 +261,19 @@ def where(job: Job) -> str:
     if job.get("container") and not job["tags"]:
         return f"where container {job['container']} runs"
     return "external (monitor)" if is_monitor(job) else pairs(job["tags"]) or EVERY_AGENT
+
+
+def _where_in_words(job: Job) -> str:
+    """Like `where`, with words instead of the built-in tags that --on and --one set."""
+    tags = dict(job["tags"])
+    machine = str(tags.pop(ON_TAG, "")).removesuffix(":1")
+    if is_any := ONE_TAG in tags.items():
+        del tags[ONE_TAG[0]]
+    if job.get("on_parent") or not (machine or is_any):
+        return where(job)
+    if job.get("container") and not (machine or tags):
+        return where(job | {"tags": {}})
+    return (machine or "any one") + (f" with {pairs(tags)}" if tags else "")
 
 
 def is_monitor(job: Job) -> bool:

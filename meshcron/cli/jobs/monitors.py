@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import shlex
 from collections.abc import Callable
 from typing import Any
@@ -24,7 +23,7 @@ from meshcron.cli.base.screen import Screen
 from meshcron.cli.jobs import jobs
 from meshcron.cli.jobs.add import EXISTS_STATUSES
 from meshcron.cli.jobs.advice import grace, print_monitor
-from meshcron.cli.jobs.job_options import default_zone, given_fields, option
+from meshcron.cli.jobs.job_options import complete_schedule, given_fields, option
 from meshcron.cli.jobs.jobs import Job, find_job, get_job, is_monitor
 from meshcron.cli.jobs.typed_schedule import day_rule, is_schedule, reject_informal, reject_unquoted
 from meshcron.domain.job_fields import FIELDS, MONITOR_KEYS
@@ -80,8 +79,7 @@ def add(client: Client, screen: Screen, /, name: str, words: tuple[str, ...], **
     schedule = _schedule(name, words)
     job: Job = {"name": name, "schedule": schedule, "executor": MONITOR} | day_rule(schedule)
     job |= given_fields(fields, screen)
-    if "timezone" not in job and (zone := default_zone(schedule, os.environ)):
-        job["timezone"] = zone
+    complete_schedule(screen, job)
     stored = _create(client, job)
     print_monitor(screen, "Added", stored, screen.hint)
     for text in stored.get("warnings", ()):

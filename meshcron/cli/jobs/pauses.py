@@ -12,7 +12,7 @@ import click
 
 from meshcron.cli.base import times
 from meshcron.cli.base.client import Client, url_path
-from meshcron.cli.base.failures import JOB_FAILED, NOT_FOUND, USAGE, ApiFailure, Failure, unknown_machine
+from meshcron.cli.base.failures import INTERRUPTED, JOB_FAILED, NOT_FOUND, USAGE, ApiFailure, Failure, unknown_machine
 from meshcron.cli.base.options import filled, job_names, on_as_typed, on_machine, pair, with_client, with_screen
 from meshcron.cli.base.screen import Screen, terminal_width
 from meshcron.cli.jobs.jobs import pause_end
@@ -90,7 +90,10 @@ def pause(
     for tag in _tag_pairs(tags):
         if not _selected([tag], members):
             screen.warning(f"no machine has {tag}, so the pause has no effect. Try: meshcron members")
-    screen.result(_wait_until_unused(client, screen, agent, response) if wait and agent else response)
+    try:
+        screen.result(_wait_until_unused(client, screen, agent, response) if wait and agent else response)
+    except KeyboardInterrupt:
+        raise Failure(f"stopped waiting; the pause stays. To resume: {undo}", INTERRUPTED) from None
 
 
 def _end(screen: Screen, length: str | None, until: str | None) -> dict[str, object]:

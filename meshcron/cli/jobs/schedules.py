@@ -21,6 +21,7 @@ from meshcron.cli.jobs.typed_schedule import (
     refuse_command_in,
     reject_informal,
     reject_unquoted,
+    with_exact_time,
     zone_matters,
 )
 from meshcron.core.schedule.schedule import EverySchedule, Schedule, check_fires, next_n, parse
@@ -70,7 +71,7 @@ def next_(connect: Callable[[], Client], screen: Screen, schedule: str, count: i
         job = get_job(client, schedule)
         ticks, never, timezone = _real_ticks(client, job, screen.now_us, count), _why_never(screen, job), zone(job)
     else:
-        parsed = _parsed(schedule, tz, screen.now_us)
+        parsed = _parsed(screen, schedule, tz)
         ticks, timezone = next_n(parsed, screen.now_us, count), _shown_zone(parsed, screen.now_us)
         never = "This schedule has no run times: the job starts manually, or at boot."
     screen.result([iso(tick) for tick in ticks])
@@ -92,7 +93,7 @@ def explain(connect: Callable[[], Client], screen: Screen, schedule: str, count:
     if is_name(schedule) and (job := _job(connect, schedule)):
         _explain_job(connect(), screen, job, count)
         return
-    parsed = _parsed(schedule, tz, screen.now_us, name)
+    parsed = _parsed(screen, schedule, tz, name)
     ticks = next_n(parsed, screen.now_us, count)
     value = {"schedule": schedule, "timezone": parsed.timezone, "words": parsed.describe()}
     screen.result(value | {"next": [iso(tick) for tick in ticks]})
@@ -156,12 +157,13 @@ def _shown_zone(schedule: Schedule, now_us: int) -> str:
     return schedule.timezone if zone_matters(schedule, now_us) else ""
 
 
-def _parsed(text: str, timezone: str, now_us: int, name: str = "") -> Schedule:
+def _parsed(screen: Screen, text: str, timezone: str, name: str = "") -> Schedule:
     reject_informal(text)
     refuse_command_in(text)
     timezone = timezone or default_zone(text, os.environ)
-    schedule = parse(text, timezone=timezone, name=name, anchor_us=now_us, crontab_days=True)
-    check_fires(schedule, now_us)
+    text = with_exact_time(screen, text, timezone)
+    schedule = parse(text, timezone=timezone, name=name, anchor_us=screen.now_us, crontab_days=True)
+    check_fires(schedule, screen.now_us)
     return schedule
 
 

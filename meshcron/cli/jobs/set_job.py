@@ -10,6 +10,7 @@ import click
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import USAGE, ApiFailure, Failure, did_you_mean, nearest
+from meshcron.cli.base.long_help import LongHelp
 from meshcron.cli.base.options import NAME, with_client, with_screen
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.jobs.add import HOLDS_FROM
@@ -18,22 +19,32 @@ from meshcron.cli.jobs.containers import NOT_ALL
 from meshcron.cli.jobs.job_options import check_agent_supports, command_line, given_fields, one_of, option, settings
 from meshcron.cli.jobs.jobs import Job, get_job, with_nearest
 from meshcron.cli.jobs.request_options import PREFIX, refuse_command, request_fields, take_request, without_request
-from meshcron.cli.jobs.typed_schedule import day_rule, refuse_command_in, reject_informal, reject_unquoted
+from meshcron.cli.jobs.typed_schedule import (
+    day_rule,
+    has_informal_time,
+    refuse_command_in,
+    reject_informal,
+    reject_unquoted,
+    with_exact_time,
+)
+from meshcron.core.schedule.schedule import zone_of
 from meshcron.domain.job_fields import ALL_FIELDS
 from meshcron.domain.model import HOST_TAG, OS_TAG
 
-EXAMPLES = """\b
-meshcron set backup --schedule '30 2 * * *'
+EXAMPLES = """\
+meshcron set backup --schedule '30 2 * * *' --tz Europe/Berlin --on nas
 meshcron set backup --timeout 3h --clear tz --clear env.DEBUG
 meshcron set backup -- 'pg_dumpall | zstd > /srv/backup.zst'
 """
-"""The text below the help. \\b stops click from wrapping the lines."""
+
+COMMON = ("--schedule", "--tz", "--on", "--one", "--tag", "--timeout", "--retries", "--user", "--env", "--clear")
+"""The options with which the help begins."""
 
 COMMAND = "meshcron.command"
 """The key in click's context for the arguments after `--`."""
 
 
-class AfterDashes(click.Command):
+class AfterDashes(LongHelp):
     """A click command that accepts a job's command only after `--`. An extra argument before `--` is an error."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
@@ -51,7 +62,7 @@ def _typed_schedule(ctx: click.Context, param: click.Parameter, args: tuple[str,
         raise click.UsageError(f'"{" ".join(args)}": put --schedule before a schedule, and -- before a command', ctx)
 
 
-@click.command("set", cls=AfterDashes, epilog=EXAMPLES)
+@click.command("set", cls=AfterDashes, examples=EXAMPLES, common=COMMON)
 @NAME
 @click.argument("command", metavar="[-- COMMAND...]", nargs=-1, callback=_typed_schedule, expose_value=False)
 @option(ALL_FIELDS["schedule"])
@@ -89,6 +100,8 @@ def set_(
     without_headers = [key for arg, key in map(_option_and_key, clear) if arg == "header"]
     for cleared in clear:
         _clear(client, name, changes, cleared, fields)
+    if schedule is not None and has_informal_time(schedule):
+        changes["schedule"] = with_exact_time(screen, schedule, _zone(get_job(client, name), changes))
     request = take_request(changes)
     refuse_command(request, has_command=COMMAND in ctx.meta)
     if COMMAND in ctx.meta:
@@ -107,6 +120,14 @@ def set_(
     screen.result(response.value)
     print_saved(screen, "Updated", response.value, response.headers.get(HOLDS_FROM, ""))
     warn(client, screen, response.value, changes, ctx.meta.get(COMMAND, ()))
+
+
+def _zone(stored: Job, changes: Job) -> str:
+    """The time zone for a new schedule: the one that is set or cleared with it, else the job's. "" if there is none."""
+    if "timezone" in changes:
+        return changes["timezone"] or ""
+    has_prefix = "TZ=" in stored["schedule"] and "TZ=" not in changes["schedule"]
+    return zone_of(stored["schedule"], "") if has_prefix else str(stored["timezone"])
 
 
 def _explain_zone(client: Client, name: str, changes: Job, error: ApiFailure) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shlex
 from datetime import timedelta
@@ -10,8 +11,10 @@ from typing import Any, NoReturn
 
 from meshcron.cli.base import times
 from meshcron.cli.base.failures import USAGE, Failure
+from meshcron.cli.base.screen import Screen
 from meshcron.core.schedule.schedule import CronSchedule, Schedule, crontab_days_matter, parse
 from meshcron.core.schedule.words import day_words, time_of_day
+from meshcron.domain.constants import DAY_US, SECOND_US
 from meshcron.errors import InvalidSchedule
 from meshcron.text import durations
 
@@ -22,6 +25,12 @@ FIELD = re.compile(r"[0-9*][0-9*/,-]*")
 
 EVERY = re.compile(r"every (?:(\d+) )?(second|minute|hour|day)s?")
 JOB_NAME = re.compile(r"\w[\w.-]*")
+
+INFORMAL_AT = re.compile(r"\s*((?:CRON_)?TZ=\S*\s+)?(?i:@at)\s+(\S.*)")
+"""`@at` with its optional time zone and its time."""
+
+EXACT_TIME = re.compile(r"\d{4}-\S*[Tt]\S*[Zz+-]")
+"""The start of a time with an offset. The agent parses it, and reports mistakes with their column."""
 
 CRON_FIELDS = 5
 
@@ -65,14 +74,14 @@ def refuse_without_quotes(args: tuple[str, ...], name: str) -> None:
 def reject_unquoted(command: str, args: tuple[str, ...]) -> NoReturn:
     """Raise Failure for an unquoted schedule, with the corrected command."""
     typed = " ".join(args)
-    meant = shlex.quote(typed) if is_schedule(typed) else EXAMPLE
+    meant = shlex.quote(typed) if is_schedule(typed) or has_informal_time(typed) else EXAMPLE
     raise Failure(f"put the schedule in quotes. Try: {command} {meant}", USAGE)
 
 
 def refuse_without_name(args: tuple[str, ...]) -> None:
     """Raise Failure if the first argument is a schedule instead of a job name."""
     schedule, *rest = args
-    if not is_schedule(schedule):
+    if not is_schedule(schedule) and not has_informal_time(schedule):
         return
     name, command = (rest[0], rest[1:]) if len(rest) > 1 and JOB_NAME.fullmatch(rest[0]) else ("NAME", rest)
     typed = command[0] if len(command) == 1 else shlex.join(command)
@@ -94,6 +103,62 @@ def reject_informal(text: str) -> None:
     else:
         return
     raise Failure(f'schedule: "{text}" is not a schedule. Try: {meant}', USAGE)
+
+
+def has_informal_time(schedule: str) -> bool:
+    """Whether a schedule is `@at` with a time that only the command line accepts, such as `22:00`."""
+    found = INFORMAL_AT.fullmatch(schedule)
+    return bool(found and not EXACT_TIME.match(found[2]) and not is_schedule(schedule))
+
+
+def with_exact_time(screen: Screen, schedule: str, timezone: str) -> str:
+    """Turn `@at 22:00` into a schedule that the agent accepts, and print the time. Other schedules stay unchanged.
+
+    `timezone` is that of the job. Raises Failure for a time that is invalid or has passed, and InvalidSchedule for an
+    invalid time zone.
+    """
+    found = INFORMAL_AT.fullmatch(schedule)
+    if found is None or not has_informal_time(schedule):
+        return schedule
+    prefix, text = found[1] or "", " ".join(found[2].split()).strip("'\"")
+    zone = parse(f"{prefix}@manually", timezone=timezone).timezone
+    try:
+        at_us = _instant_us(text, zone, screen.now_us)
+        at = times.local(at_us, zone)
+    except (ValueError, OverflowError):
+        forms = "'@at 22:00', '@at tomorrow 07:30' or '@at 2030-01-31 20:00'"
+        raise Failure(f'schedule: "{text}" is not a time. Try: {forms}', USAGE) from None
+    if at_us <= screen.now_us:
+        now = f"{times.local(screen.now_us, zone):%Y-%m-%d %H:%M}"
+        raise Failure(f"""schedule: "{text}" has passed; it is {now} in {zone}. Try: '@at {at:%H:%M}'""", USAGE)
+    is_unexpected = not (prefix or timezone) and _ahead(zone, at_us) and _length_us(text) is None
+    advice = f"; for local time add --tz {times.local_zone(os.environ) or 'ZONE'}" if is_unexpected else ""
+    screen.hint(f'"{text}" in {zone} is {screen.moment_in(zone, at_us)}{advice}')
+    return f"{prefix}@at {at.isoformat()}"
+
+
+def _length_us(text: str) -> int | None:
+    return times.length_us(text.removeprefix("in "))
+
+
+def _instant_us(text: str, zone: str, now_us: int) -> int:
+    """The instant that a typed time means in a zone. A time of day that has passed means tomorrow.
+
+    As in a cron schedule, a time that the clocks skip means the end of the gap. A repeated time means its first
+    occurrence that has not passed.
+    """
+    if (length_us := _length_us(text)) is not None:
+        return now_us + length_us
+    now = times.local(now_us, zone).replace(microsecond=now_us % SECOND_US)
+    moment = times.day_and_time(text, now, ahead=True)
+    if moment.tzinfo is not None:
+        return int(moment.timestamp()) * SECOND_US
+    yearly = parse(f"{moment:%S %M %H %d %m} *", timezone=zone)
+    last_us = int(moment.replace(tzinfo=now.tzinfo, fold=1).timestamp()) * SECOND_US
+    first_us = yearly.next_after(last_us - DAY_US)
+    if first_us is None:
+        raise OverflowError(text)
+    return first_us if first_us > now_us else max(first_us, last_us)
 
 
 def _right_line(name: str, schedule: str, command: str, *, exists: bool = False) -> str:

@@ -33,6 +33,7 @@ from meshcron.runtime.processes.host.network_mounts import NetworkMounts
 from meshcron.runtime.processes.host.table import ENV_MARK, threads_of
 from meshcron.runtime.processes.secrets import NONE, Opened, directory_of, files_root, open_secrets, with_encoded_forms
 from meshcron.runtime.processes.trampoline import PLAIN, SHELL, SWITCHED, job_script, removing
+from meshcron.systemd import how_to_add
 from meshcron.vault import Vault
 
 ROOT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -220,9 +221,8 @@ class Planner:
         if not name:
             return self._own
         if not self._policy.allows(name, self._own.name):
-            raise InvalidRequest(
-                "run_as_user", f"this agent may not run jobs as {name!r}", "list it in the agent's run_as setting"
-            )
+            remedy = f"allow it on that machine: {how_to_add('run_as', shlex.quote(name))}"
+            raise InvalidRequest("run_as_user", f"this agent may not run jobs as {name!r}", remedy)
         if name == self._own.name:
             return self._own
         try:

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from meshcron.cli.base import screen
+from meshcron.domain.model import HOST_TAG, on_one_agent
 from tests.unit.cli.conftest import Reply, make_execution, make_job, make_member
 
 COLUMNS = 80
@@ -81,3 +82,20 @@ def test_the_help_of_add_fits(terminal):
 
 def test_the_help_of_ls_says_that_a_timeout_is_another_status(terminal):
     assert '"failed" does not include timeout' in " ".join(terminal("ls", "--help").split())
+
+
+@pytest.mark.parametrize(
+    ("fields", "words"),
+    [
+        ({"tags": {HOST_TAG: "nas"}}, "nas"),
+        ({"tags": on_one_agent({HOST_TAG: "nas"}, [])}, "nas"),
+        ({"tags": {HOST_TAG: "nas", "role": "db"}}, "nas with role=db"),
+        ({"tags": on_one_agent({}, ["linux"])}, "any one"),
+        ({"tags": on_one_agent({}, ["linux"]), "container": "db"}, "where container db runs"),
+        ({"tags": {"meshcron.os": "linux"}}, "meshcron.os=linux"),
+    ],
+)
+def test_ls_has_words_for_built_in_tags(terminal, cli, agent, fields, words):
+    agent.jobs["a"] = make_job("a", **fields)
+    assert terminal("ls", "--wide").splitlines()[1].endswith(f"  {words}")
+    assert all(f"{key}={value}" in cli("ls").stdout for key, value in fields["tags"].items())

@@ -75,6 +75,7 @@ def test_a_pair_without_a_key_is_refused(cli: Any) -> None:
         (["kill", "a", ""], "ID"),
         (["output", "a", ""], "ID"),
         (["add", "", "@daily", "--", "true"], "NAME"),
+        (["add", "b", "@daily", "--on", "", "--", "true"], "--on"),
         (["next", ""], "SCHEDULE|NAME"),
         (["members", "rm", ""], "NAME"),
         (["token", "add", ""], "NAME"),

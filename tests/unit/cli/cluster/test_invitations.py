@@ -21,6 +21,8 @@ def test_stdout_has_only_the_command(cli: Any, agent: Any) -> None:
     result = cli("invite", "--uses", "2", "--for", "10m")
     assert (result.exit_code, result.stdout) == (0, "meshcron install --invite mi1-abc\n")
     assert "Invitation 0123456789ab admits 2 machines" in result.stderr
+    commands = [line for line in result.stderr.splitlines() if "mi1-abc" in line]
+    assert commands == ["sudo scripts/install --invite mi1-abc", "sudo ./meshcron install --invite mi1-abc"]
     assert agent.requests[-1].body == {"uses": 2, "expires_in": "10m"}
 
 

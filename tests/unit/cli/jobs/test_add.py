@@ -538,6 +538,7 @@ def test_a_user_that_agents_must_allow(cli: Any) -> None:
     """--user nobody fails on an agent that does not allow it: the answer names the setting."""
     said = remarks(cli("add", "x", "@daily", "--user", "nobody", "--", "true"))
     assert said.startswith('The job needs run_as = ["nobody"] in the agent configuration')
+    assert '"meshcron config set run_as nobody" (append its current values), then "meshcron service restart"' in said
 
 
 @pytest.mark.parametrize(

@@ -1,12 +1,16 @@
-"""The options of `add` and `set` beside agents of earlier releases."""
+"""The options of `add` and `set`: their help, and their use beside agents of earlier releases."""
 
 from __future__ import annotations
+
+import re
+import shlex
 
 import pytest
 from msgspec.structs import replace
 
 from meshcron.cli.jobs import job_options
-from meshcron.domain.job_fields import FIELDS
+from meshcron.domain.field_types import Group
+from meshcron.domain.job_fields import ALL_FIELDS, FIELDS
 from tests.unit.cli.conftest import Reply, make_job
 
 STATUS = {
@@ -33,3 +37,32 @@ def test_a_field_is_not_sent_to_an_agent_that_would_drop_it(cli, agent, monkeypa
     else:
         assert (result.exit_code, written) == (2, [])
         assert "--pause-after needs a newer version of meshcron on nas" in result.stderr
+
+
+def test_the_first_screen_of_help_is_enough_for_a_nightly_job(cli, agent):
+    """Its first example is a nightly job with a time zone on one machine. It works, and its options are explained."""
+    screen = "\n".join(cli("add", "--help", env={"COLUMNS": "80"}).stdout.splitlines()[:40])
+    example = next(line for line in screen.replace("\\\n", "").splitlines() if line.startswith("  meshcron add"))
+    assert cli(*shlex.split(example)[1:]).exit_code == 0
+    job = agent.jobs["backup"]
+    assert (job["schedule"], job["timezone"], job["tags"]) == ("0 3 * * *", "Europe/Berlin", {"meshcron.host": "nas"})
+    assert "minute hour day month weekday" in screen
+    listed = re.findall(r"(?m)^  (--[\w-]+)", screen)
+    assert (listed[:2], len(listed)) == (["--tz", "--on"], 10)
+
+
+@pytest.mark.parametrize("command", ["add", "set"])
+def test_help_lists_each_option_once_under_its_group(cli, command):
+    """The common options come first instead. Those of monitors are only in the help of `monitor add`."""
+    found, title = {}, ""
+    for line in cli(command, "--help").stdout.splitlines():
+        title = line.removesuffix(":") if line[:1].isupper() else title
+        if title != "Notes" and (option := re.match(r"  (--[\w-]+)", line)):
+            assert option[1] not in found
+            found[option[1]] = title
+    assert list(found.values()).count("Common options") == 10
+    for field in ALL_FIELDS.values():
+        if field.option and not field.required:
+            expected = {None} if field.group is Group.MONITOR else {field.group, "Common options"}
+            assert found.get(field.flags[0].partition("/")[0]) in expected, field.key
+    assert "--grace TIME" in cli("monitor", "add", "--help").stdout

@@ -365,3 +365,12 @@ def test_show_prints_a_boolean_that_is_true_by_default(cli: Any, agent: Any, she
 def test_a_run_that_some_machines_missed_is_no_success(cli: Any, agent: Any) -> None:
     agent.jobs["a"] = make_job("a", status="success", missed={"agents": ["laptop", "nas"]})
     assert "missed on laptop, nas" in cli("ls").stdout
+
+
+def test_ls_sorts_by_the_next_run(cli: Any, agent: Any) -> None:
+    """Jobs without a next run come last. The times are compared as instants, not as text."""
+    times = {"c": "2030-01-01T11:00:00+02:00", "b": "2030-01-01T10:00:00Z", "a": "0001-01-01T00:00:00Z"}
+    agent.jobs = {name: make_job(name, next=times[name]) for name in "bac"}
+    assert [line[0] for line in cli("ls").stdout.splitlines()[1:]] == list("abc")
+    assert [line[0] for line in cli("ls", "--sort", "next").stdout.splitlines()[1:]] == list("cba")
+    assert [job["name"] for job in json.loads(cli("ls", "--sort", "next", "--json").stdout)] == list("cba")

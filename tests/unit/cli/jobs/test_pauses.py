@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -191,3 +192,14 @@ def test_wait_needs_one_machine_and_an_agent_that_can_drain(cli: Any, agent: Any
     assert (without.exit_code, "add --on NAME" in without.stderr) == (2, True)
     assert (old.exit_code, "too old for --wait" in old.stderr) == (2, True)
     assert [one for one in agent.requests if one.method == "POST"] == []
+
+
+def test_an_interrupted_wait_says_that_the_pause_stays(cli: Any, agent: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    agent.members = [make_member("nas")]
+    drained = {"tags": [{"tag": "meshcron.host=nas", "until": None}], "drained": [{"machine": "nas", "used_by": "a"}]}
+    agent.will_answer("GET", "/v1/pause", Reply(200, NOTHING | {"drained": []}))
+    agent.will_answer("POST", "/v1/pause", Reply(200, NOTHING | drained))
+    monkeypatch.setattr("meshcron.cli.jobs.pauses.time", Mock(sleep=Mock(side_effect=KeyboardInterrupt)))
+    result = cli("pause", "--on", "nas", "--wait")
+    assert result.exit_code == 130
+    assert result.stderr.endswith("meshcron: stopped waiting; the pause stays. To resume: meshcron resume --on nas\n")

@@ -88,7 +88,7 @@ def test_root_is_never_allowed_unless_listed() -> None:
 @pytest.mark.parametrize(
     ("own", "tools", "user", "words"),
     [
-        (ROOT, TOOLS, "carol", "may not run jobs as 'carol' (list it"),
+        (ROOT, TOOLS, "carol", "may not run jobs as 'carol' (allow it on that machine: meshcron up --run-as carol)"),
         (ROOT, TOOLS, "ghost", "no user 'ghost' on this machine (create it"),
         (ALICE, TOOLS, "bob", "the agent runs as 'alice' and cannot become 'bob' (run it as root)"),
         (ROOT, Tools("", "", ""), "bob", "setpriv of util-linux is missing on this machine (install util-linux)"),
