@@ -97,7 +97,10 @@ The latter gives `MESHCRON_MESH_PORT=tcp://...`, which only its value distinguis
 """
 
 
-RELOADED = frozenset({"tag"})
+SHARE_KEYS = ("share_http", "share_tls", "share_cert", "share_key")
+"""The keys of the listener that `meshcron ui --share` opens."""
+
+RELOADED = frozenset({"tag", *SHARE_KEYS})
 """The keys that a reload applies. All others need a restart."""
 
 
@@ -261,6 +264,17 @@ class Config:
     tls_key: Path | None = _key(
         values.path, "", "TLS private key (PEM) for the API and web UI. Requires tls_cert.", "FILE"
     )
+    share_http: Address | None = _key(
+        values.optional_listen_address,
+        "",
+        'Second listen address of the API and web UI, as "meshcron ui --share" sets it (default: none).',
+        "ADDR:PORT",
+    )
+    share_tls: Literal["on", "off"] = _choice(("on", "off"), "Whether share_http uses TLS. Turn it off only in a VPN.")
+    share_cert: Path | None = _key(
+        values.path, "", "TLS certificate chain (PEM) of share_http (default: tls_cert, or a self-signed one).", "FILE"
+    )
+    share_key: Path | None = _key(values.path, "", "Private key (PEM) of share_cert.", "FILE")
     auth: Literal["on", "off"] = _choice(
         ("on", "off"), "Whether the API requires a token. Off is allowed only on loopback, or with trust_lan."
     )
@@ -406,6 +420,18 @@ class Config:
             raise InvalidRequest("forget_after", why, f"at least {FORGET_AFTER_US_MIN // 10**6}s, or 0s for never")
         self._refuse_shared_ports()
         self._validate_ledger()
+        self._validate_share()
+
+    def _validate_share(self) -> None:
+        if (self.share_cert is None) != (self.share_key is None):
+            missing = "share_key" if self.share_key is None else "share_cert"
+            raise InvalidRequest(missing, "is missing", "set both share_cert and share_key")
+        if self.share_http and self.auth == "off":
+            why = "with auth off, anyone who can reach the shared page could run commands on every machine"
+            raise InvalidRequest("share_http", why, "turn auth on and restart the agent, or do not share the page")
+        if self.share_http and self.voter == "never":
+            why = "a worker (voter = never) only runs jobs, and does not share the page"
+            raise InvalidRequest("share_http", why, "share it on another machine")
 
     def _validate_ledger(self) -> None:
         given = [name for name in ETCD_KEYS if getattr(self, name)]
@@ -453,7 +479,8 @@ class Config:
     @property
     def listeners(self) -> dict[str, Address]:
         """The addresses on which the agent serves HTTP, by key."""
-        return {"http": self.http} | ({"ping_http": self.ping_http} if self.ping_http else {})
+        addresses = {"http": self.http, "ping_http": self.ping_http, "share_http": self.share_http}
+        return {name: address for name, address in addresses.items() if address}
 
     def _url(self, address: Address) -> str:
         if values.is_loopback(address.host) or not address.port:
@@ -468,6 +495,8 @@ class Config:
             found.append("adopt_data_dir is set, so the agent accepts a copied data_dir. Remove it after this start")
         if self.ledger and self.ledger_user and not (self.ledger.tls or self.ledger.is_local):
             found.append("the password for etcd is sent unencrypted (write etcds:// in ledger)")
+        if self.share_http and self.share_tls == "off":
+            found.append(f"the page on {self.share_http} is not encrypted: use it only in a VPN, or turn share_tls on")
         if values.is_loopback(self.http.host):
             return found
         if self.tls_cert is None:

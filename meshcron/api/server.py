@@ -136,8 +136,8 @@ def listen(http: Address, flag: str = "--http") -> list[socket.socket]:
         ) from None
 
 
-def tls(certificate: Path, key: Path | None) -> ssl.SSLContext:
-    """Loads a certificate and its key. Raises StartRefused."""
+def tls(certificate: Path, key: Path | None, name: str = "tls_cert") -> ssl.SSLContext:
+    """Loads a certificate and its key. `name` is their configuration key. Raises StartRefused."""
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     try:
         context.load_cert_chain(certificate, key)
@@ -145,7 +145,7 @@ def tls(certificate: Path, key: Path | None) -> ssl.SSLContext:
         error_type = (
             WrongConfiguration if isinstance(error, ssl.SSLError) else StartRefused
         )  # a missing file may appear
-        raise error_type(f"tls_cert {certificate}: cannot be used: {error}") from None
+        raise error_type(f"{name} {certificate}: cannot be used: {error}") from None
     return context
 
 

@@ -82,7 +82,7 @@ SECTIONS: dict[str, dict[str, Entry]] = {
         "notify": Entry("cluster.notify:notify", "Manage the receivers of notifications."),
         "secret": Entry("cluster.secrets:secret", "Manage secrets for jobs."),
         "token": Entry("cluster.tokens:token", "Manage API tokens."),
-        "ui": Entry("cluster.ui:ui", "Open the web UI, signed in with your token."),
+        "ui": Entry("page.ui:ui", "Open the web UI, signed in with your token."),
     },
     "This machine": {
         "install": Entry("machine.install:install", "Install or upgrade the system service, and start it."),

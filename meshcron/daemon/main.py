@@ -9,6 +9,7 @@ import socket
 import ssl
 import sys
 from collections.abc import Callable, Sequence
+from contextlib import aclosing
 from functools import partial
 from pathlib import Path
 
@@ -26,6 +27,7 @@ from meshcron.daemon.checks import Rejoin, open_database
 from meshcron.daemon.keys import Keys, existing_key
 from meshcron.daemon.rpc import RpcRouter
 from meshcron.daemon.services import start_services
+from meshcron.daemon.shared_page import SharedPage
 from meshcron.errors import PortInUse, StartRefused
 from meshcron.net.throttled_log import ThrottledLog
 from meshcron.runtime.agent_file import prepare, update_config, withdraw
@@ -58,6 +60,9 @@ PING_PARTS = 8
 PING_CONNECTIONS_MAX = 500
 """The listener `ping_http` has a share of its own, so that its clients cannot take the connections of the API."""
 
+SHARE_PARTS = 8
+"""So has the listener `share_http`."""
+
 HANG_UP = frozenset({signal.SIGHUP})
 """The signals to block from process start (cli/__init__.py) until the SIGHUP handler is installed."""
 
@@ -82,13 +87,15 @@ def run(config: Config, reread: Callable[[], Config]) -> int:
     while code == START_OVER:
         signal.pthread_sigmask(signal.SIG_BLOCK, HANG_UP)  # closing an event loop restores the default handler
         quarantine.finish(Path(config.data_dir))
+        process = AgentProcess(config, reread, open_files=open_files)
         try:
-            code = asyncio.run(AgentProcess(config, reread, open_files=open_files).live())
+            code = asyncio.run(process.live())
         except PortInUse as error:
             if first:
                 raise
             raise StartRefused(str(error)) from None  # our own socket may still be closing, so a restart helps
-        first = False
+        config, first = process.config, False
+        del process
     return code
 
 
@@ -106,6 +113,11 @@ class AgentProcess:
         self._shutdown: Shutdown
         self._started_wall_us = wall_clock_us()
         self._ping_sockets: Sequence[socket.socket] = ()
+
+    @property
+    def config(self) -> Config:
+        """The configuration in use. Starting over must not undo a reload."""
+        return self._reload.config
 
     async def live(self) -> int:
         """Start the agent, serve until shutdown, close everything, and return the exit code.
@@ -174,7 +186,9 @@ class AgentProcess:
             if self._ping_sockets:
                 most = share(PING_PARTS, PING_CONNECTIONS_MAX)
                 servers.append(serve(make_ping_app(app), self._ping_sockets, connections_max=most))
-            return await self._serve(parts, context.keys, status, servers[0].port)
+            async with aclosing(SharedPage(app, parts.endpoint.host, share(SHARE_PARTS, CONNECTIONS_MAX))) as page:
+                self._reload.start_sharing(page.apply)
+                return await self._serve(parts, context.keys, status, servers[0].port)
         finally:
             await tasks.close()
             for server in servers:

@@ -20,6 +20,9 @@ STDERR_FD = 2
 NOTICE = "some log lines could not be written"
 """The message that is logged, with the number of lost lines, once the log is writable again."""
 
+UNKNOWN_CERTIFICATE = "ALERT_CERTIFICATE_UNKNOWN"
+"""Chromium sends this for each new connection to a self-signed certificate, also after the user has accepted it."""
+
 
 class LogFile:
     """A log destination that never blocks.
@@ -124,6 +127,7 @@ def configure_logs(level: str, form: str) -> None:
     )
     logging.lastResort = logging.StreamHandler(file)
     logging.lastResort.setLevel(logging.WARNING)  # like Python's default handler, which writes to sys.stderr
+    logging.lastResort.addFilter(lambda record: UNKNOWN_CERTIFICATE not in record.getMessage())
     if in_journal:
         logging.lastResort.setFormatter(_JournalFormatter())
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
 import structlog
 
@@ -12,6 +12,9 @@ from meshcron.errors import MeshcronError
 
 TagsCallback = Callable[[dict[str, str]], None]
 """The callback that receives the new tags."""
+
+ShareCallback = Callable[[Config], Mapping[str, str]]
+"""Opens, changes or closes the listener `share_http`, and describes it. Raises MeshcronError."""
 
 log = structlog.get_logger("meshcron")
 
@@ -30,6 +33,18 @@ class Reload:
         self._reread = reread
         self._on_tags: TagsCallback | None = None
         self._waiting = False
+        self._on_share: ShareCallback = lambda _: {}
+        self._share: Mapping[str, str] = {}
+
+    @property
+    def config(self) -> Config:
+        """The configuration of the start, with the reloaded keys."""
+        return self._config
+
+    def start_sharing(self, on_share: ShareCallback) -> None:
+        """Call `on_share` now, and after each reload. Its failure is only logged, because jobs do not depend on it."""
+        self._on_share = on_share
+        self._apply_share()
 
     def start(self, on_tags: TagsCallback) -> None:
         """Enable reloading, and handle any SIGHUP that arrived earlier. `on_tags` receives the tags after each
@@ -45,6 +60,7 @@ class Reload:
             "settings": dict(self._config.settings),
             "reloads": self._reloads,
             "error": self._error,
+            **({"share": self._share} if self._share else {}),
         }
 
     def hang_up(self) -> None:
@@ -58,9 +74,11 @@ class Reload:
         self._reloaded()
 
     def _apply(self, on_tags: TagsCallback) -> str:
-        """Reload the configuration and apply its tags. Returns the error, or "" if the configuration is valid."""
+        """Reload the configuration and apply the keys of RELOADED. Returns the error, or "" if there is none."""
         try:
             config = self._reread()
+            applied = dataclasses.replace(self._config, **{name: getattr(config, name) for name in RELOADED})
+            applied.validate()  # the file may turn auth on, but the running agent still has it off
         except MeshcronError as error:
             log.warning("the configuration is invalid; keeping the previous one", why=str(error))
             return str(error)
@@ -69,10 +87,19 @@ class Reload:
         need_a_start = [name for name in differ if name not in RELOADED]
         settings = {name: one for name, one in self._config.settings.items() if name not in RELOADED}
         settings |= {name: one for name, one in config.settings.items() if name in RELOADED}
-        self._config = dataclasses.replace(self._config, tag=config.tag, settings=settings)
+        self._config = dataclasses.replace(applied, settings=settings)
         tags = ", ".join(f"{name}={value}" for name, value in sorted(config.tag.items()))
         more = {"need_a_restart": ", ".join(need_a_start)} if need_a_start else {}
         log.info("the configuration was reloaded", tags=tags, **more)
+        return self._apply_share()
+
+    def _apply_share(self) -> str:
+        try:
+            self._share = self._on_share(self._config)
+        except MeshcronError as error:
+            self._share = {}
+            log.warning("the page is not shared", why=str(error))
+            return str(error)
         return ""
 
     def _differs(self, config: Config, attribute: str) -> bool:

@@ -229,6 +229,13 @@ def test_certificate_and_key_go_together() -> None:
     assert refused({"tls_key": "/k.pem"}).field == "tls_cert"
 
 
+def test_the_page_is_shared_only_with_tokens_and_not_by_a_worker() -> None:
+    """`trust_lan` is no way around it. The port must be its own, and its certificate needs a key."""
+    shared = {"share_http": "0.0.0.0:8443"}
+    wrong = [{"auth": "off", "trust_lan": True}, {"voter": "never"}, {"http": "127.0.0.1:8443"}, {"share_cert": "/c"}]
+    assert [refused(shared | more).field for more in wrong] == [*["share_http"] * 3, "share_key"]
+
+
 def test_all_outputs_together_are_at_least_one() -> None:
     """A cap on all that is below the cap on one would keep none whole."""
     assert refused({"output_max": "2GiB"}).field == "output_total_max"

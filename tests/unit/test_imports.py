@@ -197,6 +197,7 @@ LIBRARIES: dict[str, str] = {
     "platformdirs": r"config\.py",
     "psutil": r"net/(interfaces|wake)\.py|runtime/.*",
     "recurring_ical_events": r"runtime/calendars/ics\.py",
+    "segno": r"cli/page/ui\.py",
     "sqlite3": r"store/.*",
     "tomlkit": r"cli/machine/config_file\.py",
     "tornado": r"api/.*|web/.*|runtime/.*|cli/root\.py",

@@ -6,8 +6,10 @@ import json
 import os
 import signal
 import time
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
+from types import MappingProxyType
 from typing import NamedTuple
 
 from meshcron.config import KEYS, Setting
@@ -31,6 +33,8 @@ class Running(NamedTuple):
     reloads: int
     error: str
     """Why its last reload failed; "" = it did not."""
+    share: Mapping[str, str] = MappingProxyType({})
+    """The `url` of the listener `share_http` and the `sha256` of its certificate; empty = it is closed."""
 
     @property
     def overrides(self) -> dict[str, Setting]:
@@ -55,7 +59,8 @@ def find(directory: Path) -> Running | Unknown | None:
             return Unknown("the running agent has an older version")
         report = record["config"]
         settings = {name: Setting(*one) for name, one in report["settings"].items() if name in KEYS}
-        return Running(directory, record["pid"], Path(report["file"]), settings, report["reloads"], report["error"])
+        outcome = report["reloads"], report["error"], report.get("share", {})
+        return Running(directory, record["pid"], Path(report["file"]), settings, *outcome)
     except (FileNotFoundError, NotADirectoryError, ProcessLookupError):
         return None
     except OSError as error:

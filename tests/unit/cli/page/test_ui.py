@@ -73,3 +73,19 @@ def test_a_page_that_other_machines_reach(cli: Any, agent: Any, tmp_path: Path, 
     result = cli("ui", "--no-open", "--data-dir", str(tmp_path))
     assert result.stdout == f"{page if is_local else agent.url}{PATH}\n"
     assert ("only on this machine" in result.stderr) is not is_local
+
+
+@pytest.mark.parametrize(
+    ("words", "why"),
+    [
+        (["--role", "admin"], "require --share"),
+        (["--unshare", "--plain"], "require --share"),
+        (["--share", "--unshare"], "only one of"),
+        (["--share", "--open"], "only one of"),
+        (["--share"], "on the machine of a running agent"),
+    ],
+)
+def test_sharing_is_refused(cli: Any, opened: list[str], words: list[str], why: str) -> None:
+    """Options that do not go together, and an agent that is not on this machine."""
+    result = cli("ui", *words)
+    assert (result.exit_code != 0, why in result.stderr, result.stdout, opened) == (True, True, "", [])

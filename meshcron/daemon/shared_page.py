@@ -1,0 +1,126 @@
+"""The listener `share_http`: a second port for the web UI, which a reload opens, changes and closes."""
+
+from __future__ import annotations
+
+import ssl
+import subprocess
+from pathlib import Path
+
+from meshcron.api.application import Api
+from meshcron.api.server import ApiServer, close_server, listen, serve_on, tls
+from meshcron.config import EVERYWHERE, Config
+from meshcron.domain.constants import SECOND_US
+from meshcron.errors import StartRefused
+from meshcron.net.throttled_log import ThrottledLog
+from meshcron.runtime.agent_file import certificate_sha256
+from meshcron.runtime.credentials import write_private
+from meshcron.runtime.driver import monotonic_seconds, wall_clock_us
+from meshcron.runtime.tasks import Tasks
+from meshcron.text.values import Address
+
+CERTIFICATE_FILE = "share.pem"
+"""The self-signed certificate and its private key, in the data directory."""
+
+CERTIFICATE_DAYS = 825
+"""Apple's devices reject a certificate that is valid for longer."""
+
+RENEW_SECONDS = (CERTIFICATE_DAYS - 60) * 86_400
+"""The age at which a start or a reload replaces the certificate."""
+
+OPENSSL_SECONDS = 5.0
+"""How long openssl may block the event loop. It needs about 20 ms for an elliptic-curve key."""
+
+
+class SharedPage:
+    """Keeps the listener as the configuration describes it."""
+
+    def __init__(self, app: Api, own_host: str, connections_max: int) -> None:
+        """`own_host` is the address at which other machines reach this one."""
+        self._app = app
+        self._own_host = own_host
+        self._connections_max = connections_max
+        self._server: ApiServer | None = None
+        self._serving: tuple[Address, str] | None = None
+        """The configured address and the certificate's fingerprint of `_server`."""
+        self._tasks = Tasks()
+        self._is_closed = False
+
+    def apply(self, config: Config) -> dict[str, str]:
+        """Open, change or close the listener. Returns its `url` and the `sha256` of its certificate, or nothing if it
+        is closed. Raises StartRefused, and then leaves it closed."""
+        address = config.share_http
+        if address is None or self._is_closed:
+            self._stop()
+            return {}
+        try:
+            context, sha256 = _certificate(config) if config.share_tls == "on" else (None, "")
+        except StartRefused:
+            self._stop()
+            raise
+        if self._server is None or self._serving != (address, sha256):
+            self._stop()
+            sockets, say = (
+                listen(address, "meshcron ui --share --listen ADDR:PORT"),
+                ThrottledLog(monotonic_seconds).say,
+            )
+            self._server = serve_on(self._app, sockets, context, connections_max=self._connections_max, say=say)
+            self._serving = (address, sha256)
+        place = Address(self._host(config, address), self._server.port)
+        return {"url": f"{'https' if context else 'http'}://{place}", "sha256": sha256}
+
+    async def aclose(self) -> None:
+        """Close the listener and its connections for good."""
+        self._is_closed = True
+        server, self._server = self._server, None
+        if server is not None:
+            await close_server(server)
+        await self._tasks.close()
+
+    def _host(self, config: Config, address: Address) -> str:
+        """The host for links. A user's certificate is for a name, but not every phone resolves NAME.local."""
+        if config.api_names and (config.share_cert or config.tls_cert):
+            return config.api_names[0]
+        return self._own_host if address.host in EVERYWHERE else address.host
+
+    def _stop(self) -> None:
+        if self._server is not None:
+            self._server.stop()
+            self._tasks.start("close the shared page", self._server.close_all_connections())
+            self._server = None
+
+
+def _certificate(config: Config) -> tuple[ssl.SSLContext, str]:
+    """Load the listener's certificate, and return it with its fingerprint. Raises StartRefused."""
+    name, chain, key = "share_cert", config.share_cert, config.share_key
+    if chain is None:
+        name, chain, key = "tls_cert", config.tls_cert, config.tls_key
+    try:
+        if chain is None:
+            name, chain = "the certificate", Path(config.data_dir) / CERTIFICATE_FILE
+            if not chain.exists() or wall_clock_us() / SECOND_US - chain.stat().st_mtime > RENEW_SECONDS:
+                write_private(chain, _self_signed(config.name))
+        return tls(chain, key, name), certificate_sha256(chain)
+    except (OSError, ValueError) as error:
+        raise StartRefused(f"{name} {chain}: cannot be used: {error}") from None
+
+
+def _self_signed(name: str) -> str:
+    """A new private key and its certificate, as PEM. Raises StartRefused."""
+    label = "".join(one for one in name.partition(".")[0] if one.isascii() and (one.isalnum() or one == "-"))[:50]
+    label = label or "meshcron"
+    command = [
+        *("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"),
+        *("-keyout", "-", "-days", str(CERTIFICATE_DAYS), "-subj", f"/O=meshcron/CN={label}"),
+        *("-addext", f"subjectAltName=DNS:{label},DNS:{label}.local", "-addext", "extendedKeyUsage=serverAuth"),
+        *("-addext", "basicConstraints=critical,CA:FALSE", "-config", "/dev/stdin"),
+    ]
+    settings = "[req]\ndistinguished_name=names\n[names]\n"  # the system's would make it a certificate authority
+    try:
+        done = subprocess.run(
+            command, input=settings, capture_output=True, text=True, timeout=OPENSSL_SECONDS, check=True
+        )
+    except (OSError, subprocess.SubprocessError) as error:
+        why = error.stderr.strip() if isinstance(error, subprocess.CalledProcessError) else error
+        remedy = "install openssl, or set share_cert and share_key"
+        raise StartRefused(f"openssl could not create a certificate: {why}; {remedy}") from None
+    return done.stdout

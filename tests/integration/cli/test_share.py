@@ -1,0 +1,97 @@
+"""`meshcron ui --share` and `--unshare` with a real agent that no service manages."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import shutil
+import socket
+import ssl
+from collections.abc import Iterator
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import pytest
+import requests
+
+from tests.certificates import certificate
+from tests.integration.agent.real_agent import RealAgent, meshcron
+
+pytestmark = [
+    pytest.mark.skipif(shutil.which("openssl") is None, reason="openssl makes the certificate"),
+    pytest.mark.filterwarnings("ignore::urllib3.exceptions.InsecureRequestWarning"),
+]
+
+SHARE = ("ui", "--share", "--listen", "127.0.0.1:0")
+
+
+@pytest.fixture
+def file(tmp_path: Path) -> Path:
+    (made := tmp_path / "meshcron.toml").write_text("")
+    return made
+
+
+@pytest.fixture
+def agent(tmp_path: Path, file: Path) -> Iterator[RealAgent]:
+    real = RealAgent(tmp_path / "data", "--config", str(file))
+    yield real
+    if real.running:
+        assert real.stop() == 0
+
+
+def fingerprint(url: str) -> str:
+    served = ssl.get_server_certificate(("127.0.0.1", urlsplit(url).port or 0))
+    return hashlib.sha256(ssl.PEM_cert_to_DER_cert(served)).digest().hex(":").upper()
+
+
+def test_share_restart_and_unshare(agent: RealAgent, file: Path) -> None:
+    """The link admits one operator over TLS. The port and its certificate outlive a restart, but not `--unshare`."""
+    agent.start()
+    done = meshcron(*SHARE, "--data-dir", agent.folder)
+    [link] = done.stdout.splitlines()
+    printed, base = fingerprint(link), link.partition("/ui/")[0]
+    assert [part for part in (printed, "█", "role operator, within 10 minutes") if part not in done.stderr] == []
+    with requests.Session() as browser:
+        visits = [browser.get(url, verify=False).status_code for url in (link, f"{base}/v1/jobs", f"{base}/v1/tokens")]
+    assert visits == [200, 200, 403]
+    assert requests.get(link, verify=False, timeout=10).status_code == 401
+    assert (agent.folder / "share.pem").stat().st_mode & 0o777 == 0o600
+
+    agent.stop()
+    agent.start()
+    base = agent.record["config"]["share"]["url"]
+    assert (fingerprint(base), agent.url.partition(":")[0]) == (printed, "http")
+    assert meshcron("ui", "--unshare", "--data-dir", agent.folder).stdout == "The page is no longer shared.\n"
+    with pytest.raises(ConnectionRefusedError):
+        fingerprint(base)
+    assert file.read_text().strip() == ""
+
+
+def test_a_used_port_changes_nothing_then_own_certificate_then_plain(
+    agent: RealAgent, file: Path, tmp_path: Path
+) -> None:
+    """The failure leaves the file as it was. Later commands change the open listener."""
+    chain, key = certificate(tmp_path)
+    file.write_text(before := f'share_cert = "{chain}"\nshare_key = "{key}"\n')
+    agent.start()
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        done = meshcron("ui", "--share", "--listen", f"127.0.0.1:{other.getsockname()[1]}", "--data-dir", agent.folder)
+    assert (done.returncode, "already in use" in done.stderr, done.stdout, file.read_text()) == (1, True, "", before)
+
+    made = json.loads(meshcron(*SHARE, "--role", "viewer", "--json", "--data-dir", agent.folder).stdout)
+    own = hashlib.sha256(ssl.PEM_cert_to_DER_cert(chain.read_text())).digest().hex(":").upper()
+    assert (made["role"], made["fingerprint"], fingerprint(made["url"])) == ("viewer", own, own)
+
+    done = meshcron("ui", "--share", "--plain", "--data-dir", agent.folder)
+    assert (done.stdout.partition(":")[0], "not encrypted" in done.stderr) == ("http", True)
+    assert requests.get(done.stdout.strip(), timeout=10).status_code == 200
+
+
+def test_refused_without_authentication(agent: RealAgent, file: Path) -> None:
+    """A reload does not open the port either, although the file has meanwhile turned authentication on."""
+    file.write_text('auth = "off"\n')
+    agent.start()
+    done = meshcron(*SHARE, "--data-dir", agent.folder)
+    assert (done.returncode, "with auth off" in done.stderr, file.read_text()) == (2, True, 'auth = "off"\n')
+    done = meshcron("config", "set", "auth=on", "share_http=127.0.0.1:0", "--data-dir", agent.folder)
+    assert (done.returncode, "with auth off" in done.stderr, "share" in agent.record["config"]) == (1, True, False)

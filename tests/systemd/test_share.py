@@ -1,0 +1,98 @@
+"""A browser in the network of another machine signs in by the link of `meshcron ui --share`."""
+
+import shutil
+import time
+from contextlib import contextmanager
+
+import pytest
+from playwright.sync_api import Error, sync_playwright
+
+from tests.integration.agent.real_agent import wait_for
+from tests.systemd.clusters import INSTALL
+
+pytestmark = [pytest.mark.systemd, pytest.mark.named]
+
+LINK_SECONDS = 600
+MARGIN_SECONDS = 30
+
+
+@contextmanager
+def browser_on(machine, directory):
+    """The system's Chromium, with the network of a test machine."""
+    program = next(filter(None, map(shutil.which, ("chromium-headless-shell", "chromium", "chromium-browser"))))
+    launcher = directory / "chromium"
+    network = f"/run/netns/{machine.machines.namespace}-{machine.name}"
+    launcher.write_text(f'#!/bin/sh\nexec nsenter --net={network} {program} "$@"\n')
+    launcher.chmod(0o755)
+    with sync_playwright() as playwright:
+        browser = playwright.chromium.launch(executable_path=launcher, args=["--no-sandbox", "--no-proxy-server"])
+        yield browser
+        browser.close()
+
+
+def visit(browser, url):
+    """A new visitor who has accepted the warning about the certificate."""
+    page = browser.new_context(ignore_https_errors=True).new_page()
+    page.goto(url)
+    return page
+
+
+def is_signed_in(page, base):
+    page.goto(f"{base}/ui/jobs")
+    return "/ui/login" not in page.url
+
+
+def test_a_remembered_device_outlives_a_restart_but_not_its_revocation(machines, tmp_path):
+    """One command shares the page without a restart. The link admits one browser, also after the restart."""
+    host, phone = machines.add_with_package(), machines.add()
+    host.run(INSTALL)
+    base, pid = f"https://{host.address}:8443", host.run("systemctl show -p MainPID meshcron")
+    shared = host.attempt("meshcron ui --share")
+    print(shared.stdout, shared.stderr)
+    link = shared.stdout.strip()
+    assert (link.partition("/ui/")[0], host.run("systemctl show -p MainPID meshcron")) == (base, pid)
+    served = phone.run(f"openssl s_client -connect {host.address}:8443 | openssl x509 -noout -fingerprint -sha256")
+    assert served.strip().partition("=")[2] in shared.stderr.splitlines()
+    assert phone.attempt(f"curl -s http://{host.address}:8080/health").returncode == 7
+    by_name = f"curl -sk -o /dev/null -w '%{{http_code}}' {base}/ui/login -H Host:"
+    assert [phone.run(by_name + name) for name in ("m1.local:8443", "other.example:8443")] == ["200", "403"]
+
+    with browser_on(phone, tmp_path) as browser:
+        with pytest.raises(Error, match="ERR_CERT_AUTHORITY_INVALID"):
+            browser.new_page().goto(link)
+        page = visit(browser, link)
+        assert "operator" in page.inner_text("main")
+        page.get_by_label("Name of this device").fill("phone")
+        page.get_by_role("button", name="Remember this device").click()
+        page.wait_for_url(f"{base}/ui/")
+        assert (is_signed_in(page, base), is_signed_in(visit(browser, link), base)) == (True, False)
+
+        host.run("systemctl restart meshcron")
+        wait_for(lambda: host.attempt("meshcron token list").returncode == 0, "the agent", 60)
+        assert (is_signed_in(page, base), is_signed_in(visit(browser, link), base)) == (True, False)
+
+        admin = visit(browser, host.run("meshcron ui --share --role admin").strip())
+        admin.goto(f"{base}/ui/settings")
+        admin.locator("#devices").get_by_role("button", name="Revoke").click()
+        admin.get_by_role("button", name="Revoke", exact=True).click()
+        admin.get_by_text("No devices").wait_for()
+        assert (is_signed_in(page, base), is_signed_in(admin, base)) == (False, True)
+
+        host.run("meshcron ui --unshare")
+        with pytest.raises(Error, match="ERR_CONNECTION_REFUSED"):
+            admin.goto(base)
+    assert "SSL Error" not in host.journal()
+
+
+def test_a_link_expires_after_ten_minutes(machines, tmp_path):
+    """Of two links, the one that is opened shortly before its end admits a browser, and the other does not."""
+    host, phone = machines.add_with_package(), machines.add()
+    host.run(INSTALL)
+    late, timely = (host.run("meshcron ui --share").strip() for _ in range(2))
+    end, base = time.monotonic() + LINK_SECONDS, f"https://{host.address}:8443"
+    with browser_on(phone, tmp_path) as browser:
+        time.sleep(max(0, end - MARGIN_SECONDS - time.monotonic()))
+        assert is_signed_in(visit(browser, timely), base)
+        time.sleep(max(0, end - time.monotonic()))
+        page = visit(browser, late)
+        assert ("has expired" in page.inner_text("main"), is_signed_in(page, base)) == (True, False)
