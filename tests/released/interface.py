@@ -129,7 +129,7 @@ def commands(meshcron, command=""):
     text = help_of(meshcron, command)
     found = {command: options_in(text)}
     if "COMMAND" in text.split("\n\n")[0]:
-        listed = text.partition("Options:")[2] if command else text
+        listed = text[text.index("Options:") :] if command else text
         for name in re.findall(r"(?m)^  ([a-z][\w-]*)  ", listed):
             found |= commands(meshcron, f"{command} {name}".strip())
     return found

@@ -8,7 +8,8 @@ from typing import Any
 
 import click
 
-COMMON = "Common options"
+COMMON = "Options"
+"""The heading of the common options. Programs that read the help look for it."""
 OTHER = "Other options"
 
 NAME_COLUMNS = 22

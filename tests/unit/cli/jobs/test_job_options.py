@@ -60,9 +60,9 @@ def test_help_lists_each_option_once_under_its_group(cli, command):
         if title != "Notes" and (option := re.match(r"  (--[\w-]+)", line)):
             assert option[1] not in found
             found[option[1]] = title
-    assert list(found.values()).count("Common options") == 10
+    assert list(found.values()).count("Options") == 10
     for field in ALL_FIELDS.values():
         if field.option and not field.required:
-            expected = {None} if field.group is Group.MONITOR else {field.group, "Common options"}
+            expected = {None} if field.group is Group.MONITOR else {field.group, "Options"}
             assert found.get(field.flags[0].partition("/")[0]) in expected, field.key
     assert "--grace TIME" in cli("monitor", "add", "--help").stdout
