@@ -166,7 +166,7 @@ def test_the_command_line_with_a_path_prefix(prefixed):
     site = prefixed
     with site.serving("location /tools/cron/ { proxy_pass AGENT; }"):
         link = json.loads(meshcron("ui", "--json", "--data-dir", site.agent.folder).stdout)["url"]
-        assert site.session.get(link, timeout=READY_SECONDS).url == f"{site.url}/ui/"
+        assert site.session.get(link, timeout=READY_SECONDS).url == f"{site.url}/ui/remember"
         listed = meshcron(
             "ls", "--url", site.url, MESHCRON_TOKEN=site.agent.token, SSL_CERT_FILE=site.nginx.certificate
         )
