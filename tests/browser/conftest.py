@@ -61,10 +61,10 @@ def chromium() -> Iterator[Browser]:
 
 
 def link(folder: Path) -> str:
-    """What `meshcron ui` opens."""
+    """What `meshcron ui` opens, without the offer to remember the device."""
     made = meshcron("ui", "--json", "--data-dir", folder)
     assert made.returncode == 0, made.stderr
-    return str(json.loads(made.stdout)["url"])
+    return f"{json.loads(made.stdout)['url']}&next=/ui/"
 
 
 @contextmanager
