@@ -166,6 +166,7 @@ def test_a_second_site_joins_through_the_tunnel(machines, tmp_path):
     web1, cabin = (named(machines, name, tmp_path / "devices") for name in ("web1", "cabin"))
     web1.run(INSTALL)
     connect_by_wireguard((web1, cabin))
+    wait_for(lambda: "10.8.0.1" in web1.journal(), "the agent has noticed its new address", 10)
 
     invite, on_cabin, add = blocks("Add a second site")
     cabin.run(on_cabin.replace("scripts/install", INSTALL).replace("CODE", invitation(web1.run(invite))))
@@ -181,6 +182,13 @@ def test_a_second_site_joins_through_the_tunnel(machines, tmp_path):
     measured = (transferred() - before) / (time.monotonic() - start) / 1000
     print(f"idle traffic: {measured:.1f} kB/s")
     assert measured == pytest.approx(int(re.search(r"(\d+) kB/s", section("Add a second site"))[1]), rel=0.25)
+
+
+def test_the_shared_link_signs_in_another_machine(machines, web1):
+    """test_share.py follows the remaining steps in a browser."""
+    [script] = blocks("Open the web UI on a phone")
+    link, phone = web1.run(script).strip(), machines.add()
+    assert "Remember this device" in phone.run(f"curl -sSfkL -c cookies '{link}'")
 
 
 def test_each_tailscale_login_gets_its_role(web1):
