@@ -32,7 +32,7 @@ NOT_VALID = "This token is not valid."
 ONLY_FOR_JOBS = "This token is limited to certain jobs, and works only with the API and the command line."
 OLD_LINK = (
     "This link has been used, has expired, or is for another machine. "
-    "Run meshcron ui on the machine that serves this page."
+    "Get a new one on the machine that serves this page."
 )
 CANNOT_REMEMBER = "A device can be remembered only while the cluster has a leader and all its machines are upgraded."
 

@@ -110,6 +110,12 @@ def test_old_link(browser: Browser, cluster: FakeCluster) -> None:
     assert not signed_in(browser)
 
 
+def test_a_phone_is_told_how_to_get_a_link(browser: Browser) -> None:
+    """The link of a plain `meshcron ui` leads to loopback, which a phone cannot open."""
+    for path in ("/ui/login", "/ui/login?link=used"):
+        assert "meshcron ui --share" in browser.get(path).body.decode()
+
+
 def test_link_is_no_session(browser: Browser) -> None:
     """A link that is put into the cookie by hand signs nobody in."""
     name = browser.sign_in("viewer").cookie.partition("=")[0]
