@@ -44,6 +44,11 @@ def sample(kind, default):
     raise AssertionError(f"add a sample of {kind}")
 
 
+def edited(field):
+    """A stored job for which a field is valid."""
+    return "base" if field.key == "standalone" else "child"
+
+
 def requests():
     """Each API request that asks for something new: (method, path, body)."""
     for field in NEW_FIELDS:
@@ -51,7 +56,7 @@ def requests():
         job = {"name": "fresh", "schedule": "@manually", "command": "true", **given}
         yield "POST", "/v1/jobs", job
         if "executor" not in given:  # a job cannot become a monitor
-            yield "PATCH", "/v1/jobs/child", given
+            yield "PATCH", f"/v1/jobs/{edited(field)}", given
         yield "POST", "/v1/apply", {"jobs": [job]}
         yield "POST", "/v1/restore", [job]
     yield "POST", "/v1/jobs", {"name": "fresh", "schedule": "@daily", "executor": "monitor"}
@@ -69,8 +74,9 @@ def commands():
             *([] if value is True else value if isinstance(value, list) else [value]),
         ]
         required = ["--max-parallel", 1] if "max_parallel" in REQUIRES.get(field.key, ()) else []
+        required += ["--only-if", "true"] if "only_if" in REQUIRES.get(field.key, ()) else []
         if "executor" not in REQUIRES.get(field.key, ()):
-            yield "set", "child", *option, *required
+            yield "set", edited(field), *option, *required
     yield "add", "fresh", "@manually", "--all", "--pause-after", 3, "--", "true"
     yield "exec", "--all", "--max-parallel", 1, "--", "true"
     yield "exec", "--all", "--reboots", "--", "true"
@@ -84,7 +90,7 @@ def forms():
     """Each web form that asks for something new: (path, fields)."""
     for field in NEW_FIELDS:
         value = sample(field.type, default_of(field))
-        yield "/ui/jobs/child/edit", {field.key: str(value).lower()}
+        yield f"/ui/jobs/{edited(field)}/edit", {field.key: str(value).lower()}
     yield "/ui/new", {"name": "fresh", "schedule": "@daily", "executor": "monitor"}
     yield "/ui/jobs/base/rename", {"new_name": "other"}
     yield "/ui/settings", {"do": "make", "name": "hook", "role": "operator", "jobs": "base"}
@@ -99,6 +105,8 @@ def cluster(request, tmp_path, old_build):
         leader = real[request.param]
         leader.start()
         wait_for(lambda: leader.leader_name, "a cluster", FORM_SECONDS)
+        if request.param == "new":  # its first job would raise the protocol, and keep the old agent out
+            real.heal(1, FORM_SECONDS)
         leader.add("base")
         leader.add("child", parent_jobs=["base"])
         real.heal(1, FORM_SECONDS)
