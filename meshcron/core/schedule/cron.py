@@ -244,7 +244,7 @@ def read_fields(text: str, column: int = 1, *, name: str = "") -> CronFields:
 
 
 def _refuse_count(words: list[CronToken], end: int) -> NoReturn:
-    hint = "minute hour day-of-month month day-of-week; a sixth field, the seconds, goes first"
+    hint = "minute hour day-of-month month day-of-week, such as 30 2 * * *; a sixth field, the seconds, goes first"
     if len(words) == 7:
         words[6].refuse("a seventh field (the year) is not supported", hint)
     at = words[6] if len(words) > 6 else CronToken("", end)

@@ -99,13 +99,13 @@ def name(value: object, path: str) -> str:
     found = _string(value, path, TEXT_CHARS_MAX)
     if _ASCII_NAME.fullmatch(found):
         return found
-    hint = f"1-{NAME_BYTES_MAX} bytes of letters, digits, _ - . without a leading dot"
+    hint = "use letters, digits, underscores, hyphens and dots, such as nightly-backup"
     if not found:
         raise InvalidRequest(path, "is empty", hint)
     if len(found.encode("utf-8", "replace")) > NAME_BYTES_MAX:
-        raise InvalidRequest(path, f"is longer than {NAME_BYTES_MAX} bytes", hint)
+        raise InvalidRequest(path, f"is longer than {NAME_BYTES_MAX} bytes", "choose a shorter name")
     if found.startswith("."):
-        raise InvalidRequest(path, "starts with a dot", hint)
+        raise InvalidRequest(path, "starts with a dot", "remove the dot")
     if not unicodedata.is_normalized("NFC", found):
         raise InvalidRequest(path, "is not in Unicode's NFC form", "normalize it to NFC")
     for at, char in enumerate(found):

@@ -311,6 +311,8 @@ class JobForm(Page):
             errors.setdefault("tags", error)
         if placement and matching and texts[ON] == UNANSWERED:
             placement = "Matching machines"
+        elif matching and len(members) == 1 and texts[ON] == ALL and not (tags or job.on_parent or job.is_monitor):
+            placement += ", and on each machine that joins"
         online = [(one, one in matching) for one in members if one.status == ALIVE]
         online.sort(key=lambda pair: not pair[1])
         zone = ZoneInfo(explained.timezone) if explained and explained.timezone else None

@@ -60,7 +60,10 @@ def test_every_field_is_understood(cli: Cli) -> None:
     [
         (
             ["add", "a/b", "@daily", "--", "true"],
-            "name: contains '/', which is not allowed; 1-128 bytes of letters, digits, _ - . without a leading dot",
+            (
+                "name: contains '/', which is not allowed; "
+                "use letters, digits, underscores, hyphens and dots, such as nightly-backup"
+            ),
         ),
         (
             ["add", "x", "@daily", "--tag", "role=web:0", "--", "true"],

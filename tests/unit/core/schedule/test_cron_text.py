@@ -94,7 +94,7 @@ REFUSED = [
     ("H * * * *", 1, "H spreads jobs by their names, but no name was given", "give the job's name"),
 ]
 
-COUNT_HINT = "minute hour day-of-month month day-of-week; a sixth field, the seconds, goes first"
+COUNT_HINT = "minute hour day-of-month month day-of-week, such as 30 2 * * *; a sixth field, the seconds, goes first"
 MISCOUNTED = [
     ("", 1, "5 or 6 fields are needed, not 0"),
     ("* * * *", 8, "5 or 6 fields are needed, not 4"),

@@ -114,6 +114,13 @@ def test_nobody_leads(admin: Browser, cluster: FakeCluster) -> None:
     assert normalized(fields(answer.body.decode()) | {"name": "a"}) == normalized(form | {"name": "a"})
 
 
+def test_preview_of_all_machines_in_a_cluster_of_one(admin, cluster, monkeypatch):
+    """The form preselects all machines there, which matters once a second machine joins."""
+    first = cluster.member_views()[:1]
+    monkeypatch.setattr(cluster, "member_views", lambda: first)
+    assert "Runs on agent1, and on each machine that joins" in words(page(admin, "/ui/new"))
+
+
 def test_preview(admin: Browser, cluster: FakeCluster) -> None:
     """When it would run, and where, before it is saved."""
     form = new_form(admin) | {"schedule": "@daily", "tags": "role=web", "on": "one", "do": "check"}
