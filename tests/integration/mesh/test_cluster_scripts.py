@@ -81,6 +81,8 @@ def test_quickstart(script: Script, tmp_path: Path) -> None:
     assert f"{url}/v1/" in first.stdout
     browser = urllib.request.build_opener(urllib.request.HTTPCookieProcessor())
     with browser.open(first.stdout.splitlines()[-1]) as page:
+        assert page.url == f"{url}/ui/remember"
+    with browser.open(f"{url}/ui/") as page:
         assert page.url == f"{url}/ui/"
     again = script("quickstart")
     assert again.returncode == 0, again
