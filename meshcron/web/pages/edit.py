@@ -307,12 +307,12 @@ class JobForm(Page):
         try:
             tags = fields.tags(wanted_tags(texts, job, self._systems()), "tags")
             matching, placement = fitting(tags, members), f"Runs {where.found(replace(job, tags=tags), members)}"
+            if matching and len(members) == 1 and texts[ON] == ALL and not (tags or job.on_parent or job.is_monitor):
+                placement += ", and on each machine that joins"
         except InvalidRequest as error:
             errors.setdefault("tags", error)
         if placement and matching and texts[ON] == UNANSWERED:
             placement = "Matching machines"
-        elif matching and len(members) == 1 and texts[ON] == ALL and not (tags or job.on_parent or job.is_monitor):
-            placement += ", and on each machine that joins"
         online = [(one, one in matching) for one in members if one.status == ALIVE]
         online.sort(key=lambda pair: not pair[1])
         zone = ZoneInfo(explained.timezone) if explained and explained.timezone else None
