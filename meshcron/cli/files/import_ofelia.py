@@ -14,14 +14,13 @@ from meshcron.cli.files.apply import store, summary
 from meshcron.cli.files.importing import NAME_IN_USE, ask, checked_zone, importable, not_imported, print_enable_command
 from meshcron.cli.files.job_files import FileJob
 from meshcron.cli.jobs.jobs import Job
+from meshcron.cli.jobs.typed_schedule import CRON_FIELDS
 from meshcron.domain.model import HOST_TAG
 from meshcron.runtime.containers import engine
 from meshcron.text.ofelia import KEYS, Labelled, job_body, labelled_jobs
 
 OFELIA = "ofelia"
 """The source label of jobs imported from Ofelia."""
-
-CRON_FIELDS = 5
 
 FIVE_FIELDS = (
     "the first of the five fields is the minute, as in cron and Ofelia 0.4. Ofelia 0.3 takes it for the second. "
