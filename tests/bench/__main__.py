@@ -42,7 +42,7 @@ import virtual_members
 from bench import Bench
 from builds import check_out, compile_and_verify
 from failed import Failed
-from goals import BASELINE, ONE_AGENT, THREE_VOTERS, Goals, Ratios
+from goals import BASELINE, ONE_AGENT, THREE_VOTERS, TWO_MACHINES, Goals, Ratios
 from machine import description, how_quiet
 from pairs import TURNS, Builds, Row
 from table import Figure, aligned, table, verdict
@@ -82,6 +82,7 @@ TOGETHER: dict[str, Measure] = {
 }
 COLUMNS: dict[str, tuple[Goals, dict[str, Measure]]] = {
     "one": (ONE_AGENT, SHARED | ALONE | BY_NAME),
+    "two": (TWO_MACHINES, {"idle": idle.measure}),
     "three": (THREE_VOTERS, SHARED | TOGETHER | BY_NAME),
 }
 FIGURES = SHARED | ALONE | TOGETHER | BY_NAME
@@ -94,7 +95,9 @@ def arguments() -> argparse.Namespace:
     names = f"some of: {' '.join(FIGURES)}; with --against: {' '.join(compare.FIGURES)} (all)"
     parser.add_argument("figures", nargs="*", metavar="FIGURE", help=names)
     parser.add_argument(
-        "--column", choices=[*COLUMNS, "all"], help="one agent, three voters, or all (one; with --against, all)"
+        "--column",
+        choices=[*COLUMNS, "all"],
+        help="one agent, two machines (only idle), three voters, or all (one; with --against, all)",
     )
     parser.add_argument(
         "--folder", type=Path, help="where to write: a disk, not a tmpfs (the system's temporary folder)"
@@ -216,7 +219,8 @@ def main() -> int:
         if chosen.ledgers:
             return ledgers(folder)
         for name in chosen.columns:
-            figures += column(name, chosen.figures, folder)
+            if not chosen.figures or COLUMNS[name][1].keys() & chosen.figures:
+                figures += column(name, chosen.figures, folder)
     finally:
         if chosen.keep:
             print(f"kept: {folder}")

@@ -194,8 +194,9 @@ class Cluster:
         return [agent for agent in self.agents if agent is not than]
 
     def unite(self) -> None:
-        """Wait until the agents form one cluster in which all vote. Sets `entrance` to the leader."""
-        wait_until("one cluster", lambda: self.agree(voters=len(self.agents)), FORM_SECONDS)
+        """Wait until the agents form one cluster in which all vote, or one of two. Sets `entrance` to the leader."""
+        voters = 1 if len(self.agents) == 2 else len(self.agents)
+        wait_until("one cluster", lambda: self.agree(voters), FORM_SECONDS)
 
     def agree(self, voters: int) -> bool:
         """Whether each agent reports all members alive, at least `voters` voters, and the same leader."""
@@ -243,7 +244,7 @@ def united(folder: Path) -> list[str]:
 
 @contextmanager
 def running(folder: Path, count: int, bytecode: Path, source: Path = ROOT) -> Iterator[Cluster]:
-    """Like `made`, but starts the agents, waits until all vote, and stops them at the end."""
+    """Like `made`, but starts the agents, waits until they are one cluster, and stops them at the end."""
     cluster = made(folder, count, bytecode, source)
     try:
         cluster.start()

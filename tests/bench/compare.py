@@ -2,7 +2,7 @@
 
 The speed of a shared machine can change by half within a minute, so two tables in a row cannot be compared. Here the
 agents of both builds run at the same time and get their load in short, alternating turns. Each row shows the median of
-the ratios of these pairs. A row with a goal also shows its limit: the same work on this machine without an agent.
+the ratios of these pairs. Some rows also show a limit: the same work on this machine without an agent.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from pathlib import Path
 
 import http_get
 import http_post
+import idle
 import instant
 import lateness
 from agents import Agent, Cluster, environment, wait_until
@@ -25,9 +26,10 @@ from bare_http import bare_tornado
 from bench import Bench
 from burst import post
 from failed import Failed
+from goals import TWO_MACHINES
 from load import CONNECTIONS, Order, generate
-from machine import cpu_ns, rss_bytes
-from pairs import Builds, Pair, Row, in_turns, row
+from machine import cpu_ns
+from pairs import Builds, Pair, Row, in_turns
 from starting import one_start
 from table import quantile
 from trampolines import trampoline_rate, waiting_shells
@@ -35,7 +37,6 @@ from trampolines import trampoline_rate, waiting_shells
 GETS, POSTS = 500, 1000
 """The requests of one turn."""
 LISTED_JOBS = 10
-IDLE_SECONDS = 4.0
 SETTLE_SECONDS = 5
 
 PERIOD = 4
@@ -77,12 +78,12 @@ def starts(builds: Builds) -> Iterator[Row]:
     name = f"{lateness.JOBS} jobs due at one instant: lateness"
     bare = [seconds * 1e3 for _ in range(builds.turns) for seconds in waiting_shells(lateness.JOBS)]
     medians = [[quantile(one, 0.5) for one in pair] for pair in late]
-    yield row(f"{name}, p50 in ms", medians, builds.goals.lateness_p50, limit=quantile(bare, 0.5))
+    yield builds.row(f"{name}, p50 in ms", medians, limit=quantile(bare, 0.5))
     # One instant has too few starts for a p99, so all turns are pooled.
     pooled = [quantile((each for pair in late for each in pair[side]), 0.99) for side in (0, 1)]
-    yield row(f"{name}, p99 in ms", [pooled], builds.goals.lateness_p99, limit=quantile(bare, 0.99))
-    yield row("- the last start of each instant, ms", [[max(one) for one in pair] for pair in late])
-    yield row("a recorded run, CPU us", used)
+    yield builds.row(f"{name}, p99 in ms", [pooled], limit=quantile(bare, 0.99))
+    yield builds.row("- the last start of each instant, ms", [[max(one) for one in pair] for pair in late])
+    yield builds.row("a recorded run, CPU us", used)
 
 
 def late_ms(cluster: Cluster, file: Path, tick: int) -> list[float]:
@@ -120,8 +121,8 @@ def posts(builds: Builds) -> Iterator[Row]:
     bare_rate, bare_us = bare_posts(body, length, builds.long_turns * POSTS)
     rates, costs = ([[one[at] for one in pair] for pair in pairs] for at in (0, 1))
     name = f"POST of a job, {CONNECTIONS} connections, per second"
-    yield row(name, rates, builds.goals.posts_per_s, rate=True, limit=bare_rate)
-    yield row("POST of a job, CPU us", costs, builds.goals.post_cpu, limit=bare_us)
+    yield builds.row(name, rates, rate=True, limit=bare_rate)
+    yield builds.row("POST of a job, CPU us", costs, limit=bare_us)
 
 
 def bare_posts(body: str, length: int, count: int) -> tuple[float, float]:
@@ -143,7 +144,7 @@ def at_once(builds: Builds) -> Iterator[Row]:
     with builds.running("instant") as clusters:
         pairs = in_turns(turn, builds.long_turns)
     bare_ms = instant.JOBS / trampoline_rate(builds.both[1].folder / "instant-limit", instant.JOBS, "true") * 1e3
-    yield row(f"{instant.JOBS:,} jobs due at one instant: all recorded, ms", pairs, builds.goals.instant, limit=bare_ms)
+    yield builds.row(f"{instant.JOBS:,} jobs due at one instant: all recorded, ms", pairs, limit=bare_ms)
 
 
 def listing(builds: Builds) -> Iterator[Row]:
@@ -164,7 +165,7 @@ def listing(builds: Builds) -> Iterator[Row]:
             post(one.entrance, http_post.JOB | {"name": "listed-@N@"}, LISTED_JOBS)
         pairs = in_turns(turn, builds.turns)
     bare_ms = quantile((python_start_ms(builds.both[1]) for _ in range(builds.turns)), 0.5)
-    yield row(f"`meshcron ls` of {LISTED_JOBS} jobs, ms", pairs, builds.goals.ls, limit=bare_ms)
+    yield builds.row(f"`meshcron ls` of {LISTED_JOBS} jobs, ms", pairs, limit=bare_ms)
 
 
 def python_start_ms(bench: Bench) -> float:
@@ -176,20 +177,20 @@ def python_start_ms(bench: Bench) -> float:
 
 def starting(builds: Builds) -> Iterator[Row]:
     pairs = in_turns(lambda side, turn: one_start(builds.both[side], f"up/{turn}")[1] * 1e3, builds.turns)
-    yield row("`up` to first run, ms", pairs)
+    yield builds.row("`up` to first run, ms", pairs)
 
 
-def idle(builds: Builds) -> Iterator[Row]:
-    used, memory = [], []
+def idling(builds: Builds) -> Iterator[Row]:
+    """Both clusters are idle during the same windows."""
     with builds.running("idle") as clusters:
-        time.sleep(SETTLE_SECONDS)
-        for _ in range(builds.long_turns):
-            before = {one: used_us(one) for one in clusters}
-            time.sleep(IDLE_SECONDS)
-            used.append([(used_us(one) - before[one]) / 1e3 / IDLE_SECONDS for one in clusters])
-            memory.append([max(rss_bytes(agent.pid) for agent in one.agents) / 2**20 for one in clusters])
-    yield row("idle, RSS in MiB", memory)
-    yield row("idle, CPU ms a second", used)
+        idle.settle(clusters)
+        costs, goals = [idle.watch(clusters) for _ in range(builds.long_turns)], builds.goals
+    yield builds.row("idle, RSS in MiB", [[one.rss_mib for one in pair] for pair in costs], goals.idle_rss)
+    used = [[sum(one.cpu_percents) * 10 for one in pair] for pair in costs]
+    yield builds.row("idle, CPU ms a second", used, goals.idle_cpu)
+    if len(clusters[0].agents) > 1:
+        sent = [[one.kb_per_second for one in pair] for pair in costs]
+        yield builds.row("idle, traffic in kB a second", sent, goals.idle_traffic)
 
 
 def gets(builds: Builds) -> Iterator[Row]:
@@ -202,7 +203,7 @@ def gets(builds: Builds) -> Iterator[Row]:
         for one in clusters:
             one.entrance.call("POST", "/v1/jobs", http_get.JOB)
         pairs = in_turns(turn, builds.turns)
-    yield row("GET of a job, CPU us", pairs)
+    yield builds.row("GET of a job, CPU us", pairs)
 
 
 def tick_us(builds: Builds) -> Pair:
@@ -224,7 +225,7 @@ def tick_us(builds: Builds) -> Pair:
 
 
 def ticks(builds: Builds) -> Iterator[Row]:
-    yield row("a tick in the core, CPU us", [tick_us(builds) for _ in range(builds.long_turns)])
+    yield builds.row("a tick in the core, CPU us", [tick_us(builds) for _ in range(builds.long_turns)])
 
 
 FIGURES: dict[str, Callable[[Builds], Iterator[Row]]] = {
@@ -233,7 +234,7 @@ FIGURES: dict[str, Callable[[Builds], Iterator[Row]]] = {
     "instant": at_once,
     "ls": listing,
     "starting": starting,
-    "idle": idle,
+    "idle": idling,
     "get": gets,
     "tick": ticks,
 }
@@ -242,4 +243,6 @@ ALONE = frozenset({"ls", "starting"})
 
 
 def figures_of(agents: int) -> list[str]:
+    if agents == TWO_MACHINES.agents:
+        return ["idle"]
     return [name for name in FIGURES if agents == 1 or name not in ALONE]

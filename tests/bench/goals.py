@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
-BASELINE = "8034c91"
+BASELINE = "af03d821"
 """The commit that all `Ratios` refer to. A comparison with any other commit has no goals."""
 
 
@@ -12,15 +12,14 @@ BASELINE = "8034c91"
 class Ratios:
     """The goals of `--against`: a figure of this checkout divided by that of BASELINE. None means no goal.
 
-    `posts_per_s` is a minimum. The others are costs, and so maximums.
+    The `idle` goals are maximums for the median ratio.
     """
 
-    lateness_p50: float | None = None
-    lateness_p99: float | None = None
-    posts_per_s: float | None = None
-    post_cpu: float | None = None
-    instant: float | None = None
-    ls: float | None = None
+    idle_rss: float | None = None
+    idle_cpu: float | None = None
+    idle_traffic: float | None = None
+    others: float | None = None
+    """Any other figure misses its goal if the whole middle half of its ratios is worse than this factor."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -35,6 +34,8 @@ class Goals:
     """The runs due in the sustained benchmark, as a share of the limit: a little more than the agents can run."""
     get_share: float
     idle_cpu_percent: float
+    idle_kb_per_second: float | None
+    """The traffic of all agents together; None for a single agent."""
     many_ready_s: float
     many_rss_mb: float
     ratios: Ratios
@@ -47,9 +48,10 @@ ONE_AGENT = Goals(
     sustained_load=1.0,
     get_share=0.60,
     idle_cpu_percent=0.5,
+    idle_kb_per_second=None,
     many_ready_s=5,
     many_rss_mb=400,
-    ratios=Ratios(lateness_p50=1 / 3, lateness_p99=0.45, instant=1.1, ls=2 / 3),
+    ratios=Ratios(idle_rss=1.05, others=1.10),
 )
 THREE_VOTERS = Goals(
     column="three voters",
@@ -58,10 +60,19 @@ THREE_VOTERS = Goals(
     sustained_load=0.6,
     get_share=0.60,
     idle_cpu_percent=2,
+    idle_kb_per_second=13,
     many_ready_s=5,
     many_rss_mb=400,
-    ratios=Ratios(posts_per_s=2.5, post_cpu=0.35, instant=1.1),
+    ratios=Ratios(idle_rss=1.05, idle_cpu=0.55, idle_traffic=0.31, others=1.10),
 )
+TWO_MACHINES = replace(
+    THREE_VOTERS,
+    column="two machines",
+    agents=2,
+    idle_kb_per_second=4.1,
+    ratios=Ratios(idle_rss=1.05, idle_cpu=0.45, idle_traffic=0.25, others=1.10),
+)
+"""One voter and one learner. Only the idle figures are measured."""
 
 ANSWER_S, RUN_S = 0.8, 1.0
 """From `up` of one agent to its first answer, and to its first run."""

@@ -42,6 +42,31 @@ class Builds:
         with theirs.running(name) as old, ours.running(name) as new:
             yield old, new
 
+    def row(
+        self,
+        name: str,
+        pairs: Sequence[Pair],
+        goal: float | None = None,
+        *,
+        rate: bool = False,
+        limit: float | None = None,
+    ) -> Row:
+        """Both medians, the median ratio, and the quartiles of the ratios. `goal` is the highest median ratio allowed;
+        without it, `Ratios.others` applies. A higher `rate` is better. `limit` is the same figure without an agent."""
+        theirs, ours = (f"{statistics.median(side):,.1f}" for side in zip(*pairs, strict=True))
+        ratios = [new / old for old, new in pairs]
+        ratio, spread, wanted, met = statistics.median(ratios), "", "", None
+        if len(ratios) > 1:
+            low, _, high = statistics.quantiles(ratios, method="inclusive")
+            spread = f"{low:.2f} to {high:.2f}"
+            if (worst := self.goals.others) and rate:
+                wanted, met = f"not all < {1 / worst:.2f}", high >= 1 / worst
+            elif worst:
+                wanted, met = f"not all > {worst:.2f}", low <= worst
+        if goal is not None:
+            wanted, met = f"<= {goal:.2f}", ratio <= goal
+        return Row(name, theirs, ours, f"{ratio:.3f}", spread, wanted, met, "" if limit is None else f"{limit:,.1f}")
+
 
 def in_turns(measure: Callable[[int, int], Result], turns: int) -> list[Sequence[Result]]:
     """Call `measure(side, turn)` for the other commit (side 0) and for this checkout (side 1). They take turns to go
@@ -69,21 +94,3 @@ class Row:
     @property
     def cells(self) -> tuple[str, ...]:
         return self.name, self.theirs, self.ours, self.ratio, self.spread, self.goal, self.limit, MET[self.met]
-
-
-def row(
-    name: str, pairs: Sequence[Pair], goal: float | None = None, *, rate: bool = False, limit: float | None = None
-) -> Row:
-    """Both medians, the median ratio, and the quartiles of the ratios. `goal` is the highest ratio allowed, or the
-    lowest for a `rate`. `limit` is the same figure without an agent."""
-    theirs, ours = (f"{statistics.median(side):,.1f}" for side in zip(*pairs, strict=True))
-    ratios = [new / old for old, new in pairs]
-    ratio, spread = statistics.median(ratios), ""
-    if len(ratios) > 1:
-        low, _, high = statistics.quantiles(ratios, method="inclusive")
-        spread = f"{low:.2f} to {high:.2f}"
-    bare = "" if limit is None else f"{limit:,.1f}"
-    if goal is None:
-        return Row(name, theirs, ours, f"{ratio:.3f}", spread, limit=bare)
-    sign, met = (">=", ratio >= goal) if rate else ("<=", ratio <= goal)
-    return Row(name, theirs, ours, f"{ratio:.3f}", spread, f"{sign} {goal:.3f}", met, bare)
