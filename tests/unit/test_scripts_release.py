@@ -1,0 +1,54 @@
+"""scripts/release refuses before it builds anything. The build itself takes minutes, and checks its own results."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from tests.programs import needs
+
+pytestmark = needs("git")
+
+SCRIPT = Path(__file__).parents[2] / "scripts/release"
+PROGRAMS = "bash dirname git ls realpath sed".split()
+"""What the script calls before it looks for its tools. They are the whole PATH, so no test can start a build."""
+
+GIT = "git -c user.name=n -c user.email=n@example.org"
+COMMIT = f"git add --all && {GIT} commit --quiet --allow-empty --message next"
+
+REFUSALS = {
+    "an edited file": ("echo >>CHANGELOG.md", "uncommitted changes. Commit or remove them:\n M CHANGELOG.md"),
+    "a new file": ("touch new.py", "uncommitted changes. Commit or remove them:\n?? new.py"),
+    "no checkout": ("rm -rf .git", "is not a git checkout. Run scripts/release in a clone."),
+    "no release notes": (f"sed -i /1.2.3/d CHANGELOG.md && {COMMIT}", "the section '1.2.2', but the version in"),
+    "unreleased changes": (f"sed -i '1a ## Unreleased' CHANGELOG.md && {COMMIT}", "the section 'Unreleased'"),
+    "a released version": (f"git tag v1.2.3 && {COMMIT}", "v1.2.3 names another commit. Raise the version"),
+    "earlier output": ("mkdir ../out && touch ../out/.old", "out is not an empty directory. Remove it, or name"),
+    "a file as output": ("touch ../out", "out is not an empty directory"),
+    "a missing tool": ("true", "needs micromamba in the PATH. Install it: https://"),
+    "only a missing tool": (f"mkdir ../out && {GIT} tag --message 1.2.3 v1.2.3", "needs micromamba"),
+}
+
+
+@pytest.mark.parametrize(("mistake", "message"), REFUSALS.values(), ids=REFUSALS)
+def test_a_refusal_names_its_cause_and_changes_nothing(tmp_path: Path, mistake: str, message: str) -> None:
+    """An empty directory and a tag of the current commit are no reasons to refuse."""
+    checkout, programs = tmp_path / "my checkout", tmp_path / "bin"
+    for directory in checkout / "scripts", checkout / "meshcron", programs:
+        directory.mkdir(parents=True)
+    for name in PROGRAMS:
+        (programs / name).symlink_to(shutil.which(name))
+    shutil.copy(SCRIPT, checkout / "scripts")
+    (checkout / "meshcron/version.py").write_text('RELEASE = "1.2.3"\n')
+    (checkout / "CHANGELOG.md").write_text("# Changelog\n\n## 1.2.3\n\n## 1.2.2\n")
+    subprocess.run(["bash", "-c", f"git init --quiet && {COMMIT} && {mistake}"], cwd=checkout, check=True)
+    before = sorted(tmp_path.rglob("*"))
+
+    command = [checkout / "scripts/release", "out"]
+    done = subprocess.run(command, cwd=tmp_path, env={"PATH": programs}, capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stdout) == (1, "")
+    assert message in done.stderr
+    assert sorted(tmp_path.rglob("*")) == before
