@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import statistics
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from typing import TypeVar
 
@@ -37,9 +37,15 @@ class Builds:
 
     @contextmanager
     def running(self, name: str) -> Iterator[tuple[Cluster, Cluster]]:
-        """Run a cluster of each build."""
-        theirs, ours = self.both
-        with theirs.running(name) as old, ours.running(name) as new:
+        """Run a cluster of each build. Both form at the same time."""
+        old, new = (one.made(name) for one in self.both)
+        with ExitStack() as stack:
+            for cluster in old, new:
+                stack.callback(cluster.stop)
+                cluster.start()
+            if len(old.agents) > 1:
+                old.unite()
+                new.unite()
             yield old, new
 
     def row(
