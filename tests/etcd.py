@@ -22,7 +22,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Self
 
-from tests.integration.mesh.relay import HERE, free_ports
+from tests.ports import HERE, free_ports
 from tests.programs import required
 
 PREFIX = "/meshcron"

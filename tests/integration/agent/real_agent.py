@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
+from tests.ports import free_port
 from tests.unit.api.api_client import Client
 
 ROOT = Path(__file__).parents[3]
@@ -149,7 +150,7 @@ class RealAgent:
     def start(self, *flags: str, **variables: str) -> None:
         """Start it and wait until it answers."""
         (self.folder / "agent.json").unlink(missing_ok=True)
-        words = ["up", "--data-dir", str(self.folder), *LOOPBACK, *self.flags, *flags]
+        words = ["up", "--data-dir", str(self.folder), *LOOPBACK, "--gate-port", str(free_port()), *self.flags, *flags]
         with self._log.open("ab") as log:
             self.process = subprocess.Popen(
                 [*self._before, sys.executable, "-m", self.module, *words],

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.agent.real_agent import ROOT, RealAgent, environment, meshcron
-from tests.integration.notify.loopback import free_port
+from tests.ports import free_port
 
 pytestmark = pytest.mark.slow
 

@@ -25,7 +25,7 @@ from meshcron.vault import Vault
 from tests.etcd import PASSWORD, PREFIX, Certificates, Etcd
 from tests.integration.agent.real_agent import wait_for
 from tests.integration.etcd.prefix import KEY, Leader, Prefix, settings_for
-from tests.integration.mesh.relay import HERE, free_ports
+from tests.ports import HERE, free_ports
 
 pytestmark = pytest.mark.slow
 

@@ -10,20 +10,14 @@ from __future__ import annotations
 
 import asyncio
 import random
-import socket
 import threading
 from collections.abc import Sequence
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from typing import NamedTuple
 
-HERE = "127.0.0.1"
+from tests.ports import HERE
 
 READ_BYTES = 65536
-
-PORTS = range(10_000, 32_768)
-"""Ports below ip_local_port_range. The kernel never assigns them for port 0, so a free port stays free until used."""
-
-PORT_TRIES = 1000
 
 STARTING_SECONDS = 0.1
 """The retry interval while an agent has not started yet. Closing the connection would look like a wrong cluster key."""
@@ -40,19 +34,6 @@ class Delay(NamedTuple):
 
 Waiting = asyncio.Queue[tuple[float, bytes]]
 """A queue of (due time, data). Empty data marks the end of the stream."""
-
-
-def free_ports(hosts: Sequence[str], count: int) -> list[int]:
-    """Ports that are free on all of these addresses."""
-    ports: list[int] = []
-    for port in random.sample(PORTS, PORT_TRIES):
-        with suppress(OSError), ExitStack() as receiver_tests:
-            for host in hosts:
-                receiver_tests.enter_context(socket.socket()).bind((host, port))
-            ports.append(port)
-        if len(ports) == count:
-            return ports
-    raise AssertionError("no port is free")
 
 
 class Relay:

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import json
 import shutil
-import socket
-from contextlib import ExitStack
 
 import pytest
 
@@ -23,21 +21,7 @@ def run(*words, code=0):
     return done.stdout + done.stderr
 
 
-@pytest.fixture
-def keep_closed():
-    """Reserves the address of a stopped agent. `recover` refuses if an agent of a parallel test listens there."""
-    with ExitStack() as stack:
-
-        def reserve(host, port):
-            holder = stack.enter_context(socket.socket())
-            holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # closed connections linger
-            holder.bind((host, port))
-            holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 0)
-
-        yield reserve
-
-
-def test_a_copy_of_one_of_three_voters_never_becomes_an_empty_cluster(folder, keep_closed):
+def test_a_copy_of_one_of_three_voters_never_becomes_an_empty_cluster(folder):
     """`recover` refuses the copy while the cluster runs, and accepts it afterwards, also after a refused adoption."""
     with three_voters(folder) as cluster:
         original, key = cluster.followers[0], ("--key-file", cluster.key_file)
@@ -53,8 +37,6 @@ def test_a_copy_of_one_of_three_voters_never_becomes_an_empty_cluster(folder, ke
             shutil.copytree(original.folder, copy.folder)
         assert "the cluster still runs on" in run("recover", "--data-dir", copies[0].folder, "--no-mdns", *key, code=1)
         assert (copies[0].folder / "node.json").read_text() == (original.folder / "node.json").read_text()
-    for gate in json.loads((copies[0].folder / "others").read_text())["gates"]:
-        keep_closed(*gate)
     for _ in range(2):  # a restart by systemd changes nothing
         up = ("up", "--data-dir", copies[1].folder, *LOOPBACK, "--adopt-data-dir", *key)
         assert 'run "meshcron recover"' in run(*up, code=1)

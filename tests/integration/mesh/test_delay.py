@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from tests.integration.mesh.real_cluster import RealCluster, Watch, until_another_leads
-from tests.integration.mesh.relay import HERE, Delay, Relay, free_ports
+from tests.integration.mesh.relay import Delay, Relay
+from tests.ports import HERE, free_ports
 
 FAR = Delay(0.15, 0.40, jitter=0.05)
 """As the simulator has it (test_orders.py, far_away): 150 to 450 ms each way."""

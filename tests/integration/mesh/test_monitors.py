@@ -12,16 +12,12 @@ from meshcron.api.application import BODY_DROPPED
 from tests.integration.agent.real_agent import RealAgent, refusal, wait_for
 from tests.integration.mesh.commands import cli
 from tests.integration.mesh.real_cluster import RealCluster
+from tests.ports import free_port
 from tests.unit.api.api_client import Client
 
 pytestmark = pytest.mark.slow
 
 WRONG = "/ping/5bf66975-d4c7-4bf5-bcc8-b8d8a82ea278"
-
-
-def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        return probe.getsockname()[1]
 
 
 def curl(url, *options):

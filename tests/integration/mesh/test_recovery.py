@@ -14,7 +14,7 @@ from meshcron.runtime.invitations import newcomer
 from meshcron.runtime.recovery import voter_note
 from tests.integration.agent.real_agent import RealAgent, meshcron, wait_for
 from tests.integration.mesh.real_cluster import FORM_SECONDS, SHORT_TIMERS
-from tests.integration.mesh.relay import HERE, free_ports
+from tests.ports import HERE, free_ports
 
 pytestmark = [pytest.mark.slow, pytest.mark.named]
 

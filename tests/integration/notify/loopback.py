@@ -17,6 +17,7 @@ from aiosmtpd.controller import Controller
 from aiosmtpd.smtp import AuthResult, Envelope, LoginPassword, Session
 
 from tests.certificates import certificate
+from tests.ports import free_port
 
 WAIT_SECONDS = 20.0
 """A message arrives within milliseconds; the machine of a test may be busy."""
@@ -166,15 +167,6 @@ def certified(directory: Path) -> tuple[ssl.SSLContext, Path]:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(made, key)
     return context, made
-
-
-def free_port() -> int:
-    """A port that is free at the moment."""
-    import socket
-
-    with socket.socket() as one:
-        one.bind(("127.0.0.1", 0))
-        return int(one.getsockname()[1])
 
 
 def wait_until(is_true: Callable[[], bool]) -> None:

@@ -14,8 +14,9 @@ from meshcron.domain.notices import EventType, Receiver
 from meshcron.runtime.notify import through_apprise
 from meshcron.runtime.notify.draft import Draft
 from meshcron.text.receivers import NO_APPRISE, how_to_add_apprise
-from tests.integration.notify.loopback import Hook, Mailbox, free_port
+from tests.integration.notify.loopback import Hook, Mailbox
 from tests.integration.notify.messages import FAILED, MESSAGE, attempt, send
+from tests.ports import free_port
 
 
 def test_apprise_sends_to_a_service() -> None:

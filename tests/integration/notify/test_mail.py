@@ -15,8 +15,9 @@ from msgspec.structs import replace
 
 from meshcron.domain.notices import Receiver, SendResult
 from tests.certificates import certificate
-from tests.integration.notify.loopback import Mailbox, free_port
+from tests.integration.notify.loopback import Mailbox
 from tests.integration.notify.messages import FAILED, MESSAGE, attempt, send, sender
+from tests.ports import free_port
 
 OPS = "ops@example.org"
 

@@ -14,8 +14,9 @@ from aiosmtpd.smtp import SMTP
 from meshcron.domain.notices import Receiver, SendResult
 from meshcron.runtime.notify import sendmail
 from meshcron.text import receivers
-from tests.integration.notify.loopback import Hook, Mailbox, certified, free_port
+from tests.integration.notify.loopback import Hook, Mailbox, certified
 from tests.integration.notify.messages import attempt, send
+from tests.ports import free_port
 from tests.programs import required
 
 OPS = "ops@example.org"

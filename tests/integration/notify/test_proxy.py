@@ -11,8 +11,9 @@ from typing import Any
 import pytest
 
 from meshcron.domain.notices import Receiver
-from tests.integration.notify.loopback import Hook, certified, free_port, wait_until
+from tests.integration.notify.loopback import Hook, certified, wait_until
 from tests.integration.notify.messages import attempt, send
+from tests.ports import free_port
 from tests.programs import required
 
 

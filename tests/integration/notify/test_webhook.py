@@ -12,8 +12,9 @@ from msgspec.structs import replace
 
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.notices import Receiver
-from tests.integration.notify.loopback import Hook, free_port
+from tests.integration.notify.loopback import Hook
 from tests.integration.notify.messages import FAILED, attempt, send
+from tests.ports import free_port
 
 
 def to(url: str, **more: str) -> Receiver:
