@@ -46,19 +46,23 @@ class NamespaceClient(Client):
 
 
 class UpgradedAgent(RealAgent):
-    """An agent on an unpacked data archive. With a `namespace`, it runs in that network namespace."""
+    """An agent on the directory `name` of an unpacked archive. With a `namespace`, it runs in that namespace."""
 
-    def __init__(self, unpacked: Path, namespace: str) -> None:
+    def __init__(self, unpacked: Path, namespace: str, name: str = "data") -> None:
         flags = ["--key-file", str(unpacked / "cluster.key"), "--tag", "role=web", "--tag", "site=a"]
         before: Sequence[str] = ("ip", "netns", "exec", namespace) if namespace else ()
-        super().__init__(unpacked / "data", *flags, before=before)
+        super().__init__(unpacked / name, *flags, before=before)
         self.unpacked = unpacked
-        self._namespace = namespace
+        self.namespace = namespace
+
+    def start(self, *flags: str, **variables: str) -> None:
+        """Start it with the shifted clock."""
+        super().start(*flags, **variables, PYTHONPATH=f"{self.unpacked}:{ROOT}")
 
     @property
     def client(self) -> Client:
         plain = super().client
-        return NamespaceClient(self._namespace, plain.port, plain.token) if self._namespace else plain
+        return NamespaceClient(self.namespace, plain.port, plain.token) if self.namespace else plain
 
     def client_with(self, token_file: str) -> Client:
         """A client that sends a token of the archive."""
@@ -66,7 +70,7 @@ class UpgradedAgent(RealAgent):
         client.token = (self.unpacked / token_file).read_text().strip()
         return client
 
-    def restore(self, release: Release, **variables: str) -> None:
+    def restore(self, release: Release) -> None:
         """Replace the data directory with the backup of the release. The passphrase opens its cluster key."""
         shutil.rmtree(self.folder)
         passphrase = self.unpacked / "passphrase"
@@ -74,28 +78,40 @@ class UpgradedAgent(RealAgent):
         passphrase.write_bytes(release.backup.with_suffix(".passphrase").read_bytes())
         words = [release.backup, "--passphrase-file", passphrase, "--data-dir", self.folder]
         command = [*self._before, sys.executable, "-m", "meshcron", "restore", *words, "--no-mdns", "--yes"]
-        subprocess.run(command, env=environment(**variables), check=True)
+        subprocess.run(command, env=environment(PYTHONPATH=f"{self.unpacked}:{ROOT}"), check=True)
 
 
 @contextmanager
 def upgraded(release: Release, directory: Path, *, from_backup: bool = False) -> Iterator[UpgradedAgent]:
-    """The agent's clock starts at `release.restart_at`, so nothing in the data expires, whatever today's date is."""
+    """A ready agent on the data or the backup of a release."""
+    with stopped_agents(release, directory, "data") as [agent]:
+        if from_backup:
+            agent.restore(release)
+        agent.start()
+        wait_for(lambda: agent.client("GET", "/ready").status == 200, "a ready agent")
+        yield agent
+
+
+@contextmanager
+def stopped_agents(release: Release, directory: Path, *names: str) -> Iterator[list[UpgradedAgent]]:
+    """An agent for each of these data directories in the archive. They are killed when the block ends.
+
+    Their clock starts at `release.restart_at`, so nothing in the data expires, whatever today's date is.
+    """
     release.unpack_data(directory)
-    _claim(directory / "data")
+    for name in names:
+        claim(directory / name, machine_id())
     offset_ns = int(datetime.fromisoformat(release.restart_at).timestamp()) * 10**9 - time.time_ns()
     (directory / "sitecustomize.py").write_text(SHIFTED_CLOCK.format(offset_ns=offset_ns))
     with ExitStack() as stack:
         namespace = stack.enter_context(_namespace(directory.name)) if release.needs_namespace else ""
-        agent = UpgradedAgent(directory, namespace)
+        agents = [UpgradedAgent(directory, namespace, name) for name in names]
         try:
-            if from_backup:
-                agent.restore(release, PYTHONPATH=f"{directory}:{ROOT}")
-            agent.start(PYTHONPATH=f"{directory}:{ROOT}")
-            wait_for(lambda: agent.client("GET", "/ready").status == 200, "a ready agent")
-            yield agent
+            yield agents
         finally:
-            if agent.running:
-                agent.kill()
+            for agent in agents:
+                if agent.running:
+                    agent.kill()
 
 
 def known_part(current: Any, recorded: Any) -> Any:
@@ -119,9 +135,9 @@ def _namespace(name: str) -> Iterator[str]:
         yield network.namespace("one")
 
 
-def _claim(data: Path) -> None:
-    """Write this machine and path into node.json. Otherwise the agent refuses the directory as a copy."""
-    directory = DataDirectory(data, machine_id())
+def claim(data: Path, machine: str) -> None:
+    """Write a machine ID and this path into node.json. An agent refuses the directory of another machine as a copy."""
+    directory = DataDirectory(data, machine)
     node = directory._read()
     assert node is not None
     directory._replace(replace(node, place=directory._place()))
