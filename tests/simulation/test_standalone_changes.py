@@ -373,6 +373,19 @@ def test_a_machine_whose_clock_is_behind_repeats_no_tick_of_the_one_before() -> 
     assert site.ticks(uid, site.workers[0])[0] > site.ticks(uid, site.worker)[-1]
 
 
+def test_the_next_machine_repeats_no_tick_of_one_whose_clock_was_set_back() -> None:
+    site = Site(workers=2)
+    uid = site.add(tags={"at": "2"})
+    site.run(2)
+    site.cut_off()
+    site.edit(uid, standalone=False)
+    site.edit(uid, standalone=True, tags={"at": "1"})
+    site.run(6)
+    site.worker.turn_clock(-3_600 * SECOND_US)
+    site.heal(20)
+    assert site.ticks(uid, site.workers[0])[0] > max(site.ticks(uid, site.worker))
+
+
 def test_a_job_that_was_handed_over_while_the_leaders_clock_was_behind_repeats_nothing() -> None:
     """By the machine's clock, the last run is due after the hand-over, and would be caught up."""
     site = Site()

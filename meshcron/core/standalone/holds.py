@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from meshcron.core.catalog.state.state import JobState, json_text
 from meshcron.core.runner.specs import spec_digest, spec_of
 from meshcron.core.schedule.quiet import Quiet, quiet_of_job, quiet_of_pause
-from meshcron.core.tick_rules import Decided
+from meshcron.core.tick_rules import REPEAT_US, Decided
 from meshcron.core.turn import Turn
 from meshcron.domain.job_fields import BLANK_JOB
 from meshcron.domain.pauses import Paused
@@ -101,6 +101,12 @@ class Hold:
         if cursor_wall_us != self.state.cursor_wall_us:
             self.state.decided = self.state.decided_after(cursor_wall_us, since_wall_us)
             self.state.cursor_wall_us = cursor_wall_us
+
+    def undo_step_back(self, leader_wall_us: int) -> None:
+        """Move the cursor to the last tick before this machine's clock was set back, so that the job's next machine
+        does not repeat it. Ticks far ahead of the leader's clock do not count, because they would hold up the job."""
+        ends = [last for _, last in self.state.decided.ranges if last <= leader_wall_us + REPEAT_US]
+        self.state.cursor_wall_us = max([self.state.cursor_wall_us, *ends])
 
     def quiet(self, state: JobState, wall_us: int) -> Quiet | None:
         """Return the pause, blackout or calendar day that suppresses the job on this machine at `wall_us`."""

@@ -158,6 +158,7 @@ class Standalone:
         if given is None:
             if is_first and floor_us:
                 hold.state.cursor_wall_us = max(floor_us, turn.now.wall_us)
+            hold.undo_step_back(leader_wall_us)
             hold.undefine(turn)
             hold.mark.stage = "leaving"
             self._release_if_idle(hold, turn)
