@@ -1402,6 +1402,8 @@ class Cluster:
             return
         uid, revision = outcome.view.uid, outcome.view.revision
         held = agent.state.jobs.get(uid)
+        if held is None and outcome.view.job.ephemeral:
+            return  # its run has ended before the response was sent
         assert held is not None, f"14: {host.name} says that job {outcome.view.job.name} is written"
         assert held.revision >= revision, f"14: {host.name} says that revision {revision} is written"
         key = outcome.view.job.name, uid
