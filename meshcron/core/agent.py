@@ -402,6 +402,10 @@ class Agent:
                     self._ledger_message(sender, message, turn)
             case messages.Heartbeat():
                 self._heartbeats.heard(sender, message, turn)
+            case messages.Pulse():
+                self._heartbeats.heard_pulse(sender, message, turn)
+            case messages.HeartbeatWanted():
+                self._heartbeats.wanted()
             case messages.Run() | messages.Stop() | messages.ResultAck() | messages.Standing() | messages.ReportAck():
                 if own or self.can_vote(sender):
                     self._order(sender, message, turn)

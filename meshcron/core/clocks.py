@@ -9,7 +9,7 @@ slewed. A larger one is committed as a ClockStep entry.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Instant
@@ -216,10 +216,13 @@ class SkewDetector:
         """Return how far a member's clock is ahead, or 0 unless its skew is confirmed."""
         return self._wrong.get(node_id, 0)
 
-    def look(self, ahead_us: Mapping[str, int]) -> list[str]:
-        """Record the skews measured since the last call (`ahead_us`, by node id), and return the members to report
-        now."""
-        before, self._seen = self._seen, {}
+    def look(self, ahead_us: Mapping[str, int], online: Iterable[str] = ()) -> list[str]:
+        """Record the skews measured since the last call (`ahead_us`, by node id), and return the members to report now.
+
+        An `online` member without a measurement keeps its count, because its next heartbeat is not due yet.
+        """
+        before = self._seen
+        self._seen = {one: before[one] for one in online if one in before and one not in ahead_us}
         for node_id, ahead in ahead_us.items():
             if abs(ahead) <= AGREE_US:
                 self._wrong.pop(node_id, None)
@@ -229,4 +232,4 @@ class SkewDetector:
             self._seen[node_id] = (first, looks + 1) if same else (ahead, 1)
             if self._seen[node_id][1] >= SKEW_CHECKS:
                 self._wrong[node_id] = ahead
-        return [node_id for node_id, (_, looks) in self._seen.items() if looks == SKEW_CHECKS]
+        return [node_id for node_id, (_, looks) in self._seen.items() if looks == SKEW_CHECKS and node_id in ahead_us]

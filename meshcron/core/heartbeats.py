@@ -1,22 +1,27 @@
 """Sends this agent's heartbeats, and processes those of the other members.
 
-A heartbeat carries the current leader, the time, and the members that are unreachable or have failed.
+A heartbeat carries the current leader, the time, and the members that are unreachable or have failed. While nothing but
+the time changes, a short Pulse replaces it.
 """
 
 from __future__ import annotations
 
+from zlib import crc32
+
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from meshcron.core.catalog.state.digest import Digest
 from meshcron.core.effects import Alarm, Publish, Send
 from meshcron.core.leader.leadership import Leadership
-from meshcron.core.members.ring import PAUSE_BEATS, to_hear
+from meshcron.core.members.ring import to_hear
 from meshcron.core.members.roster_changes import change_since
 from meshcron.core.shared import Shared
+from meshcron.core.timing import next_multiple
 from meshcron.core.turn import Turn
 from meshcron.domain.constants import SECOND_US
 from meshcron.formats.ledger_messages import Fence
-from meshcron.formats.messages import Heartbeat, MemberInfo, RosterChange, RosterNews
+from meshcron.formats.messages import Heartbeat, HeartbeatWanted, MemberInfo, Pulse, RosterChange, RosterNews
 from meshcron.formats.protocol import Change
 
 BEHIND_US = SECOND_US
@@ -31,6 +36,9 @@ BEHIND_US and doubles, because a firewall may block the member permanently."""
 NEW_BEATS = 24
 """For this many heartbeats after it starts (6 s), an agent other than the leader sends no address updates. It may be
 running on a copied data directory, and would displace the original until it is rejected (joining/clones.py)."""
+
+FULL_US = 10 * SECOND_US
+"""The maximum time between two full heartbeats. Only they report the machine's load."""
 
 HEARTBEATS = "heartbeat"
 """The publish/subscribe topic for heartbeats."""
@@ -63,7 +71,12 @@ class Heartbeats:
         self._differing: frozenset[str] = frozenset()
         """The agents whose state checksum differs from this agent's, and that were already reported to the operator."""
         self._latest: Heartbeat | None = None
-        """The last heartbeat that this agent sent."""
+        """The last heartbeat that this agent sent, in full or as a Pulse."""
+        self._serial = crc32(f"{self._settings.incarnation} {self._settings.start_id}".encode()) + 1
+        """Each process starts at a different number, so that no Pulse matches a heartbeat from before a restart."""
+        self._full_boot_us = 0
+        self._is_wanted = False
+        """Whether a member has asked for a full heartbeat since the last one."""
         self._beat_boot_us = 0
         self._looked_boot_us = 0
         """When this agent last checked whether a heartbeat is due."""
@@ -89,28 +102,35 @@ class Heartbeats:
         if len(self._known.roster()) <= 1:
             return None
         beat_us = self._settings.timing.beat_us
-        return self._looked_boot_us + (beat_us if self._leadership.leading else beat_us + beat_us // 10)
+        if self._leadership.leading:
+            return next_multiple(self._looked_boot_us, beat_us)
+        return self._looked_boot_us + beat_us + beat_us // 10
 
     def keep_time(self, turn: Turn) -> None:
-        """Send a heartbeat if one is due.
+        """Send a heartbeat if one is due. In a small cluster, a heartbeat with a change is due at the short interval.
 
         This is called by the timer, and also when the leader's heartbeat arrives. All members therefore send at about
         the same time, and an agent wakes only once to receive their heartbeats.
         """
         self._looked_boot_us = turn.now.boot_us
-        early_us = self._settings.timing.beat_us // 2
-        if turn.now.boot_us - self._beat_boot_us >= self._pause_us() - early_us:
+        beat_us = self._settings.timing.beat_us
+        waited_us = turn.now.boot_us - self._beat_boot_us + beat_us // 2  # the leader's heartbeat may be early
+        if self._leadership.leading or self._latest is None or waited_us >= self._latest.pause_us:
             self.beat(turn)
+        elif waited_us >= beat_us and not self._known.is_large:
+            beat = self._current(turn)
+            if self._is_wanted or self._pulse_for(beat) is None:
+                self._publish(beat, turn)
 
     def _pause_us(self) -> int:
-        """Return the time between this agent's heartbeats.
+        """Return the maximum time until this agent's next heartbeat.
 
-        In a large cluster, members use a longer interval if all of them support it. The leader always uses the short
-        interval, because the others wait for its heartbeats.
+        Members use the longer interval once the cluster supports it. The leader always uses the short interval, because
+        the others wait for its heartbeats.
         """
-        beat_us = self._settings.timing.beat_us
-        rare = self._ring.may_pause and self._known.is_large and not self._leadership.leading
-        return PAUSE_BEATS * beat_us if rare else beat_us
+        may_pause = self._leadership.protocol >= Change.PULSES or (self._ring.may_pause and self._known.is_large)
+        timing = self._settings.timing
+        return timing.pause_us if may_pause and not self._leadership.leading else timing.beat_us
 
     def _all_read_pauses(self) -> bool:
         """Whether every member that has sent a heartbeat supports the longer heartbeat interval."""
@@ -124,14 +144,36 @@ class Heartbeats:
             self.beat(turn)
 
     def beat(self, turn: Turn) -> None:
-        self._beat_boot_us = self._looked_boot_us = turn.now.boot_us
-        leads, leader = self._leadership.leading, self._leadership.leader
-        self._ring.was_reached |= leads
-        if leads:
+        if self._leadership.leading:
+            self._ring.was_reached = True
             self._ring.may_pause = self._all_read_pauses()
             self._digest.pick_index(turn.now.boot_us)
+        self._publish(self._current(turn), turn)
+
+    def _publish(self, beat: Heartbeat, turn: Turn) -> None:
+        now_us = self._beat_boot_us = self._looked_boot_us = turn.now.boot_us
+        pulse = self._pulse_for(beat)
+        if pulse is None:
+            self._serial += 1
+            beat = replace(beat, serial=self._serial)
+        if pulse is None or beat.protocol < Change.PULSES or self._is_wanted or now_us - self._full_boot_us >= FULL_US:
+            pulse, self._is_wanted, self._full_boot_us = None, False, now_us
+        self._latest = beat
+        turn.at_once(Publish(HEARTBEATS, pulse or beat))
+        if self._leadership.leading:
+            self._broadcast_addresses(turn)
+        self._told = self._known.roster_index, self._known.roster()
+
+    def _pulse_for(self, beat: Heartbeat) -> Pulse | None:
+        """Return the Pulse that turns this agent's last heartbeat into `beat`, or None if more has changed."""
+        pulse = Pulse(beat.serial, beat.wall_us, beat.awake_us)
+        return pulse if self._latest is not None and _advanced(self._latest, pulse) == beat else None
+
+    def _current(self, turn: Turn) -> Heartbeat:
+        """Build a heartbeat with this agent's current state, and the serial number of its last one."""
+        leads, leader = self._leadership.leading, self._leadership.leader
         others = to_hear(self._settings.node_id, self._known.roster(), leader)
-        beat = Heartbeat(
+        return Heartbeat(
             profile=self._known.profile(),
             fence=self._fence(),
             leader=leader,
@@ -153,12 +195,8 @@ class Heartbeats:
             awake_us=turn.now.boot_us - self._known.awake_boot_us,
             standalone=self._standalone.digest or UNSET,
             idle=self._when_idle.state,
+            serial=self._serial,
         )
-        self._latest = beat
-        turn.at_once(Publish(HEARTBEATS, beat))
-        if leads:
-            self._broadcast_addresses(turn)
-        self._told = self._known.roster_index, self._known.roster()
 
     def _mark_cluster_us(self) -> int:
         """Return the cluster time that a new leader must not start below. On etcd there are no votes to carry it."""
@@ -194,6 +232,18 @@ class Heartbeats:
     def _fence(self) -> Fence:
         fencing = self._fencing.fence
         return max(fencing, Fence(fencing.generation, self._ledger.term))
+
+    def heard_pulse(self, sender: str, pulse: Pulse, turn: Turn) -> None:
+        """Process the heartbeat that `pulse` replaces, or ask for it if this agent has missed the last change."""
+        last = self._ring.beat_of(sender)
+        if last is not None and last.serial == pulse.serial:
+            self.heard(sender, _advanced(last, pulse), turn)
+        else:
+            turn.at_once(Send(sender, HeartbeatWanted()))
+
+    def wanted(self) -> None:
+        """Send the next heartbeat in full. It is not sent at once, because many members may be asking."""
+        self._is_wanted = True
 
     def heard(self, sender: str, beat: Heartbeat, turn: Turn) -> None:
         before, silent = self._ring.beat_of(sender), not self._ring.is_heard(sender, turn.now.boot_us)
@@ -273,7 +323,7 @@ class Heartbeats:
         now_us, reads_changes = turn.now.boot_us, self._reads_changes(sender)
         if reads_changes and beat.roster_index >= self._awaited.get(sender, 0):
             self._awaited[sender] = self._state.roster_index
-            self._update_boot_us[sender] = now_us + PAUSE_BEATS * self._settings.timing.beat_us
+            self._update_boot_us[sender] = now_us + self._settings.timing.pause_us
         at_once = self._leadership.leading and not reads_changes and sender not in self._known.log_holders()
         if at_once or now_us >= self._update_boot_us.setdefault(sender, now_us + BEHIND_US):
             self._update_boot_us[sender] = now_us + BEHIND_US
@@ -312,3 +362,16 @@ class Heartbeats:
             return self._known.our_news(self._fence())
         members = tuple(member for one in dict.fromkeys(lost) if (member := self._known.member(one)))
         return RosterChange(cluster=self._known.cluster, members=members)
+
+
+def _advanced(beat: Heartbeat, pulse: Pulse) -> Heartbeat:
+    """Return `beat` with the values of a later Pulse. A leader's cluster time advances with its monotonic clock."""
+    passed_us = pulse.awake_us - beat.awake_us if beat.leader == beat.profile.node_id else 0
+    return replace(
+        beat,
+        cluster_us=beat.cluster_us + passed_us,
+        wall_us=pulse.wall_us,
+        awake_us=pulse.awake_us,
+        unreached=pulse.unreached,
+        unsubscribed=pulse.unsubscribed,
+    )

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from msgspec.structs import replace
+
 from meshcron.core.catalog.state.state import State
 from meshcron.core.clocks import ClusterClock
 from meshcron.core.joining.handshake import Handshake
@@ -73,7 +75,11 @@ class AgentHost:
     def peers(self, now: Instant) -> dict[str, Heartbeat]:
         ring = self._ring
         heard = (one.node_id for one in self._known().roster() if ring.is_heard(one.node_id, now.boot_us))
-        return {one: beat for one in heard if not ring.cannot_reach_us(one) and (beat := ring.beat_of(one))}
+        return {
+            one: replace(beat, wall_us=beat.wall_us + ring.silent_us(one, now.boot_us))
+            for one in heard
+            if not ring.cannot_reach_us(one) and (beat := ring.beat_of(one))
+        }
 
     def gates(self) -> tuple[tuple[str, int], ...]:
         return self._known().gates()

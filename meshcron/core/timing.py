@@ -12,9 +12,11 @@ class Timing(Struct, frozen=True):
     """The timeouts and intervals of the cluster protocol, in microseconds."""
 
     beat_us: int = 250 * MS
-    """The heartbeat interval."""
+    """The heartbeat interval: the leader's, and the shortest of the other members."""
+    pause_us: int = 1000 * MS
+    """The longest interval between the heartbeats of other members, and between the Appends to a learner."""
     append_us: int = 100 * MS
-    """The interval between the empty Append messages of an idle leader."""
+    """The interval between the empty Appends to a follower that is behind or has not responded."""
     sticky_us: int = 750 * MS
     """The base election timeout. For this long after a message from its leader, a voter rejects other candidates."""
     rank_us: int = 100 * MS
@@ -44,6 +46,7 @@ class Timing(Struct, frozen=True):
 LAN = Timing()
 SLOW = Timing(
     beat_us=1000 * MS,
+    pause_us=4000 * MS,
     append_us=400 * MS,
     sticky_us=3000 * MS,
     rank_us=400 * MS,
@@ -54,6 +57,11 @@ SLOW = Timing(
     fsync_us=4000 * MS,
     etcd_lease_us=8000 * MS,
 )
+
+
+def next_multiple(after_us: int, every_us: int) -> int:
+    """Return the first multiple of `every_us` after `after_us`. Timers that use it share their wake-ups."""
+    return after_us - after_us % every_us + every_us
 
 
 def earliest(*times_us: int | None) -> int | None:

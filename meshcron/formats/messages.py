@@ -405,6 +405,25 @@ class Heartbeat(Struct, frozen=True, tag="heartbeat", kw_only=True):
     """The sum of the digests of the standalone jobs that the sender has stored. Left out if there are none."""
     idle: IdleState | UnsetType = UNSET
     """Left out if the sender has no `when_idle`."""
+    serial: int = 0
+    """Changes whenever a field changes that a Pulse does not carry; 0 = not sent."""
+
+
+class Pulse(Struct, frozen=True, tag="pulse", omit_defaults=True):
+    """Replaces a heartbeat that differs from the sender's previous one only in these fields. Since protocol 5."""
+
+    serial: int
+    wall_us: int
+    awake_us: int
+    unreached: tuple[str, ...] = ()
+    unsubscribed: tuple[str, ...] = ()
+
+
+class HeartbeatWanted(Struct, frozen=True, tag="heartbeat_wanted"):
+    """The response to a Pulse from an agent that lacks the heartbeat with that serial number."""
+
+
+AnyHeartbeat = Heartbeat | Pulse
 
 
 class Hello(Struct, frozen=True, tag="hello"):
@@ -630,6 +649,8 @@ MeshMessage = (
     | LocalReports
     | ReportAck
     | Heartbeat
+    | Pulse
+    | HeartbeatWanted
     | Admit
     | RosterNews
     | RosterChange

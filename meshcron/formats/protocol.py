@@ -110,6 +110,8 @@ class Change:
     """The catalog expects no late result for a lost run of a monitor."""
     ONE_WAITING_MODEL = 5
     """Every waiting run has a record, and its run waits for it. A check only marks it, and the leader starts it."""
+    PULSES = 5
+    """Agents read `Pulse`, and a leader expects the longer heartbeat interval in a cluster of any size."""
     SEVERAL_SCHEDULES = 5
     """A schedule may have several cron expressions. Older agents cannot parse it."""
     STANDALONE = 5

@@ -23,6 +23,7 @@ from meshcron.formats.messages import (
     Hello,
     MeshMessage,
     Message,
+    Pulse,
     Redeem,
     RedeemResponse,
     Refused,
@@ -110,7 +111,7 @@ _encoder = msgspec.json.Encoder()
 _envelopes = msgspec.json.Decoder(Envelope)
 
 MESH = kinds(*get_args(MeshMessage))
-PUBLISHED = kinds(Heartbeat, Run)
+PUBLISHED = kinds(Heartbeat, Pulse, Run)
 """The message types accepted from a PUB socket. All other messages have one recipient and arrive at its ROUTER."""
 
 JOIN_REQUESTS = kinds(Hello)

@@ -17,8 +17,8 @@ from typing import Literal
 from plot import Line, Panel, drawn
 
 from meshcron.core.ledger.voters import SMALL
-from meshcron.core.members.ring import PAUSE_BEATS, to_hear
 from meshcron.core.members.ring import Ring as MemberRing
+from meshcron.core.members.ring import to_hear
 from meshcron.core.timing import LAN
 from meshcron.domain.model import SECOND_US
 from meshcron.formats.ledger_messages import Fence
@@ -34,7 +34,7 @@ CLOSED_US = (20_000, 60_000)
 """How long an agent takes to notice that a connection is closed and cannot be reopened, as in tests/simulation."""
 
 WARM_UP_US = 2 * SECOND_US
-COUNTED_US = 2 * PAUSE_BEATS * LAN.beat_us
+COUNTED_US = 2 * LAN.pause_us
 """How long heartbeats are counted: a multiple of every agent's interval."""
 
 LIMIT_US = 30 * SECOND_US
@@ -74,7 +74,7 @@ class Ring:
             peer.listeners = [other for other in self.peers if peer.info.node_id in other.hears]
             peer.ring.start(self.now_us)
             if size > SMALL and peer.info.node_id != self.leader:
-                peer.pause_us = PAUSE_BEATS * LAN.beat_us
+                peer.pause_us = LAN.pause_us
             peer.beat_us = self.now_us - self.random.randrange(peer.pause_us)
         self._later(self.random.randrange(LAN.beat_us), self._leads)
 
@@ -206,7 +206,7 @@ def measured(size: int) -> Row:
     for fault, times in took.items():
         for trial in range(TRIALS):
             ring = Ring(size, trial)
-            ring.run(ring.now_us + WARM_UP_US + ring.random.randrange(PAUSE_BEATS * LAN.beat_us))
+            ring.run(ring.now_us + WARM_UP_US + ring.random.randrange(LAN.pause_us))
             for peer in ring.peers:
                 peer.sent = peer.heard = 0
             ring.run(ring.now_us + COUNTED_US)

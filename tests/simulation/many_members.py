@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from meshcron.core import effects, events
 from meshcron.core.agent import Agent
 from meshcron.core.events import Event
-from meshcron.core.members.ring import PAUSE_BEATS, PREDECESSORS
+from meshcron.core.members.ring import PREDECESSORS
 from meshcron.core.settings import Settings
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Instant, Member
@@ -160,8 +160,8 @@ class Crowd:
                 case effects.Persist():
                     self._disk.write(effect.rows)
                     self._inbox.append(events.Persisted(effect.n))
-                case effects.Publish(message=Heartbeat() as beat):
-                    self._send_heartbeats(beat)
+                case effects.Publish(message=Heartbeat() | messages.Pulse()):
+                    self._send_heartbeats(self.leader._heartbeats._latest)
                 case effects.Send(message=Append() as append):
                     index = append.prev_index + len(append.heads)
                     ack = Appended(term=append.term, ok=True, match_index=index, sent_boot_us=append.sent_boot_us)
@@ -177,10 +177,11 @@ class Crowd:
     def _send_heartbeats(self, leaders: Heartbeat) -> None:
         """Each member responds to every fourth heartbeat of the leader, and suspects up to three offline members."""
         self._beats += 1
-        pause_us = PAUSE_BEATS * self._settings.timing.beat_us
+        pause_us = self._settings.timing.pause_us
+        beats = pause_us // self._settings.timing.beat_us
         common = replace(leaders, cluster_us=0, failed=(), may_pause=False, pause_us=pause_us)
         node_ids, half = list(self.profiles), len(self.profiles) // 2
-        for at in range(self._beats % PAUSE_BEATS, len(node_ids), PAUSE_BEATS):
+        for at in range(self._beats % beats, len(node_ids), beats):
             node_id = node_ids[at]
             if node_id not in self.offline:
                 beat = replace(

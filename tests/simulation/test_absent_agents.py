@@ -37,7 +37,7 @@ def test_an_agent_that_stood_still_accuses_nobody() -> None:
 
     def tap(host: Host, effect: effects.Effect) -> bool:
         message = getattr(effect, "message", None)
-        if host is sleeper and isinstance(message, messages.Heartbeat):
+        if host is sleeper and isinstance(message, messages.AnyHeartbeat):
             accused.extend(message.suspects)
         return False
 

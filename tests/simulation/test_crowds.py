@@ -25,7 +25,7 @@ class Ears:
         publish, knock = world.publish, world.knock
 
         def published(source: Host, topic: str, message: messages.Message) -> None:
-            self.heartbeats[source.name] += isinstance(message, messages.Heartbeat)
+            self.heartbeats[source.name] += isinstance(message, messages.AnyHeartbeat)
             publish(source, topic, message)
 
         def knocked(source: Host, effect: effects.SendJoinRequest) -> None:

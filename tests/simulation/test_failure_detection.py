@@ -75,7 +75,7 @@ def test_a_member_that_only_the_leader_does_not_hear_has_not_failed() -> None:
     uid = put(world, "tick", tags={"at": str(unheard.number)})
     world.lasts_us = SECOND_US // 2
     world.hold = lambda source, target, message: (
-        source is unheard and target is leader and isinstance(message, messages.Heartbeat)
+        source is unheard and target is leader and isinstance(message, messages.AnyHeartbeat)
     )
     for _ in range(40):
         world.run_for(0.1)

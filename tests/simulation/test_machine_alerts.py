@@ -9,7 +9,7 @@ from meshcron.core import effects, events
 from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.notices import MACHINE_EVENTS, QUORUM_RESTORED, SOMETIMES_OFFLINE, Receiver, SendResult
-from meshcron.formats.messages import Heartbeat
+from meshcron.formats.messages import AnyHeartbeat
 from meshcron.runtime.status import AgentStatus
 from tests.simulation.cluster import Cluster, Host
 from tests.simulation.scenes import OPS, add_receiver, ask, at_end, changed, follower, grown, led, put, voters_are
@@ -170,7 +170,7 @@ def test_a_removed_machine_causes_no_further_alert(when: str) -> None:
     ask(world, commands.RemoveMember(victim.name))
     world.run_for(3)
     assert (len(led(world).agent.state.members), led(world).agent.state.down) == (3, {})
-    world.hold = lambda _, target, message: target is victim and isinstance(message, Heartbeat)  # it has no access
+    world.hold = lambda _, target, message: target is victim and isinstance(message, AnyHeartbeat)  # it has no access
     if not victim.is_up:
         power_on(victim)
     assert alerts(world, 2 * DOWN_AFTER_S) == []

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from meshcron.formats.messages import Heartbeat
+from meshcron.formats.messages import AnyHeartbeat
 from tests.simulation.scenes import follower, grown, led, standing
 
 REMEDY = "a firewall may block the connection. Try: meshcron doctor"
@@ -23,7 +23,7 @@ def with_worker(seed):
 def block_heartbeats(world, sender, receiver=None):
     """Act as a firewall in front of the sender's publish port."""
     world.hold = lambda source, target, message: (
-        source is sender and receiver in (None, target) and isinstance(message, Heartbeat)
+        source is sender and receiver in (None, target) and isinstance(message, AnyHeartbeat)
     )
 
 
@@ -63,7 +63,7 @@ def test_a_machine_whose_mesh_port_the_leader_cannot_reach_is_not_ready():
     publish = world.publish
 
     def with_unreached(source, topic, message):
-        is_beat = isinstance(message, Heartbeat)
+        is_beat = isinstance(message, AnyHeartbeat)
         publish(source, topic, replace(message, unreached=(worker.node_id,)) if is_beat else message)
 
     world.publish = with_unreached
@@ -99,7 +99,7 @@ def test_direct_heartbeats_of_a_worker_do_not_hide_its_blocked_publish_port():
     publish = world.publish
 
     def through_firewall(source, topic, message):
-        if not isinstance(message, Heartbeat):
+        if not isinstance(message, AnyHeartbeat):
             publish(source, topic, message)
         elif source is not worker:
             publish(source, topic, replace(message, unsubscribed=(worker.node_id,)))
@@ -114,7 +114,7 @@ def test_a_late_heartbeat_of_the_leader_does_not_make_a_blocked_machine_ready():
     host, leader = follower(world), led(world)
     block_heartbeats(world, host)
     world.run_for(8)
-    world.hold = lambda source, _, message: source in (host, leader) and isinstance(message, Heartbeat)
+    world.hold = lambda source, _, message: source in (host, leader) and isinstance(message, AnyHeartbeat)
     seen = reasons(world, host, 2)
     block_heartbeats(world, host)
     assert None not in seen | reasons(world, host, 3)
@@ -127,5 +127,5 @@ def test_a_former_leader_does_not_wait_for_a_first_contact():
     world.split([former])
     world.run_for(3)
     world.heal()
-    world.hold = lambda _, target, message: target is former and isinstance(message, Heartbeat)
+    world.hold = lambda _, target, message: target is former and isinstance(message, AnyHeartbeat)
     assert world.run_until(lambda: standing(former).why_not_ready() is None, 1)

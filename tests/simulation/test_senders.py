@@ -164,6 +164,12 @@ def power(agent: Agent) -> tuple[object, ...]:
 # ---- the messages, as bad as their senders can make them
 
 
+def pulse(scene: Scene, sender: str, _: int) -> messages.Pulse:
+    """An hour has passed since the sender's last heartbeat."""
+    last = scene.hearer("follower")[0].ring.beat_of(sender)
+    return messages.Pulse(last.serial, 0, last.awake_us + 3600 * SECOND_US) if last else messages.Pulse(0, 0, 0)
+
+
 def heartbeat(scene: Scene, sender: str, term: int) -> messages.Heartbeat:
     """I lead, the time is another one, and everybody else is dead."""
     host = scene.world.by_node(sender) or scene.worker
@@ -306,6 +312,8 @@ ROWS: dict[type, Row] = {
     messages.RosterNews: Row("other_worker", news, MEMBERS),
     messages.RosterChange: Row("other_worker", change, MEMBERS),
     messages.Heartbeat: Row("follower", heartbeat, IN_TERM),
+    messages.Pulse: Row("follower", pulse, frozenset({"leader"})),
+    messages.HeartbeatWanted: Row("leader", lambda *_: messages.HeartbeatWanted(), NOBODY),
     ledger_messages.SnapshotChunk: Row("follower", snapshot, IN_TERM),
     messages.Admit: Row("leader", admit, MEMBERS - {"leader"}),
     # votes: who votes

@@ -19,7 +19,7 @@ from meshcron.formats.messages import Profile, Refused
 PROOF_US = 3 * SECOND_US
 PROOF_BEATS = 2 * SUSPECT_BEATS
 """How long heartbeats of an earlier incarnation may still arrive after a later one has sent a join request. If they
-continue, both are running: after a real restart the earlier one is silent by then (SUSPECT_BEATS)."""
+continue, both are running: after a real restart the earlier one is silent by then (members/ring.py)."""
 
 ECHO_US = 10 * SECOND_US
 """How long a nonce remains valid after this agent has issued it."""

@@ -57,11 +57,11 @@ class ClockWatch:
         walls_us = self._walls_us(voters, now)
         if self._ring.is_overloaded(now.boot_us) or not all(self._is_fresh(one, now) for one in walls_us):
             return False
-        if not self._settings.traits.needs_majority and 2 * len(walls_us) <= len(voters):
-            return False  # the clocks do not disagree; the offline voters are about to be replaced (etcd_voters.py)
+        if 2 * len(walls_us) <= len(voters):
+            return False  # too few heartbeats arrive; that does not mean that the clocks disagree
         wall_us = agreed_wall_us(walls_us.values(), len(voters))
         if wall_us is None:
-            self._report_disagreement(max(walls_us.values(), default=0) - min(walls_us.values(), default=0), turn)
+            self._report_disagreement(max(walls_us.values()) - min(walls_us.values()), turn)
         else:
             self._report_members(wall_us, turn)
         self._fresh_boot_us = max(self._fresh_boot_us, now.boot_us)
@@ -97,7 +97,8 @@ class ClockWatch:
         ahead_us = {node_id: wall - wall_us for node_id, wall in walls_us.items()}
         problems = dict.fromkeys(sorted(self._state.wrong_clocks.difference(names.values())), "")
         problems |= {names[one]: "" for one, ahead in ahead_us.items() if abs(ahead) <= AGREE_US}
-        for node_id in self.skew.look(ahead_us):
+        online = (one for one in names if self._ring.is_heard(one, turn.now.boot_us))
+        for node_id in self.skew.look(ahead_us, online):
             problem = wrong_clock(names[node_id], ahead_us[node_id], voters)
             turn.at_once(Alarm("clock_wrong", f"{problem}. Check that NTP is running"))
         for node_id, name in names.items():

@@ -169,7 +169,9 @@ class LeaderTerm:
         self._dispatch.woke(turn)
         self._member_changes.woke(turn)
         if turn.now.boot_us >= self._watched_boot_us + WATCH_US:
-            self._watched_boot_us = turn.now.boot_us
+            checked_us = turn.now.boot_us - self._watched_boot_us
+            # The next check then shares its wake-up with a heartbeat.
+            self._watched_boot_us = turn.now.boot_us - turn.now.boot_us % self._settings.timing.beat_us
             if not self._calls.stepping and self._ledger.can_propose(turn.now.boot_us):
                 self._calls.stepping = self._clock_watch.watch(turn)
             self._member_changes.watch(turn)
@@ -177,7 +179,7 @@ class LeaderTerm:
             self._member_tags.watch(self._reported, turn)
             self._reboots.watch(self._intents.candidates, turn)
             self.upgrades.watch(turn)
-            self._watch_silent(turn)
+            self._watch_silent(checked_us, turn)
             self._pruning.watch(turn)
             self._notifier.watch(turn)
             self._watch_monitors(turn)
@@ -247,12 +249,12 @@ class LeaderTerm:
 
     # Periodic checks
 
-    def _has_new_heartbeat(self, node_id: str, now: Instant) -> bool:
-        """Whether a heartbeat from an agent has arrived since the last periodic check.
+    def _has_new_heartbeat(self, node_id: str, checked_us: int, now: Instant) -> bool:
+        """Whether a heartbeat from an agent has arrived since the last periodic check, `checked_us` ago.
 
         This limits each heartbeat to one check, because the heartbeat's contents may be out of date.
         """
-        return node_id == self._settings.node_id or self._ring.silent_us(node_id, now.boot_us) < WATCH_US
+        return node_id == self._settings.node_id or self._ring.silent_us(node_id, now.boot_us) < checked_us
 
     def _watch_monitors(self, turn: Turn) -> None:
         if not self._cold and not self._calls.stepping and self._ledger.can_propose(turn.now.boot_us):
@@ -265,7 +267,7 @@ class LeaderTerm:
             for entry in self._standalone_watch.decide(turn.now, turn.now.boot_us - self._led_boot_us):
                 self._ledger.propose(entry, turn)
 
-    def _watch_silent(self, turn: Turn) -> None:
+    def _watch_silent(self, checked_us: int, turn: Turn) -> None:
         members = {member.node_id for member in self._state.members.values()}
 
         def silent_us(node_id: str) -> int:
@@ -276,7 +278,7 @@ class LeaderTerm:
             return min(since_us, turn.now.boot_us - self._led_boot_us) if node_id in members else 1 << 62
 
         self._reports.lost(self._dispatch.lost(silent_us, turn))
-        self._dispatch.kill_lost(lambda node_id: self._has_new_heartbeat(node_id, turn.now), turn)
+        self._dispatch.kill_lost(lambda node_id: self._has_new_heartbeat(node_id, checked_us, turn.now), turn)
 
     def admit(self, message: Admit, turn: Turn) -> None:
         if self.ready:

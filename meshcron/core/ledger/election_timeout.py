@@ -1,8 +1,9 @@
 """Adapts the election timeout to the response times of the voters.
 
-The base timeout is `Timing.sticky_us`, 750 ms. The timeout grows when busy processors or links slow the responses, so
-that a slow leader is not replaced and elections become rarer. The leader requests a timeout in each Append, and each
-voter confirms the value in its response. An older release confirms nothing, and is assumed to use the base timeout.
+The base timeout is `Timing.sticky_us`, 750 ms. A leader requests at least 938 ms, which allows fewer Appends. The
+timeout grows when busy processors or links slow the responses, so that a slow leader is not replaced and elections
+become rarer. The leader requests a timeout in each Append, and each voter confirms the value in its response. An older
+release confirms nothing, and is assumed to use the base timeout.
 """
 
 from __future__ import annotations
@@ -70,7 +71,21 @@ def election_timeout_for(answer_us: int, timing: Timing, members: int = 1, targe
     """Return the election timeout that a leader requests when its voters take `answer_us` to respond, and `targets` of
     its `members` are about to start a run."""
     crowd_us = min(members * PER_MEMBER_US, CROWD_TIMEOUT_MAX_US)
-    return bounded(max(RESPONSE_FACTOR * answer_us, crowd_us, targets * PER_TARGET_US), timing)
+    wanted_us = max(idle_timeout_for(timing), RESPONSE_FACTOR * answer_us, crowd_us, targets * PER_TARGET_US)
+    return bounded(wanted_us, timing)
+
+
+def idle_timeout_for(timing: Timing) -> int:
+    """Return the election timeout that allows one Append per heartbeat interval: 938 ms in a LAN.
+
+    Its lease leaves a response as much time as the base lease does with an Append every `append_us` (500 ms).
+    """
+    return (timing.lease_us + timing.beat_us - timing.append_us) * timing.sticky_us // timing.lease_us
+
+
+def learner_timeout_for(patience_us: int, timing: Timing) -> int:
+    """Return how long a learner waits for an Append before it reports that there is no leader."""
+    return bounded(patience_us + timing.pause_us, timing)
 
 
 def bounded(patience_us: int, timing: Timing) -> int:

@@ -21,9 +21,12 @@ from meshcron.core.ledger.election_timeout import (
     ResponseTimes,
     disk_limit_for,
     election_timeout_for,
+    idle_timeout_for,
+    learner_timeout_for,
     lease_for,
 )
 from meshcron.core.ledger.raft_state import RaftState
+from meshcron.core.timing import next_multiple
 from meshcron.core.turn import Turn
 from meshcron.formats.ledger_messages import Append, Appended, Forgotten, LogHead, TakeOver
 from meshcron.formats.rows import LogRow
@@ -36,7 +39,7 @@ IN_FLIGHT_MAX = 16
 
 
 OFFLINE_BEATS = 3
-"""A follower counts as offline after this many heartbeat intervals without a response. Its in-flight list is then
+"""A follower counts as offline after this many of its Append intervals without a response. Its in-flight list is then
 cleared."""
 
 LEASE_LOST = "a majority did not respond within the lease"
@@ -65,8 +68,10 @@ class Progress(Struct):
     back_boot_us: int = 0
     """When the follower first responded after its last outage."""
     beat_boot_us: int = 0
-    """When the last empty Append was sent to the follower. One is sent every `append_us` regardless of other traffic,
-    because a response to entries waits for the follower's disk, and the lease must not."""
+    """When the last empty Append was sent to the follower. They are sent regardless of other traffic, because a
+    response to entries waits for the follower's disk, and the lease must not."""
+    learner_boot_us: int = 0
+    """When the follower was last a learner. Its first lease as a voter starts then, as it has had few Appends."""
     sent_commit: int = 0
     """The last commit index sent to the follower. An agent that forwarded a write waits for the commit before it
     responds to its client. So an update is sent with the next entries, or as soon as no Append is in flight."""
@@ -136,7 +141,7 @@ class Replication:
         """
         if self._raft.role != "leader":
             return None
-        beats = [one.beat_boot_us + self._pace_us(id_) for id_, one in self._progress.items()]
+        beats = [self._due_us(id_, one) for id_, one in self._progress.items()]
         wakeups = [max(now_boot_us, min(beats))] if beats else []
         if (waited := self._second.next_wakeup()) is not None:
             wakeups.append(waited)
@@ -165,8 +170,9 @@ class Replication:
     def _promised_until_us(self, one: Progress) -> int:
         """Return the time until which this voter is guaranteed not to support another candidate."""
         raft = self._raft
-        if one.acked_sent_us <= self._led_boot_us:
-            return self._led_boot_us + lease_for(raft.patience_us, raft.timing)
+        since_us = max(self._led_boot_us, one.learner_boot_us)
+        if one.acked_sent_us <= since_us:
+            return since_us + lease_for(raft.patience_us, raft.timing)
         if one.promised_us <= raft.timing.sticky_us:
             return one.acked_sent_us + raft.timing.lease_us
         promised_us = max(raft.timing.sticky_us, min(one.promised_us, raft.patience_us))
@@ -237,7 +243,9 @@ class Replication:
         """Send each follower the entries that it is missing, or a heartbeat."""
         raft, now_us, end_index = self._raft, turn.now.boot_us, self.end_index()
         for node_id, one in self._progress.items():
-            idle = now_us - one.beat_boot_us >= self._pace_us(node_id)
+            if node_id not in raft.voters:
+                one.learner_boot_us = now_us
+            idle = now_us >= self._due_us(node_id, one)
             if one.forgotten_index:
                 if idle:
                     one.beat_boot_us = now_us
@@ -260,16 +268,27 @@ class Replication:
             if idle or (raft.commit_index > one.sent_commit and not one.in_flight):
                 self._append(node_id, one, (), turn, cluster_us)
 
-    def _pace_us(self, node_id: str) -> int:
-        """Return the heartbeat interval for a follower.
+    def _due_us(self, node_id: str, one: Progress) -> int:
+        """Return when to send a follower the next empty Append. The regular ones leave with the leader's heartbeat."""
+        timing = self._raft.timing
+        if one.acked_sent_us >= one.beat_boot_us and one.match_index >= self.end_index():
+            return next_multiple(one.beat_boot_us, self._pace_us(node_id, one))
+        if one.beat_boot_us - max(one.heard_boot_us, one.acked_sent_us) > timing.pause_us + timing.sticky_us:
+            return next_multiple(one.beat_boot_us, timing.beat_us)  # it may be switched off for days
+        return one.beat_boot_us + timing.append_us
 
-        Learners get fewer heartbeats unless the leader is the only voter, because only voters renew the lease.
+    def _pace_us(self, node_id: str, one: Progress) -> int:
+        """Return the longest interval between Appends that the timeout which a follower has confirmed allows.
+
+        Learners get fewer Appends, because only voters renew the lease.
         """
-        waited_for = node_id in self._raft.voters or not self._needs_others()
-        return self._raft.timing.append_us if waited_for else self._raft.timing.beat_us
+        timing = self._raft.timing
+        if node_id not in self._raft.voters and one.promised_us >= learner_timeout_for(timing.sticky_us, timing):
+            return timing.pause_us
+        return timing.beat_us if one.promised_us >= idle_timeout_for(timing) else timing.append_us
 
     def _is_offline(self, node_id: str, one: Progress, now_boot_us: int) -> bool:
-        return now_boot_us - one.heard_boot_us > OFFLINE_BEATS * self._pace_us(node_id)
+        return now_boot_us - one.heard_boot_us > OFFLINE_BEATS * self._pace_us(node_id, one)
 
     def _lacks_log(self, one: Progress) -> bool:
         return self._raft.log.term_at(one.next_index - 1) is None
@@ -284,7 +303,7 @@ class Replication:
             commit_index=raft.commit_index,
             sent_boot_us=turn.now.boot_us,
             cluster_us=cluster_us,
-            patience_us=raft.patience_us,
+            patience_us=raft.patience_us if to in raft.voters else learner_timeout_for(raft.patience_us, raft.timing),
             heads=tuple(LogHead(row.index, row.term, row.crc) for row in rows),
             payload=tuple(row.body for row in rows),
         )

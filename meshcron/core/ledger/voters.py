@@ -16,7 +16,8 @@ from meshcron.domain.model import Member
 from meshcron.formats.messages import MemberInfo
 
 FRESH_BEATS = 2
-"""A voter change may rely only on members whose last heartbeat is at most this many intervals old (500 ms)."""
+"""A voter change may rely only on members whose last heartbeat is at most this many intervals old (500 ms), plus any
+extra interval that they have announced."""
 
 DEAD_US = 600 * SECOND_US
 """How long a voter may be offline before an online learner replaces it."""
@@ -117,9 +118,8 @@ def _has_live_majority(leader: str, voters: frozenset[str], health: Mapping[str,
     dead. A single heartbeat proves nothing, because it may have been delayed.
     """
     heard = (health[one] for one in voters - {leader} if one in health)
-    alive = (leader in voters) + sum(
-        _is_fresh(one, timing) and one.stable_us > FRESH_BEATS * timing.beat_us for one in heard
-    )
+    fresh_us = timing.pause_us + (FRESH_BEATS - 1) * timing.beat_us  # how long one heartbeat can count as fresh
+    alive = (leader in voters) + sum(_is_fresh(one, timing) and one.stable_us > fresh_us for one in heard)
     return 2 * alive > len(voters)
 
 

@@ -20,9 +20,6 @@ SUSPECT_BEATS = 4
 """A member is suspected after this many heartbeat intervals of silence, plus any extra interval that it has
 announced."""
 
-PAUSE_BEATS = 4
-"""In a large cluster, the heartbeat interval of other members is this multiple of the leader's."""
-
 REFUTE_BEATS = 2
 """How many heartbeat intervals a confirmed suspicion must last before the member is declared failed (500 ms)."""
 
@@ -184,8 +181,7 @@ class Ring:
 
     def _pause_us(self, beat: Heartbeat) -> int:
         """Return the heartbeat interval that a member announced, clamped to the allowed range."""
-        beat_us = self._timing.beat_us
-        return min(max(beat.pause_us, beat_us), PAUSE_BEATS * beat_us)
+        return min(max(beat.pause_us, self._timing.beat_us), self._timing.pause_us)
 
     def suspects(self, node_ids: Iterable[str], now_boot_us: int) -> tuple[str, ...]:
         """Return the members among `node_ids` whose heartbeats are overdue."""

@@ -35,6 +35,7 @@ from meshcron.domain.diagnosis import PortResult
 from meshcron.domain.model import Condition, effective_tags
 from meshcron.formats.ledger_messages import SnapshotChunk, SnapshotWanted
 from meshcron.formats.messages import (
+    AnyHeartbeat,
     Call,
     Endpoint,
     GateMessage,
@@ -340,13 +341,14 @@ class Mesh:
         since = self._unreached_since.get(node_id)
         return 0.0 if since is None or self._transport.connected(node_id) else time.monotonic() - since
 
-    def _completed(self, beat: Heartbeat) -> Heartbeat:
+    def _completed(self, beat: AnyHeartbeat) -> AnyHeartbeat:
         dialled, now = self._connected.dial if self._connected else (), time.monotonic()
         before = self._unreached_since
         self._unreached_since = {one: before.get(one, now) for one in dialled if not self._transport.connected(one)}
         unreached = tuple(self._unreached_since)
         unsubscribed = tuple(one for one in dialled if not self._transport.subscribed(one))
-        return replace(beat, condition=self._condition(), unreached=unreached, unsubscribed=unsubscribed)
+        beat = replace(beat, unreached=unreached, unsubscribed=unsubscribed)
+        return replace(beat, condition=self._condition()) if isinstance(beat, Heartbeat) else beat
 
     # Outgoing effects
 
@@ -413,9 +415,9 @@ class Mesh:
     def publish(self, topic: str, message: Message) -> None:
         """Send a message to all subscribers of `topic`.
 
-        A heartbeat first gets two additions: this machine's load, and the members that this agent is not connected to.
+        A heartbeat first gets the members that this agent is not connected to, and a full one also this machine's load.
         """
-        if isinstance(message, Heartbeat):
+        if isinstance(message, AnyHeartbeat):
             if self._wake_on_lan.has_resumed():
                 self._core.handle(Resumed())
                 return  # its `awake_us` is outdated; the next heartbeat has the new value

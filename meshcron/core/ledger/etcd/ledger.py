@@ -47,7 +47,7 @@ class CommittedReplication(Replication):
             return None
         if self.ready_successor(now_boot_us):
             return now_boot_us
-        return earliest(*(one.beat_boot_us + self._pace_us(id_) for id_, one in self._progress.items()))
+        return earliest(*(self._due_us(id_, one) for id_, one in self._progress.items()))
 
 
 class EtcdLedger(BaseLedger):

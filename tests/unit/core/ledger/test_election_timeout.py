@@ -8,8 +8,7 @@ from meshcron.core.timing import LAN, MS, SLOW
 
 def test_an_idle_machine_has_the_short_times() -> None:
     patience_us = election_timeout_for(2 * MS, LAN)
-    assert patience_us == LAN.sticky_us
-    assert (lease_for(patience_us, LAN), disk_limit_for(patience_us, LAN)) == (LAN.lease_us, LAN.fsync_us)
+    assert (patience_us, lease_for(patience_us, LAN), disk_limit_for(patience_us, LAN)) == (937_500, 750_000, 1_250_000)
 
 
 def test_a_busy_machine_gets_more_time_for_its_voters_and_its_disk() -> None:

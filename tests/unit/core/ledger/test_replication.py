@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from meshcron.core.effects import Alarm, Send
+from meshcron.core.ledger.election_timeout import idle_timeout_for
 from meshcron.core.ledger.follower import Follower
 from meshcron.core.ledger.log import KEPT_ENTRIES
 from meshcron.core.ledger.raft_state import RaftState
@@ -369,21 +370,39 @@ def test_a_run_on_many_machines_raises_the_election_timeout_in_advance() -> None
         return sent(leader, at_us)[-1].patience_us
 
     leader.expect_runs(12, 2 * SECOND_US)
-    assert requested_at(2) == LAN.sticky_us
+    assert requested_at(2) == idle_timeout_for(LAN)
     leader.expect_runs(50, 3 * SECOND_US)
     assert sent(leader, 3 * SECOND_US)[-1].patience_us == 3 * SECOND_US
     leader.expect_runs(1, 4 * SECOND_US)
-    assert [requested_at(second) for second in (4, 8, 12, 13)] == [3 * SECOND_US] * 3 + [LAN.sticky_us]
+    assert [requested_at(second) for second in (4, 8, 12, 13)] == [3 * SECOND_US] * 3 + [idle_timeout_for(LAN)]
 
 
-@pytest.mark.parametrize(("voters", "often"), [("abc", True), ("ac", False), ("a", True)])
-def test_a_learner_hears_of_an_idle_leader_less_often_than_a_voter(voters: str, often: bool) -> None:
-    """Unless the leader votes alone and waits for its copies."""
+@pytest.mark.parametrize(
+    ("voters", "confirms", "responds", "interval_us"),
+    [
+        ("abc", True, True, LAN.beat_us),
+        ("ac", True, True, LAN.pause_us),
+        ("a", True, True, LAN.pause_us),
+        ("abc", False, True, LAN.append_us),
+        ("ac", False, True, LAN.append_us),
+        ("abc", True, False, LAN.append_us),
+    ],
+)
+def test_the_interval_of_appends_fits_the_timeout_that_a_follower_has_confirmed(
+    voters: str, confirms: bool, responds: bool, interval_us: int
+) -> None:
+    """The first release confirms none. An Append without a response is soon repeated."""
     leader, _ = leading_voter()
     leader._raft.rosters = [(0, frozenset(voters))]
-    sent(leader, 2 * SECOND_US)
-    assert bool(sent(leader, 2 * SECOND_US + LAN.append_us)) == often
-    assert sent(leader, 2 * SECOND_US + LAN.beat_us)
+    times_us = []
+    for at_us in range(2 * SECOND_US, 6 * SECOND_US + 1, 50_000):
+        for append in sent(leader, at_us):
+            times_us.append(at_us)
+            response = answered(ok=True, match=5, sent_us=at_us, last=5)
+            response = replace(response, patience_us=append.patience_us if confirms else 0)
+            if responds or at_us < 5 * SECOND_US:
+                leader.appended("b", response, Turn(Instant(at_us + 1000, 0)))
+    assert times_us[-1] - times_us[-2] == interval_us
 
 
 def test_answers_to_heartbeats_open_no_window() -> None:

@@ -5,9 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any, cast
 
+from meshcron.core.effects import Connect
 from meshcron.core.heartbeats import HEARTBEATS
 from meshcron.formats.ledger_messages import Fence
-from meshcron.formats.messages import Endpoint, Heartbeat, Message, Profile, ResultAck
+from meshcron.formats.messages import Endpoint, Heartbeat, Message, Profile, Pulse, ResultAck
 from tests.unit.runtime.mesh_stage import CONDITION, unopened_mesh
 
 BEAT = Heartbeat(
@@ -33,6 +34,11 @@ class Network:
     def publish(self, _: str, message: Message) -> None:
         self.published.append(message)
 
+    def connected(self, _: str) -> bool:
+        return False
+
+    subscribed = connected
+
 
 def test_a_heartbeat_tells_how_the_machine_is_doing(tmp_path: Path) -> None:
     """The core does not know that. Other messages leave as they are."""
@@ -44,3 +50,11 @@ def test_a_heartbeat_tells_how_the_machine_is_doing(tmp_path: Path) -> None:
     assert isinstance(beat, Heartbeat)
     assert (beat.condition, beat.profile) == (CONDITION, BEAT.profile)
     assert other == ResultAck(("x",), 1)
+
+
+def test_a_pulse_tells_which_members_cannot_be_reached(tmp_path: Path) -> None:
+    mesh, network = unopened_mesh(tmp_path), Network()
+    mesh._transport = cast("Any", network)
+    mesh._connected = Connect("cluster", 0, (), frozenset({"other"}))
+    mesh.publish(HEARTBEATS, Pulse(1, 2, 3))
+    assert network.published == [Pulse(1, 2, 3, unreached=("other",), unsubscribed=("other",))]
