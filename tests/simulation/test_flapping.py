@@ -15,8 +15,8 @@ TERMS_MAX = 2
 COMMIT_US = (50_000, 100_000, 150_000)
 """Commit times of a busy disk. A vote waits for the disk, so old messages have more time to interfere with it."""
 
-MID_ELECTION_SECONDS = 0.85
-"""A cut of this length ends while the other voters elect a leader."""
+MID_ELECTION_SECONDS = (1.05, 0.85)
+"""Cuts of these lengths end while the other voters elect a leader, or just before."""
 
 SEEDS = range(20)
 
@@ -54,4 +54,4 @@ def test_13_a_flapping_leader_link_causes_at_most_two_elections(seed: int) -> No
 @pytest.mark.slow
 def test_13_a_link_that_returns_during_an_election_does_not_disrupt_it() -> None:
     for seed in SEEDS:
-        flap(seed, MID_ELECTION_SECONDS)
+        flap(seed, MID_ELECTION_SECONDS[seed % 2])

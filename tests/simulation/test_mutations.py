@@ -767,8 +767,8 @@ MUTATIONS = (
     Mutation(
         "a voter that refuses a candidate lets the election end",
         Election,
-        "vote",
-        "turn.now.boot_us + raft.timing.sticky_us",
+        "_yield_to_candidate",
+        "turn.now.boot_us + self._raft.timing.sticky_us",
         "0",
         script("a_refused_candidate_gets_its_time"),
         "b: leader expected, follower found",
@@ -785,8 +785,8 @@ MUTATIONS = (
     Mutation(
         "a former leader does not depose the winner when its link flaps",
         Election,
-        "vote",
-        "turn.now.boot_us + raft.timing.sticky_us",
+        "_yield_to_candidate",
+        "turn.now.boot_us + self._raft.timing.sticky_us",
         "0",
         flapping.test_13_a_link_that_returns_during_an_election_does_not_disrupt_it,
         "an election was disrupted",
