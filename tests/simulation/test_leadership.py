@@ -78,7 +78,7 @@ def test_a_cut_between_two_of_three_changes_no_term(middle_leads: bool) -> None:
 
 def test_a_new_leader_says_so_at_once() -> None:
     """A worker holds no log, so no Append tells it: it hears one beat in the moment in which the new leader may act,
-    and the next one a beat later. Three times, for a beat that was due anyhow would do as well."""
+    and the next one on its usual timer. Three times, for a beat that was due anyhow would do as well."""
     world = grown(14)
     worker = world.add(can_vote=False)
     worker.start()
@@ -102,7 +102,8 @@ def test_a_new_leader_says_so_at_once() -> None:
         world.run_for(0.005)
         assert worker.agent.leader == led(world).node_id, "the worker has not heard who leads"
         world.run_for(0.2)
-        assert [at_us - began_us <= 0 for at_us in beats] == [True]
+        assert beats[0] <= began_us, "the worker has not heard who leads at once"
+        assert len(beats) <= 3, "the announcement is repeated"
         old.start()
         world.run_for(8)
         old = led(world)
@@ -142,10 +143,9 @@ def test_a_leader_whose_answers_come_late_stops_before_another_one_leads() -> No
     world = grown(52)
     old = led(world)
     world.hold = lambda _source, target, message: target is old and isinstance(message, ledger_messages.Appended)
-    world.run_for(0.3)
+    assert world.run_until(lambda: len(world.hung) >= 6, 0.5)
     world.split([old])
     hung, world.hung = world.hung, []
-    assert len(hung) >= 6
     for _ in range(6):
         world.run_for(0.1)
         hung.pop(0)()

@@ -118,7 +118,7 @@ def test_an_older_agent_gets_only_whole_lists() -> None:
     """It would drop a message that it does not know."""
     world, (old, new, *_) = twelve(3)
     install(old, Older)
-    world.run_for(3)
+    world.run_for(6)  # until the replicas know its new ports and its protocol
     lists = Lists(world)
     world.add(can_vote=False).start()
     world.run_for(3)

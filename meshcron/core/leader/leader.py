@@ -73,7 +73,7 @@ class LeaderTerm:
         self._runner = shared.runner
         self._fencing = shared.runner.fencing
         self._intents = IntentBuilder(shared.state, shared.clock)
-        availability = Availability(shared)
+        self._availability = availability = Availability(shared)
         self._scheduler = Scheduler(shared.state, shared.clock, self._intents, availability, shared.settings.ahead_us)
         self._candidates: dict[int, tuple[Candidate, Candidate]] = {}
         """Each member that is not leaving, by number: with only its self-reported tags, and with the assigned ones."""
@@ -124,7 +124,7 @@ class LeaderTerm:
     def open(self, turn: Turn, first: Sequence[Entry]) -> None:
         """Propose the first entries of the term. They are written in one transaction, so they reach the disk
         together."""
-        self._led_boot_us = self._watched_boot_us = turn.now.boot_us
+        self._led_boot_us = self._watched_boot_us = self._availability.led_boot_us = turn.now.boot_us
         self._pruning.lead(turn.now.boot_us)
         now_us = self._clock.cluster_us(turn.now)
         self._ledger.propose(entries.Noop(now_us, turn.now.wall_us, self._clock.offset_us), turn)

@@ -91,8 +91,9 @@ class MachineWatch:
 
     def _up(self, turn: Turn) -> tuple[str, ...]:
         def is_back(node_id: str) -> bool:
-            is_own = node_id == self._settings.node_id
-            return is_own or self._ring.stable_us(node_id, turn.now.boot_us) >= self._settled_us()
+            now_us = turn.now.boot_us
+            heard_us = self._ring.stable_us(node_id, now_us) - self._ring.silent_us(node_id, now_us)
+            return node_id == self._settings.node_id or heard_us >= self._settled_us()
 
         members = self._state.members.values()
         return tuple(one.name for one in members if one.name in self._state.down and is_back(one.node_id))

@@ -16,10 +16,16 @@ class Availability:
         self._ledger = shared.ledger
         self._ring = shared.ring
         self.leader = shared.settings.node_id
+        self.led_boot_us = 0
 
     def is_heard(self, node_id: str, now: Instant) -> bool:
         """Whether a member's heartbeats are arriving. A new leader needs a while to declare a silent member failed."""
         return node_id == self.leader or self._ring.is_heard(node_id, now.boot_us)
+
+    def is_heard_in_term(self, node_id: str, now: Instant) -> bool:
+        """Like `is_heard`, but a member may have failed with the last leader until it has sent a heartbeat since."""
+        arrived_boot_us = now.boot_us - self._ring.silent_us(node_id, now.boot_us)
+        return node_id == self.leader or (self.is_heard(node_id, now) and arrived_boot_us >= self.led_boot_us)
 
     def is_voter(self, node_id: str) -> bool:
         return node_id in self._ledger.voters

@@ -203,7 +203,7 @@ class Obstacles:
             return None
         offline = [name for name in job.needs if not self.machines.is_online(name)]
         online = {name: self.machines.named[name] for name in job.needs if name not in offline}
-        is_heard = self._availability.is_heard
+        is_heard = self._availability.is_heard_in_term
         doubtful = [name for name, one in online.items() if one.stopping or not is_heard(one.node_id, now)]
         if not offline and not doubtful:
             return None
