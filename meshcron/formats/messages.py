@@ -77,7 +77,8 @@ class Ack(Struct, frozen=True, kw_only=True, omit_defaults=True):
     execution_id: str
     state: AckState
     known: str = ""
-    """The execution's local state if `state` is `known`: accepted, starting, running, ended, late or stopped."""
+    """The execution's local state if `state` is `known`: accepted, starting, running, ended, late or stopped. It is
+    `reported` instead of `ended` once a leader has acknowledged the result."""
 
 
 class RunAck(Struct, frozen=True, tag="run_ack"):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from meshcron.core.events import Proposed
+from meshcron.core.leader.dispatch import REPORTED_ELSEWHERE
 from meshcron.core.timing import LAN
 from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
@@ -18,6 +19,7 @@ from tests.simulation.scenes import (
     led,
     obey_in_a_higher_term,
     put,
+    run_now,
     runs_of,
     single_steps,
     voters_are,
@@ -104,6 +106,27 @@ def test_a_worker_obeys_the_cluster_that_took_the_place_of_its_own() -> None:
     assert led(world).agent.ledger.term <= 2
     assert [one for one in runs_of(world, uid) if one.status is Status.SUCCESS], "no order is obeyed"
     at_end(world)
+
+
+def test_a_run_is_lost_if_its_worker_has_reported_it_to_another_cluster() -> None:
+    """A new machine forms a cluster while the server is off. The worker restarts and joins it, and later returns."""
+    world = Cluster(77)
+    server, worker, new = world.add(), world.add({"role": "worker"}, can_vote=False), world.add()
+    for host in (server, worker):
+        host.start()
+    voters_are(world, 1)
+    uid = put(world, "backup", "@manually", tags={"role": "worker"})
+    world.lasts_us = 2 * SECOND_US
+    run_now(world, "backup")
+    world.run_for(1)
+    for host, other in ((server, new), (new, server)):
+        host.crash()
+        worker.crash()
+        other.start()
+        worker.start()
+        world.run_for(10)
+        assert worker.agent.cluster == other.agent.cluster
+    assert [(one.status, one.reason) for one in runs_of(world, uid)] == [(Status.LOST, REPORTED_ELSEWHERE)]
 
 
 def test_a_worker_cut_off_stays_with_its_cluster() -> None:

@@ -81,6 +81,9 @@ LAST_US = 1 << 62
 ALL = "all"
 """The topic to which every agent subscribes."""
 
+REPORTED_ELSEWHERE = "the machine reported its result to another cluster"
+"""An agent without a log joins a new cluster with the same key while its own is down, and may return later."""
+
 AGENT_SILENT = "its agent is gone"
 """The stored reason of an execution that was recorded as lost because its agent stayed unreachable."""
 
@@ -355,8 +358,7 @@ class Dispatch:
     # Responses
 
     def run_ack(self, sender: str, message: RunAck, turn: Turn) -> list[ResultItem]:
-        """Handle an agent's acknowledgements of run requests. Returns a `skipped` result for each that will not
-        start."""
+        """Handle an agent's acknowledgements of run requests. Returns a result for each that will never get one."""
         decided: list[ResultItem] = []
         need_spec: list[Execution] = []
         for ack in message.acks:
@@ -371,6 +373,8 @@ class Dispatch:
                 decided.append(ResultItem(execution_id=ack.execution_id, kind="skipped", reason=ORDER_TOO_LATE))
             elif ack.state == "known" and ack.known == "stopped":
                 decided.append(ResultItem(execution_id=ack.execution_id, kind="skipped", reason="stopped"))
+            elif ack.state == "known" and ack.known == "reported":
+                decided.append(ResultItem(execution_id=ack.execution_id, kind="lost", reason=REPORTED_ELSEWHERE))
         self._send_orders(need_spec, turn, with_specs=True)
         return decided
 

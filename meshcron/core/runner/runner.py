@@ -95,6 +95,8 @@ class Runner:
         self._seen = self._records.seen
         self.leader = ""
         """The node id of the leader, to which results are sent. Updated after each event."""
+        self._ordered_by = ""
+        """The sender of the last run request. It can arrive before the heartbeat that names the leader."""
         self._queue = SlotQueue(self._seen, incarnation)
         self.early = EarlyStarts(self._seen, clock)
         self._stops: dict[str, str] = {}
@@ -184,6 +186,7 @@ class Runner:
             return
         self.fencing.obey(message.fence, turn)
         self._clock.hear(turn.now, message.cluster_us)
+        self._ordered_by = sender
         given = {spec_digest(spec): spec for spec in message.specs}
         ours = [order for order in message.orders if order.node_id == self._node_id]
         if ours:
@@ -201,7 +204,8 @@ class Runner:
     def _accept(self, order: Order, given: dict[str, Spec], turn: Turn) -> Ack:
         seen = self._seen.get(order.execution_id)
         if seen is not None and (seen.state != "accepted" or self._is_confirmed(order)):
-            return Ack(execution_id=order.execution_id, state="known", known=seen.state)
+            known = "reported" if seen.state == "ended" and seen.acknowledged else seen.state
+            return Ack(execution_id=order.execution_id, state="known", known=known)
         if seen is not None or order.start_id not in ("", self.start_id):
             return Ack(execution_id=order.execution_id, state="not_now")
         if order.start_by_cluster_us <= self.fencing.mark_cluster_us:
@@ -354,8 +358,8 @@ class Runner:
                     self._process_ended(change, turn)
                 case ProcessLost():
                     self._process_lost(change, turn)
-        if started and self.leader:
-            turn.at_once(Send(self.leader, StartedReport(tuple(started))))
+        if started and (leader := self.leader or self._ordered_by):
+            turn.at_once(Send(leader, StartedReport(tuple(started))))
         if self._busy < busy:
             self.freed += 1
             self._deadlines.prune(self._busy)
