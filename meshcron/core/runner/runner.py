@@ -241,7 +241,9 @@ class Runner:
         if order.start_id != self.start_id:
             return False
         self._unconfirmed.discard(order.execution_id)
-        self._schedule(order)
+        accepted = self._seen[order.execution_id].order  # `order` names another Spec if a secret has changed since
+        assert accepted is not None
+        self._schedule(accepted)
         return True
 
     def _decline(self, order: Order, turn: Turn) -> Ack:

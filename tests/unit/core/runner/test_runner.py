@@ -51,7 +51,7 @@ def test_the_same_order_twice_is_answered_with_what_is_known(hand: Hand) -> None
     answers += hand.run(order(due=10))
     hand.acknowledge("x")
     answers += hand.run(order(due=10))
-    assert answers == [("known", state) for state in ("accepted", "starting", "running", "ended", "ended")]
+    assert answers == [("known", state) for state in ("accepted", "starting", "running", "ended", "reported")]
     assert hand.starts == ["x"]
 
 
@@ -293,6 +293,16 @@ def test_a_limit_on_memory_outlives_a_restart(hand: Hand) -> None:
     hand.started()
     hand.start()
     assert (hand.adopted, hand.adopted_limits) == ([("free", 7), ("x", 7)], [0, 5])
+
+
+def test_an_order_is_confirmed_although_its_secrets_were_encrypted_again(hand: Hand) -> None:
+    """After a key rotation the leader names another Spec. The agent keeps the one that it has accepted."""
+    hand.run(order(due=10))
+    hand.start()
+    again = replace(order(due=10), digest="another", start_id=hand.runner.start_id)
+    assert hand.run(again, specs=()) == [("known", "accepted")]
+    hand.advance(11)
+    assert hand.starts == ["x"]
 
 
 def test_what_could_not_be_started_has_failed(hand: Hand) -> None:

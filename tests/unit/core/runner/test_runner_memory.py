@@ -272,7 +272,7 @@ def test_what_is_acknowledged_is_kept_until_its_start_by(hand: Hand) -> None:
     hand.acknowledge("x")
     hand.advance_to(119)
     assert hand.knows("x") == "ended"
-    assert hand.run(order("x", start_by=120)) == [("known", "ended")]
+    assert hand.run(order("x", start_by=120)) == [("known", "reported")]
     hand.advance_to(125)
     assert hand.knows("x") == ""
 
@@ -298,7 +298,7 @@ def test_one_that_may_be_forgotten_takes_no_other_along(hand: Hand) -> None:
         hand.acknowledge(name)
     hand.advance_to(500)
     assert (hand.knows("elder"), hand.knows("younger")) == ("", "ended")
-    assert hand.run(*orders) == [("late", ""), ("known", "ended")]
+    assert hand.run(*orders) == [("late", ""), ("known", "reported")]
     assert len(hand.starts) == 2
 
 
