@@ -360,12 +360,12 @@ class Home:
         wait_until(lambda: machines() == set(self.jobs[job].machines), f"{job} runs on all its machines")
 
     def needs_attention(self):
-        """The jobs that the Overview lists with an Acknowledge button. Its headline must count them."""
+        """The jobs that the Overview lists with an Acknowledge button. Its headline must agree."""
         page = self._get("/ui")
         items = [item for item in re.findall(r'<li class="need">.*?</li>', page, re.DOTALL) if "Acknowledge" in item]
-        headline = " ".join(re.sub(r"<[^>]*>", "", re.search(r"<h1>(.*?)</h1>", page, re.DOTALL)[1]).split())
-        counted = re.match(r"(\d+) jobs? needs? attention", headline)
-        assert (int(counted[1]) if counted else 0) == len(items), headline
+        headline = re.search(r"<h1[^>]*>(.*?)</h1>", page, re.DOTALL)[1]
+        counted = {"A job needs attention.": 1, "Some jobs need attention.": 2}.get(headline, 0)
+        assert counted == min(2, len(items)), headline
         return {re.search(r'href="/ui/jobs/([\w.-]+)"', item)[1] for item in items}
 
     def notices(self):

@@ -118,7 +118,8 @@ def test_blocked_inbound_ports(cluster, verdict):
     (first, _, third), error = cluster, VERDICTS[verdict]
     with firewall(third, "input", f"tcp dport 8946-8948 {verdict}"):
         not_ready(third, "the leader (m1) cannot connect to this machine on TCP ports 8947 and 8948")
-        assert "m1, m2 cannot connect to this machine on TCP ports 8947 and 8948" in messages(doctor(third), "ports")
+        both = "m1, m2 cannot connect to this machine on TCP ports 8947 and 8948"
+        wait_for(lambda: both in messages(doctor(third), "ports"), "m2's report, which can follow the leader's", 30)
         cause = f"{ALL_PORTS}: {error}. That agent is running, so a firewall blocks the connection"
         assert messages(doctor(first), "ports") == f"this machine cannot connect to m3 ({third.address}) on {cause}"
 
