@@ -374,6 +374,7 @@ class Agent:
                     self.leadership.term.candidate_changed(turn)
             case events.Resumed():
                 self.known.awake_boot_us = turn.now.boot_us
+                self._heartbeats.announce(turn)
             case _:
                 assert_never(event)
 

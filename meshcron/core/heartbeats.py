@@ -138,8 +138,8 @@ class Heartbeats:
         return all(beat is None or beat.profile.protocol >= Change.SLOW_HEARTBEATS for beat in beats)
 
     def announce(self, turn: Turn) -> None:
-        """Send a heartbeat immediately, so that the others learn that this agent leads, is shutting down, or has
-        stored its standalone jobs."""
+        """Send a heartbeat immediately, so that the others learn that this agent leads, has resumed, is shutting down,
+        or has stored its standalone jobs."""
         if self.next_wakeup() is not None:
             self.beat(turn)
 
@@ -192,7 +192,7 @@ class Heartbeats:
             may_pause=leads and self._ring.may_pause,
             outage=self._outages.open,
             stopping=self._runner.stopping,
-            awake_us=turn.now.boot_us - self._known.awake_boot_us,
+            awake_us=max(1, turn.now.boot_us - self._known.awake_boot_us),
             standalone=self._standalone.digest or UNSET,
             idle=self._when_idle.state,
             serial=self._serial,
