@@ -60,6 +60,8 @@ class Promises(Conditions):
         world, leader = self.world, self.world.leader()
         for host in world.hosts:
             self._up_us[host] = world.now_us if host.is_up else self._up_us[host]
+            if not self._is_rebooting(host):
+                self._rebooting.pop(host, None)  # a later power cut is no part of that reboot
             self._unpaused_us[host] = self._unpaused_us[host] if self.is_paused(host) else world.now_us
             self._container_us[host] = world.now_us if host.containers else self._container_us[host]
         if leader is not self._leader or not (leader and leader.agent.leadership.term.ready):
