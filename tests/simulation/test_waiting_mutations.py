@@ -15,6 +15,7 @@ from meshcron.core.leader.waiting.obstacles import Obstacles
 from meshcron.core.leader.wake.idle import IdleWatch
 from meshcron.core.runner.reboots import RebootWaits
 from meshcron.core.runner.when_idle import WhenIdle
+from tests.simulation import test_waiting_runs as waiting_runs
 from tests.simulation.combinations import combined, lived_through
 from tests.simulation.mutations import Mutation, mutate, why_broken
 
@@ -41,7 +42,7 @@ MUTATIONS = (
         "explain",
         "self._limit_children(state, run.node_id)",
         "pass",
-        partial(seeds_from, 1896),
+        partial(seeds_from, 2584),
         "^29: ",
     ),
     Mutation(
@@ -50,7 +51,10 @@ MUTATIONS = (
         "_needed_machines",
         "if not job.needs:",
         "if not job.needs or run.passed_us:",
-        partial(seeds_from, 800),
+        partial(  # few seeds lose a needed machine during a long check
+            waiting_runs.test_a_passed_check_starts_nothing_if_another_condition_has_ceased_to_hold,
+            "the needed machine goes off",
+        ),
         "^30: ",
     ),
     Mutation(
@@ -59,7 +63,7 @@ MUTATIONS = (
         "result",
         'item.kind == "failed":',
         "not (item.reason.startswith(HELD) or _may_have_rebooted(item)):",
-        partial(seeds_from, 256),
+        partial(seeds_from, 1056),
         "^31: ",
     ),
     Mutation(
@@ -68,7 +72,7 @@ MUTATIONS = (
         "with_gap",
         "if is_gap else final",
         "if False else final",
-        partial(seeds_from, 0),
+        partial(seeds_from, 28),
         "^32: ",
     ),
     Mutation(
@@ -86,7 +90,7 @@ MUTATIONS = (
         "heard",
         "self.state = IdleState(self.state.after_us, message.woken_us)",
         "pass",
-        partial(seeds_from, 24),
+        partial(seeds_from, 40),
         "^37: .* twice",
     ),
     Mutation(
@@ -95,7 +99,7 @@ MUTATIONS = (
         "watch",
         "now.boot_us - used_us >= idle.after_us and ",
         "",
-        partial(seeds_from, 24),
+        partial(seeds_from, 28),
         "^37: .* has just used it",
     ),
     Mutation(
@@ -104,7 +108,7 @@ MUTATIONS = (
         "uses_of",
         " or (one.uid, one.revision) in needing",
         "",
-        partial(seeds_from, 120),
+        partial(seeds_from, 128),
         "^38: ",
     ),
 )

@@ -61,8 +61,8 @@ def test_a_passed_check_starts_nothing_if_another_condition_has_ceased_to_hold(m
         (other if meanwhile == "a voter goes off" else nas).crash()
     world.run_for(40)
     why = {"a voter goes off": "a majority of the other voters", "the needed machine goes off": "nas"}
+    assert not world.conditions.commands, f"30: the command starts although {meanwhile}"
     assert records(world, uid) == [("armed", f"waiting for {why.get(meanwhile, 'the end of a pause')}")]
-    assert world.conditions.commands == []
 
 
 def test_a_passed_check_stays_valid_until_the_other_voters_have_its_result():
