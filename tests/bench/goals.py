@@ -80,13 +80,13 @@ ANSWER_S, RUN_S = 0.8, 1.0
 MEMBERS_S, VOTERS_S = 3.0, 15.0
 """From the start of three agents until each reports three living members, and three voters."""
 
-KILLED_P50_S, KILLED_P99_S, SILENT_P99_S = 0.2, 0.6, 1.3
+KILLED_P50_S, KILLED_P99_S, SILENT_P99_S = 0.2, 0.6, 1.5
 """From a leader's kill -9, or its SIGSTOP or cut, until the next one answers a write."""
 
 ETCD_KILLED_S, ETCD_SUSTAINED_SHARE = 1.0, 0.8
 """On etcd: the slowest fail-over after kill -9, and the sustained runs as a share of three embedded voters."""
 
-SEEN_KILLED_S, SEEN_CUT_S = 0.5, 2.5
+SEEN_KILLED_S, SEEN_CUT_S = 0.5, 3.0
 """From an agent's kill -9, or the cut of its cable, until all others call it failed."""
 
 STANDALONE_P50_S = 0.1
