@@ -58,6 +58,7 @@ def responses(world: Cluster, calls: list[str]) -> list[commands.JobResponse]:
 def test_a_batch_shares_one_persist_and_one_append_per_follower(on_etcd: bool) -> None:
     """Ten jobs take one write to the leader's log, one message to each follower, and on etcd one request."""
     world, leader, followers = at_rest(on_etcd=on_etcd)
+    world.use_tcp()  # otherwise an empty Append can overtake the entries, which are then sent again
     seen, names = record(world, leader), [f"job{at}" for at in range(10)]
     calls = world.ask_together(*((edit(name), "") for name in names))
     world.run_for(0.5)

@@ -43,7 +43,7 @@ def test_a_follower_whose_disk_went_back_votes_no_more() -> None:
     put(world, "kept", tags={"at": str(leader.number)})  # nothing is open for long on whoever is gone
     world.run_for(0.3)
     forgetful.roll_back(before)
-    world.run_for(2)
+    world.run_for(3)  # it is admitted once its earlier process counts as silent
     assert led(world) is leader
     leader.crash()
     world.tap = None

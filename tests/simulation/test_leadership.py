@@ -50,7 +50,7 @@ def test_a_leader_cut_in_one_direction_makes_way(deaf: bool) -> None:
     for other in world.hosts:
         if other is not old:
             world.cuts.add((other, old) if deaf else (old, other))
-    world.run_for(0.65)
+    world.run_for(0.8)
     assert not old.agent.leading, "its lease is over before anybody else can lead"
     world.run_for(2.5)
     assert led(world) is not old

@@ -129,7 +129,7 @@ def test_a_process_that_starts_during_a_cut_connects_after_it() -> None:
 
 @pytest.mark.parametrize("tcp", [False, True])
 def test_agents_receive_the_appends_of_a_cut_only_over_tcp(tcp: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The leader sends an append every 100 ms, so a cut of 0.5 s holds at least four."""
+    """The leader repeats an append every 100 ms, from the next heartbeat on. A cut of 0.7 s holds at least four."""
     world = grown(1)
     if tcp:
         world.use_tcp()
@@ -143,7 +143,7 @@ def test_agents_receive_the_appends_of_a_cut_only_over_tcp(tcp: bool, monkeypatc
         give(host, event)  # type: ignore[arg-type]
 
     world.split([isolated])
-    world.run_for(0.5)
+    world.run_for(0.7)
     monkeypatch.setattr(Host, "give", count)
     led(world).pause(300_000)  # so that it sends no new appends
     world.heal()

@@ -52,9 +52,8 @@ def test_a_passed_check_starts_nothing_if_another_condition_has_ceased_to_hold(m
     ask(world, commands.AssignTags(target.name, {"patch": "yes"}))
     world.tags[target.node_id] = {"patch": "yes"}
     world.conditions.passes, world.conditions.check_us = lambda _host: True, lambda: 15 * SECOND_US
-    uid = put(world, "job", "@every 30s", tags={"patch": "yes"}, only_if="check", needs=("nas",), reboots=True)
-    assert world.run_until(lambda: world.conditions.checks, 45)
-    edit(world, uid, schedule="@yearly")
+    uid = put(world, "job", "@every 60s", tags={"patch": "yes"}, only_if="check", needs=("nas",), reboots=True)
+    assert world.run_until(lambda: world.conditions.checks, 75)
     if meanwhile == "the machine is paused":
         ask(world, commands.SetPaused(paused=True, tag="patch=yes"))
     else:

@@ -141,7 +141,9 @@ WALLS: dict[str, str] = {
         "core.catalog core.chunks core.clocks core.effects core.ledger core.members core.runner core.schedule "
         "core.settings core.shared core.tick_rules core.turn core.due_ticks core.standalone"
     ),
-    "core.heartbeats": "core.catalog core.effects core.leader core.ledger core.members core.shared core.turn",
+    "core.heartbeats": (
+        "core.catalog core.effects core.leader core.ledger core.members core.shared core.timing core.turn"
+    ),
     "core.joining": (
         "core.effects core.events core.leader core.ledger core.ledger_traits core.members core.shared core.timing "
         "core.turn"
