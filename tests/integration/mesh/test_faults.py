@@ -17,7 +17,14 @@ import pytest
 from tests.checker import COMMAND, LATE_US, OPEN, SECOND_US, now_us, read_records, read_starts
 from tests.integration.agent.real_agent import wait_for
 from tests.integration.mesh.failpoint import STEPS
-from tests.integration.mesh.real_cluster import RUNS_MAX, MeshAgent, RealCluster, Watch, until_another_leads
+from tests.integration.mesh.real_cluster import (
+    RUNS_MAX,
+    MeshAgent,
+    RealCluster,
+    Watch,
+    three_voters,
+    until_another_leads,
+)
 from tests.short_timers import HAND_OVER_SECONDS
 from tests.stalls import Stalls
 from tests.unit.api.api_client import Client
@@ -332,12 +339,16 @@ def test_50_a_mix_of_faults_briefly(cluster: RealCluster, watch: Watch) -> None:
 
 
 @pytest.mark.named
-def test_50_a_mix_of_faults(cluster: RealCluster, watch: Watch, stalls: Stalls) -> None:
+def test_50_a_mix_of_faults(folder: Path, ledger: str, stalls: Stalls) -> None:
     """For as long as MESHCRON_SOAK_SECONDS says; MESHCRON_SEED replays the choices. The agents that are up start their
     ticks on time: a leader that stood still must not leave the cluster's clock behind."""
     seconds = float(os.environ.get("MESHCRON_SOAK_SECONDS", "3600"))
-    mix_story(cluster, watch, seconds, seed=int(os.environ.get("MESHCRON_SEED", "4")))
-    found = watch.end(stalls.during_us)
+    # The real timeouts: with those of the other tests, an election takes longer than runs are ordered ahead.
+    with three_voters(folder, module="tests.real_lease", ledger=ledger) as cluster:
+        watch = Watch(cluster, "mix")
+        watch.begin()
+        mix_story(cluster, watch, seconds, seed=int(os.environ.get("MESHCRON_SEED", "4")))
+        found = watch.end(stalls.during_us)
     assert found.worst_us <= LATE_US, found.story()
 
 
