@@ -15,14 +15,12 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from meshcron.core.catalog.state.state import State
 from meshcron.core.joining.addresses import PROBE_MAX_US
 from meshcron.core.timing import LAN, SLOW, Timing
 from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Resource
 from meshcron.domain.notices import Receiver
-from meshcron.formats.pending import WaitingRun
 from meshcron.formats.protocol import UNASKED
 from tests.simulation.clock_rules import check_jobs_go_on, follows_the_clocks
 from tests.simulation.cluster import Cluster, Weather, applied_on, own_dice
@@ -381,7 +379,9 @@ def _quiet(world: Cluster, faults: Faults) -> None:
         if any(one.trigger == "catch_up" and one.attempt > 1 for one in state.open.values()):
             return False
         if waits:
-            if ago_us > DRAINED_S * SECOND_US // 2 and all(_is_overtaken(state, one) for one in waits):
+            # Runs that make up for an absence take turns, and wait behind queued ticks. A jump of the clocks can leave
+            # hundreds of them, which end in time only if runs are short.
+            if ago_us > DRAINED_S * SECOND_US // 2 and all(one.kind == "away" for one in waits):
                 world.lasts_us = SHORT_RUN_US
             return False
         world.settled_wall_us = wall_us
@@ -390,12 +390,6 @@ def _quiet(world: Cluster, faults: Faults) -> None:
     world.run_for(6)
     _wait(world, partial(follows_the_clocks, world), FOLLOWED_S, "25: schedules do not follow the clocks")
     _wait(world, calm, DRAINED_S, "11: what was due before the quiet is not over", is_rollout_stalled)
-
-
-def _is_overtaken(state: State, pending: WaitingRun) -> bool:
-    """Whether a run that makes up for an absence waits behind a queued tick. Later runs do not wait for it, so it
-    starts only when the runs of its job become shorter than the time between two ticks."""
-    return pending.kind == "away" and state.has_queued("queued", pending.uid)
 
 
 def _told(world: Cluster, command: commands.Command) -> bool:
