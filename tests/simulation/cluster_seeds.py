@@ -379,7 +379,7 @@ def _quiet(world: Cluster, faults: Faults) -> None:
         if any(one.trigger == "catch_up" and one.attempt > 1 for one in state.open.values()):
             return False
         if waits:
-            # Runs that make up for an absence take turns, and wait behind queued ticks. A jump of the clocks can leave
+            # Catch-up runs after an absence take turns, and wait behind queued ticks. A jump of the clocks can leave
             # hundreds of them, which end in time only if runs are short.
             if ago_us > DRAINED_S * SECOND_US // 2 and all(one.kind == "away" for one in waits):
                 world.lasts_us = SHORT_RUN_US

@@ -54,4 +54,5 @@ def test_13_a_flapping_leader_link_causes_at_most_two_elections(seed: int) -> No
 @pytest.mark.slow
 def test_13_a_link_that_returns_during_an_election_does_not_disrupt_it() -> None:
     for seed in SEEDS:
-        flap(seed, MID_ELECTION_SECONDS[seed % 2])
+        for seconds in MID_ELECTION_SECONDS:
+            flap(seed, seconds)
