@@ -15,7 +15,6 @@ from msgspec import Struct
 
 from meshcron.core.effects import Alarm, Send, SendSnapshot
 from meshcron.core.ledger.election_timeout import (
-    ELECTION_TIMEOUT_MAX_US,
     WINDOW_US,
     ExpectedLoad,
     ResponseTimes,
@@ -41,6 +40,10 @@ IN_FLIGHT_MAX = 16
 OFFLINE_BEATS = 3
 """A follower counts as offline after this many of its Append intervals without a response. Its in-flight list is then
 cleared."""
+
+STALL_BEATS = 2
+"""A follower has stalled after this many of its Append intervals without a response. Shorter stalls can raise the
+election timeout to 2 s, which is less than the time for which runs are ordered ahead."""
 
 LEASE_LOST = "a majority did not respond within the lease"
 """The reason for stepping down when the leader's lease expires."""
@@ -87,6 +90,11 @@ class Progress(Struct):
     """The send time of the last Append before the snapshot arrived. By the next Append the follower has either
     installed the snapshot or crashed and lost it."""
 
+    @property
+    def alive_boot_us(self) -> int:
+        """When the follower last responded, or became a follower."""
+        return max(self.heard_boot_us, self.acked_sent_us)
+
 
 class Replication:
     """Replicates the leader's log to the followers, advances the commit index, and maintains the leader's lease."""
@@ -99,6 +107,8 @@ class Replication:
         self._second = SecondCopy()
         self._load = ExpectedLoad()
         self._led_boot_us = 0
+        self._stalled_boot_us = 0
+        """When so many voters had last stalled at once that the others were no majority."""
         self._handing_until_us = 0
         self._successor = ""
         """The target of a leadership transfer. It is asked to start an election once it has the whole log."""
@@ -273,7 +283,7 @@ class Replication:
         timing = self._raft.timing
         if one.acked_sent_us >= one.beat_boot_us and one.match_index >= self.end_index():
             return next_multiple(one.beat_boot_us, self._pace_us(node_id, one))
-        if one.beat_boot_us - max(one.heard_boot_us, one.acked_sent_us) > timing.pause_us + timing.sticky_us:
+        if one.beat_boot_us - one.alive_boot_us > timing.pause_us + timing.sticky_us:
             return next_multiple(one.beat_boot_us, timing.beat_us)  # it may be switched off for days
         return one.beat_boot_us + timing.append_us
 
@@ -327,7 +337,7 @@ class Replication:
             self._exclude_follower(sender, one, turn)
         if one.forgotten_index:
             return
-        self._record_response_time(one, message, turn.now.boot_us)
+        self._record_response_time(sender, one, message, turn.now.boot_us)
         if message.sent_boot_us >= one.acked_sent_us:
             one.acked_sent_us, one.promised_us = message.sent_boot_us, message.patience_us
         self._adapt_timeout(turn.now.boot_us)
@@ -353,18 +363,29 @@ class Replication:
             one.next_index = max(1, one.match_index + 1, min(one.next_index - 1, message.match_index + 1))
             one.in_flight = []
 
-    @staticmethod
-    def _record_response_time(one: Progress, message: Appended, now_boot_us: int) -> None:
+    def _record_response_time(self, node_id: str, one: Progress, message: Appended, now_boot_us: int) -> None:
         """Record how long a follower took to respond to an Append.
 
-        A silence longer than the maximum election timeout counts as an outage. Responses to Appends sent before the
-        outage ended are not recorded: TCP delivered those Appends late, so they say nothing about the follower's speed.
+        A stall is an outage if a majority kept responding throughout. Responses to Appends sent before the outage ended
+        are not recorded: the lease did not need them, so they are no reason to wait longer for a leader.
         """
-        if now_boot_us - max(one.heard_boot_us, one.acked_sent_us) > ELECTION_TIMEOUT_MAX_US:
-            one.back_boot_us = now_boot_us
+        if self._has_stalled(node_id, one, now_boot_us):
+            if self._has_majority_stalled(now_boot_us):
+                self._stalled_boot_us = now_boot_us
+            if self._stalled_boot_us <= one.alive_boot_us:
+                one.back_boot_us = now_boot_us
         one.heard_boot_us = now_boot_us
         if message.sent_boot_us >= one.back_boot_us:
             one.slowest.add(now_boot_us - message.sent_boot_us, now_boot_us)
+
+    def _has_stalled(self, node_id: str, one: Progress, now_boot_us: int) -> bool:
+        return now_boot_us - one.alive_boot_us > STALL_BEATS * self._pace_us(node_id, one)
+
+    def _has_majority_stalled(self, now_boot_us: int) -> bool:
+        """Whether the voters that still respond are no majority."""
+        voters = self._raft.voters
+        stalled = sum(self._has_stalled(id_, one, now_boot_us) for id_, one in self._progress.items() if id_ in voters)
+        return 2 * stalled >= len(voters)
 
     @staticmethod
     def _matched(one: Progress, index: int, turn: Turn) -> None:
