@@ -141,8 +141,7 @@ def invitation(key: ClusterKey, data_dir: Path, *, to_terminal: bool) -> str:
     """
     if to_terminal:
         return f"on another machine: MESHCRON_KEY={key.text} meshcron up"
-    show = f"meshcron key show --secret --data-dir {shlex.quote(str(data_dir))}"
-    return f"on another machine: MESHCRON_KEY=mk1-... meshcron up; this machine's key: {show}"
+    return f"to add a machine: meshcron invite --data-dir {shlex.quote(str(data_dir))}"
 
 
 def write_private(file: Path, text: str) -> None:

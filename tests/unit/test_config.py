@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from meshcron.config import GATE_PORT, KEYS, OTHER_VARIABLES, ROLES, Config, Machine, config_files, load
+from meshcron.config import GATE_PORT, KEYS, OTHER_VARIABLES, ROLES, Config, Machine, config_files, file_key, load
 from meshcron.domain import constants
 from meshcron.errors import InvalidRequest, StartRefused
 from meshcron.text.values import Address
@@ -240,6 +240,11 @@ def test_all_outputs_together_are_at_least_one() -> None:
     """A cap on all that is below the cap on one would keep none whole."""
     assert refused({"output_max": "2GiB"}).field == "output_total_max"
     assert load({"output_max": "2GiB", "output_total_max": "2GiB"}, {}, [], MACHINE).output_total_max_bytes == 2**31
+
+
+def test_a_dotted_key_gets_the_hint_for_its_first_part() -> None:
+    with pytest.raises(InvalidRequest, match="did you mean tag"):
+        file_key("tags.role")
 
 
 def test_adopting_is_for_once(tmp_path: Path) -> None:

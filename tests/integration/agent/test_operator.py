@@ -158,9 +158,9 @@ def test_it_starts_also_where_nobody_hears_that(stopped: RealAgent, output: str)
 
 
 def test_no_file_gets_the_key(stopped: RealAgent) -> None:
-    """Where the output is kept, as a service's is, the line names the command that prints the key."""
+    """Where the output is kept, as a service's is, the line names the command that creates an invitation."""
     stopped.start()
-    assert f"meshcron key show --secret --data-dir {stopped.folder}" in stopped.log
+    assert f"meshcron invite --data-dir {stopped.folder}" in stopped.log
     assert (stopped.folder / "cluster.key").read_text().strip() not in stopped.log
 
 

@@ -100,12 +100,12 @@ def test_ids_and_keys_are_random() -> None:
 
 
 def test_the_invitation_shows_the_key_to_people_only(tmp_path: Path) -> None:
-    """At a terminal it can be typed as it stands; in a file stands how to get at the key."""
+    """A log gets the command that creates an invitation instead."""
     key = ClusterKey(bytes(range(100, 116)) + bytes(range(16)))
     assert invitation(key, tmp_path, to_terminal=True) == f"on another machine: MESHCRON_KEY={key.text} meshcron up"
     told = invitation(key, tmp_path / "a b", to_terminal=False)
     assert key.text not in told
-    assert told.endswith(f"meshcron key show --secret --data-dir '{tmp_path}/a b'")
+    assert told.endswith(f"meshcron invite --data-dir '{tmp_path}/a b'")
 
 
 def test_a_key_out_of_the_environment_is_kept(tmp_path: Path) -> None:
