@@ -21,6 +21,6 @@ def test_only_a_key_made_now_invites(tmp_path: Path, monkeypatch: pytest.MonkeyP
     monkeypatch.setattr(keys, "SYSTEM_FILE", tmp_path / "none")
     assert existing_key(config(tmp_path)) is None
     made = Keys(config(tmp_path), None)
-    assert "another machine" in made.invitation
+    assert "meshcron invite" in made.invitation
     assert existing_key(config(tmp_path)) == made.found == (made.key, str(tmp_path / "cluster.key"), "")
     assert Keys(config(tmp_path), made.found).invitation == ""
