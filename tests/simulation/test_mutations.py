@@ -756,7 +756,7 @@ MUTATIONS = (
         "a: leader expected, follower found",
     ),
     Mutation(
-        "an outage adds no patience",
+        "an outage does not raise the election timeout",
         replication.Replication,
         "_record_response_time",
         "message.sent_boot_us >= one.back_boot_us",
@@ -765,7 +765,7 @@ MUTATIONS = (
         "c: leader expected, follower found",
     ),
     Mutation(
-        "a stall of a minority adds no patience",
+        "a stall of a minority does not raise the election timeout",
         replication.Replication,
         "_has_majority_stalled",
         "2 * stalled >= len(voters)",
@@ -774,7 +774,7 @@ MUTATIONS = (
         "c: leader expected, follower found",
     ),
     Mutation(
-        "a stall of a majority adds patience",
+        "a stall of a majority raises the election timeout",
         replication.Replication,
         "_has_majority_stalled",
         "2 * stalled >= len(voters)",

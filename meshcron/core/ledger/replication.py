@@ -7,7 +7,6 @@ a snapshot.
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable
 
 import msgspec
@@ -25,6 +24,7 @@ from meshcron.core.ledger.election_timeout import (
     lease_for,
 )
 from meshcron.core.ledger.raft_state import RaftState
+from meshcron.core.ledger.second_copy import SecondCopy
 from meshcron.core.timing import next_multiple
 from meshcron.core.turn import Turn
 from meshcron.formats.ledger_messages import Append, Appended, Forgotten, LogHead, TakeOver
@@ -42,8 +42,8 @@ OFFLINE_BEATS = 3
 cleared."""
 
 STALL_BEATS = 2
-"""A follower has stalled after this many of its Append intervals without a response. Shorter stalls can raise the
-election timeout to 2 s, which is less than the time for which runs are ordered ahead."""
+"""A follower has stalled after this many of its Append intervals without a response. In a LAN, shorter stalls can
+raise the election timeout to 2 s, which is less than the time for which runs are ordered ahead."""
 
 LEASE_LOST = "a majority did not respond within the lease"
 """The reason for stepping down when the leader's lease expires."""
@@ -444,60 +444,3 @@ class Replication:
             return self._raft.durable_index
         one = self._progress.get(node_id)
         return one.match_index if one else 0
-
-
-LEARNER_TIMEOUT_US = 50_000
-"""How long a sole voter waits for a learner's copy of an entry. The network and an fsync take a few milliseconds, and
-users do not notice 50 ms on a write."""
-
-MISSES_MAX = 2
-"""After this many consecutive timeouts, the voter stops waiting until a learner has caught up."""
-
-
-class SecondCopy:
-    """Delays the commits of a sole voter briefly, so that a learner (a non-voting replica) has a second copy of each
-    entry."""
-
-    def __init__(self) -> None:
-        self._misses = MISSES_MAX
-        self._waiting: deque[tuple[int, int]] = deque()
-        """(index, deadline): the entries up to the index are durable locally, and wait for a learner until the
-        deadline."""
-        self._done = 0
-        """The entries up to this index no longer wait for a learner."""
-
-    def forget(self) -> None:
-        """Stop waiting for learners until one has caught up with the log."""
-        self._misses = MISSES_MAX
-        self._waiting.clear()
-
-    def next_wakeup(self) -> int | None:
-        """Return when the oldest wait for a learner times out."""
-        return self._waiting[0][1] if self._waiting else None
-
-    def reaches(self, durable: int, learner: int, last: int, now_boot_us: int) -> int:
-        """Return the highest log index that may be committed now.
-
-        An entry must be on this agent's disk. A learner must have it too, unless the wait for a learner has timed out.
-        `durable` is the last index on this agent's disk, `learner` the highest index that an online learner has, and
-        `last` the last index of the log.
-        """
-        if learner >= last:
-            self._misses = 0
-        if self._misses < MISSES_MAX:
-            self._await(durable, learner, now_boot_us)
-        if self._misses >= MISSES_MAX:
-            self.forget()
-            return durable
-        return min(durable, max(learner, self._done))
-
-    def _await(self, durable: int, learner: int, now_boot_us: int) -> None:
-        asked = self._waiting[-1][0] if self._waiting else self._done
-        if durable > max(learner, asked):
-            self._waiting.append((durable, now_boot_us + LEARNER_TIMEOUT_US))
-        while self._waiting and self._waiting[0][0] <= learner:
-            self._waiting.popleft()
-            self._misses = 0
-        while self._waiting and self._waiting[0][1] <= now_boot_us:
-            self._done, _ = self._waiting.popleft()
-            self._misses += 1

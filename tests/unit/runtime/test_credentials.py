@@ -100,7 +100,7 @@ def test_ids_and_keys_are_random() -> None:
 
 
 def test_the_invitation_shows_the_key_to_people_only(tmp_path: Path) -> None:
-    """A log gets the command that creates an invitation instead."""
+    """A terminal gets the key. A log gets the command that creates an invitation."""
     key = ClusterKey(bytes(range(100, 116)) + bytes(range(16)))
     assert invitation(key, tmp_path, to_terminal=True) == f"on another machine: MESHCRON_KEY={key.text} meshcron up"
     told = invitation(key, tmp_path / "a b", to_terminal=False)

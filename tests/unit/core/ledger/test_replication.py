@@ -13,7 +13,8 @@ from meshcron.core.ledger.election_timeout import idle_timeout_for
 from meshcron.core.ledger.follower import Follower
 from meshcron.core.ledger.log import KEPT_ENTRIES
 from meshcron.core.ledger.raft_state import RaftState
-from meshcron.core.ledger.replication import IN_FLIGHT_MAX, LEARNER_TIMEOUT_US, OFFLINE_BEATS, Replication
+from meshcron.core.ledger.replication import IN_FLIGHT_MAX, OFFLINE_BEATS, Replication
+from meshcron.core.ledger.second_copy import LEARNER_TIMEOUT_US
 from meshcron.core.timing import LAN
 from meshcron.core.turn import Turn
 from meshcron.domain import commands

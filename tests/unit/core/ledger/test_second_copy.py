@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from meshcron.core.ledger.replication import LEARNER_TIMEOUT_US, MISSES_MAX, SecondCopy
+from meshcron.core.ledger.second_copy import LEARNER_TIMEOUT_US, MISSES_MAX, SecondCopy
 
 
 def warm() -> SecondCopy:
