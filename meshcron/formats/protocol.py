@@ -27,7 +27,7 @@ from meshcron.formats.rows import Loaded
 FIRST = 1
 """The protocol of a cluster before its first `ProtocolVersion` entry."""
 
-PROTOCOL = 5
+PROTOCOL = 6
 """The highest protocol that this build supports."""
 
 REMEDY = "upgrade meshcron on this machine; nothing was changed here"
@@ -118,6 +118,9 @@ class Change:
     """Machines hold standalone jobs, and report their runs."""
     UNLIMITED_REBOOTS = 5
     """A reboot without a timeout is ordered without one. Older agents would not wait for the machine."""
+
+    HEALTH = 6
+    """The catalog keeps the health record of each job, and the leader commits when a job becomes overdue."""
 
 
 class ProtocolSchema(Struct, frozen=True):
@@ -258,8 +261,8 @@ RECEIVER_FIELDS: dict[str, int] = dict.fromkeys(("format", "headers", "ca", "sea
 TOKEN_FIELDS: dict[str, int] = {"jobs": Change.JOB_TOKENS, "parent": Change.DEVICES}
 """Fields added to a token, each with the protocol that added it. The API uses the same names."""
 
-UNASKED = 5
-"""Protocols 3 to 5 change what the catalog computes from existing entries, such as catch-up runs and notifications."""
+UNASKED = 6
+"""Protocols 3 to 6 change what the catalog computes from existing entries, such as catch-up runs and notifications."""
 
 PROTOCOL_SCHEMA = ProtocolSchema(
     PROTOCOL,
