@@ -16,6 +16,7 @@ from meshcron.core.schedule.schedule import Schedule
 from meshcron.core.tick_rules import Decided, existed_since, overtaken_until, repeated_until
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Job, Trigger
+from meshcron.domain.reasons import MISSED
 from meshcron.formats.entries import Seat, Skip
 from meshcron.text.durations import spaced
 
@@ -27,8 +28,6 @@ CATCH_UP_MOST = 100
 
 COUNT_MOST = 100
 """The maximum number of missed ticks that are counted in a range. Larger ranges are recorded without a count."""
-
-MISSED = "missed: nobody could run it in time"
 
 QuietAt = Callable[[JobState, int], Quiet | None]
 

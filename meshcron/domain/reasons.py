@@ -42,6 +42,7 @@ INTERRUPTED = "interrupted "
 
 OVERLAP = "overlap: the last run is still open"
 OVERLAP_WAITING = "overlap: one run waits already"
+MISSED = "missed: nobody could run it in time"
 NOT_NEEDED = "not needed"
 PARENT_FAILED = "parent failed"
 
@@ -103,7 +104,7 @@ _PREFIXES = {
     MACHINE_RESTARTED: Reason.MACHINE_RESTARTED,
     NO_EXIT_STATUS: Reason.NO_EXIT_STATUS,
     "no agent matches its tags": Reason.NO_MATCHING_AGENT,
-    "missed: nobody could run it in time": Reason.MISSED,
+    MISSED: Reason.MISSED,
     "missed": Reason.MISSED_SUPERSEDED,
     "recovered": Reason.CLUSTER_RECOVERED,
     NO_PING: Reason.NO_PING,

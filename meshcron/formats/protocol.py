@@ -119,6 +119,8 @@ class Change:
     UNLIMITED_REBOOTS = 5
     """A reboot without a timeout is ordered without one. Older agents would not wait for the machine."""
 
+    DELAYED_PARENTS = 6
+    """A parent's result that arrives late starts a child within the child's own deadline. Otherwise it is missed."""
     HEALTH = 6
     """The catalog keeps the health record of each job, and the leader commits when a job becomes overdue."""
 

@@ -6,13 +6,13 @@ from typing import Any
 
 import pytest
 
-from meshcron.core.due_ticks import MISSED
 from meshcron.core.schedule.calendars import calendar_body
 from meshcron.domain import commands
 from meshcron.domain.constants import INDEFINITE_US, SECOND_US
 from meshcron.domain.model import Resource, Status
+from meshcron.domain.notices import NotifyRule
 from meshcron.domain.pauses import Paused
-from meshcron.domain.reasons import OVERLAP
+from meshcron.domain.reasons import MISSED, OVERLAP
 from meshcron.errors import NotFound
 from tests.simulation.scenes import led, put
 from tests.simulation.standalone_scenes import Site, every, is_gapless
@@ -292,17 +292,44 @@ def test_only_current_results_are_retried() -> None:
     assert (site.job(uid).success_count, site.job(uid).error_count) == (1, 2)
 
 
-@pytest.mark.parametrize(("deadline", "children"), [(3600, 1), (10, 0)])
-def test_only_current_results_start_children(deadline: int, children: int) -> None:
+def reported_late(parent_s: int, child_s: int, *, fails: bool = False, **more: Any) -> tuple[Site, int]:
+    """A machine reports two runs, the newer one 20 s late. Returns the job's child. The times are start deadlines."""
     site = Site()
-    uid = site.add(schedule=every(60), start_deadline_us=deadline * SECOND_US)
-    child = put(site.world, "child", "@manually", parent_jobs=("job",), tags={"at": "0"})
+    site.add_receiver()
+    site.fails = lambda host: fails and host is site.worker
+    uid = site.add(schedule=every(60), start_deadline_us=parent_s * SECOND_US, notify=NotifyRule(to=()))
+    more |= {"parent_jobs": ("job",), "tags": {"at": "0"}, "start_deadline_us": child_s * SECOND_US}
+    child = put(site.world, "child", "@manually", **more)
     site.cut_off()
     site.run_to(80, of=60)
-    site.heal()
-    assert (len(site.ticks(uid)), len(site.ticks(child))) == (2, children)
+    site.heal(10)
+    assert len(site.ticks(uid)) == 2
+    return site, child
+
+
+@pytest.mark.parametrize(("parent_s", "child_s"), [(3600, 3600), (10, 3600), (3600, 10)])
+def test_the_newest_result_starts_a_child_within_either_deadline(parent_s: int, child_s: int) -> None:
+    site, child = reported_late(parent_s, child_s)
+    assert ([one.status for one in site.records(child)], site.notices()) == ([Status.SUCCESS], [])
+
+
+def test_a_child_is_missed_if_the_result_arrives_after_its_deadline() -> None:
+    site, child = reported_late(10, 15)
+    assert site.skips(child) == [(f"{MISSED}; job was reported too late; start_deadline is 15 s", 1)]
+    assert (site.ticks(child), site.notices()) == ([], [("missed", "")])
     site.run_to(1, of=60)
-    assert len(site.ticks(child)) == children + 1
+    assert len(site.ticks(child)) == 1
+
+
+def test_a_paused_child_does_not_miss_a_late_result() -> None:
+    site, child = reported_late(10, 15, paused_until=INDEFINITE_US)
+    assert ([one.reason for one in site.records(child)], site.notices()) == (["waiting for the end of a pause"], [])
+
+
+@pytest.mark.parametrize(("when", "record"), [("success", "parent failed: job"), ("failure", ""), ("always", "")])
+def test_children_follow_a_failure_that_is_reported_late(when: str, record: str) -> None:
+    site, child = reported_late(10, 3600, fails=True, when=when)
+    assert ([one.reason for one in site.records(child)], len(site.ticks(child))) == ([record], int(not record))
 
 
 def test_only_current_failures_pause_the_job() -> None:

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from meshcron.domain import commands
 from meshcron.domain.constants import HOUR_US, INDEFINITE_US, MINUTE_US, SECOND_US
+from meshcron.domain.reasons import MISSED
 from meshcron.service.timeline import run_of
 from tests.simulation.condition_scenes import alerts, by_machine, cluster, fail_over, finish, records, start
 from tests.simulation.scenes import ask, changed, led, put, run_now, runs_of
@@ -149,7 +150,10 @@ def test_a_run_is_replaced_only_by_one_that_can_start(condition):
 # Child jobs
 
 
-@pytest.mark.parametrize(("deadline_s", "then"), [(3600, [SUCCESS]), (20, [])])
+TOO_LATE = "skipped", f"{MISSED}; parent was reported too late; start_deadline is 20 s"
+
+
+@pytest.mark.parametrize(("deadline_s", "then"), [(3600, [SUCCESS]), (20, [TOO_LATE])])
 def test_a_child_follows_a_lost_parent_that_turns_out_to_have_succeeded(deadline_s, then):
     world, laptop = cluster(voters=1, workers=("laptop",))
     world.lasts_us = 5 * SECOND_US

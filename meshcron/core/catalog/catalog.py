@@ -55,7 +55,7 @@ class Catalog:
         self._cluster = Cluster(context, self._outcomes, self._pauses)
         self._notifications = Notifications(context)
         self._holders = Holders(context, self._notifications)
-        self._local_runs = LocalRuns(context, self._holders, self._outcomes)
+        self._local_runs = LocalRuns(context, self._holders, self._outcomes, children)
         self.run_counts: dict[int, RunCounts] = {}
 
     def apply(self, committed: Committed) -> tuple[Applied, list[Row]]:

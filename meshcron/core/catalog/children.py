@@ -11,11 +11,12 @@ from meshcron.core.catalog.entry_context import Ended, EntryContext
 from meshcron.core.catalog.revisions import revise
 from meshcron.core.catalog.state.state import JobState
 from meshcron.domain.model import Execution, Job, Status, lowest_count
-from meshcron.domain.reasons import PARENT_FAILED, Reason, reason_of
+from meshcron.domain.reasons import MISSED, PARENT_FAILED, Reason, reason_of
 from meshcron.domain.results import problem_of
 from meshcron.formats.pending import Join, Progress, WaitingRun
 from meshcron.formats.protocol import Change
 from meshcron.formats.rows import ExecutionRow
+from meshcron.text.durations import spaced
 
 
 class Children:
@@ -26,6 +27,8 @@ class Children:
         self._state = context.state
         self._changed: dict[str, Progress] = {}
         """The progress of the runs that the current entry has changed, by run id."""
+        self._ages_us: dict[str, int] = {}
+        """The age of the results that the current entry has reported late, by run id."""
 
     def run_ended(self, state: JobState, final: Execution, cluster_us: int) -> None:
         """Handle an execution that has finished, and is not retried."""
@@ -37,6 +40,13 @@ class Children:
                 self._mark_run_failed(final.run_id)
         elif final.status is not Status.SKIPPED and not self._state.is_open(final.run_id):
             self._trigger_children(state, Progress(uid=state.uid, active_us=cluster_us, last=final, has_failed=failed))
+
+    def reported_late(self, run_id: str, age_us: int, cluster_us: int) -> None:
+        """Handle the newest result of a standalone job, which was just recorded although it is too old for a retry."""
+        ended = next((one for one in reversed(self._context.ended) if one.final.run_id == run_id), None)
+        if ended and ended.is_old and self._state.protocol >= Change.DELAYED_PARENTS and self._children(ended.job):
+            self._ages_us[run_id] = age_us
+            self.run_ended(ended.job, ended.final, cluster_us)
 
     def _is_followed(self, state: JobState, run_id: str) -> bool:
         job, children = state.job, self._children(state)
@@ -100,6 +110,7 @@ class Children:
                 context.drop_pending(progress)
             if job and before.reported != progress.reported == "success":
                 succeeded.append(job)
+        self._ages_us.clear()
         return succeeded
 
     def _note(self, ended: Ended) -> None:
@@ -149,18 +160,21 @@ class Children:
         return [self._state.jobs[uid] for uid in sorted(self._state.children.get(state.job.name, ()))]
 
     def _trigger_children(self, state: JobState, run: Progress) -> None:
-        """After a correction, only the children that need a success start, and only within their start deadline."""
+        """After a correction, only the children that need a success start. A result that was corrected or reported
+        late starts a child only within the child's start deadline."""
         assert run.last is not None
         at_us, now_wall_us = run.last.finished_wall_us, run.active_us + self._state.clock.offset_us
         if self._state.has_one_waiting_model and not at_us:
             at_us = now_wall_us if run.active_us else run.last.scheduled_wall_us
+        age_us = now_wall_us - at_us if run.reported else self._ages_us.get(run.last.run_id, 0)
+        can_miss = self._state.protocol >= Change.DELAYED_PARENTS and state.last_success_wall_us <= at_us
         for child in (one for one in self._children(state) if not one.job.disabled):
             when = child.job.when
-            if run.reported:
-                if when == "success" and now_wall_us <= at_us + child.job.start_deadline_us:
-                    self._trigger_child(child, state.job, run, at_us)
+            if run.reported:  # a run that a later success has superseded is not missed
+                if when == "success" and (can_miss or age_us <= child.job.start_deadline_us):
+                    self._trigger_child(child, state.job, run, at_us, age_us)
             elif when in ("always", "failure" if run.is_failure else "success"):
-                self._trigger_child(child, state.job, run, at_us)
+                self._trigger_child(child, state.job, run, at_us, age_us)
             elif when == "success" and self._state.has_one_waiting_model:
                 self._skip(child, f"{PARENT_FAILED}: {state.job.name}", run.last.run_id, at_us, set())
 
@@ -201,9 +215,9 @@ class Children:
                 self._state.add_open(marked)
                 self._context.rows.append(ExecutionRow(marked))
 
-    def _trigger_child(self, child: JobState, parent: Job, run: Progress, at_us: int) -> None:
+    def _trigger_child(self, child: JobState, parent: Job, run: Progress, at_us: int, age_us: int) -> None:
         """Create a waiting run of a child job. With several parents, each must have finished since the child last
-        started."""
+        started. `age_us` is how late the parent's result has arrived."""
         join, parents = self._state.joins.get(child.uid), set(child.job.parent_jobs)
         done = {*(join.parents if join else ()), parent.name} & parents
         if done != parents:
@@ -213,6 +227,11 @@ class Children:
             self._context.drop_pending(join)
         final = run.last
         assert final is not None
+        is_paused = self._state.paused or child.job.paused_until > at_us  # that stops the deadline
+        if age_us > child.job.start_deadline_us and not is_paused:
+            why = f"{parent.name} was reported too late; start_deadline is {spaced(child.job.start_deadline_us)}"
+            self._skip(child, f"{MISSED}; {why}", final.run_id, at_us, set())
+            return
         node_ids = " ".join(dict.fromkeys(run.node_ids or [final.node_id])) if child.job.on_parent else ""
         run_id = self._run_id(child, final.run_id, "p" if node_ids else "c")
         has_variables = self._state.protocol >= Change.PARENT_VARIABLES

@@ -51,7 +51,7 @@ class Outcomes:
     def results(self, entry: entries.Results, is_old: bool = False) -> object:
         """Record the results of open executions, and late results of lost ones. Unknown executions are ignored.
 
-        Results that are old cause no retry, and start no child job.
+        Results that are old cause no retry. Child jobs follow only the newest (`Children.reported_late`).
         """
         states: dict[int, JobState] = {}
         for move in entry.moves:

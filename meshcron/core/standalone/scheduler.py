@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from functools import cache
 
-from meshcron.core.due_ticks import MISSED, DueTicks, is_late
+from meshcron.core.due_ticks import DueTicks, is_late
 from meshcron.core.runner.runner import STARTS_PER_TURN, Runner
 from meshcron.core.schedule.quiet import Quiet
 from meshcron.core.standalone.backlog import Backlog
@@ -14,7 +14,7 @@ from meshcron.core.tick_rules import Decided
 from meshcron.core.turn import Turn
 from meshcron.domain.constants import INDEFINITE_US
 from meshcron.domain.model import execution_id, local_run_id
-from meshcron.domain.reasons import OVERLAP
+from meshcron.domain.reasons import MISSED, OVERLAP
 from meshcron.formats.entries import Skip
 from meshcron.formats.messages import Definition, Order, Report
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from meshcron.core.catalog.children import Children
 from meshcron.core.catalog.entry_context import EntryContext
 from meshcron.core.catalog.outcomes import Outcomes
 from meshcron.core.catalog.standalone.holders import Holders
@@ -25,11 +26,12 @@ covers an election."""
 class LocalRuns:
     """Applies the entry `LocalRuns`."""
 
-    def __init__(self, context: EntryContext, holders: Holders, outcomes: Outcomes) -> None:
+    def __init__(self, context: EntryContext, holders: Holders, outcomes: Outcomes, children: Children) -> None:
         self._context = context
         self._state = context.state
         self._holders = holders
         self._outcomes = outcomes
+        self._children = children
 
     def apply(self, entry: entries.LocalRuns) -> object:
         member = self._state.member_of(entry.sender)
@@ -52,7 +54,11 @@ class LocalRuns:
             holder = self._skipped(job, holder, report, min(0, unknown.skipped))
         elif report.kind in ("started", "ended"):
             holder = replace(holder, skip=None)
-            self._run(job, holder, report, entry.cluster_us, is_old=_is_old(job, report, some, entry))
+            is_old = _is_old(job, report, some, entry)
+            self._run(job, holder, report, entry.cluster_us, is_old=is_old)
+            if is_old and report.number >= some.newest_result:
+                run_id = local_run_id(holder.uid, holder.node_id, report.run)
+                self._children.reported_late(run_id, _age_us(report, entry), entry.cluster_us)
         cursor_us = min(report.cursor_wall_us, wall_us + REPEAT_US)  # the machine's clock may be years ahead
         holder = replace(
             holder,
@@ -139,10 +145,15 @@ class LocalRuns:
         self._outcomes.results(entries.Results(cluster_us, items))
 
 
+def _age_us(report: Report, entry: entries.LocalRuns) -> int:
+    """Return the age of a result, by its machine's own clock."""
+    ending = report.result.ending if report.result else None
+    return entry.machine_wall_us - (ending.finished_wall_us if ending else report.tick_wall_us)
+
+
 def _is_old(job: JobState | None, report: Report, some: JobReports, entry: entries.LocalRuns) -> bool:
-    """Whether a result is too old to cause a retry or to start child jobs. Its age is by the machine's own clock."""
+    """Whether a result is too old to cause a retry. Of such results, child jobs follow only the newest."""
     if job is None or report.result is None:
         return False
-    ending = report.result.ending
-    age_us = entry.machine_wall_us - (ending.finished_wall_us if ending else report.tick_wall_us)
+    age_us = _age_us(report, entry)
     return age_us > job.job.start_deadline_us or (age_us > CURRENT_US and report.number < some.newest_result)
