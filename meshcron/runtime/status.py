@@ -26,7 +26,7 @@ from meshcron.domain.commands import RunCounts
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.diagnosis import TRY_DOCTOR, AgentWarning, EtcdHealth, Subject, tcp_ports
 from meshcron.domain.model import Condition, Execution, Instant, Status, effective_tags
-from meshcron.domain.notices import Delivery, is_sometimes_offline
+from meshcron.domain.notices import Delivery
 from meshcron.domain.standalone import LocalJob
 from meshcron.formats.ledger_messages import generation_number
 from meshcron.formats.messages import Endpoint, MemberInfo, Profile
@@ -403,7 +403,7 @@ class AgentStatus:
         names = ", ".join(sorted(one.name for one in missing))
         silent_us = min(agent.ring.silent_us(one.node_id, now.boot_us) for one in missing)
         remedy = "meshcron recover" if agent.is_replica else "meshcron recover on a replica"
-        away = "that is normal while this machine is away; " if is_sometimes_offline(agent.known.facts) else ""
+        away = "that is normal while this machine is away; " if agent.known.is_away(now) else ""
         return (
             f"no majority of the voters: no contact with {names} for {silent_us // SECOND_US} s; {away}if they are "
             f"permanently gone: {remedy}"

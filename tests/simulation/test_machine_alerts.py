@@ -35,7 +35,7 @@ def watched(size: int = 3, *, laptops: tuple[int, ...] = (), workers: tuple[int,
         host.facts = {SOMETIMES_OFFLINE: "true"} if at in laptops else {}
     for host in world.hosts:
         host.start()
-    voters_are(world, next(count for count in (5, 3, 1) if count <= size - len(workers) - len(laptops)))
+    voters_are(world, next(count for count in (5, 3, 1) if count <= max(1, size - len(workers) - len(laptops))))
     world.run_for(1)
     add_receiver(world, "ops", OPS)
     world.run_for(2)
@@ -259,9 +259,44 @@ def test_only_the_highest_ranked_survivor_sends() -> None:
     assert alerts(world) == []
 
 
-def test_workers_and_laptops_never_send() -> None:
-    world = watched(4, laptops=(0,), workers=(3,))
-    power_off(*world.hosts[1:3])
+def test_a_worker_never_sends() -> None:
+    world = watched(2, workers=(1,))
+    power_off(world.hosts[0])
+    assert alerts(world, 3 * DOWN_AFTER_S) == []
+
+
+@pytest.mark.parametrize("workers", [(), (2,)])
+def test_one_alert_when_the_server_fails_while_two_other_machines_are_on(workers: tuple[int, ...]) -> None:
+    """Both have `sometimes_offline`, or one is a worker. Neither calls the outage normal."""
+    world = watched(3, laptops=(1,) if workers else (1, 2), workers=workers)
+    server, nas, _ = world.hosts
+    power_off(server)
+    assert alerts(world, DOWN_AFTER_S - 1) == []
+    assert alerts(world, 4 * DOWN_AFTER_S) == [f"no_quorum {nas.name}"]
+    assert "no contact with host0 for 59 s; if they are permanently gone" in status_of(nas).why_not_ready()
+    power_on(server)
+    assert alerts(world) == [f"machine_up {server.name}"]
+    at_end(world)
+
+
+def test_the_time_that_a_laptop_was_away_does_not_count() -> None:
+    """It returns while the server restarts, and hears the NAS first."""
+    world = watched(3, laptops=(1, 2))
+    server, laptop, nas = world.hosts
+    world.split([laptop], [server, nas])
+    assert alerts(world, 3 * DOWN_AFTER_S) == []
+    assert "that is normal while this machine is away" in status_of(laptop).why_not_ready()
+    power_off(server)
+    world.run_for(3)
+    world.heal()
+    world.run_for(6)
+    power_on(server)
+    assert alerts(world) == []
+
+
+def test_no_alert_if_the_only_voter_is_asleep() -> None:
+    world = watched(3, laptops=(0, 1), workers=(2,))
+    power_off(led(world))
     assert alerts(world, 3 * DOWN_AFTER_S) == []
 
 

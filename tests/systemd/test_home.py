@@ -21,6 +21,8 @@ LONG_BACKUP = "until rm /run/finish 2>/dev/null; do sleep 0.2; done"
 
 IDLE_AFTER_S = 5
 
+DOWN_AFTER_S = 20
+
 JOURNEY_S = 180
 """How long the laptop is cut off."""
 
@@ -196,6 +198,31 @@ def two_backups_at_night(home):
         assert select.select([card], [], [], 0)[0] == []
     [idle_us] = map(int, (nas.disk / "root/idle").read_text().split())
     assert idle_us - finished_us >= IDLE_AFTER_S * SECOND_US
+
+
+def test_the_server_loses_power(home):
+    """The NAS and the laptop hear each other, so one of them sends an alert, and neither calls the outage normal."""
+    home.boot_new("server", "nas", "laptop")
+    home.install(sometimes_offline=("nas", "laptop"))
+    sleepers = [home.machines["nas"], home.machines["laptop"]]
+    for machine in sleepers:
+        machine.run(f"meshcron config set down_after {DOWN_AFTER_S}s && systemctl restart meshcron")
+    wait_until(lambda: home.members(voter=True) == {"server"}, "only the server votes")
+    for machine in sleepers:
+        wait_until(lambda one=machine: one.attempt("meshcron notify ls | grep -w me").returncode == 0, "the receiver")
+
+    home.machines["server"].power_off()
+    wait_until(home.notices, "the alert")
+    time.sleep(2 * DOWN_AFTER_S)  # the other machine's turn to send passes
+    assert [(one["occasion"], one["offline"]) for one in home.notices()] == [("no_quorum", ["server"])]
+    for machine in sleepers:
+        status = machine.attempt("meshcron status 2>&1").stdout
+        assert "no contact with server" in status
+        assert "normal" not in status
+
+    home.machines["server"].boot()
+    wait_until(lambda: len(home.notices()) > 1, "the end of the outage")
+    assert [(one["occasion"], one["agent"]) for one in home.notices()[1:]] == [("machine_up", "server")]
 
 
 def test_a_pi_as_a_cluster_of_one(home):

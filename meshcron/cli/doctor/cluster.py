@@ -19,6 +19,10 @@ from meshcron.text.clocks import wrong_clock
 
 NTP_REMEDY = 'enable time synchronization on {}, for example with "timedatectl set-ntp true"'
 
+OUTSIDE_CHECK = (
+    "meshcron notify add check https://hc-ping.com/UUID --only-named, and give a frequent job --notify check"
+)
+
 
 def check_clocks(report: Diagnosis) -> Iterator[Finding]:
     """Compare the clocks of all machines that send heartbeats to the agent."""
@@ -151,6 +155,10 @@ def check_receivers(report: Diagnosis, client: Client) -> Iterator[Finding]:
     if not receivers:
         message = "there is no receiver, so nobody is notified of failures"
         yield Finding("receivers", "warning", message, "meshcron notify add NAME ADDRESS")
+    voters = [one.name for one in report.machines if (one.can_vote if report.ledger == "etcd" else one.voter)]
+    if receivers and not failing and len(voters) == 1 and not any(one.get("kind") == "ping" for one in receivers):
+        message = f"if {voters[0]} fails while no other machine is online, only an outside check can notify you"
+        yield Finding("receivers", "ok", message, OUTSIDE_CHECK)
     for one in receivers:
         last, test = one["last"], f"meshcron notify test {shlex.quote(one['name'])}"
         if not last:

@@ -14,12 +14,13 @@ from meshcron.core.catalog.notify.machines import active_jobs, with_jobs
 from meshcron.core.catalog.state.notice_queues import RETRY_MAX_US, RETRY_US
 from meshcron.core.effects import Deliver
 from meshcron.core.leader.leadership import Leadership
+from meshcron.core.settings import Settings
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Instant
 from meshcron.domain.notices import NAMES_MAX, Message, Notice, Outage, SendResult, is_sometimes_offline
-from meshcron.formats.messages import Heartbeat
+from meshcron.formats.messages import Heartbeat, MemberInfo, Profile
 
 PAUSE_US = 5 * SECOND_US
 """A longer gap between two checks means that this agent was suspended. The leaderless time is then measured again."""
@@ -37,6 +38,11 @@ class OutageDelivery(Struct):
     tries: int = 0
     due_boot_us: int | None = 0
     """When the next attempt is due; None = an attempt is in progress, or the receiver has rejected the message."""
+
+
+def _rank(sender: Profile | Settings) -> tuple[bool, int, str]:
+    """The replica with the highest rank sends first."""
+    return not is_sometimes_offline(sender.facts), sender.priority, sender.node_id
 
 
 class NoQuorum:
@@ -62,14 +68,13 @@ class NoQuorum:
         self._checked_boot_us = now_us
         is_led = self._leadership.led_boot_us >= checked_us
         peers = [] if is_led else self._peers(turn.now)
-        if is_led or now_us - checked_us > PAUSE_US or is_refused or any(beat.leader for beat in peers):
+        is_resumed = now_us - checked_us > PAUSE_US
+        if is_led or is_resumed or is_refused or any(beat.leader for beat in peers) or self._is_expected(turn.now):
             self._since_boot_us = now_us
             self._sending.clear()
         elif self._may_send():
             # A replica of lower rank sends later, as a fallback in case the others cannot reach a receiver.
-            own = self._settings.priority, self._settings.node_id
-            senders = (beat.profile for beat in peers if not is_sometimes_offline(beat.profile.facts))
-            place = sum((one.priority, one.node_id) > own for one in senders)
+            place = sum(_rank(beat.profile) > _rank(self._settings) for beat in peers)
             if now_us - self._since_boot_us >= (1 + place) * self._settings.down_after_us:
                 self._send(turn)
 
@@ -78,9 +83,21 @@ class NoQuorum:
         heard = (one for one in sorted(self._known.log_holders()) if self._ring.is_heard(one, now.boot_us))
         return [beat for one in heard if (beat := self._ring.beat_of(one))]
 
+    def _is_expected(self, now: Instant) -> bool:
+        """Whether this machine has `sometimes_offline`, and either is away or can have no leader that is always on."""
+        if not is_sometimes_offline(self._settings.facts):
+            return False
+        candidates = (one for one in self._known.roster() if one.can_vote and one.node_id != self._settings.node_id)
+        return self._known.is_away(now) or all(map(self._is_sometimes_offline, candidates))
+
+    def _is_sometimes_offline(self, member: MemberInfo) -> bool:
+        beat = self._ring.beat_of(member.node_id)
+        known = beat.profile if beat else self._state.described.get(member.number)
+        return known is not None and is_sometimes_offline(known.facts)
+
     def _may_send(self) -> bool:
         member = self._known.member(self._settings.node_id)
-        if member is None or member.leaving or is_sometimes_offline(self._settings.facts):
+        if member is None or member.leaving:
             return False
         return self._settings.can_vote and self._known.is_replica
 

@@ -16,6 +16,7 @@ from meshcron.core.members.roster_changes import changed
 from meshcron.core.settings import Settings
 from meshcron.core.turn import Turn
 from meshcron.domain.model import Instant, LedgerKind, effective_tags
+from meshcron.domain.notices import is_sometimes_offline
 from meshcron.formats.ledger_messages import Fence
 from meshcron.formats.messages import ADDRESSES_MAX, Endpoint, MemberInfo, Profile, RosterChange, RosterNews
 
@@ -195,6 +196,11 @@ class KnownMembers:
     def is_heard(self, node_id: str, now: Instant) -> bool:
         """Whether a member's heartbeats are arriving on time. Always true for this agent itself."""
         return node_id == self._settings.node_id or self._ring.is_heard(node_id, now.boot_us)
+
+    def is_away(self, now: Instant) -> bool:
+        """Whether this machine has `sometimes_offline` and hears no other member, like a laptop on a journey."""
+        others = (one.node_id for one in self.roster() if one.node_id != self._settings.node_id)
+        return is_sometimes_offline(self.facts) and not any(self.is_heard(one, now) for one in others)
 
     def is_in_touch(self, node_id: str, now: Instant) -> bool:
         """Whether a member is considered reachable, so that no join request to it is needed.

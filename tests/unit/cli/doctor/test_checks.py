@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -197,6 +198,22 @@ def test_an_unused_receiver_gets_no_advice_that_leaves_the_finding(doctor):
     status, message, remedy = doctor(ALONE, [{"name": "me", "last": None}])[1]["receivers"]
     assert (status, remedy) == ("not_checked", "")
     assert "tests do not count" in message
+
+
+@pytest.mark.parametrize(
+    ("report", "kind", "is_recommended"),
+    [
+        (ALONE, "webhook", True),
+        (with_peer(voter=False), "mail", True),
+        (ALONE, "ping", False),
+        (replace(ALONE, machines=(OWN, OWN, OWN)), "webhook", False),
+    ],
+)
+def test_one_voter_needs_an_outside_check(report, kind, is_recommended):
+    client = SimpleNamespace(get=lambda *_, **__: [{"name": "me", "kind": kind, "last": {"error": ""}}])
+    advice = [(one.status, one.message) for one in cluster.check_receivers(report, client) if one.remedy]
+    message = "if one fails while no other machine is online, only an outside check can notify you"
+    assert advice == [("ok", message)] * is_recommended
 
 
 def test_the_warning_of_a_receiver_is_a_finding(doctor):
