@@ -94,11 +94,22 @@ R_AF03D821 = Release(
     needs_namespace=True,
 )
 
-RELEASES = (R_480D0A9, R_8034C91, R_AF03D821)
+R_4B78B09E = Release(
+    commit="4b78b09e",
+    protocol=5,
+    catalog_modules=R_AF03D821.catalog_modules,
+    restart_at="2026-12-29T07:51:25Z",
+    needs_namespace=True,
+)
+"""Version 0.2.0."""
+
+RELEASES = (R_480D0A9, R_8034C91, R_AF03D821, R_4B78B09E)
+
+LAST_RELEASE = RELEASES[-1]
 
 last_release_in_ci = pytest.mark.parametrize(
     "release",
-    [*(pytest.param(one, marks=pytest.mark.named) for one in RELEASES[:-1]), RELEASES[-1]],
+    [*(pytest.param(one, marks=pytest.mark.named) for one in RELEASES[:-1]), LAST_RELEASE],
     indirect=True,
     ids=str,
 )

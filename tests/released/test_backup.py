@@ -10,7 +10,7 @@ import pytest
 from tests.etcd import Etcd
 from tests.integration.agent.real_agent import RealAgent, meshcron
 from tests.integration.mesh.real_cluster import RealCluster
-from tests.released.releases import R_480D0A9, R_8034C91, R_AF03D821, OldAgent, Release
+from tests.released.releases import R_4B78B09E, R_480D0A9, R_8034C91, R_AF03D821, OldAgent, Release
 from tests.released.upgraded import known_part, upgraded
 from tests.unit.api.api_client import Client
 
@@ -49,17 +49,20 @@ def restore_format_1(tmp_path: Path, **variables: str) -> None:
         agent.kill()
 
 
-def test_the_backup_of_af03d821(tmp_path: Path) -> None:
-    """Jobs, resources and tokens are as in the release, and a secret from before the key rotation still decrypts."""
-    with upgraded(R_AF03D821, tmp_path, from_backup=True) as agent:
+@pytest.mark.parametrize("release", [R_AF03D821, R_4B78B09E], indirect=True, ids=str)
+def test_the_backup_of_a_release(release: Release, tmp_path: Path) -> None:
+    """Jobs, resources and tokens are as in the release, and the secrets still decrypt, also after a key rotation."""
+    with upgraded(release, tmp_path, from_backup=True) as agent:
         assert agent.call("GET", "/v1/export") == json.loads((tmp_path / "jobs.json").read_bytes())
-        recorded = {name: R_AF03D821.responses[name] for name in ("calendars", "notify", "pause", "secrets")}
+        recorded = {name: release.responses[name] for name in ("calendars", "notify", "pause", "secrets")}
         assert known_part({name: agent.call("GET", f"/v1/{name}") for name in recorded}, recorded) == recorded
-        assert [agent.client_with(f"{name}.token")("GET", "/v1/jobs").status for name in ("reader", "revoked")] == [
-            200,
-            401,
-        ]
-        [before] = [one for one in R_AF03D821.responses["executions"] if one["job_name"] == "secret"]
+        assert agent.client_with("reader.token")("GET", "/v1/jobs").status == 200
+        if release == R_AF03D821:
+            assert agent.client_with("revoked.token")("GET", "/v1/jobs").status == 401
+        else:
+            assert {job["name"] for job in agent.call("GET", "/v1/standalone")} == {"snapshot", "held", "prune"}
+            agent.call("POST", "/v1/unpause", {"tag": "meshcron.host=one"})
+        [before] = [one for one in release.responses["executions"] if one["job_name"] == "secret"]
         agent.call("POST", "/v1/jobs/secret/run?wait=20")
         after = agent.executions("secret")[-1]
         assert (after["id"] != before["id"], after["output"]) == (True, before["output"])

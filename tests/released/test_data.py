@@ -2,20 +2,28 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
+import ssl
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
 import pytest
 
+from meshcron.formats.protocol import UNASKED
 from tests.integration.agent.real_agent import wait_for
-from tests.released.releases import R_8034C91, R_AF03D821, Release
-from tests.released.upgraded import UpgradedAgent, known_part, upgraded
+from tests.netns.network import enter
+from tests.released.releases import R_4B78B09E, R_8034C91, R_AF03D821, RELEASES, Release
+from tests.released.sample import FLAGS, served_certificate
+from tests.released.upgraded import UpgradedAgent, known_part, stopped_agents, upgraded
 
 only_8034c91 = pytest.mark.parametrize("release", [R_8034C91], indirect=True, ids=str)
 only_af03d821 = pytest.mark.parametrize("release", [R_AF03D821], indirect=True, ids=str)
-since_8034c91 = pytest.mark.parametrize("release", [R_8034C91, R_AF03D821], indirect=True, ids=str)
+only_4b78b09e = pytest.mark.parametrize("release", [R_4B78B09E], indirect=True, ids=str)
+since_8034c91 = pytest.mark.parametrize("release", RELEASES[1:], indirect=True, ids=str)
 
 
 @pytest.fixture(scope="module")
@@ -38,6 +46,10 @@ def test_jobs_keep_their_settings(agent: UpgradedAgent, release: Release) -> Non
 
 
 def test_executions_keep_their_records_and_outputs(agent: UpgradedAgent, release: Release) -> None:
+    assert_history_is_kept(agent, release)
+
+
+def assert_history_is_kept(agent: UpgradedAgent, release: Release) -> None:
     """Times, exit codes, reasons and complete outputs are unchanged."""
     recorded = release.responses["executions"]
     found = [
@@ -58,6 +70,25 @@ def test_tokens_are_kept(agent: UpgradedAgent, release: Release) -> None:
     assert response.status == 200, response
     recorded = release.responses["tokens"]
     assert known_part([token for token in response.json if not token["node_id"]], recorded) == recorded
+
+
+@pytest.mark.slow
+def test_the_cluster_reaches_the_newest_protocol(release: Release, tmp_path: Path) -> None:
+    """No request asks for it. The worker of 4b78b09e is upgraded too. That of af03d821 is gone, and is removed."""
+    flags = FLAGS if release == R_4B78B09E else {"data": []}
+    with stopped_agents(release, tmp_path, *flags) as agents:
+        for one, own in zip(agents, flags.values(), strict=True):
+            one.module = "tests.soon_raised"
+            one.start(*own)
+        voter = agents[0]
+        wait_for(lambda: voter.client("GET", "/ready").status == 200, "a ready voter")
+        if release == R_AF03D821:
+            assert voter.client("DELETE", "/v1/members/two").status == 202
+        wait_for(lambda: voter.call("GET", "/v1/")["mesh"]["protocol"] == UNASKED, "the newest protocol", 60)
+
+        assert_history_is_kept(voter, release)
+        assert known_part(voter.call("GET", "/v1/jobs"), release.responses["jobs"]) == release.responses["jobs"]
+        assert [one.name for one in tmp_path.glob("*/set-aside*")] == []
 
 
 @only_8034c91
@@ -83,7 +114,7 @@ def test_resources_are_kept(agent: UpgradedAgent, release: Release, resource: st
 def test_the_export_is_unchanged(agent: UpgradedAgent, release: Release) -> None:
     """Job files in version control show no difference after the upgrade, and jobs keep their source."""
     assert agent.call("GET", "/v1/export") == json.loads((agent.unpacked / "jobs.json").read_bytes())
-    applied = ["applied", "applied-too"] if release == R_8034C91 else ["applied"]
+    applied = {R_8034C91: ["applied", "applied-too"], R_AF03D821: ["applied"]}.get(release, [])
     assert [job["name"] for job in agent.call("GET", "/v1/export?source=git")] == applied
 
 
@@ -111,6 +142,8 @@ def test_secrets_still_decrypt(release: Release, tmp_path_factory: pytest.TempPa
     """The job `secret` prints the SHA-256 of both secrets. A new run prints the same as the run of the release."""
     [recorded] = [one for one in release.responses["executions"] if one["job_name"] == "secret"]
     with upgraded(release, tmp_path_factory.mktemp("secrets")) as agent:  # a run would change the shared audit log
+        if release == R_4B78B09E:
+            agent.call("POST", "/v1/unpause", {"tag": "meshcron.host=one"})
         agent.call("POST", "/v1/jobs/secret/run")
 
         def succeeded() -> list[dict[str, Any]]:
@@ -176,3 +209,55 @@ def test_waiting_runs_monitors_and_job_tokens_continue(
         (cwd / "ready.example").write_text("yes")
         agent.call("PATCH", "/v1/jobs/guarded", {"cwd": str(cwd)})
         wait_for(lambda: statuses("guarded") == ["success"], "the run whose check passes now", 90)
+
+
+@only_4b78b09e
+def test_the_runs_of_4b78b09e_still_wait(agent: UpgradedAgent) -> None:
+    """They wait for a machine, a check and a container."""
+    history = json.loads((agent.unpacked / "history.json").read_bytes())
+    recorded = [one for one in history if one["job_name"] in {"copy", "guarded", "dump"}]
+    assert [one["status"] for one in recorded] == ["waiting"] * 3
+    assert known_part([agent.executions(one["job_name"])[0] for one in recorded], recorded) == recorded
+
+
+@only_4b78b09e
+def test_devices_and_the_operator_keep_their_permissions(agent: UpgradedAgent) -> None:
+    """The revoked device stays signed out. Only the operator gets as far as the lookup of a job to run."""
+    browser = agent.client
+    browser.token = None
+    cookies = [(agent.unpacked / f"{name}.cookie").read_text().strip() for name in ("device", "revoked")]
+    assert [browser("GET", "/ui/jobs", headers={"Cookie": cookie}).status for cookie in cookies] == [200, 302]
+    requests = [("family", "nowhere"), ("reader", "nowhere"), ("ci", "secret")]
+    responses = [agent.client_with(f"{token}.token")("POST", f"/v1/jobs/{job}/run") for token, job in requests]
+    assert [response.status for response in responses] == [404, 403, 403]
+
+
+@pytest.mark.slow
+def test_the_worker_of_4b78b09e_delivers_its_results(tmp_path: Path) -> None:
+    """It was cut off, and has four unreported runs. It continues alone, with its secrets and both kinds of pause.
+
+    The voter keeps its certificate, and starts the run that waited for the lock of `slow`.
+    """
+    with stopped_agents(R_4B78B09E, tmp_path, *FLAGS) as (voter, worker):
+        worker.start(*FLAGS["worker"], "--when-idle", "true")
+        recorded = json.loads((tmp_path / "local.json").read_bytes())[:2]
+        assert known_part(worker.call("GET", "/v1/local/jobs")[:2], recorded) == recorded
+        wait_for(lambda: worker.call("GET", "/v1/local/jobs")[2]["last_run"]["scheduled_at"] > R_4B78B09E.restart_at)
+
+        voter.start(*FLAGS["data"])
+        wait_for(lambda: voter.client("GET", "/ready").status == 200, "a ready voter")
+
+        def succeeded() -> list[dict[str, Any]]:
+            return [one for one in voter.executions("snapshot") if one["success"]]
+
+        wait_for(lambda: any(one["scheduled_at"] > R_4B78B09E.restart_at for one in succeeded()), "the reports")
+        ticks = [one["scheduled_at"] for one in succeeded()]
+        assert [ticks.count(tick) for tick in json.loads((tmp_path / "unreported.json").read_bytes())] == [1] * 4
+        [before] = [one for one in R_4B78B09E.responses["executions"] if one["job_name"] == "snapshot"]
+        assert {(one["node_name"], one["output"]) for one in succeeded()} == {("two", before["output"])}
+
+        with ThreadPoolExecutor(1, initializer=enter, initargs=(voter.namespace,)) as in_namespace:
+            certificate = ssl.PEM_cert_to_DER_cert(in_namespace.submit(served_certificate).result())
+        fingerprint = hashlib.sha256(certificate).digest().hex(":").upper()
+        assert fingerprint == (tmp_path / "share.fingerprint").read_text().strip()
+        wait_for(lambda: [one["output"] for one in voter.executions("queued")] == ["after slow\n"], "the lock", 60)

@@ -1,4 +1,4 @@
-"""Voters of af03d821 and of the current build, all with the real timers, go through 20 fail-overs."""
+"""Voters of the last release and of the current build, all with the real timers, go through 20 fail-overs."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ import pytest
 
 from tests.integration.agent.real_agent import wait_for
 from tests.integration.mesh.real_cluster import FORM_SECONDS, RealCluster, Watch, until_another_leads
-from tests.released.releases import R_AF03D821, OldAgent
+from tests.released.releases import LAST_RELEASE, OldAgent
 
-pytestmark = [pytest.mark.named, pytest.mark.parametrize("release", [R_AF03D821], indirect=True, ids=str)]
+pytestmark = [pytest.mark.named, pytest.mark.parametrize("release", [LAST_RELEASE], indirect=True, ids=str)]
 
 KILL, STOP = "kill -9", "SIGSTOP"
 FAULTS = (STOP, KILL, KILL, KILL, STOP, KILL, KILL, STOP, KILL, KILL)

@@ -52,9 +52,9 @@ def test_nothing_is_gone() -> None:
 
 @pytest.mark.slow
 def test_what_is_gone_is_named(tmp_path: Path) -> None:
-    """The check reports an option, a route, a field, a metric, a label and a parameter that no build has."""
+    """The check reports a command, an option, a route, a field, a metric, a label and a parameter that are gone."""
     record = {
-        "commands": {"ls": ["--nowhere"]},
+        "commands": {"ls": ["--nowhere"], "nowhere": [], "token nowhere": ["--json"]},
         "routes": {"/v1/jobs": ["GET", "DELETE"]},
         "fields": {"status": [".nowhere"]},
         "metrics": ["meshcron_nowhere", "meshcron_jobs{nowhere}"],
@@ -67,6 +67,8 @@ def test_what_is_gone_is_named(tmp_path: Path) -> None:
     assert done.stdout.splitlines() == [
         "OpenAPI, GET /v1/jobs: nowhere",
         "command: meshcron ls --nowhere",
+        "command: meshcron nowhere --help",
+        "command: meshcron token nowhere --json",
         "field of status: .nowhere",
         "metric: meshcron_jobs{nowhere}",
         "metric: meshcron_nowhere",

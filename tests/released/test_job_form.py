@@ -5,15 +5,18 @@ from __future__ import annotations
 from pathlib import Path
 from urllib.parse import urlencode
 
-from tests.released.releases import R_AF03D821
+import pytest
+
+from tests.released.releases import R_4B78B09E, R_AF03D821, Release
 from tests.released.upgraded import upgraded
 from tests.unit.web.job_form import fields
 
 
-def test_saving_an_unchanged_form_changes_no_field(tmp_path: Path) -> None:
-    with upgraded(R_AF03D821, tmp_path) as agent:
+@pytest.mark.parametrize("release", [R_AF03D821, R_4B78B09E], indirect=True, ids=str)
+def test_saving_an_unchanged_form_changes_no_field(release: Release, tmp_path: Path) -> None:
+    with upgraded(release, tmp_path) as agent:
         client, before = agent.client, agent.call("GET", "/v1/export")
-        assert [job["name"] for job in before] == [job["name"] for job in R_AF03D821.responses["jobs"]]
+        assert [job["name"] for job in before] == [job["name"] for job in release.responses["jobs"]]
         headers = {"Content-Type": "application/x-www-form-urlencoded", "Origin": f"http://127.0.0.1:{client.port}"}
         for job in before:
             path = f"/ui/jobs/{job['name']}/edit"

@@ -1,4 +1,4 @@
-"""A home of af03d821 is upgraded machine by machine, while two jobs run every second."""
+"""A home of a release is upgraded machine by machine, while two jobs run every second."""
 
 from __future__ import annotations
 
@@ -11,16 +11,19 @@ import pytest
 from meshcron.formats.protocol import UNASKED
 from tests.integration.agent.real_agent import wait_for
 from tests.integration.mesh.real_cluster import FORM_SECONDS, MeshAgent, RealCluster, Watch
-from tests.released.releases import R_AF03D821, OldAgent
+from tests.released.releases import LAST_RELEASE, R_AF03D821, OldAgent, Release
 
-pytestmark = [pytest.mark.named, pytest.mark.parametrize("release", [R_AF03D821], indirect=True, ids=str)]
+pytestmark = [pytest.mark.named, pytest.mark.parametrize("release", [R_AF03D821, LAST_RELEASE], indirect=True, ids=str)]
 
 SLEEPERS = ("nas", "laptop")
 
 
 @pytest.fixture
-def home(tmp_path: Path, old_build: dict[str, str]) -> Iterator[RealCluster]:
-    """Three voters of the release. The NAS leads, although it has `sometimes_offline`, like the laptop."""
+def home(tmp_path: Path, release: Release, old_build: dict[str, str]) -> Iterator[RealCluster]:
+    """Three agents of the release. The NAS founds the cluster, although it has `sometimes_offline`, like the laptop.
+
+    In af03d821 all three vote. In later releases only the server does.
+    """
     with closing(RealCluster(tmp_path / "home", ["server", *SLEEPERS])) as real:
         real.agents = [
             OldAgent(one.folder, real.key_file, old_build, *["--sometimes-offline"] * (one.name in SLEEPERS))
@@ -28,7 +31,7 @@ def home(tmp_path: Path, old_build: dict[str, str]) -> Iterator[RealCluster]:
         ]
         real["nas"].start()
         wait_for(lambda: real["nas"].leader_name, "a cluster", FORM_SECONDS)
-        real.heal(3, FORM_SECONDS)
+        real.heal(3 if release == R_AF03D821 else 1, FORM_SECONDS)
         real.leader.add("private", umask="027")  # raises the protocol to that of the release
         yield real
 
@@ -52,12 +55,14 @@ def voters(agent: MeshAgent) -> list[str]:
 
 
 @pytest.mark.parametrize("order", [("server", "laptop", "nas"), ("nas", "laptop", "server")], ids="-".join)
-def test_48_no_run_is_lost_and_the_votes_move_to_the_server(home: RealCluster, order: tuple[str, ...]) -> None:
+def test_48_no_run_is_lost_and_the_votes_move_to_the_server(
+    home: RealCluster, release: Release, order: tuple[str, ...]
+) -> None:
     """The job on one machine runs at every tick. The job on all machines skips only a machine that is restarting.
     Afterwards the server is the only voter, and runs jobs while the other two are off."""
     watch, server = Watch(home, "upgrade"), "server"
     watch.begin()
-    assert home.leader.mesh["protocol"] == R_AF03D821.protocol
+    assert home.leader.mesh["protocol"] == release.protocol
     for name in order:
         upgrade(home, watch, name)
     wait_for(lambda: all(voters(one) == [server] for one in home.agents), "the votes on the server", FORM_SECONDS)

@@ -22,7 +22,7 @@ from meshcron.formats import entries
 from meshcron.formats.entries import Entry
 from meshcron.formats.protocol import JOB_FIELDS, PROTOCOL_SCHEMA
 from tests.integration.agent.real_agent import environment
-from tests.released.releases import R_AF03D821, Release
+from tests.released.releases import R_4B78B09E, R_AF03D821, Release
 from tests.simulation.combinations import log_at_protocol
 from tests.unit.core.book import Book
 from tests.unit.core.random_log import RandomLog
@@ -115,7 +115,7 @@ def test_each_entry_produces_the_same_rows(release: Release, old_build: dict[str
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("release", [R_AF03D821], indirect=True, ids=str)
+@pytest.mark.parametrize("release", [R_AF03D821, R_4B78B09E], indirect=True, ids=str)
 def test_a_leader_s_decisions_about_waiting_runs_produce_the_same_rows(release, old_build):
     """The logs are those of simulated clusters whose jobs combine conditions, rollouts, locks and parents."""
     compare([SimulatedLog(seed, release.protocol) for seed in range(SIMULATED_LOGS)], release, old_build)
