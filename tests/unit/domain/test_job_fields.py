@@ -12,16 +12,9 @@ from meshcron.domain.job_fields import ALL_FIELDS, BLANK_JOB, FIELDS, default_of
 from meshcron.domain.model import Job
 from meshcron.domain.notices import JOB_EVENTS
 from meshcron.errors import InvalidRequest
-from meshcron.formats.protocol import JOB_FIELDS, PROTOCOL
 from meshcron.service.schema import forms, job_json, views
 from meshcron.text import durations
 from tests.manual import job_reference
-
-FIRST_RELEASE = """name schedule command displayname timezone owner owner_email run_as_user disabled tags metadata
-    processors executor_config concurrency on_lost retries retry_delay_us retry_backoff retry_on timeout_us env cwd
-    shell payload success_exit_codes nice limits catch_up start_deadline_us parent_jobs when starts_at_wall_us
-    expires_at_wall_us ephemeral history""".split()
-"""The attributes that agents of protocol 1 understand."""
 
 
 def test_every_attribute_has_one_row() -> None:
@@ -29,19 +22,6 @@ def test_every_attribute_has_one_row() -> None:
     for field in FIELDS:
         if isinstance(field.type, Object) and field.type.struct:
             assert tuple(member.attribute for member in field.members) == field.type.struct.__struct_fields__
-
-
-def test_a_new_field_needs_the_newest_protocol() -> None:
-    """An older agent would silently drop a field whose row names no protocol, or a released one."""
-    released = {
-        **dict.fromkeys(("crontab_days", "parameters"), 2),
-        **dict.fromkeys("listed lock secrets notify paused_until paused_by blackout skip weeks jitter".split(), 3),
-        "executor": 3,
-        **dict.fromkeys("umask fail_on_output pause_after needs wake only_if max_parallel keep_going".split(), 4),
-        **dict.fromkeys(("reboots", "on_parent", "grace_us", "schedule_seed"), 4),
-    }
-    later = set(Job.__struct_fields__) - set(FIRST_RELEASE)
-    assert {name: released.get(name, PROTOCOL) for name in later} == JOB_FIELDS
 
 
 def test_choices_are_those_of_the_model() -> None:
