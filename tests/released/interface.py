@@ -97,6 +97,8 @@ MORE_ANSWERS = {  # these need STORED
     "new token": ("/v1/tokens", {"name": "t", "role": "viewer"}),
     "login link": ("/v1/login-links", {}),
 }
+NEVER_EXISTED = {"run": {"--otherwise"}, "members reassign": {"--needs"}}
+"""Options in the record of 4b78b09e that only the descriptions of these commands mention."""
 ENV = {key: value for key, value in os.environ.items() if not key.startswith("MESHCRON_")}
 
 
@@ -120,7 +122,8 @@ def help_of(meshcron, command):
 
 
 def options_in(text):
-    """The options that a help lists."""
+    """The options that a help lists below its first heading. A line of the description may begin with an option too."""
+    text = "".join(re.split(r"(?m)^\w.*:$", text, maxsplit=1)[1:])
     return sorted(set(re.findall(r"(?m)^  (?:-\w, )?(--[\w-]+)", text)) | set(re.findall(r" / (--[\w-]+)", text)))
 
 
@@ -227,7 +230,7 @@ def lost(old, meshcron):
         helps = list(pool.map(lambda command: help_of(meshcron, command), old["commands"]))
     for (command, options), text in zip(old["commands"].items(), helps, strict=True):
         listed = options_in(text) if re.match(rf"Usage: \S+ {re.escape(command)} ?\[", text) else []
-        for option in set(options or ["--help"]) - set(listed):  # an unlisted option may be an alias: try it
+        for option in set(options or ["--help"]) - {*listed, *NEVER_EXISTED.get(command, ())}:  # it may be an alias
             words = [*command.split(), option, "1", "--help"]
             ended = subprocess.run([meshcron, *words], capture_output=True, text=True, env=ENV, check=False)
             unknown = re.search(r"(?i)(?:no|no such|unknown) (?:option|command):? [\"']?([\w-]+)", ended.stderr)

@@ -12,6 +12,7 @@ import pytest
 
 from meshcron.cli.base.groups import COMMON_OPTIONS
 from meshcron.cli.root import root
+from tests.released.interface import NEVER_EXISTED, options_in
 from tests.released.releases import RELEASED, RELEASES, Release
 
 
@@ -40,7 +41,12 @@ def test_every_command_has_its_options(release: Release) -> None:
         today = {name for option in known.params for name in [*option.opts, *option.secondary_opts]}
         if known is root:
             today |= COMMON_OPTIONS.keys()  # these may come before the command
-        assert set(options) - {"--help", "--version"} <= today, f"meshcron {words}"
+        assert set(options) - {"--help", "--version", *NEVER_EXISTED.get(words, ())} <= today, f"meshcron {words}"
+
+
+def test_an_option_in_a_description_is_not_recorded() -> None:
+    text = "Usage: meshcron run [OPTIONS]\n\n  It ends with 0 after\n  --otherwise skip.\n\nOptions:\n  --wait  Wait.\n"
+    assert options_in(text) == ["--wait"]
 
 
 @pytest.mark.slow
