@@ -14,7 +14,7 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from meshcron.runtime.credentials import new_key
-from tests.integration.agent.real_agent import LOOPBACK, RealAgent, meshcron, wait_for
+from tests.integration.agent.real_agent import LOOPBACK, READY_SECONDS, RealAgent, meshcron, wait_for
 from tests.stalls import Stalls
 from tests.unit.api.api_client import Client
 
@@ -79,7 +79,7 @@ def test_four_ports_and_three_speak_curve_only(agent: RealAgent) -> None:
     ports = [agent.record[name] for name in CURVE_PORTS]
     assert listening(agent.process.pid) == {("127.0.0.1", port) for port in (*ports, agent.client.port)}
     for port in ports:
-        with socket.create_connection(("127.0.0.1", port), timeout=5) as caller:
+        with socket.create_connection(("127.0.0.1", port), timeout=READY_SECONDS) as caller:
             caller.sendall(GREETING)
             said = b""
             while len(said) < GREETING_BYTES:
@@ -147,7 +147,7 @@ def hostile(agent: RealAgent, seconds: float, stalls: Stalls) -> None:
     end = time.monotonic() + seconds
     while time.monotonic() < end:
         for port in ports:
-            with socket.create_connection(("127.0.0.1", port), timeout=5) as connection:
+            with socket.create_connection(("127.0.0.1", port), timeout=READY_SECONDS) as connection:
                 connection.sendall(chance.choice(beginnings) + chance.randbytes(chance.randint(1, 4000)))
             callers += 1
         with stalls.at_most(1.0, "a response of the API"):

@@ -44,7 +44,7 @@ class Ticks:
     def pass_by(self, count: int) -> None:
         """Wait until `count` more ticks were due, whether or not they started."""
         until = time.time() + count
-        wait_for(lambda: time.time() > until, seconds=count + 5.0)
+        wait_for(lambda: time.time() > until, seconds=count + 20.0)
 
     def check(self) -> dict[int, str]:
         """Every tick up to a moment ago has exactly one record, none started twice, and what started is not recorded

@@ -15,7 +15,7 @@ import psutil
 import pytest
 
 from meshcron.service.schema import forms
-from tests.integration.agent.real_agent import RealAgent
+from tests.integration.agent.real_agent import READY_SECONDS, RealAgent
 from tests.unit.api.api_client import Respond
 from tests.unit.api.api_fake import SECRETS
 from tests.unit.api.bad_input import (
@@ -37,8 +37,8 @@ JOB: dict[str, Any] = {"name": "new", "schedule": "@daily", "command": "true"}
 GROWTH_BYTES_MAX = 32 * MIB
 """How much more memory the agent may hold after all that a test sent: caches fill, nothing is kept."""
 
-CPU_SECONDS_MAX = 1.0
-"""The CPU time that one refusal may cost the agent. The parser needs under 50 ms."""
+START_CPU_SECONDS: dict[RealAgent, float] = {}
+"""The CPU time that an agent needed to start. It measures the speed of the machine."""
 
 
 @pytest.fixture(scope="module")
@@ -47,6 +47,7 @@ def real(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealAgent]:
     agent = RealAgent(tmp_path_factory.mktemp("agent") / "data")
     agent.start()
     agent.call("POST", "/v1/jobs", KEPT)
+    START_CPU_SECONDS[agent] = agent.cpu_seconds
     yield agent
     assert agent.stop() == 0
     assert "Traceback" not in agent.log
@@ -62,6 +63,14 @@ def agent(real: RealAgent) -> Iterator[RealAgent]:
     assert told(real) == before
     assert names(real) == files
     assert resident(real) - memory < GROWTH_BYTES_MAX
+
+
+@contextlib.contextmanager
+def cheap(agent: RealAgent) -> Iterator[None]:
+    """The block must cost the agent less CPU time than its start did. The costliest body needs about a twentieth."""
+    used = agent.cpu_seconds
+    yield
+    assert agent.cpu_seconds - used < START_CPU_SECONDS[agent]
 
 
 def told(agent: RealAgent) -> list[Any]:
@@ -189,9 +198,8 @@ def test_schedules(agent: RealAgent) -> None:
     for schedule in SCHEDULES:
         for method, path in (("POST", "/v1/jobs"), ("PUT", "/v1/jobs/kept"), ("PATCH", "/v1/jobs/kept")):
             body = (KEPT if "kept" in path else JOB) | {"schedule": schedule}
-            used = agent.cpu_seconds
-            error = refused(agent.client(method, path, body), body)
-            assert agent.cpu_seconds - used < CPU_SECONDS_MAX
+            with cheap(agent):
+                error = refused(agent.client(method, path, body), body)
             assert error["field"] in {"schedule", "timezone"}, error
             assert error["hint"] or error["column"], error
     error = refused(agent.client("POST", "/v1/jobs", JOB | {"timezone": "Mars/Base"}), "timezone")
@@ -222,9 +230,8 @@ def test_bodies_that_cost_much(agent: RealAgent, what: str) -> None:
     """As large as may be and as deep: refused soon, and others hardly notice."""
     body = HUGE_BODIES[what]
     for write in ("POST /v1/jobs", "PATCH /v1/jobs/kept"):
-        used = agent.cpu_seconds
-        error = refused(send(agent, write, raw=body), what)
-        assert agent.cpu_seconds - used < CPU_SECONDS_MAX
+        with cheap(agent):
+            error = refused(send(agent, write, raw=body), what)
         assert error["field"] == "body"
 
 
@@ -340,7 +347,7 @@ def test_other_tongues(agent: RealAgent, what: str) -> None:
 
 def exchanged(agent: RealAgent, data: bytes) -> bytes:
     """What comes back before the other side hangs up; our side is done sending."""
-    with socket.create_connection(("127.0.0.1", agent.client.port), timeout=5) as connection:
+    with socket.create_connection(("127.0.0.1", agent.client.port), timeout=READY_SECONDS) as connection:
         received = b""
         with contextlib.suppress(ConnectionError):  # it may hang up at any byte
             connection.sendall(data)
@@ -368,11 +375,12 @@ def test_connections_that_say_nothing(agent: RealAgent) -> None:
     begun = head("POST", "/v1/jobs", "Content-Length: 1000", token=agent.token)
     with contextlib.ExitStack() as connections:
         for number in range(300):
-            each = connections.enter_context(socket.create_connection(("127.0.0.1", agent.client.port), timeout=5))
+            each = connections.enter_context(
+                socket.create_connection(("127.0.0.1", agent.client.port), timeout=READY_SECONDS)
+            )
             each.sendall(begun[: number * len(begun) // 250] + b"x" * max(0, number - 250))
-        used = agent.cpu_seconds
-        assert agent.jobs() == ["kept"]
-        assert agent.cpu_seconds - used < CPU_SECONDS_MAX
+        with cheap(agent):
+            assert agent.jobs() == ["kept"]
 
 
 def test_unknown_keys_are_no_error(agent: RealAgent) -> None:

@@ -46,8 +46,8 @@ def test_jobs_with_one_lock_take_turns_while_leaders_are_killed(cluster: RealClu
 def test_a_run_by_hand_says_for_whom_it_waits(cluster: RealCluster, tmp_path: Path) -> None:
     """Asked at any agent, and in the record when it is too late."""
     first, second = (agent.name for agent in cluster.agents[:2])
-    more = {"lock": "held", "start_deadline": "2s"}
-    cluster.leader.add("holder", until_there(tmp_path / "go"), "@manually", tags={"meshcron.host": first}, **more)
+    more = {"lock": "held", "start_deadline": "2s"}  # only for the job that is meant to miss it
+    cluster.leader.add("holder", until_there(tmp_path / "go"), "@manually", tags={"meshcron.host": first}, lock="held")
     cluster.leader.add("waiter", "true", "@manually", tags={"meshcron.host": second}, **more)
     for agent in cluster.agents:
         wait_for(lambda agent=agent: agent.client("GET", "/v1/jobs/waiter").status == 200, "the job everywhere")

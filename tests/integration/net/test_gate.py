@@ -25,7 +25,7 @@ from meshcron.net.join_connection import JoinConnection
 from meshcron.net.keys import GATE, GATE_CLIENT, ClusterKey, CurvePair, new_curve_pair
 from meshcron.net.sockets.curve import LAN, SocketTimeouts, harden
 from meshcron.runtime.processes.host.agent_limits import raise_limit
-from tests.integration.net.net_stage import CLUSTER, HOST, inspected, linked, sample, stations, until
+from tests.integration.net.net_stage import CLUSTER, DEADLINE_SECONDS, HOST, inspected, linked, sample, stations, until
 from tests.integration.net.strangers import CUT_SECONDS, busy, calling, closed, noises
 from tests.stalls import Stalls
 
@@ -317,7 +317,7 @@ async def test_noise_does_not_disturb_it() -> None:
         for _ in range(10):
             callers = []
             for noise in noises(chance):
-                caller = socket.create_connection((HOST, server.port), timeout=5)
+                caller = socket.create_connection((HOST, server.port), timeout=DEADLINE_SECONDS)
                 caller.send(noise)
                 callers.append(caller)
             assert await client.request_join(HOST, server.port, hello()) == welcome(hello())
@@ -329,7 +329,7 @@ async def test_noise_does_not_disturb_it() -> None:
 async def test_half_open_connections_do_not_keep_newcomers_out() -> None:
     """Five hundred that say nothing: a knock is answered at once, and they are cut off after the handshake time."""
     async with gate() as server, gate() as client:
-        callers = [socket.create_connection((HOST, server.port), timeout=5) for _ in range(500)]
+        callers = [socket.create_connection((HOST, server.port), timeout=DEADLINE_SECONDS) for _ in range(500)]
         try:
             began = time.monotonic()
             assert await client.request_join(HOST, server.port, hello()) == welcome(hello())
@@ -362,7 +362,7 @@ async def test_a_flood_shuts_it_for_a_moment(monkeypatch: pytest.MonkeyPatch) ->
     """Rather no newcomers than an agent without descriptors: all are dropped and nobody gets in; then it is open."""
     monkeypatch.setattr(module, "CONNECTIONS_MAX", 50)
     async with gate() as server, gate() as client:
-        callers = [socket.create_connection((HOST, server.port), timeout=5) for _ in range(100)]
+        callers = [socket.create_connection((HOST, server.port), timeout=DEADLINE_SECONDS) for _ in range(100)]
         await until(lambda: server.counters.shut)
         await until(lambda: not listening(server.port))
         for caller in callers:

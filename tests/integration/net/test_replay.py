@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from meshcron.formats.ledger_messages import Vote
 from meshcron.formats.messages import Message
-from tests.integration.net.net_stage import HOST, Station, linked, run, sample, stations, until
+from tests.integration.net.net_stage import DEADLINE_SECONDS, HOST, Station, linked, run, sample, stations, until
 
 GONE = (ConnectionError, asyncio.IncompleteReadError)
 
@@ -91,7 +91,7 @@ async def test_a_recorded_connection_replayed() -> None:
         reader, writer = await asyncio.open_connection(HOST, a.transport.mesh_port)
         writer.write(relay.recorded)
         with suppress(*GONE):
-            async with asyncio.timeout(5):
+            async with asyncio.timeout(DEADLINE_SECONDS):
                 await reader.read()
         await until(lambda: a.transport.counters.refused > refused)
         writer.close()

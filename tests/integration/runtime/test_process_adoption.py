@@ -37,7 +37,7 @@ from meshcron.runtime.processes.processes import Processes
 
 def emit(event):
     if isinstance(event, ProcessStarted):
-        print(event.pid, event.process_start, event.started_wall_us, flush=True)
+        print(event.pid, event.process_start, flush=True)
 
 async def main(folder, command, user):
     processes = Processes(Path(folder), emit, policy=RunAsPolicy((user,)), wall_clock_us=lambda: time.time_ns() // 1000)
@@ -59,11 +59,14 @@ class FirstSession:
     """An agent that started one job and was killed -9."""
 
     def __init__(self, folder: Path, command: str, user: str = "") -> None:
+        (marker := folder.with_name("before")).touch()
+        self.before_wall_us = marker.stat().st_ctime_ns // 1000  # file times come from a coarse clock
         self.agent = subprocess.Popen(
             [sys.executable, "-c", FIRST_SESSION, str(folder), command, user], stdout=subprocess.PIPE, text=True
         )
         assert self.agent.stdout
-        self.pid, self.start, self.started_wall_us = (int(word) for word in self.agent.stdout.readline().split())
+        self.pid, self.start = (int(word) for word in self.agent.stdout.readline().split())
+        self.reported_wall_us = time.time_ns() // 1000
 
     def wait(self) -> None:
         """Until its job is over; whoever inherited it may leave it a zombie."""
@@ -106,7 +109,7 @@ def test_a_running_job_is_adopted(play: Play, first: Callable[..., FirstSession]
         stage.processes.adopt("a", session.pid, session.start)
         started = await stage.event(ProcessStarted)
         assert (started.pid, started.process_start) == (session.pid, session.start)
-        assert abs(started.started_wall_us - session.started_wall_us) < 1_000_000
+        assert session.before_wall_us <= started.started_wall_us <= session.reported_wall_us
         go.touch()
         before = go.stat().st_mtime_ns // 1000  # of the clock that the end is stamped with: it stands for milliseconds
         ending = await stage.ended()
@@ -220,7 +223,7 @@ def test_one_that_ended_meanwhile_is_known(play: Play, first: Callable[..., Firs
         stage.processes.adopt("a", session.pid, session.start)
         event = await stage.event(ProcessEnded)
         assert (event.ending.exit_code, event.ending.output_tail) == (4, "out\n")
-        assert session.started_wall_us - 1_000_000 < event.started_wall_us <= event.ending.finished_wall_us <= ended_by
+        assert session.before_wall_us <= event.started_wall_us <= event.ending.finished_wall_us <= ended_by
         assert stage.events == [event]
         stage.processes.forget("a")
         assert stage.processes.output_path("a").read_text() == "out\n"

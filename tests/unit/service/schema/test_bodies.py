@@ -17,6 +17,8 @@ from tests.unit.api.bad_input import HUGE_BODIES, REFUSED_BODIES
 
 MIB = 1024 * 1024
 
+LARGEST_PLAIN_BODY = json.dumps({f"{number:020}": "a" * 24 for number in range(VALUES_MAX - 1)}).encode()
+
 
 @pytest.mark.parametrize("body", REFUSED_BODIES, ids=lambda body: repr(body[:24]))
 def test_refused(body: bytes) -> None:
@@ -50,23 +52,32 @@ def test_the_field_at_fault_is_named(written: str) -> None:
         assert caught.value.hint
 
 
+def cpu_seconds(body: bytes) -> float:
+    began = time.thread_time()
+    with contextlib.suppress(InvalidRequest):
+        parse(body)
+    return time.thread_time() - began
+
+
 @pytest.mark.parametrize("what", HUGE_BODIES)
 def test_huge_takes_little(what: str) -> None:
-    """Whatever fits the largest body is read or refused in under 50 ms with flat memory (fault 41)."""
+    """No body costs much more than a plain one of the largest size, and memory stays flat (fault 41).
+
+    Without the limit on values, some bodies cost five to eight times as much. Another attempt excuses a disturbance.
+    """
     body = HUGE_BODIES[what]
-    took = []
-    for _ in range(3):
-        began = time.thread_time()  # what others do to the machine does not count
-        with contextlib.suppress(InvalidRequest):
-            parse(body)
-        took.append(time.thread_time() - began)
-    assert min(took) < 0.05
+    assert any(cpu_seconds(body) < 3 * cpu_seconds(LARGEST_PLAIN_BODY) for _ in range(3))
     tracemalloc.start()
     with contextlib.suppress(InvalidRequest):
         parse(body)
     peak = tracemalloc.get_traced_memory()[1]
     tracemalloc.stop()
     assert peak < 16 * MIB
+
+
+def test_the_plain_body_is_accepted() -> None:
+    """Otherwise its cost would be no measure for the others."""
+    assert len(parse_object(LARGEST_PLAIN_BODY)) == VALUES_MAX - 1
 
 
 def nested(depth: int) -> bytes:
