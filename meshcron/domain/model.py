@@ -594,6 +594,11 @@ def manual_run_id(uid: int, index: int, *, named: bool) -> str:
     return f"{uid}-{'n' if named else 'm'}{index}"
 
 
+def is_manual_run(run_id: str) -> bool:
+    """Whether a user has started a run. Unlike the trigger, this also holds for its retries."""
+    return run_id.partition("-")[2].startswith(("m", "n"))
+
+
 def local_run_id(uid: int, node_id: str, number: int) -> str:
     """The ID of a scheduled run of a standalone job on one machine, from the number that the machine has given it."""
     return f"{uid}-s{hashlib.sha256(f'{node_id}|{number}'.encode()).hexdigest()[:16]}"

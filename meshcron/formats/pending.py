@@ -160,11 +160,25 @@ class LateResult(Struct, frozen=True):
         return self.lost.run_id
 
 
+class Round(Struct, frozen=True):
+    """Which scheduled runs of a job's parents belong together (core/catalog/rounds.py)."""
+
+    epoch: int
+    ends: dict[str, tuple[int, int]]
+    """The scheduled times of the first and the last run of each parent that has ended in this round."""
+    after_wall_us: int = 0
+    """Runs that were scheduled up to this time belong to earlier rounds."""
+    triggered_wall_us: int = 0
+    """When a parent last triggered the job, unless the job has started since."""
+
+
 class Join(Struct, frozen=True):
     """The parents that have finished since a job with several parents last started."""
 
     uid: int
     parents: tuple[str, ...]
+    round: Round | None = None
+    """None before protocol 6."""
     run_id: str = ""
 
     @property

@@ -41,6 +41,7 @@ _PROGRESS_KEYS = ("uid", "active_us", "last", "has_failed", "node_ids")
 
 _encode = msgspec.json.Encoder().encode
 _execution = msgspec.json.Decoder(Execution)
+_join = msgspec.json.Decoder(Join)
 _progress = msgspec.json.Decoder(Progress)
 
 
@@ -55,7 +56,8 @@ def row_of(value: Pending) -> PendingRow:
             text, at = _encode(lost).decode(), lost.scheduled_wall_us
             return PendingRow(value.key, lost.uid, "late", lost.run_id, int(is_counted), "", at, 0, lost.node_id, text)
         case Join():
-            return PendingRow(value.key, value.uid, "join", "", 0, "", 0, 0, "", json.dumps(value.parents))
+            text = _encode(value).decode() if value.round else json.dumps(value.parents)
+            return PendingRow(value.key, value.uid, "join", "", 0, "", 0, 0, "", text)
         case Progress():
             fields = asdict(replace(value, run_id=""))
             text = _encode({key: one for key, one in fields.items() if one or key in _PROGRESS_KEYS}).decode()
@@ -74,7 +76,7 @@ def value_of(row: PendingRow) -> Pending:
     if row.kind == "late":
         return LateResult(_execution.decode(row.env), is_counted=bool(row.attempt))
     if row.kind == "join":
-        return Join(row.uid, tuple(json.loads(row.env)))
+        return _join.decode(row.env) if row.env.startswith("{") else Join(row.uid, tuple(json.loads(row.env)))
     if row.kind == "progress":
         return replace(_progress.decode(row.env), run_id=row.run_id)
     stored = json.loads(row.env or "null")

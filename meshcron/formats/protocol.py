@@ -123,6 +123,8 @@ class Change:
     """A parent's result that arrives late starts a child within the child's own deadline. Otherwise it is missed."""
     HEALTH = 6
     """The catalog keeps the health record of each job, and the leader commits when a job becomes overdue."""
+    ROUNDS = 6
+    """A job with several parents keeps their runs of one round together."""
 
 
 class ProtocolSchema(Struct, frozen=True):

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable
 
 from msgspec.structs import replace
 
 from meshcron.core.catalog.entry_context import Ended, EntryContext
 from meshcron.core.catalog.revisions import revise
+from meshcron.core.catalog.rounds import Rounds, renamed_join
 from meshcron.core.catalog.state.state import JobState
 from meshcron.domain.model import Execution, Job, Status, lowest_count
 from meshcron.domain.reasons import MISSED, PARENT_FAILED, Reason, reason_of
 from meshcron.domain.results import problem_of
-from meshcron.formats.pending import Join, Progress, WaitingRun
+from meshcron.formats.pending import Progress, WaitingRun
 from meshcron.formats.protocol import Change
 from meshcron.formats.rows import ExecutionRow
 from meshcron.text.durations import spaced
@@ -25,6 +25,7 @@ class Children:
     def __init__(self, context: EntryContext) -> None:
         self._context = context
         self._state = context.state
+        self._rounds = Rounds(context)
         self._changed: dict[str, Progress] = {}
         """The progress of the runs that the current entry has changed, by run id."""
         self._ages_us: dict[str, int] = {}
@@ -97,6 +98,8 @@ class Children:
         for one in context.ended:
             if not one.is_late:
                 self._note(one)
+            if state.children.get(one.job.job.name) and not state.is_open(one.final.run_id):
+                self._note_in_rounds(one.job, one.final)
         for run_id in sorted(context.given_up & state.progress.keys() - self._changed.keys()):
             if not state.is_open(run_id):
                 self._changed[run_id] = state.progress[run_id]
@@ -134,6 +137,10 @@ class Children:
         if progress != before:
             self._changed[final.run_id] = progress
 
+    def _note_in_rounds(self, state: JobState, final: Execution) -> None:
+        for child in self._children(state):
+            self._rounds.ended(child, state.job.name, final)
+
     def _reported(self, state: JobState, run: Progress) -> Progress:
         """Give the child jobs the outcome of a run that is not open, if it is news."""
         has_gap = run.has_failed and state.job.has_conditions and state.last_status == Status.SUCCESS
@@ -166,12 +173,14 @@ class Children:
         at_us, now_wall_us = run.last.finished_wall_us, run.active_us + self._state.clock.offset_us
         if self._state.has_one_waiting_model and not at_us:
             at_us = now_wall_us if run.active_us else run.last.scheduled_wall_us
+        self._note_in_rounds(state, run.last)
         age_us = now_wall_us - at_us if run.reported else self._ages_us.get(run.last.run_id, 0)
         can_miss = self._state.protocol >= Change.DELAYED_PARENTS and state.last_success_wall_us <= at_us
         for child in (one for one in self._children(state) if not one.job.disabled):
             when = child.job.when
             if run.reported:  # a run that a later success has superseded is not missed
-                if when == "success" and (can_miss or age_us <= child.job.start_deadline_us):
+                is_relevant = can_miss or age_us <= child.job.start_deadline_us
+                if when == "success" and is_relevant and not self._rounds.is_past(child, run.last):
                     self._trigger_child(child, state.job, run, at_us, age_us)
             elif when in ("always", "failure" if run.is_failure else "success"):
                 self._trigger_child(child, state.job, run, at_us, age_us)
@@ -188,6 +197,7 @@ class Children:
         skipped.add(child.uid)
         run_id = self._run_id(child, parent_run, "c")
         self._context.record_skip(child, at_us, at_us, 1, reason, run_id, "parent")
+        self._note_in_rounds(child, self._context.applied.closed[-1])
         self._show_skipped(child)
         self._skip_children(child, run_id, at_us, skipped)
 
@@ -218,17 +228,13 @@ class Children:
     def _trigger_child(self, child: JobState, parent: Job, run: Progress, at_us: int, age_us: int) -> None:
         """Create a waiting run of a child job. With several parents, each must have finished since the child last
         started. `age_us` is how late the parent's result has arrived."""
-        join, parents = self._state.joins.get(child.uid), set(child.job.parent_jobs)
-        done = {*(join.parents if join else ()), parent.name} & parents
-        if done != parents:
-            self._context.add_pending(Join(child.uid, tuple(sorted(done))))
+        due_us = self._rounds.triggered(child, parent.name, at_us)
+        if due_us is None:
             return
-        if join:
-            self._context.drop_pending(join)
         final = run.last
         assert final is not None
         is_paused = self._state.paused or child.job.paused_until > at_us  # that stops the deadline
-        if age_us > child.job.start_deadline_us and not is_paused:
+        if at_us + age_us > due_us + child.job.start_deadline_us and not is_paused:
             why = f"{parent.name} was reported too late; start_deadline is {spaced(child.job.start_deadline_us)}"
             self._skip(child, f"{MISSED}; {why}", final.run_id, at_us, set())
             return
@@ -253,14 +259,16 @@ class Children:
 def rename_parent(context: EntryContext, old: str, new: str) -> None:
     """Make the children of a renamed job follow it. A child that waits for its other parents keeps its progress."""
 
-    def renamed(names: Iterable[str]) -> list[str]:
-        return list(dict.fromkeys(new if name == old else name for name in names))
+    def renamed(name: str) -> str:
+        return new if name == old else name
 
     for uid in sorted(context.state.children.get(old, ())):
         child = context.state.jobs[uid]
-        revise(context, child, replace(child.job, parent_jobs=tuple(renamed(child.job.parent_jobs))))
+        revise(
+            context, child, replace(child.job, parent_jobs=tuple(dict.fromkeys(map(renamed, child.job.parent_jobs))))
+        )
         if join := context.state.joins.get(uid):
-            context.add_pending(Join(uid, tuple(sorted(renamed(join.parents)))))
+            context.add_pending(renamed_join(join, renamed))
 
 
 def _parent_env(parent: Job, final: Execution, *, failed: bool) -> dict[str, str]:

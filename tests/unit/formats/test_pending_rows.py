@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.domain.model import AWAITS_AGENT
-from meshcron.formats.pending import Join, Progress, WaitingRun
+from meshcron.formats.pending import Join, Progress, Round, WaitingRun
 from meshcron.formats.pending_rows import row_of, value_of
 
 RUN = WaitingRun(
@@ -45,6 +45,7 @@ def test_any_combination_of_details_comes_back(reason):
         replace(RUN, kind="child"),
         replace(RUN, kind="retry", env=DETAILS["env"]),
         Join(7, ("a", "b")),
+        Join(7, ("a",), Round(1, {"a": (60, 120), "b": (90, 90)}, 30, 125)),
         Progress(uid=7, run_id="7-0-60", active_us=5, has_failed=True, node_ids=("n1",)),
         Progress(uid=7, run_id="7-0-60", targets=("n1",), lost=("e1",), missed_wall_us=60, reported="failed"),
     ],

@@ -1,0 +1,140 @@
+"""A child of two parents starts after both, whatever has happened in earlier rounds.
+
+Each minute is a night: `a` is due at second 10, and `b` at second 30.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from meshcron.domain import commands
+from meshcron.domain.constants import INDEFINITE_US, SECOND_US
+from meshcron.domain.reasons import Reason, reason_of
+from tests.simulation.scenes import put, run_now
+from tests.simulation.standalone_scenes import WORKERS, Site
+
+SERVER = {"at": "0"}
+
+
+class Nights(Site):
+    """`a` runs on the worker. `b` and the child run on the voter."""
+
+    def __init__(self, child: dict[str, Any] | None = None, b: dict[str, Any] | None = None, **a: Any) -> None:
+        super().__init__()
+        self.began = self.run_to(0, of=60)
+        self.a = put(self.world, "a", **{"schedule": "10 * * * * *", "tags": WORKERS, **a})
+        self.b = put(self.world, "b", **{"schedule": "30 * * * * *", "tags": SERVER, **(b or {})})
+        self.child = put(
+            self.world, "child", "@manually", **{"parent_jobs": ("a", "b"), "tags": SERVER, **(child or {})}
+        )
+
+    def until(self, second: int) -> None:
+        self.run(self.began + second - self.now)
+
+    def failing_until(self, second: int) -> None:
+        self.fails = lambda _host: True
+        self.until(second)
+        self.fails = lambda _host: False
+
+    def child_starts(self, until: int) -> list[int]:
+        """The seconds at which the child has started, rounded down to a multiple of 5."""
+        self.until(until)
+        return [int(one.at - self.began) // 5 * 5 for one in self.starts if one.uid == self.child]
+
+
+@pytest.mark.parametrize("parent", ["a", "b"])
+def test_a_failure_costs_one_night(parent: str) -> None:
+    site = Nights()
+    site.until(0 if parent == "a" else 20)
+    site.failing_until(20 if parent == "a" else 40)
+    site.power_cycle(1, site.voter)
+    assert site.child_starts(180) == [90, 150]
+
+
+def test_a_parent_that_is_not_needed_costs_one_night() -> None:
+    site = Nights(only_if="check", otherwise="skip")
+    site.failing_until(20)
+    assert site.child_starts(180) == [90, 150]
+    assert reason_of(site.records(site.a)[0].reason) is Reason.NOT_NEEDED
+
+
+@pytest.mark.parametrize(("field", "value"), [("paused_until", INDEFINITE_US), ("disabled", True)])
+def test_a_parent_that_is_turned_off_costs_one_night(field: str, value: int) -> None:
+    site = Nights(**{field: value})
+    site.until(50)
+    site.edit(site.a, paused_until=0, disabled=False)
+    assert site.child_starts(180) == [90, 150]
+
+
+@pytest.mark.parametrize("job", [{"start_deadline_us": 5 * SECOND_US}, {}, {"standalone": True}])
+def test_a_machine_that_is_off_costs_one_night(job: dict[str, Any]) -> None:
+    """The run of `a` is missed, or the next one replaces it."""
+    site = Nights(**job)
+    site.until(2)
+    site.power_cycle(72)
+    assert site.child_starts(180) == [90, 150]
+
+
+def test_a_parent_whose_own_parent_has_failed_costs_one_night() -> None:
+    site = Nights()
+    put(site.world, "middle", "@manually", parent_jobs=("a",), tags=SERVER)
+    site.edit(site.child, parent_jobs=("middle", "b"))
+    site.failing_until(20)
+    assert site.child_starts(180) == [90, 150]
+
+
+def test_a_renamed_parent_keeps_its_round() -> None:
+    site = Nights()
+    site.failing_until(20)
+    site.do(commands.RenameJob("a", "c"))
+    assert site.child_starts(180) == [90, 150]
+
+
+def test_a_manual_run_completes_the_old_round() -> None:
+    site = Nights()
+    site.failing_until(20)
+    site.until(45)
+    run_now(site.world, "a")
+    assert site.child_starts(180) == [45, 90, 150]
+
+
+@pytest.mark.parametrize(("second", "starts"), [(45, [30, 90, 150]), (20, [20, 90, 150]), (2, [10, 90, 150])])
+def test_a_manual_run_shifts_no_later_night(second: int, starts: list[int]) -> None:
+    site = Nights()
+    site.until(second)
+    run_now(site.world, "b")
+    assert site.child_starts(180) == starts
+
+
+@pytest.mark.parametrize(("back", "starts"), [(45, [45, 90, 150]), (75, [90, 150]), (105, [105, 150])])
+def test_a_late_result_completes_only_its_own_round(back: int, starts: list[int]) -> None:
+    """The child's deadline counts from the last parent, which is not the one that reports late."""
+    site = Nights({"start_deadline_us": 25 * SECOND_US}, standalone=True, start_deadline_us=3 * SECOND_US)
+    site.until(2)
+    site.cut_off()
+    site.until(back)
+    site.heal(0)
+    assert site.child_starts(180) == starts
+
+
+def test_a_parent_that_is_a_night_behind_does_not_drop_the_newer_run_of_the_other() -> None:
+    """The first run of `b` is replaced only after `a` has run twice."""
+    site = Nights(b={"tags": WORKERS}, tags=SERVER)
+    site.until(2)
+    site.power_cycle(93)
+    assert site.child_starts(180) == [95, 150]
+
+
+def test_the_slower_parent_sets_the_pace() -> None:
+    site = Nights(schedule="3/10 * * * * *")
+    assert site.child_starts(180) == [30, 90, 150]
+
+
+def test_a_parent_without_a_schedule_is_not_forgotten() -> None:
+    site = Nights(b={"schedule": "@manually"})
+    run_now(site.world, "b")
+    site.until(5)
+    site.failing_until(20)
+    assert site.child_starts(180) == [70]
