@@ -66,13 +66,16 @@ _CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----[A-Za-z0-9+/=\s]+-----END
 PingService = Literal["Healthchecks", "Uptime Kuma", "Cronitor"]
 
 _PING_URLS: Mapping[PingService, str] = {
+    "Cronitor": r"([^/]+\.)?cronitor\.link\.?(/.*)?",  # first, because it also has paths below /ping/
     "Healthchecks": r"((hc-ping\.com|hchk\.io)|.+/ping)/([0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}|[\w-]{22}/[\w-]+)",
     "Uptime Kuma": r".+/api/push/[^/]+",
-    "Cronitor": r"([^/]+\.)?cronitor\.link/(p/[^/]+/)?[^/]+",
 }
 """The `HOST/PATH` of each service's ping URLs. These services take any plain request to such a URL for a success."""
 
 _REPORTS_FAILURE = re.compile(r"[?&](status=down|state=fail)(&|$)")
+
+_CRONITOR_STATE = re.compile(r"(?P<monitor>/(?:(?:p|ping)/[^/]+/)?[^/]+)/(?P<state>run|complete|fail|ok|tick)/?")
+"""The path of a Cronitor URL that ends with the state which it reports."""
 
 _GOOD_NEWS = frozenset({"success", "recovery", "machine_up"})
 
@@ -180,6 +183,18 @@ def ping_service(url: str) -> PingService | None:
     return next((name for name, form in _PING_URLS.items() if re.fullmatch(form, place, re.IGNORECASE)), None)
 
 
+def with_cronitor_state(path: str, state: str) -> str:
+    """Return the path of a Cronitor URL with this state in place of its own. A path without a state is unchanged."""
+    found = _CRONITOR_STATE.fullmatch(path)
+    return f"{found['monitor']}/{state}" if found else path
+
+
+def _reports_failure(url: str) -> bool:
+    """Whether every request to this ping URL reports a failure."""
+    found = _CRONITOR_STATE.fullmatch(urlsplit(url).path) if ping_service(url) == "Cronitor" else None
+    return bool(_REPORTS_FAILURE.search(url) or (found and found["state"] == "fail"))
+
+
 def kind_of(to: str) -> str:
     """Infer the receiver type from its address: `mail`, `ping`, `webhook`, or `apprise` for any other URL scheme.
 
@@ -190,7 +205,7 @@ def kind_of(to: str) -> str:
         return "mail"
     if scheme.lower() not in WEB_SCHEMES:
         return "apprise"
-    return "ping" if ping_service(to) and not _REPORTS_FAILURE.search(to) else "webhook"
+    return "ping" if ping_service(to) and not _reports_failure(to) else "webhook"
 
 
 def kind_warnings(name: str, receiver: Receiver) -> list[str]:

@@ -21,7 +21,7 @@ from meshcron.runtime.notify.draft import TITLE_BYTES_MAX, Draft
 from meshcron.runtime.notify.http_client import HttpClient
 from meshcron.runtime.notify.services import confirming_url, service_of
 from meshcron.runtime.notify.text import last_part, shortened, size
-from meshcron.text.receivers import fill, ping_service
+from meshcron.text.receivers import fill, ping_service, with_cronitor_state
 
 VALUE_BYTES_MIN = 100
 """Template values are never shortened below this size."""
@@ -74,15 +74,16 @@ async def send_ping(http: HttpClient, receiver: Receiver, draft: Draft) -> None:
     """Report a message to a monitoring service. An unknown URL is taken for Healthchecks. Raises Undelivered."""
     notice, title = draft.message.notices[-1], shortened(draft.render().title, TITLE_BYTES_MAX)
     is_up = notice.event == "test" or not _endpoint(notice)  # only Healthchecks has a ping that changes nothing
+    url = urlsplit(receiver.to)
     match ping_service(receiver.to):
         case "Uptime Kuma":
             query = {"status": "up" if is_up else "down", "msg": title}
         case "Cronitor":
             query = {"state": "complete" if is_up else "fail", "message": title}
+            url = url._replace(path=with_cronitor_state(url.path, query["state"]))
         case _:
             await _ping_healthchecks(http, receiver, draft)
             return
-    url = urlsplit(receiver.to)
     own = dict(parse_qsl(url.query))
     await http.send(receiver, url._replace(query=urlencode(own | query)).geturl(), {}, None)  # Kuma 1 has no POST
 

@@ -62,11 +62,21 @@ def test_uptime_kuma_gets_the_status_in_the_query(query: str) -> None:
     ]
 
 
-def test_cronitor_gets_the_state_in_the_query(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize(
+    ("path", "requested"),
+    [
+        ("p/key/backup", "p/key/backup"),
+        ("p/key/complete", "p/key/complete"),
+        (f"ping/{'k' * 22}/backup", f"ping/{'k' * 22}/backup"),
+        ("d3x0c1/complete", "d3x0c1/fail"),
+        ("p/key/backup/run/", "p/key/backup/fail"),
+    ],
+)
+def test_cronitor_gets_the_state_of_the_run(monkeypatch: pytest.MonkeyPatch, path: str, requested: str) -> None:
     """Source: cronitor.io/docs/telemetry-api. Its host name identifies the service, so the double acts as the proxy."""
     monkeypatch.setattr(CheckedResolver, "check_all", AsyncMock())  # no DNS query leaves this machine
     with Hook() as proxy:
         monkeypatch.setenv("http_proxy", proxy.url)
-        assert send(Receiver(kind="ping", to="http://cronitor.link/p/key/backup?env=home&state=complete")) == ""
+        assert send(Receiver(kind="ping", to=f"http://cronitor.link/{path}?env=home&state=complete")) == ""
     query = "env=home&state=fail&message=backup+failed+on+db1"
-    assert [(one.method, one.path) for one in proxy.requests] == [("GET", f"http://cronitor.link/p/key/backup?{query}")]
+    assert [(one.method, one.path) for one in proxy.requests] == [("GET", f"http://cronitor.link/{requested}?{query}")]
