@@ -29,13 +29,16 @@ from meshcron.service.actions.monitors import record_ping, secret_hash
 from meshcron.service.forwarder import ForwardedResponse
 from meshcron.service.schema.json_types import about
 
+SUCCESS_WORDS = """up ok okay success successful succeeded complete completed done finish finished end ended pass passed
+    good healthy alive true yes tick""".split()
+
 SIGNALS = {
-    **dict.fromkeys(("up", "ok", "success", "complete", "tick"), Ping("end")),
-    **dict.fromkeys(("start", "run"), Ping("start")),
+    **dict.fromkeys(SUCCESS_WORDS, Ping("end")),
+    **dict.fromkeys(("start", "started", "starting", "run", "running"), Ping("start")),
     **dict.fromkeys(("fail", "down"), Ping("fail")),
     "log": Ping("log"),
 }
-"""The words with which the clients of Healthchecks, Uptime Kuma and Cronitor report a run."""
+"""The words with which the clients of Healthchecks, Uptime Kuma and Cronitor report a run, and their synonyms."""
 
 SIGNAL_PARAMETERS = ("status", "state", "status_code")
 
@@ -56,7 +59,7 @@ QUERY = tuple(
     for name, text in {
         "rid": "An id, such as a UUID, that the pings of one run share.",
         "series": "The same as rid.",
-        "status": "A signal, such as up or down, or an exit code. An unknown word means failure.",
+        "status": "A signal, such as up or down, or an exit code. 200 means success. An unknown word means failure.",
         "state": "The same as status.",
         "status_code": "The same as status.",
         "msg": "Text for the output of the run.",
@@ -89,7 +92,7 @@ class PingHandler(Handler):
     async def _receive(self, secret: str, in_path: Ping) -> None:
         if not _SECRET.fullmatch(secret):
             raise HTTPError(HTTPStatus.NOT_FOUND)
-        in_query = (_ping_of(word) or Ping("fail") for word in self._values(*SIGNAL_PARAMETERS))
+        in_query = map(_in_query, self._values(*SIGNAL_PARAMETERS))
         rid = "".join(self._values("rid", "series")[:1])
         body = b"\n".join(filter(None, (self.request.body, *map(str.encode, self._values("msg", "message")))))
         body = body[-OUTPUT_TAIL_BYTES - 1 :]  # one more byte shows that it was cut
@@ -174,6 +177,12 @@ def _in_path(signal: str) -> Ping:
     if ping := _ping_of(signal):
         return ping
     raise HTTPError(HTTPStatus.NOT_FOUND)
+
+
+def _in_query(signal: str) -> Ping:
+    """An unknown word is a failure. 200 is the status of HTTP here, and no exit code."""
+    ping = _ping_of(signal) or Ping("fail")
+    return Ping("end") if ping.exit_code == HTTPStatus.OK else ping
 
 
 def _precedence(ping: Ping) -> tuple[bool, ...]:

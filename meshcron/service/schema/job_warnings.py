@@ -41,7 +41,19 @@ def likely_mistakes(job: Job, members: Sequence[MemberView]) -> list[str]:
     """The warnings about a job's definition, however it was written."""
     about_machines = (no_agent(job, members) if job.tags else []) + _unknown_needs(job, members)
     about_machines += _woken_voters(job, members) if job.wake else []
-    return forms.without_effect(job) + http_jobs.literal_credentials(job) + about_machines + sole_voter(job, members)
+    about_fields = forms.without_effect(job) + _monitor_events(job) + http_jobs.literal_credentials(job)
+    return about_fields + about_machines + sole_voter(job, members)
+
+
+def _monitor_events(job: Job) -> list[str]:
+    """Warnings for a monitor whose `notify` does not do to a missing ping what it suggests."""
+    if not (job.is_monitor and (rule := job.notify)):
+        return []
+    if rule.on is not None and "missed" not in rule.on:
+        never_late = "a monitor is never late, so a missing ping notifies nobody. Use the event missed, and set grace"
+        return [never_late] if "late" in rule.on else []
+    at_once = "notify.after counts only failures, so the first missing ping notifies. To wait longer, raise grace"
+    return [at_once] if rule.after > 1 else []
 
 
 def _unknown_needs(job: Job, members: Sequence[MemberView]) -> list[str]:

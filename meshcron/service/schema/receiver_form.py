@@ -68,7 +68,7 @@ def _receiver(body: JsonObject, stored: Receiver | None = None) -> Receiver:
         raise InvalidRequest(
             "to", "is missing", 'specify an address or a URL, or only the kind "mail" to notify the owner of each job'
         )
-    kind: Any = fields.choice(*RECEIVER_KINDS)(given.get("kind") or receivers.kind_of(to), "kind")
+    kind: Any = fields.choice(*RECEIVER_KINDS)(given.get("kind") or _implied_kind(to, given), "kind")
     if stored and stored.kind == kind and to == receivers.redacted_address(stored):
         to = stored.to
     receiver = Receiver(
@@ -93,6 +93,13 @@ def _receiver(body: JsonObject, stored: Receiver | None = None) -> Receiver:
         receiver = replace(receiver, **hidden)
     _check(receiver)
     return receiver
+
+
+def _implied_kind(to: str, given: JsonObject) -> str:
+    """The kind of an address. A ping URL is a webhook if the body has a setting that a ping does not support."""
+    kind, events = receivers.kind_of(to), _event_types(given.get("on"), "ping")
+    needs_webhook = "output" in events or any(given.get(key) for key in ("template", "format", "digest"))
+    return "webhook" if kind == "ping" and needs_webhook else kind
 
 
 def _destination(receiver: Receiver) -> tuple[str, str]:

@@ -50,8 +50,6 @@ def check_monitor(command: commands.PutJob, old: Job | None, schedule: Schedule)
         raise InvalidRequest("executor", why, f"delete {job.name!r} first, or choose another name")
     if job.is_monitor and schedule.kind == "reboot":
         raise InvalidRequest("schedule", "a monitor cannot know when its machine boots", "@manually")
-    if job.is_monitor and job.notify and job.notify.on == ("late",) and (old is None or old.notify != job.notify):
-        raise InvalidRequest("notify.on", "a monitor is never late", "use missed, and set the delay with grace")
     if job.is_monitor and command.run_on_create:
         raise InvalidRequest("runoncreate", "a monitor cannot be run", "leave it out")
 

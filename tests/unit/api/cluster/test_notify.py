@@ -233,6 +233,18 @@ def test_machine_events_are_checked(admin: Client) -> None:
     assert admin("POST", "/v1/jobs", job | {"notify": {"on": ["machine_down"]}}).error["field"].startswith("notify.on")
 
 
+@pytest.mark.parametrize(
+    "option", [{"format": "json"}, {"template": '{"a": "{title}"}'}, {"digest": "07:00"}, {"on": ["output"]}]
+)
+def test_an_option_of_a_webhook_makes_a_ping_url_a_webhook(admin: Client, option: dict[str, Any]) -> None:
+    """It gets the warning of such a webhook. With the explicit kind `ping`, the option is still refused."""
+    body = {"name": "check", "to": "https://hc.example.org/ping/0b5f7c1e-3a52-4d0c-9a41-6e2f8d7b1c90", **option}
+    assert admin("POST", "/v1/notify", body | {"kind": "ping"}).status == 400
+    made = admin("POST", "/v1/notify", body).json
+    [warning] = made["warnings"]
+    assert (made["kind"], "Healthchecks takes each failure for a success" in warning) == ("webhook", True)
+
+
 def test_a_ping_url_is_detected_and_a_webhook_to_it_has_a_warning(admin: Client) -> None:
     """The warning needs the path of the URL, which is stored encrypted."""
     check = {"to": "https://hc.example.org/ping/0b5f7c1e-3a52-4d0c-9a41-6e2f8d7b1c90", "machine_alerts": True}

@@ -64,6 +64,35 @@ def test_a_field_without_effect_is_refused(admin, given, field):
     assert (response.status, response.error["field"]) == (400, field)
 
 
+@pytest.mark.parametrize(
+    ("notify", "warnings"),
+    [
+        ({"on": ["late"]}, ["a monitor is never late"]),
+        ({"on": ["late", "failure"], "after": 3}, ["a monitor is never late"]),
+        ({"after": 3}, ["notify.after counts only failures"]),
+        ({"on": ["missed"], "after": 2}, ["notify.after counts only failures"]),
+        ({"on": ["late", "missed"]}, []),
+        ({"on": ["failure"], "after": 3}, []),
+    ],
+)
+def test_notify_warns_if_it_does_not_apply_to_a_missing_ping(admin, path, notify, warnings):
+    """The monitor is stored. A job with the same setting gets no warning."""
+    response = admin("PATCH", "/v1/jobs/router", {"notify": notify}).json
+    assert response["notify"] == {"after": 1} | notify
+    assert [one.partition(",")[0] for one in response.get("warnings", ())] == warnings
+    job = {"name": "plain", "schedule": "@daily", "command": "true", "notify": notify}
+    assert "warnings" not in admin("POST", "/v1/jobs", job).json
+
+
+def test_an_export_with_a_monitor_that_is_never_late_is_stored_whole(admin):
+    """af03d821 accepted such a monitor. The response of a restore has the format of Dkron, without warnings."""
+    monitor = {"schedule": "@daily", "executor": "monitor", "notify": {"on": ["late"]}}
+    applied = admin("POST", "/v1/apply", {"jobs": [{"name": "applied", **monitor}]})
+    assert (applied.status, b"a monitor is never late" in applied.body) == (200, True)
+    assert admin("POST", "/v1/restore", [{"name": "restored", **monitor}]).status == 200
+    assert [job["name"] for job in admin("GET", "/v1/jobs").json] == ["applied", "restored"]
+
+
 def test_a_monitor_can_be_sent_back_unchanged(admin, path):
     assert admin("PUT", "/v1/jobs/router", admin("GET", "/v1/jobs/router").json).status == 201
 
@@ -91,6 +120,17 @@ REPORTS = {
     "?status=down&msg=no+space%FC": Ping("fail", output="no space\ufffd", output_bytes=11),
     "?status=up&status=down": Ping("fail"),
     "?status=error": Ping("fail"),
+    **{f"?status={word}": Ping("end") for word in ("done", "Completed", "200", "passed", "succeeded", "true")},
+    "?state=finished": Ping("end"),
+    "?status_code=200": Ping("end"),
+    "?state=fail&status_code=200": Ping("fail"),
+    "?status=done&status_code=1": Ping("end", 1),
+    "?status_code=203": Ping("end", 203),
+    "?status=500": Ping("end", 500),
+    "?status=not+done": Ping("fail"),
+    "?status=started": Ping("start"),
+    "/200": Ping("end", 200),
+    "/200?status_code=200": Ping("end", 200),  # as another agent forwards the previous one
     "?status=": Ping("end"),
     "/fail?status=up": Ping("fail"),
     "/start?status=up": Ping("start"),

@@ -351,8 +351,13 @@ def test_what_a_monitor_cannot_do(lab):
         (PutJob(Job(name="job", schedule="@daily", command="true")), InvalidRequest),
         (PutJob(Job(name="plain", **new)), InvalidRequest),
         (PutJob(Job(name="new", **new | {"schedule": "@reboot"})), InvalidRequest),
-        (PutJob(Job(name="new", **new, notify=NotifyRule(on=("late",)))), InvalidRequest),
         (PutJob(Job(name="new", **new), run_on_create=True), InvalidRequest),
         (PutJob(Job(name="new", schedule="@manually", parent_jobs=("job",), on_parent=True)), InvalidRequest),
     ]
     assert [(command, type(lab.ask(command))) for command, _ in refused] == refused
+
+
+def test_a_monitor_whose_only_event_is_late_is_stored(lab):
+    """Exports of af03d821 can have one. A refusal would stop the whole `apply` or restore."""
+    job = Job(name="new", schedule="@daily", executor="monitor", notify=NotifyRule(on=("late",)))
+    assert lab.ask(PutJob(job)).view.job.notify == job.notify
