@@ -6,6 +6,7 @@ Nothing can be committed without a leader, so the notification bypasses the log.
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Mapping
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -14,13 +15,12 @@ from meshcron.core.catalog.notify.machines import active_jobs, with_jobs
 from meshcron.core.catalog.state.notice_queues import RETRY_MAX_US, RETRY_US
 from meshcron.core.effects import Deliver
 from meshcron.core.leader.leadership import Leadership
-from meshcron.core.settings import Settings
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Instant
 from meshcron.domain.notices import NAMES_MAX, Message, Notice, Outage, SendResult, is_sometimes_offline
-from meshcron.formats.messages import Heartbeat, MemberInfo, Profile
+from meshcron.formats.messages import Heartbeat, MemberInfo
 
 PAUSE_US = 5 * SECOND_US
 """A longer gap between two checks means that this agent was suspended. The leaderless time is then measured again."""
@@ -40,9 +40,9 @@ class OutageDelivery(Struct):
     """When the next attempt is due; None = an attempt is in progress, or the receiver has rejected the message."""
 
 
-def _rank(sender: Profile | Settings) -> tuple[bool, int, str]:
+def _rank(facts: Mapping[str, str], priority: int, node_id: str) -> tuple[bool, int, str]:
     """The replica with the highest rank sends first."""
-    return not is_sometimes_offline(sender.facts), sender.priority, sender.node_id
+    return not is_sometimes_offline(facts), priority, node_id
 
 
 class NoQuorum:
@@ -74,7 +74,9 @@ class NoQuorum:
             self._sending.clear()
         elif self._may_send():
             # A replica of lower rank sends later, as a fallback in case the others cannot reach a receiver.
-            place = sum(_rank(beat.profile) > _rank(self._settings) for beat in peers)
+            own = _rank(self._settings.facts, self._settings.priority, self._settings.node_id)
+            others = (beat.profile for beat in peers)
+            place = sum(_rank(one.facts, one.priority, one.node_id) > own for one in others)
             if now_us - self._since_boot_us >= (1 + place) * self._settings.down_after_us:
                 self._send(turn)
 
