@@ -123,6 +123,10 @@ class Change:
     """A parent's result that arrives late starts a child within the child's own deadline. Otherwise it is missed."""
     HEALTH = 6
     """The catalog keeps the health record of each job, and the leader commits when a job becomes overdue."""
+    PAUSED_RETRIES = 6
+    """A retry that a pause holds back releases its lock."""
+    QUEUE_DEADLINES = 6
+    """A queued tick is skipped at its start deadline, and its machine is not blamed."""
     ROUNDS = 6
     """A job with several parents keeps their runs of one round together."""
 

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from meshcron.domain import commands
 from meshcron.domain.constants import HOUR_US, INDEFINITE_US, MINUTE_US, SECOND_US
-from meshcron.domain.reasons import MISSED
+from meshcron.domain.reasons import MISSED, OVERLAP_WAITING
 from meshcron.service.timeline import run_of
 from tests.simulation.condition_scenes import alerts, by_machine, cluster, fail_over, finish, records, start
 from tests.simulation.scenes import ask, changed, led, put, run_now, runs_of
@@ -145,6 +145,66 @@ def test_a_run_is_replaced_only_by_one_that_can_start(condition):
     nas.start()
     world.run_for(20)
     assert [status for status, _ in records(world, uid)] == ["killed", "running"]
+
+
+@pytest.mark.parametrize("job", [{}, {"catch_up": "skip"}, {"needs": ("host0",)}])
+def test_a_queued_tick_gives_up_on_the_previous_run_and_blames_no_machine(job):
+    (world,) = cluster(voters=1)
+    world.lasts_us = 14 * SECOND_US
+    uid = put(world, "job", "*/4 * * * * *", concurrency="queue", start_deadline_us=5 * SECOND_US, **job)
+    world.run_for(90)
+    why = "gave up waiting for the previous run: start_deadline is 5 s"
+    assert set(alerts(world)) == {("missed", why)}
+    assert {reason for status, reason in records(world, uid) if status == "skipped"} == {why, OVERLAP_WAITING}
+
+
+def test_a_queued_tick_that_is_ordered_in_its_last_moment_blames_no_machine():
+    world, pi = cluster(voters=1, workers=("pi",))
+    world.lasts_us = 24_500_000
+    uid = put(world, "job", "0,20 1 8 * * *", concurrency="queue", start_deadline_us=5 * SECOND_US, **on(pi))
+    assert world.run_until(lambda: len(records(world, uid)) == 2, 120)
+    world.cuts.add((led(world), pi))
+    world.run_for(5.2)
+    world.heal()
+    world.run_for(5)
+    assert records(world, uid) == [SUCCESS, ("skipped", f"{MISSED}; start_deadline is 5 s")]
+
+
+# The lock of a retry
+
+
+def paused_in_the_retry_delay(scope, seconds):
+    """`job` has failed, and its retry is due in 20 s. Then a pause begins."""
+    world, pi = cluster(voters=1, workers=("pi",))
+    world.conditions.started = lambda host, id_: (int(host is pi and world.told[id_].attempt == 1), world.lasts_us)
+    uid = start(world, lock="db", retries=1, retry_delay_us=20 * SECOND_US, start_deadline_us=15 * SECOND_US, **on(pi))
+    world.run_for(2)
+    until_us, tag = world.true_wall_us + seconds * SECOND_US, "role=pi" if scope == "machine" else ""
+    if scope == "job":
+        edit(world, uid, paused_until=until_us)
+    else:
+        ask(world, commands.SetPaused(paused=True, until_wall_us=until_us, tag=tag))
+    return world, uid
+
+
+@pytest.mark.parametrize("scope", ["job", "machine", "cluster"])
+def test_a_paused_retry_releases_its_lock_and_waits_for_it_after_the_pause(scope):
+    world, uid = paused_in_the_retry_delay(scope, 60)
+    world.lasts_us = 70 * SECOND_US
+    other = start(world, "other", lock="db", tags={"role": "server"}, start_deadline_us=5 * SECOND_US)
+    world.lasts_us = SECOND_US
+    world.run_for(68)
+    assert (len(records(world, uid)), records(world, other)) == (1, [("running", "")])
+    world.run_for(5)
+    assert (records(world, uid)[1:], records(world, other), alerts(world)) == ([SUCCESS], [SUCCESS], [])
+
+
+@pytest.mark.parametrize("scope", ["job", "machine", "cluster"])
+def test_a_retry_keeps_its_lock_if_the_pause_ends_before_it_is_due(scope):
+    world, uid = paused_in_the_retry_delay(scope, 5)
+    other = start(world, "other", lock="db", tags={"role": "server"})
+    world.run_for(25)
+    assert order_of(world, {"job": uid, "other": other})[0] == ["job", "job", "other"]
 
 
 # Child jobs

@@ -239,9 +239,10 @@ class EntryContext:
         self.record_skip(state, at, at, 1, reason, run.run_id, run.trigger, run.attempt, status, run.node_id, run)
 
     def release_locks(self) -> None:
-        """Release the locks held by the runs that this entry has finished."""
+        """Release the locks held by the runs that this entry has finished or paused."""
         if self.state.locks.runs:
             ended = self.given_up | {execution.run_id for execution in self.applied.closed}
+            ended |= self.state.locks.runs.keys() & self.state.retrying_runs.keys()  # a pause may have begun
             self.rows += self.state.locks.release(ended, self.state.keeps_lock)
 
     def next_id(self, run_id: str, node_id: str, attempt: int, before: str) -> str:

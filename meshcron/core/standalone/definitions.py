@@ -8,8 +8,7 @@ from collections.abc import Iterable
 import msgspec
 
 from meshcron.core.catalog.secrets import sealed_for
-from meshcron.core.catalog.standalone.holders import machine_tags
-from meshcron.core.catalog.state.state import State
+from meshcron.core.catalog.state.state import State, machine_tags
 from meshcron.domain.model import Job, Resource
 from meshcron.domain.pauses import Paused
 from meshcron.domain.standalone import Holder

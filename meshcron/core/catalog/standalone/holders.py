@@ -12,10 +12,10 @@ from msgspec.structs import replace
 from meshcron.core.catalog.entry_context import EntryContext
 from meshcron.core.catalog.members import NAME_TAKEN
 from meshcron.core.catalog.notify.notifications import Notifications
-from meshcron.core.catalog.state.state import DECIDED, JobState, State, json_text
+from meshcron.core.catalog.state.state import DECIDED, JobState, State, json_text, machine_tags
 from meshcron.core.catalog.ticks import jump_cursor
 from meshcron.core.tick_rules import REPEAT_US, Range, with_range
-from meshcron.domain.model import Execution, Job, Member, Status, effective_tags, execution_id, has_tags, local_run_id
+from meshcron.domain.model import Execution, Job, Member, Status, execution_id, has_tags, local_run_id
 from meshcron.domain.reasons import NO_REPORT
 from meshcron.domain.results import problem_of
 from meshcron.domain.standalone import Holder
@@ -27,12 +27,6 @@ SETTINGS = entries.Pause | entries.ClockStep | entries.ResourcePut | entries.Res
 
 GENERATIONS = 65_521
 """A prime that shortens a generation. It is part of each grant, because a recovery uses log indexes and uids again."""
-
-
-def machine_tags(state: State, member: int) -> tuple[dict[str, str], dict[str, str]]:
-    """Return the tags and the host attributes of a member, as the log has them."""
-    described, assigned = state.described.get(member), state.assigned.get(state.members[member].name, {})
-    return effective_tags(described.tags if described else {}, assigned.items()), described.facts if described else {}
 
 
 def should_hold(state: State, job: Job, member: int) -> bool:

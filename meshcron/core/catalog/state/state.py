@@ -31,6 +31,7 @@ from meshcron.domain.model import (
     ResourceKind,
     Status,
     Token,
+    effective_tags,
     execution_id,
 )
 from meshcron.domain.notices import Delivery, Receiver
@@ -445,14 +446,28 @@ class State(PendingIndex):
         return bool(self.run_open.get(run_id)) or run_id in self.retrying_runs
 
     def keeps_lock(self, run_id: str) -> bool:
-        """Whether a run keeps its lock. It does from a check or a drain to its command, and between rollout steps."""
-        if self._is_active(run_id):
+        """Whether a run keeps its lock. It does from a check or a drain to its command, between rollout steps, and
+        until a retry, unless a pause holds that back."""
+        retries = [run for run in self.waiting_of(run_id) if run.is_retry] if run_id in self.retrying_runs else []
+        if self.run_open.get(run_id) or not all(map(self._is_paused_retry, retries)):
             return True
-        has_begun = self.active_us(run_id) > 0
+        has_begun = self.active_us(run_id) > 0 and not retries
         if not self.has_one_waiting_model:
             return has_begun and run_id in self.rollout_steps
         waiting = self.waiting_of(run_id)
         return any(run.passed_us or run.draining_us or (has_begun and run.awaits_only_rollout) for run in waiting)
+
+    def _is_paused_retry(self, retry: WaitingRun) -> bool:
+        """Whether a pause of the cluster, the job or the machine lasts beyond the time at which a retry is due."""
+        if self.protocol < Change.PAUSED_RETRIES:
+            return False
+        wall_us = max(retry.due_cluster_us, self.clock.cluster_us) + self.clock.offset_us
+        parts = [part for part in self.paused_parts.values() if part.covers(wall_us)]
+        member = self.member_of(retry.node_id) if parts else None
+        tags = machine_tags(self, member.number) if member else ({}, {})
+        return self.jobs[retry.uid].job.paused_until > wall_us or any(
+            not one.tag or one.selects(*tags) for one in parts
+        )
 
     def machines_of(self, run_id: str) -> set[str]:
         """Return the node ids of the machines that have a part in an unfinished run."""
@@ -613,6 +628,12 @@ class State(PendingIndex):
 
 AGENTS_NAMED_MAX = 3
 """The maximum number of machines listed in the description of a lock's holder. Above that, only the count is shown."""
+
+
+def machine_tags(state: State, member: int) -> tuple[dict[str, str], dict[str, str]]:
+    """Return the tags and the host attributes of a member, as the log has them."""
+    described, assigned = state.described.get(member), state.assigned.get(state.members[member].name, {})
+    return effective_tags(described.tags if described else {}, assigned.items()), described.facts if described else {}
 
 
 def uses_text(state: State, uses: Iterable[Execution]) -> str:

@@ -23,6 +23,7 @@ from meshcron.domain.model import (
 from meshcron.domain.reasons import (
     GAVE_UP,
     INTERRUPTED,
+    MISSED,
     NOT_NEEDED,
     OVERLAP_WAITING,
     SUPERSEDED,
@@ -380,7 +381,7 @@ class WaitingStore:
         may_repeat = never_started(item) and not (final.stop or state.job.disabled or state.job.is_rollout)
         waits = may_repeat and not final.is_local and self.waits(state, final.trigger)
         if waits and cluster_us >= due_us + state.job.start_deadline_us:
-            why = too_late(state.job)
+            why = self._expired(state.job, final)
         elif waits and state.job.catch_up == "latest" and state.cursor_wall_us > final.scheduled_wall_us:
             why = REPLACED
         if why:
@@ -394,6 +395,15 @@ class WaitingStore:
         reason = WAITING_TO_START if is_awaited else AWAITS_AGENT
         self.put(state, self._waiting_run(self._next_attempt(final), reason))
         return None
+
+    def _expired(self, job: Job, final: Execution) -> str:
+        """Return why an order was not started by the deadline. One that left no time says nothing about its machine."""
+        if (
+            self._state.protocol >= Change.QUEUE_DEADLINES
+            and final.start_by_cluster_us - final.due_cluster_us < SECOND_US
+        ):
+            return f"{MISSED}; start_deadline is {spaced(job.start_deadline_us)}"
+        return too_late(job)
 
     def _next_attempt(self, final: Execution) -> Execution:
         attempt = final.attempt + 1

@@ -29,6 +29,7 @@ from meshcron.domain.reasons import (
 from meshcron.formats import entries
 from meshcron.formats.entries import UNCHANGED, Entry, Intent
 from meshcron.formats.pending import WaitingRun
+from meshcron.formats.protocol import Change
 from meshcron.text.durations import spaced
 
 STALL_US = HOUR_US
@@ -107,9 +108,12 @@ class Decisions:
         """Return the cluster time at which a run stops waiting (0 = never), and the reason for skipping it then."""
         job, now_us = state.job, self._clock.cluster_us(now)
         until_us = self._obstacles.due_us(run) + run.excused_at(now_us) + job.start_deadline_us
-        if not run.has_machine:  # only the wait for a lock is limited
-            for_lock = obstacle.reason.startswith(WAITING_FOR_LOCK) if obstacle else run.wants_lock and job.lock
-            return (until_us, self._obstacles.locks.too_late(state)) if for_lock else (0, "")
+        if not run.has_machine:  # only a tick and the wait for a lock are limited
+            if obstacle.reason.startswith(WAITING_FOR_LOCK) if obstacle else run.wants_lock and job.lock:
+                until_us = self._obstacles.locked_out_us(run) + job.start_deadline_us if run.is_retry else until_us
+                return until_us, self._obstacles.locks.too_late(state)
+            is_tick = run.trigger in ("schedule", "catch_up") and self._state.protocol >= Change.QUEUE_DEADLINES
+            return (until_us, too_late(job, run.reason or WAITING_FOR_PREVIOUS)) if is_tick else (0, "")
         if obstacle is None and run.has_passed(run.node_id, now_us):
             return 0, ""
         active_us = self._state.active_us(run.run_id) if run.is_rollout_step else 0

@@ -84,6 +84,7 @@ class Obstacles:
         """The end of the backoff of each run that was declined repeatedly, in cluster time."""
         self._blocked_us: dict[str, int] = {}
         """Since when the voters have kept each reboot waiting that drains its machine, in cluster time."""
+        self._locked_out_us: dict[str, int] = {}
         self._now_us = 0
         """The cluster time of this turn."""
 
@@ -100,16 +101,22 @@ class Obstacles:
         if key not in self._state.waiting:
             self._not_before.pop(key, None)
             self._blocked_us.pop(key, None)
+            self._locked_out_us.pop(key, None)
 
     def due_us(self, run: WaitingRun) -> int:
         """Return when a run was due, in cluster time. The clock may have been set back since a run was queued."""
         return run.due_cluster_us or min(run.scheduled_wall_us - self._clock.offset_us, self._now_us)
+
+    def locked_out_us(self, retry: WaitingRun) -> int:
+        """Return since when a retry has waited for the lock that it released in a pause. A new leader starts again."""
+        return self._locked_out_us.setdefault(retry.key, self._now_us)
 
     def first(
         self, state: JobState, run: WaitingRun, machine: Candidate | None, now: Instant, *, is_next: bool
     ) -> Obstacle | None:
         """Return the first thing that keeps a run from starting. If there is none, its lock is reserved."""
         if self._state.paused and run.trigger != "manual":
+            self._locked_out_us.pop(run.key, None)
             return Obstacle(run.reason if run.awaits_agent else WAITING_FOR_PAUSE)
         if run.has_machine and (missing := self._container(state, run, machine)):
             return missing
@@ -178,6 +185,7 @@ class Obstacles:
         if quiet is None or not (quiet.pause or machine):
             return None
         self.order.begin(run, 0)
+        self._locked_out_us.pop(run.key, None)
         until_us = min(self._now_us + POLL_US, max(self._now_us + 1, quiet.until_wall_us - self._clock.offset_us))
         return Obstacle(WAITING_FOR_PAUSE if quiet.pause else f"waiting for the end of {quiet.reason}", until_us)
 
