@@ -133,7 +133,7 @@ def test_old_and_new_agents_are_one_cluster(mixed: RealCluster, release: Release
     check_no_replica_diverged(mixed)
 
 
-@pytest.mark.slow
+@pytest.mark.named
 @pytest.mark.parametrize("release", [R_8034C91], ids=str, indirect=True)
 def test_a_crontab_is_imported_during_an_upgrade(mixed: RealCluster, tmp_path: Path) -> None:
     """An old leader cannot give jobs cron's umask, and the plan warns. A new leader puts it into the command, which the

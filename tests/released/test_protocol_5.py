@@ -176,7 +176,7 @@ def assert_whole(voter, *responses):
     assert [one["output"] for one in voter.executions("secret")] == [SECRET_OUTPUT] * 2
 
 
-@pytest.mark.slow
+@pytest.mark.named
 def test_a_worker_continues_alone_and_its_voter_opens_whole(tmp_path):
     """The worker starts its standalone job without the voter. Then the voter starts, and gets the runs that were
     unreported before the upgrade, and the new ones."""
@@ -205,7 +205,7 @@ def test_a_worker_continues_alone_and_its_voter_opens_whole(tmp_path):
         assert_whole(voter, "export", "audit", "calendars", "notify", "pause", "secrets", "tokens")
 
 
-@pytest.mark.slow
+@pytest.mark.named
 def test_the_backup_is_restored_whole(tmp_path):
     """The machines keep their standalone jobs. As every restore does, it signs out the remembered device."""
     with upgraded(SAMPLE, tmp_path, from_backup=True) as voter:

@@ -13,7 +13,7 @@ from tests.integration.agent.ticks import Ticks
 from tests.integration.mesh.real_cluster import FORM_SECONDS, MeshAgent, RealCluster
 from tests.released.releases import R_AF03D821, OldAgent
 
-pytestmark = [pytest.mark.slow, pytest.mark.parametrize("release", [R_AF03D821], indirect=True, ids=str)]
+pytestmark = [pytest.mark.named, pytest.mark.parametrize("release", [R_AF03D821], indirect=True, ids=str)]
 
 WORKER = ("--voter", "never")
 
