@@ -29,6 +29,8 @@ CATCH_UP_MOST = 100
 COUNT_MOST = 100
 """The maximum number of missed ticks that are counted in a range. Larger ranges are recorded without a count."""
 
+_SUPERSEDED = "missed: a later tick makes up for it"
+
 QuietAt = Callable[[JobState, int], Quiet | None]
 
 
@@ -108,13 +110,15 @@ class DueTicks:
         self.spent += len(catch_up_ticks)
         if not catch_up_ticks:
             older = _last_missed(job, schedule, tick, last, wall_us)
+            if job.standalone and job.catch_up == "latest" and tick >= wall_us - job.start_deadline_us:
+                return self.skip(state, older, _SUPERSEDED)  # its machine is back in time, and the latest tick runs
             too_old = job.catch_up != "skip" and last < wall_us - job.start_deadline_us
             limit = f"; start_deadline is {spaced(job.start_deadline_us)}" if too_old else ""
             return self.skip(state, older, MISSED + limit)
         if catch_up_ticks[0] == tick:
             return "catch_up"
         before = schedule.latest_before(catch_up_ticks[0] - 1, tick - 1) or tick
-        return self.skip(state, before, "missed: a later tick makes up for it")
+        return self.skip(state, before, _SUPERSEDED)
 
     def skip_quiet(self, state: JobState, quiet: Quiet, wall_us: int) -> Skip:
         """Return the Skip for a job's due ticks that fall within a pause, blackout or calendar day."""

@@ -391,3 +391,16 @@ def test_machine_that_was_off_reports_what_it_has_missed() -> None:
     site.finish(uid)
     assert site.skips(uid) == [(MISSED, 8)]
     site.check_complete(uid, 5)
+
+
+@pytest.mark.parametrize("second", [3, 15])
+def test_machine_that_returns_within_the_deadline_causes_no_alert(second: int) -> None:
+    """The latest tick replaces the earlier one, whether it is caught up or is recent enough to run normally."""
+    site = Site()
+    site.add_receiver()
+    uid = site.add(schedule=every(20))
+    site.run_to(10, of=20)
+    site.power_cycle(30 + second)
+    site.run(4)
+    assert site.skips(uid) == [("missed: a later tick makes up for it", 1)]
+    assert site.notices() == []
