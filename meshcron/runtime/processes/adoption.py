@@ -11,7 +11,7 @@ from meshcron.domain.reasons import MACHINE_RESTARTED
 from meshcron.runtime.processes.directories import ExecutionDirectories
 from meshcron.runtime.processes.host import syscalls
 from meshcron.runtime.processes.host.agent_limits import SHORTAGE_ERRORS
-from meshcron.runtime.processes.host.table import Table, is_trampoline, process_stat
+from meshcron.runtime.processes.host.table import Table, file_of, is_trampoline, process_stat
 from meshcron.runtime.processes.output import OutputFile
 from meshcron.runtime.processes.record import Process
 from meshcron.runtime.processes.secrets import remove_files
@@ -108,6 +108,6 @@ class Adoptions:
         # time.
         if stat is None or not 0 <= late <= START_LATE_TICKS or not is_trampoline(pid, directory):
             return None
-        output = self._open_output(directory)
+        output, stream = self._open_output(directory), file_of(pid, 1)
         # The pidfd is opened last. It is optional, and must not take a descriptor that the checks above need.
-        return Process(execution_id, pid, stat.start, syscalls.try_pidfd_open(pid), output)
+        return Process(execution_id, pid, stat.start, syscalls.try_pidfd_open(pid), output, stream=stream)

@@ -11,8 +11,8 @@ Directories and files are renamed and reused instead of deleted and created. Bef
 every inode deleted in the last minutes (fs/ext4/ialloc.c, recently_deleted). At a hundred executions per second,
 creating a file would therefore take milliseconds. A rename takes 20 microseconds.
 
-An output file is reused only for the same user, and only when no process can still write to it. A reused directory
-never contains the output of another execution. The directories above are recreated if they are deleted.
+An output file is reused only if it belongs to the agent's user, and no process can still write to it. A reused
+directory never contains the output of another execution. The directories above are recreated if they are deleted.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from __future__ import annotations
 import os
 import re
 import shutil
-from collections import defaultdict, deque
+from collections import deque
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -47,15 +47,13 @@ _ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,127}\Z")
 _STAT_BLOCK_BYTES = 512
 """The unit of st_blocks, regardless of the file system's block size (stat(2))."""
 
-_NO_OUTPUT = -1
-"""The owner key for spare directories that contain no output file."""
-
 log = structlog.get_logger("meshcron")
 
 
 class _Spare(Struct, frozen=True):
     execution_id: str
     uses: int
+    has_output: bool
 
 
 class ExecutionFiles(Struct, frozen=True):
@@ -81,15 +79,18 @@ class ExecutionDirectories:
         self.prefix = f"{root}/open/"
         """The common path prefix of all execution directories."""
         self._uses: dict[str, int] = {}
-        self._directories: defaultdict[int, deque[_Spare]] = defaultdict(deque)  # by the owner of the output file
-        self._outputs: defaultdict[int, deque[str]] = defaultdict(deque)  # names in spare/, by owner
+        self._directories: deque[_Spare] = deque()
+        self._outputs: deque[str] = deque()  # names in spare/
 
     def start(self) -> None:
         """Create any missing directories, and find the spare output files of earlier starts."""
         self._root.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         self._make()
         for path in self._spare.iterdir():
-            self._outputs[path.stat().st_uid].append(path.name)
+            if path.stat().st_uid == os.geteuid():
+                self._outputs.append(path.name)
+            else:  # up to 0.2.0, an output belonged to the job's user
+                path.unlink()
 
     def _make(self) -> None:
         for directory in (self._root, Path(self.prefix), self._kept, self._spare):
@@ -105,21 +106,22 @@ class ExecutionDirectories:
             raise ValueError(f"{execution_id!r} is not an execution id")
         return self.prefix + execution_id
 
-    def take(self, execution_id: str, uid: int) -> str:
+    def take(self, execution_id: str) -> str:
         """Create or reuse a directory for an execution, and return its path.
 
-        If the directory contains an output file, that file is empty and owned by `uid`. Raises FileExistsError if the
+        If the directory contains an output file, that file is empty. Raises FileExistsError if the
         execution already has a directory, because a process may already have run under this ID. Raises OSError if no
         directory can be created.
         """
         path = self.path(execution_id)
-        if self._directories[uid] and self._reuse(self._directories[uid].popleft(), execution_id):
-            return path
-        if not (self._directories[_NO_OUTPUT] and self._reuse(self._directories[_NO_OUTPUT].popleft(), execution_id)):
+        spare = self._directories.popleft() if self._directories else None
+        if not (spare and self._reuse(spare, execution_id)):
             self._mkdir(path)
-        if self._outputs[uid]:
+        elif spare.has_output:
+            return path
+        if self._outputs:
             with suppress(OSError):  # the spare was deleted: opening the output creates a new file
-                self._spare.joinpath(self._outputs[uid].popleft()).rename(f"{path}/output")
+                self._spare.joinpath(self._outputs.popleft()).rename(f"{path}/output")
         return path
 
     def _mkdir(self, path: str) -> None:
@@ -154,12 +156,12 @@ class ExecutionDirectories:
         self._uses[execution_id] = spare.uses
         return True
 
-    def retire(self, execution_id: str, *, empty: bool, owner: int | None) -> None:
+    def retire(self, execution_id: str, *, empty: bool, reusable: bool) -> None:
         """Make a finished execution's directory available for reuse, and move its output to `kept/` unless it is
         `empty`.
 
-        An output that cannot be moved stays in the directory until it is deleted. `owner` is the UID whose next
-        execution may reuse the empty output file. Pass None if a process may still write to that file.
+        An output that cannot be moved stays in the directory until it is deleted. `reusable` is whether the next
+        execution may get the empty output file: it is the agent's, and no process can still write to it.
         """
         path = self.path(execution_id)
         uses = self._uses.pop(execution_id, 0) + 1
@@ -167,14 +169,13 @@ class ExecutionDirectories:
             with suppress(FileNotFoundError):  # no output
                 if not empty:
                     self._move(Path(path, "output"), self._kept / execution_id)
-                elif owner is None:
+                elif not reusable:
                     Path(path, "output").unlink()
         except OSError as error:
             log.warning("cannot move the output of a run", execution=execution_id, why=str(error))
             return
-        if uses < USES_MAX and sum(map(len, self._directories.values())) < SPARES_MAX:
-            key = owner if empty and owner is not None else _NO_OUTPUT
-            self._directories[key].append(_Spare(execution_id, uses))
+        if uses < USES_MAX and len(self._directories) < SPARES_MAX:
+            self._directories.append(_Spare(execution_id, uses, has_output=empty and reusable))
         else:
             shutil.rmtree(path, ignore_errors=True)
 
@@ -214,7 +215,7 @@ class ExecutionDirectories:
                     yield found
 
     def _is_spare(self, execution_id: str) -> bool:
-        return any(spare.execution_id == execution_id for spares in self._directories.values() for spare in spares)
+        return any(spare.execution_id == execution_id for spare in self._directories)
 
     def drop(self, execution_id: str) -> None:
         """Remove the files of an execution, if there are any."""
@@ -223,21 +224,20 @@ class ExecutionDirectories:
             with suppress(OSError):  # missing, or left for the next sweep
                 self._empty(execution_id)
             self._uses.pop(execution_id, None)
-            for spares in self._directories.values():
-                for spare in [spare for spare in spares if spare.execution_id == execution_id]:
-                    spares.remove(spare)
+            for spare in [spare for spare in self._directories if spare.execution_id == execution_id]:
+                self._directories.remove(spare)
             shutil.rmtree(path, ignore_errors=True)
 
     def _empty(self, execution_id: str) -> None:
         kept = self._kept / execution_id
         file = OutputFile.open(str(kept), OUTPUT_BYTES_MIN, create=False)
         try:
-            if file.has_writers() is not False or sum(map(len, self._outputs.values())) >= SPARE_OUTPUTS_MAX:
+            if not file.is_reusable() or len(self._outputs) >= SPARE_OUTPUTS_MAX:
                 kept.unlink()
                 return
             os.truncate(kept, 0)
             self._move(kept, self._spare / execution_id)
-            self._outputs[file.owner()].append(execution_id)
+            self._outputs.append(execution_id)
         finally:
             # Close after the truncation and before any write. Otherwise ext4 would flush when the writer closes the
             # file (auto_da_alloc, meant for programs that replace a file by truncating it).

@@ -17,11 +17,11 @@ DROPS_PER_ITERATION = 50
 
 
 class _Left(Struct, frozen=True):
-    """The size and owner of a finished execution's output file, remembered until its result is committed."""
+    """The state of a finished execution's output file, remembered until its result is committed."""
 
     empty: bool
-    owner: int | None
-    """The UID that may reuse the empty output file, or None if a process may still write to it."""
+    reusable: bool
+    """Whether another execution may get the file, if it is empty."""
     bytes: int
     """The approximate disk space used by the output."""
 
@@ -61,10 +61,10 @@ class KeptOutputs:
         writers = process.still_written()
         size = min(process.output.total_bytes, self._bytes_max)
         if writers:
-            self._left[process.execution_id] = _Left(empty=False, owner=None, bytes=size)
+            self._left[process.execution_id] = _Left(empty=False, reusable=False, bytes=size)
             self._written[process.execution_id] = process
             return
-        self._left[process.execution_id] = _Left(size == 0, process.uid if writers is False else None, size)
+        self._left[process.execution_id] = _Left(size == 0, size == 0 and process.output.is_reusable(), size)
         process.output.close()
 
     def look(self) -> tuple[bool, bool]:
@@ -83,7 +83,7 @@ class KeptOutputs:
         size = min(process.output.total_bytes, self._bytes_max)
         process.output.close()
         if execution_id in self._left:
-            self._left[execution_id] = _Left(size == 0, owner=None, bytes=size)
+            self._left[execution_id] = _Left(size == 0, reusable=False, bytes=size)
         elif not size:
             self._directories.drop(execution_id)
 
@@ -102,9 +102,9 @@ class KeptOutputs:
         if left is None:  # it finished before the agent's restart
             path = self.path(execution_id)
             size = path.stat().st_size if path else 0
-            left = _Left(size == 0, owner=None, bytes=min(size, self._bytes_max))
+            left = _Left(size == 0, reusable=False, bytes=min(size, self._bytes_max))
         self.kept_bytes += left.bytes
-        self._directories.retire(execution_id, empty=left.empty, owner=left.owner)
+        self._directories.retire(execution_id, empty=left.empty, reusable=left.reusable)
 
     def remains(self) -> Iterator[ExecutionFiles]:
         """Yield a summary of each execution's files; see `ExecutionDirectories.remains`."""

@@ -127,7 +127,7 @@ class Plan(Struct, frozen=True):
     """Everything needed to start a job's process.
 
     `script` is passed as descriptor 3 and `payload` as standard input, unless they are empty. `uid` is the job's user.
-    `gid` is None if the job runs as the agent's user. Otherwise the output file's owner is changed to `uid` and `gid`.
+    `gid` is None if the job runs as the agent's user. Otherwise the job's pipe and files get `uid` and `gid`.
     """
 
     argv: list[str]
@@ -272,13 +272,13 @@ class Planner:
         """Return the prlimit command that limits a job to `processes` processes.
 
         The kernel applies the limit to all threads of `user`. So the limit is raised by the number of that user's
-        existing threads, plus one for the job's wrapper shell.
+        existing threads, plus the job's wrapper shell, plus the copier of its output if that has the same user.
         """
         if user.uid == 0:
             # The kernel exempts root from RLIMIT_NPROC (fork.c, copy_process). Refuse the limit rather than ignore it.
             raise InvalidRequest("limits.processes", "does not bind root", "give the job a run_as_user")
         prlimit = self._tool("limits.processes", "prlimit", self._tools.prlimit)
-        wanted = threads_of(user.uid) + 1 + processes
+        wanted = threads_of(user.uid) + (2 if user is self._own else 1) + processes
         return [prlimit, f"--nproc={_lowered(resource.RLIMIT_NPROC, wanted)}", "--"]
 
     def _working_directories(self, cwd: str, home: str) -> tuple[str, ...]:

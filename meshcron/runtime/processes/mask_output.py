@@ -34,7 +34,7 @@ class Masker:
 
     def __init__(self, values: Iterable[bytes]) -> None:
         self._values = sorted(set(values), key=len, reverse=True)
-        self._pattern = re.compile(b"|".join(map(re.escape, self._values)))
+        self._pattern = re.compile(b"|".join(map(re.escape, self._values)) or b"(?!)")
         self._held = b""
         """The end of the last chunk, held back because it may be the start of a secret."""
 

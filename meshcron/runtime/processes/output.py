@@ -1,6 +1,6 @@
 """Stores, limits and reads the output of an execution, which is one append-only file.
 
-Standard output and error go to a file, never to a pipe to the agent, so that a job survives a restart of the agent.
+A separate process writes the file (spawn.py), never the agent, so that a job survives a restart of the agent.
 When the file exceeds the size limit, its middle is freed. The head and the tail are kept.
 
 - Usually a hole is punched (fallocate). This works while the job writes, and keeps all offsets.
@@ -155,20 +155,15 @@ class OutputFile:
         found = os.fstat(self._fd)
         return found.st_dev, found.st_ino
 
-    def give_to(self, uid: int, gid: int) -> None:
-        """Change the file's owner, so that a job of that user may open /dev/stdout and /dev/stderr."""
-        if self.owner() != uid:
-            os.fchown(self._fd, uid, gid)
-
-    def owner(self) -> int:
-        """Return the UID of the file's owner."""
-        return os.fstat(self._fd).st_uid
+    def is_reusable(self) -> bool:
+        """Whether another execution may get this file: it belongs to the agent's user, and has no writer."""
+        return os.fstat(self._fd).st_uid == os.geteuid() and self.has_writers() is False
 
     def measure(self) -> None:
         """Refresh the cached file size.
 
-        If the file has shrunk, search again for the dropped part. A job shrinks the file by opening /dev/stderr with
-        `>`.
+        If the file has shrunk, search again for the dropped part. A job that was started by 0.2.0 has the file
+        itself, and shrinks it by opening /dev/stderr with `>`.
         """
         size = os.fstat(self._fd).st_size
         if size < self._size or not self._size:
@@ -207,8 +202,8 @@ class OutputFile:
         fcntl.fcntl(self._fd, fcntl.F_SETLEASE, fcntl.F_UNLCK)
         return False
 
-    def is_being_masked(self) -> bool:
-        """Whether the secret-masking process (spawn.py) may still write to the file, as shown by its lock."""
+    def is_being_copied(self) -> bool:
+        """Whether the copier (spawn.py) may still write to the file, as shown by its lock."""
         try:
             fcntl.flock(self._fd, fcntl.LOCK_SH | fcntl.LOCK_NB)
         except BlockingIOError:

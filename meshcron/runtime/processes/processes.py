@@ -59,8 +59,15 @@ STOP_GRACE_SECONDS = 10.0
 CLIENT_SECONDS = 2.0
 """How long a container engine's client may take to exit after its command was killed. Podman cleans up in that time."""
 
-MASKED_WITHIN_SECONDS = 2.0
-"""How long to wait for a finished job's output to be masked.
+RECHECK_SECONDS_MIN = 0.001
+"""When a finished job's copier is first checked again. It usually exits within this time; later checks are rarer."""
+
+DAEMON_SECONDS = 0.05
+"""If a finished job's pipe is still open after this time, it has left a daemon. Before that, the process of another
+spawn may hold the pipe until its exec."""
+
+COPIED_WITHIN_SECONDS = 2.0
+"""How long to wait for a finished job's output to reach the file.
 
 The wait is limited because a daemon that the job started may keep writing.
 """
@@ -166,6 +173,8 @@ class Processes:
 
     def _started(self, process: Process, wall_us: int, stop: bool | None) -> None:
         self._children[process.pid] = process
+        if process.copier:
+            self._reaper.expect(process.copier.pid)
         self._enter(process)
         self._watch_within(WATCH_SECONDS)
         if process.wait:
@@ -200,7 +209,7 @@ class Processes:
         self._adoptions.adopt(execution_id, pid, process_start, memory_bytes, rebooted)
 
     def _adopted(self, process: Process, started_wall_us: int) -> None:
-        if process.over and not self._survives(process) and not self._is_being_searched(process):
+        if process.over and not self._survives(process) and not process.output.is_being_copied():
             self._conclude(process, started_wall_us)
             return
         self._enter(process)
@@ -307,18 +316,32 @@ class Processes:
             return error.errno in SHORTAGE_ERRORS
 
     def _finish(self, process: Process) -> None:
-        process.masked_by = process.masked_by or self._loop.time() + MASKED_WITHIN_SECONDS
-        overdue = self._loop.time() - process.masked_by
-        is_masking = overdue < 0 and process.output.is_being_masked()
-        if is_masking or (overdue < SEARCHED_WITHIN_SECONDS and self._is_being_searched(process)):
-            self._watch_within(WATCH_FAST_SECONDS)  # `_look` finishes it later, because the trampoline has exited
+        """Conclude an execution whose processes have exited, as soon as its output is complete."""
+        process.ended_at = process.ended_at or self._loop.time()
+        waited = self._loop.time() - process.ended_at
+        if self._awaits_copier(process, waited):
+            if not process.has_recheck and waited < WATCH_SECONDS:  # after that, `_look` suffices
+                process.has_recheck = True
+                self._loop.call_later(max(RECHECK_SECONDS_MIN, waited / 2), self._recheck, process)
             return
         del self._running[process.execution_id]
         self._conclude(process)
 
+    def _awaits_copier(self, process: Process, waited: float) -> bool:
+        if not process.output.is_being_copied():
+            return False
+        if waited < COPIED_WITHIN_SECONDS:
+            return waited < DAEMON_SECONDS or not process.has_idle_copier()
+        return waited < COPIED_WITHIN_SECONDS + SEARCHED_WITHIN_SECONDS and self._is_being_searched(process)
+
+    def _recheck(self, process: Process) -> None:
+        process.has_recheck = False
+        if self._running.get(process.execution_id) is process and not self._survives(process):
+            self._finish(process)
+
     def _is_being_searched(self, process: Process) -> bool:
-        """Whether the program that searches the output still runs, and its verdict can still matter."""
-        if not process.is_searched or process.stopped or not process.output.is_being_masked():
+        """Whether the copier searches the output, and its verdict is pending and can still matter."""
+        if not process.is_searched or process.stopped:
             return False
         try:
             return verdict.is_pending(self._directories.path(process.execution_id))

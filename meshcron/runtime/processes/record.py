@@ -20,9 +20,11 @@ from meshcron.runtime.processes.host.table import (
     Table,
     has_default_action,
     has_exited,
+    process_stat,
     signal_process,
 )
 from meshcron.runtime.processes.output import OutputFile
+from meshcron.runtime.processes.spawn import Copier
 from meshcron.runtime.processes.trampoline import Exit, StatusFile, Wait, exit_of, read_status
 
 KILL_AGAIN_SECONDS = 0.05
@@ -57,7 +59,11 @@ class Process(Struct):
     child: bool = False
     """Whether the trampoline is the agent's child. An adopted one is not, so its result is only in its status file."""
     uid: int = 0
-    """The UID of the job's user, who owns the output file."""
+    """The UID of the job's user."""
+    copier: Copier | None = None
+    """None after an adoption."""
+    stream: tuple[int, int] | None = None
+    """The st_dev and st_ino of the trampoline's standard output, if they are known."""
     mark: bytes = b""
     """The environment entry that identifies the execution. After an adoption it is looked up at the first signal."""
     memory_bytes: int = 0
@@ -75,8 +81,10 @@ class Process(Struct):
     """True once the trampoline has exited. Its PID may have been reused, and must not be signalled."""
     why: str = ""
     """The reason to record, if the agent knows more than the exit status, such as an exceeded memory limit."""
-    masked_by: float = 0.0
-    """The event loop time until which to wait for the masking process, or 0 while the execution is running."""
+    ended_at: float = 0.0
+    """The event loop time at which the wait for the copier began, or 0 while the execution is running."""
+    has_recheck: bool = False
+    """True while a timer will check the copier again."""
     is_searched: bool = True
     """False if the output is known not to be searched for `fail_on_output`. After an adoption, only its files tell."""
     unbounded: bool = False
@@ -193,7 +201,17 @@ class Process(Struct):
 
     def criteria(self) -> ProcessCriteria:
         """The criteria by which the execution's processes are found."""
-        return ProcessCriteria(0 if self.over else self.pid, self.start, self.output.identity(), self.mark)
+        return ProcessCriteria(
+            0 if self.over else self.pid, self.start, self.stream or self.output.identity(), self.mark
+        )
+
+    def has_idle_copier(self) -> bool:
+        """Whether the copier is known to have written all that it got. Call this only while it holds its lock.
+
+        Each write to the pipe wakes it, so if it sleeps, the pipe is empty. But one that masks can hold data back.
+        """
+        stat = process_stat(self.copier.pid) if self.copier and self.copier.is_plain else None
+        return stat is not None and stat.state == "S"
 
     def still_written(self) -> bool | None:
         """Whether a process can still write to the output file.

@@ -1,22 +1,29 @@
-"""Starts a job's process with a single posix_spawn, without forking the agent."""
+"""Starts a job's process and the copier of its output with posix_spawn, without forking the agent."""
 
 from __future__ import annotations
 
 import fcntl
 import os
+import shutil
 import sys
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 
 import structlog
+from msgspec import Struct
 
 from meshcron.runtime.processes import mask_output
 from meshcron.runtime.processes.barrier import STATUS_FD
 from meshcron.runtime.processes.host import syscalls
 from meshcron.runtime.processes.host.libc_spawn import FileActions, posix_spawn
-from meshcron.runtime.processes.launch import Plan
+from meshcron.runtime.processes.launch import ROOT_PATH, Plan
 from meshcron.runtime.processes.mask_output import VALUES_FD
 from meshcron.runtime.processes.search import verdict
 from meshcron.runtime.processes.trampoline import JOB_SCRIPT_FD
+
+_TEE = shutil.which("tee", path=ROOT_PATH)
+"""The usual copier. It starts much faster than Python. Unlike `cat`, it keeps reading if the disk is full."""
+
+_MASK_OUTPUT = [sys.executable, "-I", "-S", mask_output.__file__]
 
 _log = structlog.get_logger(__name__)
 
@@ -48,73 +55,72 @@ def guard_descriptors() -> None:
     os.close(fd)
 
 
-def spawn(plan: Plan, directory: str) -> int:
-    """Start a job's wrapper shell in a new Unix session, and return its PID.
+class Copier(Struct, frozen=True):
+    """The process that copies a job's output from a pipe into the output file."""
+
+    pid: int
+    pipe: tuple[int, int]
+    """The st_dev and st_ino of the pipe."""
+    is_plain: bool
+    """False if it masks or searches the output."""
+
+
+def spawn(plan: Plan, directory: str) -> tuple[int, Copier]:
+    """Start a job's wrapper shell in a new Unix session, and return its PID and the copier of its output.
 
     `directory` holds the job's output and status files. Blocks until the exec, while other threads keep running. Raises
     OSError if the start failed, in which case nothing ran.
     """
-    payload = _memory_file("payload", plan.payload) if plan.payload else -1
-    script = masked = -1
-    try:
-        masked = _masked(plan, directory) if plan.secrets.masked or plan.fail_on_output else -1
-        script = _memory_file("job", plan.script) if plan.script else -1
-        with FileActions() as actions:
-            if plan.payload:
-                actions.dup2(payload, 0)
-            else:
-                actions.open(0, os.devnull, os.O_RDONLY, 0)
-            if masked >= 0:
-                actions.dup2(masked, 1)
-            else:
-                actions.open(1, f"{directory}/output", os.O_WRONLY | os.O_APPEND, 0)
-            actions.open(2, f"{directory}/status", os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
-            if plan.script:
-                actions.dup2(script, JOB_SCRIPT_FD)
-            for number, fd in plan.barrier_fds.items():
-                actions.dup2(fd, number)
-            if plan.barrier_fds:
-                actions.dup2(2, STATUS_FD)
-            environment = (f"{name}={value}" for name, value in plan.env.items())
-            return posix_spawn(plan.argv, environment, actions)
-    finally:
-        for fd in (payload, script, masked):
-            if fd >= 0:
-                os.close(fd)
-
-
-def _masked(plan: Plan, directory: str) -> int:
-    """Start the process that masks and searches the output, and return the descriptor that the job writes to.
-
-    That process holds a lock on the file until it has written everything (`OutputFile.is_being_masked`). Raises
-    OSError.
-    """
-    reading, writing = os.pipe2(os.O_CLOEXEC)
-    file = values = result = -1
-    try:
-        file = os.open(f"{directory}/output", os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC)
-        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        values = _memory_file("masked", "\n".join(value.hex() for value in plan.secrets.masked).encode())
+    with ExitStack() as stack, FileActions() as actions:
+        if plan.payload:
+            actions.dup2(_closing(stack, _memory_file("payload", plan.payload)), 0)
+        else:
+            actions.open(0, os.devnull, os.O_RDONLY, 0)
+        reading, writing = (_closing(stack, fd) for fd in os.pipe2(os.O_CLOEXEC))
         if plan.gid is not None:  # so that the job may open /dev/stdout
             os.fchown(writing, plan.uid, plan.gid)
+        copier = _start_copier(plan, directory, reading)
+        actions.dup2(writing, 1)
+        actions.open(2, f"{directory}/status", os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
+        if plan.script:
+            actions.dup2(_closing(stack, _memory_file("job", plan.script)), JOB_SCRIPT_FD)
+        for number, fd in plan.barrier_fds.items():
+            actions.dup2(fd, number)
+        if plan.barrier_fds:
+            actions.dup2(2, STATUS_FD)
+        environment = (f"{name}={value}" for name, value in plan.env.items())
+        return posix_spawn(plan.argv, environment, actions), copier
+
+
+def _start_copier(plan: Plan, directory: str, pipe: int) -> Copier:
+    """Start the process that copies `pipe` into the output file. It exits when the pipe has no more writers.
+
+    It holds a lock on the file until then (`OutputFile.is_being_copied`). It blocks the signals of a shutdown, because
+    a job that writes while it cleans up would otherwise die of SIGPIPE. Raises OSError.
+    """
+    is_plain = not (plan.secrets.masked or plan.fail_on_output)
+    with ExitStack() as stack, FileActions() as actions:
+        file = _closing(stack, os.open(f"{directory}/output", os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC))
+        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        actions.dup2(pipe, 0)
+        actions.dup2(file, 1)
         if plan.fail_on_output:
-            argv, result = verdict.command(directory, plan.fail_on_output), verdict.create(directory)
+            actions.dup2(_closing(stack, verdict.create(directory)), 2)
         else:
-            argv, result = [sys.executable, "-I", "-S", mask_output.__file__], os.open(os.devnull, os.O_WRONLY)
-        with FileActions() as actions:
-            actions.dup2(reading, 0)
-            actions.dup2(file, 1)
-            actions.dup2(result, 2)
-            actions.dup2(values, VALUES_FD)
-            posix_spawn(argv, (), actions)
-    except OSError:
-        os.close(writing)
-        raise
-    finally:
-        for fd in (reading, file, values, result):
-            if fd >= 0:
-                os.close(fd)
-    return writing
+            actions.open(2, os.devnull, os.O_WRONLY, 0)
+        if is_plain and _TEE:
+            argv = [_TEE, os.devnull]
+        else:
+            values = "\n".join(value.hex() for value in plan.secrets.masked).encode()
+            actions.dup2(_closing(stack, _memory_file("masked", values)), VALUES_FD)
+            argv = verdict.command(directory, plan.fail_on_output) if plan.fail_on_output else _MASK_OUTPUT
+        found = os.fstat(pipe)
+        return Copier(posix_spawn(argv, (), actions, blocks_signals=True), (found.st_dev, found.st_ino), is_plain)
+
+
+def _closing(stack: ExitStack, fd: int) -> int:
+    stack.callback(os.close, fd)
+    return fd
 
 
 def _memory_file(name: str, data: bytes) -> int:

@@ -30,7 +30,7 @@ from meshcron.runtime.processes.launch import ROOT_PATH, Plan, Planner, why_not
 from meshcron.runtime.processes.output import OutputFile
 from meshcron.runtime.processes.record import Process
 from meshcron.runtime.processes.secrets import remove_files, write_files
-from meshcron.runtime.processes.spawn import spawn
+from meshcron.runtime.processes.spawn import Copier, spawn
 from meshcron.runtime.processes.trampoline import NOT_STARTED, Wait, read_status
 
 THREADS = 4
@@ -62,6 +62,7 @@ class Spawned(Struct, frozen=True):
     """The process's pidfd, or -1 if it could not be opened. The recipient of this object must close it."""
     wall_us: int
     """The wall-clock time just after the spawn."""
+    copier: Copier
 
 
 Outcome = Spawned | Exception
@@ -137,12 +138,12 @@ class Spawner:
     def _start(self, wanted: _Wanted) -> Outcome:
         before_ns = time.clock_gettime_ns(time.CLOCK_BOOTTIME)
         try:
-            pid = spawn(wanted.plan, wanted.directory)
+            pid, copier = spawn(wanted.plan, wanted.directory)
         except OSError as error:
             return error
         after_ns = time.clock_gettime_ns(time.CLOCK_BOOTTIME)
         wall_us, start = self._wall_clock_us(), _start_ticks(pid, before_ns, after_ns)
-        return Spawned(pid, start, syscalls.try_pidfd_open(pid), wall_us)
+        return Spawned(pid, start, syscalls.try_pidfd_open(pid), wall_us, copier)
 
     def _deliver(self) -> None:
         # Clear the flag first, so that each new outcome is either delivered here or triggers another call.
@@ -306,7 +307,7 @@ class Starts:
         try:
             directory = self._directories.path(execution_id)
             plan = self._planner.plan(launch, directory)
-            self._take(execution_id, plan.uid)
+            self._take(execution_id)
         except FileExistsError:
             self._emit(ProcessLost(execution_id, "it was started before, and is not started twice"))
             return
@@ -315,7 +316,7 @@ class Starts:
             return
         try:
             write_files(plan.secrets.files, plan.uid, plan.gid)
-            output = self._output(plan, directory)
+            output = self._output(directory)
         except OSError as error:
             self._failed(execution_id, error, early=early)
             return
@@ -334,28 +335,22 @@ class Starts:
         self._pending[execution_id] = _PendingSpawn(plan, output, self._count, wait=wait)
         self._spawner.spawn(execution_id, plan, directory)
 
-    def _take(self, execution_id: str, uid: int) -> None:
+    def _take(self, execution_id: str) -> None:
         """Allocate an execution's directory. An existing one is replaced only if its process was cancelled."""
         try:
-            self._directories.take(execution_id, uid)
+            self._directories.take(execution_id)
         except FileExistsError:
             if read_status(Path(self._directories.path(execution_id), "status"), execution_id).claim != NOT_STARTED:
                 raise
             self._directories.drop(execution_id)
-            self._directories.take(execution_id, uid)
+            self._directories.take(execution_id)
 
-    def _output(self, plan: Plan, directory: str) -> OutputFile:
+    def _output(self, directory: str) -> OutputFile:
         output = self._open_output(directory)
         if output.total_bytes:  # the reused file is not empty, and its content is not from this execution
             output.close()
             os.unlink(f"{directory}/output")  # noqa: PTH108 - a hot path, like all of a launch
             output = self._open_output(directory)
-        try:
-            if plan.gid is not None:
-                output.give_to(plan.uid, plan.gid)
-        except OSError:
-            output.close()
-            raise
         return output
 
     def _failed(self, execution_id: str, error: Exception, *, early: bool) -> None:
@@ -363,7 +358,7 @@ class Starts:
         if early:
             self._directories.drop(execution_id)
         else:
-            self._directories.retire(execution_id, empty=True, owner=None)
+            self._directories.retire(execution_id, empty=True, reusable=False)
         self._not_started(execution_id, why_not(error), early=early)
 
     def _not_started(self, execution_id: str, why: str, *, early: bool) -> None:
@@ -388,6 +383,7 @@ class Starts:
             process = Process(execution_id, outcome.pid, outcome.start, outcome.pidfd, asked.output, child=True)
             process.uid, process.mark = asked.plan.uid, asked.plan.mark
             process.memory_bytes, process.wait = asked.plan.memory_bytes, asked.wait
+            process.copier, process.stream = outcome.copier, outcome.copier.pipe
             process.is_searched = bool(asked.plan.fail_on_output)
             if asked.plan.in_container:
                 process.container_record = self._directories.path(execution_id)

@@ -2,7 +2,7 @@
 
 The file is needed because a restarted agent is not the parent of its jobs, and cannot wait() for them. The agent
 recognizes a trampoline by its arguments, which name the execution's directory. The trampoline's standard error is the
-status file, and its standard output is the job's output.
+status file, and its standard output is the pipe for the job's output.
 
 Executions reuse the directory and its status file (directories.py), so each appends its own section to the file:
 

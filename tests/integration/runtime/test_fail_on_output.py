@@ -59,7 +59,7 @@ def test_a_reused_directory_has_no_verdict_of_an_earlier_execution(play):
 def test_a_pattern_that_does_not_work_costs_no_output(play, monkeypatch, pattern, lines, problem):
     """The agent waits for the verdict, and handles another job meanwhile. 30,000 lines do not fit into the pipe."""
     monkeypatch.setattr(verdict, "CPU_SECONDS_MAX", 0.2)
-    monkeypatch.setattr(processes, "MASKED_WITHIN_SECONDS", 0.0)
+    monkeypatch.setattr(processes, "COPIED_WITHIN_SECONDS", 0.0)
 
     async def story(stage):
         stage.launch(f"echo {'a' * 60}b; seq {lines}; echo end", fail_on_output=pattern)

@@ -6,6 +6,7 @@ import asyncio
 import errno
 import os
 import resource
+import signal
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -13,7 +14,8 @@ from typing import Any
 import pytest
 
 from meshcron.domain.constants import OUTPUT_TAIL_BYTES
-from meshcron.runtime.processes import output
+from meshcron.runtime.processes import output, processes, spawn, starts
+from meshcron.runtime.processes.host.table import process_stat
 
 Play = Callable[..., None]
 Stage = Any
@@ -224,13 +226,74 @@ def test_a_live_tail_follows(play: Play, tmp_path: Path) -> None:
     play(story)
 
 
-def test_a_job_may_open_its_streams_again(play: Play) -> None:
-    """`> /dev/stderr` cuts the file, as it does with any file; what is there afterwards is told as it is."""
+@pytest.mark.parametrize(
+    "command",
+    [
+        "echo two >/dev/stderr",
+        "echo two >/dev/stdout",
+        "echo two | tee /dev/stderr >/dev/null",
+        "echo two | dd of=/proc/self/fd/1 status=none",
+    ],
+)
+def test_opening_a_stream_again_keeps_the_earlier_output(play: Play, command: str) -> None:
+    async def story(stage: Stage) -> None:
+        ending = await stage.run(f"echo one; {command}; echo three")
+        assert (ending.output_tail, ending.output_bytes) == ("one\ntwo\nthree\n", 14)
+
+    play(story)
+
+
+def test_without_tee_python_copies_the_output(play: Play, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(spawn, "_TEE", None)
 
     async def story(stage: Stage) -> None:
-        ending = await stage.run("echo lost; echo kept > /dev/stderr; echo more")
-        assert ending.output_tail == "kept\nmore\n"
-        assert ending.output_bytes == 10
+        assert await stage.output("echo one; echo two >/dev/stderr") == "one\ntwo\n"
+
+    play(story)
+
+
+@pytest.mark.parametrize("daemon", ["", "sleep 60 &"])
+def test_the_result_waits_for_a_slow_copier_but_not_for_a_daemon(
+    play: Play, monkeypatch: pytest.MonkeyPatch, daemon: str
+) -> None:
+    monkeypatch.setattr(processes, "COPIED_WITHIN_SECONDS", 3600.0)
+
+    async def story(stage: Stage) -> None:
+        await stage.started(f"kill -STOP $$; {daemon} echo last")
+        process = stage.processes._running["a"]
+        os.kill(process.copier.pid, signal.SIGSTOP)
+        await stage.until(lambda: process.over or os.killpg(process.pid, signal.SIGCONT))
+        await asyncio.sleep(2 * processes.DAEMON_SECONDS)
+        os.kill(process.copier.pid, signal.SIGCONT)
+        assert (await stage.ended()).output_tail == "last\n"
+        stage.processes.signal("a", force=True)
+        await stage.until(lambda: process_stat(process.copier.pid) is None)
+
+    play(story)
+
+
+def test_a_job_can_write_after_a_shutdown_has_signalled_its_copier(play: Play) -> None:
+    async def story(stage: Stage) -> None:
+        await stage.started("trap 'echo cleaning up; exit 3' TERM; echo ready; while :; do sleep 0.02 & wait; done")
+        await stage.until(lambda: stage.processes.read_output("a", 0, 100)[0])
+        for number in (signal.SIGTERM, signal.SIGHUP):
+            os.kill(stage.processes._running["a"].copier.pid, number)
+        stage.processes.signal("a", force=False)
+        ending = await stage.ended()
+        assert (ending.exit_code, ending.output_tail) == (3, "ready\ncleaning up\n")
+
+    play(story)
+
+
+def test_copiers_are_reaped_while_an_unknown_child_hides_them(play: Play, monkeypatch: pytest.MonkeyPatch) -> None:
+    """During a burst, any unknown child may be a job whose start has not been reported yet."""
+    monkeypatch.setattr(starts.Starts, "may_have_made", lambda *_: True)
+
+    async def story(stage: Stage) -> None:
+        await stage.started("sleep 60")
+        copier = stage.processes._running["a"].copier
+        stage.processes.signal("a", force=True)
+        await stage.until(lambda: process_stat(copier.pid) is None)
 
     play(story)
 

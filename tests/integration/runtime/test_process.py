@@ -311,14 +311,15 @@ def small_disk(tmp_path: Path) -> Iterator[None]:
 @pytest.mark.skipif(os.geteuid() != 0, reason="mounting a tmpfs needs root")
 @pytest.mark.usefixtures("small_disk")
 def test_a_full_disk_stands_in_the_record(play: Play, tmp_path: Path) -> None:
-    """`echo hello` cannot write its word, nor the shell its complaint: the agent says why."""
+    """A job that fails gets the reason. A job that only loses its output still does its work."""
 
     async def story(stage: Stage) -> None:
         with suppress(OSError), (tmp_path / "filler").open("wb", buffering=0) as filler:
             while filler.write(b"x" * 4096):
                 pass
-        ending = await stage.run("echo hello")
+        ending = await stage.run(f"echo hello >{tmp_path}/file")
         assert (ending.exit_code, ending.output_tail) == (1, "")
+        assert await stage.output("head -c 1000000 /dev/zero", "verbose") == ""
         why = (await stage.event(ProcessEnded)).why
         assert why == f"exit code 1; the disk of {tmp_path} is full: free some space"
         (tmp_path / "filler").unlink()

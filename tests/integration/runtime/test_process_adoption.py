@@ -21,6 +21,8 @@ from meshcron.runtime.processes.adoption import START_LATE_TICKS
 from meshcron.runtime.processes.host.table import process_stat
 from meshcron.runtime.processes.launch import RunAsPolicy
 from meshcron.runtime.processes.output import OutputFile
+from tests.integration.runtime.job_processes import alive, written
+from tests.released.releases import R_4B78B09E
 
 Play = Callable[..., None]
 Stage = Any
@@ -58,11 +60,14 @@ def open_descriptors() -> int:
 class FirstSession:
     """An agent that started one job and was killed -9."""
 
-    def __init__(self, folder: Path, command: str, user: str = "") -> None:
+    def __init__(self, folder: Path, command: str, user: str = "", **variables: str) -> None:
         (marker := folder.with_name("before")).touch()
         self.before_wall_us = marker.stat().st_ctime_ns // 1000  # file times come from a coarse clock
         self.agent = subprocess.Popen(
-            [sys.executable, "-c", FIRST_SESSION, str(folder), command, user], stdout=subprocess.PIPE, text=True
+            [sys.executable, "-c", FIRST_SESSION, str(folder), command, user],
+            stdout=subprocess.PIPE,
+            text=True,
+            env=os.environ | variables,
         )
         assert self.agent.stdout
         self.pid, self.start = (int(word) for word in self.agent.stdout.readline().split())
@@ -87,8 +92,8 @@ def first(tmp_path: Path) -> Iterator[Callable[..., FirstSession]]:
     """Play the first session up to its death; what it started is killed behind the test."""
     sessions: list[FirstSession] = []
 
-    def perform(command: str, user: str = "") -> FirstSession:
-        session = FirstSession(tmp_path / "executions", command, user)
+    def perform(command: str, user: str = "", **variables: str) -> FirstSession:
+        session = FirstSession(tmp_path / "executions", command, user, **variables)
         sessions.append(session)
         session.die()
         return session
@@ -116,6 +121,31 @@ def test_a_running_job_is_adopted(play: Play, first: Callable[..., FirstSession]
         assert (ending.exit_code, ending.signal, ending.output_tail) == (3, None, "one\ntwo\n")
         assert before <= ending.finished_wall_us <= time.time_ns() // 1000
         assert len(stage.events) == 2
+
+    play(story)
+
+
+@pytest.mark.parametrize("is_old", [False, True], ids=["pipe", "file of 0.2.0"])
+def test_an_adopted_job_keeps_its_output_and_its_orphans(
+    play: Play, first: Callable[..., FirstSession], tmp_path: Path, is_old: bool
+) -> None:
+    """Without an agent, it writes more than a pipe holds. Only its standard output links the orphan to the job."""
+    pids = tmp_path / "pids"
+    variables = R_4B78B09E.unpack_sources(tmp_path / "release") if is_old else {}
+    orphan = f"(env -i setsid sh -c 'echo $$ >>{pids}; exec sleep 60' &)"
+    wait = f"until [ -e {tmp_path}/go ]; do sleep 0.02; done"
+    session = first(f"{wait}; head -c 1000000 /dev/zero; {orphan}; sleep 60", **variables)
+    assert Path(f"/proc/{session.pid}/fd/1").is_file() == is_old
+
+    async def story(stage: Stage) -> None:
+        (tmp_path / "go").touch()
+        (pid,) = await written(stage, pids)
+        stage.processes.adopt("a", session.pid, session.start)
+        await stage.event(ProcessStarted)
+        stage.processes.signal("a", force=True)
+        ending = await stage.ended()
+        assert (ending.signal, ending.output_bytes) == (9, 1_000_000)
+        await stage.until(lambda: not alive(pid))
 
     play(story)
 

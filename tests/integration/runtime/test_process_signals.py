@@ -157,6 +157,9 @@ def test_a_stopped_job_hears_term(play: Play, tmp_path: Path) -> None:
             "(setsid sh -c 'echo $$ >> PIDS; exec sleep 60' >/dev/null 2>&1 &); sleep 60", id="and it writes elsewhere"
         ),
         pytest.param(
+            "(env -i setsid sh -c 'echo $$ >> PIDS; exec sleep 60' &); sleep 60", id="and it has only the output"
+        ),
+        pytest.param(
             "(setsid sh -c '(setsid sh -c \"echo \\$\\$ >> PIDS; exec sleep 60\" >/dev/null &)' &); sleep 60",
             id="twice",
         ),

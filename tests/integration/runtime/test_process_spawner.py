@@ -102,6 +102,7 @@ def test_a_trampoline_has_its_words_its_environment_and_default_signals(tmp_path
     assert isinstance(outcome, Spawned)
     assert os.waitpid(outcome.pid, 0)[1] == 0
     os.close(outcome.pidfd)
+    os.waitpid(outcome.copier.pid, 0)
     word, _, blocked, _, ignored = (tmp_path / "a" / "output").read_text().split()
     assert (word, int(blocked, 16), int(ignored, 16) & ~LIBC_SIGNALS) == ("grün", 0, 0)
 

@@ -209,7 +209,7 @@ def test_its_streams_are_its_own(play: Play) -> None:
     """It may open /dev/stdout and /dev/stderr, read its payload again, and has no other descriptor."""
 
     async def story(stage: Stage) -> None:
-        command = "cat /dev/stdin; echo out >> /dev/stdout; echo err >> /dev/stderr; ls /proc/self/fd"
+        command = "cat /dev/stdin; echo out > /dev/stdout; echo err > /dev/stderr; ls /proc/self/fd"
         seen = await stage.output(command, run_as_user="nobody", payload="in\n")
         assert seen.split() == ["in", "out", "err", "0", "1", "2", "3"]
 
@@ -265,23 +265,13 @@ def test_a_user_that_is_not_there(play: Play) -> None:
 
 
 @as_root
-def test_an_output_is_its_users_own(play: Play) -> None:
-    """What one user could open is never handed to the job of another; to the next job of that user it is."""
+def test_another_user_has_no_access_to_the_output_file(play: Play) -> None:
+    """The job has only a pipe, so the file can be reused for any user."""
 
     async def story(stage: Stage) -> None:
-        def output(name: str) -> tuple[int, int]:
-            stat = (stage.folder / "open" / name / "output").stat()
-            return stat.st_ino, stat.st_uid
-
-        await stage.run("true", "a", run_as_user="nobody")
-        of_nobody = output("a")
-        assert of_nobody[1] == pwd.getpwnam("nobody").pw_uid
-        stage.processes.forget("a")
-        await stage.run("true", "b")
-        assert output("b")[0] != of_nobody[0]
-        assert output("b")[1] == 0
-        await stage.run("true", "c", run_as_user="nobody")
-        assert output("c") == of_nobody
+        assert await stage.output("stat -Lc '%F %U' /dev/stdout", run_as_user="nobody") == "fifo nobody\n"
+        stat = stage.processes.output_path("a").stat()
+        assert (stat.st_uid, stat.st_mode & 0o777) == (0, 0o600)
 
     play(story, NOBODY)
 

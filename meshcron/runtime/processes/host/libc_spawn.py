@@ -32,12 +32,18 @@ _libc = ctypes.PyDLL(None)
 """libc for quick calls: the GIL is kept, because releasing it would cost more than the call."""
 
 
-def posix_spawn(argv: Sequence[str], environment: Iterable[str], actions: FileActions) -> int:
-    """Start the program at the path `argv[0]` in a new Unix session, and return its PID. Raises OSError."""
+def posix_spawn(
+    argv: Sequence[str], environment: Iterable[str], actions: FileActions, *, blocks_signals: bool = False
+) -> int:
+    """Start the program at the path `argv[0]` in a new Unix session, and return its PID. Raises OSError.
+
+    With `blocks_signals`, the program is not ended by a shutdown's TERM or by a limit on the size of files.
+    """
+    attributes = _BLOCKING_ATTRIBUTES if blocks_signals else _ATTRIBUTES
     pid = ctypes.c_int()
     arguments, variables = _vector(argv), _vector(environment)
     path = os.fsencode(argv[0])
-    _check(_waiting.posix_spawn(ctypes.byref(pid), path, actions.pointer, _ATTRIBUTES, arguments, variables))
+    _check(_waiting.posix_spawn(ctypes.byref(pid), path, actions.pointer, attributes, arguments, variables))
     return pid.value
 
 
@@ -76,19 +82,22 @@ class FileActions:
         _check(_libc.posix_spawn_file_actions_adddup2(self.pointer, ours, fd))
 
 
-def _attributes() -> ctypes.Array[ctypes.c_char]:
-    """Build the attributes of every spawn: a new session, no blocked signals, and default signal actions."""
+def _attributes(*blocked: signal.Signals) -> ctypes.Array[ctypes.c_char]:
+    """Build the attributes of a spawn: a new session, these blocked signals, and default signal actions."""
     attributes = ctypes.create_string_buffer(_OPAQUE_BYTES)
-    none, defaults = ctypes.create_string_buffer(_OPAQUE_BYTES), ctypes.create_string_buffer(_OPAQUE_BYTES)
-    _libc.sigemptyset(none)
+    mask, defaults = ctypes.create_string_buffer(_OPAQUE_BYTES), ctypes.create_string_buffer(_OPAQUE_BYTES)
+    _libc.sigemptyset(mask)
+    for number in blocked:
+        _libc.sigaddset(mask, int(number))
     _libc.sigemptyset(defaults)
     for number in _DEFAULTS:
         _libc.sigaddset(defaults, int(number))
     _check(_libc.posix_spawnattr_init(attributes))
-    _check(_libc.posix_spawnattr_setsigmask(attributes, none))
+    _check(_libc.posix_spawnattr_setsigmask(attributes, mask))
     _check(_libc.posix_spawnattr_setsigdefault(attributes, defaults))
     _check(_libc.posix_spawnattr_setflags(attributes, ctypes.c_short(_SETSID | _SETSIGDEF | _SETSIGMASK)))
     return attributes
 
 
 _ATTRIBUTES = _attributes()
+_BLOCKING_ATTRIBUTES = _attributes(signal.SIGHUP, signal.SIGINT, signal.SIGTERM, signal.SIGXFSZ)

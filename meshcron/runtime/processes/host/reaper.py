@@ -42,9 +42,16 @@ class Reaper:
         self._alone: dict[tuple[int, int], float] = {}
         """When each zombie in the agent's own session was first seen, by (pid, start time)."""
         self._behind_at = 0.0
+        self._expected: set[int] = set()
+
+    def expect(self, pid: int) -> None:
+        """Reap this child as soon as it has exited, even while an unknown child hides it from waitid."""
+        self._expected.add(pid)
 
     def look(self) -> bool:
         """Reap the children that have exited. Returns False if the agent has no children at all."""
+        for pid in list(self._expected):
+            self._reap(pid)
         while True:
             try:
                 found = os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
@@ -63,7 +70,13 @@ class Reaper:
                     with suppress(OSError):  # out of descriptors: the next check tries again
                         self._scan_zombies()
                 return True
-            os.waitpid(found.si_pid, os.WNOHANG)
+            self._reap(found.si_pid)
+
+    def _reap(self, pid: int) -> None:
+        with suppress(ChildProcessError):
+            if not os.waitpid(pid, os.WNOHANG)[0]:
+                return
+        self._expected.discard(pid)
 
     def _scan_zombies(self) -> None:
         """Find the agent's zombie children in /proc, and reap them.
@@ -80,4 +93,4 @@ class Reaper:
             if stat.session == own and now - since < UNCLAIMED_SECONDS:
                 self._alone[which] = since
             else:
-                os.waitpid(stat.pid, os.WNOHANG)
+                self._reap(stat.pid)

@@ -150,7 +150,7 @@ class ProcessCriteria(Struct, frozen=True):
     start: int
     """The trampoline's start time. No older process belongs to the execution."""
     output: tuple[int, int]
-    """The st_dev and st_ino of the execution's output file."""
+    """The st_dev and st_ino of the trampoline's standard output."""
     mark: bytes
     """The environment entry that identifies the execution, or empty if unknown."""
 
@@ -283,7 +283,7 @@ class _Trace(Struct, frozen=True):
 
     @staticmethod
     def of(pid: int) -> _Trace:
-        files = tuple(file for fd in (1, 2) if (file := _file_of(pid, fd)))
+        files = tuple(file for fd in (1, 2) if (file := file_of(pid, fd)))
         try:
             environment = (PROC / str(pid) / "environ").read_bytes()
         except OSError:
@@ -320,7 +320,8 @@ def _directory_candidates(pid: int) -> list[bytes]:
         return []
 
 
-def _file_of(pid: int, fd: int) -> tuple[int, int] | None:
+def file_of(pid: int, fd: int) -> tuple[int, int] | None:
+    """Return the st_dev and st_ino of a process's descriptor, or None if they cannot be read."""
     try:
         found = (PROC / str(pid) / "fd" / str(fd)).stat()
     except OSError:

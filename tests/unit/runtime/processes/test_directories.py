@@ -25,7 +25,7 @@ def inode(folders: ExecutionDirectories, execution_id: str) -> int:
 
 
 def take(folders: ExecutionDirectories, execution_id: str, output: str = "") -> None:
-    folder = Path(folders.take(execution_id, UID))
+    folder = Path(folders.take(execution_id))
     (folder / "output").write_text(output)
     (folder / "status").touch()
 
@@ -38,11 +38,11 @@ def test_a_folder_is_taken_once(folders: ExecutionDirectories) -> None:
     """P1: whoever had a folder, and be it empty by now, may have run; also when a spare one lies ready."""
     take(folders, "a", "before")
     take(folders, "b")
-    folders.retire("b", empty=True, owner=UID)
+    folders.retire("b", empty=True, reusable=True)
     with pytest.raises(FileExistsError):
-        folders.take("a", UID)
+        folders.take("a")
     with pytest.raises(FileExistsError):
-        folders.take("a", UID)
+        folders.take("a")
     assert (Path(folders.path("a")) / "output").read_text() == "before"
 
 
@@ -50,8 +50,8 @@ def test_a_retired_folder_serves_again(folders: ExecutionDirectories) -> None:
     """The same folder and files under the next name: nothing made, nothing removed."""
     take(folders, "a")
     before = inode(folders, "a")
-    folders.retire("a", empty=True, owner=UID)
-    folders.take("b", UID)
+    folders.retire("a", empty=True, reusable=True)
+    folders.take("b")
     assert inode(folders, "b") == before
     assert names(folders) == {"b"}
     assert (Path(folders.path("b")) / "output").exists()
@@ -60,16 +60,16 @@ def test_a_retired_folder_serves_again(folders: ExecutionDirectories) -> None:
 def test_an_output_that_may_not_serve_again_is_removed(folders: ExecutionDirectories) -> None:
     """Somebody may still hold it, or it is another user's."""
     take(folders, "a")
-    folders.retire("a", empty=True, owner=None)
-    folders.take("b", UID)
+    folders.retire("a", empty=True, reusable=False)
+    folders.take("b")
     assert not (Path(folders.path("b")) / "output").exists()
 
 
 def test_an_output_outlives_its_folder(folders: ExecutionDirectories) -> None:
     """It moves to where outputs are kept; the folder serves again without it."""
     take(folders, "a", "hello")
-    folders.retire("a", empty=False, owner=UID)
-    folders.take("b", UID)
+    folders.retire("a", empty=False, reusable=True)
+    folders.take("b")
     kept = folders.output("a")
     assert kept
     assert kept.read_text() == "hello"
@@ -78,15 +78,19 @@ def test_an_output_outlives_its_folder(folders: ExecutionDirectories) -> None:
     assert folders.output("a") is None
 
 
-def test_an_output_serves_its_own_user_only(folders: ExecutionDirectories) -> None:
-    """A folder whose output was another user's is left for that user."""
-    take(folders, "a")
-    before = inode(folders, "a")
-    folders.retire("a", empty=True, owner=UID + 1)
-    folders.take("b", UID)
-    assert inode(folders, "b") != before
-    folders.take("c", UID + 1)
-    assert inode(folders, "c") == before
+def test_an_output_of_another_user_is_not_reused(
+    folders: ExecutionDirectories, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Release 0.2.0 gave each output to the job's user. Neither a spare nor a pruned file of that kind is reused."""
+    for name in ("spare", "kept"):
+        take(folders, name, "hello")
+        folders.retire(name, empty=False, reusable=False)
+    folders.drop("spare")
+    monkeypatch.setattr(os, "geteuid", lambda: UID + 1)
+    later = ExecutionDirectories(tmp_path / "executions")
+    later.start()
+    later.drop("kept")
+    assert list((tmp_path / "executions").glob("[ks]*/*")) == []
 
 
 def test_a_dropped_output_serves_again(folders: ExecutionDirectories, tmp_path: Path) -> None:
@@ -94,39 +98,39 @@ def test_a_dropped_output_serves_again(folders: ExecutionDirectories, tmp_path: 
     for name in ("a", "b"):
         take(folders, name, "hello")
     for name in ("a", "b"):
-        folders.retire(name, empty=False, owner=UID)
+        folders.retire(name, empty=False, reusable=True)
         folders.drop(name)
         assert folders.output(name) is None
-    folders.take("c", UID)
+    folders.take("c")
     assert (Path(folders.path("c")) / "output").read_text() == ""
     later = ExecutionDirectories(tmp_path / "executions")
     later.start()
-    later.take("d", UID)
+    later.take("d")
     assert (Path(later.path("d")) / "output").read_text() == ""
-    later.take("e", UID)
+    later.take("e")
     assert not (Path(later.path("e")) / "output").exists()
 
 
 def test_an_output_still_written_is_removed(folders: ExecutionDirectories) -> None:
     """What a daemon goes on to say after the record was pruned is in nobody else's output."""
     take(folders, "a", "hello")
-    folders.retire("a", empty=False, owner=None)
+    folders.retire("a", empty=False, reusable=False)
     kept = folders.output("a")
     assert kept
     with kept.open("a"):
         folders.drop("a")
-    folders.take("b", UID)
+    folders.take("b")
     assert not (Path(folders.path("b")) / "output").exists()
 
 
 def test_a_spare_that_vanished_is_no_harm(folders: ExecutionDirectories) -> None:
     """Somebody tidied up the data directory: a new folder is made."""
     take(folders, "a")
-    folders.retire("a", empty=True, owner=UID)
+    folders.retire("a", empty=True, reusable=True)
     (Path(folders.path("a")) / "output").unlink()
     (Path(folders.path("a")) / "status").unlink()
     Path(folders.path("a")).rmdir()
-    folders.take("b", UID)
+    folders.take("b")
     assert names(folders) == {"b"}
 
 
@@ -134,8 +138,8 @@ def test_where_outputs_are_kept_is_made_again(folders: ExecutionDirectories, tmp
     """Somebody removed kept/: the output is kept all the same, and is in no other execution's folder."""
     take(folders, "a", "of a")
     (tmp_path / "executions" / "kept").rmdir()
-    folders.retire("a", empty=False, owner=UID)
-    folders.take("b", UID)
+    folders.retire("a", empty=False, reusable=True)
+    folders.take("b")
     assert not (Path(folders.path("b")) / "output").exists()
     kept = folders.output("a")
     assert kept
@@ -146,11 +150,11 @@ def test_where_outputs_are_kept_is_made_again(folders: ExecutionDirectories, tmp
 def test_where_spares_are_kept_is_made_again(folders: ExecutionDirectories, tmp_path: Path) -> None:
     """Somebody removed spare/: a pruned output goes all the same."""
     take(folders, "a", "of a")
-    folders.retire("a", empty=False, owner=UID)
+    folders.retire("a", empty=False, reusable=True)
     (tmp_path / "executions" / "spare").rmdir()
     folders.drop("a")
     assert folders.output("a") is None
-    folders.take("b", UID)
+    folders.take("b")
     assert (Path(folders.path("b")) / "output").read_text() == ""
 
 
@@ -159,8 +163,8 @@ def test_an_output_that_cannot_be_kept_stays_with_its_folder(folders: ExecutionD
     take(folders, "a", "of a")
     (tmp_path / "executions" / "kept").rmdir()
     (tmp_path / "executions" / "kept").touch()
-    folders.retire("a", empty=False, owner=UID)
-    folders.take("b", UID)
+    folders.retire("a", empty=False, reusable=True)
+    folders.take("b")
     assert not (Path(folders.path("b")) / "output").exists()
     found = folders.output("a")
     assert found
@@ -173,12 +177,12 @@ def test_all_folders_are_made_again(folders: ExecutionDirectories, tmp_path: Pat
     """Somebody removed all of them, with what ran: the next executions have theirs."""
     for name in ("runs", "spare"):
         take(folders, name)
-    folders.retire("spare", empty=True, owner=UID)
+    folders.retire("spare", empty=True, reusable=True)
     shutil.rmtree(tmp_path / "executions")
-    folders.retire("runs", empty=False, owner=UID)
+    folders.retire("runs", empty=False, reusable=True)
     for name in ("a", "b", "c"):
         take(folders, name, "hello")
-    folders.retire("a", empty=False, owner=UID)
+    folders.retire("a", empty=False, reusable=True)
     kept = folders.output("a")
     assert kept
     assert kept.read_text() == "hello"
@@ -187,20 +191,20 @@ def test_all_folders_are_made_again(folders: ExecutionDirectories, tmp_path: Pat
 def test_a_dropped_spare_is_gone(folders: ExecutionDirectories) -> None:
     """The record of a retired execution is pruned: its folder is not handed out any more."""
     take(folders, "a")
-    folders.retire("a", empty=True, owner=UID)
+    folders.retire("a", empty=True, reusable=True)
     folders.drop("a")
     assert names(folders) == set()
-    folders.take("b", UID)
+    folders.take("b")
     assert names(folders) == {"b"}
 
 
 def test_remains_are_what_executions_left(folders: ExecutionDirectories, tmp_path: Path) -> None:
     """Kept outputs, and the folders of what runs or was left by an earlier session; no spares."""
     take(folders, "kept", "hello")
-    folders.retire("kept", empty=False, owner=UID)
+    folders.retire("kept", empty=False, reusable=True)
     for name in ("runs", "spare"):
         take(folders, name, "hello" if name == "runs" else "")
-    folders.retire("spare", empty=True, owner=UID)
+    folders.retire("spare", empty=True, reusable=True)
     os.utime(Path(folders.path("runs")) / "output", ns=(0, 7_000_000))
     found = {remains.execution_id: remains for remains in folders.remains()}
     assert set(found) == {"kept", "runs"}
@@ -216,7 +220,7 @@ def test_remains_may_be_taken_slowly(folders: ExecutionDirectories) -> None:
     """Meanwhile others come and go, which is no error."""
     for name in ("a", "b", "c"):
         take(folders, name, "hello")
-        folders.retire(name, empty=False, owner=UID)
+        folders.retire(name, empty=False, reusable=True)
     walk = folders.remains()
     first = next(walk).execution_id
     for name in {"a", "b", "c"} - {first}:
@@ -236,9 +240,9 @@ def test_spares_are_bounded(folders: ExecutionDirectories) -> None:
     """After a burst, so many are kept and no more."""
     ids = [f"e{number}" for number in range(SPARES_MAX + 5)]
     for execution_id in ids:
-        folders.take(execution_id, UID)
+        folders.take(execution_id)
     for execution_id in ids:
-        folders.retire(execution_id, empty=True, owner=UID)
+        folders.retire(execution_id, empty=True, reusable=True)
     assert len(names(folders)) == SPARES_MAX
 
 
@@ -248,9 +252,9 @@ def test_a_folder_wears_out(folders: ExecutionDirectories) -> None:
     before = inode(folders, "e0")
     for number in range(USES_MAX):
         assert inode(folders, f"e{number}") == before
-        folders.retire(f"e{number}", empty=True, owner=UID)
+        folders.retire(f"e{number}", empty=True, reusable=True)
         if number + 1 < USES_MAX:
-            folders.take(f"e{number + 1}", UID)
+            folders.take(f"e{number + 1}")
     assert names(folders) == set()
 
 
@@ -258,6 +262,6 @@ def test_a_folder_wears_out(folders: ExecutionDirectories) -> None:
 def test_an_id_is_a_plain_name(folders: ExecutionDirectories, execution_id: str) -> None:
     """Nothing outside its own folder is ever named by an id (fault 42)."""
     with pytest.raises(ValueError, match="not an execution id"):
-        folders.take(execution_id, UID)
+        folders.take(execution_id)
     assert folders.output(execution_id) is None
     folders.drop(execution_id)

@@ -121,7 +121,7 @@ def test_nothing_is_asked_of_another_machine(monkeypatch: pytest.MonkeyPatch) ->
 def test_limits_only_ever_lower(monkeypatch: pytest.MonkeyPatch) -> None:
     """The smaller of what is asked and the agent's own hard limit; a niceness below the agent's is not given.
 
-    The kernel counts all that runs as a user: here 20 threads, and the job's trampoline."""
+    The kernel counts all that runs as a user: here 20 threads, the job's trampoline and its copier."""
     monkeypatch.setattr("meshcron.runtime.processes.launch.threads_of", lambda _uid: 20)
     planner = Planner(RunAsPolicy(), ALICE, TOOLS)
 
@@ -131,12 +131,12 @@ def test_limits_only_ever_lower(monkeypatch: pytest.MonkeyPatch) -> None:
 
     limits = Limits(memory_bytes=1000, processes=10)
     none = resource.RLIM_INFINITY
-    assert wrapping(none, limits=limits) == [TOOLS.prlimit, "--nproc=31", "--"]
+    assert wrapping(none, limits=limits) == [TOOLS.prlimit, "--nproc=32", "--"]
     assert wrapping(5, limits=limits) == [TOOLS.prlimit, "--nproc=5", "--"]
     assert wrapping(none, nice=5) == [TOOLS.nice, "-n", "5"]
     assert wrapping(none, nice=-5) == []
     both = wrapping(none, nice=5, limits=limits)
-    assert both == [TOOLS.nice, "-n", "5", TOOLS.prlimit, "--nproc=31", "--"]
+    assert both == [TOOLS.nice, "-n", "5", TOOLS.prlimit, "--nproc=32", "--"]
 
 
 @pytest.mark.parametrize(

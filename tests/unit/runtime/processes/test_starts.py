@@ -17,6 +17,7 @@ from meshcron.runtime.processes.directories import ExecutionDirectories
 from meshcron.runtime.processes.launch import Plan, Planner, RunAsPolicy, Tools, User
 from meshcron.runtime.processes.output import OutputFile
 from meshcron.runtime.processes.record import Process
+from meshcron.runtime.processes.spawn import Copier
 from meshcron.runtime.processes.starts import PENDING_SPAWNS_MAX, Outcome, Spawned, Starts
 
 PID = 5_000_000
@@ -44,7 +45,7 @@ class FakeSpawner:
 
 
 def spawned() -> Spawned:
-    return Spawned(PID, 1, os.open(os.devnull, os.O_RDONLY), 7)
+    return Spawned(PID, 1, os.open(os.devnull, os.O_RDONLY), 7, Copier(PID + 1, (0, 0), is_plain=True))
 
 
 class Stage:
@@ -181,9 +182,9 @@ def test_nothing_starts_with_the_output_of_another(play: Play, tmp_path: Path) -
 
     async def story(stage: Stage) -> None:
         spare = tmp_path / "executions" / "open" / "spare"
-        stage.starts._directories.take("spare", os.geteuid())
+        stage.starts._directories.take("spare")
         (spare / "output").write_text("of another")
-        stage.starts._directories.retire("spare", empty=True, owner=os.geteuid())
+        stage.starts._directories.retire("spare", empty=True, reusable=True)
         stage.launch("a")
         await stage.handed_over(1)
         assert (tmp_path / "executions" / "open" / "a" / "output").read_text() == ""
