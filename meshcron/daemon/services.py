@@ -19,6 +19,7 @@ from meshcron.net.keys import GATE
 from meshcron.runtime.doctor.report import Reporter
 from meshcron.runtime.driver import monotonic_seconds, now, wall_clock_us
 from meshcron.runtime.encryption import keep_receivers_encrypted
+from meshcron.runtime.health_upgrade import derive_health
 from meshcron.runtime.invitations.issuer import Issuer
 from meshcron.runtime.notify.sender import Sender
 from meshcron.runtime.peers.containers import Inventory
@@ -68,6 +69,7 @@ def start_services(context: Context, parts: Parts, tasks: Tasks) -> tuple[Api, A
     )
     tasks.start("key rotation", rotation.watch())
     tasks.start("encryption", keep_receivers_encrypted(parts.agent, keyring))
+    tasks.start("health upgrade", derive_health(parts.agent, service))
     sender = wiring.sender(config, status.page_url, wall_clock_us, tasks, keyring.decrypted)
     receiver_tests = _notify(context, parts, service, sender)
     reporter = Reporter(parts.agent, status, parts.mesh, wiring.mesh_settings(config), now)

@@ -9,6 +9,7 @@ from typing import Literal
 
 from msgspec import Struct
 
+from meshcron.domain.health import Problem
 from meshcron.domain.invitations import Use
 from meshcron.domain.model import Job, Resource, ResourceKind, Status, Token
 
@@ -178,6 +179,15 @@ class WakeMember(Struct, frozen=True, tag="wake_member"):
     actor: str = ""
 
 
+class RecordProblems(Struct, frozen=True, tag="record_problems"):
+    """Store the problems that jobs had at the upgrade to protocol 6, each with the uid of its job."""
+
+    items: tuple[tuple[int, Problem], ...]
+    is_last: bool
+    actor: str = ""
+    """Always empty: the leader issues this command itself."""
+
+
 Command = (
     PutJob
     | DeleteJob
@@ -186,6 +196,7 @@ Command = (
     | StopRun
     | SetPingUrl
     | RecordPing
+    | RecordProblems
     | SetPaused
     | ClearHistory
     | PutToken

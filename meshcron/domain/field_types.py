@@ -53,6 +53,8 @@ class Duration(Struct, frozen=True):
     """A duration such as `1h30m`, stored in microseconds. A deadline must be at least one second."""
 
     is_deadline: bool = False
+    may_be_never: bool = False
+    """Accepts the word `never`, which is stored as INDEFINITE_US."""
 
 
 class Time(Struct, frozen=True):

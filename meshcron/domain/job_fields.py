@@ -760,6 +760,20 @@ FIELDS = (
         protocol=5,
         summary="Container: {code}",
     ),
+    Field(
+        "overdue_after",
+        Duration(may_be_never=True),
+        Group.NOTIFICATIONS,
+        "Overdue after",
+        "Report the job as overdue when its last success is this old, such as 7d, and do not report missed runs. "
+        "Use never for a command that runs forever.",
+        "--overdue-after TIME",
+        protocol=6,
+        unset="two scheduled times without a success",
+        stored_as="overdue_after_us",
+        nullable=True,
+        summary="Overdue after: {}",
+    ),
 )
 """The fields of a job. JSON and exported files list them in this order, so a new row goes at the end."""
 

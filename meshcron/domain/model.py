@@ -202,6 +202,8 @@ class Job(Struct, frozen=True, omit_defaults=True, kw_only=True):
     otherwise: Literal["wait", "skip"] = "wait"
     standalone: bool = False
     container: str = ""
+    overdue_after_us: int = 0
+    """0 = the default rule (health.py), INDEFINITE_US = never."""
 
     @property
     def seed(self) -> str:

@@ -29,6 +29,10 @@ DEFAULT_EVENTS: tuple[EventType, ...] = ("failure", "recovery", "missed")
 NO_MACHINE_ALERTS = "it has no machine alerts, which need all machines to be online and to run this version of meshcron"
 """The warning shown when a new receiver could only be subscribed to job events."""
 
+OVERDUE = "overdue"
+"""The `status` of the `missed` notice about an overdue job. Its `reason` says what is in the way, if that is known.
+If that is a run, `started_wall_us` is its scheduled time. Since protocol 6."""
+
 NAMES_MAX = 20
 """The maximum number of jobs, and of machines, listed in a notification about a machine."""
 

@@ -52,6 +52,9 @@ SUPERSEDED = "replaced by a later run while "
 
 ROLLOUT_FAILED = "not started: the run failed on "
 
+NOT_RETRIED = "not retried: "
+"""The prefix for why a retry was given up. It follows the reason of the failed attempt."""
+
 NO_REPORT = "no report from "
 MERGED = "older runs, merged: "
 """The prefixes for the ticks of a standalone job that its machine has not reported, or has reported only as counts."""
@@ -198,6 +201,11 @@ def reworded(text: str) -> str:
 def waiting_text(reason: str) -> str:
     """Describe a run that waits for this reason: `waiting for nas`, or `waiting: lock db is held by backup`."""
     return reason if reason.startswith(WAITING) else f"waiting: {reason}"
+
+
+def is_wait_for_pause(reason: str) -> bool:
+    """Whether a run with this reason waits for the end of a pause: of its job, its machine, or one that it needs."""
+    return reason.startswith((WAITING_FOR_PAUSE, WAITING_FOR_RESUME))
 
 
 def _reworded(text: str) -> str:

@@ -14,6 +14,7 @@ import msgspec
 from msgspec import Struct
 
 from meshcron.domain.commands import Ping
+from meshcron.domain.health import Problem
 from meshcron.domain.invitations import Use
 from meshcron.domain.model import Job, LedgerKind, Member, Resource, ResourceKind, Token, Trigger
 from meshcron.domain.notices import Outage
@@ -529,6 +530,34 @@ class Overdue(Struct, frozen=True, tag="overdue"):
     items: tuple[OverdueItem, ...]
 
 
+class OverdueJob(Struct, frozen=True, array_like=True):
+    """A job that is overdue on a machine, or as a whole, provided that it has not changed or succeeded meanwhile."""
+
+    uid: int
+    revision: int
+    node_id: str
+    since_index: int
+    """`Health.since_index`, as the leader saw it."""
+    is_explained: bool
+    """True if its scheduled times have ended in failures and missed runs, which have their own notifications."""
+
+
+class JobsOverdue(Struct, frozen=True, tag="jobs_overdue"):
+    """Records that jobs are overdue. The first such entry records the time of the upgrade. Since protocol 6."""
+
+    cluster_us: int
+    items: tuple[OverdueJob, ...]
+
+
+class ProblemsDerived(Struct, frozen=True, tag="problems_derived"):
+    """Records the problems that jobs had at the upgrade, as their history shows them. Since protocol 6."""
+
+    items: tuple[tuple[int, Problem], ...]
+    """Each with the uid of its job."""
+    is_last: bool
+    """True if no further jobs follow."""
+
+
 class SummaryDue(Struct, frozen=True, tag="summary_due"):
     """Queue the daily summary of a receiver. A receiver's first such entry only starts the counters. Since protocol
     3."""
@@ -638,6 +667,8 @@ Entry = (
     | ResourceDelete
     | InvitationUse
     | Overdue
+    | JobsOverdue
+    | ProblemsDerived
     | SummaryDue
     | NoticeTry
     | NoticeOutcome

@@ -240,6 +240,8 @@ KINDS: dict[type[Struct], int] = {
     entries.LocalTicks: Change.STANDALONE,
     entries.LocalRuns: Change.STANDALONE,
     entries.HoldersSilent: Change.STANDALONE,
+    entries.JobsOverdue: Change.HEALTH,
+    entries.ProblemsDerived: Change.HEALTH,
 }
 """Entry kinds added after the first protocol, each with the protocol that added it."""
 

@@ -8,6 +8,7 @@ from msgspec import Struct
 
 from meshcron.domain.diagnosis import EtcdHealth
 from meshcron.domain.model import Condition, has_tags, without_counts
+from meshcron.domain.notices import is_sometimes_offline
 
 ALIVE = 1
 LEAVING = 2
@@ -55,6 +56,11 @@ class MemberView(Struct, frozen=True, kw_only=True):
     def uptime_us(self, now_us: int) -> int:
         """How long its agent has run, even if its clock is wrong; 0 = unknown."""
         return max(0, now_us + 1000 * self.clock_skew_ms - self.condition.started_wall_us) if self.condition else 0
+
+    @property
+    def is_asleep(self) -> bool:
+        """Whether it is offline and has `sometimes_offline`. That is no warning."""
+        return self.status == FAILED and is_sometimes_offline(self.facts)
 
     @property
     def role(self) -> str:

@@ -10,6 +10,7 @@ from typing import Protocol
 import msgspec
 from msgspec.structs import replace
 
+from meshcron.domain.health import Overdue, Problem
 from meshcron.domain.model import Job
 from meshcron.service.job_metadata import SEEN
 
@@ -29,6 +30,8 @@ class Acknowledgment(msgspec.Struct, frozen=True, omit_defaults=True):
     """The job's last success at that time. It is after `failed_us` if the run failed on only some machines."""
     missed_us: int = 0
     """The scheduled time of the acknowledged missed run; 0 = none."""
+    index: int = 0
+    """The last log entry whose problems are acknowledged. The other fields cover problems from before protocol 6."""
 
 
 class FailedJob(Protocol):
@@ -55,6 +58,14 @@ def seen_missed(job: Job, due_us: int) -> Acknowledgment | None:
     """The mark for the missed run with this scheduled time, or None."""
     found = _mark(job)
     return found if found and found.missed_us == due_us else None
+
+
+def covers(attrs: FailedJob, problem: Problem | Overdue) -> bool:
+    """Whether a user has acknowledged a problem of a job. A later problem needs its own acknowledgment."""
+    if problem.index or isinstance(problem, Overdue):
+        found = _mark(attrs.job)
+        return found is not None and problem.index <= found.index
+    return (seen_of(attrs) if problem.kind == "failure" else seen_missed(attrs.job, problem.due_wall_us)) is not None
 
 
 def _mark(job: Job) -> Acknowledgment | None:

@@ -8,6 +8,7 @@ from typing import Protocol
 from msgspec import Struct
 
 from meshcron.domain.commands import JobView, PutJob, RunCounts
+from meshcron.domain.health import Health, Obstacle
 from meshcron.domain.model import Execution, Job, Resource, ResourceKind, Selection, Status, Token
 from meshcron.domain.notices import Delivery
 from meshcron.domain.pauses import Paused
@@ -76,6 +77,16 @@ class HolderSource(Protocol):
     def of(self, uid: int) -> list[Holder]: ...
 
 
+class HealthSource(Protocol):
+    """The health records of the jobs."""
+
+    @property
+    def by_job(self) -> Mapping[int, Mapping[str, Health]]: ...
+    @property
+    def is_derived(self) -> bool:
+        """Whether the records are complete. They are not before protocol 6, and for a moment after the upgrade."""
+
+
 class CatalogSource(Protocol):
     """The committed state of jobs, tokens and members, held in memory by the core. The service only reads it."""
 
@@ -107,6 +118,13 @@ class CatalogSource(Protocol):
     def holders(self) -> HolderSource: ...
     @property
     def waiting(self) -> Mapping[str, WaitingRun]: ...
+    @property
+    def pending(self) -> Collection[int]:
+        """The uids of the jobs that may have a waiting run."""
+
+    @property
+    def health(self) -> HealthSource: ...
+    def obstacle(self, uid: int, node_id: str, wall_us: int) -> Obstacle: ...
     def wait_reasons(self, uid: int) -> Mapping[str, str]: ...
     def lock_holder(self, lock: str) -> str: ...
     def used_by(self, name: str) -> str: ...

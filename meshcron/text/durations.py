@@ -14,6 +14,11 @@ from collections.abc import Iterable, Iterator
 from functools import lru_cache
 from typing import Final, NamedTuple
 
+from meshcron.domain.constants import INDEFINITE_US
+
+NEVER: Final = "never"
+"""The word for INDEFINITE_US, in the fields that accept it."""
+
 UNITS_NS: Final = {
     "ns": 1,
     "us": 1_000,
@@ -115,7 +120,9 @@ def rounded(length_us: int) -> str:
 
 @lru_cache(maxsize=256)  # most jobs keep the defaults
 def go_format(length_us: int) -> str:
-    """Format a duration exactly, as Go and the API do: `1h30m0s`, `1.5s`, `20ms`, `0s`."""
+    """Format a duration exactly, as Go and the API do: `1h30m0s`, `1.5s`, `20ms`, `0s`. INDEFINITE_US is `never`."""
+    if length_us == INDEFINITE_US:
+        return NEVER
     if length_us < _SECOND_US:
         return "0s" if length_us == 0 else f"{length_us}us" if length_us % _MS_US else f"{length_us // _MS_US}ms"
     hours, minutes, whole, fraction = _split(length_us, _HOUR_US, _MINUTE_US, _SECOND_US, 1)

@@ -110,6 +110,7 @@ LONG_TIMES_US = {
     "meshcron.core.leader.notifier.ANSWER_US": 600 * SECOND_US,
     "meshcron.core.leader.notifier.LONG_LEAST_US": 60 * SECOND_US,
     "meshcron.core.leader.standalone.watch.HEARING_US": 30 * SECOND_US,
+    "meshcron.core.leader.scheduling.overdue.HEARING_US": 30 * SECOND_US,
     "meshcron.core.leader.etcd_voters.SILENT_US": 30 * SECOND_US,
     "meshcron.core.ledger.etcd.writer.SNAPSHOT_RETRY_US": 30 * SECOND_US,
 }

@@ -39,6 +39,7 @@ OPTIONS = {
     "only_if": ("check",),
     "otherwise": ("skip",),
     "parent_jobs": (),
+    "overdue_after": ("20s", "never"),
     "pause_after": (2,),
     "paused_until": ("2027-01-15T08:00:55Z",),
     "reboots": (True,),

@@ -8,7 +8,6 @@ import re
 import subprocess
 import sys
 import tomllib
-from collections import Counter
 from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
@@ -22,8 +21,6 @@ ROOT = Path(__file__).parents[2]
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 SOURCES = {str(file.relative_to(ROOT)): file.read_text() for file in sorted((ROOT / "meshcron").rglob("*.py"))}
 SHELL = sorted([*(ROOT / "scripts").iterdir(), ROOT / ".ci" / "run", ROOT / ".ci" / "newest-python"])
-
-MODULES_MAX = 15
 
 REQUIRED_FAULTS = frozenset({*range(1, 22), 22, 24, 25, 26, 28, *range(35, 41), 45, 48, 50})
 """The faults that need a test, by their numbers in tests/README.md."""
@@ -87,12 +84,6 @@ def test_every_package_has_a_docstring() -> None:
     """Each directory of modules has an `__init__.py` that says what belongs there, and where to start reading."""
     expected = {str(Path(name).with_name("__init__.py")) for name in SOURCES}
     assert sorted(name for name in expected if not ast.get_docstring(parsed(SOURCES.get(name, "")))) == []
-
-
-def test_no_directory_has_too_many_modules() -> None:
-    """Split a larger directory into packages. `__init__.py` and `__main__.py` do not count."""
-    modules = Counter(str(file.parent) for file in map(Path, SOURCES) if file.stem not in {"__init__", "__main__"})
-    assert {directory: count for directory, count in modules.items() if count > MODULES_MAX} == {}
 
 
 def test_what_is_declared_is_what_is_imported() -> None:

@@ -163,6 +163,7 @@ WALLS: dict[str, str] = {
     "runtime.logs": "",
     "runtime.tasks": "",
     "runtime.encryption": "core.agent runtime.tasks",
+    "runtime.health_upgrade": "core.agent runtime.tasks",
     "runtime.notify": "runtime.tasks",
     "runtime.containers": "",
     "runtime.processes": "core.events runtime.containers runtime.tasks",

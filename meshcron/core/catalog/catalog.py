@@ -12,6 +12,7 @@ from typing import assert_never
 from meshcron.core.catalog.children import Children
 from meshcron.core.catalog.cluster import Cluster
 from meshcron.core.catalog.entry_context import Applied, DecideAgain, EntryContext
+from meshcron.core.catalog.health_entries import HealthEntries
 from meshcron.core.catalog.jobs import Jobs
 from meshcron.core.catalog.members import Members
 from meshcron.core.catalog.monitors import Monitors
@@ -54,6 +55,7 @@ class Catalog:
         self._pauses = Pauses(context)
         self._cluster = Cluster(context, self._outcomes, self._pauses)
         self._notifications = Notifications(context)
+        self._health = HealthEntries(context, self._notifications)
         self._holders = Holders(context, self._notifications)
         self._local_runs = LocalRuns(context, self._holders, self._outcomes, children)
         self.run_counts: dict[int, RunCounts] = {}
@@ -61,7 +63,7 @@ class Catalog:
     def apply(self, committed: Committed) -> tuple[Applied, list[Row]]:
         """Apply one committed entry to the state. Returns a summary of the changes and the rows to write."""
         context = self._context
-        context.begin(committed.index)
+        context.begin(committed.index, committed.entry)
         last_execution = context.state.last_execution
         try:
             context.applied.outcome = self._apply_once(committed.entry)
@@ -74,6 +76,8 @@ class Catalog:
         if succeeded and context.state.has_one_waiting_model:
             self._outcomes.end_ephemeral(succeeded)
         context.release_locks()
+        if context.state.has_health:
+            self._health.applied(committed.entry)
         self._notifications.applied(committed.entry)
         count_runs(self.run_counts, context, committed.entry)
         if context.state.last_execution != last_execution:
@@ -174,6 +178,10 @@ class Catalog:
                 return self._cluster.invitation_use(entry)
             case entries.Overdue():
                 return self._notifications.overdue(entry)
+            case entries.JobsOverdue():
+                return self._health.overdue(entry)
+            case entries.ProblemsDerived():
+                return self._health.derived(entry)
             case entries.SummaryDue():
                 return self._notifications.summary_due(entry)
             case entries.MachineStates():

@@ -61,6 +61,9 @@ class Cluster:
         if entry.protocol <= self._state.protocol:
             raise DecideAgain("the cluster already uses that protocol")
         self._state.protocol = entry.protocol
+        if self._state.has_health and not self._state.jobs:  # otherwise the leader records the time of the upgrade
+            self._context.health.start_counting(0)
+            self._context.health.finish_deriving()
         self._context.rows.append(MetaRow("protocol", str(entry.protocol)))
         self._context.rows += mask_responses(self._state)
         if self._state.has_one_waiting_model:  # a rollout may now have to release its lock
@@ -120,8 +123,6 @@ class Cluster:
         state = self._state.jobs.get(run.uid)
         if state is None or run.is_checking:  # its check has the record
             return
-        if run.is_retry:
-            self._context.count_failed(state, run)
         self._context.record_pending(state, run, "recovered", Status.LOST)
         self._context.rows.append(state.state_row())
 
@@ -221,6 +222,7 @@ class Cluster:
             entry.cluster_us, entry.wall_us, entry.to_offset_us, self._state.epoch + backward
         )
         self._context.write_clock()
+        self._context.health.clock_stepped(entry)
         if backward and self._state.protocol < Change.DECIDED_TIMES:  # older leaders read this row
             self._context.rows.append(MetaRow("stepped", str(entry.from_offset_us - entry.to_offset_us)))
         if backward:

@@ -8,12 +8,16 @@ from collections.abc import Callable
 from msgspec import Struct
 from msgspec.structs import replace
 
+from meshcron.core.catalog.health import counters
+from meshcron.core.catalog.health.outcomes import Moment
+from meshcron.core.catalog.health.records import HealthRecords
 from meshcron.core.catalog.state.idempotency import expire_responses
 from meshcron.core.catalog.state.state import JobState, LoggedClock, State, description_key, json_text
 from meshcron.domain.model import Execution, Status, Token, Trigger, execution_id
-from meshcron.domain.reasons import Reason, reason_of
+from meshcron.domain.reasons import NOT_RETRIED, Reason, reason_of, reworded
+from meshcron.domain.standalone import merged_counts
 from meshcron.errors import MeshcronError
-from meshcron.formats.entries import Described
+from meshcron.formats.entries import Described, Entry, JobPut
 from meshcron.formats.pending import Pending, WaitingRun
 from meshcron.formats.pending_rows import row_of
 from meshcron.formats.protocol import Change
@@ -57,6 +61,10 @@ class Ended(Struct, frozen=True):
     """True if the execution was recorded as lost, and this is its real result arriving late."""
     is_old: bool = False
     """True if the machine of a standalone job has reported it so late that it no longer describes the job."""
+    failure: Execution | None = None
+    """The failed attempt, if `final` is its retry and was given up. Since protocol 6."""
+    had_problem: bool = False
+    """True if it ran where the job was failing, overdue or had missed a run. Since protocol 6."""
 
 
 def waiting_execution(state: State, run: WaitingRun) -> Execution:
@@ -98,10 +106,17 @@ class EntryContext:
         """The executions that this entry has finished without a retry, in order."""
         self.stored = 0
         """The number of notices that this entry has queued."""
+        self.health = HealthRecords(state)
+        self.now = Moment(0, 0, 0)
+        """The time of the entry, or else the last time that the log has recorded."""
 
-    def begin(self, index: int) -> None:
+    def begin(self, index: int, entry: Entry) -> None:
         self.rows, self.applied, self.index, self.marked_failed, self.given_up = [], Applied(), index, set(), set()
         self.ended, self.stored, self._reused = [], 0, set()
+        last_us, offset_us = self.state.clock.cluster_us, self.state.clock.offset_us
+        wall_us = entry.wall_us if isinstance(entry, JobPut) else getattr(entry, "cluster_us", 0) + offset_us
+        self.now = Moment(index, max(wall_us, last_us + offset_us), offset_us)
+        self.health.begin(self.rows, self.now)
 
     def execution_number(self) -> int:
         """Allocate the sequence number (`index`) of a new execution, which sorts after those of earlier log entries."""
@@ -141,8 +156,18 @@ class EntryContext:
         self.state.add_open(execution)
         self.rows.append(ExecutionRow(execution))
         self.applied.opened.append(execution)
+        self._assigned(execution.uid, execution.node_id, execution.scheduled_wall_us)
+
+    def _assigned(self, uid: int, node_id: str, tick_wall_us: int) -> None:
+        if self.state.has_health and (job := self.state.jobs.get(uid)):
+            self.health.assigned(job, node_id, tick_wall_us)
 
     def add_pending(self, value: Pending) -> None:
+        if isinstance(value, WaitingRun) and self.state.has_health and value.key not in self.state.waiting:
+            if value.has_machine:
+                self._assigned(value.uid, value.node_id, value.scheduled_wall_us)
+            elif value.kind == "child":
+                self.health.triggered(self.state.jobs[value.uid], value.scheduled_wall_us)
         self.state.add_pending(value)
         self.rows.append(row_of(value))
         self.applied.touched.add(value.uid)
@@ -217,24 +242,62 @@ class EntryContext:
         record = self.with_gap(state, record)
         self.rows.append(ExecutionRow(record))
         self.applied.closed.append(record)
-        self.ends(state, record)
+        self.finish(state, record)
+        if run and run.is_retry and (late := self.state.late.get(run.subject_id)):
+            self.add_pending(replace(late, is_counted=True))  # its real result may still correct the count
 
-    def ends(self, state: JobState, final: Execution, *, is_late: bool = False, is_old: bool = False) -> None:
-        """Note that an execution has finished without a retry. Call this before the job's counters are updated."""
-        self.ended.append(Ended(state, final, state.last_success_wall_us, is_late, is_old))
+    def finish(
+        self,
+        state: JobState,
+        final: Execution,
+        *,
+        is_result: bool = False,
+        is_late: bool = False,
+        is_old: bool = False,
+        is_muted: bool = False,
+    ) -> None:
+        """Apply a final outcome: one that no retry follows. Every run ends here, whatever has ended it.
+
+        This updates the job's counters and its health record. Notifications, child jobs, rollouts and metrics follow
+        from `ended`, which leaves out the runs of a muted monitor. The caller stores the record and the job's row.
+        `is_result` is false for a record that no execution has reported: a skip, or a range of runs.
+        """
+        if not is_result and (merged := merged_counts(final.reason)):
+            counters.count_merged(state, merged, final.until_wall_us)
+        last_success_wall_us, failure = state.last_success_wall_us, None
+        has_health, is_unstarted = self.state.has_health, final.status is Status.SKIPPED or not is_result
+        if final.trigger == "retry" and is_unstarted and (has_health or not is_result):
+            failure = self._given_up(state, final)
+        elif is_result and (is_late or is_old):
+            counters.count_delayed(state, final)
+        elif is_result or (has_health and final.status is Status.LOST):
+            counters.count_result(state, final)
+        had_problem = has_health and self.health.ended(state, failure or final, is_late=is_late)
+        if not is_muted:
+            self.ended.append(Ended(state, final, last_success_wall_us, is_late, is_old, failure, had_problem))
+
+    def _given_up(self, state: JobState, retry: Execution) -> Execution | None:
+        """Count the failed attempt before a retry that will not start. From protocol 6 on, return that attempt."""
+        if not self.state.has_health:
+            counters.count_given_up(state)
+            return None
+        unknown = replace(retry, status=Status.FAILED, reason="", finished_wall_us=self.now.wall_us)
+        failed = self.state.health.attempt_before(retry) or unknown  # it may have failed before the upgrade
+        reason = "; ".join(filter(None, (failed.reason, NOT_RETRIED + reworded(retry.reason))))
+        failed = replace(failed, reason=reason, node_id=retry.node_id or failed.node_id)
+        counters.count_result(state, failed)
+        return failed
 
     def record_pending(self, state: JobState, run: WaitingRun, reason: str, status: Status = Status.SKIPPED) -> None:
         """Store the final record of a waiting run that will never start, on the machine where it would have run."""
         at = run.scheduled_wall_us
         if run.has_machine:
-            if run.trigger == "retry":
-                self.count_failed(state, run)
             final = replace(waiting_execution(self.state, run), status=status, reason=reason, until_wall_us=at)
             final = self.with_gap(state, final)
             state.recorded += 1
-            self.rows += [ExecutionRow(final), state.state_row()]
             self.applied.closed.append(final)
-            self.ends(state, final)
+            self.finish(state, final)
+            self.rows += [ExecutionRow(final), state.state_row()]
             return
         self.record_skip(state, at, at, 1, reason, run.run_id, run.trigger, run.attempt, status, run.node_id, run)
 
@@ -287,24 +350,3 @@ class EntryContext:
         if self.state.unused:
             self.state.unused = False
             self.rows.append(MetaRow("lived_in", "1"))
-
-    def count(self, state: JobState, final: Execution) -> None:
-        """Update a job's counters with the last attempt of a run. A failure followed by a successful retry counts as a
-        success."""
-        if final.status is Status.SUCCESS:
-            state.success_count += 1
-            state.last_success_wall_us = final.finished_wall_us
-        elif final.status is not Status.SKIPPED:
-            state.error_count += 1
-            state.last_error_wall_us = final.finished_wall_us or final.scheduled_wall_us
-        state.last_status = final.status.value
-
-    def count_failed(self, state: JobState, retry: WaitingRun) -> None:
-        """Count a run as failed because its retry will not happen.
-
-        If the previous attempt was lost and its real result arrives later, that result may still correct the count.
-        """
-        state.error_count += 1
-        state.last_status = Status.FAILED.value
-        if late := self.state.late.get(retry.subject_id) if retry.is_retry else None:
-            self.add_pending(replace(late, is_counted=True))

@@ -52,6 +52,8 @@ class Jobs:
         if state.job.disabled and not was_disabled:  # later runs are manual, and an edit does not cancel them
             self._stops.stop_armed(state)
             self._stops.drop_pending_of(state)
+        if self._state.has_health and state.job.listed:
+            self._context.health.edited(state, old.job if old else None)
         self._context.applied.touched.add(state.uid)
         return JobResponse(
             self._state.view(state),
@@ -109,6 +111,7 @@ class Jobs:
         self._context.rows += [DropHistory(state.uid, 0)]
         self._stops.drop_pending_of(state, quietly=True)
         self._stops.stop_armed(state)
+        self._context.health.deleted(state.uid)
         if state.open_ids:
             self._state.hidden[state.uid] = state
             self._context.rows.append(job_row(state, hidden=True))
@@ -143,5 +146,6 @@ class Jobs:
             state.success_count = state.error_count = 0
             state.last_success_wall_us = state.last_error_wall_us = 0
             state.last_status = ""
+            self._context.health.cleared(state)
         self._context.rows += [DropHistory(entry.uid, entry.keep_newest, entry.before_wall_us), state.state_row()]
         return JobResponse(self._state.view(state))

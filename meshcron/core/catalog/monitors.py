@@ -125,8 +125,7 @@ class Monitors:
         state.recorded += 1
         self._context.applied.closed.append(final)
         self._context.applied.touched.add(state.uid)
-        self._context.ends(state, final)
-        self._context.count(state, final)
+        self._context.finish(state, final, is_result=True)
         self._children.run_ended(state, final, entry.cluster_us)
         self._context.rows += [ExecutionRow(final), state.state_row()]
         return None

@@ -95,14 +95,14 @@ class Outcomes:
         if final.status is Status.LOST and not (final.is_ping and protocol >= Change.NO_LATE_PINGS):
             self._late.expect(final, counted=not again)
         if protocol >= Change.MUTED_MONITORS and is_muted(state.job, final.finished_wall_us):
-            self._context.count(state, final)
+            self._context.finish(state, final, is_result=True, is_muted=True)
         elif is_old:
-            self._context.ends(state, final, is_old=True)
-            self._late.count_late(state, final)
+            self._context.finish(state, final, is_result=True, is_old=True)
         elif not again:
             if ended is not None:
-                self._context.ends(state, ended)
-            self._context.count(state, final)
+                self._context.finish(state, ended, is_result=True)
+            elif not self._state.has_health:
+                state.last_status = final.status.value
             self._children.run_ended(state, final, cluster_us)
 
     def _move(self, move: entries.Move) -> None:
@@ -179,9 +179,11 @@ class LostExecutions:
         if state is None:
             return
         final = replace(reported, reason="; ".join(part for part in (reported.reason, WAS_LOST + lost.reason) if part))
+        ended = None
         if late.is_counted:
             ended = self._away.record(state, final, item, cluster_us)
-            final = ended if ended and ended.is_gap and self._state.has_one_waiting_model else final
+            is_stored = ended and (self._state.has_health or (ended.is_gap and self._state.has_one_waiting_model))
+            final = ended if ended and is_stored else final
             self._children.corrected(final, cluster_us, is_awaited=ended is None and state.job.has_conditions)
         else:  # another attempt has already followed
             self._context.rows.append(ExecutionRow(final))
@@ -189,13 +191,13 @@ class LostExecutions:
         if rerun is not None and final.status is Status.SUCCESS:
             self._context.drop_pending(rerun)
             self._context.applied.touched.add(state.uid)
-            self._context.ends(state, final, is_late=True)
-            self.count_late(state, final)
+            self._context.finish(state, final, is_result=True, is_late=True)
             self._children.run_ended(state, final, cluster_us)
         elif late.is_counted:
             state.error_count = max(0, state.error_count - 1)
-            self._context.ends(state, final, is_late=True)
-            self.count_late(state, final)
+            self._context.finish(state, final, is_result=True, is_late=True)
+            if ended is None and self._state.has_health:
+                self._context.health.repeated(state, final)
         states[state.uid] = state
 
     def _explain(self, late: LateResult, item: ResultItem) -> None:
@@ -208,16 +210,6 @@ class LostExecutions:
             reason = f"{item.reason}; {WAS_LOST}{late.lost.reason}"
             self._context.rows.append(ExecutionRow(replace(late.lost, reason=reason)))
             self._context.applied.touched.add(state.uid)
-
-    def count_late(self, state: JobState, final: Execution) -> None:
-        """Count a late result, without letting it override the status and timestamps of a run that finished more
-        recently."""
-        shown, success_us, error_us = state.last_status, state.last_success_wall_us, state.last_error_wall_us
-        self._context.count(state, final)
-        if max(success_us, error_us) > (final.finished_wall_us or final.scheduled_wall_us):
-            state.last_status = shown
-        state.last_success_wall_us = max(state.last_success_wall_us, success_us)
-        state.last_error_wall_us = max(state.last_error_wall_us, error_us)
 
 
 def status_of(item: ResultItem) -> Status:
@@ -300,6 +292,8 @@ class Retries:
             env=final.env or None,
         )
         self._context.add_pending(retry)
+        if self._context.state.has_health:
+            self._context.health.retried(final)
         return True
 
 

@@ -40,8 +40,6 @@ class Stops:
             return
         if not quietly:
             self._context.record_pending(state, value, STOPPED)
-            if value.is_retry:
-                self._context.count_failed(state, value)
             self._context.rows.append(state.state_row())
         elif value.has_machine:
             self._context.rows.append(Drop("executions", (value.subject_id,)))

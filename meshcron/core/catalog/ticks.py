@@ -161,8 +161,6 @@ class Ticks:
                 self._record_down(state, item, run_id, pending)
         else:
             self._record_down(state, item, run_id, pending)
-        if pending is not None and pending.is_retry and not item.targets:
-            self._context.count_failed(state, pending)
 
     def _record_down(self, state: JobState, item: Intent, run_id: str, pending: WaitingRun | None) -> None:
         """Record a run as skipped on each of its offline or paused machines, or just once if no machine matches."""

@@ -27,6 +27,7 @@ from meshcron.core.leader.pruning import Pruning
 from meshcron.core.leader.reports import Reports, bounded
 from meshcron.core.leader.scheduling.hand_backs import HandBacks
 from meshcron.core.leader.scheduling.monitors import MonitorWatch
+from meshcron.core.leader.scheduling.overdue import OverdueWatch
 from meshcron.core.leader.scheduling.reboots import Reboots
 from meshcron.core.leader.scheduling.scheduler import Scheduler
 from meshcron.core.leader.standalone.exchange import Exchange
@@ -96,6 +97,7 @@ class LeaderTerm:
         self.holders = Exchange(shared, self._start_of)
         self._standalone = shared.standalone
         self._standalone_watch = StandaloneWatch(shared.state, shared.clock, self._scheduler.rules)
+        self._overdue = OverdueWatch(shared.state, shared.clock)
         self._machine_watch = MachineWatch(shared)
         self._clock_watch = ClockWatch(shared)
         self._reports = Reports(shared, self._clock_watch.skew.ahead_us, hand_backs)
@@ -137,6 +139,7 @@ class LeaderTerm:
         self._update_candidates(turn)
         self._dispatch.lead(Fence(self._fencing.fence.generation, self._ledger.term), turn)
         self._scheduler.lead(turn.now)
+        self._overdue.lead(turn.now)
         self._member_changes.begin(turn)
         self._reboots.watch(self._intents.candidates, turn)
 
@@ -186,6 +189,7 @@ class LeaderTerm:
             if self._state.holders.by_job or self._standalone.digest:
                 self._watch_standalone(turn)
             if not self._cold:
+                self._watch_overdue(turn)
                 self._machine_watch.watch(self._intents.candidates, turn.now.boot_us - self._led_boot_us, turn)
                 self._waker.watch(turn)
                 self._idle.watch(turn)
@@ -266,6 +270,11 @@ class LeaderTerm:
         if not self._calls.stepping and self._ledger.can_propose(turn.now.boot_us):
             for entry in self._standalone_watch.decide(turn.now, turn.now.boot_us - self._led_boot_us):
                 self._ledger.propose(entry, turn)
+
+    def _watch_overdue(self, turn: Turn) -> None:
+        may_decide = not (self._calls.stepping or self._scheduler.more) and self._ledger.can_propose(turn.now.boot_us)
+        if may_decide and (entry := self._overdue.decide(turn.now)):
+            self._ledger.propose(entry, turn)
 
     def _watch_silent(self, checked_us: int, turn: Turn) -> None:
         members = {member.node_id for member in self._state.members.values()}
@@ -362,6 +371,7 @@ class LeaderTerm:
         self._scheduler.touched(applied.touched | self._about.pop(committed.index, set()))
         self._scheduler.waiting.applied(entry, rows)
         self._intents.quiet.applied(entry, applied)
+        self._overdue.applied(entry, applied)
         self.holders.is_changed |= bool(applied.redefined)
         match entry:
             case entries.LocalRuns():

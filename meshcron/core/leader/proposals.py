@@ -113,6 +113,8 @@ class Proposals:
                 return [entries.TagsAssigned(self._member(command.name).node_id, command.changes)]
             case commands.WakeMember():
                 return [self._waker.manual(self._member(command.name), now)]
+            case commands.RecordProblems():
+                return [entries.ProblemsDerived(command.items, command.is_last)]
             case commands.RevokeToken():
                 return [entries.TokenRevoke(command.id, call)]
             case _:

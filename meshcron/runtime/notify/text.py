@@ -15,9 +15,10 @@ from msgspec.structs import replace
 
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.excerpts import excerpt_of
+from meshcron.domain.health import Obstacle, overdue_words
 from meshcron.domain.model import Status
-from meshcron.domain.notices import MACHINE_EVENTS, EventType, Message, Notice, no_success
-from meshcron.domain.reasons import MERGED, NO_REPORT, reworded
+from meshcron.domain.notices import MACHINE_EVENTS, OVERDUE, EventType, Message, Notice, no_success
+from meshcron.domain.reasons import MERGED, NO_REPORT, Reason, reason_of, reworded
 from meshcron.text.durations import short
 
 HEADLINES: Mapping[EventType, str] = MappingProxyType(
@@ -65,8 +66,14 @@ ENDED: Mapping[str, str] = MappingProxyType(
 )
 """The headline templates for failures that have their own status."""
 
-UNREPORTED = "{job} was not reported", "jobs were not reported"
-"""The headlines of `missed` for one and for several standalone jobs, which may have run."""
+MISSED: Mapping[str, tuple[str, str]] = MappingProxyType(
+    {
+        "overdue": ("{job} is overdue", "jobs are overdue"),
+        "unreported": ("{job} was not reported", "jobs were not reported"),
+        "unknown": ("{job} may have run", "jobs may have run"),
+    }
+)
+"""The headlines of `missed` for one and for several jobs, if they are not known to have missed a run."""
 
 CONTROL = re.compile(r"\x1b(\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(\x07|\x1b\\)?|[@-_])")
 """Matches terminal escape sequences, such as colors, cursor movements and window titles."""
@@ -197,6 +204,12 @@ class Formatter:
             yield from _machine_lines(notice, zone)
             yield f"Read more: {self.url(notice) or 'meshcron status'}"
             return
+        if notice.status == OVERDUE:
+            obstacle = Obstacle(notice.reason, notice.run_id, notice.started_wall_us)
+            words = overdue_words(notice.job, notice.last_success_wall_us, obstacle)
+            yield one_line("".join(one if isinstance(one, str) else stamp(one, zone) for one in words))
+            yield self._more(notice)
+            return
         if notice.reason:
             yield f"Reason: {one_line(reworded(notice.reason))}"
         elif notice.exit_code:
@@ -249,11 +262,18 @@ def _is_unreported(notice: Notice) -> bool:
     return notice.reason.startswith(NO_REPORT)
 
 
+def _missed_as(notice: Notice) -> str:
+    """Return the key in MISSED for a notice, or "" if its event's own headline applies."""
+    if notice.status == OVERDUE or _is_unreported(notice):
+        return "overdue" if notice.status == OVERDUE else "unreported"
+    return "unknown" if notice.event == "missed" and reason_of(notice.reason) is Reason.CLUSTER_RECOVERED else ""
+
+
 def title(notices: tuple[Notice, ...]) -> str:
     """Build a one-line title for all notices, such as `backup failed on db1` or `3 jobs failed, 2 jobs recovered`."""
-    by_event: defaultdict[tuple[EventType, bool], list[Notice]] = defaultdict(list)
+    by_event: defaultdict[tuple[EventType, str], list[Notice]] = defaultdict(list)
     for notice in notices:
-        by_event[notice.event, _is_unreported(notice)].append(notice)
+        by_event[notice.event, _missed_as(notice)].append(notice)
     return ", ".join(map(_shared_headline, by_event.values()))
 
 
@@ -262,7 +282,7 @@ def _shared_headline(notices: list[Notice]) -> str:
     last = notices[-1]
     subjects, machines = {one.job or one.agent for one in notices}, {one.agent for one in notices if one.agent}
     if len(subjects) > 1:
-        return f"{len(subjects)} {UNREPORTED[1] if _is_unreported(last) else PLURAL_HEADLINES[last.event]}"
+        return f"{len(subjects)} {MISSED[_missed_as(last)][1] if _missed_as(last) else PLURAL_HEADLINES[last.event]}"
     if len(machines) > 1:
         status = last.status if all(one.status == last.status for one in notices) else ""
         return headline(replace(last, agent=counted(len(machines), "machine"), status=status))
@@ -331,11 +351,11 @@ def _counted_job(notice: Notice) -> str:
 
 def headline(notice: Notice) -> str:
     """Format a notice's headline, such as `backup failed on db1`."""
-    summary = HEADLINES[notice.event]
+    summary = MISSED[kind][0] if (kind := _missed_as(notice)) else HEADLINES[notice.event]
     if not notice.job:
         return one_line(summary.replace("{machine}", notice.agent or "each machine"))
     if _is_unreported(notice):
-        return one_line(f"{UNREPORTED[0].replace('{job}', notice.job)} by {notice.agent}")
+        return one_line(f"{summary.replace('{job}', notice.job)} by {notice.agent}")
     if notice.event == "failure":
         summary = ENDED.get(notice.status, summary)
     where = f" on {notice.agent}" if notice.agent and notice.event != "recovery" else ""

@@ -134,7 +134,9 @@ async def acknowledge(
         what = "has failed" if failed else "was missed"
         raise Conflict("run_id", f"another run {what} since", f"check the run {run_ids[0]} first")
     failed_us, missed_us = attrs.last_error_wall_us if failed else NO_FAILURE, missed.due_us if missed else 0
-    seen = Acknowledgment(run_ids[0], caller.actor, now_us, failed_us, attrs.last_success_wall_us, missed_us)
+    seen = Acknowledgment(
+        run_ids[0], caller.actor, now_us, failed_us, attrs.last_success_wall_us, missed_us, service.index()
+    )
     return await edit_job(service, caller, name, lambda job: with_seen(job, seen), precondition=precondition, key=key)
 
 

@@ -11,11 +11,12 @@ import unicodedata
 from collections.abc import Callable, Mapping
 from typing import TypeVar
 
-from meshcron.domain.constants import SECOND_US
+from meshcron.domain.constants import INDEFINITE_US, SECOND_US
 from meshcron.domain.field_types import LINE_CHARS_MAX
 from meshcron.errors import InvalidRequest
 from meshcron.service.schema.bodies import JsonObject, kind, printable
 from meshcron.text import values
+from meshcron.text.durations import NEVER
 from meshcron.text.receivers import MAIL_ADDRESS
 from meshcron.text.times import instant_us
 from meshcron.text.values import NAME_BYTES_MAX
@@ -198,6 +199,15 @@ def deadline(value: object, path: str) -> int:
     span_us = duration(value, path)
     if span_us < SECOND_US:
         raise InvalidRequest(path, "is less than a second: no run would ever start in time", 'at least "1s"')
+    return span_us
+
+
+def duration_or_never(value: object, path: str) -> int:
+    """A duration of at least a second, 0, or the word `never` (INDEFINITE_US)."""
+    if isinstance(value, str) and value.strip().lower() == NEVER:
+        return INDEFINITE_US
+    if 0 < (span_us := duration(value, path)) < SECOND_US:
+        raise InvalidRequest(path, "is less than a second", f'such as "7d", or "{NEVER}"')
     return span_us
 
 

@@ -66,6 +66,8 @@ def _check(kind: FieldType, field: Field) -> Check[Any]:  # noqa: C901, PLR0912 
             return fields.number(kind.least, kind.most)
         case types.Size(most):
             return fields.size(most)
+        case types.Duration(may_be_never=True):
+            return fields.duration_or_never
         case types.Duration(is_deadline):
             return fields.deadline if is_deadline else fields.duration
         case types.Time():

@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
+from meshcron.domain.constants import INDEFINITE_US
 from meshcron.domain.field_types import Choice, Duration, Field, Group, List, Map
 from meshcron.domain.job_fields import ALL_FIELDS, FIELDS
 from meshcron.domain.model import Job
+from meshcron.text.durations import NEVER
 from meshcron.web.widgets.markup import Markup, join, put, tag
 from meshcron.web.widgets.text import span
 
@@ -35,7 +37,7 @@ def choice(job: Job, key: str) -> str:
 def _texts(field: Field, value: Any) -> list[str]:
     match field.type:
         case Duration():
-            return [span(value)]
+            return [NEVER if value == INDEFINITE_US else span(value)]
         case List() | Map(of="secrets"):
             return [str(item) for item in value]
         case Map():

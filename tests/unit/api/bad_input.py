@@ -95,6 +95,7 @@ BAD_FIELDS: list[tuple[str, object]] = [
     *[("weeks", bad) for bad in ("2", -1, 53, 1.5)],
     *[("fail_on_output", bad) for bad in (1, "ERROR(", "*x", "a{99999999999}", "(?<=a+)b", "a\nb", "a" * 1025)],
     *[("pause_after", bad) for bad in (-1, 101, 1.5, True, "often")],
+    *[("overdue_after", bad) for bad in (-1, "20ms", "367d", True, "always")],
     *[("schedule_seed", bad) for bad in (1, "a b", ".a", "a" * 129)],
     *[("umask", bad) for bad in (22, True, "088", "1022", "u=rwx", "022; id", "022\n", "٠٢٢")],
     *[("jitter", bad) for bad in ("soon", [], -1)],

@@ -63,6 +63,7 @@ EVERY_FIELD: dict[str, Any] = {
     "on_parent": True,
     "schedule_seed": "first-name",
     "pause_after": 3,
+    "overdue_after": "never",
     "fail_on_output": "^ERROR: \\d+",
     "starts_at": "2089-01-01T00:00:00.123456+02:00",
     "expires_at": "2091-01-01T00:00:00Z",

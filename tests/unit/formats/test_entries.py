@@ -19,13 +19,14 @@ from meshcron.core.leader.clock_watch import CLOCKS_MAX
 from meshcron.core.leader.machine_watch import MACHINES_MAX
 from meshcron.core.leader.member_changes import MEMBER_TEXT_MAX
 from meshcron.core.leader.placement import overlap
-from meshcron.core.leader.scheduling import reboots, scheduler
+from meshcron.core.leader.scheduling import overdue, reboots, scheduler
 from meshcron.core.leader.standalone import exchange, watch
 from meshcron.core.leader.wake import waker
 from meshcron.core.ledger.voters import SIZES
 from meshcron.domain.commands import Ping
 from meshcron.domain.constants import OUTPUT_TAIL_BYTES
 from meshcron.domain.field_types import LINE_CHARS_MAX
+from meshcron.domain.health import Problem
 from meshcron.domain.invitations import Use
 from meshcron.domain.model import JOB_BYTES_MAX, RESOURCE_BYTES_MAX, Ending, Job, Member, Resource, Token
 from meshcron.domain.notices import NAMES_MAX, Outage
@@ -34,6 +35,7 @@ from meshcron.formats.entries import ENTRY_BYTES_MAX, Entry, Intent
 from meshcron.formats.messages import JobReports, Report, ResultItem, StartedItem
 from meshcron.formats.wake import RUNS_MAX, Wake
 from meshcron.net.codec import CLUSTER_LETTERS_MAX, INTEGER_MAX, MESSAGE_BYTES_MAX
+from meshcron.runtime import health_upgrade
 from meshcron.service.schema.fields import NAME_BYTES_MAX, TAG_CHANGES_MAX
 from meshcron.service.schema.forms import RUN_ENV_BYTES_MAX
 from meshcron.text.values import TAG_BYTES_MAX
@@ -71,6 +73,17 @@ ENV = {f"A{n:03}": '"' * (RUN_ENV_BYTES_MAX // 256 - 4) for n in range(256)}
 """What a run by hand adds: of two bytes is whatever may stand in it."""
 
 MAIL = "\u00e4" * LINE_CHARS_MAX
+
+PROBLEM = Problem(
+    kind="failure",
+    status="timeout",
+    run_id=RUN,
+    execution_id=ID,
+    machine=NAME,
+    reason=WORST * health_upgrade.REASON_CHARS_MAX,
+    due_wall_us=INSTANT,
+    ended_wall_us=INSTANT,
+)
 
 JOB = Job(name="job", schedule="@daily", command="")
 JOB = replace(JOB, command="x" * (JOB_BYTES_MAX - json_bytes(replace(JOB, command="x")) + 1))
@@ -256,6 +269,10 @@ LARGEST: dict[type[Any], list[Entry]] = {
     entries.Overdue: [
         entries.Overdue(INSTANT, (entries.OverdueItem(ID, "late", "x" * 100),) * notifier.CHECKS_MAX),
     ],
+    entries.JobsOverdue: [
+        entries.JobsOverdue(INSTANT, (entries.OverdueJob(INDEX, INDEX, ID, INDEX, False),) * overdue.ITEMS_MAX)
+    ],
+    entries.ProblemsDerived: [entries.ProblemsDerived(((INDEX, PROBLEM),) * health_upgrade.PROBLEMS_PER_ENTRY, False)],
     entries.SummaryDue: [entries.SummaryDue(NAME, INSTANT, INSTANT)],
     entries.NoticeTry: [entries.NoticeTry(INSTANT, ((NAME, MAIL),) * notifier.ADDRESSES_MAX)],
     entries.NoticeOutcome: [

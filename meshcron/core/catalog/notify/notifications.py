@@ -18,6 +18,7 @@ from meshcron.core.catalog.state.notice_queues import PROBLEM_EVENTS, QueuedNoti
 from meshcron.core.catalog.state.notice_runs import kind_of, outcome_of
 from meshcron.core.catalog.state.notice_tracks import DURATIONS_MAX, TRACK, Track
 from meshcron.core.catalog.state.state import JobState, json_text
+from meshcron.domain.health import has_age_limit
 from meshcron.domain.model import Execution, Job, Status
 from meshcron.domain.notices import NAMES_MAX, EventType, Notice
 from meshcron.domain.pauses import pausing_failures
@@ -54,7 +55,7 @@ def _ping_of(decisive: Execution, track: Track, job: Job) -> EventType | None:
     if decisive.status is Status.SUCCESS:
         return "success"
     if problem_of(decisive, Change.WHOLE_RUNS) == "missed":
-        return "missed"
+        return None if has_age_limit(job) else "missed"
     return "failure" if kind_of(decisive) == Status.FAILED and max(1, track.failures) >= _failures_needed(job) else None
 
 
@@ -86,6 +87,8 @@ class Notifications:
             now_us = self._now_us(entry)
             results = self._runs.results() if self._state.protocol >= Change.WHOLE_RUNS else {}
             self._streaks.count(results.values())
+            if self._state.has_health:
+                results = self._runs.with_health(results)
             # Failures first: a run on several machines has not succeeded if it failed on any of them.
             for one in sorted(self._context.ended, key=lambda one: one.final.status is Status.SUCCESS):
                 self._ended(one, results.get(one.final.run_id), now_us)
@@ -127,11 +130,11 @@ class Notifications:
         """Send the result of a run to the receivers of kind `ping`, and count the run for daily summaries."""
         job, final = result.about.job, result.about.final
         subscriptions, outcome = list(subscriptions_of(self._state.receivers, job.job)), outcome_of(final)
-        if outcome is Status.SUCCESS and not result.has_just_ended:
+        if outcome is Status.SUCCESS and not (result.has_just_ended or result.is_withheld):
             track, event_types = _succeeded(self._track(job), ["success"], now_us)
             self._notify(result.about, event_types, track, self._by_execution(subscriptions), now_us)
         track = self._track(job)
-        event = _ping_of(final, track, job.job)
+        event = None if result.is_withheld else _ping_of(final, track, job.job)
         for one in subscriptions:
             if one.receiver.digest and outcome is not Status.SKIPPED and result.previous in ("", Status.SUCCESS):
                 self._context.rows += self._state.summaries.count(
@@ -179,7 +182,7 @@ class Notifications:
         final, job = ended.final, ended.job
         event_types: list[EventType] = []
         problem = problem_of(final, self._state.protocol)
-        if problem == "missed":
+        if problem == "missed" and not has_age_limit(job.job):
             track = self._count_missed(track, final)
             if self._state.protocol < Change.REMINDERS or reason_of(final.reason) not in NO_MACHINE:
                 event_types.append("missed")
@@ -216,7 +219,7 @@ class Notifications:
         final = ended.final
         output: list[EventType] = ["output"] if final.output_bytes else []
         if self._state.protocol >= Change.WHOLE_RUNS:
-            is_decisive = result is not None and result.about is ended
+            is_decisive = result is not None and result.about is ended and not result.is_withheld
             return _succeeded(track, [*output, "success"], now_us) if is_decisive else (track, output)
         is_open = self._state.is_open(final.run_id)
         has_failed = final.run_failed or track.failed_run == final.run_id
@@ -248,7 +251,7 @@ class Notifications:
                 self._add(one, self._notice(ended, event, track, now_us), due_us[event])
 
     def _notice(self, ended: Ended, event: EventType, track: Track, now_us: int) -> Notice:
-        final = ended.final
+        final = ended.failure or ended.final
         ended_us = final.until_wall_us if final.reason.startswith(MERGED) else final.finished_wall_us
         at_us = final.scheduled_wall_us if event == "missed" else ended_us
         tick_us = (
@@ -295,10 +298,19 @@ class Notifications:
 
     def silent(self, job: JobState, about: Execution, cluster_us: int) -> None:
         """Queue the notification that the machine of a standalone job has not reported a tick. It has no record."""
+        if has_age_limit(job.job):
+            return
         track = replace(self._track(job), is_told=True)
         if subscriptions := list(subscriptions_of(self._state.receivers, job.job)):
             ended = Ended(job, replace(about, run_id=""), job.last_success_wall_us)
             self._notify(ended, ["missed"], track, subscriptions, cluster_us)
+
+    def job_overdue(self, job: JobState, notice: Notice, cluster_us: int) -> None:
+        """Queue the notification that a job is overdue. It is sent once, without the backoff of missed runs."""
+        for one in subscriptions_of(self._state.receivers, job.job):
+            self._keep(replace(self._track(job), is_told=True))
+            if "missed" in one.on:
+                self._add(one, notice, cluster_us)
 
     def summary_due(self, entry: entries.SummaryDue) -> object:
         """Queue the daily summary of a receiver, and reset its counters."""

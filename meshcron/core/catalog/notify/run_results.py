@@ -29,6 +29,8 @@ class Result(Struct, frozen=True):
     """True if that execution finished in the current entry."""
     previous: str
     """The earlier result (see `kind_of`) if a lost execution or an offline machine has changed it; otherwise ""."""
+    is_withheld: bool = False
+    """True for a success that is not reported, because the job still has a problem. Since protocol 6."""
 
 
 class RunTracker:
@@ -56,6 +58,26 @@ class RunTracker:
             if run and (result := self._update(run, ended[run_id], can_change=run_id in undecided(run.uid))):
                 results[run_id] = result
         return results
+
+    def with_health(self, results: dict[str, Result]) -> dict[str, Result]:
+        """Return the results, in which a success is reported only if its job is healthy on all machines.
+
+        The success that ends a job's last problem is reported, even if its run already had a result.
+        """
+        state, found = self._state, dict(results)
+        has_problem = cache(lambda uid: uid in state.jobs and state.health.has_problem(uid, state.jobs[uid].job))
+        for run_id, result in results.items():
+            if result.about.final.status is Status.SUCCESS and has_problem(result.about.job.uid):
+                found[run_id] = replace(result, is_withheld=True)
+        reported = {one.about.job.uid for one in results.values() if one.about.final.status is Status.SUCCESS}
+        for one in reversed(self._context.ended):
+            final, uid = one.final, one.job.uid
+            if not one.had_problem or final.status is not Status.SUCCESS or uid in reported or final.run_id in found:
+                continue
+            if not state.is_open(final.run_id) and not has_problem(uid):
+                found[final.run_id] = Result(one, True, "" if final.is_local else Status.SUCCESS.value)
+                reported.add(uid)
+        return found
 
     def _new_record(self, final: Execution, ended: Sequence[Ended]) -> RunResult | None:
         """Create a run's record when its first finished execution is seen. Returns None if nobody needs the result."""

@@ -182,9 +182,9 @@ class Holders:
         record = self.range_of(holder, index, first, last, count, status, reason)
         job = self._state.jobs[holder.uid]
         job.recorded += 1
-        self._context.rows += [ExecutionRow(record), job.state_row()]
         self._context.applied.closed.append(record)
-        self._context.ends(job, record, is_old=status is not Status.SKIPPED)
+        self._context.finish(job, record, is_old=status is not Status.SKIPPED)
+        self._context.rows += [ExecutionRow(record), job.state_row()]
         return record
 
     def range_of(
@@ -250,6 +250,8 @@ class Holders:
                     leaving = ", ".join(one.name for one in self._state.holders.of(uid) if one.stage == "leaving")
                     why = f", which waits until {leaving} has stopped the job"
                 about = self.range_of(holder, 0, due_us, due_us, 1, Status.LOST, f"{NO_REPORT}{holder.name}{why}")
+                if self._state.has_health:
+                    self._context.health.unreported(job, about)
                 self._notifications.silent(job, about, entry.cluster_us)
         return None
 

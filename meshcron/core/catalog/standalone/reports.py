@@ -47,7 +47,7 @@ class LocalRuns:
         job, wall_us = self._state.jobs.get(holder.uid), entry.cluster_us + self._state.clock.offset_us
         unknown = Counts() if report.kind == "received" else report.counts - holder.counts - report.own_counts
         if job and max(unknown.succeeded, unknown.failed, unknown.skipped) > 0:
-            holder = self._merged(job, holder, report, unknown)
+            holder = self._merged(holder, report, unknown)
         if report.kind == "received":
             self._lose_open(holder, entry.cluster_us)
         elif report.kind == "skipped" and job:
@@ -120,19 +120,15 @@ class LocalRuns:
             holder, skip.index, skip.from_wall_us, last, skip.count, Status.SKIPPED, skip.reason
         )
         self._context.rows.append(ExecutionRow(record))
-        self._context.ends(job, replace(record, count=count))
+        self._context.finish(job, replace(record, count=count))
         return replace(holder, skip=skip)
 
-    def _merged(self, job: JobState, holder: Holder, report: Report, counts: Counts) -> Holder:
+    def _merged(self, holder: Holder, report: Report, counts: Counts) -> Holder:
         """Store one record for the reports before `report` that the machine had no room to keep."""
         succeeded, failed, skipped = max(0, counts.succeeded), max(0, counts.failed), max(0, counts.skipped)
         first, last = report.merged or (report.cursor_wall_us, report.cursor_wall_us)
         status = Status.FAILED if failed else Status.SUCCESS if succeeded else Status.SKIPPED
         reason = Counts(succeeded, failed, skipped).merged_reason
-        job.success_count += succeeded
-        job.error_count += failed
-        job.last_success_wall_us = max(job.last_success_wall_us, last if succeeded else 0)
-        job.last_error_wall_us = max(job.last_error_wall_us, last if failed else 0)
         self._holders.record(holder, first, last, succeeded + failed + skipped, status, reason)
         return replace(holder, skip=None)
 

@@ -67,8 +67,8 @@ def _what(command: commands.Command, state: State, wall_us: int) -> tuple[str, s
             return "job.clear_history", command.name, ""
         case commands.SetPingUrl():
             return "job.ping_url", command.name, ""
-        case commands.RecordPing():
-            return "job.ping", "", ""
+        case commands.RecordPing() | commands.RecordProblems():  # no user requests these
+            return "", "", ""
         case commands.SetPaused():
             seconds = round((command.until_wall_us - wall_us) / SECOND_US)
             detail = f"for {spaced(seconds * SECOND_US)}" if seconds > 0 else ""

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from meshcron.core.catalog.state.health import HealthStates
 from meshcron.core.catalog.state.holders import HolderStates
 from meshcron.core.catalog.state.monitors import MonitorStates
 from meshcron.core.catalog.state.notice_queues import NoticeQueues, receivers_of
@@ -21,6 +22,7 @@ from meshcron.core.catalog.state.summaries import Summaries
 from meshcron.core.catalog.state.wakes import Wakes
 from meshcron.core.tick_rules import Decided, with_range
 from meshcron.domain.commands import JobView
+from meshcron.domain.health import Obstacle
 from meshcron.domain.model import (
     AWAITS_AGENT,
     Execution,
@@ -36,7 +38,7 @@ from meshcron.domain.model import (
 )
 from meshcron.domain.notices import Delivery, Receiver
 from meshcron.domain.pauses import Paused
-from meshcron.domain.reasons import WAITING_FOR_TURN, WAITING_TO_START
+from meshcron.domain.reasons import WAITING_FOR_TURN, WAITING_TO_START, waiting_text
 from meshcron.formats.entries import Described
 from meshcron.formats.pending import WaitingRun
 from meshcron.formats.pending_rows import value_of
@@ -239,6 +241,7 @@ class State(PendingIndex):
         self.summaries = Summaries()
         self.monitors = MonitorStates()
         self.holders = HolderStates()
+        self.health = HealthStates()
         self.run_results = RunResults()
         self.tracks: dict[int, Track] = {}
         """The notification state of each job, by uid."""
@@ -315,6 +318,7 @@ class State(PendingIndex):
         self.locks.load(meta)
         self.wakes.load(meta)
         self.holders.load(meta)
+        self.health.load(meta)
         self.is_drill = DRILL in meta
         self.receivers = {} if self.is_drill else receivers_of(resources)
         self.notices = NoticeQueues.load(meta)
@@ -428,6 +432,11 @@ class State(PendingIndex):
     def has_one_waiting_model(self) -> bool:
         """Where this is false, the catalog computes the rows that older agents do."""
         return self.protocol >= Change.ONE_WAITING_MODEL
+
+    @property
+    def has_health(self) -> bool:
+        """Whether the catalog keeps health records."""
+        return self.protocol >= Change.HEALTH
 
     def record_id(self, run: WaitingRun) -> str:
         """Return the id of the record that shows a waiting run."""
@@ -564,6 +573,25 @@ class State(PendingIndex):
             elif run.run_id not in running and run.reason not in ("", AWAITS_AGENT, WAITING_TO_START, WAITING_FOR_TURN):
                 found.setdefault(run.run_id, run.reason)
         return found
+
+    def obstacle(self, uid: int, node_id: str, wall_us: int) -> Obstacle:
+        """Return what keeps a job from succeeding on a machine, or on any if `node_id` is empty."""
+        job = self.jobs[uid]
+        open_ = sorted((self.open[id_] for id_ in job.open_ids), key=lambda one: (one.node_id != node_id, one.index))
+        for one in open_:
+            is_in_way = node_id in ("", one.node_id) or (job.job.concurrency != "allow" and not one.is_local)
+            if is_in_way and one.status is Status.RUNNING:
+                return Obstacle(f"still running on {one.agent}", one.run_id, one.scheduled_wall_us)
+        reasons = self.wait_reasons(uid)
+        for run in sorted(self.waiting_for(uid), key=lambda run: -run.scheduled_wall_us):
+            if node_id in ("", run.node_id) or not run.has_machine:
+                member = self.member_of(run.node_id) if run.awaits_agent else None
+                reason = f"waiting for {member.name}" if member else reasons.get(run.run_id, run.reason)
+                text = "waiting for a retry" if run.is_retry else waiting_text(reason or WAITING_TO_START)
+                return Obstacle(text, run.run_id, run.scheduled_wall_us)
+        if self.paused or job.job.paused_until > wall_us:
+            return Obstacle("the cluster is paused" if self.paused else "the job is paused")
+        return Obstacle()
 
     def lock_holder(self, lock: str) -> str:
         """Describe the run that holds a lock, such as `backup-db on db1`; "" if the lock is free."""

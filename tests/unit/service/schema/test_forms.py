@@ -101,6 +101,7 @@ FULL_JOB = Job(
     umask="027",
     schedule_seed="first-name",
     pause_after=3,
+    overdue_after_us=7 * 86_400_000_000,
     fail_on_output="ERROR|FATAL",
     needs=("nas", "db 1"),
     wake=True,

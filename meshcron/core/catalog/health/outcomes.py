@@ -1,0 +1,135 @@
+"""Computes a health record after one final outcome. These are pure functions of the record and the outcome."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from meshcron.domain.health import UNREPORTED, Health, Problem, has_age_limit
+from meshcron.domain.model import Execution, Job, Status
+from meshcron.domain.reasons import SUPERSEDED, Reason, is_wait_for_pause, reason_of
+from meshcron.domain.results import problem_of
+
+PROBLEMS_MAX = 20
+"""The most problems in one record. Only a job with a count, such as `role=web:30`, can have more than a few."""
+
+
+class Moment(Struct, frozen=True):
+    """The log entry that is being applied, and its time."""
+
+    index: int
+    wall_us: int
+    offset_us: int
+    """Wall time minus cluster time."""
+
+
+def counting_from(health: Health, wall_us: int, now: Moment) -> Health:
+    """Return the record in which only the scheduled times after `wall_us` count."""
+    triggers = tuple(one for one in health.triggers if wall_us < one <= now.wall_us)
+    return replace(
+        health, since_wall_us=wall_us, since_index=now.index, explained_wall_us=0, excluded=(0, 0), triggers=triggers
+    )
+
+
+def after_success(health: Health, final: Execution, now: Moment) -> Health:
+    """Return the record with a new last success. A machine's wrong clock cannot date it before its tick, or ahead."""
+    ended_us = min(now.wall_us, max(final.finished_wall_us, final.scheduled_wall_us, final.until_wall_us))
+    if ended_us < health.success_wall_us <= now.wall_us:  # a late result
+        return health
+    took_us = max(0, final.finished_wall_us - final.started_wall_us) if final.started_wall_us else 0
+    health = replace(
+        health, success_wall_us=ended_us, took_us=took_us, age_cluster_us=ended_us - now.offset_us, overdue=None
+    )
+    return _restarted(health, ended_us, now)
+
+
+def _restarted(health: Health, wall_us: int, now: Moment) -> Health:
+    """Like `counting_from`, but a delayed report does not move the start back."""
+    return health if wall_us < health.since_wall_us <= now.wall_us else counting_from(health, wall_us, now)
+
+
+def without_replaced(health: Health, final: Execution, now: Moment, *, is_late: bool, is_open: bool) -> Health:
+    """Return the record without the problems that an execution which ran has replaced.
+
+    While its run `is_open`, it replaces only those of its own machine.
+    """
+    began_us = max(final.started_wall_us, final.scheduled_wall_us, final.until_wall_us)
+
+    def is_replaced(one: Problem) -> bool:
+        is_elsewhere = not health.node_id and one.machine not in ("", final.agent)
+        if is_elsewhere and (is_open or one.run_id == final.run_id):
+            return False
+        if one.kind == "missed":
+            return not began_us < one.due_wall_us <= now.wall_us
+        return not is_late or one.ended_wall_us <= final.finished_wall_us
+
+    return replace(health, problems=tuple(one for one in health.problems if not is_replaced(one)))
+
+
+def problem_from(final: Execution, now: Moment) -> Problem | None:
+    """Return the problem that a final outcome is, or None."""
+    kind = problem_of(final)
+    if not kind:
+        return None
+    return Problem(
+        kind=kind,
+        status=final.status.value,
+        run_id=final.run_id,
+        execution_id=final.id,
+        machine=final.agent,
+        reason=final.reason,
+        due_wall_us=max(final.scheduled_wall_us, final.until_wall_us),
+        ended_wall_us=final.finished_wall_us or final.until_wall_us or now.wall_us,
+        index=now.index,
+    )
+
+
+def with_problem(health: Health, problem: Problem) -> Health:
+    """Return the record with one more problem. It replaces those of its kind from other runs, or on its machine."""
+    kept = (
+        one
+        for one in health.problems
+        if one.kind != problem.kind or (one.run_id == problem.run_id and one.machine != problem.machine)
+    )
+    return replace(health, problems=(*kept, problem)[-PROBLEMS_MAX:])
+
+
+def explained(health: Health, final: Execution) -> Health:
+    """Return the record in which the scheduled time of an execution has its own notification."""
+    if final.trigger == "manual":
+        return health
+    until_us = max(health.explained_wall_us, final.scheduled_wall_us, final.until_wall_us)
+    triggers = (*health.triggers[:2], *(one for one in health.triggers[2:] if one > until_us))
+    return replace(health, explained_wall_us=until_us, triggers=triggers)
+
+
+def triggered(health: Health, wall_us: int) -> Health:
+    """Return the record of a child job with one more scheduled time, if that can decide when it is overdue."""
+    triggers = health.triggers
+    if wall_us in triggers or (len(triggers) >= 2 and triggers[-1] > health.explained_wall_us):
+        return health
+    return replace(health, triggers=(*triggers, wall_us))
+
+
+def after_skip(job: Job, health: Health, final: Execution, now: Moment) -> Health:
+    """Return the record after a skip that is no problem."""
+    reason, last_us = reason_of(final.reason), max(final.scheduled_wall_us, final.until_wall_us)
+    if reason is Reason.NOT_NEEDED:  # there was no work to do
+        problems = tuple(one for one in health.problems if one.kind != "missed")
+        health = replace(health, problems=problems, overdue=health.overdue if has_age_limit(job) else None)
+        return _restarted(health, last_us, now)
+    if reason is Reason.PAUSED or (reason is Reason.SUPERSEDED and is_wait_for_pause(final.reason[len(SUPERSEDED) :])):
+        return _restarted(_as_reported(health), last_us, now)
+    if reason in (Reason.BLACKOUT, Reason.CALENDAR):
+        triggers = tuple(one for one in health.triggers if not final.scheduled_wall_us <= one <= last_us)
+        return replace(_as_reported(health), excluded=(final.scheduled_wall_us, last_us), triggers=triggers)
+    if reason in (Reason.AGENT_DOWN_SUPERSEDED, Reason.SUPERSEDED) and any(
+        one.kind == "missed" and one.status == Status.SKIPPED for one in health.problems
+    ):  # a frequent job reports its absent machine only once per start deadline
+        return explained(health, final)
+    return health
+
+
+def _as_reported(health: Health) -> Health:
+    """Return the record of a machine that turns out to have skipped its unreported runs on purpose."""
+    return replace(health, problems=tuple(one for one in health.problems if one.status != UNREPORTED))

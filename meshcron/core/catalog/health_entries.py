@@ -1,0 +1,78 @@
+"""Applies the entries about the health of jobs, and follows the other entries that concern it."""
+
+from __future__ import annotations
+
+from meshcron.core.catalog.entry_context import EntryContext
+from meshcron.core.catalog.notify.notifications import Notifications
+from meshcron.core.catalog.state.state import JobState
+from meshcron.domain.health import Health
+from meshcron.domain.notices import OVERDUE, Notice
+from meshcron.domain.reasons import is_wait_for_pause
+from meshcron.formats import entries
+
+
+class HealthEntries:
+    """Applies `JobsOverdue` and `ProblemsDerived`."""
+
+    def __init__(self, context: EntryContext, notifications: Notifications) -> None:
+        self._context = context
+        self._state = context.state
+        self._records = context.health
+        self._notifications = notifications
+
+    def overdue(self, entry: entries.JobsOverdue) -> object:
+        self._records.start_counting(self._context.now.wall_us)
+        for item in entry.items:
+            if job := self._state.jobs.get(item.uid):
+                waiting = (run for run in self._state.waiting_for(job.uid) if run.node_id in (item.node_id, ""))
+                runs = waiting if item.node_id else self._state.waiting_for(job.uid)
+                is_held = any(is_wait_for_pause(run.reason) for run in runs)
+                if health := self._records.overdue(job, item, is_held=is_held):
+                    self._notifications.job_overdue(job, self._notice(job, health), entry.cluster_us)
+        return None
+
+    def _notice(self, job: JobState, health: Health) -> Notice:
+        now_us = self._context.now.wall_us
+        obstacle = self._state.obstacle(job.uid, health.node_id, now_us)
+        return Notice(
+            event="missed",
+            job=job.job.name,
+            at_wall_us=now_us,
+            run_id=obstacle.run_id,
+            agent=health.machine,
+            status=OVERDUE,
+            reason=obstacle.text,
+            started_wall_us=obstacle.due_wall_us,
+            last_success_wall_us=health.success_wall_us,
+        )
+
+    def derived(self, entry: entries.ProblemsDerived) -> object:
+        node_ids = {one.name: one.node_id for one in self._state.members.values()}
+        for uid, problem in entry.items:
+            if job := self._state.jobs.get(uid):
+                self._records.derived(job, node_ids.get(problem.machine, ""), problem)
+        if entry.is_last:
+            self._records.finish_deriving()
+        return None
+
+    def applied(self, entry: entries.Entry) -> None:
+        """Follow an entry that was just applied, whatever it has changed."""
+        state, context = self._state, self._context
+        if isinstance(entry, entries.MemberTags):
+            members = (state.members.get(one.number) for one in entry.items)
+            self._records.members_changed(one.node_id for one in members if one)
+        elif state.roster_index == context.index:
+            changed = state.health.by_node.keys() - {one.node_id for one in state.members.values()}
+            if isinstance(entry, entries.MemberPut | entries.Recovered | entries.TagsAssigned):
+                changed.add(entry.node_id if isinstance(entry, entries.TagsAssigned) else entry.member.node_id)
+            self._records.members_changed(changed)
+        for uid in sorted(context.applied.touched & state.holders.jobs) if state.holders.jobs else ():
+            self._follow_holders(state.jobs[uid])
+        if state.health.attempts:
+            self._records.forget_attempts(context.given_up.union(one.run_id for one in context.applied.closed))
+
+    def _follow_holders(self, job: JobState) -> None:
+        """The leader assigns no runs of a standalone job, so its machines are judged as soon as they hold it."""
+        holders, records = self._state.holders.by_job.get(job.uid, {}), self._state.health.by_job.get(job.uid, {})
+        for _, holder in sorted(item for item in holders.items() if item[1].node_id not in records):
+            self._records.assigned(job, holder.node_id, holder.due_wall_us or job.cursor_wall_us + 1)

@@ -1,0 +1,347 @@
+"""Decides the status of a job. Every surface shows this result, and decides nothing itself."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from itertools import groupby
+from typing import Literal, get_args
+
+from msgspec import Struct
+
+from meshcron.domain.health import UNREPORTED, Health, Problem, is_per_machine, overdue_words, problems_of
+from meshcron.domain.model import Execution, Job, Status, has_tags, without_counts
+from meshcron.domain.pauses import of_job, pausing_failures, time_words
+from meshcron.domain.reasons import WAITING, reworded
+from meshcron.domain.results import FAILURES, worst
+from meshcron.service.cluster_views import ALIVE, FAILED, MemberView
+from meshcron.service.seen import covers
+from meshcron.service.sources import CatalogSource, JobAttributes
+from meshcron.service.standalone import Note
+from meshcron.service.timeline import is_late
+from meshcron.text.durations import rounded
+
+Word = Literal[
+    "failed",
+    "overdue",
+    "missed",
+    "unrunnable",
+    "no_report",
+    "waiting",
+    "running",
+    "acknowledged",
+    "ok",
+    "killed",
+    "skipped",
+    "new",
+    "paused",
+    "disabled",
+]
+
+WORDS: tuple[Word, ...] = get_args(Word)
+"""All statuses, the most urgent first."""
+
+NAMES_MAX = 3
+"""More machines than this are counted in a sentence, and not named."""
+
+Sentence = tuple[str | int, ...]
+"""Text and wall times, which each surface shows in its own zone."""
+
+_FAILED = {"failed": "failed", "timeout": "timed out", "lost": "was lost"}
+
+_RESULTS: Mapping[str, tuple[Word, str]] = {
+    "success": ("ok", "The last run succeeded."),
+    "killed": ("killed", "The last run was killed."),
+    "skipped": ("skipped", "The last run was skipped."),
+    "": ("new", "The job has not run yet."),
+}
+
+
+class JobStatus(Struct, frozen=True):
+    """The status of a job, and why it has that status."""
+
+    status: Word
+    why: Sentence
+    result: str = ""
+    """The worst last result among its machines, such as `success` or `timeout`; "" = none."""
+    needs_attention: bool = False
+    """True if it has failed, is overdue, has missed a run or is unreported, and nobody has acknowledged that."""
+    is_running: bool = False
+    note: str = ""
+    """What keeps it from running, in a few words. A wait for a sleeping machine is only noted here."""
+    asleep: tuple[str, ...] = ()
+    """Its machines, and those that it needs, that are asleep."""
+    problems: tuple[Problem, ...] = ()
+    """Its failed and missed runs that no later run has replaced, including acknowledged ones; newest first."""
+    overdue_wall_us: int = 0
+    """Since when it has been overdue, whatever its status; 0 = it is not."""
+
+    @property
+    def is_warning(self) -> bool:
+        """Whether the job needs attention, or probably will if nothing changes."""
+        return self.needs_attention or self.status in ("unrunnable", "no_report", "waiting")
+
+    def reason(self, time: Callable[[int], str] = time_words) -> str:
+        """The sentence that says why, with its times formatted by `time`."""
+        return "".join(one if isinstance(one, str) else time(one) for one in self.why)
+
+
+OK = JobStatus("ok", (_RESULTS["success"][1],), "success")
+
+
+class _Hold(Struct, frozen=True):
+    """What keeps a job from running, or from being reported. Without a status, it is no warning."""
+
+    status: Word | None
+    note: str
+    since_wall_us: int = 0
+
+
+class Statuses:
+    """Finds the status of jobs at one moment, from memory alone.
+
+    `notes` are those of the standalone jobs. `from_history` replaces the health records until the cluster has them.
+    """
+
+    def __init__(
+        self,
+        catalog: CatalogSource,
+        members: Sequence[MemberView],
+        now_us: int,
+        notes: Callable[[int], Sequence[Note]] = lambda _: (),
+        from_history: Callable[[JobAttributes], Health] | None = None,
+    ) -> None:
+        self._catalog, self._members, self._now_us, self._notes = catalog, members, now_us, notes
+        self._from_history = None if catalog.health.is_derived else from_history
+        self._offline = {one.node_id: one for one in members if one.status == FAILED}
+        self._asleep = {one.name for one in self._offline.values() if one.is_asleep}
+        self._matching: dict[frozenset[tuple[str, str]], tuple[bool, list[str]]] = {}
+
+    def of(self, attrs: JobAttributes) -> JobStatus:
+        """The status of a job."""
+        job, records = attrs.job, self._records(attrs)
+        result, has_problem = _result(attrs, records), any(one.problems or one.overdue for one in records)
+        hold, asleep = self._hold(attrs), self._asleep_machines(job)
+        is_running = bool(attrs.open_ids) and any(
+            one.status is Status.RUNNING and one.node_id not in self._offline for one in self._open(attrs)
+        )
+        if result == "success" and not (
+            has_problem or hold or asleep or is_running or job.disabled or job.paused_until
+        ):
+            return OK
+        problems = sorted((one for health in records for one in problems_of(job, health)), key=_newest_first)
+        if failures := [one.status for one in problems if one.status in FAILURES]:
+            result = worst(failures)
+        trouble = None if job.disabled else self._trouble(attrs, records, problems, is_acknowledged=False)
+        status, why = trouble or self._without_trouble(attrs, records, problems, result, hold, is_running=is_running)
+        if asleep and status in ("ok", "new", "skipped", "killed"):
+            why = *why, f" {_sentence(hold.note if hold else sleep_words(asleep))}"
+        return JobStatus(
+            status,
+            why,
+            result,
+            needs_attention=trouble is not None,
+            is_running=is_running,
+            note="paused" if trouble and pausing_failures(job) else hold.note if hold else "",
+            asleep=asleep,
+            problems=tuple(problems),
+            overdue_wall_us=min((one.overdue.since_wall_us for one in records if one.overdue), default=0),
+        )
+
+    def _records(self, attrs: JobAttributes) -> Sequence[Health]:
+        if self._from_history or not attrs.job.listed:
+            return [self._from_history(attrs)] if self._from_history else []
+        return list(self._catalog.health.by_job.get(attrs.uid, {}).values())
+
+    def _open(self, attrs: JobAttributes) -> Iterable[Execution]:
+        return (self._catalog.open[id_] for id_ in sorted(attrs.open_ids))
+
+    # Problems
+
+    def _trouble(
+        self, attrs: JobAttributes, records: Sequence[Health], problems: Sequence[Problem], *, is_acknowledged: bool
+    ) -> tuple[Word, Sentence] | None:
+        """The status and its reason, if the job has problems. With `is_acknowledged`, acknowledged ones count too."""
+        whole = any(problems_of(attrs.job, one) for one in records if not one.node_id)
+        overdue = [
+            one
+            for one in records
+            if one.overdue
+            and (one.overdue.is_reported or not (whole or one.problems))  # otherwise those problems describe it
+            and (is_acknowledged or not covers(attrs, one.overdue))
+        ]
+        found = [one for one in problems if is_acknowledged or not covers(attrs, one)]
+        failed = [one for one in found if one.status in FAILURES]
+        newest = max((one.overdue.index for one in overdue if one.overdue), default=-1)
+        if failed and max(one.index for one in failed) > newest:
+            alike = [one for one in failed if one.status == failed[0].status]
+            return "failed", _problem_words(f"The last run {_FAILED[failed[0].status]}", alike)
+        if overdue:
+            first = min(overdue, key=lambda one: (one.success_wall_us, one.machine))
+            subject = f"On {names(one.machine for one in overdue)}, the job" if first.machine else "The job"
+            obstacle = self._catalog.obstacle(attrs.uid, first.node_id, self._now_us)
+            return "overdue", overdue_words(subject, first.success_wall_us, obstacle)
+        if missed := [one for one in found if one.status != UNREPORTED]:
+            return "missed", ("The run of ", missed[0].due_wall_us, *_problem_words(" did not start", missed))
+        if found:
+            machines, since_us = names(one.machine for one in found), min(one.due_wall_us for one in found)
+            return "no_report", (f"No report from {machines} since ", since_us, ". The job may have run there.")
+        return None
+
+    def _without_trouble(
+        self,
+        attrs: JobAttributes,
+        records: Sequence[Health],
+        problems: Sequence[Problem],
+        result: str,
+        hold: _Hold | None,
+        *,
+        is_running: bool,
+    ) -> tuple[Word, Sentence]:
+        """The status of a job that needs no attention."""
+        job, pause = attrs.job, of_job(attrs.job)
+        known = None if job.disabled else self._trouble(attrs, records, problems, is_acknowledged=True)
+        acknowledged: tuple[Word, Sentence] | None = known and ("acknowledged", (*known[1], " This was acknowledged."))
+        if acknowledged and any(one.overdue for one in records):  # a run that hangs must not look normal
+            return acknowledged
+        if is_running and not (hold and hold.status == "no_report"):
+            return "running", ("The job is running.",)
+        if hold and hold.status and hold.status != "paused":
+            since = (" since ", hold.since_wall_us) if hold.since_wall_us else ()
+            return hold.status, (_sentence(hold.note)[:-1], *since, ".")
+        if job.disabled:
+            return "disabled", ("The job is disabled.",)
+        if pause and pause.covers(self._now_us):
+            return "paused", (
+                "The job is paused",
+                *((" until ", pause.until_wall_us) if pause.until_wall_us else ()),
+                ".",
+            )
+        if acknowledged:
+            return acknowledged
+        if hold and hold.status:
+            return hold.status, (_sentence(hold.note),)
+        status, why = _RESULTS[result]
+        return status, (why,)
+
+    # What keeps a job from running
+
+    def _hold(self, attrs: JobAttributes) -> _Hold | None:
+        """The most urgent thing that keeps a job from running. A sleeping machine matters only if nothing else does."""
+        job, uid = attrs.job, attrs.uid
+        if not (attrs.open_ids or job.tags or uid in self._catalog.pending or uid in self._catalog.holders.by_job):
+            return None
+        found = [*self._of_notes(uid), *self._of_open(attrs)]
+        if not job.disabled:
+            found += (*self._of_waiting(attrs), *self._of_machines(attrs))
+        return min(found, key=lambda one: WORDS.index(one.status) if one.status else len(WORDS), default=None)
+
+    def _of_notes(self, uid: int) -> Iterable[_Hold]:
+        notes = self._notes(uid) if uid in self._catalog.holders.by_job else ()
+        for kind, group in groupby(
+            notes, lambda one: (one.kind, one.kind == "no_report" and one.machine in self._asleep)
+        ):
+            first, *more = group
+            status = None if kind[1] else _NOTED.get(first.kind)
+            text = sleep_words([one.machine for one in (first, *more)]) if kind[1] else first.text
+            others = f" (and {len(more)} more)" if more and not kind[1] else ""
+            yield _Hold(status, text + others, min(one.since_wall_us for one in (first, *more)))
+
+    def _of_open(self, attrs: JobAttributes) -> Iterable[_Hold]:
+        stalled = set[str]()
+        for one in self._open(attrs):
+            if one.status is Status.RUNNING and one.node_id in self._offline:
+                stalled.add(one.agent)
+            elif one.node_id in self._offline and one.scheduled_wall_us <= self._now_us:
+                yield self._wait_for([one.agent])
+            elif is_late(one, self._now_us) and not attrs.job.disabled:
+                yield _Hold("waiting", f"{rounded(self._now_us - one.scheduled_wall_us)} late on {one.agent}")
+        if stalled - self._asleep:
+            yield _Hold("waiting", f"{names(stalled - self._asleep)} went offline")
+        elif stalled:
+            yield self._wait_for(stalled)
+
+    def _of_waiting(self, attrs: JobAttributes) -> Iterable[_Hold]:
+        if attrs.uid not in self._catalog.pending:
+            return
+        if machines := self._catalog.waits_for(attrs.uid):
+            yield self._wait_for(machines)
+        reasons = self._catalog.wait_reasons(attrs.uid) if attrs.job.lock or attrs.job.has_conditions else {}
+        for reason in reasons.values():
+            awaited = reason.removeprefix(f"{WAITING}for ").split(", ")
+            if self._asleep.issuperset(awaited):
+                yield self._wait_for(awaited)
+            else:
+                yield _Hold("waiting", reason if reason.startswith(WAITING) else f"waiting for lock {attrs.job.lock}")
+
+    def _of_machines(self, attrs: JobAttributes) -> Iterable[_Hold]:
+        """The machine of a standalone job need not be online."""
+        if not attrs.job.tags or any(one.stage != "leaving" for one in self._catalog.holders.of(attrs.uid)):
+            return
+        has_online, offline = self._machines(attrs.job)
+        if not has_online and not offline:
+            yield _Hold("unrunnable", "no machine matches the job's tags")
+        elif not has_online and self._asleep.isdisjoint(offline):
+            yield self._wait_for(offline)
+
+    def _wait_for(self, machines: Iterable[str]) -> _Hold:
+        if down := set(machines) - self._asleep:
+            return _Hold("waiting", f"waiting for {names(down)}")
+        return _Hold(None, f"waiting for {names(machines)} to wake up")
+
+    def _machines(self, job: Job) -> tuple[bool, list[str]]:
+        """Whether an online machine matches a job's tags, and the offline machines that do."""
+        wanted = without_counts(job.tags)
+        if (key := frozenset(wanted.items())) not in self._matching:
+            found = [one for one in self._members if has_tags(wanted, one.tags, one.facts)]
+            offline = [one.name for one in found if one.status == FAILED]
+            self._matching[key] = any(one.status == ALIVE for one in found), offline
+        return self._matching[key]
+
+    def _asleep_machines(self, job: Job) -> tuple[str, ...]:
+        if not self._asleep or job.is_monitor:
+            return ()
+        has_online, offline = self._machines(job)
+        own = () if has_online and not is_per_machine(job) else offline
+        return tuple(sorted(self._asleep.intersection((*own, *job.needs))))
+
+
+_NOTED: Mapping[str, Word] = {"no_report": "no_report", "waiting": "waiting", "paused": "paused"}
+"""The status of a standalone job whose last result does not describe one of its machines."""
+
+
+def _result(attrs: JobAttributes, records: Sequence[Health]) -> str:
+    """The last result of a job, apart from its problems. A later skip shows, unless the job failed before it."""
+    if attrs.last_status == Status.SKIPPED:
+        return attrs.last_status
+    results = [one.result for one in records if one.node_id and one.result] or [one.result for one in records]
+    found = Status.KILLED.value if Status.KILLED in results else max(results, default="") or attrs.last_status
+    if found in FAILURES:  # the problems decide whether it still counts
+        return Status.SUCCESS.value if attrs.last_success_wall_us else Status.SKIPPED.value
+    return found
+
+
+def _newest_first(problem: Problem) -> tuple[int, int, str]:
+    return -problem.index, -problem.due_wall_us, problem.machine
+
+
+def _problem_words(what: str, problems: Sequence[Problem]) -> Sentence:
+    where, reason = names(one.machine for one in problems if one.machine), reworded(problems[0].reason)
+    return (f"{what}{f' on {where}' if where else ''}{f': {reason}' if reason else ''}.",)
+
+
+def _sentence(note: str) -> str:
+    """A note as a sentence. One that begins with the name of a machine keeps its case."""
+    return f"{note[:1].upper() if note.startswith((WAITING, 'no ', 'paused ')) else note[:1]}{note[1:]}."
+
+
+def names(machines: Iterable[str]) -> str:
+    """Machines in a sentence: `nas`, `laptop and nas`, `a, b and c`, `12 machines`."""
+    found = sorted(set(machines))
+    if len(found) > NAMES_MAX:
+        return f"{len(found)} machines"
+    return " and ".join(filter(None, (", ".join(found[:-1]), *found[-1:])))
+
+
+def sleep_words(machines: Sequence[str]) -> str:
+    """`nas is asleep`, or `laptop and nas are asleep`."""
+    return f"{names(machines)} {'is' if len(machines) == 1 else 'are'} asleep"
