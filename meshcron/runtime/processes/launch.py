@@ -31,7 +31,15 @@ from meshcron.runtime.processes.host.agent_limits import lowering
 from meshcron.runtime.processes.host.environment import public_environment
 from meshcron.runtime.processes.host.network_mounts import NetworkMounts
 from meshcron.runtime.processes.host.table import ENV_MARK, threads_of
-from meshcron.runtime.processes.secrets import NONE, Opened, directory_of, files_root, open_secrets, with_encoded_forms
+from meshcron.runtime.processes.secrets import (
+    NONE,
+    SCRIPT_NAME,
+    Opened,
+    directory_of,
+    files_root,
+    open_secrets,
+    with_encoded_forms,
+)
 from meshcron.runtime.processes.trampoline import PLAIN, SHELL, SWITCHED, job_script, removing
 from meshcron.systemd import how_to_add
 from meshcron.vault import Vault
@@ -318,11 +326,10 @@ class Planner:
     def _script_path(self, launch: Launch) -> str:
         """Return the path of the temporary file for a job whose command is a `#!` script.
 
-        The file is created and deleted together with the job's secret files. Its name cannot collide with a secret's,
-        because those never contain a dot. The interpreter gets the path as an argument, so a noexec mount is no
-        obstacle.
+        The file is created and deleted together with the job's secret files. The interpreter gets the path as an
+        argument, so a noexec mount is no obstacle.
         """
-        return f"{directory_of(self._files_root, launch.execution_id)}/job.script"
+        return f"{directory_of(self._files_root, launch.execution_id)}/{SCRIPT_NAME}"
 
     def _program(self, name: str, path: str, directory: str) -> str:
         """Return the full path of the program `name`, for a job that runs without a shell. Raises InvalidRequest.

@@ -10,6 +10,7 @@ from uuid import uuid4
 import pytest
 
 from meshcron.runtime.processes.launch import RunAsPolicy
+from meshcron.runtime.processes.secrets import files_root
 
 SCRIPTS = {
     "env bash": "#!/usr/bin/env bash\nif [[ a == a* ]]; then cat; fi\n",
@@ -26,6 +27,19 @@ def test_the_named_interpreter_runs_it(play, name):
     async def story(stage):
         ending = await stage.run(SCRIPTS[name], uuid4().hex, payload="payload")
         assert ending.output_tail == "payload"
+
+    play(story)
+
+
+@pytest.mark.parametrize("again", ['flock "$0" "$0"', 'nice "$0"', 'flock "$0" sh "$0"'])
+def test_a_script_can_run_itself(play, again):
+    root = Path(files_root())
+    if " sh " not in again and os.statvfs(root if root.exists() else root.parent).f_flag & os.ST_NOEXEC:
+        pytest.skip("scripts are on a noexec mount")
+
+    async def story(stage):
+        script = f'#!/bin/sh\n[ "$1" ] || exec {again} again\necho "$1"\n'
+        assert await stage.output(script, uuid4().hex) == "again\n"
 
     play(story)
 
