@@ -59,12 +59,17 @@ def web1(machines):
     return machine
 
 
-def test_restic_can_restore_the_backup_and_a_failure_alerts(machines, web1):
+def test_restic_restores_survives_a_timeout_and_alerts_on_failure(machines, web1):
     [script] = blocks("Back up with restic")
     web1.run(script.replace("https://ntfy.sh/TOPIC", machines.webhook.url), stdin="correct horse\n")
     assert (
         web1.run("RESTIC_PASSWORD='correct horse' restic -r /mnt/backup/restic dump latest /etc/hostname") == "web1\n"
     )
+
+    interrupted = "--timeout 8s --secret RESTIC_PASSWORD -- 'sleep 60 | restic -r /mnt/backup/restic backup --stdin'"
+    assert web1.attempt(f"meshcron exec --on web1 {interrupted}").returncode
+    assert web1.run("ls /mnt/backup/restic/locks")
+    web1.run("meshcron run backup --wait")
 
     assert web1.attempt("rm -r /mnt/backup; meshcron run backup --wait").returncode
     wait_for(lambda: "Is there a repository" in str(machines.webhook.received()), "the alert", 60)

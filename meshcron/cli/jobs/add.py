@@ -49,9 +49,9 @@ from meshcron.text import durations
 EXAMPLES = """\
 # Every night at 03:00 (minute hour day month weekday), on the machine nas
 meshcron add backup '0 3 * * *' --tz Europe/Berlin --on nas -- \\
-    'pg_dumpall | gzip > /srv/backup.gz'
+    'pg_dumpall >/srv/backup.new && mv /srv/backup.new /srv/backup.sql'
 meshcron add hello '@every 10s' --all -- echo hello
-meshcron add once '@at 22:00' --tz local --tag role=web -- apt-get update
+meshcron add once '@at 22:00' --tz local --tag role=web -- apt-get clean
 meshcron add refresh @hourly --one --http https://example.org/refresh
 """
 

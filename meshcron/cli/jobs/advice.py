@@ -48,6 +48,29 @@ OPERATORS = frozenset({"&&", "||", "|", "|&", ";", "&", ">", ">>", "<", "<<", "2
 
 ENGINE_EXEC = re.compile(r"\s*(?:\S*/)?(docker|podman)\s+(?:container\s+)?exec\s")
 
+NOT_COMMANDS = re.compile(
+    r"""<<-?\s*['"\\]?(\w+).*?\n\s*\1\b|\\.|'[^']*'|"(?:\\.|[^"\\])*"|`[^`]*`|\$\([^()]*\)|(?<!\S)#[^\n]*"""
+    r"|\bcase\s.*?\besac\b|[<>][&|]|&>",
+    re.DOTALL,
+)
+"""Shell syntax in which `|` and `&` do not separate the job's commands, such as quotes, comments and patterns."""
+
+SHELL_SCRIPT = re.compile(r"#!.*\b(?:ba|da|a|k|z)?sh\b")
+NESTED_SHELL = re.compile(r"(?:\S*/)?(?:ba|da)?sh -\w*c '([^']*)'\s*")
+
+HARMLESS_SOURCES = frozenset({"echo", "printf", "yes", "date"})
+"""Commands at the start of a pipe that do no work which could fail."""
+
+CONDITIONS = frozenset({"if", "elif", "while", "until", "!"})
+
+EARLY_READER = re.compile(r"\s*(?:head\b|grep\s+-\w*[qm])")
+"""Commands that close their input early. With pipefail, the writer's SIGPIPE would fail a good run."""
+
+SERVICE_START = re.compile(r"(?:\S*/)?systemctl\s(?:.*\s)?start(?=\s)")
+NO_WORK_TO_AWAIT = re.compile(r"--wait\b|--no-block\b|\sstop\s|\.(?:timer|target|mount|socket|path)\b")
+
+SELF_LOCK = re.compile(r"""(?:\bflock(?:\s+-\S+(?:\s+\d+)?)*\s+|\bexec\s+\S*<\s*)"?\$\{?(?:0|BASH_SOURCE)""")
+
 
 class Advice(NamedTuple):
     """A likely mistake in a job."""
@@ -184,6 +207,8 @@ def likely_mistakes(job: Job, typed: Job, members: Sequence[Mapping[str, Any]]) 
             "command", r"\% is a crontab escape. meshcron passes both characters to the command; write % instead"
         )
     yield from unstoppable(job)
+    if "command" in typed:
+        yield from (*hidden_failures(job), *ineffective_lock(job))
     count = sum(member["Status"] != LEFT for member in members)
     if typed.get("parent_jobs") and not (job["tags"] or job.get("on_parent") or job.get("container")) and count > 1:
         text = f'"{job["name"]}" has no tags, so it runs on all {count} machines, wherever its parent ran'
@@ -199,6 +224,53 @@ def unstoppable(job: Job) -> Iterator[Advice]:
         effect = f"stops only {found[1]} exec, and the command keeps running in the container"
         suggestion = f"meshcron set {shlex.quote(job['name'])} --container NAME -- COMMAND"
         yield Advice("command", f'a timeout or kill of "{job["name"]}" {effect}', suggestion)
+
+
+def hidden_failures(job: Job) -> Iterator[Advice]:
+    """Warnings if a command can exit with 0 although its work has failed."""
+    command, change = job["command"], f"meshcron set {shlex.quote(job['name'])} --"
+    is_script = command.startswith("#!")
+    if is_script and not SHELL_SCRIPT.match(command):
+        return
+    nested = NESTED_SHELL.fullmatch(command)
+    text = nested[1] if nested else command
+    if (nested or job.get("shell", True)) and (source := _unchecked_source(text)):
+        problem = f'if {source} fails, "{job["name"]}" still succeeds, because only the last command of a pipe counts'
+        if "\n" in text.strip():
+            yield Advice("command", f'{problem}; begin with the lines "#!/bin/bash" and "set -eo pipefail"')
+        else:
+            yield Advice("command", f"{problem}; use pipefail", f"{change} bash -o pipefail -c {shlex.quote(text)}")
+    if (start := SERVICE_START.match(command)) and not NO_WORK_TO_AWAIT.search(command):
+        problem = f'unless the service has Type=oneshot, "{job["name"]}" succeeds as soon as the service has started'
+        waiting = f"{start[0]} --wait{command[start.end() :]}"
+        yield Advice("command", f"{problem}; add --wait to get its result", f"{change} {shlex.quote(waiting)}")
+
+
+def _unchecked_source(command: str) -> str:
+    """The first program in a shell command whose failure a pipe hides, or ""."""
+    if "pipefail" in command or "PIPESTATUS" in command:
+        return ""
+    plain = NOT_COMMANDS.sub(" ", command)
+    for pipeline in re.split(r"&&|\|\||[;(){}]|(?<!\|)[&\n]", plain):
+        stages = pipeline.split("|")
+        if any(EARLY_READER.match(stage) for stage in stages[1:]):
+            continue
+        for stage in stages[:-1]:
+            words = [word for word in stage.split() if "=" not in word and word not in {"then", "else", "do"}]
+            if words and words[0] in CONDITIONS:
+                break
+            if words and words[0] not in HARMLESS_SOURCES:
+                return words[0]
+    return ""
+
+
+def ineffective_lock(job: Job) -> Iterator[Advice]:
+    """A warning if a stored script locks its own file, which no other run shares."""
+    command = job["command"]
+    is_self_locking = command.startswith("#!") and "flock" in command and SELF_LOCK.search(command)
+    if is_self_locking and job.get("concurrency") != "forbid":
+        text = f'each run of "{job["name"]}" has its own copy of the script, so a lock on $0 has no effect'
+        yield Advice("command", text, f"meshcron set {shlex.quote(job['name'])} --concurrency forbid")
 
 
 def _warn_of_operators(screen: Screen, job: Job, command: Sequence[str]) -> None:

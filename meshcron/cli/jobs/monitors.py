@@ -128,8 +128,8 @@ def _print_new_url(client: Client, screen: Screen, name: str) -> None:
     made = client.call("POST", url_path("monitors", name, "url")).value
     url = next(iter(made["urls"]), client.endpoint.url.rstrip("/") + made["path"])
     screen.result(made | {"url": url}, url)
-    screen.hint("Save this URL now: it is not shown again. After each run, request it:")
-    screen.hint(f"  curl -fsS -m 10 --retry 5 -o /dev/null {shlex.quote(url)}")
+    screen.hint("Save this URL now: it is not shown again. After each run, request it with the exit code:")
+    screen.hint(f"  your-task; curl -fsS -m 10 --retry 5 -o /dev/null {shlex.quote(url)}/$?")
     if not made["urls"]:
         screen.warning(f"other machines cannot reach this URL, because the agents listen only locally. {ENABLE_PINGS}")
 

@@ -34,7 +34,8 @@ from meshcron.domain.model import HOST_TAG, OS_TAG
 EXAMPLES = """\
 meshcron set backup --schedule '30 2 * * *' --tz Europe/Berlin --on nas
 meshcron set backup --timeout 3h --clear tz --clear env.DEBUG
-meshcron set backup -- 'pg_dumpall | zstd > /srv/backup.zst'
+meshcron set backup -- bash -o pipefail -c \\
+    'pg_dumpall | zstd >/srv/db.new && mv /srv/db.new /srv/db.zst'
 """
 
 COMMON = ("--schedule", "--tz", "--on", "--one", "--tag", "--timeout", "--retries", "--user", "--env", "--clear")

@@ -1,8 +1,11 @@
-"""The advice for a job that starts `docker exec` itself."""
+"""The advice for commands that cannot be stopped, hide a failure, or lock nothing."""
+
+import shlex
+import subprocess
 
 import pytest
 
-from meshcron.cli.jobs.advice import unstoppable
+from meshcron.cli.jobs.advice import hidden_failures, ineffective_lock, unstoppable
 
 
 @pytest.mark.parametrize(
@@ -20,3 +23,75 @@ from meshcron.cli.jobs.advice import unstoppable
 def test_only_a_command_that_must_be_stopped_gets_the_advice(command, fields, is_advised):
     found = [one.command for one in unstoppable({"name": "dump", "command": command, **fields})]
     assert found == ["meshcron set dump --container NAME -- COMMAND"] * is_advised
+
+
+@pytest.mark.parametrize(
+    ("command", "source"),
+    [
+        ("pg_dumpall | gzip > /srv/backup.gz", "pg_dumpall"),
+        ("cd /srv && TZ=UTC tar -c . 2>&1|ssh nas 'cat >a.tar'", "tar"),
+        ('/opt/dump "a|b" $(date +%F) | logger', "/opt/dump"),
+        ("echo select | psql | gzip >a", "psql"),
+        ("bash -c 'zfs send tank | zstd'", "zfs"),
+        ("#!/bin/bash\nset -e\nmysqldump shop \\\n  | gzip >a\n", "mysqldump"),
+        ("for db in a b; do pg_dump $db |\n gzip >$db; done", "pg_dump"),
+        ("backup || alert", ""),
+        ("grep -E 'a|b' log \"c|d\" e\\|f >|out # a | b", ""),
+        ("echo report | mail me", ""),
+        ("ls -t | head -1", ""),
+        ("mount | grep -q nas && backup", ""),
+        ("if ps ax | grep restic; then exit 1; fi", ""),
+        ("bash -o pipefail -c 'pg_dumpall | gzip >a'", ""),
+        ("#!/bin/bash\nset -eo pipefail\npg_dumpall | gzip >a", ""),
+        ("#!/bin/sh\ncase $1 in a|b) true;; esac\ncat <<END\na | b\nEND\n", ""),
+        ("#!/usr/bin/python3\nprint(1 | 2)", ""),
+    ],
+)
+def test_a_pipe_that_hides_a_failure_is_named(command, source):
+    found = [one.text.partition(" fails,")[0] for one in hidden_failures({"name": "dump", "command": command})]
+    assert found == [f"if {source}"] * bool(source)
+
+
+def test_without_a_shell_there_is_no_pipe():
+    assert list(hidden_failures({"name": "dump", "command": "grep a|b log", "shell": False})) == []
+
+
+def test_add_shows_a_remedy_that_makes_the_pipe_fail(cli):
+    warning = cli("add", "dump", "@daily", "--", "false 'a b' | cat").stderr
+    words = shlex.split(warning.partition("use pipefail. Try: ")[2])
+    assert words[:4] == ["meshcron", "set", "dump", "--"]
+    assert subprocess.run(words[4:], check=False).returncode == 1
+    assert "pipe" not in cli("set", "dump", "--timeout", "1h").stderr
+    assert cli(*words[1:]).stderr == ""
+
+
+@pytest.mark.parametrize(
+    ("command", "remedy"),
+    [
+        ("systemctl start backup.service", "systemctl start --wait backup.service"),
+        ("/bin/systemctl --user start backup && echo done", "/bin/systemctl --user start --wait backup && echo done"),
+        ("systemctl start --wait backup", ""),
+        ("systemctl start --no-block nginx", ""),
+        ("systemctl restart nginx", ""),
+        ("systemctl start suspend.target", ""),
+        ("systemctl stop db && backup; systemctl start db", ""),
+    ],
+)
+def test_a_service_that_is_not_awaited_gets_the_advice(command, remedy):
+    found = [one.command for one in hidden_failures({"name": "dump", "command": command})]
+    assert found == [f"meshcron set dump -- '{remedy}'"] * bool(remedy)
+
+
+@pytest.mark.parametrize(
+    ("line", "is_advised"),
+    [
+        ('[ "$FLOCKER" != "$0" ] && exec env FLOCKER="$0" flock -en "$0" "$0" "$@"', True),
+        ('exec 9<"${BASH_SOURCE[0]}"; flock -n 9 || exit', True),
+        ("flock -w 5 $0 backup", True),
+        ('exec flock /run/backup.lock "$0" locked', False),
+    ],
+)
+def test_a_script_that_locks_its_own_copy_gets_the_advice(line, is_advised):
+    job = {"name": "dump", "command": f"#!/bin/bash\n{line}\n"}
+    assert [one.command for one in ineffective_lock(job)] == ["meshcron set dump --concurrency forbid"] * is_advised
+    assert list(ineffective_lock(job | {"concurrency": "forbid"})) == []

@@ -1,0 +1,60 @@
+"""The advice of docs/migrating.md for anacron and for systemd timers gives the results that it promises."""
+
+import re
+
+import pytest
+
+from tests.integration.agent.real_agent import ROOT, wait_for
+from tests.systemd.clusters import INSTALL
+from tests.systemd.home import SOON
+from tests.systemd.test_recipes import layer, named, statuses
+
+pytestmark = [pytest.mark.systemd, pytest.mark.named]
+
+PAGE = (ROOT / "docs/migrating.md").read_text()
+
+
+def example(job):
+    return re.search(rf"^meshcron add {job} .*", PAGE, re.MULTILINE)[0]
+
+
+def install(machine, path, content):
+    machine.run(f"install -D /dev/stdin {path}", stdin=content)
+
+
+@pytest.mark.parametrize("manager", ["system", "user"])
+def test_a_run_has_the_result_of_its_service(machines, manager):
+    web1 = named(machines, "web1", layer("user-bus", ("dbus-user-session",)))
+    web1.run(f"useradd -m alice && {INSTALL} && meshcron config set run_as alice && systemctl restart meshcron")
+    web1.run(example("restic"))
+    reload = "systemctl daemon-reload"
+    if manager == "user":
+        options = re.search(r"`(--user alice -- .*?)`", PAGE)[1].replace("NAME", "restic")
+        web1.run(
+            f"loginctl enable-linger alice && systemctl start user@$(id -u alice) && meshcron set restic {options}"
+        )
+        reload = "systemctl --user -M alice@ daemon-reload"
+    for kind in ("simple", "oneshot"):
+        for code in (0, 3):
+            unit = f"[Service]\nType={kind}\nExecStart=sh -c 'sleep 1; exit {code}'\n"
+            install(web1, f"/etc/systemd/{manager}/restic.service", unit)
+            done = web1.attempt(f"{reload}; meshcron run restic --wait")
+            assert bool(done.returncode) == bool(code), done
+    assert statuses(web1, "restic").count("success") == 2
+
+
+@pytest.mark.parametrize("interruption", ["shutdown", "power cut"])
+def test_an_interrupted_job_of_anacron_is_repeated(machines, interruption):
+    laptop = named(machines, "laptop")
+    laptop.run(INSTALL)
+    install(laptop, "/usr/local/bin/tidy", "#!/bin/sh\nif mkdir /root/started; then sleep 600; fi\n")
+    laptop.run(f"{example('tidy')} && meshcron run tidy")
+    wait_for((laptop.disk / "root/started").exists, "the run", 60)
+    if interruption == "shutdown":
+        laptop.run(f"{SOON} systemctl poweroff")
+        wait_for(lambda: "is off" in machines.script("run", laptop.name, "true").stderr, "the power-off", 120)
+    else:
+        laptop.power_off()
+    laptop.boot()
+    wait_for(lambda: '"success"' in laptop.attempt("meshcron history tidy --json").stdout, "the second attempt", 120)
+    assert len(statuses(laptop, "tidy")) == 2
