@@ -37,6 +37,11 @@ class Decided(Struct, frozen=True, omit_defaults=True):
     """A cluster time at which the job existed. It is set when the clock first steps back to before the creation."""
 
 
+def turn_limit_us(start_deadline_us: int) -> int:
+    """Return how long after its scheduled time a late run stops waiting for earlier ones, so that it is not missed."""
+    return start_deadline_us - min(MINUTE_US, start_deadline_us // 2)
+
+
 def with_range(ranges: tuple[Range, ...], new: Range, cursor_wall_us: int) -> tuple[Range, ...]:
     """Return `ranges` with the range `new`, which may be empty. No time is ever forgotten.
 

@@ -278,7 +278,7 @@ class Retries:
         rerun = final.status is Status.LOST and job.on_lost == "rerun" and final.attempt <= RERUNS_MAX
         if job.disabled or job.reboots or final.stop == "kill" or not (failed or rerun):
             return False
-        delay_us = _retry_delay_us(job, final.attempt) if failed else 0
+        delay_us = retry_delay_us(job, final.attempt) if failed else 0
         retry = WaitingRun(
             key=retry_key(final.id),
             kind="retry",
@@ -297,7 +297,7 @@ class Retries:
         return True
 
 
-def _retry_delay_us(job: Job, attempt: int) -> int:
+def retry_delay_us(job: Job, attempt: int) -> int:
     """Return the backoff delay before the attempt after `attempt`, capped at RETRY_DELAY_MAX_US."""
     try:
         return int(min(RETRY_DELAY_MAX_US, job.retry_delay_us * job.retry_backoff ** (attempt - 1)))

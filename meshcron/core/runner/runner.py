@@ -72,6 +72,7 @@ class LocalRuns(Protocol):
     @property
     def holds(self) -> Container[int]: ...
     def excludes(self, uid: int) -> bool: ...
+    def note_end(self, order: Order, item: ResultItem, turn: Turn) -> None: ...
     def finished(self, order: Order, item: ResultItem, turn: Turn) -> bool: ...
 
 
@@ -322,6 +323,10 @@ class Runner:
         """Return the uids of the jobs that have a process."""
         return {seen.order.uid for seen in self._seen.values() if seen.order and seen.state in ("starting", "running")}
 
+    def open_orders(self) -> list[Order]:
+        """Return the orders of the executions that are accepted or have a process."""
+        return [seen.order for seen in self._seen.values() if seen.order and seen.state not in DEAD]
+
     def started_wall_us(self, execution_id: str) -> int:
         """Return when a command has started, or 0 if it has not."""
         seen = self._seen.get(execution_id)
@@ -462,6 +467,8 @@ class Runner:
         self._end_wait(execution_id, "ended", turn)
 
     def _finish(self, seen: LocalExecution, item: ResultItem, turn: Turn) -> None:
+        if seen.order and self.local:
+            self.local.note_end(seen.order, item, turn)
         if not seen.start_by_cluster_us and seen.order and self.local:
             seen.become("ended")
             if self.local.finished(seen.order, item, turn):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from bisect import insort
 from collections.abc import Mapping
 from functools import cache
 
@@ -10,7 +11,8 @@ from meshcron.core.runner.runner import STARTS_PER_TURN, Runner
 from meshcron.core.schedule.quiet import Quiet
 from meshcron.core.standalone.backlog import Backlog
 from meshcron.core.standalone.holds import Hold
-from meshcron.core.tick_rules import Decided
+from meshcron.core.standalone.order import LocalOrder
+from meshcron.core.tick_rules import Decided, turn_limit_us
 from meshcron.core.turn import Turn
 from meshcron.domain.constants import INDEFINITE_US
 from meshcron.domain.model import execution_id, local_run_id
@@ -27,6 +29,9 @@ class LocalScheduler:
         self._backlog = backlog
         self._runner = runner
         self.rules = DueTicks()
+        self.order = LocalOrder(holds, runner)
+        self._on_time_us: dict[Hold, int] = {}
+        """The first tick that is not late, of each hold that is catching up. It must not wait behind the late ones."""
         self.next_wall_us = 0
         """When to look at the holds again."""
         self._looked_wall_us = 0
@@ -35,7 +40,7 @@ class LocalScheduler:
         self._freed = 0
         """`Runner.freed` when they were last tried."""
         self._waiting: set[Hold] = set()
-        """The holds whose catch-up waits for the end of a run. Deciding it again could use up every turn."""
+        """The holds whose catch-up waits for another run. Deciding it again could use up every turn."""
 
     def advance(self, turn: Turn) -> None:
         """Decide the ticks that are due, oldest first, as far as one turn allows."""
@@ -46,6 +51,7 @@ class LocalScheduler:
         self.rules.spent, self._freed = 0, runner.freed
         if not is_current:
             self._find_due(turn)
+        self.order.begin_turn()
         busy_jobs, blocked = cache(runner.busy_jobs), []
         while self._due and runner.has_slot:
             if self.rules.spent >= STARTS_PER_TURN:
@@ -53,13 +59,30 @@ class LocalScheduler:
                 break
             hold = self._due.pop()
             is_busy = hold.state.job.concurrency == "forbid" and hold.mark.uid in busy_jobs()
-            if not (is_busy and hold in self._waiting) and self._decide(hold, turn, is_busy=is_busy):
+            keeps_waiting = hold in self._waiting and (is_busy or self._awaits_turn(hold, wall_us))
+            running = len(hold.mark.running)
+            if not keeps_waiting and self._decide(hold, turn, is_busy=is_busy):
                 self._waiting.discard(hold)
                 self.next_wall_us = min(self.next_wall_us, _tick_of(hold) or INDEFINITE_US)
+                if not 0 < _tick_of(hold) <= wall_us:
+                    self._on_time_us.pop(hold, None)
+                elif len(hold.mark.running) == running:  # after a skip, its catch-up may precede those of others
+                    insort(self._due, hold, key=lambda one: -_tick_of(one))
             else:
                 self._waiting.add(hold)
                 blocked.append(hold)
         self._due += reversed(blocked)
+
+    def _awaits_turn(self, hold: Hold, wall_us: int) -> bool:
+        """Whether a catch-up waits for earlier runs. If so, the next look is arranged."""
+        state, tick = hold.state, hold.state.next_wall_us
+        if hold not in self._on_time_us:
+            self._on_time_us[hold] = self.rules.next_tick(state, wall_us) or INDEFINITE_US
+        last_us = min(self._on_time_us[hold], tick + turn_limit_us(state.job.start_deadline_us))
+        until_us = min(last_us, self.order.until_us(tick, wall_us))
+        if until_us > wall_us:
+            self.next_wall_us = min(self.next_wall_us, until_us)
+        return until_us > wall_us
 
     def _find_due(self, turn: Turn) -> None:
         """Look at all holds. A slot that becomes free does not need that."""
@@ -72,7 +95,7 @@ class LocalScheduler:
         self.next_wall_us = min((tick for tick in map(_tick_of, holds) if tick > wall_us), default=INDEFINITE_US)
 
     def look_again(self) -> None:
-        self.next_wall_us, self._waiting = 0, set()
+        self.next_wall_us, self._waiting, self._on_time_us = 0, set(), {}
 
     def _step_back(self, hold: Hold, turn: Turn) -> None:
         """Move a job's cursor back to the clock. It remembers the times that it has decided."""
@@ -85,7 +108,7 @@ class LocalScheduler:
         hold.save(turn)
 
     def _decide(self, hold: Hold, turn: Turn, *, is_busy: bool) -> bool:
-        """Decide a job's next tick. Returns False if it is a catch-up that has to wait for the end of a run."""
+        """Decide a job's next tick. Returns False if it is a catch-up that has to wait for another run."""
         state, wall_us = hold.state, turn.now.wall_us
         self.rules.spent += 1
         if seat := self.rules.resume(state, wall_us, 0, has_landed=is_late(state, wall_us)):
@@ -98,6 +121,8 @@ class LocalScheduler:
             self._skip(hold, self.rules.skip_quiet(state, found, wall_us), turn)
         elif isinstance(found, Skip):
             self._skip(hold, found, turn)
+        elif found == "catch_up" and self._awaits_turn(hold, wall_us):
+            return False
         elif not is_busy:
             self._start(hold, turn, is_catch_up=found == "catch_up")
         elif found == "catch_up":
@@ -142,6 +167,8 @@ class LocalScheduler:
         mark.running[order.execution_id] = start
         state.cursor_wall_us, state.next_wall_us = tick, self.rules.next_tick(state, tick)
         hold.save(turn)
+        if is_catch_up:
+            self.order.started(order, turn.now.wall_us)
         self._runner.start_local(order, hold.spec, turn)
 
     # New definitions

@@ -134,6 +134,7 @@ class Standalone:
             turn.at_once(Send(sender, LocalReports(turn.now.wall_us, wanted=tuple(wanted))))
         elif not wanted and self._wait_until_boot_us:
             self._wait_until_boot_us = self._send_boot_us = 0
+            self._scheduler.order.returned(turn.now.wall_us)
         self._erase_specs(turn)
         self._scheduler.look_again()
         self._unsaved = sum(hold.mark.digest for hold in self.holds.values()), 0
@@ -208,6 +209,10 @@ class Standalone:
         """Whether a run that this machine has started itself forbids another one of its job."""
         hold = self.holds.get(uid)
         return hold is not None and bool(hold.mark.running) and hold.state.job.concurrency == "forbid"
+
+    def note_end(self, order: Order, item: ResultItem, turn: Turn) -> None:
+        """Note the end of any execution on this machine, because a catch-up may wait for it."""
+        self._scheduler.order.finished(order, turn.now.wall_us, has_failed=not item.success)
 
     def finished(self, order: Order, item: ResultItem, turn: Turn) -> bool:
         """Take the result of an execution into the backlog. Returns False if it is not one that this machine holds."""

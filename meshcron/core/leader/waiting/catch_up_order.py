@@ -1,115 +1,251 @@
-"""Keeps the runs that a machine catches up in the order of their scheduled times.
+"""Keeps the late runs of a machine in the order of their scheduled times, whatever has delayed them.
 
-Each waits until the earlier ones have finished, but for no longer than it would have started after them.
+Each waits until the earlier ones have finished, retries included, but for no longer than it would have started after
+them. It ignores those that had begun by its own scheduled time, as it would have if it had been on time.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left, insort
-from collections.abc import Iterable
-from itertools import dropwhile
+from collections.abc import Iterable, Iterator
+from itertools import takewhile
+from typing import Literal
 
 from msgspec import Struct
 
 from meshcron.core.catalog.state.state import State
 from meshcron.core.leader.waiting.review_queue import ReviewQueue
 from meshcron.domain.constants import INDEFINITE_US
-from meshcron.domain.model import Execution
-from meshcron.formats.pending import WaitingRun, execution_key
-from meshcron.formats.rows import Drop, ExecutionRow, Row
+from meshcron.domain.model import CATCH_UP_TRIGGERS, Execution, is_manual_run
+from meshcron.domain.reasons import WAITING_FOR_CHECK
+from meshcron.formats.pending import PASSED_US, WaitingRun, execution_key
+from meshcron.formats.rows import Drop, ExecutionRow, PendingRow, Row
+
+Stage = Literal["queued", "held", "begun"]
+"""A run waits for its machine or its turn; for one of its conditions; or has had its turn."""
 
 
 class Place(Struct):
-    """An unfinished catch-up in the line of its machine."""
+    """An unfinished run in the line of its machine. All times but the scheduled one are cluster times."""
 
     node_id: str
     rank: tuple[int, str]
     """Its scheduled time and its run id."""
-    execution_id: str = ""
-    """This changes with each check."""
-    begun_us: int | None = None
-    """Since when it has stopped waiting for earlier runs, in cluster time."""
+    ids: set[str] = set()
+    """The id of its execution, which changes with each check, or the key of its retry."""
+    stage: Stage = "queued"
+    since_us: int = 0
+    """When it entered its stage."""
+    counts_from_us: int = 0
+    """The start of the time for which later runs wait; 0 = they do not."""
+    held_us: int = 0
+    """When a condition first held it after the return of its machine."""
+    looked_us: int = 0
+    """When a condition was last found to hold it."""
+    awaits_check: bool = False
+    """True if that was a failed check."""
+    is_called: bool = False
+    """True if a later run waits for another look at its conditions."""
+    ready_us: int = 0
+    """Since when it has been waiting only for its turn."""
+    has_started: bool = False
 
 
 def _rank(place: Place) -> tuple[int, str]:
     return place.rank
 
 
+def _may_be_free(place: Place, later: Place) -> bool:
+    """Whether what has held a later run may have released this one too. A check that has just failed still counts."""
+    is_stale = place.looked_us < later.ready_us and place.since_us + PASSED_US * place.awaits_check < later.ready_us
+    return place.stage == "held" and place.awaits_check == later.awaits_check and is_stale
+
+
 class CatchUpOrder:
     """The line of each machine. Each new leader rebuilds them."""
 
     def __init__(self, state: State, reviews: ReviewQueue) -> None:
+        self._state = state
         self._reviews = reviews
         self._lines: dict[str, list[Place]] = {}
+        self._of_run: dict[tuple[str, str], Place] = {}
+        """By node id and run id."""
         self._places: dict[str, Place] = {}
-        """By execution id."""
+        """By each of their `ids`."""
+        self._congested: set[str] = set()
+        """The node ids of the lines in which a run may be waiting for its turn."""
         for run in state.waiting.values():
-            if run.has_machine and run.trigger == "catch_up":
-                self._enter(run.subject_id, run.node_id, (run.scheduled_wall_us, run.run_id))
+            if run.has_machine and run.catches_up:
+                self._enter(run.subject_id, run)
+            elif run.trigger == "retry" and not run.is_checking:
+                id_ = run.subject_id if run.has_machine else run.key
+                self._retried(id_, run, min(run.due_cluster_us, state.clock.cluster_us))
         for one in state.open.values():
-            if one.trigger == "catch_up":
+            if one.trigger == "retry":
+                self._retried(one.id, one, one.due_cluster_us)
+            elif one.trigger in CATCH_UP_TRIGGERS and one.node_id:  # one that was on time has no effect
+                self._enter(one.id, one)
                 self._note(one)
 
+    # Entering and leaving
+
     def applied(self, rows: Iterable[Row]) -> None:
-        ended: list[str] = []
+        left: list[Place | None] = []
+        ordered_us: dict[str, int] = {}
         for row in rows:
-            if isinstance(row, ExecutionRow) and row.execution.trigger == "catch_up":
-                if row.execution.status.final:
-                    ended.append(row.execution.id)
-                elif row.execution.node_id:
-                    self._note(row.execution)
-            elif self._places and isinstance(row, Drop) and row.table == "executions":
-                ended += map(str, row.keys)
-        for place in [self._places.pop(id_) for id_ in ended if id_ in self._places]:
-            self._leave(place)
+            if isinstance(row, ExecutionRow) and row.execution.status.final:
+                ordered_us[row.execution.run_id] = row.execution.due_cluster_us
+                left.append(self._remove(row.execution.id))
+            elif isinstance(row, ExecutionRow) and self._belongs(row.execution):
+                left.append(self._remove(row.execution.id))  # it may have moved to another machine
+                self._note(row.execution)
+            elif isinstance(row, PendingRow) and row.kind == "retry":
+                self._retried(row.key, row, ordered_us.get(row.run_id, 0))
+            elif self._places and isinstance(row, Drop) and row.table in ("executions", "owed"):
+                left += (self._remove(str(key)) for key in row.keys)
+        for place in left:
+            if place and not place.ids and self._of_run.pop((place.node_id, place.rank[1]), None):
+                self._leave(place)
+
+    def _belongs(self, one: Execution) -> bool:
+        """Whether an unfinished execution is a catch-up, waits, or continues a run that has a place."""
+        waits = one.trigger in CATCH_UP_TRIGGERS and not (one.start_by_cluster_us or one.is_local)
+        is_known = one.id in self._places or (one.node_id, one.run_id) in self._of_run
+        return bool(one.node_id) and (waits or is_known or one.trigger == "catch_up")
 
     def _note(self, execution: Execution) -> None:
-        if (before := self._places.get(execution.id)) and before.node_id != execution.node_id:
-            self._leave(before)
-        place = self._enter(execution.id, execution.node_id, (execution.scheduled_wall_us, execution.run_id))
-        if execution.start_by_cluster_us:  # it has been ordered
+        place = self._enter(execution.id, execution)
+        if execution.start_by_cluster_us or execution.is_local:  # it has been ordered
+            place.has_started |= not execution.is_check
             self._begin(place, execution.due_cluster_us)
 
-    def _enter(self, execution_id: str, node_id: str, rank: tuple[int, str]) -> Place:
-        line = self._lines.setdefault(node_id, [])
-        at = bisect_left(line, rank, key=_rank)
-        if at == len(line) or line[at].rank != rank:
-            insort(line, Place(node_id, rank), key=_rank)
-        self._places.pop(line[at].execution_id, None)
-        line[at].execution_id, self._places[execution_id] = execution_id, line[at]
-        return line[at]
+    def _retried(self, id_: str, retry: WaitingRun | Execution | PendingRow, ordered_us: int) -> None:
+        if not is_manual_run(retry.run_id):
+            place = self._enter(id_, retry)
+            place.has_started = True
+            self._begin(place, ordered_us)
+
+    def _enter(self, id_: str, run: WaitingRun | Execution | PendingRow) -> Place:
+        place = self._of_run.get((run.node_id, run.run_id))
+        if place is None:
+            place = self._of_run[run.node_id, run.run_id] = Place(run.node_id, (run.scheduled_wall_us, run.run_id))
+            insort(self._lines.setdefault(run.node_id, []), place, key=_rank)
+        place.ids.add(id_)
+        self._places[id_] = place
+        return place
+
+    def _remove(self, id_: str) -> Place | None:
+        if place := self._places.pop(id_, None):
+            place.ids.remove(id_)
+        return place
 
     def _leave(self, place: Place) -> None:
         line = self._lines[place.node_id]
         del line[bisect_left(line, place.rank, key=_rank)]
-        if line:
-            self._call_next(line)
-        else:
+        self._call_next(place.node_id)
+        if not line:
             del self._lines[place.node_id]
 
-    def begin(self, run: WaitingRun, cluster_us: int) -> None:
-        """Note that a run no longer waits for earlier ones. With a time of 0, the later ones do not wait for it."""
-        if place := self._places.get(run.subject_id):
-            self._begin(place, cluster_us)
+    # Stages
+
+    def _place_of(self, run: WaitingRun) -> Place | None:
+        return self._places.get(run.subject_id) if run.has_machine and run.catches_up else None
+
+    def away(self, run: WaitingRun) -> None:
+        """Note that the machine of a run is offline."""
+        if place := self._place_of(run):
+            place.stage, place.held_us, place.ready_us = "queued", 0, 0
+
+    def hold(self, run: WaitingRun, now_us: int, *, is_awaited: bool) -> None:
+        """Note that a run waits for something other than its turn. With `is_awaited`, later runs wait for it."""
+        if place := self._place_of(run):
+            place.held_us = (place.held_us or now_us) * is_awaited
+            place.counts_from_us, place.looked_us, place.is_called, place.ready_us = place.held_us, now_us, False, 0
+            place.awaits_check = run.reason.startswith(WAITING_FOR_CHECK)
+            self._change(place, "held", now_us)
+
+    def begin(self, run: WaitingRun, now_us: int) -> None:
+        """Note that a run no longer waits for earlier ones."""
+        if place := self._place_of(run):
+            self._begin(place, now_us)
 
     def _begin(self, place: Place, cluster_us: int) -> None:
-        is_new, place.begun_us = place.begun_us is None, place.begun_us or cluster_us
-        if is_new:
-            self._call_next(self._lines[place.node_id])
+        if place.stage != "begun":
+            place.counts_from_us, place.is_called = cluster_us, False
+            self._change(place, "begun", cluster_us)
 
-    def _call_next(self, line: list[Place]) -> None:
-        """Have the first run that has not begun looked at. When it begins, it calls the next."""
-        if first := next(dropwhile(lambda place: place.begun_us is not None, line), None):
-            self._reviews.add(execution_key(first.execution_id), 0)
+    def _change(self, place: Place, stage: Stage, cluster_us: int) -> None:
+        if place.stage != stage:
+            place.stage, place.since_us = stage, cluster_us
+            self._call_next(place.node_id)
+
+    def _call_next(self, node_id: str) -> None:
+        """Have the first run that waits for its turn looked at. When it has had it, it calls the next."""
+        if node_id not in self._congested:
+            return
+        if first := next((one for one in self._lines[node_id] if one.stage == "queued" and one.ready_us), None):
+            self._look_at(first)
+        else:
+            self._congested.remove(node_id)
+
+    def _look_at(self, place: Place) -> None:
+        for id_ in place.ids:
+            self._reviews.add(execution_key(id_), 0)
+
+    # The turn of a run
+
+    def queue(self, run: WaitingRun, now_us: int) -> bool:
+        """Note that the conditions of a late run hold. Returns False if it has had its turn already."""
+        place = self._place_of(run)
+        if place is None or place.stage == "begun":
+            return False
+        place.stage, place.ready_us = "queued", place.ready_us or now_us
+        return True
+
+    def _earlier(self, run: WaitingRun) -> Iterator[Place]:
+        return takewhile(lambda place: place.rank[0] < run.scheduled_wall_us, self._lines[run.node_id])
 
     def until_us(self, run: WaitingRun) -> int:
-        """Return the cluster time until which a run waits for the earlier ones, unless they finish first."""
-        own, until_us = self._places.get(run.subject_id), 0
-        for place in self._lines[own.node_id] if own and not own.begun_us else ():
-            if place.rank[0] >= run.scheduled_wall_us:
+        """Return the time until which a queued run waits for the earlier ones, unless they finish first."""
+        until_us = 0
+        for place in self._earlier(run):
+            if place.stage == "queued":
+                until_us = INDEFINITE_US
                 break
-            if place.begun_us is None:
-                return INDEFINITE_US
-            if place.begun_us:
-                until_us = max(until_us, place.begun_us + run.scheduled_wall_us - place.rank[0])
+            if place.counts_from_us >= run.due_cluster_us:
+                until_us = max(until_us, place.counts_from_us + run.scheduled_wall_us - place.rank[0])
+        if until_us:
+            self._congested.add(run.node_id)
         return until_us
+
+    def follows_command(self, run: WaitingRun) -> bool:
+        """Whether a queued run waits for more than the checks of earlier runs."""
+        return any(place.has_started and place.counts_from_us >= run.due_cluster_us for place in self._earlier(run))
+
+    def calls_earlier(self, run: WaitingRun) -> bool:
+        """Have the earlier runs looked at that were last held before a queued run became ready, because they may have
+        waited for the same thing. Returns whether there are any."""
+        own = self._places[run.subject_id]
+        held = [place for place in self._earlier(run) if _may_be_free(place, own)]
+        for place in held:
+            place.is_called = True
+            self._look_at(place)
+        return bool(held)
+
+    def may_check_now(self, run: WaitingRun) -> bool:
+        """Whether a run repeats its failed check early, because a later run is about to start its own."""
+        place = self._place_of(run)
+        return place is not None and place.is_called
+
+    def awaits_report(self, run: WaitingRun, member: int, now_us: int) -> bool:
+        """Whether the machine of a queued run may be catching up on an earlier tick of a standalone job."""
+        state, ready_us = self._state, self._places[run.subject_id].ready_us
+        for holder in state.holders.on(member):
+            if holder.stage == "active" and (job := state.jobs.get(holder.uid)):
+                is_noted = not 0 < job.next_wall_us < run.scheduled_wall_us
+                tick_us = job.cursor_wall_us if is_noted else job.next_wall_us
+                is_unreported = max(holder.reported_wall_us, holder.since_wall_us) < tick_us < run.scheduled_wall_us
+                deadline_us = tick_us - state.clock.offset_us + job.job.start_deadline_us
+                if is_unreported and now_us < min(deadline_us, ready_us + run.scheduled_wall_us - tick_us):
+                    return True
+        return False

@@ -8,6 +8,7 @@ from typing import NamedTuple
 from meshcron.core.catalog.state.state import JobState, State
 from meshcron.core.catalog.waiting.drains import hold_reason, reboot_waits_for
 from meshcron.core.clocks import ClusterClock
+from meshcron.core.due_ticks import RECENT_US
 from meshcron.core.leader.placement.availability import Availability
 from meshcron.core.leader.placement.intents import IntentBuilder
 from meshcron.core.leader.placement.overlap import may_run
@@ -18,7 +19,8 @@ from meshcron.core.leader.waiting.machines import Machines
 from meshcron.core.leader.waiting.review_queue import ReviewQueue
 from meshcron.core.leader.waiting.rollouts import Rollouts
 from meshcron.core.schedule.quiet import Quiet
-from meshcron.domain.constants import MINUTE_US, SECOND_US
+from meshcron.core.tick_rules import turn_limit_us
+from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import AWAITS_AGENT, Instant, Job
 from meshcron.domain.reasons import (
     WAITING_FOR_CHECK,
@@ -119,17 +121,19 @@ class Obstacles:
             self._locked_out_us.pop(run.key, None)
             return Obstacle(run.reason if run.awaits_agent else WAITING_FOR_PAUSE)
         if run.has_machine and (missing := self._container(state, run, machine)):
+            self.order.hold(run, self._now_us, is_awaited=False)
             return missing
         if machine is None and run.has_machine:
+            self.order.away(run)
             return (None if run.awaits_agent else self._drain(state, run, run.node_id)) or self._absence(state.job, run)
         if machine is None:
             return self._quiet(state, run, None, now) or self._overlap(state, run) or self._lock(state, run)
+        quiet = self._quiet(state, run, machine, now) or self._drain(state, run, machine.node_id)
+        if held := quiet or self._needed_machines(state.job, run, now) or self._delay(state.job, run, machine):
+            self.order.hold(run, self._now_us, is_awaited=run.trigger == "catch_up" and not quiet)
+            return held
         return (
-            self._quiet(state, run, machine, now)
-            or self._drain(state, run, machine.node_id)
-            or self._earlier_runs(state.job, run, machine, now)
-            or self._needed_machines(state.job, run, now)
-            or self._delay(state.job, run, machine)
+            self._earlier_runs(state.job, run, machine, now)
             or self._overlap(state, run)
             or self._lock(state, run)
             or self._rollout_step(state, run, now, is_next=is_next)
@@ -184,7 +188,6 @@ class Obstacles:
         quiet = self.quiet_time(state, run, machine, now)
         if quiet is None or not (quiet.pause or machine):
             return None
-        self.order.begin(run, 0)
         self._locked_out_us.pop(run.key, None)
         until_us = min(self._now_us + POLL_US, max(self._now_us + 1, quiet.until_wall_us - self._clock.offset_us))
         return Obstacle(WAITING_FOR_PAUSE if quiet.pause else f"waiting for the end of {quiet.reason}", until_us)
@@ -192,18 +195,25 @@ class Obstacles:
     def _drain(self, state: JobState, run: WaitingRun, node_id: str) -> Obstacle | None:
         if not (reason := hold_reason(self._state, state, node_id, run.trigger, self._now_us)):
             return None
-        self.order.begin(run, 0)
         return Obstacle(reason, self._now_us + POLL_US)
 
     def _earlier_runs(self, job: Job, run: WaitingRun, machine: Candidate, now: Instant) -> Obstacle | None:
-        if run.trigger != "catch_up" or machine.node_id != run.node_id or run.draining_us:
-            return None
-        last_us = run.due_cluster_us + job.start_deadline_us - min(MINUTE_US, job.start_deadline_us // 2)
-        if (until_us := min(last_us, self.order.until_us(run))) > self._now_us:
-            return Obstacle(WAITING_FOR_EARLIER, until_us)
-        if self._now_us < last_us and self._missed_wall_us(now) < run.scheduled_wall_us:
-            return Obstacle(run.reason, self._now_us + POLL_US // 20)
-        self.order.begin(run, self._now_us)
+        """Keep a late run behind the earlier ones of its machine. One that holds a lock could block them."""
+        now_us, order = self._now_us, self.order
+        is_late = run.trigger == "catch_up" or (
+            now_us - run.due_cluster_us > RECENT_US and not (run.is_rollout_step and self._state.active_us(run.run_id))
+        )
+        is_exempt = machine.node_id != run.node_id or run.draining_us or run.run_id in self._state.locks.runs
+        last_us = run.due_cluster_us + run.excused_at(now_us) + turn_limit_us(job.start_deadline_us)
+        if is_late and not is_exempt and now_us < last_us and order.queue(run, now_us):
+            if (until_us := min(last_us, order.until_us(run))) > now_us:
+                is_checking = run.reason.startswith(WAITING_FOR_CHECK) and not order.follows_command(run)
+                return Obstacle(run.reason if is_checking else WAITING_FOR_EARLIER, until_us)
+            if self._missed_wall_us(now) < run.scheduled_wall_us or order.calls_earlier(run):
+                return Obstacle(run.reason, now_us + POLL_US // 20)
+            if order.awaits_report(run, machine.number, now_us):
+                return Obstacle(run.reason, now_us + POLL_US // 4)
+        order.begin(run, now_us)
         return None
 
     def _needed_machines(self, job: Job, run: WaitingRun, now: Instant) -> Obstacle | None:
@@ -235,7 +245,8 @@ class Obstacles:
 
     def _delay(self, job: Job, run: WaitingRun, machine: Candidate) -> Obstacle | None:
         """Return the pause after a failed check, or the backoff of a run that its machine keeps declining."""
-        until_us = 0 if run.tried and machine.node_id not in run.tried else run.not_before_us
+        is_free = run.tried and (machine.node_id not in run.tried or self.order.may_check_now(run))
+        until_us = 0 if is_free else run.not_before_us
         if run.attempt > 2 and run.trigger != "retry" and not run.passed_us:
             delay_us = min(BACKOFF_MAX_US, SECOND_US << min(run.attempt - 3, 6))
             until_us = max(until_us, self._not_before.setdefault(run.key, self._now_us + delay_us))

@@ -1,0 +1,161 @@
+"""The late runs of a machine keep their order, whatever has delayed them.
+
+`dump` is due at second 10 of a minute, and `upload` at second 30. Each command takes 4 s. The delay ends at second 50.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Status
+from tests.simulation.scenes import led, put
+from tests.simulation.standalone_scenes import Site
+
+STANDALONE = {"standalone": True}
+NEEDS = {"needs": ("host1",)}
+CHECK = {"only_if": "check"}
+RETRIED = {"retries": 1, "retry_delay_us": 5 * SECOND_US}
+
+
+class Home(Site):
+    """Both jobs run on the worker. `nas` is another machine."""
+
+    def __init__(self, dump: dict[str, Any], upload: dict[str, Any], voters: int = 1) -> None:
+        super().__init__(voters=voters, workers=2)
+        self.nas, self.lasts, self.is_mounted, self.checks = self.workers[0], 4, True, 0
+        self.began, where = self.run_to(0, of=60), {"at": str(voters + 1)}
+        minute = self.began // 60 % 60
+        self.names = {
+            put(self.world, "upload", **{"schedule": f"30 {minute} * * * *", "tags": where, **upload}): "upload",
+            put(self.world, "dump", **{"schedule": f"10 {minute} * * * *", "tags": where, **dump}): "dump",
+        }
+        self.run(1)
+        if dump.get("retries"):
+            self.fails = lambda _host: not self.starts
+
+    def _started(self, host: Any, execution_id: str) -> tuple[int, int]:
+        if execution_id.startswith("check-"):
+            self.checks += 1
+            return int(not self.is_mounted), 50_000
+        return super()._started(host, execution_id)
+
+    def until(self, second: int) -> None:
+        self.run(self.began + second - self.now)
+
+    def order(self) -> tuple[list[str], float]:
+        """The names of the commands, and the seconds between the last two starts."""
+        return [self.names[one.uid] for one in self.starts], self.starts[-1].at - self.starts[-2].at
+
+    def check_order(self, *names: str) -> None:
+        self.run(45)
+        found, seconds = self.order()
+        assert (found, 4 <= seconds < 7) == (list(names), True), seconds
+        assert [self.records(uid)[-1].status.final for uid in self.names] == [True, True]
+
+
+@pytest.mark.parametrize(
+    ("dump", "upload"),
+    [
+        (STANDALONE, STANDALONE),
+        (STANDALONE, {}),
+        ({}, STANDALONE),
+        (NEEDS, NEEDS),
+        (CHECK, CHECK),
+        (CHECK, STANDALONE),
+        (RETRIED, {}),
+        (RETRIED | NEEDS, {}),
+        (RETRIED | STANDALONE, STANDALONE),
+        (RETRIED | STANDALONE, {}),
+        (RETRIED | {"lock": "db"}, {"lock": "db"}),
+    ],
+    ids=lambda job: "+".join(key for key in job if key != "retry_delay_us") or "plain",
+)
+def test_the_machine_returns(dump: dict[str, Any], upload: dict[str, Any]) -> None:
+    home = Home(dump, upload)
+    home.power_cycle(49)
+    home.check_order(*["dump"] * (1 + dump.get("retries", 0)), "upload")
+
+
+def test_a_machine_without_a_leader_keeps_the_order_after_older_ticks_were_skipped() -> None:
+    """`upload` has the oldest missed tick."""
+    home = Home(STANDALONE | {"schedule": "10 * * * * *"}, STANDALONE | {"schedule": "30 * * * * *"})
+    home.until(20)
+    home.starts.clear()
+    home.cut_off()
+    home.power_cycle(80)
+    home.run(25)
+    assert (home.order()[0], round(home.order()[1])) == (["dump", "upload"], 4)
+
+
+@pytest.mark.parametrize("is_on", [True, False])
+def test_the_needed_machine_returns(is_on: bool) -> None:
+    """The jobs' own machine was on all the time, or has returned long before."""
+    home = Home(NEEDS, NEEDS)
+    home.nas.crash()
+    if not is_on:
+        home.power_cycle(49)
+    home.until(100)
+    home.nas.start()
+    home.check_order("dump", "upload")
+
+
+def test_the_later_check_is_the_first_to_pass() -> None:
+    """Checks are repeated each minute. The condition becomes true after that of `dump`, and before that of `upload`."""
+    home = Home(CHECK, CHECK)
+    home.is_mounted = False
+    home.until(80)
+    home.is_mounted = True
+    home.check_order("dump", "upload")
+
+
+def test_checks_that_keep_failing_are_not_repeated_more_often() -> None:
+    home = Home(CHECK, CHECK)
+    home.is_mounted = False
+    home.until(100)
+    before = home.checks
+    home.run(180)
+    assert home.checks - before == 6
+    assert {home.records(uid)[0].reason for uid in home.names} == {"waiting for only_if (exit code 1)"}
+
+
+def test_a_new_leader_keeps_the_order_during_a_retry_delay() -> None:
+    home = Home(RETRIED | {"retry_delay_us": 10 * SECOND_US}, {}, voters=3)
+    home.power_cycle(49)
+    home.run(7)
+    home.power_cycle(3, led(home.world))
+    home.check_order("dump", "dump", "upload")
+
+
+@pytest.mark.parametrize(("deadline_s", "between"), [(3600, (19, 21)), (90, (13, 19))])
+def test_a_standalone_job_waits_no_longer_than_its_distance_and_its_deadline_allow(
+    deadline_s: int, between: tuple[int, int]
+) -> None:
+    home = Home(STANDALONE, STANDALONE | {"start_deadline_us": deadline_s * SECOND_US})
+    home.lasts = 3600
+    home.power_cycle(55)
+    home.run(40)
+    names, seconds = home.order()
+    assert (names, between[0] <= seconds <= between[1]) == (["dump", "upload"], True), seconds
+
+
+def test_a_run_does_not_wait_for_one_that_would_not_have_delayed_it() -> None:
+    """`dump` still waits for its check when the machine that `upload` needs returns."""
+    home = Home(CHECK, NEEDS)
+    home.is_mounted = False
+    home.power_cycle(49, home.nas)
+    home.run(5)
+    assert [home.names[one.uid] for one in home.starts] == ["upload"]
+
+
+def test_a_run_that_holds_a_lock_does_not_wait_for_its_turn() -> None:
+    """`upload` holds the lock on its other machine, so `dump` cannot start before that has finished."""
+    home = Home({"lock": "db"}, {"lock": "db", "tags": {"role": "worker"}})
+    home.lasts = 60
+    home.power_cycle(49)
+    home.run(5)
+    assert [(home.names[one.uid], one.machine) for one in home.starts] == [("upload", "host1"), ("upload", "host2")]
+    home.run(130)
+    assert {one.status for uid in home.names for one in home.records(uid)} == {Status.SUCCESS}
