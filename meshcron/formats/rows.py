@@ -48,6 +48,10 @@ LOCK = "lock "
 """The key prefix of the `meta` row that records a lock's holder. The name of the lock follows."""
 
 
+HEALTH = "health "
+"""The key prefix of the `meta` rows that hold a job's health records. The job's uid and a node id follow."""
+
+
 class JobRow(Struct, frozen=True, array_like=True):
     """A job's definition at one revision, as JSON. `hidden` marks a deleted job that still has unfinished
     executions."""

@@ -17,9 +17,11 @@ from meshcron.domain.model import Execution, Job
 from meshcron.domain.results import FAILURES
 from meshcron.errors import MeshcronError, UnknownExecution
 from meshcron.pacing import paced
+from meshcron.service.health.from_history import statuses_of
+from meshcron.service.health.status import WORDS, JobStatus, Statuses
 from meshcron.service.last_run import LastRuns
-from meshcron.service.missed_run import MissedRun
-from meshcron.service.seen import seen_missed, seen_of
+from meshcron.service.missed_run import MissedRun, missed_run
+from meshcron.service.seen import seen_of
 from meshcron.service.service import Service
 from meshcron.service.sources import Explained, JobAttributes
 from meshcron.service.timeline import CLOSE_US, RunSummary, runs_of
@@ -81,8 +83,7 @@ class Older(Struct, frozen=True):
 
 class _Scan(Struct, frozen=True):
     jobs: Sequence[JobAttributes]
-    failing: Sequence[JobAttributes]
-    missing: Sequence[JobAttributes]
+    attention: Sequence[tuple[JobAttributes, JobStatus]]
     missed: Mapping[int, MissedRun]
 
 
@@ -107,13 +108,24 @@ class JobCache:
         """Every job, by name."""
         return self._scan().jobs
 
+    def statuses(self, now_us: int) -> Statuses:
+        """Finds the status of jobs. The result serves one request."""
+        return statuses_of(self.service, self.last_runs, now_us)
+
+    def needing_attention(self) -> Sequence[tuple[JobAttributes, JobStatus]]:
+        """The jobs that need attention, by urgency and then by the time of their newest problem.
+
+        That depends only on the log. The rest of each status, such as its note, may be outdated.
+        """
+        return self._scan().attention
+
     def failing(self) -> Sequence[JobAttributes]:
         """The jobs that need attention because of a failure, the latest failure first."""
-        return self._scan().failing
+        return [attrs for attrs, one in self.needing_attention() if one.status == "failed"]
 
     def missing(self) -> Sequence[JobAttributes]:
-        """The other jobs that need attention: they have missed a run. The latest missed run comes first."""
-        return self._scan().missing
+        """The jobs that need attention because they have missed a run, the latest missed run first."""
+        return [attrs for attrs, one in self.needing_attention() if one.status == "missed"]
 
     def missed(self) -> Mapping[int, MissedRun]:
         """The missed run of each enabled job that has one, by uid. It may be acknowledged."""
@@ -123,17 +135,20 @@ class JobCache:
         """Scans the jobs again only when the log index has changed."""
         index = self.service.index(), self.service.tables.applied_index()
         if (known := self._jobs.get(None, index)) is None:
-            found = self.service.all_job_attributes()
-            failing = sorted(filter(self.is_failing, found), key=lambda attrs: -attrs.last_error_wall_us)
-            missed = {one.uid: run for one in found if not one.job.disabled and (run := self.missed_runs.of(one))}
-            missing = [
-                one
-                for one in found
-                if one.uid in missed and not seen_missed(one.job, missed[one.uid].due_us) and not self.is_failing(one)
-            ]
-            missing.sort(key=lambda attrs: -missed[attrs.uid].due_us)
-            known = self._jobs.put(None, index, _Scan(found, failing, missing, missed))
+            found, statuses = self.service.all_job_attributes(), self.statuses(self.service.cluster.cluster_wall_us())
+            troubled = [(one, statuses.of(one)) for one in found if self._may_have_problem(one)]
+            missed = {attrs.uid: run for attrs, one in troubled if (run := missed_run(one.problems))}
+            attention = sorted((pair for pair in troubled if pair[1].needs_attention), key=_urgency)
+            known = self._jobs.put(None, index, _Scan(found, attention, missed))
         return known
+
+    def _may_have_problem(self, attrs: JobAttributes) -> bool:
+        health = self.service.catalog.health
+        if attrs.job.disabled:
+            return False
+        if not health.is_derived:
+            return bool(attrs.error_count or self.missed_runs.of(attrs))
+        return any(one.problems or one.overdue for one in health.by_job.get(attrs.uid, {}).values())
 
     def state(self, attrs: JobAttributes) -> str:
         """The state of a job in a word (web/widgets/states.py)."""
@@ -155,8 +170,10 @@ class JobCache:
         return not attrs.job.disabled and self.result(attrs) in FAILURES and seen_of(attrs) is None
 
     async def load_results(self) -> None:
-        """Loads the results that `failing` and `missing` use, without blocking the event loop."""
+        """Loads what the statuses need from the history before protocol 6, without blocking the event loop."""
         jobs, last_runs, missed_runs = self.service.all_job_attributes(), self.last_runs, self.missed_runs
+        if self.service.catalog.health.is_derived:
+            jobs = []
         async for attrs in paced([one for one in jobs if not (last_runs.is_known(one) and missed_runs.is_known(one))]):
             if self.service.catalog.named(attrs.job.name) is not None:
                 last_runs.of(attrs)
@@ -278,6 +295,12 @@ class JobCache:
         good = self.last_runs.succeeded_us(attrs) > (run.finished_us or run.until_us) > 0
         good = good and self.last_runs.failing_machines(attrs).keys().isdisjoint(run.failed_machines)
         return replace(run, resolved=True) if good else _as_seen(run, attrs)
+
+
+def _urgency(pair: tuple[JobAttributes, JobStatus]) -> tuple[int, int]:
+    _, status = pair
+    times = (one.ended_wall_us if one.kind == "failure" else one.due_wall_us for one in status.problems)
+    return WORDS.index(status.status), -max(times, default=status.overdue_wall_us)
 
 
 def _unresolved_on(machines: Iterable[str], runs: Iterable[RunSummary]) -> Iterator[RunSummary]:

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from meshcron.cache import Cache
 from meshcron.domain.model import Execution, Status
-from meshcron.domain.results import Attempt, decisive, worst
+from meshcron.domain.results import FAILURES, Attempt, decisive, worst
 from meshcron.errors import UnknownExecution
 from meshcron.service.missed_run import MissedRuns
 from meshcron.service.service import Service
@@ -74,7 +74,7 @@ class LastRuns:
         runs = self._finished_runs(attrs.uid) if attrs.error_count else iter(())
         executions = next(runs, None)
         if not executions:
-            return LastRun(attrs.last_status), attrs.last_success_wall_us
+            return self._without_history(attrs), attrs.last_success_wall_us
         found, succeeded_us = summary(executions), attrs.last_success_wall_us
         if found.status != Status.SUCCESS and succeeded_us and self._last_success_is_partial(executions):
             successes = (run for run in runs if summary(run).status == Status.SUCCESS)
@@ -83,6 +83,15 @@ class LastRuns:
         if any(_ended_us(each) == ended_us for each in executions):  # else the disk is a write behind the counters
             self._known.put(attrs.uid, _counters(attrs), (found, succeeded_us))
         return found, succeeded_us
+
+    def _without_history(self, attrs: JobAttributes) -> LastRun:
+        """The last run of a job that has never failed, or whose runs were pruned."""
+        records = self._service.catalog.health.by_job.get(attrs.uid, {}).values() if attrs.error_count else ()
+        failures = [one for health in records for one in health.problems if one.status in FAILURES]
+        if not failures:
+            return LastRun(attrs.last_status)
+        status = worst(one.status for one in failures)
+        return LastRun(status, tuple(sorted({one.machine for one in failures if one.machine and one.status == status})))
 
     def _last_success_is_partial(self, last: list[Execution]) -> bool:
         """Whether the job's newest success is part of a run that did not succeed, such as the run `last`."""

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 
 from msgspec import Struct
 
+from meshcron.domain.health import Problem
 from meshcron.domain.model import Execution, Status
 from meshcron.domain.results import problem_of
 from meshcron.service.service import Service
@@ -27,6 +28,15 @@ class MissedRun(Struct, frozen=True):
     """The stored reason."""
 
 
+def missed_run(problems: Iterable[Problem]) -> MissedRun | None:
+    """The newest missed run among the problems of a job. A lost one counts as a failure."""
+    missed = [one for one in problems if one.status == Status.SKIPPED]
+    if (newest := max(missed, key=lambda one: one.due_wall_us, default=None)) is None:
+        return None
+    agents = sorted({one.machine for one in missed if one.machine and one.run_id == newest.run_id})
+    return MissedRun(newest.run_id, newest.due_wall_us, tuple(agents), newest.reason)
+
+
 class _Known(Struct, frozen=True):
     """A cached result, and the values whose change outdates it."""
 
@@ -41,7 +51,10 @@ class _Known(Struct, frozen=True):
 
 
 class MissedRuns:
-    """Finds the missed run of each job. A job without one is read from the disk once, and again after a miss."""
+    """Finds the missed run of each job in its history, for a cluster without health records.
+
+    A job without one is read from the disk once, and again after a miss.
+    """
 
     def __init__(self, service: Service) -> None:
         self._service = service

@@ -17,6 +17,8 @@ from meshcron.domain.model import Status
 from meshcron.errors import InvalidRequest
 from meshcron.formats.api_constants import UNTRIGGERED
 from meshcron.pacing import Turnstile, batches, paced
+from meshcron.service.health.from_history import statuses_of
+from meshcron.service.health.status import WORDS, Statuses
 from meshcron.service.last_run import LastRuns
 from meshcron.service.schema import fields, views
 from meshcron.service.schema.job_schema import JobJson
@@ -43,6 +45,7 @@ QUERY = (
     Parameter("id", Annotated[list[Name], about("Only these jobs.")]),
     Parameter("status", Annotated[JobStatus, about("The status of the last execution.")]),
     Parameter("state", Annotated[JobStatus, about("The worst result of the last run.")]),
+    Parameter("health", Annotated[Annotated[str, one_of(*WORDS)], about("The value of health.status.")]),
     Parameter("disabled", bool),
     Parameter("no_agent", Annotated[bool, about("No online machine has the job's tags.")]),
     TAGS,
@@ -112,8 +115,12 @@ class JobLists:
         self.turnstile = Turnstile()
         """All readers of long lists pass it between batches, so a due run waits for only one."""
 
-    def show(self, view: JobView, notes: MachineNotes | None = None) -> JobJson:
-        """Renders a job for a response, with the fields that come from its executions. A list shares `notes`."""
+    def statuses(self) -> Statuses:
+        """Finds the status of jobs, for one request."""
+        return statuses_of(self._service, self._last_runs, self._wall_clock_us())
+
+    def show(self, view: JobView, notes: MachineNotes | None = None, statuses: Statuses | None = None) -> JobJson:
+        """Renders a job for a response, with the fields that come from its executions. A list shares the arguments."""
         attrs = self._service.catalog.named(view.job.name)
         last_run = None  # the job was just deleted, or has run since: a repeated write gets its first view again
         if attrs and (attrs.success_count, attrs.error_count) == (view.success_count, view.error_count):
@@ -127,7 +134,7 @@ class JobLists:
             self._armed_us(view),
             self._service.wait_reason(view.uid),
             self._service.catalog.waits_for(view.uid),
-            self._last_runs.missed.of(attrs) if attrs and last_run else None,
+            (statuses or self.statuses()).of(attrs) if attrs and attrs.uid == view.uid else None,
         )
         holders = self._service.catalog.holders
         if view.job.standalone or view.uid in holders.by_job:
@@ -199,6 +206,10 @@ class JobLists:
             fields.choice(*STATUSES)(state, "state")
             state = "" if state == UNTRIGGERED else state
             tests.append(lambda attrs: self.state(attrs) == state)
+        if health := query.text("health"):
+            fields.choice(*WORDS)(health, "health")
+            statuses = self.statuses()
+            tests.append(lambda attrs: statuses.of(attrs).status == health)
         if given := query.text("disabled"):
             disabled = fields.flag_word(given, "disabled")
             tests.append(lambda attrs: attrs.job.disabled is disabled)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from itertools import starmap
 from typing import Annotated, ClassVar
 
 from meshcron.api.base.context import Context
@@ -25,6 +26,7 @@ JOB_FAMILIES = {
     "skipped_ticks_total": ("counter", "Scheduled runs that did not start, by reason."),
     "run_duration_seconds": ("summary", "Duration of the last attempt of each run."),
     "run_lateness_seconds": ("summary", "Start delay of runs without a retry."),
+    "job_status": ("gauge", "1 for the current status of the job, as in the command line and the web UI."),
     "job_failed": ("gauge", "1 if the job is enabled and its last run failed on any machine."),
     "job_last_success_timestamp_seconds": ("gauge", "Unix time of the job's last success; 0 means never."),
     "job_last_missed_timestamp_seconds": ("gauge", "Unix time of the job's last missed run."),
@@ -101,6 +103,7 @@ def _add_agent(metrics: Exposition, context: Context) -> None:
         ("term", agent.term, "The highest known election term. Increases with every new leader."),
         ("generation", agent.generation, "The cluster's generation. Increases only with meshcron recover."),
         ("voters", sum(one.voter for one in members), "Number of voting members."),
+        ("members_asleep", sum(one.is_asleep for one in members), "Number of failed members with sometimes_offline."),
         ("commit_index", agent.commit_index, "Index of the last log entry that is known to be committed."),
         ("applied_index", agent.applied_index, "Index of the last applied log entry; 0 unless this is a replica."),
         ("jobs", agent.jobs, "Number of jobs in the cluster; 0 unless this agent is a replica."),
@@ -145,7 +148,13 @@ async def _add_jobs(metrics: Exposition, context: Context) -> None:
     for name, (kind, description) in JOB_FAMILIES.items():
         metrics.declare(name, kind, description)
 
+    statuses = lists.statuses()
+
     def add_job(name: str) -> None:
+        if attrs := service.catalog.named(name):
+            status = statuses.of(attrs)
+            labels = {"job_name": name, "status": status.status, "needs_attention": str(status.needs_attention).lower()}
+            metrics.add("job_status", 1, ",".join(starmap(label, labels.items())))
         for view in service.jobs([name]):
             failed = not view.job.disabled and lists.last_status(name) in FAILURES
             _add_job(metrics, view, service.cluster.run_counts(view.uid), failed=failed)

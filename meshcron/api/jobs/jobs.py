@@ -70,7 +70,8 @@ class JobsHandler(Handler):
         recent = self.query.whole("recent", 1, RECENT_MAX) or 0
         names, total = await lists.choose(self.query)
         notes, views = MachineNotes(service), (view for name in names for view in service.jobs([name]))
-        jobs = (lists.show(view, notes) | self._recent(view.job.name, recent) for view in views)
+        statuses = lists.statuses()
+        jobs = (lists.show(view, notes, statuses) | self._recent(view.job.name, recent) for view in views)
         return Listing(batches(jobs), total)
 
     @save_operation
@@ -161,7 +162,7 @@ class RenameHandler(Handler):
 
 
 class SeenHandler(Handler):
-    @operation(Section.JOBS, "operator", "Acknowledge the last failure", *JOB_EDIT, optional_body=SeenInput)
+    @operation(Section.JOBS, "operator", "Acknowledge the problems of a job", *JOB_EDIT, optional_body=SeenInput)
     async def post(self, name: str) -> JobJson:
         run_id = fields.line()(self.optional_body().get("run_id") or "", "run_id")
         name, now_us = fields.name(name, "name"), self.context.wall_clock_us()

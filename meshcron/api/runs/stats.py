@@ -29,6 +29,7 @@ class JobCountsJson(TypedDict):
     disabled: int
     failed: int
     missed: int
+    needs_attention: int
 
 
 class MemberCountsJson(TypedDict):
@@ -75,6 +76,7 @@ class StatsHandler(Handler):
                 "disabled": sum(attrs.job.disabled for attrs in jobs),
                 "failed": len(context.job_cache.failing()),
                 "missed": len(context.job_cache.missing()),
+                "needs_attention": len(context.job_cache.needing_attention()),
             },
             "running": sum(one.status is Status.RUNNING for one in service.open_executions()),
             "today": await self._today(now_us),

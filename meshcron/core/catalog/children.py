@@ -12,7 +12,7 @@ from meshcron.core.catalog.rounds import Rounds, renamed_join
 from meshcron.core.catalog.state.state import JobState
 from meshcron.domain.model import Execution, Job, Status, lowest_count
 from meshcron.domain.reasons import MISSED, PARENT_FAILED, Reason, reason_of
-from meshcron.domain.results import problem_of
+from meshcron.domain.results import FAILURES, problem_of
 from meshcron.formats.pending import Progress, WaitingRun
 from meshcron.formats.protocol import Change
 from meshcron.formats.rows import ExecutionRow
@@ -202,7 +202,9 @@ class Children:
         self._skip_children(child, run_id, at_us, skipped)
 
     def _show_skipped(self, state: JobState) -> None:
-        """Keep an earlier success from standing as the last result of a job."""
+        """Keep an earlier success from standing as the last result of a job. A failure stays."""
+        if self._state.has_health and state.last_status in FAILURES:
+            return
         state.last_status = Status.SKIPPED.value
         self._context.rows.append(state.state_row())
         self._context.applied.touched.add(state.uid)

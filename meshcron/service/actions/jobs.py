@@ -8,6 +8,7 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from meshcron.domain.commands import ClearHistory, DeleteJob, JobResponse, PutJob, RenameJob
+from meshcron.domain.health import Problem
 from meshcron.domain.model import Job
 from meshcron.domain.pauses import UNKNOWN_USER
 from meshcron.domain.results import FAILURES
@@ -15,6 +16,7 @@ from meshcron.errors import Conflict, PreconditionFailed, UnknownJob
 from meshcron.service.caller import ANONYMOUS, LOCAL, Caller, split_local
 from meshcron.service.job_cache import JobCache
 from meshcron.service.job_metadata import is_managed
+from meshcron.service.missed_run import missed_run
 from meshcron.service.seen import NO_FAILURE, Acknowledgment, with_seen
 from meshcron.service.service import Service
 
@@ -117,27 +119,31 @@ async def acknowledge(
     precondition: Precondition | None = None,
     key: str = "",
 ) -> JobResponse:
-    """Acknowledges the last failure and the missed run of a job. `run_id` is the run that the caller saw; "" = any.
+    """Acknowledges the current problems of a job. `run_id` is the run that the caller saw; "" = any.
 
-    Raises UnknownJob, and Conflict if the job has neither, or if `run_id` is an older run.
+    Raises UnknownJob, and Conflict if the job has none, or if `run_id` is an older run.
     """
     service = job_cache.service
     attrs = service.catalog.named(name)
     if attrs is None:
         raise UnknownJob(name)
-    failed = job_cache.last_failed(attrs, now_us)
-    failed, missed = failed if job_cache.result(attrs) in FAILURES else None, job_cache.missed_runs.of(attrs)
-    run_ids = [run.run_id for run in (failed, missed) if run]
-    if not run_ids:
+    status, index = job_cache.statuses(now_us).of(attrs), service.index()
+    failed = max((one for one in status.problems if one.status in FAILURES), key=_recency, default=None)
+    missed = missed_run(status.problems)
+    if not (status.problems or status.overdue_wall_us):
         raise Conflict("name", f"the last run of {name!r} did not fail", "there is no failure to acknowledge")
+    run_ids = [one.run_id for one in (failed, missed, *status.problems) if one and one.run_id]
     if run_id not in {"", *run_ids}:
-        what = "has failed" if failed else "was missed"
-        raise Conflict("run_id", f"another run {what} since", f"check the run {run_ids[0]} first")
+        what = "another run has failed" if failed else "another run was missed" if missed else "the job became overdue"
+        raise Conflict("run_id", f"{what} since", f"check the run {run_ids[0]} first" if run_ids else "check it first")
     failed_us, missed_us = attrs.last_error_wall_us if failed else NO_FAILURE, missed.due_us if missed else 0
-    seen = Acknowledgment(
-        run_ids[0], caller.actor, now_us, failed_us, attrs.last_success_wall_us, missed_us, service.index()
-    )
+    run_id = next(iter(run_ids), "")
+    seen = Acknowledgment(run_id, caller.actor, now_us, failed_us, attrs.last_success_wall_us, missed_us, index)
     return await edit_job(service, caller, name, lambda job: with_seen(job, seen), precondition=precondition, key=key)
+
+
+def _recency(problem: Problem) -> tuple[int, int]:
+    return problem.index, problem.ended_wall_us
 
 
 def display_name(service: Service, caller: Caller) -> str:

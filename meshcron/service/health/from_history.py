@@ -5,12 +5,22 @@ That is a cluster with agents of protocol 5 or older. After the upgrade, the lea
 
 from __future__ import annotations
 
+from functools import partial
+
 from meshcron.domain.health import Health, Problem
 from meshcron.domain.model import Status
 from meshcron.domain.results import FAILURES
+from meshcron.service.health.status import Statuses
 from meshcron.service.last_run import LastRuns
 from meshcron.service.service import Service
 from meshcron.service.sources import JobAttributes
+from meshcron.service.standalone import MachineNotes
+
+
+def statuses_of(service: Service, last_runs: LastRuns, now_us: int) -> Statuses:
+    """Finds the status of a cluster's jobs, whatever its protocol. The result serves one request."""
+    from_history = partial(health_from_history, service, last_runs)
+    return Statuses(service.catalog, service.cluster.member_views(), now_us, MachineNotes(service).of, from_history)
 
 
 def health_from_history(service: Service, last_runs: LastRuns, attrs: JobAttributes) -> Health:

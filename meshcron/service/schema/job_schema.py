@@ -9,6 +9,7 @@ from meshcron.domain import field_types as types
 from meshcron.domain.field_types import Field, FieldType
 from meshcron.domain.job_fields import FIELDS, default_of, default_text
 from meshcron.domain.model import SecretForm
+from meshcron.service.health.status import WORDS
 from meshcron.service.schema.json_types import Duration, Name, Time, about, one_of
 from meshcron.service.standalone import KINDS
 
@@ -125,6 +126,21 @@ class StandaloneJson(TypedDict):
     notes: Annotated[Sequence[NoteJson], about("The most important first. With no_report, the status may be outdated.")]
 
 
+class JobHealthJson(TypedDict):
+    """Whether the job's work is being done. The command line, the web UI and the metrics show this status."""
+
+    status: Annotated[str, one_of(*WORDS)]
+    reason: Annotated[str, about("A sentence that says why. Its times are in UTC.")]
+    reason_parts: NotRequired[Annotated[Sequence[str], about("The reason as text and RFC 3339 times, alternately.")]]
+    needs_attention: Annotated[bool, about("The job has a problem that nobody has acknowledged.")]
+    warning: Annotated[bool, about("The job needs attention, cannot run, or waits for something other than sleep.")]
+    result: Annotated[str, about("The worst last result among the job's machines. Empty before the first run.")]
+    running: bool
+    note: Annotated[str, about("What keeps the job from running, in a few words.")]
+    asleep: Annotated[Sequence[str], about("The job's machines that are offline and have sometimes_offline.")]
+    overdue_since: NotRequired[Time]
+
+
 class RecentRunJson(TypedDict):
     run_id: str
     status: str
@@ -145,6 +161,7 @@ class JobStateJson(TypedDict):
     last_run: LastRunJson
     next: Time
     dependent_jobs: Sequence[str]
+    health: NotRequired[Annotated[JobHealthJson, about("Absent in the response to a deletion.")]]
     missed: NotRequired[MissedJson]
     seen: NotRequired[SeenJson]
     standalone_state: NotRequired[StandaloneJson]

@@ -14,13 +14,14 @@ from meshcron.domain.commands import JobView
 from meshcron.domain.job_fields import BLANK_JOB, FIELDS
 from meshcron.domain.model import Job
 from meshcron.domain.standalone import Holder
+from meshcron.service.health.status import JobStatus
 from meshcron.service.job_metadata import own_metadata
 from meshcron.service.last_run import LastRun
-from meshcron.service.missed_run import MissedRun
+from meshcron.service.missed_run import missed_run
 from meshcron.service.schema import job_json
 from meshcron.service.schema.bodies import JsonObject
-from meshcron.service.schema.job_schema import JobJson, JobStateJson, NoteJson, StandaloneJson
-from meshcron.service.seen import seen_missed, seen_of
+from meshcron.service.schema.job_schema import JobHealthJson, JobJson, JobStateJson, NoteJson, StandaloneJson
+from meshcron.service.seen import covers, seen_of
 from meshcron.service.standalone import Note
 from meshcron.text.durations import go_format
 from meshcron.text.times import NEVER, instant_text
@@ -59,7 +60,7 @@ def job(
     armed_wall_us: int | None = None,
     wait_reason: str = "",
     waits_for: Sequence[str] = (),
-    missed: MissedRun | None = None,
+    status: JobStatus | None = None,
 ) -> JobJson:
     """A job as GET returns it: its definition and its state. A client can send the result back unchanged.
 
@@ -81,18 +82,43 @@ def job(
         "next": NEVER if next_wall_us is None else instant_text(next_wall_us),
         "dependent_jobs": view.dependents,
     }
-    if missed:
+    if status:
+        state["health"] = health(status)
+    if status and (missed := missed_run(status.problems)):
+        problems = [one for one in status.problems if one.run_id == missed.run_id and one.kind == "missed"]
         state["missed"] = {
             "run_id": missed.run_id,
             "scheduled_at": instant_text(missed.due_us),
             "agents": missed.agents,
             "reason": missed.reason,
-            "acknowledged": seen_missed(view.job, missed.due_us) is not None,
+            "acknowledged": all(covers(view, one) for one in problems),
         }
     if seen := seen_of(view):
         state["seen"] = {"run_id": seen.run_id, "by": seen.by, "at": instant_text(seen.at_us)}
     shown = definition(view.job)
     shown.update(state)
+    return shown
+
+
+def health(status: JobStatus) -> JobHealthJson:
+    """The status of a job."""
+    shown: JobHealthJson = {
+        "status": status.status,
+        "reason": status.reason(),
+        "needs_attention": status.needs_attention,
+        "warning": status.is_warning,
+        "result": status.result,
+        "running": status.is_running,
+        "note": status.note,
+        "asleep": status.asleep,
+    }
+    if any(isinstance(one, int) for one in status.why):
+        parts = [""]
+        for one in status.why:
+            parts[-1:] = [parts[-1] + one] if isinstance(one, str) else [parts[-1], instant_text(one), ""]
+        shown["reason_parts"] = parts
+    if status.overdue_wall_us:
+        shown["overdue_since"] = instant_text(status.overdue_wall_us)
     return shown
 
 

@@ -9,10 +9,7 @@ from msgspec import Struct
 
 from meshcron.domain.health import WHOLE_JOB, Health, problems_of
 from meshcron.domain.model import Execution, Job
-from meshcron.formats.rows import Drop, MetaRow, Row
-
-HEALTH = "health "
-"""The key prefix of the `meta` rows that hold a Health. The job's uid and the node id follow."""
+from meshcron.formats.rows import HEALTH, Drop, MetaRow, Row
 
 ATTEMPT = "attempt "
 """The key prefix of the `meta` rows that hold a failed attempt. Its run id and node id follow."""
