@@ -213,9 +213,11 @@ def test_waiting_runs_monitors_and_job_tokens_continue(
 
 @only_4b78b09e
 def test_the_runs_of_4b78b09e_still_wait(agent: UpgradedAgent) -> None:
-    """They wait for a machine, a check and a container."""
+    """They wait for a machine, a check and a container. The reason may change with the next check."""
     history = json.loads((agent.unpacked / "history.json").read_bytes())
     recorded = [one for one in history if one["job_name"] in {"copy", "guarded", "dump"}]
+    for one in recorded:
+        del one["reason"]
     assert [one["status"] for one in recorded] == ["waiting"] * 3
     assert known_part([agent.executions(one["job_name"])[0] for one in recorded], recorded) == recorded
 
