@@ -45,6 +45,7 @@ OVERLAP_WAITING = "overlap: one run waits already"
 MISSED = "missed: nobody could run it in time"
 NOT_NEEDED = "not needed"
 PARENT_FAILED = "parent failed"
+ALREADY_RUN = "already run by the deleted job of this name"
 
 GAVE_UP = "gave up "
 SUPERSEDED = "replaced by a later run while "

@@ -12,9 +12,10 @@ from meshcron.core.leader.placement.intents import NO_MATCH
 from meshcron.domain import commands
 from meshcron.domain.constants import DAY_US, INDEFINITE_US, SECOND_US
 from meshcron.domain.model import Job, Resource, Status, StoredSecret
+from meshcron.domain.reasons import ALREADY_RUN
 from meshcron.domain.standalone import Counts
 from meshcron.errors import Conflict, InvalidRequest
-from meshcron.formats.messages import JobReports, LocalReports, Report, ResultItem
+from meshcron.formats.messages import JobReports, LocalReports, Report, ResultItem, Standing
 from tests.simulation.cluster import Host
 from tests.simulation.scenes import ask, at_end, changed, led, put, run_now
 from tests.simulation.standalone_scenes import EVERY_SECOND, WORKERS, Site, every, is_gapless
@@ -108,6 +109,59 @@ def test_deleted_job_leaves_nothing_to_a_new_one_of_its_name(is_cut_off: bool) -
     assert list(site.worker.agent.standalone.holds) == [new]
     assert sorted(site.worker.disk.tables["standalone"]) == [f"job {new}", f"mark {new}"]
     at_end(site.world)
+
+
+def added_again(second: int, lasts: float = 0.01, **new: Any) -> tuple[Site, int, int]:
+    """While its machine is cut off, a job for second 20 is replaced by one for `second`. The machine restarts later."""
+    site = Site()
+    site.add_receiver()
+    site.lasts = lasts
+    site.run_to(0, of=60)
+    old = site.add(schedule="20 * * * * *")
+    site.cut_off(5)
+    site.do(commands.DeleteJob("job"))
+    uid = site.add(schedule=f"{second} * * * * *", **new)
+    site.run(40)
+    site.worker.crash()
+    site.heal(0)
+    site.worker.start()
+    site.run(15)
+    return site, old, uid
+
+
+@pytest.mark.parametrize("standalone", [True, False])
+@pytest.mark.parametrize("lasts", [0.01, 35, 300])
+def test_a_job_that_is_added_again_does_not_repeat_a_time(standalone: bool, lasts: float) -> None:
+    site, old, new = added_again(20, lasts, standalone=standalone)
+    assert (site.ticks(new), site.skips(new), site.notices()) == ([], [(ALREADY_RUN, 1)], [])
+    site.run(30)
+    assert site.ticks(new) == [site.ticks(old)[0] + 60]
+
+
+@pytest.mark.parametrize("standalone", [True, False])
+@pytest.mark.parametrize(("second", "name"), [(30, "job"), (20, "other")])
+def test_a_new_job_catches_up_on_a_later_time_or_under_another_name(standalone: bool, second: int, name: str) -> None:
+    site, _, new = added_again(second, standalone=standalone, name=name)
+    assert ([tick % 60 for tick in site.ticks(new)], site.skips(new)) == ([second], [])
+
+
+def test_a_restart_before_the_new_definition_arrives_repeats_no_time() -> None:
+    site = Site()
+    site.run_to(0, of=60)
+    site.lasts = 300
+    old = site.add(schedule="20 * * * * *")
+    site.cut_off(5)
+    site.do(commands.DeleteJob("job"))
+    new = site.add(schedule="20 * * * * *")
+    site.run(30)
+    site.world.hold = lambda _source, _target, message: isinstance(message, Standing) and bool(message.definitions)
+    site.heal(5)
+    assert [(uid, hold.definition) for uid, hold in site.worker.agent.standalone.holds.items()] == [(old, None)]
+    site.worker.crash()
+    site.world.hold = None
+    site.worker.start()
+    site.run(15)
+    assert (site.ticks(new), site.skips(new)) == ([], [(ALREADY_RUN, 1)])
 
 
 def test_job_returns_to_the_leader_and_becomes_standalone_again() -> None:

@@ -45,6 +45,14 @@ class Mark(Struct, omit_defaults=True):
     """Then `leaving` until the last run has ended, and then `released`."""
     recorded_index: int = 0
     """The log index up to which a replica must be to have the records of all acknowledged reports."""
+    former_name: str = ""
+    """The job's name, once its definition is erased."""
+
+    @property
+    def last_run_wall_us(self) -> int:
+        """The latest tick that the machine has started; 0 = none."""
+        ticks = [start.tick_wall_us for start in self.running.values()]
+        return max([self.last.scheduled_wall_us if self.last else 0, *ticks])
 
 
 class Hold:
@@ -88,7 +96,7 @@ class Hold:
     def undefine(self, turn: Turn) -> None:
         """Stop the job, and erase its command and its secrets from the disk."""
         if self.definition is not None:
-            self.definition, self.state.next_wall_us = None, 0
+            self.mark.former_name, self.definition, self.state.next_wall_us = self.definition.job.name, None, 0
             turn.write(Drop("standalone", (f"{DEFINITION}{self.mark.uid}",)), LogCut(0, erase=True))
 
     def save(self, turn: Turn) -> None:

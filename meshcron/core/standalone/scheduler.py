@@ -16,7 +16,7 @@ from meshcron.core.tick_rules import Decided, turn_limit_us
 from meshcron.core.turn import Turn
 from meshcron.domain.constants import INDEFINITE_US
 from meshcron.domain.model import execution_id, local_run_id
-from meshcron.domain.reasons import MISSED, OVERLAP
+from meshcron.domain.reasons import ALREADY_RUN, MISSED, OVERLAP
 from meshcron.formats.entries import Skip
 from meshcron.formats.messages import Definition, Order, Report
 
@@ -182,6 +182,11 @@ class LocalScheduler:
             hold.jump(turn.now.wall_us, turn.now.wall_us)
         hold.state.next_wall_us = self.rules.next_tick(hold.state, hold.state.cursor_wall_us)
         self._backlog.add(hold, Report("received"), turn)
+
+    def skip_repeats(self, hold: Hold, ran_wall_us: int, turn: Turn) -> None:
+        """Skip the due ticks of a new job up to the last one that a deleted job of its name has started."""
+        if 0 < hold.state.next_wall_us <= (until_us := min(ran_wall_us, turn.now.wall_us)):
+            self._skip(hold, self.rules.skip(hold.state, until_us, ALREADY_RUN), turn)
 
     def redefine(self, hold: Hold, new: Definition, turn: Turn) -> None:
         """Replace a job's definition. Ticks that were due before the edit are caught up if it has left them alone."""

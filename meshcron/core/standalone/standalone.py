@@ -56,6 +56,8 @@ class Standalone:
         """The fence and the serial number of the newest list."""
         self._unreadable: set[int] = set()
         """The revisions whose schedule this machine cannot evaluate."""
+        self._ran: dict[str, int] = {}
+        """The last tick of each job that has left, by name, until the machine has all new definitions."""
         self._wall_us = 0
         self._wait_until_boot_us = 0
         self._send_boot_us = 0
@@ -126,10 +128,13 @@ class Standalone:
         self._heard = message.fence, message.serial
         self._note_time(turn.now)
         grants = {(one.uid, fencing.cluster, one.grant) for one in message.listed}
+        self._note_leaving({one.uid for one in message.listed if not one.is_leaving})
         marks = (one.mark for one in self.holds.values())
         self._drop([self.holds[one.uid] for one in marks if (one.uid, one.cluster, one.grant) not in grants], turn)
         given = {one.uid: one for one in message.definitions if self._is_readable(one, turn)}
         wanted = [one.uid for one in message.listed if not self._take(one, given.get(one.uid), message.wall_us, turn)]
+        if not wanted:
+            self._ran = {}
         if wanted and (given or not message.definitions):
             turn.at_once(Send(sender, LocalReports(turn.now.wall_us, wanted=tuple(wanted))))
         elif not wanted and self._wait_until_boot_us:
@@ -138,6 +143,12 @@ class Standalone:
         self._erase_specs(turn)
         self._scheduler.look_again()
         self._unsaved = sum(hold.mark.digest for hold in self.holds.values()), 0
+
+    def _note_leaving(self, staying: set[int]) -> None:
+        """Remember how far the jobs that leave have run. One may have been deleted, and added again under its name."""
+        for hold in (one for uid, one in self.holds.items() if uid not in staying):
+            name = hold.definition.job.name if hold.definition else hold.mark.former_name
+            self._ran[name] = max(self._ran.get(name, 0), hold.mark.last_run_wall_us)
 
     def _take(self, listed: Listed, given: Definition | None, leader_wall_us: int, turn: Turn) -> bool:
         """Bring one job up to date. Returns False if that needs its definition."""
@@ -165,6 +176,7 @@ class Standalone:
             self._release_if_idle(hold, turn)
         elif is_first:
             self._scheduler.begin(hold, given, floor_us, turn)
+            self._scheduler.skip_repeats(hold, self._ran.get(given.job.name, 0), turn)
         else:
             self._scheduler.redefine(hold, given, turn)
         hold.save(turn)

@@ -34,7 +34,19 @@ async def undelivered(service: Service, uids: Collection[int], *, stops: bool = 
         if not any(_may_confirm(member) for member, _ in behind):
             break
         await asyncio.sleep(POLL_SECONDS)
-    return [_warning(member, holders, stops=stops) for member, holders in behind]
+    deleted = _behind(service, _deleted_namesakes(service, uids), tag)
+    return [_warning(member, holders, stops=stops) for member, holders in behind] + [
+        _warning(member, holders, stops=True, prefix="the deleted job ")
+        for member, holders in deleted
+        if any(one.number for one in holders)
+    ]
+
+
+def _deleted_namesakes(service: Service, uids: Collection[int]) -> list[int]:
+    """The deleted jobs that had the name of one of these, and that a machine may still run."""
+    held = service.catalog.holders.by_job
+    names = set(map(service.catalog.job_name, uids)) if held else set()
+    return [uid for uid, holders in held.items() if next(iter(holders.values())).job_name in names and uid not in uids]
 
 
 def _behind(service: Service, uids: Collection[int], tag: str) -> list[tuple[MemberView, list[Holder]]]:
@@ -51,12 +63,12 @@ def _may_confirm(member: MemberView) -> bool:
     return member.status != FAILED and (member.silent_us or 0) < WAIT_US
 
 
-def _warning(member: MemberView, holders: list[Holder], *, stops: bool) -> str:
+def _warning(member: MemberView, holders: list[Holder], *, stops: bool, prefix: str = "") -> str:
     is_offline = member.status == FAILED
     state = f"{member.name} {'is offline' if is_offline else 'has not confirmed the change'}"
     until = "it is back" if is_offline else "it has received it"
     stored = [one for one in holders if one.number]
-    names = sorted(one.job_name for one in stored or holders)
+    names = sorted(prefix + one.job_name for one in stored or holders)
     jobs = ", ".join(names[:NAMED_MAX]) + (f" and {len(names) - NAMED_MAX} more" if len(names) > NAMED_MAX else "")
     if not stored:
         return f"{state}, and has not received {jobs} yet"

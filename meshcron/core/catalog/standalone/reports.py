@@ -12,10 +12,11 @@ from meshcron.core.catalog.state.state import JobState
 from meshcron.core.tick_rules import REPEAT_US
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Execution, Status, execution_id, local_run_id
-from meshcron.domain.reasons import NO_EXIT_STATUS
+from meshcron.domain.reasons import ALREADY_RUN, NO_EXIT_STATUS
 from meshcron.domain.standalone import Counts, Holder, SkipRecord
 from meshcron.formats import entries
 from meshcron.formats.messages import JobReports, Report, ResultItem
+from meshcron.formats.protocol import Change
 from meshcron.formats.rows import ExecutionRow
 
 CURRENT_US = 10 * SECOND_US
@@ -59,6 +60,8 @@ class LocalRuns:
             if is_old and report.number >= some.newest_result:
                 run_id = local_run_id(holder.uid, holder.node_id, report.run)
                 self._children.reported_late(run_id, _age_us(report, entry), entry.cluster_us)
+        if job is None and report.kind in ("started", "ended"):
+            self._skip_repeats(holder, report.tick_wall_us)
         cursor_us = min(report.cursor_wall_us, wall_us + REPEAT_US)  # the machine's clock may be years ahead
         holder = replace(
             holder,
@@ -106,6 +109,17 @@ class LocalRuns:
             self._context.rows.append(ExecutionRow(execution))
         if report.result is not None:
             self._outcomes.results(entries.Results(cluster_us, (replace(report.result, execution_id=id_),)), is_old)
+
+    def _skip_repeats(self, holder: Holder, tick_wall_us: int) -> None:
+        """A machine has run a deleted job, so it does not catch up on that time for a new job of the same name."""
+        new = self._state.named(holder.job_name)
+        if new is None or self._state.protocol < Change.REUSED_NAMES:
+            return
+        for run in self._state.waiting_for(new.uid):
+            is_theirs = run.has_machine and run.node_id == holder.node_id
+            if is_theirs and run.trigger == "catch_up" and run.scheduled_wall_us <= tick_wall_us:
+                self._context.drop_pending(run)
+                self._context.record_pending(new, run, ALREADY_RUN)
 
     def _skipped(self, job: JobState, holder: Holder, report: Report, known: int) -> Holder:
         """Record skipped ticks. `known` is the negative number of those that an earlier form of the report had."""

@@ -238,9 +238,13 @@ class CatchUpOrder:
         return place is not None and place.is_called
 
     def awaits_report(self, run: WaitingRun, member: int, now_us: int) -> bool:
-        """Whether the machine of a queued run may be catching up on an earlier tick of a standalone job."""
+        """Whether the machine of a queued run may be catching up on an earlier tick of a standalone job, or may have
+        run this one for a deleted job of the same name."""
         state, ready_us = self._state, self._places[run.subject_id].ready_us
         for holder in state.holders.on(member):
+            is_namesake = holder.uid != run.uid and holder.job_name == state.job_name(run.uid)
+            if is_namesake and holder.reported_wall_us < run.scheduled_wall_us:
+                return True
             if holder.stage == "active" and (job := state.jobs.get(holder.uid)):
                 is_noted = not 0 < job.next_wall_us < run.scheduled_wall_us
                 tick_us = job.cursor_wall_us if is_noted else job.next_wall_us

@@ -153,6 +153,21 @@ def test_a_deleted_job_is_listed_until_its_machine_has_stopped_it(admin: Client,
     ]
 
 
+@pytest.mark.parametrize(
+    ("path", "body"), [("jobs", JOB), ("jobs", JOB | {"standalone": False}), ("apply", {"jobs": [JOB]})]
+)
+def test_adding_a_deleted_job_again_warns_that_the_old_one_still_runs(
+    admin: Client, cluster: FakeCluster, path: str, body: Any
+) -> None:
+    cut_off(cluster)
+    cluster.add_holder("backup", "agent2", "leaving")
+    admin("DELETE", "/v1/jobs/backup")
+    assert "warnings" not in admin("POST", "/v1/jobs", JOB | {"name": "other"}).json
+    assert admin("POST", f"/v1/{path}", body).json["warnings"] == [
+        "agent2 is offline, and keeps running the deleted job backup until it is back"
+    ]
+
+
 def test_a_new_job_has_not_reached_an_offline_machine(admin: Client, cluster: FakeCluster) -> None:
     """The leader has had no heartbeat of the machine since its own start."""
     cluster.failed, cluster.received["agent2"] = ["agent2"], None
