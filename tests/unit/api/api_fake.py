@@ -18,6 +18,7 @@ import msgspec
 from meshcron.api.access.settings import ApiSettings, allowed_hosts
 from meshcron.api.routes import make_app
 from meshcron.api.server import serve
+from meshcron.core.catalog.state.health import HealthStates
 from meshcron.core.catalog.state.holders import HolderStates
 from meshcron.domain.commands import (
     AssignTags,
@@ -45,6 +46,7 @@ from meshcron.domain.commands import (
 )
 from meshcron.domain.constants import RANKS, SECOND_US, Role
 from meshcron.domain.diagnosis import EtcdHealth
+from meshcron.domain.health import Obstacle
 from meshcron.domain.model import (
     Condition,
     Execution,
@@ -82,10 +84,13 @@ class AgentInfo:
 
     def __init__(self, view: JobView, rows: Sequence[Execution] = ()) -> None:
         self.uid, self._rows = view.uid, rows
-        self.open_ids: tuple[str, ...] = ()
         self.job, self.last_status, self.next_wall_us = view.job, view.last_status, view.next_wall_us
         self.success_count, self.error_count = view.success_count, view.error_count
         self.last_success_wall_us, self.last_error_wall_us = view.last_success_wall_us, view.last_error_wall_us
+
+    @property
+    def open_ids(self) -> tuple[str, ...]:
+        return tuple(row.id for row in self._rows if row.uid == self.uid and not row.status.final)
 
     @property
     def recorded(self) -> int:
@@ -111,6 +116,9 @@ class FakeCluster(FakeNotifications):
         """The protocols of older members, by name."""
         self.lock_holders: dict[str, str] = {}
         self.holders = HolderStates()
+        self.health = HealthStates()
+        """Until a test sets `is_derived`, statuses come from the history, as before protocol 6."""
+        self.obstacles: dict[int, Obstacle] = {}
         self.received: dict[str, bool | None] = {}
         """Whether a member has its standalone jobs, by name. The default is True."""
         self.local: list[LocalJob] = []
@@ -238,6 +246,13 @@ class FakeCluster(FakeNotifications):
         return {
             run_id: {row.id for row in open_ones if row.run_id == run_id} for run_id in {r.run_id for r in open_ones}
         }
+
+    @property
+    def pending(self) -> Collection[int]:
+        return {*self.waits, *(row.uid for row in self.rows if row.awaits_agent)}
+
+    def obstacle(self, uid: int, node_id: str, wall_us: int) -> Obstacle:
+        return self.obstacles.get(uid, Obstacle())
 
     def wait_reasons(self, uid: int) -> Mapping[str, str]:
         return self.waits.get(uid, {})
