@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from meshcron.domain.constants import SECOND_US
 from meshcron.domain.notices import SOMETIMES_OFFLINE
 from tests.simulation.cluster import Cluster
-from tests.simulation.scenes import at_end, grown, led, put
+from tests.simulation.scenes import at_end, grown, led, put, runs_of
 
 SLEEPS = {SOMETIMES_OFFLINE: "true"}
 
@@ -104,3 +105,20 @@ def test_a_machine_that_stops_sleeping_votes_again():
         configure(world, host, {})
     world.run_for(20)
     assert voters(world) == [0, 1, 2]
+
+
+def test_a_machine_that_resumes_does_not_vouch_for_one_that_sleeps():
+    """It last heard the other just before its own suspend. The run for that one keeps waiting, and is not lost."""
+    world = home(6, sleeping={1, 2})
+    _, nas, laptop = world.hosts
+    world.split([nas])
+    nas.pause(1000 * SECOND_US)
+    world.run_for(5)
+    world.split([laptop])
+    world.run_for(5)
+    uid = put(world, "tick", "*/5 * * * * *")
+    world.run_for(6)
+    world.cuts = {pair for pair in world.cuts if laptop in pair}
+    nas.wake_up()
+    assert not world.run_until(lambda: laptop.node_id not in led(world).agent.ring.failed, 10)
+    assert {one.start_by_cluster_us for one in runs_of(world, uid) if one.node_id == laptop.node_id} == {0}

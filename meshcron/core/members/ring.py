@@ -243,7 +243,7 @@ class Ring:
         for node_id in online.intersection(self._suspected_boot_us):
             del self._suspected_boot_us[node_id]
         silent = others - online
-        confirmed = self._confirmed(silent, [self._heard[one].beat for one in online]) if silent else silent
+        confirmed = self._confirmed(silent, [self._heard[one] for one in online], now_boot_us) if silent else silent
         failed = (one for one in silent if self._has_failed(one, confirmed, led_boot_us, now_boot_us))
         return self.adopt_failed(failed, now_boot_us)
 
@@ -251,16 +251,17 @@ class Ring:
         """Whether this agent leads a large cluster and was recently late, so that heartbeats may be old."""
         return now_boot_us < self._overloaded_until_boot_us
 
-    def _confirmed(self, silent: frozenset[str], watchers: list[Heartbeat]) -> frozenset[str]:
+    def _confirmed(self, silent: frozenset[str], watchers: list[LastHeartbeat], now_boot_us: int) -> frozenset[str]:
         """Return the `silent` members whose silence is confirmed by `watchers`, the heartbeats of the online members.
 
         One suspicion is enough. A failed member also stays confirmed while every watcher misses its heartbeats, because
-        a new watcher suspects nobody yet.
+        a new watcher suspects nobody yet. Nor does one that has just resumed, so it cannot vouch for a failed member.
         """
-        missed = silent & self._failed
-        for beat in watchers:
-            missed = missed.intersection(beat.unheard)
-        suspected = silent.intersection(one for beat in watchers for one in beat.suspects)
+        missed, noticed_us = silent & self._failed, 2 * self._timing.pause_us + SUSPECT_BEATS * self._timing.beat_us
+        for watcher in watchers:
+            if now_boot_us - watcher.since_boot_us > noticed_us:
+                missed = missed.intersection(watcher.beat.unheard)
+        suspected = silent.intersection(one for watcher in watchers for one in watcher.beat.suspects)
         return suspected | missed if watchers else silent
 
     def _has_failed(self, node_id: str, confirmed: frozenset[str], led_boot_us: int, now_boot_us: int) -> bool:

@@ -69,8 +69,10 @@ def test_a_failed_member_stays_failed_when_a_new_member_has_not_heard_it_either(
     ring.detect_failures(frozenset("ab"), 0, 2000 * MS)
     ring.detect_failures(frozenset("ab"), 0, 3000 * MS)
     assert ring.failed == {"b"}
-    ring.heartbeat(replace(beat(0), profile=replace(beat(0).profile, node_id="c"), unheard=unheard), 3000 * MS)
-    ring.detect_failures(members, 0, 3100 * MS)
+    for at_us in range(3000 * MS, 6500 * MS, 250 * MS):
+        assert ring.failed == {"b"}  # for three seconds, the new member may only remember an old heartbeat
+        ring.heartbeat(replace(beat(0), profile=replace(beat(0).profile, node_id="c"), unheard=unheard), at_us)
+        ring.detect_failures(members, 0, at_us)
     assert ring.failed == failed
 
 
