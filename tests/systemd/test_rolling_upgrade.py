@@ -9,7 +9,7 @@ import pytest
 
 from tests import checker
 from tests.integration.agent.real_agent import wait_for
-from tests.released.releases import R_8034C91
+from tests.released.releases import LAST_RELEASE, R_8034C91
 
 pytestmark = [pytest.mark.systemd, pytest.mark.named]
 
@@ -44,8 +44,8 @@ ARMED_US = 4 * checker.SECOND_US
 """How far around a restart ticks count as part of it: the leader decides a tick up to `horizon` (3 s) ahead."""
 
 
-def released_layer(root):
-    R_8034C91.unpack_sources(root / "released")
+def released_layer(root, release):
+    release.unpack_sources(root / "released")
     return root
 
 
@@ -67,9 +67,14 @@ def voters(machine):
 
 
 @pytest.fixture
-def cluster(machines, tmp_path):
-    """Three voters of the last release, installed as its README said."""
-    layer = released_layer(tmp_path / "layer")
+def release():
+    return LAST_RELEASE
+
+
+@pytest.fixture
+def cluster(machines, release, tmp_path):
+    """Three voters of a release, installed with pip."""
+    layer = released_layer(tmp_path / "layer", release)
     cluster = [machines.add(layer) for _ in HOSTS]
     with ThreadPoolExecutor() as pool:
         list(pool.map(lambda machine: machine.run(RELEASED_INSTALLATION, timeout=LONG_SECONDS), cluster))
@@ -147,12 +152,13 @@ def test_48_an_upgrade_and_a_key_rotation_lose_no_tick(cluster, tmp_path):
         assert found.clean, "\n".join(found.missing + found.doubled)
         assert [line for line in found.excused if "recorded as skipped" not in line] == []
 
-    # The key file that the release's README had users create must now have the new key.
+    # The key file that was created manually must now have the new key.
     for machine in cluster:
         machine.run("meshcron install")
         assert machine.json("meshcron status --json")["mesh"]["fingerprint"] == fingerprint
 
 
+@pytest.mark.parametrize("release", [R_8034C91], ids=str)
 def test_new_options_name_the_machine_that_is_not_upgraded(cluster):
     old, *others = leader_first(cluster)
     others[0].run("meshcron add base @manually --all -- true")
