@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from zoneinfo import ZoneInfo
 
 from msgspec.structs import replace
 
@@ -22,6 +23,7 @@ from meshcron.runtime.encryption import keep_receivers_encrypted
 from meshcron.runtime.health_upgrade import derive_health
 from meshcron.runtime.invitations.issuer import Issuer
 from meshcron.runtime.notify.sender import Sender
+from meshcron.runtime.notify.text import stamp
 from meshcron.runtime.peers.containers import Inventory
 from meshcron.runtime.peers.forwarding import MeshForwarder, read_here
 from meshcron.runtime.peers.key_rotation import KeyRotation
@@ -33,6 +35,7 @@ from meshcron.runtime.recovery import backup, voter_note
 from meshcron.runtime.schedules import Schedules
 from meshcron.runtime.status import AgentStatus
 from meshcron.runtime.tasks import Tasks
+from meshcron.service.health.summary import with_statuses
 from meshcron.service.keyring import Keyring
 from meshcron.service.last_success import with_last_successes
 from meshcron.service.reads.unknown_machines import with_unknown_machines
@@ -126,6 +129,7 @@ def _notify(context: Context, parts: Parts, service: Service, sender: Sender) ->
 
     def deliver(message: Message, receiver: Receiver) -> None:
         completed = with_unknown_machines(service, with_last_successes(service, message))
+        completed = with_statuses(service, completed, lambda at: stamp(at, ZoneInfo(receiver.timezone or "UTC")))
         sender.begin(completed, receiver, lambda result: parts.driver.handle(Delivered(message.id, result)))
 
     parts.driver.deliver_with(deliver)

@@ -77,6 +77,11 @@ class Health(Struct, frozen=True, omit_defaults=True, kw_only=True):
     """The times at which the parents of a child job have triggered it since then: the first two, and the first that is
     not explained."""
 
+    @property
+    def is_unreported(self) -> bool:
+        """Whether the machine has been silent beyond the start deadline. That explains all later times too."""
+        return any(one.status == UNREPORTED for one in self.problems)
+
 
 class Obstacle(Struct, frozen=True):
     """What is in the way of an overdue job. `text` is empty if nothing is known."""

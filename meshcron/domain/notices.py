@@ -207,6 +207,9 @@ class Message(Struct, frozen=True, kw_only=True):
     notices: tuple[Notice, ...]
     omitted: int = 0
     """The number of older notices that were dropped because the queue was full."""
+    attention: tuple[str, ...] = ()
+    attention_count: int = 0
+    """In a summary: a line for each of the first jobs that need attention, and how many do. Set just before sending."""
 
 
 class SendResult(Struct, frozen=True):

@@ -147,7 +147,7 @@ class JobCache:
         if attrs.job.disabled:
             return False
         if not health.is_derived:
-            return bool(attrs.error_count or self.missed_runs.of(attrs))
+            return bool(attrs.error_count or attrs.last_status in FAILURES or self.missed_runs.of(attrs))
         return any(one.problems or one.overdue for one in health.by_job.get(attrs.uid, {}).values())
 
     def state(self, attrs: JobAttributes) -> str:

@@ -134,7 +134,7 @@ class JobLists:
             self._armed_us(view),
             self._service.wait_reason(view.uid),
             self._service.catalog.waits_for(view.uid),
-            (statuses or self.statuses()).of(attrs) if attrs and attrs.uid == view.uid else None,
+            (statuses or self.statuses()).of(attrs) if attrs and last_run else None,
         )
         holders = self._service.catalog.holders
         if view.job.standalone or view.uid in holders.by_job:

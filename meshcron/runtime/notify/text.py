@@ -143,7 +143,7 @@ class Formatter:
             text = f"{agent} can reach the receiver {message.receiver}. Notifications about jobs arrive here.\n"
             return RenderedMessage(f"Test from {agent}", text)
         if notices[0].event == "digest":
-            return self._summary(notices, zone)
+            return self._summary(message, zone)
         return RenderedMessage(title(notices), self._details(message, zone))
 
     def _details(self, message: Message, zone: tzinfo, output_max: int | None = None) -> str:
@@ -169,13 +169,16 @@ class Formatter:
         execution = f"?of={quote(notice.execution_id, safe='')}" if notice.execution_id else ""
         return f"{page}/ui/runs/{quote(notice.run_id, safe='')}{execution}"
 
-    def _summary(self, notices: tuple[Notice, ...], zone: tzinfo) -> RenderedMessage:
-        """Format a summary: the number of runs since the last summary, then the jobs that failed or were skipped."""
-        whole, jobs = notices[0], notices[1:]
+    def _summary(self, message: Message, zone: tzinfo) -> RenderedMessage:
+        """Format a summary: the number of runs, the jobs that need attention, and those that failed or were skipped."""
+        whole, *jobs = message.notices
         failed = [one for one in jobs if one.status != "skipped"]
         skipped = [one for one in jobs if one.status == "skipped"]
         runs = counted(whole.count, "run")
         lines = [f"{runs} from {stamp(whole.started_wall_us, zone)} to {stamp(whole.finished_wall_us, zone)}."]
+        if count := message.attention_count:
+            lines += ["", "Needs attention:", *(f"{INDENT}{one_line(one)}" for one in message.attention)]
+            lines += [f"{INDENT}and {count - len(message.attention)} more"] * (count > len(message.attention))
         for heading, some in (("Failed", failed), ("Skipped", skipped)):
             if some:
                 lines += ["", f"{heading}:", *(f"{INDENT}{_counted_job(one)}" for one in some)]
@@ -194,6 +197,9 @@ class Formatter:
             summary = f"{counted(len(skipped), 'job')} skipped"
         else:
             summary = "all succeeded" if whole.count else "nothing failed"
+        if count:
+            attention = f"{counted(count, 'job')} {'needs' if count == 1 else 'need'} attention"
+            summary = f"{summary}, {attention}" if failed or skipped else attention
         if whole.offline:
             summary += f", no report from {counted(len(whole.offline), 'machine')}"
         return RenderedMessage(f"Summary: {runs}, {summary}", "\n".join(lines) + "\n")

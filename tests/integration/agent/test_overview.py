@@ -74,7 +74,7 @@ def test_the_last_runs_in_the_list(agent: RealAgent) -> None:
 def test_a_handful_of_numbers(agent: RealAgent) -> None:
     """Of the same jobs and runs."""
     found = agent.call("GET", "/v1/stats")
-    assert found["jobs"] == {"total": 3, "disabled": 0, "failed": 1, "missed": 0}
+    assert found["jobs"] == {"total": 3, "disabled": 0, "failed": 1, "missed": 0, "needs_attention": 1}
     assert found["members"] == {"total": 1, "alive": 1, "voters": 1}
     first = min(agent.call("GET", "/v1/jobs"), key=lambda job: job["next"])
     assert found["next"] == {"job": first["name"], "at": first["next"]}

@@ -103,4 +103,4 @@ def test_a_repeated_answer_does_not_show_a_later_run(
     answer = admin("POST", "/v1/jobs", job)
     assert answer.status == 201
     run(cluster, "bk", "r1", one=Status.FAILED)
-    assert admin("POST", "/v1/jobs", job).json == answer.json
+    assert admin("POST", "/v1/jobs", job).json == {key: one for key, one in answer.json.items() if key != "health"}

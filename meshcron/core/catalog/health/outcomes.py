@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
+from meshcron.core.tick_rules import REPEAT_US
 from meshcron.domain.health import UNREPORTED, Health, Problem, has_age_limit
 from meshcron.domain.model import Execution, Job, Status
 from meshcron.domain.reasons import SUPERSEDED, Reason, is_wait_for_pause, reason_of
@@ -32,8 +33,10 @@ def counting_from(health: Health, wall_us: int, now: Moment) -> Health:
 
 
 def after_success(health: Health, final: Execution, now: Moment) -> Health:
-    """Return the record with a new last success. A machine's wrong clock cannot date it before its tick, or ahead."""
-    ended_us = min(now.wall_us, max(final.finished_wall_us, final.scheduled_wall_us, final.until_wall_us))
+    """Return the record with a new last success. A wrong clock cannot date it before its tick, or far ahead."""
+    tick_us = max(final.scheduled_wall_us, final.until_wall_us)
+    is_own_tick = tick_us <= now.wall_us + REPEAT_US  # the clock of a standalone job's machine may be a little ahead
+    ended_us = max(min(now.wall_us, final.finished_wall_us), tick_us) if is_own_tick else now.wall_us
     if ended_us < health.success_wall_us <= now.wall_us:  # a late result
         return health
     took_us = max(0, final.finished_wall_us - final.started_wall_us) if final.started_wall_us else 0

@@ -182,15 +182,16 @@ class HealthRecords:
         health = _with_whole(_current(self._state, health), whole) if health and item.node_id else whole
         if (job.revision, health.since_index) != (item.revision, item.since_index):
             return None
-        if health.overdue and (health.overdue.is_reported or item.is_explained):
+        is_explained = item.is_explained or (health.is_unreported and not has_age_limit(job.job))
+        if health.overdue and (health.overdue.is_reported or is_explained):
             return None
         if is_held and not has_age_limit(job.job):
             self._put(outcomes.counting_from(health, self._now.wall_us, self._now))
             return None
         since_us = health.overdue.since_wall_us if health.overdue else self._now.wall_us
-        health = replace(health, overdue=Overdue(since_us, self._now.index, not item.is_explained))
+        health = replace(health, overdue=Overdue(since_us, self._now.index, not is_explained))
         self._put(health)
-        return None if item.is_explained else health
+        return None if is_explained else health
 
     def start_counting(self, wall_us: int) -> None:
         """Record the time of the upgrade. Earlier scheduled times do not count."""

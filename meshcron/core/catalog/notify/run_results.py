@@ -114,7 +114,9 @@ class RunTracker:
                 self._context.rows += records.supersede(run.uid)
             if not (kind == Status.SUCCESS and (run.is_stale or state.holders.failure(run.uid))):
                 about = next((one for one in ended if one.final is final), None)
-                result = Result(about or Ended(job, final, job.last_success_wall_us), bool(about), run.reported)
+                failure = next((one.failure for one in ended if one.final.id == final.id), None)
+                earlier = Ended(job, final, job.last_success_wall_us, failure=failure)
+                result = Result(about or earlier, bool(about), run.reported)
             run = replace(run, reported=kind)
         self._context.rows += records.put(run) if is_open or can_change else records.drop(run.run_id)
         return result

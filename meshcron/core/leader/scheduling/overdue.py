@@ -19,7 +19,7 @@ from meshcron.core.schedule.job_schedule import job_schedule
 from meshcron.core.schedule.quiet import Quiet, quiet_of_job, quiet_of_pause
 from meshcron.core.schedule.schedule import Schedule
 from meshcron.domain.constants import INDEFINITE_US, SECOND_US
-from meshcron.domain.health import UNREPORTED, Health, grace_us, has_age_limit
+from meshcron.domain.health import Health, grace_us, has_age_limit
 from meshcron.domain.model import Instant
 from meshcron.domain.reasons import WAITING_FOR_EARLIER
 from meshcron.formats import entries
@@ -109,7 +109,7 @@ class OverdueWatch:
 
     def _earliest(self, job: JobState, health: Health) -> int:
         """Return a time before which a record needs no entry. It is exact for an age."""
-        if health.overdue and (health.overdue.is_reported or any(one.status == UNREPORTED for one in health.problems)):
+        if health.overdue and (health.overdue.is_reported or health.is_unreported):
             return INDEFINITE_US
         if has_age_limit(job.job):
             return health.age_cluster_us + self._clock.offset_us + job.job.overdue_after_us
@@ -138,7 +138,7 @@ class OverdueWatch:
         if due_us > wall_us:
             return due_us, False
         unexplained_us = due_us
-        if any(one.status == UNREPORTED for one in health.problems):
+        if health.is_unreported:
             unexplained_us = INDEFINITE_US
         elif health.overdue or health.explained_wall_us > health.since_wall_us:
             after_us = max(health.since_wall_us, health.explained_wall_us)

@@ -242,6 +242,7 @@ def test_what_was_armed_is_named_only_where_it_starts(
         nonlocal looks
         looks += 1
         if looks == 3:
+            cluster.on_open = lambda: None  # the job's status reads them again
             cluster.end(stopped.id, Status.SKIPPED)
             cluster.end(started.id, Status.RUNNING)
 

@@ -37,7 +37,7 @@ def test_numbers(admin: Client, cluster: FakeCluster) -> None:
         cluster.note_end("a", "failed", at_us + SECOND_US)
     cluster.add_execution("b", Status.RUNNING, scheduled_wall_us=NOW_US)
     assert admin("GET", "/v1/stats?days=1").json == {
-        "jobs": {"total": 3, "disabled": 1, "failed": 1, "missed": 0},
+        "jobs": {"total": 3, "disabled": 1, "failed": 1, "missed": 0, "needs_attention": 1},
         "running": 1,
         "today": {"since": "2029-12-31T18:15:00Z", "success": 0, "failed": 1, "mended": 0, "skipped": 0},
         "next": {"job": "b", "at": "2030-01-01T13:00:00Z"},

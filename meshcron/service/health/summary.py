@@ -1,0 +1,32 @@
+"""Adds the jobs that need attention to a daily summary, which otherwise only counts the runs of the day."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from msgspec.structs import replace
+
+from meshcron.domain.model import notified_receivers
+from meshcron.domain.notices import NAMES_MAX, Message
+from meshcron.service.health.status import WORDS, Statuses
+from meshcron.service.service import Service
+
+
+def with_statuses(service: Service, message: Message, time: Callable[[int], str]) -> Message:
+    """A summary with the status of those of its receiver's jobs that need attention. `time` formats a wall time."""
+    catalog = service.catalog
+    if message.notices[0].event != "digest" or not catalog.health.is_derived:
+        return message
+    statuses = Statuses(catalog, service.cluster.member_views(), service.cluster.cluster_wall_us())
+    receivers, records = service.receivers(), catalog.health.by_job
+    uids = (uid for uid in records if any(one.problems or one.overdue for one in records[uid].values()))
+    jobs = filter(None, (catalog.named(service.job_name(uid)) for uid in uids))
+    found = [
+        (WORDS.index(status.status), attrs.job.name, status)
+        for attrs in jobs
+        if message.receiver in notified_receivers(attrs.job, receivers)
+        and (status := statuses.of(attrs)).needs_attention
+    ]
+    found.sort(key=lambda item: item[:2])
+    lines = tuple(f"{name}: {status.reason(time)}" for _, name, status in found[:NAMES_MAX])
+    return replace(message, attention=lines, attention_count=len(found))

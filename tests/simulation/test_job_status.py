@@ -1,0 +1,127 @@
+"""The status of a job on several machines, and what receivers hear about it."""
+
+from __future__ import annotations
+
+import pytest
+
+from meshcron.domain import commands
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Status
+from meshcron.domain.notices import SOMETIMES_OFFLINE, Receiver
+from meshcron.runtime.notify.text import headline
+from meshcron.service.health.status import Statuses
+from tests.simulation.scenes import add_receiver, led, put, recover, standing
+from tests.simulation.standalone_scenes import WORKERS, Site, every
+
+DEADLINE = {"start_deadline_us": 5 * SECOND_US}
+
+
+@pytest.fixture
+def site():
+    """A server, and a laptop that may sleep."""
+    site = Site()
+    site.worker.crash()
+    site.worker.facts = {SOMETIMES_OFFLINE: "true"}
+    site.worker.start()
+    site.add_receiver()
+    add_receiver(site.world, "ping", Receiver(kind="ping", to="http://localhost/"))
+    site.run(31)
+    return site
+
+
+def status_of(site, uid):
+    leader = led(site.world)
+    statuses = Statuses(leader.agent.state, standing(leader).member_views(), site.world.true_wall_us)
+    return statuses.of(site.job(uid))
+
+
+def notices(site, receiver="ops"):
+    messages = {one.id: one for one in site.world.notified if one.receiver == receiver}.values()
+    return [notice for message in messages for notice in message.notices]
+
+
+def events(site, receiver="ops"):
+    return ["overdue" if one.status == "overdue" else one.event for one in notices(site, receiver)]
+
+
+@pytest.mark.parametrize("standalone", [True, False])
+def test_no_recovery_until_the_absent_machine_has_succeeded(site, standalone):
+    uid = site.add(schedule=every(4), tags=None, standalone=standalone, **DEADLINE)
+    site.run_to(0.5, of=4)
+    site.cut_off(30)
+    pings = len(notices(site, "ping"))
+    site.run(40)
+    assert status_of(site, uid).needs_attention
+    assert set(events(site)) == {"missed"}
+    assert "success" not in events(site, "ping")[pings:]
+    site.heal(30)
+    assert not status_of(site, uid).needs_attention
+    assert events(site, "ping")[-1] == "success"
+    assert "recovery" in events(site) or not standalone  # a missed run has no recovery
+
+
+def test_a_failure_stays_while_its_machine_sleeps(site):
+    site.fails = lambda host: host is site.worker
+    uid = put(site.world, "job", every(20))
+    site.run_to(1, of=20)
+    site.fails = lambda _host: False
+    site.cut_off(25)
+    assert (status_of(site, uid).status, events(site)) == ("failed", ["failure"])
+    site.heal(5)
+    assert (status_of(site, uid).status, events(site, "ping")) == ("ok", ["failure", "success"])
+    site.run(12)
+    assert events(site) == ["failure", "recovery"]
+
+
+@pytest.mark.parametrize("standalone", [True, False])
+def test_a_sleeping_machine_is_no_warning_until_its_job_is_too_old(site, standalone):
+    uid = site.add(schedule=every(20), standalone=standalone, overdue_after_us=100 * SECOND_US, **DEADLINE)
+    site.run_to(1, of=20)
+    site.worker.crash()
+    for _ in range(9):
+        site.run(10)
+        status = status_of(site, uid)
+        assert (status.status, status.is_warning, status.asleep) == ("ok", False, (site.worker.name,))
+    assert events(site) == []
+    site.run(30)
+    assert (status_of(site, uid).status, events(site)) == ("overdue", ["overdue"])
+
+
+def test_a_hung_machine_is_overdue_although_the_other_succeeds(site):
+    uid = site.add(schedule=every(4), tags=None, concurrency="forbid", **DEADLINE)
+    started = site.world.conditions.started
+    site.world.conditions.started = lambda host, id_: (0, 1 << 40) if host is site.worker else started(host, id_)
+    site.run(45)
+    assert [(one.status, one.agent) for one in notices(site)] == [("overdue", site.worker.name)]
+    assert (status_of(site, uid).status, events(site, "ping")[-1]) == ("overdue", "overdue")
+
+
+def test_an_overdue_ends_when_its_machine_no_longer_matches(site):
+    site.lasts = 1000
+    uid = put(site.world, "job", every(4), tags=WORKERS, concurrency="forbid", **DEADLINE)
+    site.run(30)
+    assert status_of(site, uid).status == "overdue"
+    site.do(commands.AssignTags(site.worker.name, {"role": "spare"}))
+    assert not status_of(site, uid).overdue_wall_us
+
+
+def test_the_unreported_runs_of_a_removed_machine_are_lost_everywhere(site):
+    uid = site.add(schedule=every(20))
+    site.run_to(1, of=20)
+    site.cut_off(22)
+    site.do(commands.RemoveMember(site.worker.name))
+    assert site.world.run_until(lambda: not site.holders(uid), 15)
+    status = status_of(site, uid)
+    assert site.records(uid)[-1].status is Status.LOST
+    assert (site.job(uid).last_status, status.status, status.result) == ("lost", "failed", "lost")
+
+
+def test_after_a_recovery_a_run_may_have_run(site):
+    uid = put(site.world, "job", every(20), tags={"at": "0"})
+    site.run_to(1, of=20)
+    site.voter.crash()
+    site.run(22)
+    recover(site.voter)
+    site.run(14)
+    assert [headline(one) for one in notices(site) if one.job] == ["job may have run"]
+    assert (site.job(uid).last_status, status_of(site, uid).result) == ("lost", "lost")

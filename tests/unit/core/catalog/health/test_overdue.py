@@ -1,0 +1,343 @@
+"""A job that does not succeed becomes overdue, whatever the cause. Times that the user has excluded do not count."""
+
+from __future__ import annotations
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from meshcron.core.leader import pruning
+from meshcron.domain import commands
+from meshcron.domain.constants import INDEFINITE_US, SECOND_US
+from meshcron.domain.model import Resource
+from meshcron.domain.notices import NotifyRule, Receiver
+from meshcron.runtime.notify.text import Formatter
+from meshcron.service.health.status import Statuses
+from meshcron.service.seen import Acknowledgment, with_seen
+from tests.unit.core.disk import second
+from tests.unit.core.lab import Lab
+
+MINUTELY = "0 * * * * *"
+DEADLINE = {"start_deadline_us": 20 * SECOND_US}
+
+
+@pytest.fixture
+def lab():
+    return with_receivers(Lab().start())
+
+
+def with_receivers(lab):
+    lab.advance(1)
+    for name, kind in (("hook", "webhook"), ("ping", "ping")):
+        body = msgspec.json.encode(Receiver(kind=kind, to="http://localhost/")).decode()
+        assert isinstance(lab.ask(commands.PutResource(Resource("receiver", name, body))), Resource)
+    return lab
+
+
+def status_of(lab):
+    state = lab.agent.state
+    return Statuses(state, [], lab.agent.clock.wall_us(lab.now())).of(state.named("job"))
+
+
+def sent(lab, receiver="hook"):
+    return [
+        (at, "overdue" if one.status == "overdue" else one.event)
+        for at, message in lab.notified
+        for one in message.notices
+        if message.receiver == receiver
+    ]
+
+
+def events(lab, receiver="hook"):
+    return [event for _, event in sent(lab, receiver)]
+
+
+def end_runs(lab, *minutes, code=0):
+    """Let the runs of these minutes end after a second."""
+    for minute in minutes:
+        lab.advance_to(60 * minute + 1)
+        assert lab.running
+        lab.end_all(code)
+
+
+def edit(lab, **changes):
+    assert isinstance(lab.ask(commands.PutJob(replace(lab.view().job, **changes))), commands.JobResponse)
+
+
+def acknowledge(lab):
+    mark = Acknowledgment("", "anna", 0, 0, index=lab.agent.state.applied[0])
+    edit(lab, metadata=with_seen(lab.view().job, mark).metadata)
+
+
+def hang(lab, **fields):
+    """A job whose first run succeeds, and whose second, at second 120, never ends."""
+    lab.put("job", MINUTELY, concurrency="forbid", **DEADLINE | fields)
+    end_runs(lab, 1)
+
+
+def test_a_hung_run_causes_one_alert_that_names_it(lab):
+    hang(lab)
+    lab.advance_to(209)
+    assert status_of(lab).status == "running"
+    lab.advance_to(900)
+    status = status_of(lab)
+    assert (status.status, status.needs_attention) == ("overdue", True)
+    assert events(lab) == ["overdue"]
+    message = next(one for _, one in lab.notified if one.receiver == "hook")
+    rendered = Formatter(lambda: "").render(message)
+    assert rendered.title == "job is overdue on one"
+    assert rendered.text.splitlines()[1:] == [
+        "job has not succeeded since Fri 15 Jan, 08:01 UTC. Its run of Fri 15 Jan, 08:02 UTC is still running on one.",
+        "Read more: meshcron history job",
+    ]
+    assert events(lab, "ping") == ["success", "overdue"]
+
+
+def test_only_a_success_ends_an_overdue(lab):
+    hang(lab)
+    lab.advance_to(230)
+    edit(lab, schedule="30 * * * * *")
+    lab.ask(commands.StopRun(next(iter(lab.agent.state.run_open))))
+    lab.end(next(iter(lab.running)), None, signal=15)
+    lab.crash(1)
+    lab.advance_to(271)
+    assert status_of(lab).status == "overdue"
+    lab.end_all()
+    lab.advance(20)
+    assert (status_of(lab).status, events(lab)) == ("ok", ["overdue", "recovery"])
+
+
+@pytest.mark.parametrize(
+    ("fields", "took", "overdue_at"),
+    [({}, 1, 210), ({"timeout_us": 400 * SECOND_US}, 1, 590), ({}, 50, 340)],
+    ids=["start_deadline", "timeout", "three times the duration"],
+)
+def test_the_longest_of_three_durations_follows_the_second_time(lab, fields, took, overdue_at):
+    lab.put("job", MINUTELY, concurrency="forbid", **DEADLINE | fields)
+    lab.advance_to(60 + took)
+    lab.end_all()
+    lab.advance_to(overdue_at - 1)
+    assert not status_of(lab).overdue_wall_us
+    lab.advance(3)
+    assert status_of(lab).status == "overdue"
+
+
+def test_failures_keep_their_own_rule_until_a_run_hangs(lab):
+    lab.put("job", MINUTELY, concurrency="forbid", notify=NotifyRule(after=4), **DEADLINE)
+    end_runs(lab, 1, 2, 3, code=1)
+    lab.advance_to(265)
+    status = status_of(lab)
+    assert (status.status, bool(status.overdue_wall_us), events(lab)) == ("failed", True, [])
+    lab.advance_to(600)
+    assert (status_of(lab).status, events(lab)) == ("overdue", ["overdue"])
+
+
+def test_an_acknowledgment_covers_only_the_current_problem(lab):
+    hang(lab)
+    lab.advance_to(230)
+    acknowledge(lab)
+    lab.advance_to(400)
+    status = status_of(lab)
+    assert (status.status, status.needs_attention) == ("acknowledged", False)
+    lab.end_all(1)
+    assert status_of(lab).status == "failed"
+
+
+def test_an_acknowledged_failure_does_not_return_as_overdue(lab):
+    lab.put("job", MINUTELY, **DEADLINE)
+    end_runs(lab, 1, 2, code=1)
+    acknowledge(lab)
+    lab.advance_to(170)
+    status = status_of(lab)
+    assert (status.status, bool(status.overdue_wall_us)) == ("acknowledged", True)
+
+
+@pytest.mark.parametrize("how", ["pause", "timed pause", "cluster pause", "tag pause", "disable", "blackout"])
+def test_excluded_times_do_not_count(lab, how):
+    lab.put("job", MINUTELY, **DEADLINE | ({"blackout": ("08:02-08:10",)} if how == "blackout" else {}))
+    end_runs(lab, 1)
+    tag = "role=web" if how == "tag pause" else ""
+    changes = {
+        "pause": {"paused_until": INDEFINITE_US},
+        "timed pause": {"paused_until": second(590)},
+        "disable": {"disabled": True},
+    }
+    if how in changes:
+        edit(lab, **changes[how])
+    elif how != "blackout":
+        lab.ask(commands.SetPaused(True, tag=tag))
+    lab.advance_to(590)
+    if how in ("pause", "disable"):
+        edit(lab, paused_until=0, disabled=False)
+    elif how in ("cluster pause", "tag pause"):
+        lab.ask(commands.SetPaused(False, tag=tag))
+    lab.advance_to(685)
+    assert (status_of(lab).status, events(lab)) == ("running", [])
+    lab.advance_to(695)
+    assert status_of(lab).status == "overdue"
+
+
+def test_a_blackout_of_every_other_time_does_not_hide_a_hung_run(lab):
+    hang(lab, blackout=("08:03-08:04", "08:05-08:06"))
+    lab.advance_to(265)
+    assert status_of(lab).status == "running"
+    lab.advance_to(275)
+    assert status_of(lab).status == "overdue"
+
+
+def test_a_check_that_finds_nothing_to_do_is_no_problem(lab):
+    lab.put("job", MINUTELY, only_if="false", otherwise="skip", **DEADLINE)
+    end_runs(lab, 1, 2, 3, 4, 5, code=1)
+    lab.advance(40)
+    assert (status_of(lab).needs_attention, events(lab)) == (False, [])
+
+
+def test_a_child_counts_the_times_at_which_it_was_triggered(lab):
+    lab.put("parent", "@manually")
+    lab.put("job", "@manually", parent_jobs=("parent",), concurrency="forbid", **DEADLINE)
+    for expected in ("running", "overdue"):
+        lab.run("parent")
+        lab.advance(1)
+        lab.end(next(id_ for id_ in lab.running if lab.launches[id_].env["MESHCRON_JOB"] == "parent"))
+        lab.advance(100)
+        assert status_of(lab).status == expected
+    assert events(lab) == ["overdue"]
+
+
+@pytest.mark.parametrize("schedule", ["@manually", "@reboot", "@at 2027-01-15T08:00:30Z"])
+def test_a_job_without_two_times_needs_an_age(lab, schedule):
+    lab.put("job", schedule, **DEADLINE)
+    lab.advance_to(300)
+    assert not status_of(lab).overdue_wall_us
+    edit(lab, overdue_after_us=200 * SECOND_US)
+    lab.advance(3)
+    assert status_of(lab).status == "overdue"
+
+
+def test_an_age_notices_a_forgotten_pause(lab):
+    lab.put("job", MINUTELY, overdue_after_us=300 * SECOND_US)
+    end_runs(lab, 1)
+    edit(lab, paused_until=INDEFINITE_US)
+    lab.advance_to(360)
+    assert status_of(lab).status == "paused"
+    lab.advance_to(380)
+    expected = "On one, the job has not succeeded since 2027-01-15 08:01:01 UTC. The job is paused."
+    assert (status_of(lab).reason(), events(lab)) == (expected, ["overdue"])
+
+
+def test_an_age_tolerates_missed_runs_and_reports_failures(lab):
+    lab.put("job", MINUTELY, overdue_after_us=600 * SECOND_US, catch_up="skip")
+    end_runs(lab, 1)
+    lab.crash(150)
+    lab.advance_to(230)
+    assert lab.records()[-1][1:] == ("skipped", "missed: nobody could run it in time")
+    assert (status_of(lab).status, events(lab), events(lab, "ping")) == ("ok", [], ["success"])
+    end_runs(lab, 4, code=1)
+    lab.advance(20)
+    assert (status_of(lab).status, events(lab)) == ("failed", ["failure"])
+
+
+def test_never_ends_an_overdue_for_good(lab):
+    hang(lab)
+    lab.advance_to(230)
+    edit(lab, overdue_after_us=INDEFINITE_US)
+    lab.advance_to(600)
+    assert (status_of(lab).status, events(lab)) == ("running", ["overdue"])
+
+
+@pytest.mark.parametrize("step", [-365 * 86_400, -3600, 365 * 86_400])
+@pytest.mark.parametrize("fields", [{}, {"overdue_after_us": 150 * SECOND_US}], ids=["default", "age"])
+def test_a_clock_step_neither_causes_nor_prevents_an_overdue(lab, step, fields):
+    hang(lab, **fields)
+    lab.advance_to(125)
+    lab.wall_shift_us += step * SECOND_US
+    lab.advance(75)
+    assert not status_of(lab).overdue_wall_us
+    lab.advance(90)
+    assert status_of(lab).status == "overdue"
+
+
+def test_a_new_leader_lets_the_catch_up_finish(lab):
+    """The only machine was off for ten of the job's times, and the catch-up takes longer than the leader's delay."""
+    lab.put("job", "0 */5 * * * *", start_deadline_us=200 * SECOND_US)
+    end_runs(lab, 5)
+    lab.crash(3020)
+    lab.advance(100)
+    lab.end_all()
+    lab.advance(30)
+    assert (status_of(lab).status, events(lab)) == ("ok", [])
+
+
+def test_an_upgrade_starts_the_count():
+    lab = with_receivers(Lab(unasked=5).start())
+    hang(lab)
+    lab.advance_to(590)
+    lab.schema = replace(lab.schema, unasked=6)
+    lab.crash()
+    assert lab.agent.state.protocol == 5
+    while lab.agent.state.protocol < 6:
+        lab.advance(1)
+    lab.advance(85)
+    assert events(lab) == []
+    lab.advance(80)
+    assert events(lab) == ["overdue"]
+
+
+@pytest.mark.parametrize("outcome", ["missed", "failed"])
+def test_pruning_does_not_change_the_status(lab, outcome, monkeypatch):
+    """A half-yearly job has a problem, and its record is deleted 30 days later."""
+    monkeypatch.setattr(pruning, "PRUNE_EVERY_US", 60 * SECOND_US)
+    lab.put("job", "0 1 8 15 1,7 *", **DEADLINE)
+    if outcome == "missed":
+        lab.crash(120)
+    else:
+        end_runs(lab, 1, code=1)
+    lab.advance(5)
+    before = status_of(lab)
+    lab.crash(31 * 86_400)
+    lab.advance(65)
+    assert lab.executions() == []
+    assert (status_of(lab), before.status) == (before, outcome)
+
+
+@pytest.mark.parametrize("cause", ["only_if", "needs"])
+def test_a_retry_that_is_given_up_counts_as_its_failed_attempt(lab, cause):
+    lab.put("job", "@manually", retries=1, retry_delay_us=5 * SECOND_US, **DEADLINE)
+    for attempt in (1, 2):
+        edit(lab, only_if="", needs=())
+        lab.run()
+        lab.advance(1)
+        failed_us = lab.now().wall_us
+        lab.end_all(3)
+        edit(lab, **({"needs": ("nas",)} if cause == "needs" else {"only_if": "false"}))
+        lab.advance(6)
+        lab.end_all(1)
+        lab.advance(120)
+        view, status = lab.view(), status_of(lab)
+        assert (view.error_count, view.last_error_wall_us, status.status) == (attempt, failed_us, "failed")
+        assert status.reason().startswith("The last run failed on one: exit code 3; not retried: gave up waiting for ")
+        acknowledge(lab)
+        assert status_of(lab).status == "acknowledged"
+    notices = [one for _, message in lab.notified for one in message.notices]
+    assert {(one.event, one.exit_code, one.output_tail) for one in notices} == {("failure", 3, "said so")}
+    assert lab.agent.state.health.attempts == {}
+
+
+def test_a_child_is_still_failing_after_its_parent_has_failed(lab):
+    lab.put("parent", "@manually")
+    lab.put("job", "@manually", parent_jobs=("parent",))
+    for codes in ((0, 1), (1,)):
+        lab.run("parent")
+        for code in codes:
+            lab.advance(1)
+            lab.end_all(code)
+    assert lab.records()[-1][1:] == ("skipped", "parent failed: parent")
+    assert (status_of(lab).status, lab.view().last_status) == ("failed", "failed")
+
+
+def test_a_deleted_job_leaves_no_record(lab):
+    hang(lab)
+    lab.advance_to(230)
+    lab.ask(commands.DeleteJob("job"))
+    lab.end_all()
+    assert [key for key in lab.disk.load().meta if key.startswith("health ")] == []
