@@ -56,5 +56,6 @@ def test_an_interrupted_job_of_anacron_is_repeated(machines, interruption):
     else:
         laptop.power_off()
     laptop.boot()
-    wait_for(lambda: '"success"' in laptop.attempt("meshcron history tidy --json").stdout, "the second attempt", 120)
+    wait_for(lambda: not laptop.attempt("meshcron history tidy").returncode, "the agent", 60)
+    wait_for(lambda: "success" in statuses(laptop, "tidy"), "the second attempt", 120)
     assert len(statuses(laptop, "tidy")) == 2
