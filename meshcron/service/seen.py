@@ -47,7 +47,7 @@ class FailedJob(Protocol):
 
 def seen_of(attrs: FailedJob) -> Acknowledgment | None:
     """The mark for the last failure of a job; None if there is no mark, or the job has succeeded since."""
-    found = _mark(attrs.job)
+    found = mark_of(attrs.job)
     if found is None:
         return None
     has_succeeded = attrs.last_success_wall_us > max(found.failed_us, found.succeeded_us)
@@ -56,19 +56,20 @@ def seen_of(attrs: FailedJob) -> Acknowledgment | None:
 
 def seen_missed(job: Job, due_us: int) -> Acknowledgment | None:
     """The mark for the missed run with this scheduled time, or None."""
-    found = _mark(job)
+    found = mark_of(job)
     return found if found and found.missed_us == due_us else None
 
 
 def covers(attrs: FailedJob, problem: Problem | Overdue) -> bool:
     """Whether a user has acknowledged a problem of a job. A later problem needs its own acknowledgment."""
     if problem.index or isinstance(problem, Overdue):
-        found = _mark(attrs.job)
+        found = mark_of(attrs.job)
         return found is not None and problem.index <= found.index
     return (seen_of(attrs) if problem.kind == "failure" else seen_missed(attrs.job, problem.due_wall_us)) is not None
 
 
-def _mark(job: Job) -> Acknowledgment | None:
+def mark_of(job: Job) -> Acknowledgment | None:
+    """The last acknowledgment of a job, whether or not it covers a current problem."""
     text = (job.metadata or {}).get(SEEN)
     try:
         return None if text is None else msgspec.json.decode(text, type=Acknowledgment)

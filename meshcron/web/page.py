@@ -7,6 +7,7 @@ and `post` ends with `go`, so that a reload repeats nothing.
 from __future__ import annotations
 
 import hmac
+from collections import Counter
 from collections.abc import Awaitable, Mapping, Sequence
 from http import HTTPStatus
 from types import MappingProxyType
@@ -20,6 +21,7 @@ from meshcron.errors import Forbidden, InvalidRequest, Unauthenticated
 from meshcron.service.cluster_views import ALIVE, FAILED, AgentView, MemberView
 from meshcron.service.forwarder import ForwardedResponse
 from meshcron.service.job_cache import JobCache
+from meshcron.web import job_status
 from meshcron.web.static_files import static_url
 from meshcron.web.widgets import links, pictures, states, text
 from meshcron.web.widgets.markup import Markup, tag, templates
@@ -84,19 +86,28 @@ class Alert(NamedTuple):
     url: str
 
 
-def _alerts(agent: AgentView, members: Sequence[MemberView], failing: int, missing: int) -> list[Alert]:
-    """What is wrong. Otherwise only the number of machines, because finding jobs that cannot run is too slow here."""
+def _alerts(agent: AgentView, members: Sequence[MemberView], attention: Counter[str]) -> list[Alert]:
+    """What is wrong. Otherwise only the number of machines, because finding jobs that cannot run is too slow here.
+
+    `attention` counts the jobs that need attention by their status.
+    """
     machines_url = links.page_url("machines")
-    offline = sum(member.status == FAILED for member in members)
+    asleep = sum(member.is_asleep for member in members)
+    offline = sum(member.status == FAILED for member in members) - asleep
+    jobs = (
+        (count, Alert("failed", f"{count:,} {job_status.counted(word)}", links.page_url("jobs", status=word)))
+        for word, count in attention.items()
+    )
     possible = (
         (not agent.leader, Alert("failed", "No leader", machines_url)),
-        (failing, Alert("failed", f"{failing:,} failing", links.page_url("jobs", status="failed"))),
-        (missing, Alert("missed", f"{missing:,} missed", links.page_url("jobs", status="missed"))),
+        *jobs,
         (offline, Alert("offline", f"{text.plural(offline, 'machine')} offline", machines_url)),
         (agent.paused, Alert("waiting", "Schedules paused", links.HOME)),
     )
-    online = text.plural(sum(member.status == ALIVE for member in members), "machine")
-    return [alert for applies, alert in possible if applies] or [Alert("ok", f"{online} online", machines_url)]
+    online = f"{text.plural(sum(member.status == ALIVE for member in members), 'machine')} online"
+    return [alert for applies, alert in possible if applies] or [
+        Alert("ok", f"{online}, {asleep} asleep" if asleep else online, machines_url)
+    ]
 
 
 class Form(dict[str, str]):
@@ -211,7 +222,7 @@ class Page(Handler):
     def _frame(self, title: str) -> dict[str, object]:
         """The template variables of the common frame."""
         signed_in = self.may("local")  # the error page for a job token must not describe the cluster
-        failing, missing = (len(self.job_cache.failing()), len(self.job_cache.missing())) if signed_in else (0, 0)
+        attention = Counter[str](one.status for _, one in (self.job_cache.needing_attention() if signed_in else ()))
         agent, members = (
             self.context.service.cluster.agent_view(),
             self.context.service.cluster.member_views() if signed_in else (),
@@ -220,16 +231,17 @@ class Page(Handler):
             "title": title,
             "here": self.HERE,
             "menu": [entry for entry in MENU if self.may(entry.need)],
-            "need_count": failing + missing,
+            "need_count": attention.total(),
             "agent": agent if signed_in else None,
             "has_cookie": signed_in and bool(self.get_cookie(self.context.authenticator.tickets.cookie)),
             "others": self._others(members),
             "outdated": self._outdated() if signed_in else [],
+            "asleep": {one.name for one in members if one.is_asleep},
             "has_standalone": bool(self.context.service.catalog.holders.by_job),
             "request": self.request,
             "page_state": (self.made_of or self._state()) if signed_in else "",
             "has_events": signed_in and not self.auth_result.via,  # a worker has no event stream
-            "alerts": _alerts(agent, members, failing, missing),
+            "alerts": _alerts(agent, members, attention),
             # Without a leader nobody can write, so the buttons that write are hidden.
             "may": {role: self.may(role) and (bool(agent.leader) or role in READING) for role in RANKS},
             "form_key": tag("input", type="hidden", name=FORM_KEY, value=self._form_key()),
@@ -278,7 +290,7 @@ def part(template: str, times: text.Times, **values: object) -> Markup:
 
 def _tools(times: text.Times) -> dict[str, object]:
     """The helpers that are available in every template."""
-    return {"t": times, "links": links, "pictures": pictures, "states": states, "text": text}
+    return {"t": times, "job_status": job_status, "links": links, "pictures": pictures, "states": states, "text": text}
 
 
 class NoSuchPage(Page):

@@ -11,11 +11,12 @@ from typing import NamedTuple
 from meshcron.domain.constants import DAY_US, HOUR_US
 from meshcron.domain.results import FAILURES
 from meshcron.pacing import paced
+from meshcron.service.health.status import JobStatus
 from meshcron.service.job_cache import JobCache
 from meshcron.service.reads.day import day_of, last_end_us
 from meshcron.service.sources import JobAttributes
 from meshcron.service.timeline import Window
-from meshcron.web.job_status import RANKS, JobStatus, in_slices
+from meshcron.web.job_status import RANKS, in_slices
 from meshcron.web.page import part
 from meshcron.web.widgets import day
 from meshcron.web.widgets.markup import Markup
@@ -132,7 +133,7 @@ class Timeline:
         at = 0
         async for some in in_slices(jobs):
             for one in some:
-                rank = RANKS[self._statuses[one.uid].group]
+                rank = RANKS[self._statuses[one.uid].status]
                 section = rank if rank < OK_RANK else OK_RANK + (distances[at] > past_us)
                 runs = one.success_count + one.error_count
                 ranked.append((section, one.job.name not in recovered, runs.bit_length() or NO_RUNS, at))
@@ -157,7 +158,7 @@ class Timeline:
         own = {run.run_id for run in found.runs if run.run_id in self._stalled}
         length_us = window.to_us - window.from_us
         status = self._statuses[attributes.uid]
-        version = length_us, times.now_us * STEPS // length_us, found, own, status.unreported_us
+        version = length_us, times.now_us * STEPS // length_us, found, own, status.unreported_wall_us
         picture = cache.get(name, version) or cache.put(
             name,
             version,
@@ -169,7 +170,7 @@ class Timeline:
                 kept_from_us=found.kept_from_us,
                 window=window,
                 stalled=own,
-                unreported_us=status.unreported_us,
+                unreported_us=status.unreported_wall_us,
             ),
         )
         failed = sum(run.status in FAILURES for run in found.runs)

@@ -26,6 +26,7 @@ from meshcron.core.due_ticks import next_tick
 from meshcron.core.schedule import schedule as grammar
 from meshcron.core.schedule.job_schedule import job_schedule
 from meshcron.domain.constants import DAY_US, HOUR_US, SECOND_US
+from meshcron.domain.health import Obstacle, Overdue
 from meshcron.domain.model import (
     AWAITS_AGENT,
     Condition,
@@ -38,14 +39,19 @@ from meshcron.domain.model import (
     lowest_count,
     without_counts,
 )
-from meshcron.domain.notices import Delivery, Receiver
+from meshcron.domain.notices import SOMETIMES_OFFLINE, Delivery, Receiver
+from meshcron.domain.reasons import OVERLAP
 from meshcron.formats.audit import Note, Record
 from meshcron.service.cluster_views import AgentView, MemberView
+from meshcron.service.health.from_history import health_from_history
+from meshcron.service.last_run import LastRuns
 from meshcron.service.seen import Acknowledgment, with_seen
 from meshcron.service.sources import Explained
 from meshcron.web.routes import ROUTES
 from tests.browser.demo_jobs import (
     ACKNOWLEDGED,
+    ASLEEP,
+    ASLEEP_SINCE_US,
     LEADER,
     MACHINES,
     NOW_US,
@@ -66,11 +72,11 @@ STOPPED_US = NOW_US - 3 * DAY_US
 
 
 class DemoCluster(FakeCluster):
-    """Five machines and 40 jobs. `nas` leads, `pi` and `media` are workers, and `media` is offline."""
+    """Six machines and 40 jobs. `nas` leads, `media` is offline, and `laptop` is asleep."""
 
     def __init__(self, plans: Sequence[Plan] = PLANS) -> None:
         super().__init__()
-        self.wall_us, self.leader, self.failed = NOW_US, LEADER, {OFFLINE}
+        self.wall_us, self.leader, self.failed = NOW_US, LEADER, {OFFLINE, ASLEEP}
         names = sorted(MACHINES, key=lambda name: name != LEADER)
         self.names = {f"node-{number}": name for number, name in enumerate(names, 1)}
         self._node_ids = {name: node_id for node_id, name in self.names.items()}
@@ -88,6 +94,7 @@ class DemoCluster(FakeCluster):
         self.index += len(self.rows)
         for plan in plans:
             self._count(plan.job)
+        self._add_health()
         self._add_settings()
 
     # ---- The history ----
@@ -103,15 +110,27 @@ class DemoCluster(FakeCluster):
                 continue
             rows: list[Execution] = []
             for machine in self._machines(job, random):
+                if plan.hangs and len(due) - 1 - at <= plan.hangs:
+                    self._hang(self._execution(plan, run_id, due_us, machine, random))
+                    continue
                 fails = len(due) - 1 - at in plan.fails and plan.fails_on in {"", machine}
                 first = self._execution(plan, run_id, due_us, machine, random, fails=fails)
                 rows.append(first)
                 if fails and job.retries:
                     rows.append(self._execution(plan, run_id, due_us, machine, random, retry_of=first))
             self.rows += rows
-            if all(row.finished_wall_us for row in rows):
+            if rows and all(row.finished_wall_us for row in rows):
                 results = {row.agent: row.status for row in rows}.values()
                 self._ends[job.name].append((max(row.finished_wall_us for row in rows), {*results} == {Status.SUCCESS}))
+
+    def _hang(self, row: Execution) -> None:
+        """Adds a run that never ends, or one that is skipped because of it."""
+        row = replace(row, finished_wall_us=0, exit_code=None, output_tail="", output_bytes=0)
+        if row.uid in self.obstacles:
+            self.rows.append(replace(row, status=Status.SKIPPED, reason=OVERLAP, started_wall_us=0))
+        else:
+            self.rows.append(replace(row, status=Status.RUNNING))
+            self.obstacles[row.uid] = Obstacle(f"still running on {row.agent}", row.run_id, row.scheduled_wall_us)
 
     def _due(self, job: Job) -> list[int]:
         """When the runs of a job were due, as far as its history keeps them."""
@@ -217,6 +236,15 @@ class DemoCluster(FakeCluster):
             dependents=tuple(name for name, other in self.views.items() if job.name in other.job.parent_jobs),
         )
 
+    def _add_health(self) -> None:
+        """Derives the health records from the history, as an upgraded cluster does. A job that hangs is overdue."""
+        service = self.service()
+        for attrs in service.all_job_attributes():
+            health = health_from_history(service, LastRuns(service), attrs)
+            overdue = Overdue(NOW_US - HOUR_US // 2, self.index, True) if attrs.uid in self.obstacles else None
+            self.health.put(replace(health, overdue=overdue, success_wall_us=attrs.last_success_wall_us))
+        self.health.set_derived()
+
     def _add_settings(self) -> None:
         with ThreadPoolExecutor(1) as thread:  # Playwright runs an event loop in this thread
             reading = self.read_calendar("2030-04-19\n2030-05-01\n2030-12-24..2031-01-01")
@@ -241,11 +269,8 @@ class DemoCluster(FakeCluster):
     # ---- Where the demo is closer to a real cluster than FakeCluster ----
 
     def named(self, name: str) -> AgentInfo | None:
-        facts = super().named(name)
-        if facts is not None:
-            rows = (row for row in self.rows if row.uid == facts.uid and not row.status.final)
-            facts.open_ids = tuple(row.id for row in rows if not row.awaits_agent)
-        return facts
+        view = self.views.get(name)
+        return view and AgentInfo(view, [row for row in self.rows if row.uid == view.uid and not row.awaits_agent])
 
     @property
     def open(self) -> Mapping[str, Execution]:
@@ -260,6 +285,7 @@ class DemoCluster(FakeCluster):
 
     def member_views(self) -> Sequence[MemberView]:
         running = [row.agent for row in self.rows if row.status is Status.RUNNING]
+        since_us = {ASLEEP: ASLEEP_SINCE_US}
         views = (
             replace(
                 one,
@@ -269,7 +295,9 @@ class DemoCluster(FakeCluster):
                 facts=_facts(one.name),
                 voter=one.name in VOTERS,
                 running=running.count(one.name),
-                silent_us=self.wall_us - OFFLINE_SINCE_US if one.name in self.failed else one.silent_us,
+                silent_us=self.wall_us - since_us.get(one.name, OFFLINE_SINCE_US)
+                if one.name in self.failed
+                else one.silent_us,
             )
             for number, one in enumerate(super().member_views(), 10)
         )
@@ -290,7 +318,8 @@ class DemoCluster(FakeCluster):
 def _facts(machine: str) -> dict[str, str]:
     architecture = "aarch64" if machine == "pi" else "x86_64"
     mac = f"52:54:00:1a:2b:{len(machine):02x}@192.168.1.0/24,52:54:00:3c:4d:{len(machine):02x}@10.10.0.0/16"
-    return {"meshcron.host": machine, "meshcron.os": "linux", "meshcron.arch": architecture, "meshcron.mac": mac}
+    facts = {"meshcron.host": machine, "meshcron.os": "linux", "meshcron.arch": architecture, "meshcron.mac": mac}
+    return facts | ({SOMETIMES_OFFLINE: "true"} if machine == ASLEEP else {})
 
 
 @contextmanager

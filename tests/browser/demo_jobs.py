@@ -14,6 +14,7 @@ ZONE = "Europe/Berlin"
 NOW_US = api_fake.NOW_US + 16 * DAY_US + 8 * HOUR_US + 41 * MINUTE_US + 20 * SECOND_US
 
 MACHINES = {
+    "laptop": {"role": "desktop"},
     "media": {"role": "media", "docker": "yes"},
     "nas": {"role": "storage"},
     "pi": {"role": "dns"},
@@ -26,6 +27,8 @@ LEADER = "nas"
 VOTERS = ("nas", "pve1", "pve2")
 OFFLINE = "media"
 OFFLINE_SINCE_US = NOW_US - 4 * MINUTE_US
+ASLEEP = "laptop"
+ASLEEP_SINCE_US = NOW_US - 90 * MINUTE_US
 
 
 @dataclass(frozen=True)
@@ -43,6 +46,8 @@ class Plan:
     """Of the failures; None = they time out."""
     fails_on: str = ""
     """The only machine on which they fail."""
+    hangs: int = 0
+    """The run that never ends, counted back like `fails`; 0 = none. The later runs are skipped."""
 
 
 def job(name: str, schedule: str, on: str, command: str, source: str = "", **fields: Any) -> Job:
@@ -123,7 +128,12 @@ PLANS = (
     Plan(job("nextcloud-cron", "*/5 * * * *", "pve2", "php -f cron.php", "apps", run_as_user="www-data"), 3),
     Plan(job("ups-check", "@every 1m", STORAGE, "upsc ups battery.charge", "system"), 0.02, "100"),
     Plan(job("home-assistant-ping", "*/10 * * * *", ONE_VM, "", "apps", **HTTP), 0.08, "200 OK"),
-    Plan(job("mail-fetch", "*/20 * * * *", "pve1", "mbsync -a", "apps"), 7, "3 new messages"),
+    Plan(
+        job("mail-fetch", "*/20 * * * *", "pve1", "mbsync -a", "apps", concurrency="forbid"),
+        7,
+        "3 new messages",
+        hangs=5,
+    ),
     Plan(job("rss-refresh", "*/30 6-23 * * *", "pve1", "miniflux -refresh-feeds", "apps"), 24, "112 feeds"),
     # Hourly
     Plan(job("zfs-snapshot", "0 * * * *", STORAGE, "sanoid --cron", "system"), 4, "24 snapshots kept"),
@@ -143,7 +153,7 @@ PLANS = (
     Plan(job("logrotate", "0 0 * * *", "", "logrotate /etc/logrotate.conf", "system", timezone=""), 0.9),
     Plan(job("pihole-gravity", "20 3 * * *", "role=dns", "pihole -g"), 62, "184,220 domains"),
     Plan(job("energy-report", "0 18 * * mon-fri", ONE_VM, "/opt/bin/energy --mail", skip=("holidays",)), 12),
-    Plan(job("podcast-download", "30 16 * * *", "pve1", "podget -s", "apps", owner="family"), 190, "4 episodes"),
+    Plan(job("podcast-download", "30 16 * * *", ASLEEP, "podget -s", "apps", owner="family"), 190, "4 episodes"),
     Plan(job("docker-prune", "0 5 * * sun", "docker=yes", "docker system prune -af", "system"), 33, "Freed 6.1GB"),
     Plan(job("fstrim", "0 1 * * mon", VM, "fstrim -av", "system"), 21, "/: 38.2 GiB trimmed"),
     Plan(job("restic-check", "0 13 * * sat", STORAGE, "restic check", "backup", **RESTIC), 2400, "no errors"),

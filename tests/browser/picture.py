@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from tests.browser.conftest import launched
 from tests.browser.demo import DemoCluster, served, signed_in
-from tests.browser.demo_jobs import PLANS
+from tests.browser.demo_jobs import ASLEEP, PLANS
 from tests.browser.screenshots import use_demo_zone
 from tests.integration.agent.real_agent import ROOT
 
 WINDOW = {"width": 1280, "height": 800}
 
-OMITTED = ("immich-face-detection", "jellyfin-scan", "transcode")
-"""The picture shows an ordinary morning, without the offline machine and the job that cannot run."""
+OMITTED = ("immich-face-detection", "jellyfin-scan", "mail-fetch", "transcode")
+"""The picture shows an ordinary morning, without the offline machine and the jobs that hang or cannot run."""
 
 
 def main() -> None:
     use_demo_zone()
     cluster = DemoCluster([plan for plan in PLANS if plan.job.name not in OMITTED])
-    cluster.failed = ()
+    cluster.failed = {ASLEEP}
     with (
         served(cluster) as url,
         launched() as browser,

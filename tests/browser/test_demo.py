@@ -35,7 +35,7 @@ def names(page: Page) -> list[str]:
 def test_from_the_counts_to_the_timeline(chromium: Browser, url: str) -> None:
     with signed_in(chromium, url, viewport=PHONE) as page:
         expect(page.locator(".tiles a")).to_have_text(
-            ["2 failing", "1 missed", "3 waiting", "27 OK", "1 acknowledged", "4 of 5 machines online"]
+            ["2 failing", "1 overdue", "1 missed", "3 waiting", "26 OK", "1 acknowledged", "4 of 6 online, 1 asleep"]
         )
         expect(page.locator("#timeline [aria-current]")).to_have_text("24 hours")
         expect(page.locator("#timeline li")).to_have_count(15)
@@ -48,7 +48,7 @@ def test_from_the_counts_to_the_timeline(chromium: Browser, url: str) -> None:
         assert short_run.bounding_box()["width"] >= 2
         page.get_by_role("link", name="3 waiting").click()
         expect(page.locator("tbody .name a")).to_have_text(["jellyfin-scan", "smart-long-test", "transcode"])
-        expect(page.locator(".alerts a")).to_have_text(["2 failing", "1 missed", "1 machine offline"])
+        expect(page.locator(".alerts a")).to_have_text(["2 failing", "1 overdue", "1 missed", "1 machine offline"])
 
 
 def test_sort_group_and_select(chromium: Browser, url: str, cluster: DemoCluster) -> None:

@@ -368,6 +368,15 @@ class Home:
         assert counted == min(2, len(items)), headline
         return {re.search(r'href="/ui/jobs/([\w.-]+)"', item)[1] for item in items}
 
+    def overview(self):
+        """The headline of the Overview, and its elements in the colour of a warning or a problem, apart from charts."""
+        page = self._get("/ui").partition('data-part="day"')[0]
+        headline = re.search(r"<h1[^>]*>(.*?)</h1>", page, re.DOTALL)[1]
+        return headline, re.findall(r'<[^>]* class="[^"]*\b(?:act|warn|warning)\b.*', page)
+
+    def machines_headline(self):
+        return re.search(r"<h1[^>]*>(.*?) <span>", self._get("/ui/machines"), re.DOTALL)[1]
+
     def notices(self):
         """The notices that the receiver got. A message may arrive twice with the same ID."""
         messages = {one["id"]: one for one in self._network.webhook.received()}

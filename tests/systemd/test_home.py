@@ -23,6 +23,9 @@ IDLE_AFTER_S = 5
 
 DOWN_AFTER_S = 20
 
+GREEN_S = 12
+"""Longer than the interval of `etc-backup`, so that one of its runs waits for the sleeping machines."""
+
 JOURNEY_S = 180
 """How long the laptop is cut off."""
 
@@ -80,6 +83,18 @@ def evening(home):
     home.wait_for_next_runs("snapshot", now_us())
     assert home.needs_attention() == set()
     home.leave("laptop")
+    green_while_asleep(home)
+
+
+def green_while_asleep(home):
+    """The NAS and the laptop sleep. Runs wait for both, and the laptop reports no snapshot, but that is no warning."""
+    wait_until(lambda: home.members(statusText="alive") == {"server", "pi"}, "the laptop is offline")
+    home.wait_for_next_runs("dump", now_us())
+    for _ in range(GREEN_S):
+        assert home.overview() == ("Nothing needs attention.", [])
+        time.sleep(1)
+    assert home.machines_headline() == "Healthy: 2 of 4 machines online, 2 asleep."
+    assert home.api("/v1/jobs/etc-backup")["health"]["note"] == "waiting for laptop and nas to wake up"
 
 
 def rolling_update(home):

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from itertools import groupby
-from typing import Literal, get_args
+from typing import Literal, NamedTuple, get_args
 
 from msgspec import Struct
 
@@ -43,6 +43,8 @@ WORDS: tuple[Word, ...] = get_args(Word)
 NAMES_MAX = 3
 """More machines than this are counted in a sentence, and not named."""
 
+NO_MATCH = "no machine matches the job's tags"
+
 Sentence = tuple[str | int, ...]
 """Text and wall times, which each surface shows in its own zone."""
 
@@ -74,6 +76,10 @@ class JobStatus(Struct, frozen=True):
     """Its failed and missed runs that no later run has replaced, including acknowledged ones; newest first."""
     overdue_wall_us: int = 0
     """Since when it has been overdue, whatever its status; 0 = it is not."""
+    unreported_wall_us: int = 0
+    """The oldest scheduled time that a machine of a standalone job has not reported; 0 = none."""
+    blocking_run_id: str = ""
+    """The run that is in the way of an overdue job, if that is known."""
 
     @property
     def is_warning(self) -> bool:
@@ -94,6 +100,14 @@ class _Hold(Struct, frozen=True):
     status: Word | None
     note: str
     since_wall_us: int = 0
+
+
+class _Verdict(NamedTuple):
+    """A status and its reason, with the run that is in the way of an overdue job."""
+
+    status: Word
+    why: Sentence
+    run_id: str = ""
 
 
 class Statuses:
@@ -132,7 +146,8 @@ class Statuses:
         if failures := [one.status for one in problems if one.status in FAILURES]:
             result = worst(failures)
         trouble = None if job.disabled else self._trouble(attrs, records, problems, is_acknowledged=False)
-        status, why = trouble or self._without_trouble(attrs, records, problems, result, hold, is_running=is_running)
+        known = trouble or (None if job.disabled else self._trouble(attrs, records, problems, is_acknowledged=True))
+        status, why = trouble[:2] if trouble else self._without_trouble(job, known, result, hold, is_running=is_running)
         if asleep and status in ("ok", "new", "skipped", "killed"):
             why = *why, f" {_sentence(hold.note if hold else sleep_words(asleep))}"
         return JobStatus(
@@ -145,6 +160,10 @@ class Statuses:
             asleep=asleep,
             problems=tuple(problems),
             overdue_wall_us=min((one.overdue.since_wall_us for one in records if one.overdue), default=0),
+            unreported_wall_us=min(
+                (one.since_wall_us for one in self._notes_of(attrs.uid) if one.kind == "no_report"), default=0
+            ),
+            blocking_run_id=known.run_id if known else "",
         )
 
     def _records(self, attrs: JobAttributes) -> Sequence[Health]:
@@ -159,7 +178,7 @@ class Statuses:
 
     def _trouble(
         self, attrs: JobAttributes, records: Sequence[Health], problems: Sequence[Problem], *, is_acknowledged: bool
-    ) -> tuple[Word, Sentence] | None:
+    ) -> _Verdict | None:
         """The status and its reason, if the job has problems. With `is_acknowledged`, acknowledged ones count too."""
         whole = any(problems_of(attrs.job, one) for one in records if not one.node_id)
         overdue = [
@@ -174,34 +193,30 @@ class Statuses:
         newest = max((one.overdue.index for one in overdue if one.overdue), default=-1)
         if failed and max(one.index for one in failed) > newest:
             alike = [one for one in failed if one.status == failed[0].status]
-            return "failed", _problem_words(f"The last run {_FAILED[failed[0].status]}", alike)
+            return _Verdict("failed", _problem_words(f"The last run {_FAILED[failed[0].status]}", alike))
         if overdue:
             first = min(overdue, key=lambda one: (one.success_wall_us, one.machine))
             subject = f"On {names(one.machine for one in overdue)}, the job" if first.machine else "The job"
             obstacle = self._catalog.obstacle(attrs.uid, first.node_id, self._now_us)
-            return "overdue", overdue_words(subject, first.success_wall_us, obstacle)
+            return _Verdict("overdue", overdue_words(subject, first.success_wall_us, obstacle), obstacle.run_id)
         if missed := [one for one in found if one.status != UNREPORTED]:
-            return "missed", ("The run of ", missed[0].due_wall_us, *_problem_words(" did not start", missed))
+            return _Verdict("missed", ("The run of ", missed[0].due_wall_us, *_problem_words(" did not start", missed)))
         if found:
             machines, since_us = names(one.machine for one in found), min(one.due_wall_us for one in found)
-            return "no_report", (f"No report from {machines} since ", since_us, ". The job may have run there.")
+            return _Verdict(
+                "no_report", (f"No report from {machines} since ", since_us, ". The job may have run there.")
+            )
         return None
 
     def _without_trouble(
-        self,
-        attrs: JobAttributes,
-        records: Sequence[Health],
-        problems: Sequence[Problem],
-        result: str,
-        hold: _Hold | None,
-        *,
-        is_running: bool,
+        self, job: Job, known: _Verdict | None, result: str, hold: _Hold | None, *, is_running: bool
     ) -> tuple[Word, Sentence]:
-        """The status of a job that needs no attention."""
-        job, pause = attrs.job, of_job(attrs.job)
-        known = None if job.disabled else self._trouble(attrs, records, problems, is_acknowledged=True)
-        acknowledged: tuple[Word, Sentence] | None = known and ("acknowledged", (*known[1], " This was acknowledged."))
-        if acknowledged and any(one.overdue for one in records):  # a run that hangs must not look normal
+        """The status of a job that needs no attention. `known` describes its acknowledged problems."""
+        pause = of_job(job)
+        acknowledged: tuple[Word, Sentence] | None = (
+            ("acknowledged", (*known.why, " This was acknowledged.")) if known else None
+        )
+        if acknowledged and known and known.status == "overdue":  # a run that hangs must not look normal
             return acknowledged
         if is_running and not (hold and hold.status == "no_report"):
             return "running", ("The job is running.",)
@@ -235,13 +250,16 @@ class Statuses:
             found += (*self._of_waiting(attrs), *self._of_machines(attrs))
         return min(found, key=lambda one: WORDS.index(one.status) if one.status else len(WORDS), default=None)
 
+    def _notes_of(self, uid: int) -> Sequence[Note]:
+        return self._notes(uid) if uid in self._catalog.holders.by_job else ()
+
     def _of_notes(self, uid: int) -> Iterable[_Hold]:
-        notes = self._notes(uid) if uid in self._catalog.holders.by_job else ()
+        notes = self._notes_of(uid)
         for kind, group in groupby(
             notes, lambda one: (one.kind, one.kind == "no_report" and one.machine in self._asleep)
         ):
             first, *more = group
-            status = None if kind[1] else _NOTED.get(first.kind)
+            status = None if kind[1] else NOTED.get(first.kind)
             text = sleep_words([one.machine for one in (first, *more)]) if kind[1] else first.text
             others = f" (and {len(more)} more)" if more and not kind[1] else ""
             yield _Hold(status, text + others, min(one.since_wall_us for one in (first, *more)))
@@ -267,7 +285,7 @@ class Statuses:
             yield self._wait_for(machines)
         reasons = self._catalog.wait_reasons(attrs.uid) if attrs.job.lock or attrs.job.has_conditions else {}
         for reason in reasons.values():
-            awaited = reason.removeprefix(f"{WAITING}for ").split(", ")
+            awaited = awaited_machines(reason)
             if self._asleep.issuperset(awaited):
                 yield self._wait_for(awaited)
             else:
@@ -279,7 +297,7 @@ class Statuses:
             return
         has_online, offline = self._machines(attrs.job)
         if not has_online and not offline:
-            yield _Hold("unrunnable", "no machine matches the job's tags")
+            yield _Hold("unrunnable", NO_MATCH)
         elif not has_online and self._asleep.isdisjoint(offline):
             yield self._wait_for(offline)
 
@@ -305,7 +323,7 @@ class Statuses:
         return tuple(sorted(self._asleep.intersection((*own, *job.needs))))
 
 
-_NOTED: Mapping[str, Word] = {"no_report": "no_report", "waiting": "waiting", "paused": "paused"}
+NOTED: Mapping[str, Word] = {"no_report": "no_report", "waiting": "waiting", "paused": "paused"}
 """The status of a standalone job whose last result does not describe one of its machines."""
 
 
@@ -334,6 +352,11 @@ def _sentence(note: str) -> str:
     return f"{note[:1].upper() if note.startswith((WAITING, 'no ', 'paused ')) else note[:1]}{note[1:]}."
 
 
+def awaited_machines(reason: str) -> list[str]:
+    """The machines in a reason such as `waiting for nas, pi`. Other reasons give no name of a machine."""
+    return reason.removeprefix(f"{WAITING}for ").split(", ")
+
+
 def names(machines: Iterable[str]) -> str:
     """Machines in a sentence: `nas`, `laptop and nas`, `a, b and c`, `12 machines`."""
     found = sorted(set(machines))
@@ -342,6 +365,6 @@ def names(machines: Iterable[str]) -> str:
     return " and ".join(filter(None, (", ".join(found[:-1]), *found[-1:])))
 
 
-def sleep_words(machines: Sequence[str]) -> str:
+def sleep_words(machines: Collection[str]) -> str:
     """`nas is asleep`, or `laptop and nas are asleep`."""
     return f"{names(machines)} {'is' if len(machines) == 1 else 'are'} asleep"

@@ -29,7 +29,7 @@ def jobs_of_day(job_cache: JobCache, window: Window) -> tuple[list[JobAttributes
     The others are sorted by their last end, newest first. Jobs that ended in the same quarter hour are sorted by name,
     so that the rows of an open page stay in place.
     """
-    needing_attention = [*job_cache.failing(), *job_cache.missing()]
+    needing_attention = [attrs for attrs, _ in job_cache.needing_attention()]
     names = {attrs.job.name for attrs in needing_attention}
     first, others = [*needing_attention], list[JobAttributes]()
     for attrs in job_cache.jobs():

@@ -15,18 +15,20 @@ from meshcron.service.actions.jobs import acknowledge, delete_job, rename_job, s
 from meshcron.service.actions.monitors import replace_ping_url
 from meshcron.service.actions.pauses import pause_job
 from meshcron.service.actions.runs import allowed_machines, run_job
+from meshcron.service.health.status import awaited_machines
 from meshcron.service.job_metadata import is_managed
-from meshcron.service.reads.absences import absences
 from meshcron.service.reads.chains import chain_of
+from meshcron.service.reads.day import last_end_us
 from meshcron.service.schema import fields, forms
-from meshcron.service.seen import seen_missed, seen_of
+from meshcron.service.seen import mark_of
 from meshcron.service.sources import JobAttributes
 from meshcron.service.standalone import MachineNotes
 from meshcron.service.timeline import usual_us
-from meshcron.web.job_status import Statuses
+from meshcron.web import job_status
 from meshcron.web.page import Page, unknown_action
 from meshcron.web.pages.run import machines_to_retry
-from meshcron.web.widgets import chain, charts, job_summary, links, states, where
+from meshcron.web.problems import problems_of
+from meshcron.web.widgets import chain, charts, job_summary, links, where
 from meshcron.web.widgets.form_fields import FormFields
 from meshcron.web.widgets.job_fields import variables
 from meshcron.web.widgets.markup import Markup, join, tag
@@ -48,10 +50,9 @@ class JobPage(Page):
         attributes = self._attributes(name)
         job, view = attributes.job, service.job(attributes.job.name)
         runs = job_cache.runs(attributes, times.now_us)
-        last = next((run for run in runs if run.finished_us or run.status in FAILURES), None)
-        if job_cache.last_runs.failing_machines(attributes):  # a later success may be that of another machine
-            last = job_cache.last_failed(attributes, times.now_us)
-        paused, usual, missed = of_job(job), usual_us(runs), job_cache.missed_runs.of(attributes)
+        paused, usual, status = of_job(job), usual_us(runs), job_cache.statuses(times.now_us).of(attributes)
+        problems = await problems_of(service, attributes, status, times.now_us)
+        failed = problems.failure and problems.failure.run
         self.show_page(
             "job.html",
             job.name,
@@ -60,8 +61,10 @@ class JobPage(Page):
             runs=runs,
             shown=RUNS_SHOWN,
             offline_ids=service.offline(),
-            last=last,
-            can_retry=last and machines_to_retry(last) and not service.run_goes_on(last.run_id),
+            status=status,
+            problems=problems,
+            has_run=bool(attributes.success_count or attributes.error_count or status.problems),
+            can_retry=failed and machines_to_retry(failed) and not service.run_goes_on(failed.run_id),
             usual=usual,
             chart=charts.durations([run for run in runs if not run.until_us], usual, job.timeout_us, times),
             chain=await self._graph(view, times),
@@ -72,10 +75,8 @@ class JobPage(Page):
             machines=allowed_machines(service, self.caller, job),
             notes=MachineNotes(service).of(view.uid),
             notes_shown=NOTES_SHOWN,
-            seen=seen_of(attributes),
-            missed=missed,
-            absent=await absences(service, job, missed.reason, missed.agents, missed.due_us) if missed else [],
-            seen_missed=missed and seen_missed(job, missed.due_us),
+            seen=mark_of(job),
+            awaited_machines=awaited_machines,
             where=where,
             job_summary=job_summary,
             reworded=reworded,
@@ -152,11 +153,13 @@ class JobPage(Page):
         if len(found.jobs) == 1:
             return Markup()
         jobs, nodes = [self._attributes(name) for name in found.jobs], {}
-        statuses = await Statuses(self.job_cache, times.now_us).of_all(jobs)
+        statuses = await job_status.of_all(self.job_cache.statuses(times.now_us), jobs)
         for one in jobs:
-            state, ended_us = statuses[one.uid].state, max(one.last_success_wall_us, one.last_error_wall_us)
-            when = tag("small", times.when(ended_us)) if ended_us and (state == "success" or state in FAILURES) else ""
-            result = join(states.status(state, resolved=not statuses[one.uid].needs_attention), " ", when)
+            status, ended_us = statuses[one.uid], last_end_us(one)
+            is_result = job_status.state(status) in {"ok", *FAILURES}
+            result = join(
+                job_status.label(status), " ", tag("small", times.when(ended_us)) if ended_us and is_result else ""
+            )
             nodes[one.job.name] = chain.Node(result, links.job_url(one.job.name))
         return chain.graph(found, nodes)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from types import MappingProxyType
 from typing import Any, ClassVar, NamedTuple
 
@@ -15,12 +15,14 @@ from meshcron.pacing import paced
 from meshcron.service.actions.jobs import delete_job, set_disabled
 from meshcron.service.actions.pauses import pause_job
 from meshcron.service.actions.runs import run_job
+from meshcron.service.cluster_views import MemberView
+from meshcron.service.health.status import JobStatus
 from meshcron.service.job_cache import JOBS_MAX
 from meshcron.service.job_metadata import source_of
 from meshcron.service.reads.day import last_end_us
 from meshcron.service.sources import JobAttributes
 from meshcron.service.timeline import RunSummary, usual_us
-from meshcron.web.job_status import GROUPS, RANKS, JobStatus, Statuses, count_groups
+from meshcron.web.job_status import ALIASES, GROUPS, RANKS, count_groups, is_in, of_all
 from meshcron.web.page import Page, unknown_action
 from meshcron.web.widgets import charts, links, where
 from meshcron.web.widgets.markup import Markup
@@ -30,7 +32,7 @@ PAGE_JOBS = 100
 
 PARAMETERS = ("status", "tag", "q", "sort", "group")
 
-ALWAYS_OFFERED = ("failed", "late", "running", "ok")
+ALWAYS_OFFERED = ("failed", "waiting", "running", "ok")
 """The other status filters appear only if they have jobs."""
 
 SLOW_SORTS = frozenset({"schedule", "duration"})
@@ -105,16 +107,17 @@ class JobsPage(Page):
     async def get(self) -> None:
         """Shows one page of the list."""
         asked, begin = {name: self.query.text(name) or "" for name in PARAMETERS}, self.query.whole("from") or 0
+        asked["status"] = ALIASES.get(asked["status"], asked["status"])
         jobs, now_us = self.job_cache.jobs(), self.context.wall_clock_us()
-        statuses, tags, matching = Statuses(self.job_cache, now_us), set[str](), list[JobAttributes]()
+        tags, matching = set[str](), list[JobAttributes]()
         async for one in paced(jobs):
             own = {f"{key}={value}" for key, value in without_counts(one.job.tags).items()}
             tags |= own
             if asked["tag"] in {"", *own} and self._matches(one.job, asked["q"], in_words=len(jobs) <= JOBS_MAX):
                 matching.append(one)
-        by_uid = await statuses.of_all(matching)
-        counts = count_groups(by_uid.values())
-        chosen = [one for one in matching if not asked["status"] or by_uid[one.uid].is_in(asked["status"])]
+        by_uid = await of_all(self.job_cache.statuses(now_us), matching)
+        counts, offline = count_groups(by_uid.values()), self.context.service.offline()
+        chosen = [one for one in matching if not asked["status"] or is_in(by_uid[one.uid], asked["status"])]
         sorts = {column.sort for column in COLUMNS} - {"", *(SLOW_SORTS if len(chosen) > JOBS_MAX else ())}
         sort = asked["sort"] if asked["sort"].removeprefix("-") in sorts else "status"
         grouping = GROUPINGS.get(asked["group"], GROUPINGS[""])
@@ -122,7 +125,7 @@ class JobsPage(Page):
         chosen = await self._sorted(chosen, sort, by_uid, now_us)
         chosen.sort(key=lambda one: (not headings[one.uid], headings[one.uid]))
         rows = [
-            self._row(one, by_uid[one.uid], headings[one.uid], statuses.stalled_runs, now_us)
+            self._row(one, by_uid[one.uid], headings[one.uid], offline, now_us)
             async for one in paced(chosen[begin : begin + PAGE_JOBS])
         ]
         self.show_page(
@@ -200,7 +203,7 @@ class JobsPage(Page):
         """Jobs without a value come last in both directions. Jobs with equal values stay sorted by name."""
         keys: dict[str, Callable[[JobAttributes], Any]] = {
             "name": lambda one: one.job.name,
-            "status": lambda one: 1 + RANKS[statuses[one.uid].group],
+            "status": lambda one: 1 + RANKS[statuses[one.uid].status],
             "schedule": lambda one: self._schedule(one.job),
             "machines": lambda one: where.wanted(one.job),
             "duration": lambda one: usual_us(self._runs(one, now_us)),
@@ -214,7 +217,7 @@ class JobsPage(Page):
         return known + [one for one in jobs if not values[one.uid]]
 
     def _row(
-        self, attributes: JobAttributes, status: JobStatus, heading: str, stalled: Collection[str], now_us: int
+        self, attributes: JobAttributes, status: JobStatus, heading: str, offline: Mapping[str, MemberView], now_us: int
     ) -> ListedJob:
         runs, (schedule, zone) = self._runs(attributes, now_us), self._schedule(attributes.job)
         return ListedJob(
@@ -223,7 +226,7 @@ class JobsPage(Page):
             heading=heading,
             schedule=schedule,
             zone=zone,
-            bars=charts.bars(runs, now_us, stalled),
+            bars=charts.bars(runs, now_us, offline),
             usual_us=usual_us(runs),
             last_us=next(
                 (run.finished_us for run in runs if run.started_us and run.finished_us), last_end_us(attributes)

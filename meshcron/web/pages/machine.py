@@ -10,11 +10,11 @@ from meshcron.errors import Conflict, InvalidRequest, NotFound
 from meshcron.pacing import paced
 from meshcron.service.actions.pauses import pause_schedules, resume_schedules
 from meshcron.service.cluster_views import MemberView
+from meshcron.service.health.status import NOTED, JobStatus, Statuses
 from meshcron.service.schema import fields
 from meshcron.service.sources import JobAttributes
 from meshcron.service.standalone import MachineNotes, Note
 from meshcron.service.timeline import RunSummary, run_of
-from meshcron.web.job_status import NOTED
 from meshcron.web.page import Page, unknown_action
 from meshcron.web.pages.history import Filter, RunSearch
 from meshcron.web.pages.machines import host_tag, machine_states, pauses_of
@@ -30,6 +30,7 @@ class MachineJob(NamedTuple):
     """A job that matches the machine."""
 
     job: Job
+    status: JobStatus
     schedule: str
     selector: str
     last: RunSummary | None
@@ -55,7 +56,7 @@ class MachinePage(Page):
             async for one in paced(self.job_cache.jobs())
             if not one.job.is_monitor and has_tags(without_counts(one.job.tags), member.tags, attributes)
         ]
-        notes = MachineNotes(service)
+        notes, statuses = MachineNotes(service), self.job_cache.statuses(now_us)
         search = RunSearch(service, self.job_cache, Filter(machine=name, until_us=now_us), now_us)
         self.show_page(
             "machine.html",
@@ -65,7 +66,7 @@ class MachinePage(Page):
             own_tag=_own_tag(member),
             is_waking=bool(self.query.text("waking")),
             pauses=[*filter(None, service.pauses()[:1]), *pauses_of(service, member, now_us)],
-            jobs=[self._job(one, name, notes, now_us) async for one in paced(matching[:JOBS_SHOWN])],
+            jobs=[self._job(one, name, statuses, notes, now_us) async for one in paced(matching[:JOBS_SHOWN])],
             offline_ids=service.offline(),
             job_count=len(matching),
             listed=await search.page(RUNS_SHOWN),
@@ -128,13 +129,16 @@ class MachinePage(Page):
             raise NotFound("machine", name)
         return found
 
-    def _job(self, attributes: JobAttributes, machine: str, notes: MachineNotes, now_us: int) -> MachineJob:
+    def _job(
+        self, attributes: JobAttributes, machine: str, statuses: Statuses, notes: MachineNotes, now_us: int
+    ) -> MachineJob:
         job, job_cache = attributes.job, self.job_cache
         filters = {"uid": attributes.uid, "agent": machine, "until_wall_us": now_us}
         newest = self.context.service.history(filters=filters, limit=1)
         last = job_cache.resolved(run_of(job_cache.whole_run(newest, machine), now_us), job.name) if newest else None
         note = next((one for one in notes.of(attributes.uid) if one.machine == machine and one.kind in NOTED), None)
-        return MachineJob(job, schedule_words(job_cache.ahead(job, 0).words, job), where.wanted(job), last, note)
+        schedule = schedule_words(job_cache.ahead(job, 0).words, job)
+        return MachineJob(job, statuses.of(attributes), schedule, where.wanted(job), last, note)
 
 
 def _tag_changes(typed: str) -> dict[str, str | None]:

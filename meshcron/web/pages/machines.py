@@ -9,7 +9,6 @@ from typing import ClassVar
 
 from meshcron.domain.constants import DAY_US, MINUTE_US
 from meshcron.domain.model import FACT_PREFIX, Execution, Status
-from meshcron.domain.notices import is_sometimes_offline
 from meshcron.domain.pauses import Paused
 from meshcron.domain.results import FAILURES
 from meshcron.formats.invitation_code import COMMAND
@@ -139,15 +138,15 @@ def summary(
     online = [one for one in members if one.status != FAILED]
     candidates = [one.name for one in online if (one.can_vote if on_etcd else one.voter)]
     spare = len(candidates) - (1 if on_etcd else sum(one.voter for one in members) // 2 + 1)
-    is_degraded = any(one.status == FAILED and (one.voter or not is_sometimes_offline(one.facts)) for one in members)
+    is_degraded = any(one.status == FAILED and (one.voter or not one.is_asleep) for one in members)
     state = "Unavailable" if problem else "Degraded" if is_degraded else "Healthy"
     leader = next((one.name for one in members if one.leader), "")
     if problem:
         outlook = "Only standalone jobs start." if has_standalone else "No new runs start."
         explanation = f"{problem[:1].upper()}{problem[1:]}."
     elif spare > 0:
-        count = {1: "one", 2: "two"}.get(spare, spare)
-        outlook = f"The cluster survives the loss of {count}{' more' if state == 'Degraded' else ''}."
+        losses = {1: "one", 2: "two"}.get(spare, spare)
+        outlook = f"The cluster survives the loss of {losses}{' more' if state == 'Degraded' else ''}."
         explanation = f"The leader is {leader}. Jobs that can run on several machines use those that are online."
     else:
         outlook = f"The cluster stops if {' or '.join(candidates)} goes offline."
@@ -155,7 +154,8 @@ def summary(
         if on_etcd:
             explanation = "It needs etcd, and one machine that connects to etcd. With two, it survives the loss of one."
         explanation += " Standalone jobs keep running." if has_standalone else ""
-    headline = f"{state}: {len(online)} of {text.plural(len(members), 'machine')} online."
+    asleep = f", {count} asleep" if (count := sum(one.is_asleep for one in members)) else ""
+    headline = f"{state}: {len(online)} of {text.plural(len(members), 'machine')} online{asleep}."
     return {"headline": headline, "outlook": outlook, "explanation": explanation}
 
 
@@ -196,9 +196,9 @@ def _arc(member: MemberView, at: int, count: int, *, has_label: bool) -> Markup:
     angle, half = at * share, share / 2 - min(GAP, share / 8)
     (x1, y1), (x2, y2) = _point(angle - half, RADIUS), _point(angle + half, RADIUS)
     path = f"M{x1:.1f} {y1:.1f}A{RADIUS} {RADIUS} 0 {int(half > pi / 2)} 1 {x2:.1f} {y2:.1f}"
-    is_offline = member.status == FAILED
-    state = "offline" if is_offline else member.role
-    kind = ("voter" if member.voter else "other") + (" offline" if is_offline else "")
+    absence = "asleep" if member.is_asleep else "offline" if member.status == FAILED else ""
+    state, is_offline = absence or member.role, absence == "offline"
+    kind = f"{'voter' if member.voter else 'other'} {absence}".strip()
     arc = tag("path", tag("title", f"{member.name}: {state}"), class_=kind, d=path)
     if not has_label:
         return arc

@@ -19,22 +19,21 @@ from meshcron.errors import InvalidRequest
 from meshcron.pacing import paced
 from meshcron.service.actions.pauses import pause_schedules, resume_schedules
 from meshcron.service.cluster_views import ALIVE, FAILED
+from meshcron.service.health.status import JobStatus, sleep_words
 from meshcron.service.job_cache import JobCache
-from meshcron.service.last_success import LastSuccess, last_success
-from meshcron.service.missed_run import MissedRun
-from meshcron.service.reads.absences import Absence, absences
 from meshcron.service.reads.upcoming import Tick, next_ticks
 from meshcron.service.sources import JobAttributes
-from meshcron.service.timeline import RunSummary, run_of, usual_us
-from meshcron.web.job_status import GROUPS, JobStatus, Statuses, count_groups
+from meshcron.service.timeline import run_of, usual_us
+from meshcron.web.job_status import count_groups, in_slices, of_all, stalled_runs
 from meshcron.web.page import STATE_HEADER, Page, unknown_action
+from meshcron.web.problems import Problems, problems_of
 from meshcron.web.timeline import RANGES, Timeline
 from meshcron.web.widgets import links, where
 from meshcron.web.widgets.markup import Markup
 from meshcron.web.widgets.text import end_of_pause, schedule_words
 
 FAILING_MAX = 10
-"""How many failing jobs, and how many that missed a run, are shown in detail. A link leads to the others."""
+"""How many jobs of each status that needs attention are shown in detail. A link leads to the others."""
 
 LISTED_MAX = 5
 """The length of the other lists: jobs that cannot run, that wait, that are running and that are upcoming."""
@@ -49,22 +48,8 @@ FAILURES_READ_MAX = 200
 """How many failed executions of each status are read to find recovered jobs."""
 
 
-class Failing(Struct, frozen=True):
-    """A job that needs attention, with its last failed run."""
-
-    attributes: JobAttributes
-    run: RunSummary | None
-    last_success: LastSuccess | None
-    """On the machine where that run failed."""
-    missed: MissedRun | None
-
-    @property
-    def paused_after(self) -> str:
-        return pausing_failures(self.attributes.job)
-
-
 class Blocked(Struct, frozen=True):
-    """A job that is waiting or cannot run."""
+    """A job that has a warning, but needs no attention yet."""
 
     job: Job
     status: JobStatus
@@ -79,7 +64,7 @@ class Running(Struct, frozen=True):
     execution: Execution
     usual_us: int
     is_offline: bool
-    """Its machine is offline, so nobody knows whether it is still running."""
+    """Its machine is offline or asleep, so nobody knows whether it is still running."""
 
 
 class Due(Struct, frozen=True):
@@ -99,11 +84,10 @@ class JobsSummary(Struct, frozen=True, kw_only=True):
     """The state of the cluster before this data was collected."""
     job_count: int
     counts: Mapping[str, int]
-    """The number of jobs in each of GROUPS."""
-    failing: Sequence[Failing]
-    missing: Sequence[tuple[JobAttributes, MissedRun, LastSuccess, Sequence[Absence]]]
-    """The jobs that need attention only because of a missed run, each with its last success on that machine."""
+    """The number of jobs that each filter of the Jobs page selects."""
+    attention: Mapping[str, Sequence[Problems]]
     blocked: Mapping[str, Sequence[Blocked]]
+    """The first of the jobs that need attention, and of those with a warning, by status."""
     recovered: Sequence[str]
     running: Sequence[Running]
     running_count: int
@@ -137,10 +121,11 @@ class OverviewPage(Page):
         self.show_page(
             "overview.html",
             "Overview",
-            groups=GROUPS,
             members=members,
             online=sum(member.status == ALIVE for member in members),
-            offline=[member for member in members if member.status == FAILED],
+            offline=[member for member in members if member.status == FAILED and not member.is_asleep],
+            sleep_words=sleep_words,
+            pausing_failures=pausing_failures,
             is_at_quorum=is_at_quorum and service.cluster.agent_view().ledger != "etcd",
             why_not=(why_not := service.cluster.why_not_ready()),
             local_jobs=[one for one in service.cluster.local_jobs() if not one.job.disabled] if why_not else [],
@@ -148,6 +133,7 @@ class OverviewPage(Page):
             paused=[one for one in [whole, *tags] if one and one.covers(self.context.wall_clock_us())],
             where=where,
             reworded=reworded,
+            waiting_text=waiting_text,
             **structs.asdict(summary),
         )
 
@@ -169,32 +155,22 @@ class OverviewPage(Page):
     async def _summary(self, asked: str, *, expanded: bool) -> JobsSummary:
         service, job_cache, times = self.context.service, self.job_cache, self.times()
         state, now_us, jobs = self.made_of, times.now_us, job_cache.jobs()
-        statuses = Statuses(job_cache, now_us)
-        failing = [self._failing(one, now_us) for one in job_cache.failing()[:FAILING_MAX]]
-        missed = [(one, job_cache.missed()[one.uid]) for one in job_cache.missing()[:FAILING_MAX]]
+        offline = service.offline()
         running = [one for one in service.open_executions() if one.status is Status.RUNNING]
-        running.sort(key=lambda one: (one.node_id not in statuses.offline, one.started_wall_us))
-        shown = [self._running(one, statuses, now_us) for one in running[:LISTED_MAX]]
-        by_uid = await statuses.of_all(jobs)
-        counts = count_groups(by_uid.values())
-        blocked = {
-            group: [
-                self._blocked(one, by_uid[one.uid], now_us)
-                for one in [one for one in jobs if by_uid[one.uid].group == group][:LISTED_MAX]
-            ]
-            for group in ("unrunnable", "no_report", "late")
-            if counts[group]
-        }
-        missing = [await self._missing(one, run) for one, run in missed]
+        running.sort(key=lambda one: (one.node_id not in offline, one.started_wall_us))
+        shown = [self._running(one, one.node_id in offline, now_us) for one in running[:LISTED_MAX]]
+        urgent = [attributes for attributes, _ in job_cache.needing_attention()]
+        by_uid = await of_all(job_cache.statuses(now_us), jobs)
+        attention = await self._attention(urgent, by_uid, now_us)
+        blocked = await self._blocked(jobs, by_uid, now_us)
         upcoming, hides_frequent = await _upcoming(job_cache, now_us)
-        recovered = await self._recovered(now_us)
-        timeline = Timeline(job_cache, times, by_uid, statuses.stalled_runs)
+        recovered = await self._recovered(by_uid, now_us)
+        timeline = Timeline(job_cache, times, by_uid, await stalled_runs(service))
         return JobsSummary(
             state=state,
             job_count=len(jobs),
-            counts=counts,
-            failing=failing,
-            missing=missing,
+            counts=count_groups(by_uid.values()),
+            attention=attention,
             blocked=blocked,
             recovered=sorted(recovered),
             running=shown,
@@ -204,37 +180,42 @@ class OverviewPage(Page):
             timeline=await timeline.render(jobs, asked, recovered, expanded=expanded) if jobs else Markup(""),
         )
 
-    def _failing(self, attributes: JobAttributes, now_us: int) -> Failing:
-        """Finds the last failed run. Another run may have started since."""
-        run = self.job_cache.last_failed(attributes, now_us)
-        missed = self.job_cache.missed().get(attributes.uid)
-        if run is None:
-            return Failing(attributes, None, None, missed)
-        found = last_success(self.context.service, attributes, run.decisive_part.agent, run.run_id, run.due_us)
-        return Failing(attributes, run, found, missed)
+    async def _attention(
+        self, jobs: Sequence[JobAttributes], statuses: Mapping[int, JobStatus], now_us: int
+    ) -> dict[str, list[Problems]]:
+        found: dict[str, list[Problems]] = {}
+        async for one in paced(jobs):
+            status = statuses[one.uid]
+            if status.needs_attention and len(some := found.setdefault(status.status, [])) < FAILING_MAX:
+                some.append(await problems_of(self.context.service, one, status, now_us))
+        return found
 
-    async def _missing(
-        self, attributes: JobAttributes, run: MissedRun
-    ) -> tuple[JobAttributes, MissedRun, LastSuccess, Sequence[Absence]]:
-        service = self.context.service
-        last = last_success(service, attributes, next(iter(run.agents), ""), run.run_id, run.due_us)
-        return attributes, run, last, await absences(service, attributes.job, run.reason, run.agents, run.due_us)
+    async def _blocked(
+        self, jobs: Sequence[JobAttributes], statuses: Mapping[int, JobStatus], now_us: int
+    ) -> dict[str, list[Blocked]]:
+        found: dict[str, list[Blocked]] = {}
+        async for chunk in in_slices(jobs):
+            for one in (one for one in chunk if statuses[one.uid].is_warning):
+                status = statuses[one.uid]
+                if not status.needs_attention and len(some := found.setdefault(status.status, [])) < LISTED_MAX:
+                    some.append(Blocked(one.job, status, self._wait_reason(one, now_us)))
+        return found
 
-    def _blocked(self, attributes: JobAttributes, status: JobStatus, now_us: int) -> Blocked:
+    def _wait_reason(self, attributes: JobAttributes, now_us: int) -> str:
         service = self.context.service
         reason = service.wait_reason(attributes.uid)
-        if not reason and status.state == "late" and service.catalog.named(attributes.job.name):
-            runs = self.job_cache.runs(attributes, now_us)
-            reason = next((run.decisive_part.last_line for run in runs if run.status == "waiting"), "")
-        return Blocked(attributes.job, status, reason and waiting_text(reason))
+        if not reason and attributes.open_ids and service.catalog.named(attributes.job.name):
+            parts = (run.decisive_part for run in self.job_cache.runs(attributes, now_us) if run.status == "waiting")
+            reason = next((one.last_line for one in parts if not one.awaits_agent), "")
+        return reason
 
-    def _running(self, one: Execution, statuses: Statuses, now_us: int) -> Running:
+    def _running(self, one: Execution, is_offline: bool, now_us: int) -> Running:
         name = self.context.service.job_name(one.uid)
         attributes = self.context.service.catalog.named(name)
         usual = usual_us(self.job_cache.runs(attributes, now_us)) if attributes else 0
-        return Running(name, one, usual, one.node_id in statuses.offline)
+        return Running(name, one, usual, is_offline)
 
-    async def _recovered(self, now_us: int) -> set[str]:
+    async def _recovered(self, statuses: Mapping[int, JobStatus], now_us: int) -> set[str]:
         """The jobs that failed in the last 24 hours and whose last run succeeded. A retried attempt does not count."""
         service, job_cache, names = self.context.service, self.job_cache, set[str]()
         async for status in paced(FAILURES):
@@ -243,9 +224,11 @@ class OverviewPage(Page):
                 found = service.catalog.named(service.job_name(one.uid))
                 if not found or not found.error_count or found.job.name in names:
                     continue
+                current = statuses.get(found.uid)
                 if (
-                    job_cache.result(found) == "success"
-                    and found.uid not in job_cache.missed()
+                    current
+                    and current.result == "success"
+                    and not (current.problems or current.overdue_wall_us)
                     and run_of(job_cache.whole_run([one]), now_us).status in FAILURES
                 ):
                     names.add(found.job.name)

@@ -250,9 +250,9 @@ def _outcome(run: RunSummary, state: str, typical_us: int, times: Times) -> Mark
         return join(
             f"{why}. This record covers the times from {times.stamp(run.due_us)} to {times.stamp(run.until_us)}."
         )
-    match state:
-        case "offline":
-            return join(f"Started {duration} ago, but {part.agent} is offline. The command may still be running.")
+    match run.status:
+        case "running" if state != "running":
+            return join(f"Started {duration} ago, but {part.agent} is {state}. The command may still be running.")
         case "running":
             return join(f"Running for {duration}", f", typically {span(typical_us)}." if typical_us else ".")
         case "waiting":

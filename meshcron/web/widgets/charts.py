@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.results import FAILURES
+from meshcron.service.cluster_views import MemberView
 from meshcron.service.timeline import RunSummary
 from meshcron.web.widgets.links import run_url
 from meshcron.web.widgets.markup import Markup, join, tag
 from meshcron.web.widgets.pictures import boxes, label, line, rect, svg
-from meshcron.web.widgets.states import WORDS, tone
+from meshcron.web.widgets.states import WORDS, of_run, tone
 from meshcron.web.widgets.text import Times, plural, span, took
 
 BARS = 30
@@ -42,16 +43,16 @@ LABELS_PERCENT = 50
 """Below this width two dates would touch on a phone."""
 
 
-def bars(runs: Sequence[RunSummary], now_us: int, stalled: Container[str] = ()) -> Markup:
+def bars(runs: Sequence[RunSummary], now_us: int, offline: Mapping[str, MemberView]) -> Markup:
     """A small chart of the last runs for a table row. Heights are relative to the longest run.
 
-    `runs`: newest first. `stalled`: the ids of runs whose machines are offline.
+    `runs`: newest first. `offline`: the offline machines by their node ids.
     """
     shown = runs[:ROW_BARS]
     top = max([run.took_us(now_us) for run in shown], default=0) or 1
     found = []
     for at, run in enumerate(shown):
-        kind = tone("offline" if run.run_id in stalled else run.status, resolved=run.resolved)
+        kind = tone(of_run(run.status, run.parts, offline), resolved=run.resolved)
         height = 2 if kind == "off" else 4 + 13 * run.took_us(now_us) / top
         found.append((kind, (ROW_BARS - 1 - at) * 100 / ROW_BARS, BARS_HEIGHT - height, 3.75, height))
     bad = sum(run.status in FAILURES for run in shown)

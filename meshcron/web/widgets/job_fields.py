@@ -14,6 +14,7 @@ from typing import Any, assert_never
 from zlib import crc32
 
 from meshcron.domain import field_types as types
+from meshcron.domain.constants import DAY_US, INDEFINITE_US
 from meshcron.domain.field_types import Field
 from meshcron.domain.job_fields import ALL_FIELDS, FIELDS, MONITOR_KEYS, REQUEST_FIELDS, applies_to_monitors, default_of
 from meshcron.domain.model import HOST_TAG, MONITOR, OS_TAG, Job, on_one_agent, tag_and_count
@@ -106,7 +107,8 @@ def _text(field: Field, value: Any) -> str:
         case types.Boolean():
             return TRUE if value else FALSE
         case types.Duration():
-            return typed_format(value)
+            is_days = DAY_US < value < INDEFINITE_US and value % DAY_US == 0
+            return f"{value // DAY_US}d" if is_days else typed_format(value)
         case types.Time():
             return instant_text(value)
         case types.Size():

@@ -5,10 +5,13 @@ Green is success, blue is running, ochre is a warning, red needs attention, and 
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable
+from collections.abc import Iterable, Mapping
 from types import MappingProxyType
 
+from meshcron.domain.health import UNREPORTED
 from meshcron.domain.results import FAILURES
+from meshcron.service.cluster_views import MemberView
+from meshcron.service.health.status import awaited_machines
 from meshcron.service.timeline import Part
 from meshcron.web.widgets.markup import Markup, join, tag
 
@@ -20,6 +23,7 @@ WORDS = MappingProxyType(
         "timeout": "timed out",
         "lost": "lost",
         "missed": "missed",
+        "overdue": "overdue",
         "running": "running",
         "armed": "starting",
         "waiting": "waiting",
@@ -30,11 +34,14 @@ WORDS = MappingProxyType(
         "killed": "killed",
         "new": "not run yet",
         "offline": "machine offline",
+        "asleep": "machine asleep",
         "no_report": "no report",
+        UNREPORTED: "no report",
         "unrunnable": "no matching machine",
     }
 )
-"""The label of each state. `offline` is a run that had started when its machine went offline."""
+"""The label of each state. `offline` is a run that had started when its machine went offline. `asleep` is a
+run that depends on a sleeping machine. `no_report` becomes UNREPORTED when the start deadline has passed."""
 
 _TONES = MappingProxyType(
     {
@@ -44,6 +51,7 @@ _TONES = MappingProxyType(
         "no_report": "warn",
         "unrunnable": "act",
         "running": "run",
+        "asleep": "off",
         "paused": "off",
         "armed": "off",
         "skipped": "off",
@@ -67,7 +75,7 @@ _SHAPES = MappingProxyType(
 
 def tone(state: str, *, resolved: bool = False) -> str:
     """The CSS class that gives a state its colour. `resolved`: the problem no longer needs attention."""
-    if state in FAILURES or state == "missed":
+    if state in FAILURES or state in {"missed", "overdue", UNREPORTED}:
         return "warn" if resolved else "act"
     return _TONES.get(state, "ok")
 
@@ -90,7 +98,16 @@ def failure_words(state: str, *, is_monitor: bool) -> str:
     return {"timeout": "timed out", "lost": "was not reported" if is_monitor else "was lost"}.get(state, "failed")
 
 
-def of_run(result: str, parts: Iterable[Part], offline: Container[str]) -> str:
-    """The state to show for a run: `offline` if it is running only on machines whose node ids are in `offline`."""
-    is_stalled = result == "running" and all(one.node_id in offline for one in parts if one.status == "running")
+def of_run(result: str, parts: Iterable[Part], offline: Mapping[str, MemberView]) -> str:
+    """The state to show for a run. `offline` has the offline machines by their node ids.
+
+    A run is `offline` if it is running only on those, and `asleep` if it depends only on sleeping ones.
+    """
+    if result not in {"running", "waiting"} or not offline:
+        return result
+    deciding = [one for one in parts if one.status == result]
+    asleep = {one.name for one in offline.values() if one.is_asleep}
+    if all(one.agent in asleep or asleep.issuperset(awaited_machines(one.why)) for one in deciding):
+        return "asleep"
+    is_stalled = result == "running" and all(one.node_id in offline for one in deciding)
     return "offline" if is_stalled else result

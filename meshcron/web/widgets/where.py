@@ -36,8 +36,10 @@ def found(job: Job, members: Sequence[MemberView]) -> str:
         return "outside the cluster"
     if job.on_parent and job.parent_jobs:
         return f"on the machines where {job.parent_jobs[0]} ran"
-    if job.standalone:  # its machines need not be online
-        members = [replace(one, status=ALIVE) if one.status == FAILED else one for one in members]
+    members = [  # a run waits for a sleeping machine, and a standalone job needs no online machine
+        replace(one, status=ALIVE) if one.is_asleep or (job.standalone and one.status == FAILED) else one
+        for one in members
+    ]
     alive = sum(member.status == ALIVE for member in members)
     fit = [member.name for member in fitting(job.tags, members)]
     count = lowest_count(job.tags)
@@ -64,11 +66,6 @@ def _no_match(job: Job) -> str:
 def named(machines: Collection[str]) -> str:
     """`nas, pi`, or `7 machines`."""
     return ", ".join(sorted(machines)) if len(machines) <= NAMED_MAX else f"{len(machines)} machines"
-
-
-def waiting_for(machines: Collection[str]) -> str:
-    """`waiting for nas`, `waiting for 7 machines`; "" for none."""
-    return f"waiting for {named(machines)}" if machines else ""
 
 
 def tags_text(job: Job) -> str:

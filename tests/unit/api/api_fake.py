@@ -60,6 +60,7 @@ from meshcron.domain.model import (
     Trigger,
 )
 from meshcron.domain.pauses import Paused
+from meshcron.domain.results import FAILURES
 from meshcron.domain.standalone import Holder, LocalJob, PauseLocally
 from meshcron.errors import Conflict, InvalidSchedule, NoLeader, NotFound, PreconditionFailed, UnknownJob
 from meshcron.formats.containers import MachineContainers
@@ -218,6 +219,8 @@ class FakeCluster(FakeNotifications):
     def note_end(self, name: str, status: str, wall_us: int) -> None:
         """Record in the catalog how the last run of a job ended."""
         ended = {"last_success_wall_us" if status == "success" else "last_error_wall_us": wall_us}
+        if status in FAILURES:
+            ended["error_count"] = self.views[name].error_count or 1
         self.views[name] = msgspec.structs.replace(self.views[name], last_status=status, **ended)
 
     def end(self, execution_id: str, status: Status = Status.SUCCESS) -> None:
@@ -572,7 +575,7 @@ class FakeCluster(FakeNotifications):
             created_wall_us=NOW_US,
             next_wall_us=None if job.disabled else NOW_US + 3600 * SECOND_US,
             success_count=before.success_count if before else 0,
-            error_count=0,
+            error_count=before.error_count if before else 0,
             last_success_wall_us=before.last_success_wall_us if before else 0,
             last_error_wall_us=before.last_error_wall_us if before else 0,
             last_status=before.last_status if before else "",

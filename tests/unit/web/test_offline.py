@@ -27,6 +27,8 @@ def test_jobs_names_the_machine_and_the_last_real_run(admin, cluster, status, re
     cluster.add_job("backup")
     run(cluster, "backup", "r1", one=Status.SUCCESS)
     miss(cluster, status, reason)
+    if status is Status.SKIPPED:
+        miss(cluster, *MISSED[0])
     assert last_cell(admin) == last_cell(admin, "?status=late") == "waiting for nas last ran 1 h ago"
     assert "No job matches" in page(admin, "/ui/jobs?status=ok")
 
@@ -61,8 +63,8 @@ def test_a_run_is_not_listed_as_ok_on_the_machine_that_missed_it(admin, cluster)
     assert '<td class="wide"><a href="/ui/machines/one">one</a></td>' in page(admin, "/ui/jobs/backup")
 
 
-def test_jobs_names_the_lock_that_a_first_run_waits_for(admin, cluster, monkeypatch):
+def test_jobs_names_the_lock_that_a_first_run_waits_for(admin, cluster):
     cluster.add_job("backup", lock="db")
     assert last_cell(admin) == "not run yet"
-    monkeypatch.setattr(cluster, "wait_reasons", lambda _uid: {"r1": "lock db is held by report on db1"})
+    cluster.waits[cluster.uids["backup"]] = {"r1": "lock db is held by report on db1"}
     assert last_cell(admin) == "waiting for lock db"

@@ -269,7 +269,7 @@ def test_a_job_that_no_agent_can_run(admin, cluster):
     cluster.add_job("off", tags={"role": "wbe"}, disabled=True)
     said = words(page(admin, "/ui/"))
     assert "1 cannot run 2 of 2 machines online There are warnings." in said
-    assert "typo cannot run: no online machine matches role=wbe" in said
+    assert "typo cannot run: no machine matches role=wbe" in said
 
 
 def test_a_job_that_calls_a_url(admin, cluster):

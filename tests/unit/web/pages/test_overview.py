@@ -130,14 +130,14 @@ def test_a_run_on_an_offline_machine_does_not_look_running(admin, cluster):
 def test_a_job_whose_only_machine_is_offline_waits_for_it(admin, cluster):
     cluster.add_job("backup", tags={"role": "web"})
     cluster.failed = {"agent1", "agent2"}
-    assert "backup is waiting for agent1, agent2" in words(page(admin, "/ui/"))
+    assert "backup is waiting for agent1 and agent2" in words(page(admin, "/ui/"))
     assert listed(admin, "/ui/jobs?status=unrunnable") == []
 
 
 def test_a_late_run_says_why(admin, cluster):
     cluster.add_job("backup")
     row = cluster.add_execution("backup", Status.ARMED, scheduled_wall_us=NOW_US - MINUTE_US, started_wall_us=0)
-    assert "backup is 1 min late on agent1" in words(page(admin, "/ui/"))
+    assert "backup is waiting: 1 min late on agent1" in words(page(admin, "/ui/"))
     cluster.waiting[row.id] = "all 8 slots of agent1 are in use"
     cluster.add_job("backup", owner="changed, so that its runs are read again")
     assert "backup is waiting: all 8 slots of agent1 are in use" in words(page(admin, "/ui/"))

@@ -100,7 +100,7 @@ def test_retry_runs_only_where_the_last_attempt_failed(admin, cluster):
     manual = {"trigger": "manual", "env": {"DRY_RUN": "hidden value"}}
     for machine, status in {"agent1": "failed", "agent2": "timeout", "agent3": "success", "agent4": "lost"}.items():
         on(cluster, machine, status, **manual)
-    on(cluster, "agent1", "success", attempt=2)
+    cluster.note_end("a", "lost", on(cluster, "agent1", "success", attempt=2).started_wall_us)
     for path in ("/ui/runs/r", "/ui/jobs/a"):
         assert ("Retry failed machines" in page(admin, path), "hidden value" in page(admin, path)) == (True, False)
     assert admin.send("/ui/runs/r", do="retry").status == admin.send("/ui/runs/r", do="run").status == 303

@@ -1,0 +1,242 @@
+"""The pages show the status that the health records give: overdue, pruned, unreported, and asleep."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+from msgspec.structs import replace
+
+from meshcron.domain.constants import DAY_US, HOUR_US, INDEFINITE_US, MINUTE_US
+from meshcron.domain.health import UNREPORTED, Health, Obstacle, Overdue, Problem
+from meshcron.domain.model import AWAITS_AGENT, Status
+from meshcron.domain.notices import SOMETIMES_OFFLINE
+from meshcron.domain.reasons import NOT_RETRIED
+from meshcron.service.health.status import WORDS
+from meshcron.web.job_status import GROUPS
+from meshcron.web.widgets.text import Times
+from tests.unit.api.api_fake import NOW_US
+from tests.unit.api.samples import run
+from tests.unit.web.job_form import fields
+from tests.unit.web.reading import last_cell, listed, page, words
+
+JOB = "/ui/jobs/backup"
+PAGES = ("/ui/", "/ui/jobs", JOB, "/ui/machines", "/ui/machines/nas", "/ui/history")
+
+
+@pytest.fixture(autouse=True)
+def home(cluster, monkeypatch):
+    """A server, and a NAS with `sometimes_offline` and without a vote. Its backup succeeded two hours ago."""
+    cluster.names, cluster.leader = {"node-1": "server", "node-2": "nas"}, "server"
+    views = cluster.member_views
+
+    def member_views():
+        server, nas = (replace(one, facts={"meshcron.host": one.name}) for one in views())
+        return [server, replace(nas, voter=False, facts=nas.facts | cluster.nas_facts)]
+
+    cluster.nas_facts = {SOMETIMES_OFFLINE: "true"}
+    monkeypatch.setattr(cluster, "member_views", member_views)
+    cluster.health.set_derived()
+    cluster.add_job("backup", tags={"meshcron.host": "nas"})
+    run(cluster, "backup", "r1", two=Status.SUCCESS)
+    cluster.wall_us = cluster.rows[-1].finished_wall_us + 2 * HOUR_US
+    record(cluster)
+
+
+def record(cluster, *problems, is_overdue=False):
+    """Commits the health record of the backup on the NAS."""
+    cluster.index += 1
+    cluster.health.put(
+        Health(
+            uid=cluster.uids["backup"],
+            node_id="node-2",
+            machine="nas",
+            result="success",
+            success_wall_us=NOW_US,
+            problems=tuple(replace(one, index=cluster.index) for one in problems),
+            overdue=Overdue(cluster.wall_us, cluster.index, True) if is_overdue else None,
+        )
+    )
+
+
+def problem(cluster, status, **more):
+    """A problem of an hour ago."""
+    kind, at_us = "missed" if status in {"skipped", UNREPORTED} else "failure", cluster.wall_us - HOUR_US
+    values = {"machine": "nas", "due_wall_us": at_us, "ended_wall_us": at_us} | more
+    return Problem(kind=kind, status=status, **values)
+
+
+def on_nas(cluster, status, **more):
+    """An execution that was due a minute ago."""
+    at_us = cluster.wall_us - MINUTE_US
+    times = {"scheduled_wall_us": at_us, "started_wall_us": 0 if status is Status.ARMED else at_us}
+    return cluster.add_execution("backup", status, run_id="r2", agent="nas", node_id="node-2", **times | more)
+
+
+def acknowledge(admin, form_on):
+    """Presses the button with the run that its form names."""
+    run_id = re.search(r'name="run_id" value="(.*?)"', page(admin, form_on))[1]
+    assert admin.send(JOB, form_on, do="wait", run_id=run_id).status == 303
+
+
+def headline(admin):
+    return re.search(r"<h1[^>]*>(.*?)</h1>", page(admin, "/ui/"))[1]
+
+
+def warnings(admin, path):
+    """The elements in the colour of a warning or a problem, apart from the legend."""
+    return re.findall(r'<(?!i )[^>]* class="[^"]*\b(?:act|warn|warning|offline)\b[^>]*>', page(admin, path))
+
+
+def test_every_status_has_a_filter():
+    assert tuple(GROUPS) == WORDS
+
+
+@pytest.mark.parametrize("form_on", ["/ui/", JOB])
+def test_a_run_that_hangs_needs_attention_until_it_is_acknowledged(admin, cluster, form_on):
+    hung = on_nas(cluster, Status.RUNNING)
+    cluster.obstacles[hung.uid] = Obstacle("still running on nas", "r2", hung.scheduled_wall_us)
+    assert (headline(admin), last_cell(admin)) == ("Nothing needs attention.", "running last ran 2 h ago")
+    record(cluster, is_overdue=True)
+    since, due = map(Times(cluster.wall_us).recent, (NOW_US, hung.scheduled_wall_us))
+    for path in ("/ui/", JOB):
+        html = page(admin, path)
+        assert f"On nas, the job has not succeeded since {since}. Its run of {due} is still running on nas." in html
+        assert re.search(r'href="/ui/runs/r2">View run<', html)
+    assert all("<title>(1) " in page(admin, path) and "icon-act" in page(admin, path) for path in PAGES)
+    assert (headline(admin), "1 overdue" in page(admin, "/ui/machines")) == ("A job needs attention.", True)
+    assert last_cell(admin, "?status=overdue") == "overdue still running last ran 2 h ago"
+    assert "overdue" in words(page(admin, "/ui/machines/nas"))
+    acknowledge(admin, form_on)
+    assert headline(admin) == "Nothing needs attention."
+    assert last_cell(admin, "?status=acknowledged") == "overdue acknowledged last ran 2 h ago"
+    assert "is still running on nas. This was acknowledged." in words(page(admin, JOB))
+    record(cluster, is_overdue=True)
+    assert headline(admin) == "A job needs attention."
+
+
+def test_the_chain_shows_an_overdue_parent(admin, cluster):
+    cluster.add_job("prune", parent_jobs=("backup",))
+    record(cluster, is_overdue=True)
+    assert "backup overdue prune not run yet" in words(page(admin, "/ui/jobs/prune"))
+
+
+@pytest.mark.parametrize(
+    ("status", "reason", "text", "group"),
+    [
+        ("failed", "exit code 3", "failed 1 h ago on nas", "failed"),
+        ("timeout", "", "timed out 1 h ago on nas", "failed"),
+        ("lost", "the machine was removed", "was lost 1 h ago on nas", "failed"),
+        ("skipped", "missed: nobody could run it in time", "missed a run 1 h ago on nas", "missed"),
+    ],
+)
+def test_a_problem_outlives_its_record(admin, cluster, status, reason, text, group):
+    record(cluster, problem(cluster, status, run_id="pruned", reason=reason))
+    cluster.rows.clear()
+    for path in ("/ui/", JOB):
+        html = page(admin, path)
+        assert (text in words(html), "/ui/runs/" in html, "yet" in words(html)) == (True, False, False), path
+    assert listed(admin, f"/ui/jobs?status={group}") == ["backup"]
+    acknowledge(admin, "/ui/")
+    assert listed(admin, "/ui/jobs?status=acknowledged") == ["backup"]
+    assert "Acknowledged by admin" in words(page(admin, JOB))
+
+
+def test_a_failure_without_a_known_time_has_no_date(admin, cluster):
+    """Older versions stored no time when they gave up a retry."""
+    record(cluster, problem(cluster, "failed", due_wall_us=0, ended_wall_us=0))
+    assert "backup failed on nas This run is no longer in the history." in words(page(admin, "/ui/"))
+    assert "The last run failed on nas." in words(page(admin, JOB))
+
+
+def test_a_retry_that_was_given_up_shows_the_failed_attempt(admin, cluster):
+    failed = on_nas(cluster, Status.FAILED, reason="exit code 3", exit_code=3, output_tail="error: disk full\n")
+    on_nas(cluster, Status.SKIPPED, attempt=2, trigger="retry", reason="gave up waiting for pi", started_wall_us=0)
+    reason = f"exit code 3; {NOT_RETRIED}gave up waiting for pi"
+    record(cluster, problem(cluster, "failed", run_id="r2", execution_id=failed.id, reason=reason))
+    for path in ("/ui/", JOB):
+        html = page(admin, path)
+        assert f"{reason} error: disk full" in words(html)
+        assert f'href="/ui/runs/r2?of={failed.public_id}"' in html
+
+
+def test_a_failure_shows_while_its_run_goes_on_elsewhere(admin, cluster):
+    failed = on_nas(cluster, Status.FAILED, exit_code=3, output_tail="error: disk full\n")
+    cluster.add_execution("backup", Status.RUNNING, run_id="r2", agent="server")
+    record(cluster, problem(cluster, "failed", run_id="r2", execution_id=failed.id))
+    assert "backup failed 1 h ago on nas error: disk full" in words(page(admin, "/ui/"))
+
+
+def nothing_due(cluster):
+    return "nas is asleep"
+
+
+def a_run_waits(cluster):
+    on_nas(cluster, Status.ARMED, reason=AWAITS_AGENT)
+    return "waiting for nas to wake up"
+
+
+def a_run_needs_it(cluster):
+    uid = cluster.add_job("backup", needs=("nas",), tags={"meshcron.host": "server"}).uid
+    cluster.waits[uid] = {"r2": "waiting for nas"}
+    return "waiting for nas to wake up"
+
+
+def it_sleeps_during_a_run(cluster):
+    on_nas(cluster, Status.RUNNING)
+    return "waiting for nas to wake up"
+
+
+def no_report(cluster):
+    cluster.add_holder("backup", "nas", due_wall_us=cluster.wall_us - MINUTE_US)
+    return "nas is asleep"
+
+
+def a_change_has_not_arrived(cluster):
+    cluster.add_holder("backup", "nas")
+    cluster.received["nas"] = False
+    return "nas has not received the last change to its jobs"
+
+
+@pytest.mark.parametrize(
+    "scene", [nothing_due, a_run_waits, a_run_needs_it, it_sleeps_during_a_run, no_report, a_change_has_not_arrived]
+)
+def test_sleep_is_no_warning_but_an_outage_is(admin, cluster, scene):
+    cluster.failed, note = {"nas"}, scene(cluster)
+    assert {path: warnings(admin, path) for path in PAGES} == {path: [] for path in PAGES}
+    assert words(page(admin, "/ui/")).startswith(
+        "1 OK 1 of 2 online, 1 asleep Nothing needs attention. 1 job . nas is asleep."
+    )
+    assert last_cell(admin, "?status=ok") == f"OK {note} 2 h ago"
+    assert "Healthy: 1 of 2 machines online, 1 asleep." in page(admin, "/ui/machines")
+    assert "on no machine" not in page(admin, JOB)
+    cluster.nas_facts = {}
+    assert headline(admin) == "There are warnings."
+    assert [path for path in PAGES if "asleep" in page(admin, path) or not warnings(admin, path)] == []
+
+
+def test_sleep_excuses_no_missing_report(admin, cluster):
+    """The start deadline passes while the machine of a standalone job sleeps."""
+    cluster.failed = {"nas"}
+    no_report(cluster)
+    record(cluster, problem(cluster, UNREPORTED))
+    assert words(page(admin, "/ui/")).startswith("1 not reported 1 of 2 online, 1 asleep A job needs attention.")
+    since = Times(cluster.wall_us).recent(cluster.wall_us - HOUR_US)
+    for path in ("/ui/", JOB):
+        assert f"No report from nas since {since}. The job may have run there." in words(page(admin, path))
+    assert last_cell(admin, "?status=no_report") == "no report nas is asleep last ran 2 h ago"
+    acknowledge(admin, "/ui/")
+    assert headline(admin) == "Nothing needs attention."
+    assert last_cell(admin) == "no report acknowledged last ran 2 h ago"
+
+
+@pytest.mark.parametrize(("typed", "us", "shown"), [("7d", 7 * DAY_US, "7 days"), ("never", INDEFINITE_US, "never")])
+def test_overdue_after_survives_the_form(admin, cluster, typed, us, shown):
+    edit = f"{JOB}/edit"
+    assert admin.post(edit, **fields(page(admin, edit)) | {"overdue_after": typed}).status == 303
+    assert fields(page(admin, edit))["overdue_after"] == typed
+    assert admin.post(edit, **fields(page(admin, edit)) | {"owner": "Ann"}).status == 303
+    assert cluster.views["backup"].job.overdue_after_us == us
+    assert f"Overdue after {shown}" in words(page(admin, JOB))
+    assert admin.post(edit, **fields(page(admin, edit)) | {"overdue_after": ""}).status == 303
+    assert cluster.views["backup"].job.overdue_after_us == 0
