@@ -61,6 +61,8 @@ def test_a_page_works_from_top_to_bottom(page, tmp_path, monkeypatch):
             for option, name in pairwise(words):
                 if option == "--job" and name not in agent.jobs():
                     agent.add(name)
+                if option == "--notify":
+                    meshcron("notify", "add", name, f"{agent.url}/health", MESHCRON_DATA_DIR=str(agent.folder))
             if words[0] == "set" and words[1] not in agent.jobs():
                 agent.add(words[1])
             if words[0] == "export":
