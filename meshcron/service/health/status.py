@@ -91,9 +91,6 @@ class JobStatus(Struct, frozen=True):
         return "".join(one if isinstance(one, str) else time(one) for one in self.why)
 
 
-OK = JobStatus("ok", (_RESULTS["success"][1],), "success")
-
-
 class _Hold(Struct, frozen=True):
     """What keeps a job from running, or from being reported. Without a status, it is no warning."""
 
@@ -129,19 +126,34 @@ class Statuses:
         self._offline = {one.node_id: one for one in members if one.status == FAILED}
         self._asleep = {one.name for one in self._offline.values() if one.is_asleep}
         self._matching: dict[frozenset[tuple[str, str]], tuple[bool, list[str]]] = {}
+        self._plain: dict[object, JobStatus] = {}
 
     def of(self, attrs: JobAttributes) -> JobStatus:
         """The status of a job."""
         job, records = attrs.job, self._records(attrs)
-        result, has_problem = _result(attrs, records), any(one.problems or one.overdue for one in records)
-        hold, asleep = self._hold(attrs), self._asleep_machines(job)
-        is_running = bool(attrs.open_ids) and any(
-            one.status is Status.RUNNING and one.node_id not in self._offline for one in self._open(attrs)
+        result = _result(attrs, records)
+        if not self._is_plain(attrs, records):
+            return self._status(attrs, records, result)
+        key = result, job.executor, job.container, job.on_parent, job.needs, tuple(job.tags.items()) if job.tags else ()
+        return self._plain.get(key) or self._plain.setdefault(key, self._status(attrs, records, result))
+
+    def _is_plain(self, attrs: JobAttributes, records: Iterable[Health]) -> bool:
+        """Whether a job's status follows from its last result and its machines alone. That is true of most jobs."""
+        for one in records:
+            if one.problems or one.overdue:
+                return False
+        job, uid, catalog = attrs.job, attrs.uid, self._catalog
+        return not (
+            attrs.open_ids
+            or job.disabled
+            or job.paused_until
+            or uid in catalog.pending
+            or uid in catalog.holders.by_job
         )
-        if result == "success" and not (
-            has_problem or hold or asleep or is_running or job.disabled or job.paused_until
-        ):
-            return OK
+
+    def _status(self, attrs: JobAttributes, records: Sequence[Health], result: str) -> JobStatus:
+        job, hold, asleep = attrs.job, self._hold(attrs), self._asleep_machines(attrs.job)
+        is_running = any(one.status is Status.RUNNING and one.node_id not in self._offline for one in self._open(attrs))
         problems = sorted((one for health in records for one in problems_of(job, health)), key=_newest_first)
         if failures := [one.status for one in problems if one.status in FAILURES]:
             result = worst(failures)
@@ -243,8 +255,6 @@ class Statuses:
     def _hold(self, attrs: JobAttributes) -> _Hold | None:
         """The most urgent thing that keeps a job from running. A sleeping machine matters only if nothing else does."""
         job, uid = attrs.job, attrs.uid
-        if not (attrs.open_ids or job.tags or uid in self._catalog.pending or uid in self._catalog.holders.by_job):
-            return None
         found = [*self._of_notes(uid), *self._of_open(attrs)]
         if not job.disabled:
             found += (*self._of_waiting(attrs), *self._of_machines(attrs))
@@ -329,10 +339,10 @@ NOTED: Mapping[str, Word] = {"no_report": "no_report", "waiting": "waiting", "pa
 
 def _result(attrs: JobAttributes, records: Sequence[Health]) -> str:
     """The last result of a job, apart from its problems. A later skip shows, unless the job failed before it."""
-    if attrs.last_status == Status.SKIPPED:
+    if attrs.last_status == "skipped":
         return attrs.last_status
     results = [one.result for one in records if one.node_id and one.result] or [one.result for one in records]
-    found = Status.KILLED.value if Status.KILLED in results else max(results, default="") or attrs.last_status
+    found = "killed" if "killed" in results else max(results, default="") or attrs.last_status
     if found in FAILURES:  # the problems decide whether it still counts
         return Status.SUCCESS.value if attrs.last_success_wall_us else Status.SKIPPED.value
     return found

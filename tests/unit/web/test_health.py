@@ -115,6 +115,28 @@ def test_a_run_that_hangs_needs_attention_until_it_is_acknowledged(admin, cluste
     assert headline(admin) == "A job needs attention."
 
 
+def test_a_failing_job_says_that_it_is_overdue_too(admin, cluster):
+    record(cluster, problem(cluster, "failed"))
+    health = cluster.health.get(cluster.uids["backup"], "node-2")
+    cluster.health.put(replace(health, overdue=Overdue(NOW_US, cluster.index, False)))
+    for path in ("/ui/", JOB):
+        assert f"has been overdue since {Times(cluster.wall_us).recent(NOW_US)}." in words(page(admin, path))
+    assert listed(admin, "/ui/jobs?status=failed") == ["backup"]
+
+
+def test_jobs_with_the_same_result_keep_their_own_machines(admin, cluster):
+    """The status of a job without problems is computed once for all jobs that are alike."""
+    cluster.failed = {"nas"}
+    cluster.add_job("local", tags={"meshcron.host": "server"})
+    cluster.add_job("needs", tags={"meshcron.host": "server"}, needs=("nas",))
+    cluster.add_job("everywhere")
+    cluster.add_job("one", tags={"role": "web:1"})
+    cluster.add_job("pinged", executor="monitor", command="")
+    rows = page(admin, "/ui/jobs").partition("<tbody")[2].split("<tr")[1:]
+    asleep = [re.search(r'href="/ui/jobs/(\w+)', row)[1] for row in rows if "nas is asleep" in row]
+    assert asleep == ["backup", "everywhere", "needs"]
+
+
 def test_the_chain_shows_an_overdue_parent(admin, cluster):
     cluster.add_job("prune", parent_jobs=("backup",))
     record(cluster, is_overdue=True)
