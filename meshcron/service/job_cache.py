@@ -6,7 +6,7 @@ A page refreshes every few seconds, and most jobs do not change in that time.
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -20,7 +20,6 @@ from meshcron.pacing import paced
 from meshcron.service.health.from_history import statuses_of
 from meshcron.service.health.status import WORDS, JobStatus, Statuses
 from meshcron.service.last_run import LastRuns
-from meshcron.service.missed_run import MissedRun, missed_run
 from meshcron.service.seen import seen_of
 from meshcron.service.service import Service
 from meshcron.service.sources import Explained, JobAttributes
@@ -84,7 +83,6 @@ class Older(Struct, frozen=True):
 class _Scan(Struct, frozen=True):
     jobs: Sequence[JobAttributes]
     attention: Sequence[tuple[JobAttributes, JobStatus]]
-    missed: Mapping[int, MissedRun]
 
 
 class JobCache:
@@ -127,19 +125,14 @@ class JobCache:
         """The jobs that need attention because they have missed a run, the latest missed run first."""
         return [attrs for attrs, one in self.needing_attention() if one.status == "missed"]
 
-    def missed(self) -> Mapping[int, MissedRun]:
-        """The missed run of each enabled job that has one, by uid. It may be acknowledged."""
-        return self._scan().missed
-
     def _scan(self) -> _Scan:
         """Scans the jobs again only when the log index has changed."""
         index = self.service.index(), self.service.tables.applied_index()
         if (known := self._jobs.get(None, index)) is None:
             found, statuses = self.service.all_job_attributes(), self.statuses(self.service.cluster.cluster_wall_us())
             troubled = [(one, statuses.of(one)) for one in found if self._may_have_problem(one)]
-            missed = {attrs.uid: run for attrs, one in troubled if (run := missed_run(one.problems))}
             attention = sorted((pair for pair in troubled if pair[1].needs_attention), key=_urgency)
-            known = self._jobs.put(None, index, _Scan(found, attention, missed))
+            known = self._jobs.put(None, index, _Scan(found, attention))
         return known
 
     def _may_have_problem(self, attrs: JobAttributes) -> bool:
@@ -165,10 +158,6 @@ class JobCache:
         status = self.last_runs.of(attrs).status
         return attrs.last_status if attrs.last_status == "skipped" and status not in FAILURES else status
 
-    def is_failing(self, attrs: JobAttributes) -> bool:
-        """Whether a job is enabled, its last run failed, and nobody has acknowledged the failure."""
-        return not attrs.job.disabled and self.result(attrs) in FAILURES and seen_of(attrs) is None
-
     async def load_results(self) -> None:
         """Loads what the statuses need from the history before protocol 6, without blocking the event loop."""
         jobs, last_runs, missed_runs = self.service.all_job_attributes(), self.last_runs, self.missed_runs
@@ -191,12 +180,6 @@ class JobCache:
         if failing := self.last_runs.failing_machines(attrs):
             found = list(_unresolved_on(failing, found))
         return self._runs.put(name, made_of, [_as_seen(run, attrs) for run in found])
-
-    def last_failed(self, attrs: JobAttributes, now_us: int) -> RunSummary | None:
-        """The newest failed run of a job. If machines of a standalone job are failing, the newest on those."""
-        failed = [run for run in self.runs(attrs, now_us) if run.status in FAILURES]
-        failing = self.last_runs.failing_machines(attrs).keys()
-        return next((run for run in failed if failing & set(run.failed_machines)), failed[0] if failed else None)
 
     def executions(self, attrs: JobAttributes, offset: int) -> list[Execution]:
         """RUNS_MAX executions of a job, newest first."""
