@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
+import structlog
 from msgspec.structs import replace
 
 from meshcron.core.agent import Agent
@@ -23,6 +24,8 @@ PROBLEMS_PER_ENTRY = 50
 REASON_CHARS_MAX = 500
 """With these limits, the problems fit into a log entry."""
 
+log = structlog.get_logger("meshcron")
+
 
 async def derive_health(agent: Agent, service: Service) -> None:
     """Complete the health records when this agent leads an upgraded cluster. A new leader finishes what is left."""
@@ -41,3 +44,4 @@ async def _commit(service: Service) -> None:
     for at in range(0, len(found) + 1, PROBLEMS_PER_ENTRY):
         some = tuple(found[at : at + PROBLEMS_PER_ENTRY])
         await service.write(type(None), RecordProblems(some, is_last=len(some) < PROBLEMS_PER_ENTRY))
+    log.info("recorded the status of the jobs from their history", problems=len(found))

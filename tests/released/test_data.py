@@ -7,11 +7,13 @@ import json
 import ssl
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
 import pytest
+from msgspec.structs import replace
 
 from meshcron.formats.protocol import UNASKED
 from tests.integration.agent.real_agent import wait_for
@@ -74,18 +76,28 @@ def test_tokens_are_kept(agent: UpgradedAgent, release: Release) -> None:
 
 @pytest.mark.slow
 def test_the_cluster_reaches_the_newest_protocol(release: Release, tmp_path: Path) -> None:
-    """No request asks for it. The worker of 4b78b09e is upgraded too. That of af03d821 is gone, and is removed."""
-    flags = FLAGS if release == R_4B78B09E else {"data": []}
+    """No request asks for it. The worker of 4b78b09e is upgraded too. That of af03d821 is gone, and is removed.
+
+    The machines were off for three days, which makes no job overdue.
+    """
+    release = replace(release, restart_at=(datetime.fromisoformat(release.restart_at) + timedelta(days=3)).isoformat())
+    flags = FLAGS if release.commit == R_4B78B09E.commit else {"data": []}
     with stopped_agents(release, tmp_path, *flags) as agents:
         for one, own in zip(agents, flags.values(), strict=True):
             one.module = "tests.soon_raised"
             one.start(*own)
         voter = agents[0]
         wait_for(lambda: voter.client("GET", "/ready").status == 200, "a ready voter")
-        if release == R_AF03D821:
+        if release.commit == R_AF03D821.commit:
             assert voter.client("DELETE", "/v1/members/two").status == 202
         wait_for(lambda: voter.call("GET", "/v1/")["mesh"]["protocol"] == UNASKED, "the newest protocol", 60)
+        wait_for(lambda: "recorded the status of the jobs from their history" in voter.log, "the health records")
 
+        health = {one["name"]: one["health"] for one in voter.call("GET", "/v1/jobs")}
+        assert [name for name, one in health.items() if "overdue_since" in one] == []
+        failing = "noisy" if release.commit == R_AF03D821.commit else "broken"
+        expected = {"480d0a9": "disabled", "8034c91": "acknowledged"}.get(release.commit, "failed")
+        assert (health[failing]["status"], health[failing]["result"]) == (expected, "failed")
         assert_history_is_kept(voter, release)
         assert known_part(voter.call("GET", "/v1/jobs"), release.responses["jobs"]) == release.responses["jobs"]
         assert [one.name for one in tmp_path.glob("*/set-aside*")] == []

@@ -23,7 +23,7 @@ def scrape(agent):
     return {name: float(value) for name, value in re.findall(r"(?m)^(meshcron.*) (\S+)$", text)}
 
 
-def check_alerts(folder, samples, minutes, *, failed, did_not_run, no_leader=False):
+def check_alerts(folder, samples, minutes, *, failed, did_not_run, no_leader=False, overdue=()):
     """Two agents show these samples for some minutes. promtool's clock begins at 0, so all instants are moved there."""
     manual = (ROOT / "docs/notifications.md").read_text()
     (folder / "rules.yml").write_text(re.search(r"```yaml\n(groups:.*?)```", manual, re.DOTALL)[1])
@@ -35,6 +35,7 @@ def check_alerts(folder, samples, minutes, *, failed, did_not_run, no_leader=Fal
             {"series": f'{metric}{{instance="{one}",{labels or "}"}', "values": f"{moved}+0x{minutes}"} for one in "ab"
         ]
     wanted = {
+        "JobOverdue": [{"job_name": name} for name in overdue],
         "JobFailed": [{"job_name": name} for name in failed],
         "JobDidNotRun": [{"job_name": name} for name in did_not_run],
         "NoLeader": [{}] * no_leader,
@@ -69,6 +70,9 @@ def test_the_rules_name_the_jobs_that_need_somebody(agent, tmp_path):
     agent.call("POST", "/v1/jobs/bad?wait=20")
     agent.call("DELETE", "/v1/jobs/nowhere")
     check_alerts(tmp_path, scrape(agent), 1, failed=[], did_not_run=[])
+
+    hung = {name.replace('"bad",status="ok"', '"bad",status="overdue"'): one for name, one in scrape(agent).items()}
+    check_alerts(tmp_path, hung, 1, failed=[], did_not_run=[], overdue=["bad"])
 
     stuck = scrape(agent) | {"meshcron_is_leader": 0}  # for ten minutes no tick is decided
     check_alerts(tmp_path, stuck, 10, failed=[], did_not_run=["good"], no_leader=True)

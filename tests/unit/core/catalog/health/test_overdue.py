@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from meshcron.core.leader import pruning
 from meshcron.domain import commands
 from meshcron.domain.constants import INDEFINITE_US, SECOND_US
+from meshcron.domain.health import Problem
 from meshcron.domain.model import Resource
 from meshcron.domain.notices import NotifyRule, Receiver
 from meshcron.runtime.notify.text import Formatter
@@ -333,6 +334,18 @@ def test_a_child_is_still_failing_after_its_parent_has_failed(lab):
             lab.end_all(code)
     assert lab.records()[-1][1:] == ("skipped", "parent failed: parent")
     assert (status_of(lab).status, lab.view().last_status) == ("failed", "failed")
+
+
+def test_a_problem_from_before_the_upgrade_lasts_until_the_next_run(lab):
+    uid = lab.put("job", "@manually").view.uid
+    old = Problem(kind="missed", status="skipped", machine="one", reason="agent down", due_wall_us=second(0))
+    lab.ask(commands.RecordProblems(((uid, old),), is_last=True))
+    assert status_of(lab).reason() == "The run of 2027-01-15 08:00 UTC did not start on one: machine offline."
+    lab.run()
+    lab.advance(1)
+    lab.end_all()
+    lab.ask(commands.RecordProblems(((uid, old),), is_last=True))  # a new leader repeats it
+    assert status_of(lab).status == "ok"
 
 
 def test_a_deleted_job_leaves_no_record(lab):
