@@ -7,13 +7,13 @@ import json
 import ssl
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
 import pytest
-from msgspec.structs import replace
 
 from meshcron.formats.protocol import UNASKED
 from tests.integration.agent.real_agent import wait_for

@@ -83,7 +83,7 @@ class HealthRecords:
     # Outcomes
 
     def ended(self, job: JobState, final: Execution, *, is_late: bool) -> bool:
-        """Record a final outcome. Returns True if it has ended a problem, or the job's being overdue."""
+        """Record a final outcome. Returns True if it ran where the job had a problem or was overdue."""
         if not job.job.listed:
             return False
         before = self._record_for(job, final.node_id, final.scheduled_wall_us)
@@ -91,7 +91,7 @@ class HealthRecords:
         if problem is None and final.status is Status.SKIPPED:
             self._put(outcomes.after_skip(job.job, health, final, self._now))
             return False
-        is_outdated = is_late and final.finished_wall_us < health.success_wall_us
+        is_outdated = is_late and (final.finished_wall_us or final.scheduled_wall_us) < health.success_wall_us
         whole = changed = self._health.get(job.uid) if health.node_id else None
         if (problem is None or problem.kind == "failure") and not is_outdated:
             is_open = self._state.is_open(final.run_id)
