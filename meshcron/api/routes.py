@@ -129,6 +129,7 @@ ROUTES = (
     Route("/v1/match", upcoming.MatchHandler),
     Route("/v1/day", day.DayHandler),
     Route("/v1/stats", stats.StatsHandler),
+    Route("/v1/stats/health", stats.HealthStatsHandler),
     Route("/v1/notify", notify.ReceiversHandler),
     Route("/v1/notify/{name}", notify.ReceiverHandler),
     Route("/v1/notify/{name}/test", notify.ReceiverTestHandler),

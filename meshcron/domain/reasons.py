@@ -6,6 +6,7 @@ Stored texts never change, because agents of other releases parse and compare th
 from __future__ import annotations
 
 import re
+from collections.abc import Collection, Iterable
 from enum import Enum, auto
 
 NO_EXIT_STATUS = "its process is gone and left no exit status"
@@ -177,6 +178,9 @@ _SIGNALS = {
 _SIGNAL_BASE = 128
 """A shell exits with this plus the number of the signal that killed its last command."""
 
+NAMES_MAX = 3
+"""More machines than this are counted in a sentence, and not named."""
+
 _ENDING = re.compile(r"(killed by signal|exit code) ([0-9]{1,3})")
 
 
@@ -202,6 +206,19 @@ def reworded(text: str) -> str:
 def waiting_text(reason: str) -> str:
     """Describe a run that waits for this reason: `waiting for nas`, or `waiting: lock db is held by backup`."""
     return reason if reason.startswith(WAITING) else f"waiting: {reason}"
+
+
+def names(machines: Iterable[str]) -> str:
+    """Machines in a sentence: `nas`, `laptop and nas`, `a, b and c`, `12 machines`."""
+    found = sorted(set(machines))
+    if len(found) > NAMES_MAX:
+        return f"{len(found)} machines"
+    return " and ".join(filter(None, (", ".join(found[:-1]), *found[-1:])))
+
+
+def sleep_words(machines: Collection[str]) -> str:
+    """`nas is asleep`, or `laptop and nas are asleep`."""
+    return f"{names(machines)} {'is' if len(machines) == 1 else 'are'} asleep"
 
 
 def is_wait_for_pause(reason: str) -> bool:

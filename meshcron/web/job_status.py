@@ -8,10 +8,10 @@ from types import MappingProxyType
 
 from meshcron.domain.health import UNREPORTED
 from meshcron.domain.model import Status
-from meshcron.domain.reasons import NO_REPORT
+from meshcron.domain.reasons import NO_REPORT, sleep_words
 from meshcron.domain.results import FAILURES
 from meshcron.pacing import paced
-from meshcron.service.health.status import NO_MATCH, WORDS, JobStatus, Statuses, sleep_words
+from meshcron.service.health.status import NO_MATCH, WORDS, JobStatus, Statuses
 from meshcron.service.service import Service
 from meshcron.service.sources import JobAttributes
 from meshcron.web.widgets import states

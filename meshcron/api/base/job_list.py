@@ -48,6 +48,7 @@ QUERY = (
     Parameter("health", Annotated[Annotated[str, one_of(*WORDS)], about("The value of health.status.")]),
     Parameter("disabled", bool),
     Parameter("no_agent", Annotated[bool, about("No online machine has the job's tags.")]),
+    Parameter("asleep", Annotated[bool, about("A machine of the job is asleep.")]),
     TAGS,
     Parameter("metadata", Annotated[Texts, about("Written as metadata[KEY]=VALUE.")]),
 )
@@ -217,6 +218,10 @@ class JobLists:
         if no_agent is not None:
             can_run = self._service.runnable()
             tests.append(lambda attrs: can_run(attrs.job) is not no_agent)
+        asleep = query.flag("asleep")
+        if asleep is not None:
+            status_of = self.statuses().of
+            tests.append(lambda attrs: bool(status_of(attrs).asleep) is asleep)
         if tags := set(query.members("tags")):
             tests.append(lambda attrs: tags <= (attrs.job.tags or {}).items())
         if metadata := set(query.members("metadata")):

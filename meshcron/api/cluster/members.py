@@ -33,6 +33,7 @@ class MemberJson(TypedDict):
     DelegateCur: int
     id: str
     statusText: Annotated[str, one_of(*MEMBER_STATUS.values(), "unknown")]
+    asleep: Annotated[bool, about("It is offline and has sometimes_offline, which is no warning.")]
     voter: bool
     leader: bool
     role: Annotated[str, one_of(*ROLES)]
@@ -157,6 +158,7 @@ def member_json(member: MemberView) -> MemberJson:
         "DelegateCur": 4,
         "id": member.node_id,
         "statusText": MEMBER_STATUS.get(member.status, "unknown"),
+        "asleep": member.is_asleep,
         "voter": member.voter,
         "leader": member.leader,
         "role": member.role,

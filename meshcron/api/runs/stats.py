@@ -1,8 +1,9 @@
-"""`GET /v1/stats`: a summary of the cluster in a few numbers."""
+"""`GET /v1/stats` and `/v1/stats/health`: summaries of the cluster in a few numbers."""
 
 from __future__ import annotations
 
 from datetime import UTC, datetime
+from heapq import nsmallest
 from typing import Annotated, TypedDict
 
 from meshcron.api.base.handler import Handler
@@ -11,9 +12,13 @@ from meshcron.api.base.parameters import Parameter
 from meshcron.api.runs.counts import DAYS_MAX, Outcomes, outcomes
 from meshcron.domain.constants import DAY_US, MINUTE_US, SECOND_US
 from meshcron.domain.model import Status
+from meshcron.pacing import batches, paced
 from meshcron.service.cluster_views import ALIVE
+from meshcron.service.health.status import WORDS, JobStatus
 from meshcron.service.reads.counts import Counting
+from meshcron.service.schema import views
 from meshcron.service.schema.execution_json import JobTickJson
+from meshcron.service.schema.job_schema import JobHealthJson
 from meshcron.service.schema.json_types import Time, about
 from meshcron.service.timeline import Window
 from meshcron.text.times import instant_text
@@ -22,6 +27,9 @@ QUARTER_US = 15 * MINUTE_US
 """Midnight falls on a full quarter hour in every time zone."""
 
 DAYS_DEFAULT = 30
+
+URGENT_MAX = 10
+"""How many jobs with a warning the summary of health names."""
 
 
 class JobCountsJson(TypedDict):
@@ -56,6 +64,46 @@ class StatsJson(TypedDict):
     members: MemberCountsJson
     paused: bool
     stats: Annotated[list[DayCountsJson], about("The executions of each day, oldest first.")]
+
+
+class UrgentJobJson(TypedDict):
+    name: str
+    health: JobHealthJson
+
+
+class HealthStatsJson(TypedDict):
+    total: int
+    ok: Annotated[int, about("Jobs that are ok, or that run again after a success.")]
+    others: Annotated[dict[str, int], about("The remaining jobs by their health.status, the most urgent first.")]
+    needs_attention: int
+    warnings: Annotated[int, about("Jobs with health.warning. This includes those that need attention.")]
+    urgent: Annotated[list[UrgentJobJson], about(f"The {URGENT_MAX} most urgent jobs with a warning.")]
+
+
+class HealthStatsHandler(Handler):
+    @operation(Section.MONITORING, "viewer", "Count the jobs by their status, and name the most urgent")
+    async def get(self) -> HealthStatsJson:
+        job_cache = self.context.job_cache
+        await job_cache.load_results()
+        statuses, counts = job_cache.statuses(self.context.wall_clock_us()), dict.fromkeys(WORDS, 0)
+        warnings: list[tuple[str, JobStatus]] = []
+        async for batch in paced(batches((attrs, statuses.of(attrs)) for attrs in job_cache.jobs())):
+            for attrs, one in batch:
+                is_ok = one.status == "running" and one.result == Status.SUCCESS and not one.problems
+                counts["ok" if is_ok else one.status] += 1
+                if one.is_warning:
+                    warnings.append((attrs.job.name, one))
+        urgent = nsmallest(
+            URGENT_MAX, warnings, lambda pair: (not pair[1].needs_attention, WORDS.index(pair[1].status))
+        )
+        return {
+            "total": sum(counts.values()),
+            "ok": counts.pop("ok"),
+            "others": {word: count for word, count in counts.items() if count},
+            "needs_attention": sum(one.needs_attention for _, one in warnings),
+            "warnings": len(warnings),
+            "urgent": [{"name": name, "health": views.health(one)} for name, one in urgent],
+        }
 
 
 class StatsHandler(Handler):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import groupby
 from typing import Literal, NamedTuple, get_args
 
@@ -11,7 +11,7 @@ from msgspec import Struct
 from meshcron.domain.health import UNREPORTED, Health, Problem, is_per_machine, overdue_words, problems_of
 from meshcron.domain.model import Execution, Job, Status, has_tags, without_counts
 from meshcron.domain.pauses import of_job, pausing_failures, time_words
-from meshcron.domain.reasons import WAITING, reworded
+from meshcron.domain.reasons import WAITING, names, reworded, sleep_words
 from meshcron.domain.results import FAILURES, worst
 from meshcron.service.cluster_views import ALIVE, FAILED, MemberView
 from meshcron.service.seen import covers
@@ -39,9 +39,6 @@ Word = Literal[
 
 WORDS: tuple[Word, ...] = get_args(Word)
 """All statuses, the most urgent first."""
-
-NAMES_MAX = 3
-"""More machines than this are counted in a sentence, and not named."""
 
 NO_MATCH = "no machine matches the job's tags"
 
@@ -365,16 +362,3 @@ def _sentence(note: str) -> str:
 def awaited_machines(reason: str) -> list[str]:
     """The machines in a reason such as `waiting for nas, pi`. Other reasons give no name of a machine."""
     return reason.removeprefix(f"{WAITING}for ").split(", ")
-
-
-def names(machines: Iterable[str]) -> str:
-    """Machines in a sentence: `nas`, `laptop and nas`, `a, b and c`, `12 machines`."""
-    found = sorted(set(machines))
-    if len(found) > NAMES_MAX:
-        return f"{len(found)} machines"
-    return " and ".join(filter(None, (", ".join(found[:-1]), *found[-1:])))
-
-
-def sleep_words(machines: Collection[str]) -> str:
-    """`nas is asleep`, or `laptop and nas are asleep`."""
-    return f"{names(machines)} {'is' if len(machines) == 1 else 'are'} asleep"

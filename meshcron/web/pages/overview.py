@@ -13,13 +13,13 @@ from msgspec import Struct, structs
 from meshcron.domain.constants import DAY_US, INDEFINITE_US
 from meshcron.domain.model import Execution, Job, Status
 from meshcron.domain.pauses import pausing_failures
-from meshcron.domain.reasons import reworded, waiting_text
+from meshcron.domain.reasons import reworded, sleep_words, waiting_text
 from meshcron.domain.results import FAILURES
 from meshcron.errors import InvalidRequest
 from meshcron.pacing import paced
 from meshcron.service.actions.pauses import pause_schedules, resume_schedules
 from meshcron.service.cluster_views import ALIVE, FAILED
-from meshcron.service.health.status import JobStatus, sleep_words
+from meshcron.service.health.status import JobStatus
 from meshcron.service.job_cache import JobCache
 from meshcron.service.reads.upcoming import Tick, next_ticks
 from meshcron.service.sources import JobAttributes

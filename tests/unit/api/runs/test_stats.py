@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 from msgspec.structs import replace
 
-from meshcron.api.runs.stats import midnight_us
+from meshcron.api.runs.stats import URGENT_MAX, midnight_us
 from meshcron.domain.constants import HOUR_US, SECOND_US
 from meshcron.domain.model import Status
 from tests.unit.api.api_client import Client
@@ -45,6 +45,22 @@ def test_numbers(admin: Client, cluster: FakeCluster) -> None:
         "paused": False,
         "stats": [{"date": "2030-01-01T00:00:00Z", "success_count": 0, "failed_count": 0}],
     }
+
+
+def test_the_summary_of_health(admin: Client, cluster: FakeCluster) -> None:
+    """A job that runs after a success is OK. Failed jobs come first, whatever their names."""
+    for name in ("again", "first", "ok", "z-failed"):
+        cluster.add_job(name)
+    for number in range(URGENT_MAX):
+        cluster.add_job(f"nowhere{number}", tags={"role": "none"})
+    for name, status in (("again", "success"), ("ok", "success"), ("z-failed", "failed")):
+        cluster.note_end(name, status, NOW_US)
+    for name in ("again", "first"):
+        cluster.views[name] = replace(cluster.views[name], open_runs=(cluster.add_execution(name, Status.RUNNING).id,))
+    found = admin("GET", "/v1/stats/health").json
+    assert [one["name"] for one in found.pop("urgent")] == ["z-failed", *(f"nowhere{n}" for n in range(URGENT_MAX - 1))]
+    others = {"failed": 1, "unrunnable": URGENT_MAX, "running": 1}
+    assert found == {"total": 14, "ok": 2, "others": others, "needs_attention": 1, "warnings": 11}
 
 
 def test_an_empty_cluster(admin: Client) -> None:
