@@ -18,7 +18,13 @@ from meshcron.service.job_metadata import with_source
 from meshcron.service.schema import forms
 from meshcron.service.schema.bodies import JsonObject
 from meshcron.service.schema.job_files import compact, refuse_unknown_keys
-from meshcron.service.schema.job_warnings import dispatched_runs, likely_mistakes, no_ping_url, paused_cluster
+from meshcron.service.schema.job_warnings import (
+    dispatched_runs,
+    likely_mistakes,
+    no_ping_url,
+    overdue_too_soon,
+    paused_cluster,
+)
 from meshcron.service.schema.json_types import Mistake
 from meshcron.service.service import Service
 from meshcron.text import invisible
@@ -83,6 +89,7 @@ class JobSet:
         self.changes.append(change)
         self.warnings[job.name] = likely_mistakes(job, self._members) + ([] if view else paused_cluster(self._service))
         self.warnings[job.name] += no_ping_url(self._service, job) + dispatched_runs(self._service, job)
+        self.warnings[job.name] += overdue_too_soon(self._service, job) if not view or view.job != job else ()
         self.warnings[job.name] += filter(None, [invisible.in_name(job.name)])
         self._jobs[job.name] = Wanted(at, job, view.revision if view else NO_JOB)
 

@@ -3,8 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import pairwise
+
+from msgspec.structs import replace
 
 from meshcron.domain.commands import JobView
+from meshcron.domain.constants import DAY_US, HOUR_US
+from meshcron.domain.health import has_age_limit
 from meshcron.domain.job_fields import FIELDS, default_of
 from meshcron.domain.model import Job, Status, has_tags, without_counts
 from meshcron.domain.notices import is_sometimes_offline
@@ -16,9 +21,14 @@ from meshcron.service.schema import forms, http_jobs
 from meshcron.service.schema.bodies import JsonObject, printable
 from meshcron.service.service import Service
 from meshcron.text import tag_warning, wake_warning
+from meshcron.text.durations import short, typed_format
 
 TAGS_CHARS_MAX = 500
 """The most characters of a list of tags in a warning."""
+
+GAP_TICKS = 32
+GAP_PROBE_US = 5 * HOUR_US
+"""How many scheduled times are searched for the longest gap, and the step in which the rest of a week is probed."""
 
 
 def warnings(service: Service, body: JsonObject, job: Job) -> list[str]:
@@ -26,7 +36,7 @@ def warnings(service: Service, body: JsonObject, job: Job) -> list[str]:
     messages = [f"{key} {message}" for key, message in forms.unknown_keys(body).items()]
     if body.keys() - {"paused_until"}:  # apply keeps a pause, and a pause skips dispatched runs
         messages += managed_by_apply(job) + dispatched_runs(service, job)
-    messages += no_ping_url(service, job)
+    messages += no_ping_url(service, job) + overdue_too_soon(service, job)
     return messages + likely_mistakes(job, service.cluster.member_views() if job.tags or job.has_conditions else ())
 
 
@@ -113,6 +123,27 @@ def no_ping_url(service: Service, job: Job) -> list[str]:
     stored = service.catalog.named(job.name) if job.is_monitor else None
     has_url = stored is not None and service.catalog.ping_url_created_us(stored.uid)
     return [NO_PING_URL.format(name=job.name)] if job.is_monitor and not has_url else []
+
+
+def overdue_too_soon(service: Service, job: Job) -> list[str]:
+    """A warning if a job reaches its `overdue_after` between two successful runs. Parents may start a job any time."""
+    gap_us = _longest_gap_us(service, job) if has_age_limit(job) and not job.parent_jobs else 0
+    if not 0 < job.overdue_after_us <= gap_us:
+        return []
+    limit, gap = typed_format(job.overdue_after_us), short(gap_us)
+    effect = "the job will be reported as overdue even if every run succeeds"
+    return [f"overdue_after is {limit}, but the schedule has a gap of at least {gap}, so {effect}. Use a longer time"]
+
+
+def _longest_gap_us(service: Service, job: Job) -> int:
+    """A lower bound of the longest time between two runs. Probes find the nights and weekends of a frequent job."""
+    ticks = service.schedules.coming_of(job, GAP_TICKS)
+    gaps_us = [after - before for before, after in pairwise(ticks)]
+    if len(ticks) == GAP_TICKS:
+        for at_us in range(ticks[-1], ticks[0] + 8 * DAY_US, GAP_PROBE_US):
+            following = service.schedules.coming_of(replace(job, starts_at_wall_us=at_us), 1)
+            gaps_us += [tick - at_us for tick in following]
+    return max(gaps_us, default=0)
 
 
 def paused_cluster(service: Service) -> list[str]:
