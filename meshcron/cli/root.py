@@ -69,7 +69,7 @@ SECTIONS: dict[str, dict[str, Entry]] = {
         "output": Entry("runs.output:output", "Print the output of a run."),
     },
     "Cluster": {
-        "status": Entry("cluster.cluster:status", "Show the status of this machine and its cluster."),
+        "status": Entry("cluster.cluster:status", "Show the status of the jobs, this machine and its cluster."),
         "members": Entry("cluster.cluster:members", "List the machines of the cluster."),
         "invite": Entry("cluster.invitations:invite", "Create an invitation for another machine."),
         "tag": Entry("cluster.tags:tag", "Show, set or remove the tags of a machine."),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable
 from http import HTTPStatus
 from typing import Any
@@ -18,7 +19,8 @@ from meshcron.cli.base.tables import Layout
 from meshcron.cli.cluster.reassign import reassign
 from meshcron.cli.jobs.jobs import offline_machines
 from meshcron.cli.jobs.pauses import paused_members, paused_parts
-from meshcron.cli.jobs.standalone import Json, note_text, optional_list, pointing_to_local, print_local
+from meshcron.cli.status.answer import UNKNOWN, print_answer, read_summary
+from meshcron.cli.status.standalone import Json, note_text, optional_list, pointing_to_local, print_local
 from meshcron.domain.diagnosis import EtcdHealth
 from meshcron.domain.model import DEFAULT_UMASK
 from meshcron.formats.api_constants import MEMBER_STATUS
@@ -45,10 +47,10 @@ SKEW_MS_SHOWN = 50
 @with_client
 @click.pass_context
 def status(ctx: click.Context, client: Client, screen: Screen) -> None:
-    """Show the status of this machine and its cluster.
+    """Show the status of the jobs, this machine and its cluster.
 
     The standalone jobs of this machine are listed even without the cluster. The exit code is 4 if the agent cannot
-    accept changes.
+    accept changes; it does not depend on the jobs.
     """
     reason, local = why_not_ready(client), optional_list(client, "local", "jobs")
     state = {"ready": not reason, "reason": reason} | ({"standalone_jobs": local} if local else {})
@@ -69,7 +71,10 @@ def _show(
     client: Client, screen: Screen, overview: dict[str, Any], members: list[Member], reason: str, local: list[Json]
 ) -> None:
     mesh = overview.get("mesh", {})
-    pauses = paused_parts(client, screen, whole=bool(mesh.get("paused")))
+    is_paused = bool(mesh.get("paused"))
+    pauses, paused_machines = paused_parts(client, screen, members, whole=is_paused)
+    summary = f"{UNKNOWN}, because this agent is not ready." if reason else read_summary(client)
+    print_answer(screen, summary, members, paused_machines, is_paused=is_paused)
     screen.fields(
         [
             (
@@ -98,7 +103,7 @@ def _show(
     if local:
         screen.line("")
         print_local(screen, local)
-    _warn_of_standalone(screen, [] if reason else optional_list(client, "standalone"))
+    _warn_of_standalone(screen, [] if reason else optional_list(client, "standalone"), members)
     for warning in mesh.get("warnings", []):
         if not (mesh.get("etcd") and warning == reason):
             screen.warning(warning)
@@ -107,11 +112,12 @@ def _show(
     _suggest_third_machine(screen, members, lambda: mesh)
 
 
-def _warn_of_standalone(screen: Screen, jobs: list[Json]) -> None:
-    """Print each note about a machine once, with the jobs that it applies to."""
+def _warn_of_standalone(screen: Screen, jobs: list[Json], members: list[Member]) -> None:
+    """Print each note about a machine once, with the jobs that it applies to. A sleeping machine may be silent."""
+    expected = {(kind, one["Name"]) for one in members if one.get("asleep") for kind in ("no_report", "outdated")}
     found: dict[str, list[str]] = {}
     for job in sorted(jobs, key=lambda job: str(job["name"])):
-        for note in job["notes"]:
+        for note in (one for one in job["notes"] if (one["kind"], one["machine"]) not in expected):
             found.setdefault(note_text(screen, note), []).append(job["name"] + (" (deleted)" if job["deleted"] else ""))
     for text, names in found.items():
         screen.warning(f"{listed(names)}: {text}")
@@ -138,8 +144,8 @@ def _jobs(client: Client, count: int) -> str:
 
 
 def _stranded(client: Client) -> int:
-    """How many enabled jobs no agent can run; 0 if unknown."""
-    query: dict[str, str | int] = {"no_agent": "true", "disabled": "false", "_start": 0, "_end": 1}
+    """How many enabled jobs no agent can run, not even a sleeping one; 0 if unknown."""
+    query: dict[str, str | int] = {"no_agent": "true", "asleep": "false", "disabled": "false", "_start": 0, "_end": 1}
     try:
         response = client.call("GET", url_path("jobs"), query=query, wait_for_leader=False)
     except Failure:  # a token that may not see jobs, or no leader at the moment
@@ -157,9 +163,9 @@ def _warn_of_stranded(client: Client, screen: Screen) -> None:
 
 def _member_counts(members: list[Member]) -> str:
     """`3 (3 alive, 3 voters)`: how many of each state."""
-    counts = {word: sum(_state(member) == word for member in members) for word in MEMBER_STATUS.values()}
+    counts = Counter(_term(one) for one in sorted(members, key=lambda one: (one["Status"], bool(one.get("asleep")))))
     voters = sum(bool(member.get("voter")) for member in members)
-    states = [f"{count} {_term(word)}" for word, count in counts.items() if count]
+    states = [f"{count} {word}" for word, count in counts.items()]
     return f"{len(members)} ({', '.join(states)}; {voters} {'voter' if voters == 1 else 'voters'})"
 
 
@@ -299,7 +305,7 @@ def _row(member: Member, *, paused: bool) -> tuple[object, ...]:
     place = f"[{address}]:{member['Port']}" if ":" in address else f"{address}:{member['Port']}"
     return (
         member["Name"],
-        _term(_state(member)) + (", paused" if paused else ""),
+        _term(member) + (", paused" if paused else ""),
         _role(member),
         place if address else "",  # unknown until the member's first heartbeat
         str(member.get("running", "")),
@@ -320,9 +326,12 @@ def _role(member: Member) -> str:
     return "leader" if member.get("leader") else "voter" if member.get("voter") else "agent"
 
 
-def _term(word: str) -> str:
+def _term(member: Member) -> str:
     """A state in the words of the web UI on a terminal. Piped output keeps the word that scripts may match."""
-    return TERMS.get(word, word) if terminal_width() else word
+    word = _state(member)
+    if not terminal_width():
+        return word
+    return "asleep" if member.get("asleep") else TERMS.get(word, word)
 
 
 def _clock(skew_ms: int) -> str:

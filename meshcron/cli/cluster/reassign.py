@@ -17,7 +17,8 @@ from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import USAGE, Failure, unknown_machine
 from meshcron.cli.base.options import filled, machine_names, with_client, with_screen
 from meshcron.cli.base.screen import Screen, listed
-from meshcron.cli.jobs.jobs import Job, pause_end
+from meshcron.cli.jobs.jobs import Job
+from meshcron.cli.status.state import pause_end
 from meshcron.domain.model import HOST_TAG, named_machines, tag_and_count
 
 Pause = Mapping[str, Any]

@@ -13,6 +13,7 @@ from meshcron.cli.doctor.findings import Finding, counted, from_warnings, withou
 from meshcron.cli.doctor.network import others
 from meshcron.domain.backups import BACKUP_AGE_US_MAX
 from meshcron.domain.diagnosis import Diagnosis, EtcdHealth, MachineReport
+from meshcron.domain.reasons import sleep_words
 from meshcron.systemd import see_log
 from meshcron.text import durations
 from meshcron.text.clocks import wrong_clock
@@ -109,15 +110,18 @@ def check_quorum(report: Diagnosis, *, has_other_problem: bool) -> Iterator[Find
         yield Finding("quorum", "problem", f"not ready: {without_own_name(report.why_no_writes)}", remedy)
         return
     machines = report.machines
-    offline = [one.name for one in machines if not one.online]
+    absent = [one for one in machines if not one.online]
+    offline = [one.name for one in absent if one.voter or not one.sometimes_offline]
+    asleep = [one.name for one in absent if one.name not in offline]
     candidates = [one for one in machines if (one.can_vote if on_etcd else one.voter)]
     spare = sum(one.online for one in candidates) - (1 if on_etcd else len(candidates) // 2 + 1)
     noun = "machine" if on_etcd else "voter"
     leader = next((one.name for one in machines if one.leader), "unknown")
-    state = f"{len(machines) - len(offline)} of {counted(len(machines), 'machine')} online, the leader is {leader}"
+    state = f"{len(machines) - len(absent)} of {counted(len(machines), 'machine')} online"
+    state += f"{f' ({sleep_words(asleep)})' if asleep else ''}, the leader is {leader}"
     if not on_etcd:
         yield from _sleeping_voters(machines)
-    if any(not one.online and (one.voter or not one.sometimes_offline) for one in machines):
+    if offline:
         risk = (
             ""
             if spare > 0 or len(candidates) == 1

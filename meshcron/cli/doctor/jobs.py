@@ -1,4 +1,4 @@
-"""The check of the jobs: whether the machines that they depend on exist, and are online when they are needed."""
+"""The check of the jobs: their status, and whether the machines that they depend on are there when they are needed."""
 
 from __future__ import annotations
 
@@ -47,6 +47,7 @@ def check_jobs(report: Diagnosis, client: Client, now_us: int) -> Iterator[Findi
         asleep = ", or one that is sometimes offline" if any(map(_sleeps, members)) else ""
         asleep += ", or is standalone" if any(job.get("standalone") for job in jobs) else ""
         yield Finding("jobs", "ok", f"every enabled job has an online machine{asleep}")
+    yield from _needing_attention(jobs)
     yield from _short_deadlines(jobs, members, now_us)
     yield from (Finding("jobs", "warning", one.text, one.command) for job in jobs for one in unstoppable(job))
     yield from _woken_voters(jobs, members)
@@ -68,6 +69,17 @@ def _unknown_names(jobs: Sequence[Job], paused: set[str], known: set[str]) -> It
         else:
             remedy += f"; otherwise: meshcron resume --on {shlex.quote(name)}"
             yield Finding("jobs", "warning", f"no machine is named {name}, so its pause has no effect", remedy)
+
+
+def _needing_attention(jobs: Sequence[Job]) -> Iterator[Finding]:
+    """One finding for each status that needs attention. It is a warning, because the cluster itself works."""
+    names: dict[str, list[str]] = {}
+    for job in jobs:
+        if job.get("health", {}).get("needs_attention"):  # older agents omit it
+            names.setdefault(job["health"]["status"], []).append(job["name"])
+    for status, theirs in sorted(names.items()):
+        message = f"{counted(len(theirs), 'job')} with the status {status}: {listed(theirs)}"
+        yield Finding("jobs", "warning", message, f"meshcron show {shlex.quote(theirs[0])}")
 
 
 def _short_deadlines(jobs: Sequence[Job], members: Sequence[Member], now_us: int) -> Iterator[Finding]:

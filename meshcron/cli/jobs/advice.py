@@ -13,10 +13,11 @@ from meshcron.cli.base.failures import nearest
 from meshcron.cli.base.screen import Screen, listed, pairs
 from meshcron.cli.base.times import local_zone
 from meshcron.cli.jobs.containers import cluster_containers, would_wait
-from meshcron.cli.jobs.deadlines import better_deadline_us, short_deadline
-from meshcron.cli.jobs.jobs import EVERY_AGENT, LEFT, Job, is_monitor, paused_job, when_it_runs, where
-from meshcron.cli.jobs.standalone import note_text, notes_of
+from meshcron.cli.jobs.deadlines import advise_on_sleep, better_deadline_us, overdue_days
+from meshcron.cli.jobs.jobs import EVERY_AGENT, LEFT, Job, is_monitor, when_it_runs, where
 from meshcron.cli.jobs.typed_schedule import parse_job, shows_local_time, spoken
+from meshcron.cli.status.standalone import note_text, notes_of
+from meshcron.cli.status.state import paused_job
 from meshcron.core.schedule.schedule import DEFAULT_TIMEZONE
 from meshcron.domain.model import (
     DEFAULT_GRACE_US,
@@ -170,10 +171,11 @@ def warn(client: Client, screen: Screen, job: Job, typed: Job, command: Sequence
     if (user := typed.get("run_as_user")) and not job.get("container"):
         screen.note(run_as_note(user))
     is_placed = bool(job.get("container")) and ("container" in typed or "tags" in typed)
-    needs_members = is_placed or job["tags"] or typed.get("parent_jobs") or better_deadline_us(job, screen.now_us)
+    days = overdue_days(job, screen.now_us) if typed.keys() & {"schedule", "tags", "needs"} else 0
+    is_late_possible = days or better_deadline_us(job, screen.now_us)
+    needs_members = is_placed or job["tags"] or typed.get("parent_jobs") or is_late_possible
     members = client.get(url_path("members")) if needs_members else []
-    if found := short_deadline(job, members, screen.now_us):
-        screen.warning(". Try: ".join(found))
+    advise_on_sleep(client, screen, job, members, days)
     if is_placed and (text := would_wait(job, members, cluster_containers(client))):
         screen.warning(text)
     for advice in (*likely_mistakes(job, typed, members), *unmatched_tags(job, members)):

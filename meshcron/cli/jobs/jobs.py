@@ -13,15 +13,12 @@ import click
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NOT_FOUND, ApiFailure, Failure, nearest
 from meshcron.cli.base.options import WIDE, filled, job_names, pair, require_protocol, with_client, with_screen
-from meshcron.cli.base.screen import Screen, listed, pairs, reason_text, terminal_width
+from meshcron.cli.base.screen import Screen, pairs, terminal_width
 from meshcron.cli.base.tables import EMPTY, Layout
 from meshcron.cli.base.times import read
-from meshcron.cli.jobs.standalone import LOCAL_COMMANDS, hides_result, pointing_to_local, with_notes
-from meshcron.domain.constants import PAUSED_BY_FAILURES
-from meshcron.domain.reasons import waiting_text
-from meshcron.domain.results import FAILURES
-from meshcron.formats.api_constants import MANUALLY, MEMBER_STATUS, UNTRIGGERED
-from meshcron.text.times import LAST
+from meshcron.cli.status.standalone import LOCAL_COMMANDS, pointing_to_local
+from meshcron.cli.status.state import has_status, paused_job, state, status_query
+from meshcron.formats.api_constants import MANUALLY, MEMBER_STATUS
 
 Job = dict[str, Any]
 """A job as the API returns it."""
@@ -48,18 +45,6 @@ ON_TAG = "meshcron.host"
 ONE_TAG = ("meshcron.os", "linux:1")
 """The key that --on sets, and the tag that --one gives a job without tags. domain/model.py is too slow to import."""
 
-SKIPPED = "skipped"
-WAITING = "waiting"
-NO_AGENT = "no online agent has its tags"
-"""The state of a job whose next tick will be skipped."""
-
-MACHINE_OFFLINE = "machine offline"
-"""On a terminal, the state of a run whose machine went offline while it was running."""
-
-NAMED_MAX = 3
-"""The maximum number of agents that a table cell names. More agents are only counted."""
-
-
 FIRST_JOB = "No jobs yet. Try: meshcron add hello '@every 10s' -- echo hello"
 
 
@@ -71,8 +56,9 @@ FIRST_JOB = "No jobs yet. Try: meshcron add hello '@every 10s' -- echo hello"
 @click.option(
     "--status",
     metavar="STATUS",
-    help="Only jobs with exactly this last status: success, failed, timeout, lost, killed, skipped, untriggered. "
-    '"failed" does not include timeout or lost.',
+    help="Only jobs with this status: failed, overdue, missed, unrunnable, no_report, waiting, running, acknowledged, "
+    "ok, killed, skipped, new, paused, disabled. Or with this last result: success, timeout, lost, untriggered. "
+    '"failed" includes timeout and lost, but no disabled or acknowledged job.',
 )
 @click.option("--disabled/--enabled", default=None, help="Only disabled or only enabled jobs.")
 @click.option("--no-agent", is_flag=True, help="Only jobs whose tags match no online machine.")
@@ -98,21 +84,16 @@ def ls(
     query: dict[str, str] = {f"tags[{key}]": value for key, value in tags.items()}
     if text:
         query["q"] = text
-    if status and status not in {SKIPPED, WAITING}:
-        query["state"] = status
+    if status:
+        query |= status_query(status)
     if disabled is not None:
         query["disabled"] = "true" if disabled else "false"
     if no_agent:
         query["no_agent"] = "true"
     with pointing_to_local(client):
         jobs: list[Job] = client.get(url_path("jobs"), query)
-    if status == SKIPPED:  # of the last tick; the API's status is that of the last run that ended
-        jobs = [job for job in jobs if job.get("skip_reason") or job["status"] == SKIPPED]
-    elif status == WAITING:
-        jobs = [job for job in jobs if job.get("wait_reason") or job.get("waits_for")]
-    elif status:  # an older agent does not know the parameter `state`
-        jobs = [job for job in jobs if "last_run" in job or job["status"] == status.replace(UNTRIGGERED, "")]
-        jobs = [job for job in jobs if status != "success" or not hides_result(job)]
+    if status:
+        jobs = [job for job in jobs if has_status(job, status)]
     if sort or not screen.as_json:  # by default, JSON has the order of the API
         jobs.sort(key=_by_next_run if sort == "next" else lambda job: (job["name"],))
     if jobs:
@@ -131,11 +112,7 @@ def _by_next_run(job: Job) -> tuple[Any, ...]:
 def _print_jobs(client: Client, screen: Screen, query: dict[str, str], jobs: list[Job], layout: Layout) -> None:
     without_agent = _without_agent(client, query, jobs)
     mesh = client.get(url_path("")).get("mesh", {})
-    may_be_stalled = terminal_width() and mesh.get("failed") and any(job["status"] == "running" for job in jobs)
-    stalled = _running_only_offline(client) if may_be_stalled else set()
-    rows = [
-        _row(screen, job, has_agent=job["name"] not in without_agent, is_stalled=job["name"] in stalled) for job in jobs
-    ]
+    rows = [_row(screen, job, has_agent=job["name"] not in without_agent) for job in jobs]
     screen.table(TITLES, rows, layout)
     if mesh.get("paused"):
         screen.warning("all schedules are paused. Try: meshcron resume")
@@ -154,87 +131,29 @@ def offline_machines(client: Client) -> set[str]:
     return {one["Name"] for one in members if MEMBER_STATUS.get(one["Status"]) == "failed"}
 
 
-def _running_only_offline(client: Client) -> set[str]:
-    """The names of the jobs that are running, but only on offline machines."""
-    offline = offline_machines(client)
-    running = [one for one in client.get(url_path("busy")) if one["status"] == "running"]
-    return {one["job_name"] for one in running} - {
-        one["job_name"] for one in running if one["node_name"] not in offline
-    }
-
-
 def _without_agent(client: Client, query: dict[str, str], jobs: list[Job]) -> set[str]:
-    """The names of the jobs whose tags match no online machine."""
-    if not any(job["tags"] for job in jobs) or any("skip_reason" not in job for job in jobs):  # an older agent
+    """The names of the jobs whose tags match no online machine, if their states depend on that."""
+    if any("skip_reason" not in job for job in jobs):  # an agent without this filter
+        return set()
+    if not any(
+        job["tags"] and ("health" not in job or (job["health"]["note"] and not terminal_width())) for job in jobs
+    ):
         return set()
     return {job["name"] for job in client.get(url_path("jobs"), query | {"no_agent": "true"})}
 
 
-def _row(screen: Screen, job: Job, *, has_agent: bool, is_stalled: bool) -> tuple[object, ...]:
-    shown = paused_job(screen, job) or state(job)
-    if not has_agent and not job.get("waits_for") and not shown.startswith(("disabled", "paused", "running", SKIPPED)):
-        shown = f"{shown}, {NO_AGENT}" if shown.startswith(tuple(FAILURES)) else NO_AGENT
-    if is_stalled and shown.startswith("running"):
-        shown = MACHINE_OFFLINE + shown.removeprefix("running")
+def _row(screen: Screen, job: Job, *, has_agent: bool) -> tuple[object, ...]:
     return (
         job["name"],
         when_it_runs(job),
         zone(job),
-        with_notes(screen, job, shown),
+        state(screen, job, has_agent=has_agent),
         screen.time_cell(job["next"]),
         last_run(screen, job),
         job["success_count"],
         job["error_count"],
         _where_in_words(job) if terminal_width() else where(job),
     )
-
-
-def state(job: Job) -> str:
-    """The state of a job, with the machines that are down and for which a run waits."""
-    waits_for = job.get("waits_for") or []  # older agents omit it
-    if not waits_for or job["disabled"]:
-        return _state(job)
-    named = ", ".join(waits_for) if len(waits_for) <= NAMED_MAX else f"{len(waits_for)} agents"
-    return ", ".join(part for part in (_state(job), f"waits for {named}") if part)
-
-
-def _state(job: Job) -> str:
-    """The state of a job: `disabled`, `running`, why it waits, how its last run ended, or why it was skipped.
-
-    If a run failed on only some of its agents, the state names them.
-    """
-    if job["disabled"]:
-        return "disabled"
-    if job["status"] == "running":
-        return "running"
-    if waits := job.get("wait_reason"):  # older agents omit it
-        return waiting_text(reason_text(waits))
-    if skipped := job.get("skip_reason"):  # older agents omit it
-        return f"{SKIPPED}: {reason_text(skipped)}"
-    last = job.get("last_run") or {"status": job["status"], "agents": [], "others": 0}
-    if last["status"] == "success" and (missed := job.get("missed")) and missed["agents"]:
-        return f"missed on {listed(missed['agents'], NAMED_MAX)}"
-    if not last["others"] or last["status"] == "success":
-        return str(last["status"])
-    count = len(last["agents"])
-    named = ", ".join(last["agents"]) if count <= NAMED_MAX else f"{count} of {count + last['others']} agents"
-    return f"{last['status']} on {named}"
-
-
-def paused_job(screen: Screen, job: Job) -> str:
-    """`paused until 2030-01-31 14:00:00 (in 2h)` for a job that is paused now, else ""."""
-    until_us = read(job.get("paused_until"))
-    if until_us is None or until_us <= screen.now_us:
-        return ""
-    if (by := job.get("paused_by") or "").startswith(PAUSED_BY_FAILURES):
-        return f"paused after {by.removeprefix(PAUSED_BY_FAILURES)}"
-    return f"paused{pause_end(screen, {'until': job['paused_until']})}"
-
-
-def pause_end(screen: Screen, pause: dict[str, Any]) -> str:
-    """` until 2030-01-31 14:00:00 (in 2h)`, or "" for a pause without an end."""
-    until = pause.get("until")
-    return f" until {screen.when(until)}" if until and until != LAST else ""
 
 
 def when_it_runs(job: Job) -> str:

@@ -26,6 +26,7 @@ from meshcron.cli.jobs.advice import grace, print_monitor
 from meshcron.cli.jobs.job_options import complete_schedule, given_fields, option
 from meshcron.cli.jobs.jobs import Job, find_job, get_job, is_monitor
 from meshcron.cli.jobs.typed_schedule import day_rule, is_schedule, reject_informal, reject_unquoted
+from meshcron.cli.status.state import state
 from meshcron.domain.job_fields import FIELDS, MONITOR_KEYS
 from meshcron.domain.model import MONITOR
 from meshcron.formats.api_constants import ENABLE_PINGS, NO_PING_URL
@@ -163,7 +164,7 @@ def _row(screen: Screen, job: Job, url_created_at: str) -> tuple[object, ...]:
         job["schedule"],
         jobs.zone(job),
         grace(job),
-        jobs.paused_job(screen, job) or jobs.state(job),
+        state(screen, job),
         screen.time_cell(job["next"]),
         jobs.last_run(screen, job),
         "no URL" if url_created_at == NEVER else screen.time_cell(url_created_at),

@@ -15,8 +15,8 @@ from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import INTERRUPTED, JOB_FAILED, NOT_FOUND, USAGE, ApiFailure, Failure, unknown_machine
 from meshcron.cli.base.options import filled, job_names, on_as_typed, on_machine, pair, with_client, with_screen
 from meshcron.cli.base.screen import Screen, terminal_width
-from meshcron.cli.jobs.jobs import pause_end
-from meshcron.cli.jobs.standalone import pointing_to_local
+from meshcron.cli.status.standalone import pointing_to_local
+from meshcron.cli.status.state import pause_end
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import FACT_PREFIX
 from meshcron.domain.pauses import Paused, author
@@ -314,12 +314,14 @@ def paused_members(client: Client, screen: Screen, members: list[dict[str, Any]]
     return _selected(_paused_tags(_active_pauses(client, screen)), members)
 
 
-def paused_parts(client: Client, screen: Screen, *, whole: bool) -> list[str]:
-    """The paused parts, for `status`. `whole` means that the whole cluster is paused; every agent reports that."""
+def paused_parts(
+    client: Client, screen: Screen, members: list[dict[str, Any]], *, whole: bool
+) -> tuple[list[str], set[str]]:
+    """The paused parts and machines, for `status`. `whole` means that the cluster is paused; every agent knows that."""
     response = _active_pauses(client, screen)
     if response.get("paused") is not whole:
         response = {"paused": whole}
-    return list(_parts(screen, response))
+    return list(_parts(screen, response)), _selected(_paused_tags(response), members)
 
 
 def _parts(screen: Screen, response: dict[str, Any]) -> Iterator[str]:

@@ -6,9 +6,10 @@ import click
 
 from meshcron.cli.base.client import Client
 from meshcron.cli.base.options import NAME, with_client, with_screen
-from meshcron.cli.base.screen import Screen, pairs
-from meshcron.cli.jobs.jobs import Job, get_job, is_monitor, paused_job, state, where, zone
-from meshcron.cli.jobs.standalone import note_text, notes_of, with_notes
+from meshcron.cli.base.screen import Screen, pairs, terminal_width
+from meshcron.cli.jobs.jobs import Job, get_job, is_monitor, where, zone
+from meshcron.cli.status.standalone import note_text, notes_of
+from meshcron.cli.status.state import paused_job, reason, state
 from meshcron.domain.field_types import Time
 from meshcron.domain.job_fields import ALL_FIELDS, FIELDS, MONITOR_KEYS, default_of, keys_of
 from meshcron.text.times import NEVER
@@ -39,16 +40,18 @@ def _print_job(screen: Screen, job: Job) -> None:
     runs = f"{job['success_count']} succeeded, {job['error_count']} failed"
     job["timezone"] = zone(job)
     paused = paused_job(screen, job)
+    with_own_lines = {"disabled": False, "skip_reason": "", "waits_for": [], "wait_reason": "", "paused_until": None}
+    job["status"] = state(screen, job if "health" in job and terminal_width() else job | with_own_lines)
     job["paused_until"] = paused.partition(" until ")[2] or (paused and "resumed manually")
-    with_own_lines = {"disabled": False, "skip_reason": "", "waits_for": [], "wait_reason": ""}
-    job["status"] = with_notes(screen, job, state(job | with_own_lines))
     request = []
     if job.get("executor") == "http":
         request = [(key, value) for key, value in job["executor_config"].items() if value and key not in job]
         job["shell"] = None
     elif is_monitor(job):
         job = {key: value for key, value in job.items() if key in MONITOR_KEYS or key not in ALL_FIELDS} | {"tags": {}}
-    screen.fields([("name", job["name"]), ("where", where(job)), *request, *_details(screen, job), ("runs", runs)])
+    screen.fields(
+        [("name", job["name"]), ("where", where(job)), *request, *_details(screen, job), ("runs", runs)], {"health"}
+    )
 
 
 def _details(screen: Screen, job: Job) -> list[tuple[str, object]]:
@@ -61,6 +64,8 @@ def _details(screen: Screen, job: Job) -> list[tuple[str, object]]:
             continue
         if key in TIMES:
             rows.append((key, screen.when(value)))
+        elif key == "health":
+            rows.append((key, f"{value['status']}: {reason(screen, value)}"))
         elif key == "missed":
             machines = f" on {', '.join(value['agents'])}" if value["agents"] else ""
             rows.append((key, f"{screen.when(value['scheduled_at'])}{machines}"))

@@ -15,9 +15,10 @@ from meshcron.cli.base.options import ID, NAME, WIDE, filled, job_names, on_mach
 from meshcron.cli.base.screen import Screen, listed, reason_text, terminal_width
 from meshcron.cli.base.tables import EMPTY, Cell, Layout
 from meshcron.cli.base.times import instant, read, short
-from meshcron.cli.jobs.jobs import MACHINE_OFFLINE, SKIPPED, Job, find_job, get_job, offline_machines, with_nearest
-from meshcron.cli.jobs.standalone import notes_of, warn_of_notes
+from meshcron.cli.jobs.jobs import Job, find_job, get_job, last_run, offline_machines, with_nearest
 from meshcron.cli.runs.ids import is_id_alone, job_of_open, named_run
+from meshcron.cli.status.standalone import notes_of, warn_of_notes
+from meshcron.cli.status.state import SKIPPED
 from meshcron.domain import results
 from meshcron.domain.constants import LEFT_RUNNING
 from meshcron.domain.excerpts import excerpt_of
@@ -45,6 +46,9 @@ PROBLEMS = ("failed", "timeout", "killed", "lost", "skipped")
 
 NOT_STARTED = frozenset({SKIPPED, "armed", "waiting"})
 """States without an output. A skipped execution never has one; an armed or waiting one has none yet."""
+
+MACHINE_OFFLINE = "machine offline"
+"""On a terminal, the state of a run whose machine went offline while it was running."""
 
 TITLES = ("WHEN", "JOB", "AGENT", "STATE", "EXIT", "TOOK", "BY", "ID", "REASON")
 LAYOUT = Layout(optional=("BY", "ID", "TOOK"), detail="REASON")
@@ -105,12 +109,22 @@ def history(
     if wanted or agent or since:
         empty = f"No runs match these filters. Try: meshcron history{f' {name}' if name else ''}"
     else:
-        empty = f"No runs yet. {_before_first_run(job, name or 'NAME')}"
+        pruned = _pruned(screen, job)
+        empty = f"No runs{f': {pruned}' if pruned else ' yet'}. {_before_first_run(job, name or 'NAME')}"
     layout = LAYOUT._replace(wide=wide)
     may_be_stalled = terminal_width() and not screen.as_json and any(each["status"] == "running" for each in found)
     offline = offline_machines(client) if may_be_stalled else set()
     screen.listing(found, TITLES, (_row(screen, each, offline) for each in found), empty, layout)
     warn_of_notes(screen, job)
+
+
+def _pruned(screen: Screen, job: Job) -> str:
+    """What became of the last run of a job whose history has none; "" if the job has never run."""
+    result = job.get("last_run", job).get("status", "")
+    if not (job.get("success_count") or job.get("error_count") or result == "killed"):
+        return ""
+    known = ", ".join(one for one in (result, last_run(screen, job)) if one not in {"", EMPTY, SKIPPED})
+    return f"its last run{f' ({known})' if known else ''} was pruned from the history"
 
 
 def _before_first_run(job: Job, name: str) -> str:
@@ -200,7 +214,9 @@ def last_execution(client: Client, screen: Screen, name: str, *, follow: bool = 
         start += PAGE_SIZE
     if lost:
         raise Failure(f'"{name}" has no output: {lost} is lost. Try: meshcron history {name}', NOT_FOUND)
-    raise Failure(f'"{name}" has not run yet. {_before_first_run(get_job(client, name), name)}', NOT_FOUND)
+    job = get_job(client, name)
+    why = f"has no output: {pruned}" if (pruned := _pruned(screen, job)) else "has not run yet"
+    raise Failure(f'"{name}" {why}. {_before_first_run(job, name)}', NOT_FOUND)
 
 
 def execution_of_run(client: Client, screen: Screen, run: list[Execution], *, follow: bool) -> str:

@@ -10,8 +10,7 @@ from meshcron.cli.base.client import RETRY_SECONDS, Client, url_path
 from meshcron.cli.base.failures import NOT_FOUND, Failure
 from meshcron.cli.base.options import ID, NAME, RAW, with_client, with_screen
 from meshcron.cli.base.screen import Screen
-from meshcron.cli.jobs.jobs import SKIPPED, get_job
-from meshcron.cli.jobs.standalone import warn_of_notes
+from meshcron.cli.jobs.jobs import get_job
 from meshcron.cli.runs.executions import (
     OPEN,
     PAGE_SIZE,
@@ -24,6 +23,8 @@ from meshcron.cli.runs.ids import is_id_alone, job_of_any, named_run
 from meshcron.cli.runs.run import awaits_condition
 from meshcron.cli.runs.run import follow as follow_run
 from meshcron.cli.runs.terminal import Cleaner
+from meshcron.cli.status.standalone import warn_of_notes
+from meshcron.cli.status.state import SKIPPED
 
 
 @click.command()

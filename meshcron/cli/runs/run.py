@@ -12,9 +12,10 @@ from meshcron.cli.base.failures import INTERRUPTED, JOB_FAILED, NOT_FOUND, SIGNA
 from meshcron.cli.base.options import NAME, ON, RAW, needs_newer_leader, pair, with_client, with_screen
 from meshcron.cli.base.screen import Screen, reason_text
 from meshcron.cli.base.times import read
-from meshcron.cli.jobs.jobs import SKIPPED, Job, with_nearest
+from meshcron.cli.jobs.jobs import Job, with_nearest
 from meshcron.cli.runs.executions import OPEN, Execution, last_attempts
 from meshcron.cli.runs.terminal import Cleaner
+from meshcron.cli.status.state import SKIPPED
 from meshcron.domain.constants import REBOOT_TIMEOUT_US, SECOND_US
 from meshcron.domain.reasons import (
     NOT_NEEDED,

@@ -1,4 +1,4 @@
-"""Every interface reports the same result for a run.
+"""Every interface reports the same result for a run, and the same status for a job.
 
 Three real agents run a seeded plan that says how each attempt ends on each machine. The expected results follow from
 the plan alone, without the product's code. `MESHCRON_AGREEMENT_SEED=N` selects another plan.
@@ -12,8 +12,10 @@ import random
 import re
 import signal
 from collections import Counter
+from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from tempfile import NamedTemporaryFile
 from urllib.parse import urlsplit
 
 import pytest
@@ -23,7 +25,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from meshcron.cli.root import root
 from meshcron.web.widgets.states import WORDS
 from tests.integration.agent.real_agent import wait_for
-from tests.integration.mesh.real_cluster import three_voters
+from tests.integration.mesh.real_cluster import RealCluster, three_voters
 from tests.integration.notify.loopback import Hook
 from tests.unit.web.conftest import Browser
 from tests.unit.web.reading import page
@@ -151,10 +153,13 @@ class Report:
     def has_recovered(self, run):
         return any(later.result == "success" for later in self.of(run.job)[self.of(run.job).index(run) :])
 
-    def cli(self, *words):
+    def output(self, *words):
         result = CliRunner().invoke(root, [*words, "--data-dir", str(self.agent.folder)])
         assert result.exit_code == 0, result.output
-        return [re.split(r"  +", line) for line in result.stdout.splitlines()[1:]]
+        return result
+
+    def cli(self, *words):
+        return [re.split(r"  +", line) for line in self.output(*words).stdout.splitlines()[1:]]
 
     def rows(self, path):
         return page(self.browser, path).partition("<tbody data-rows>")[2].partition("</tbody>")[0].split("<tr")[1:]
@@ -171,7 +176,8 @@ class Report:
             yield job, states[job], run.result + where
         for status in WORST_FIRST[:-1]:
             expected = sorted(job for job, run in self.last.items() if run.result == status)
-            yield f"--status {status}", [row[0] for row in self.cli("ls", "--status", status)], expected
+            shown = [row[0] for row in self.cli("ls", "--status", status)]
+            yield f"--status {status}", shown, self.failing if status == "failed" else expected
 
     def history(self):
         shown = Counter(tuple(row[1:4]) for row in self.cli("history", "-n", "1000"))
@@ -459,3 +465,117 @@ def test_all_interfaces_agree_on_lost_and_missed_runs(tmp_path, ledger):
             victim.call("POST", f"/v1/jobs/{job}/seen")
         assert wrong(is_acknowledged=True) == []
         assert notices() == [("job01", "failure"), ("job02", "missed"), ("job03", "missed")]
+
+
+HOME = {
+    "child": ("failed", "failed", "failed"),
+    "disabled": ("disabled", "disabled", "disabled"),
+    "failed": ("failed", "failed", "failed"),
+    "fine": ("ok", "success", "OK"),
+    "forgotten": ("overdue", "overdue, paused", "overdue"),
+    "hung": ("overdue", "overdue, running", "overdue"),
+    "known": ("acknowledged", "overdue, acknowledged", "overdue"),
+    "on-nas": ("ok", "success, nas is asleep", "OK"),
+    "on-nas-failed": ("failed", "failed, nas is asleep", "failed"),
+    "parent": ("failed", "failed", "failed"),
+    "seen": ("acknowledged", "failed, acknowledged", "failed"),
+    "timed-out": ("failed", "timeout", "timed out"),
+}
+"""Each job's status, the start of its state in `ls`, and its word on the pages. Seven of them have failed."""
+
+
+@contextmanager
+def home(folder, ledger):
+    """A server, and a NAS that has `sometimes_offline`."""
+    cluster = RealCluster(folder, ["server", "nas"], ledger=ledger)
+    cluster["server"].module = "tests.integration.mesh.short_overdue"
+    cluster["nas"].flags += ("--sometimes-offline", "--voter", "never")
+    try:
+        cluster.start(voters=1)
+        yield cluster["server"], cluster["nas"]
+    finally:
+        cluster.close()
+
+
+def add_and_run(agent, name, command="true", machine="server", **fields):
+    agent.add(name, command, tags={"meshcron.host": machine}, **fields)
+    agent.call("POST", f"/v1/jobs/{name}/run?wait=30")
+
+
+def wait_for_status(agent, name, status):
+    wait_for(lambda: agent.call("GET", f"/v1/jobs/{name}")["health"]["status"] == status, name, WAIT_SECONDS)
+
+
+def cause_problems(server, marker):
+    """`hung` runs until `marker` is deleted. `child` fails, and is then not started because its parent fails."""
+    hangs = {"tags": {"meshcron.host": "server"}, "concurrency": "forbid", "start_deadline": "5s"}
+    server.add("hung", f"while [ -e {marker} ]; do sleep 0.2; done", "@every 1s", **hangs)
+    for name in ("forgotten", "known"):
+        add_and_run(server, name, overdue_after="2s")
+    server.call("POST", "/v1/pause", {"jobs": ["forgotten"]})
+    for name in ("failed", "disabled", "seen"):
+        add_and_run(server, name, "exit 3")
+    add_and_run(server, "timed-out", "exec sleep 60", timeout="1s")
+    server.add("parent", tags={"meshcron.host": "server"})
+    server.add("child", "exit 3", parent_jobs=["parent"], tags={"meshcron.host": "server"})
+    server.call("POST", "/v1/jobs/parent/run?wait=30")
+    wait_for_status(server, "child", "failed")
+    add_and_run(server, "parent", "exit 3")
+    server.call("POST", "/v1/jobs/disabled/toggle")
+    for name in ("hung", "forgotten", "known"):
+        wait_for_status(server, name, "overdue")
+    for name in ("seen", "known"):
+        server.call("POST", f"/v1/jobs/{name}/seen")
+
+
+def statuses(report):
+    """Yields (what, shown, expected), like the methods of Report."""
+    agent, expected = report.agent, {name: status for name, (status, _, _) in HOME.items()}
+    attention = {name: status for name, status in expected.items() if status in {"failed", "overdue"}}
+    yield "api", {job["name"]: job["health"]["status"] for job in agent.call("GET", "/v1/jobs")}, expected
+    families = text_string_to_metric_families(agent.client("GET", "/metrics").body.decode())
+    labels = [one.labels for family in families for one in family.samples if one.name == "meshcron_job_status"]
+    yield "metrics", {one["job_name"]: one["status"] for one in labels}, expected
+    yield "stats", agent.call("GET", "/v1/stats")["jobs"]["needs_attention"], len(attention)
+    for row in report.cli("ls"):
+        yield f"ls {row[0]}", row[3][: len(HOME[row[0]][1])], HOME[row[0]][1]
+        yield f"show {row[0]}", dict(report.cli("show", row[0]))["health"].partition(":")[0], expected[row[0]]
+    headline, *lines = report.output("status").stdout.splitlines()
+    counts = "5 failed, 2 overdue, 2 acknowledged, 1 disabled, 2 OK"
+    yield "status", headline, f"7 of 12 jobs need attention ({counts}). nas is asleep."
+    yield "status jobs", {name: word for word, name in re.findall(r"(?m)^  (\w+) +(\S+):", "\n".join(lines))}, attention
+
+    def on_page(path):
+        return {re.search(r"/ui/jobs/([\w-]+)", row)[1]: re.search(STATUS, row)[1].strip() for row in report.rows(path)}
+
+    yield "jobs page", on_page("/ui/jobs"), {name: word for name, (_, _, word) in HOME.items()}
+    tiles = re.findall(r'status=(\w+)">\s*<b>(\d+)</b>', page(report.browser, "/ui/"))
+    yield "overview", {key: int(n) for key, n in tiles if key in attention.values()}, Counter(attention.values())
+    for status in set(expected.values()):
+        names = sorted(name for name in expected if expected[name] == status)
+        yield f"ls --status {status}", [row[0] for row in report.cli("ls", "--status", status)], names
+        yield f"?health={status}", [job["name"] for job in agent.call("GET", f"/v1/jobs?health={status}")], names
+        yield f"page of {status}", sorted(on_page(f"/ui/jobs?status={status}")), names
+
+
+@pytest.mark.named
+def test_all_interfaces_agree_on_the_status(tmp_path, ledger):
+    """A home is green while its NAS sleeps. Then jobs fail, become overdue and are acknowledged."""
+    with home(tmp_path, ledger) as (server, nas), NamedTemporaryFile(dir=tmp_path) as marker:
+        add_and_run(server, "fine")
+        add_and_run(server, "on-nas", machine="nas")
+        add_and_run(server, "on-nas-failed", "exit 3", machine="nas")
+        nas.kill()
+        wait_for(lambda: server.mesh["failed"], "the NAS to be offline", WAIT_SECONDS)
+        report = Report(server, [])
+        cause_problems(server, marker.name)
+        wrong = [f"{what}: shows {shown}, expected {want}" for what, shown, want in statuses(report) if shown != want]
+        assert not wrong, "\n".join(wrong)
+        for name in HOME.keys() - {"fine", "on-nas", "parent"}:
+            server.call("DELETE", f"/v1/jobs/{name}")
+        add_and_run(server, "parent")
+        status = report.output("status")
+        assert status.stdout.splitlines()[0] == "All 3 jobs are OK. nas is asleep."
+        assert ("warning" in status.stderr, "without a matching machine" in status.stdout) == (False, False)
+        assert "Nothing needs attention" in page(report.browser, "/ui/")
+        assert "\nmeshcron_members_asleep 1" in server.client("GET", "/metrics").body.decode()

@@ -15,11 +15,12 @@ from urllib.parse import parse_qs, unquote, urlsplit
 import pytest
 from click.testing import CliRunner, Result
 
-from meshcron.cli.base import options
+from meshcron.cli.base import options, screen
 from meshcron.cli.root import root
 
 NEVER = "0001-01-01T00:00:00Z"
 TOKEN = "a-token-for-tests"
+COLUMNS = 80
 
 
 def make_job(name: str, **more: Any) -> dict[str, Any]:
@@ -351,6 +352,21 @@ def cli(agent: FakeAgent, monkeypatch: pytest.MonkeyPatch) -> Cli:
     def run(*args: str, **more: Any) -> Result:
         env = {"MESHCRON_URL": agent.url, "MESHCRON_TOKEN": TOKEN, **more.pop("env", {})}
         return CliRunner().invoke(root, args, env=env, prog_name="meshcron", **more)
+
+    return run
+
+
+@pytest.fixture
+def terminal(cli, monkeypatch):
+    """Like `cli`, but stdout is a terminal. Returns what is printed there."""
+
+    def run(*args, columns=COLUMNS):
+        stdout = SimpleNamespace(isatty=lambda: True, encoding="utf-8")
+        with monkeypatch.context() as patch:
+            patch.setattr(screen, "sys", SimpleNamespace(stdout=stdout, stderr=None))
+            result = cli(*args, env={"COLUMNS": str(columns)})
+        assert result.exit_code == 0, result.stderr
+        return result.stdout
 
     return run
 

@@ -2,30 +2,13 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
+import re
 
 import pytest
 
-from meshcron.cli.base import screen
+from meshcron.cli.status.state import FILTERS
 from meshcron.domain.model import HOST_TAG, on_one_agent
-from tests.unit.cli.conftest import Reply, make_execution, make_job, make_member
-
-COLUMNS = 80
-
-
-@pytest.fixture
-def terminal(cli, monkeypatch):
-    """Like `cli`, but stdout is a terminal. Returns what is printed there."""
-
-    def run(*args):
-        stdout = SimpleNamespace(isatty=lambda: True, encoding="utf-8")
-        with monkeypatch.context() as patch:
-            patch.setattr(screen, "sys", SimpleNamespace(stdout=stdout, stderr=None))
-            result = cli(*args, env={"COLUMNS": str(COLUMNS)})
-        assert result.exit_code == 0, result.stderr
-        return result.stdout
-
-    return run
+from tests.unit.cli.conftest import COLUMNS, Reply, make_execution, make_job, make_member
 
 
 def test_status_gives_each_pause_its_own_lines(terminal, cli, agent):
@@ -50,16 +33,15 @@ def test_the_state_and_role_of_members(terminal, cli, agent, role):
     assert "2 (1 online, 1 offline; 1 voter)" in terminal("status")
 
 
-@pytest.mark.parametrize(("command", "stalled", "running"), [("ls", 1, 1), ("history", 2, 1)])
-def test_a_run_on_an_offline_machine_is_not_shown_as_running(terminal, cli, agent, command, stalled, running):
+def test_a_run_on_an_offline_machine_is_not_shown_as_running(terminal, cli, agent):
     """The job `both` still runs on an online machine."""
     agent.members, agent.mesh = [make_member("one"), make_member("nas", Status=4)], {"failed": 1}
     for job, machine in (("backup", "nas"), ("both", "nas"), ("both", "one")):
         agent.jobs[job] = make_job(job, status="running")
         agent.executions.append(make_execution(job, f"1-{machine}", status="running", node_name=machine))
-    shown = terminal(command)
-    assert (shown.count("machine offline"), shown.count("running")) == (stalled, running)
-    assert cli(command).stdout.count("running") == stalled + running
+    shown = terminal("history")
+    assert (shown.count("machine offline"), shown.count("running")) == (2, 1)
+    assert cli("history").stdout.count("running") == 3
 
 
 def test_ls_makes_no_further_request_while_all_machines_are_online(terminal, agent):
@@ -80,8 +62,8 @@ def test_the_help_of_add_fits(terminal):
     assert [line for line in terminal("add", "--help").splitlines() if len(line) > COLUMNS] == []
 
 
-def test_the_help_of_ls_says_that_a_timeout_is_another_status(terminal):
-    assert '"failed" does not include timeout' in " ".join(terminal("ls", "--help").split())
+def test_the_help_of_ls_names_every_status(terminal):
+    assert set(FILTERS) <= set(re.findall(r"\w+", terminal("ls", "--help")))
 
 
 @pytest.mark.parametrize(

@@ -17,7 +17,8 @@ from tests.unit.cli.conftest import make_job
 LS_MODULES = set(
     """
     click meshcron meshcron.errors meshcron.files meshcron.systemd meshcron.version
-    meshcron.cli meshcron.cli.root meshcron.cli.jobs meshcron.cli.jobs.jobs meshcron.cli.jobs.standalone
+    meshcron.cli meshcron.cli.root meshcron.cli.jobs meshcron.cli.jobs.jobs
+    meshcron.cli.status meshcron.cli.status.standalone meshcron.cli.status.state
     meshcron.cli.base meshcron.cli.base.client meshcron.cli.base.failures meshcron.cli.base.groups
     meshcron.cli.base.local meshcron.cli.base.options meshcron.cli.base.screen meshcron.cli.base.tables
     meshcron.cli.base.imports meshcron.cli.base.times

@@ -53,7 +53,7 @@ def test_no_colour_where_none_is_wanted(cli: Any, agent: Any, variable: str) -> 
     """A pipe gets no colours, whatever; a terminal gets none with NO_COLOR."""
     agent.jobs["a"] = {
         "name": "a", "schedule": "@daily", "disabled": True, "tags": {}, "next": "", "last_success": "",
-        "last_error": "", "success_count": 0, "error_count": 0,
+        "last_error": "", "success_count": 0, "error_count": 0, "status": "",
     }  # fmt: skip
     assert "\x1b" not in cli("ls").stdout
     assert "\x1b" in cli("ls", color=True).stdout

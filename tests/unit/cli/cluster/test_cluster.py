@@ -32,7 +32,7 @@ def test_status_in_words(cli: Any, agent: Any) -> None:
     agent.members = [member("one", leader=True, running=2), member("two", Status=4), member("three", voter=False)]
     result = cli("status")
     assert result.exit_code == 0
-    shown = dict(line.split(maxsplit=1) for line in result.stdout.splitlines())
+    shown = dict(line.split(maxsplit=1) for line in result.stdout.splitlines()[1:])
     assert shown == {
         "agent": f"one (meshcron 0.1.0) at {agent.url}",
         "state": "ready",
@@ -46,7 +46,7 @@ def test_status_in_words(cli: Any, agent: Any) -> None:
         "fingerprint": "ab",
     }
     agent.mesh |= {"jobs": 0, "applied_index": 0}
-    assert "jobs" not in cli("status").stdout  # an agent without the log does not know
+    assert "\njobs" not in cli("status").stdout  # an agent without the log does not know
 
 
 def test_status_without_a_leader(cli: Any, agent: Any) -> None:

@@ -300,9 +300,24 @@ def test_the_only_voter_of_a_home_is_named():
     """Machines that sleep get no vote, so the cluster does not survive the loss of the server."""
     laptop = replace(PEER, sometimes_offline=True, online=False)
     machines = (OWN, laptop, replace(laptop, name="nas"))
-    state = "1 of 3 machines online, the leader is one. "
+    state = "1 of 3 machines online (nas and two are asleep), the leader is one. "
     state += "It is the only voter, so only standalone jobs start while it is offline"
     assert results(cluster.check_quorum(replace(ALONE, machines=machines), has_other_problem=False)) == [("ok", state)]
+
+
+def test_an_outage_names_no_sleeping_machine():
+    down = replace(PEER, online=False)
+    machines = (OWN, down, replace(down, name="nas", sometimes_offline=True))
+    [finding] = cluster.check_quorum(replace(ALONE, machines=machines), has_other_problem=False)
+    assert (finding.status, finding.remedy.partition(", or")[0]) == ("warning", "start two")
+
+
+@pytest.mark.parametrize(("status", "is_found"), [("overdue", True), ("acknowledged", False)])
+def test_a_job_that_needs_attention_is_a_warning(doctor, agent, status, is_found):
+    agent.jobs["dump"] = make_job("dump", skip_reason="", health={"status": status, "needs_attention": is_found})
+    code, findings = doctor()
+    warning = "warning", "1 job with the status overdue: dump", "meshcron show dump"
+    assert (code, findings["jobs"] == warning) == (0, is_found)
 
 
 def test_a_job_whose_machine_sleeps_is_no_problem(doctor, agent):

@@ -65,7 +65,7 @@ def test_ls_asks_the_agent_to_filter(cli: Any, agent: Any) -> None:
     assert agent.requests[-1].query == {
         "tags[role]": ["a b&c"],
         "q": ["back"],
-        "state": ["failed"],
+        "health": ["failed"],
         "disabled": ["true"],
     }
     assert result.stderr == "No jobs match these filters. Try: meshcron ls\n"

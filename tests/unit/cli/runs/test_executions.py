@@ -11,6 +11,7 @@ from meshcron.cli.base.times import iso
 from meshcron.cli.runs.executions import OPEN, PAGE_SIZE, STATUSES, kill_lines
 from meshcron.domain.model import Status
 from meshcron.service.schema.execution_json import WAITING
+from tests.unit.cli.conftest import make_job
 
 NEVER = "0001-01-01T00:00:00Z"
 SENT = "Sent SIGTERM to {} of job hello. SIGKILL follows in 10 s if it is still running.\n"
@@ -190,6 +191,24 @@ def test_output_as_json_waits_for_the_record(cli: Any, agent: Any, monkeypatch: 
     agent.will_answer("GET", "/v1/executions/hello/2-one", *shown)
     assert json.loads(cli("output", "hello", "--json").stdout) == running
     assert json.loads(cli("output", "hello", "--json", "--follow").stdout) == over
+
+
+@pytest.mark.parametrize(
+    ("command", "code", "start"), [("output", 3, 'meshcron: "hello" has no output'), ("history", 0, "No runs")]
+)
+@pytest.mark.parametrize(
+    ("state", "known"),
+    [
+        ({"status": "failed", "error_count": 1, "last_error": "2026-01-31T12:00:00Z"}, "failed, 2026-01-31 12:00:00Z"),
+        ({"status": "skipped", "success_count": 1, "last_success": "2026-01-31T12:00:00Z"}, "2026-01-31 12:00:00Z"),
+        ({"status": "killed"}, "killed"),
+    ],
+)
+def test_a_job_whose_runs_were_pruned_has_run(cli, agent, command, code, start, state, known):
+    agent.jobs["hello"] = make_job("hello", **state)
+    result = cli(command, "hello", "--utc")
+    message = f"{start}: its last run ({known}) was pruned from the history. Try: meshcron run hello\n"
+    assert (result.exit_code, result.stderr) == (code, message)
 
 
 def test_output_of_a_job_that_never_ran(cli: Any, agent: Any) -> None:

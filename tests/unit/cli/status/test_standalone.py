@@ -10,7 +10,7 @@ import pytest
 
 from meshcron.cli.base import client
 from meshcron.cli.jobs import add
-from meshcron.cli.jobs.standalone import LOCAL_COMMANDS
+from meshcron.cli.status.standalone import LOCAL_COMMANDS
 from meshcron.formats.protocol import PROTOCOL
 from tests.unit.cli.conftest import Reply, make_execution, make_job, make_member, refused
 

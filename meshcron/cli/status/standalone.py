@@ -40,13 +40,11 @@ def note_text(screen: Screen, note: Json) -> str:
     return str(note["text"]) + "".join(shown)
 
 
-def with_notes(screen: Screen, job: Json, state: str) -> str:
-    """The state of a job with its first note. A note replaces a success that may be outdated, but never a failure."""
+def first_note(screen: Screen, job: Json) -> str:
+    """The most important note of a job, and the number of the others; "" without notes."""
     if not (notes := notes_of(job)):
-        return state
-    text = note_text(screen, notes[0]) + (f" (+{len(notes) - 1} more)" if len(notes) > 1 else "")
-    is_replaced = hides_result(job) and state.startswith(("success", "skipped: paused"))
-    return f"{state}, {text}" if state and not is_replaced else text
+        return ""
+    return note_text(screen, notes[0]) + (f" (+{len(notes) - 1} more)" if len(notes) > 1 else "")
 
 
 def warn_of_notes(screen: Screen, job: Json) -> None:

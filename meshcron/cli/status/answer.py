@@ -1,0 +1,101 @@
+"""The first lines of `meshcron status`: whether the work of the jobs is being done."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from http import HTTPStatus
+
+import click
+
+from meshcron.cli.base.client import Client, url_path
+from meshcron.cli.base.failures import ApiFailure, Failure
+from meshcron.cli.base.screen import COLORS, Screen, clean, terminal_width
+from meshcron.cli.base.tables import GAP, INDENT, READABLE_WIDTH, wrap
+from meshcron.cli.status.standalone import Json
+from meshcron.cli.status.state import reason
+from meshcron.domain.reasons import names, sleep_words
+from meshcron.formats.api_constants import MEMBER_STATUS
+
+UNKNOWN = "The status of the jobs is unknown"
+
+COUNTED = {"new": "not run yet", "no_report": "not reported", "unrunnable": "without a machine"}
+"""The words after a number of jobs, where they differ from their status."""
+
+
+def read_summary(client: Client) -> Json | str:
+    """The agent's summary of its jobs, or a sentence that says why there is none."""
+    try:
+        summary: Json = client.get(url_path("stats", "health"), wait_for_leader=False)
+    except ApiFailure as error:
+        if error.status == HTTPStatus.NOT_FOUND:
+            return f'{UNKNOWN}, because the agent has an older version. "meshcron ls" lists them.'
+        if error.status == HTTPStatus.FORBIDDEN:
+            return f"{UNKNOWN}, because this token may not see jobs."
+        return f"{UNKNOWN}: {error.reason}."
+    except Failure as error:
+        return f"{UNKNOWN}: {error}."
+    return summary
+
+
+def print_answer(
+    screen: Screen, summary: Json | str, members: Sequence[Json], paused: Collection[str], *, is_paused: bool
+) -> None:
+    """Print the verdict, then the most urgent jobs. `paused` names machines, and `is_paused` is about the cluster."""
+    offline = [one["Name"] for one in members if MEMBER_STATUS.get(one["Status"]) == "failed" and not one.get("asleep")]
+    asleep = [one["Name"] for one in members if one.get("asleep")]
+    sentences = (
+        "All schedules are paused." if is_paused else "",
+        summary if isinstance(summary, str) else _verdict(summary, is_paused=is_paused),
+        f"{_are(offline)} offline." if offline else "",
+        f"{_are(paused)} paused." if paused and not is_paused else "",
+        f"{sleep_words(asleep)}." if asleep else "",
+    )
+    for line in _wrapped(" ".join(filter(None, sentences)), 0):
+        click.echo(click.style(line, bold=True))
+    if not isinstance(summary, str):
+        _print_urgent(screen, summary)
+    if terminal_width():
+        screen.line("")
+
+
+def _verdict(summary: Json, *, is_paused: bool) -> str:
+    total, attention, warnings = summary["total"], summary["needs_attention"], summary["warnings"]
+    if not total:
+        return "There are no jobs yet."
+    if summary["ok"] == total and not is_paused:
+        return "The only job is OK." if total == 1 else f"All {total:,} jobs are OK."
+    if attention:
+        lead = f"{_share(attention, total)} {'needs' if attention == 1 else 'need'} attention"
+    elif warnings:
+        lead = f"{_share(warnings, total)} {'has a warning' if warnings == 1 else 'have warnings'}"
+    else:
+        lead = "No job needs attention"
+    counts = [f"{count:,} {COUNTED.get(status, status)}" for status, count in summary["others"].items()]
+    counts.insert(len(counts) if warnings else 0, f"{summary['ok']:,} OK" if summary["ok"] else "")
+    return f"{lead} ({', '.join(filter(None, counts))})."
+
+
+def _share(count: int, total: int) -> str:
+    return "The only job" if total == 1 else f"{count:,} of {total:,} jobs"
+
+
+def _are(machines: Collection[str]) -> str:
+    return f"{names(machines)} {'is' if len(machines) == 1 else 'are'}"
+
+
+def _print_urgent(screen: Screen, summary: Json) -> None:
+    """Each line begins with a status, so that a script never takes a job for one of the fields that follow."""
+    jobs = summary["urgent"]
+    longest = max((len(job["health"]["status"]) for job in jobs), default=0)
+    indent = INDENT + " " * longest + GAP
+    for job in jobs:
+        status = job["health"]["status"]
+        text = f"\n{indent}".join(_wrapped(f"{job['name']}: {reason(screen, job['health'])}", len(indent)))
+        click.echo(INDENT + click.style(status.ljust(longest), fg=COLORS.get(status)) + GAP + text)
+    if more := summary["warnings"] - len(jobs):
+        screen.line(f"{INDENT}and {more:,} more. Try: meshcron ls")
+
+
+def _wrapped(text: str, indent: int) -> list[str]:
+    limit = terminal_width()
+    return wrap(clean(text), max(limit - indent, READABLE_WIDTH)) if limit else [clean(text)]

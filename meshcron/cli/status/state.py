@@ -1,0 +1,210 @@
+"""The state of one job in `ls` and `show`, and the filter `ls --status`.
+
+A terminal shows the job's `health`. Piped output keeps the phrases that scripts may match, and begins with the job's
+problem if it has one. An agent of 0.2.0 or older returns no `health`, and gets those phrases on a terminal too.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from meshcron.cli.base import times
+from meshcron.cli.base.failures import USAGE, Failure
+from meshcron.cli.base.screen import Screen, listed, reason_text, terminal_width
+from meshcron.cli.status.standalone import Json, first_note, hides_result
+from meshcron.domain.constants import PAUSED_BY_FAILURES
+from meshcron.domain.reasons import sleep_words, waiting_text
+from meshcron.domain.results import FAILURES
+from meshcron.formats.api_constants import UNTRIGGERED
+from meshcron.text.times import LAST
+
+SKIPPED = "skipped"
+WAITING = "waiting"
+
+NO_AGENT = "no online agent has its tags"
+"""In piped output, the state of a job whose next tick will be skipped."""
+
+NAMED_MAX = 3
+"""The maximum number of agents that a table cell names. More agents are only counted."""
+
+BY_HEALTH = (
+    "failed",
+    "overdue",
+    "missed",
+    "unrunnable",
+    "no_report",
+    "acknowledged",
+    "ok",
+    "new",
+    "paused",
+    "disabled",
+)
+"""The values of `--status` that select the jobs with that `health.status`."""
+
+BY_RESULT = ("running", "success", "timeout", "lost", "killed", UNTRIGGERED)
+"""The values of `--status` that select by the last run."""
+
+FILTERS = (*BY_HEALTH, WAITING, SKIPPED, *BY_RESULT)
+
+
+def state(screen: Screen, job: Json, *, has_agent: bool = True) -> str:
+    """The state of a job in a few words. `has_agent` matters only for piped output."""
+    is_for_user = "health" in job and terminal_width()
+    parts = _for_terminal(screen, job) if is_for_user else _for_pipe(screen, job, has_agent=has_agent)
+    return ", ".join(dict.fromkeys(filter(None, parts)))
+
+
+def reason(screen: Screen, health: Json) -> str:
+    """The sentence that says why a job has its status, with the times in the zone of the terminal."""
+    parts = health.get("reason_parts") or [health["reason"]]
+    return "".join(
+        times.short(times.read(part) or 0, screen.now_us, utc=screen.utc) if at % 2 else part
+        for at, part in enumerate(parts)
+    )
+
+
+def _for_terminal(screen: Screen, job: Json) -> Iterable[str]:
+    health, paused = job["health"], paused_job(screen, job)
+    status, note = health["status"], health["note"]
+    if job.get("wait_reason") and not (health["asleep"] and status != WAITING):
+        note = waiting_text(reason_text(job["wait_reason"]))
+    elif status == WAITING:
+        note = waiting_text(note)
+    if (standalone_note := first_note(screen, job)) and not _is_only_asleep(job):
+        note = standalone_note if hides_result(job) else ", ".join(filter(None, (note, standalone_note)))
+    words = {"ok": "success", "new": "", SKIPPED: _skipped(job) or SKIPPED, "paused": paused}
+    if status in {WAITING, "no_report", "unrunnable"} and note:
+        yield note
+    else:
+        yield _problem(job) or words.get(status, status.replace("_", " "))
+    yield "running" if health["running"] else ""
+    yield paused
+    yield "" if paused and note == "paused" else note or _asleep(job)
+    if status == "ok" and not health["asleep"]:
+        yield _skipped(job)
+
+
+def _for_pipe(screen: Screen, job: Json, *, has_agent: bool) -> Iterable[str]:
+    problem, activity, result = _problem(job), _activity(screen, job), _result(job)
+    waits_for = [] if job["disabled"] else job.get("waits_for") or []
+    is_stranded = not (has_agent or waits_for or activity or job.get("health", {}).get("asleep"))
+    is_asleep = _is_only_asleep(job)
+    is_outdated = hides_result(job) and not is_asleep
+    yield problem
+    if is_asleep and not (job.get("skip_reason") and job["health"]["status"] == SKIPPED):
+        yield from (result, activity if job.get("wait_reason") else "")
+    elif activity:
+        yield "" if is_outdated and activity == _skipped(job) and job["skip_reason"].startswith("paused") else activity
+    elif not problem and (_last_run(job)["status"] in FAILURES or not (is_stranded or is_outdated)):
+        yield result
+    yield NO_AGENT if is_stranded else ""
+    if waits_for:
+        yield f"waits for {', '.join(waits_for) if len(waits_for) <= NAMED_MAX else f'{len(waits_for)} agents'}"
+    yield first_note(screen, job)
+    yield _asleep(job)
+
+
+def _problem(job: Json) -> str:
+    """`failed on db1`, `overdue` or `missed, acknowledged`; "" if the job has no problem, or its agent does not say."""
+    health = job.get("health")
+    if not health or not (health["needs_attention"] or health["status"] == "acknowledged"):
+        return ""
+    status = health["status"]
+    if status == "acknowledged":
+        has_failed, is_overdue = health["result"] in FAILURES, "overdue_since" in health
+        status = "failed" if has_failed else "overdue" if is_overdue else "missed" if "missed" in job else "no_report"
+    words = {
+        "failed": _result(job) if _last_run(job)["status"] == health["result"] else health["result"],
+        "missed": _missed_on(job) or "missed",
+        "no_report": "" if hides_result(job) else "no report",
+    }
+    return ", ".join(filter(None, (words.get(status, status), "" if health["needs_attention"] else "acknowledged")))
+
+
+def _activity(screen: Screen, job: Json) -> str:
+    """Why the last result does not describe a job: it is paused, disabled, running or waiting, or was skipped."""
+    if paused := paused_job(screen, job):
+        return paused
+    if job["disabled"]:
+        return "disabled"
+    if job["status"] == "running":
+        return "running"
+    return waiting_text(reason_text(job["wait_reason"])) if job.get("wait_reason") else _skipped(job)
+
+
+def _skipped(job: Json) -> str:
+    return f"{SKIPPED}: {reason_text(job['skip_reason'])}" if job.get("skip_reason") else ""
+
+
+def _last_run(job: Json) -> Json:
+    last: Json = job.get("last_run") or {"status": job["status"], "agents": [], "others": 0}
+    return last
+
+
+def _result(job: Json) -> str:
+    """How the last run ended. If it failed on only some of its agents, they are named."""
+    last = _last_run(job)
+    if last["status"] == "success" or not last["others"]:
+        return (last["status"] == "success" and _missed_on(job)) or str(last["status"])
+    count = len(last["agents"])
+    named = ", ".join(last["agents"]) if count <= NAMED_MAX else f"{count} of {count + last['others']} agents"
+    return f"{last['status']} on {named}"
+
+
+def _missed_on(job: Json) -> str:
+    agents = job.get("missed", {}).get("agents")
+    return f"missed on {listed(agents, NAMED_MAX)}" if agents else ""
+
+
+def _asleep(job: Json) -> str:
+    health = job.get("health")
+    is_relevant = health and health["asleep"] and health["status"] not in {"running", "paused", "disabled"}
+    return sleep_words(job["health"]["asleep"]) if is_relevant else ""
+
+
+def _is_only_asleep(job: Json) -> bool:
+    """Whether a machine of a job sleeps, and nothing else is in its way."""
+    health = job.get("health")
+    return bool(health and health["asleep"] and health["status"] in {"ok", "new", "killed", SKIPPED})
+
+
+def paused_job(screen: Screen, job: Json) -> str:
+    """`paused until 2030-01-31 14:00:00 (in 2h)` for a job that is paused now, else ""."""
+    until_us = times.read(job.get("paused_until"))
+    if until_us is None or until_us <= screen.now_us:
+        return ""
+    if (by := job.get("paused_by") or "").startswith(PAUSED_BY_FAILURES):
+        return f"paused after {by.removeprefix(PAUSED_BY_FAILURES)}"
+    return f"paused{pause_end(screen, {'until': job['paused_until']})}"
+
+
+def pause_end(screen: Screen, pause: Json) -> str:
+    """` until 2030-01-31 14:00:00 (in 2h)`, or "" for a pause without an end."""
+    until = pause.get("until")
+    return f" until {screen.when(until)}" if until and until != LAST else ""
+
+
+def status_query(status: str) -> dict[str, str]:
+    """The filter with which the agent preselects the jobs for `--status`. Raises Failure for an unknown status."""
+    if status not in FILTERS:
+        raise Failure(f'--status: "{status}" is not a status. Try one of: {", ".join(FILTERS)}', USAGE)
+    return {"health": status} if status in BY_HEALTH else {"state": status} if status in BY_RESULT else {}
+
+
+def has_status(job: Json, status: str) -> bool:
+    """Whether `--status` selects a job. Raises Failure if its agent is too old to say."""
+    health = job.get("health", {})
+    if health.get("status") == status:
+        return True
+    if status == SKIPPED:  # of the last tick; the API's status is that of the last run that ended
+        return bool(job.get("skip_reason")) or job["status"] == SKIPPED
+    if status == WAITING:
+        return bool(job.get("wait_reason") or job.get("waits_for"))
+    if status in BY_HEALTH and health:
+        return False
+    if status in BY_HEALTH and status != "failed":
+        raise Failure(f"--status {status} needs a newer agent. Upgrade it, or try: meshcron ls", USAGE)
+    if status == "success" and (_problem(job) or (hides_result(job) and not _is_only_asleep(job))):
+        return False
+    last = "running" if job["status"] == "running" else _last_run(job)["status"]
+    return bool(last == status.replace(UNTRIGGERED, ""))

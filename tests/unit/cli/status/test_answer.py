@@ -1,0 +1,90 @@
+"""`meshcron status` begins with whether the jobs are OK."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.unit.cli.conftest import Reply, make_member, refused
+
+PATH = "/v1/stats/health"
+
+
+def summary(ok=0, *, attention=0, urgent=(), warnings=None, **others):
+    jobs = [{"name": name, "health": {"status": status, "reason": "Why."}} for name, status in urgent]
+    counts = {"total": ok + sum(others.values()), "ok": ok, "others": others, "needs_attention": attention}
+    return Reply(200, counts | {"warnings": warnings or len(jobs), "urgent": jobs})
+
+
+def answer(result):
+    return result.stdout.partition("\nagent ")[0].splitlines()
+
+
+@pytest.mark.parametrize(
+    ("reply", "lines"),
+    [
+        (summary(), ["There are no jobs yet."]),
+        (summary(1), ["The only job is OK."]),
+        (summary(10_000), ["All 10,000 jobs are OK."]),
+        (
+            summary(2, acknowledged=1, new=1, paused=1, disabled=3),
+            ["No job needs attention (2 OK, 1 acknowledged, 1 not run yet, 1 paused, 3 disabled)."],
+        ),
+        (summary(disabled=2), ["No job needs attention (2 disabled)."]),
+        (
+            summary(3, waiting=1, urgent=[("dump", "waiting")]),
+            ["1 of 4 jobs has a warning (1 waiting, 3 OK).", "  waiting  dump: Why."],
+        ),
+        (
+            summary(1, failed=1, overdue=4, attention=5, warnings=5, urgent=[("a", "failed"), ("b", "overdue")]),
+            [
+                "5 of 6 jobs need attention (1 failed, 4 overdue, 1 OK).",
+                "  failed   a: Why.",
+                "  overdue  b: Why.",
+                "  and 3 more. Try: meshcron ls",
+            ],
+        ),
+        (refused(403, "forbidden", "no"), ["The status of the jobs is unknown, because this token may not see jobs."]),
+        (refused(503, "no_leader", "no leader"), ["The status of the jobs is unknown: no leader."]),
+        (
+            refused(404, "not_found", "no"),
+            ['The status of the jobs is unknown, because the agent has an older version. "meshcron ls" lists them.'],
+        ),
+    ],
+)
+def test_the_answer(cli, agent, reply, lines):
+    agent.will_answer("GET", PATH, reply)
+    result = cli("status")
+    assert (result.exit_code, answer(result)) == (0, lines)
+
+
+def test_sleep_is_no_outage(cli, terminal, agent):
+    """A sleeping machine need not report its standalone jobs. Piped output keeps the word for its state."""
+    agent.members += [make_member(name, Status=4, voter=False, asleep=True) for name in ("nas", "laptop")]
+    notes = [{"kind": "no_report", "machine": "nas", "text": "no report from nas"}]
+    agent.will_answer("GET", "/v1/standalone", Reply(200, [{"name": "a", "deleted": False, "notes": notes}]))
+    agent.will_answer("GET", PATH, *[summary(16)] * 2)
+    result = cli("status")
+    assert (answer(result), result.stderr) == (["All 16 jobs are OK. laptop and nas are asleep."], "")
+    agent.members.append(make_member("web1", Status=4, voter=False))
+    shown = terminal("status")
+    assert shown.startswith("All 16 jobs are OK. web1 is offline. laptop and nas are asleep.\n\n")
+    assert "4 (1 online, 1 offline, 2 asleep; 1 voter)" in shown
+    for table, words in ((terminal("members"), ["asleep", "offline"]), (cli("members").stdout, ["failed"] * 2)):
+        assert [line.split()[1] for line in table.splitlines() if line.startswith(("nas", "web1"))] == words
+
+
+def test_a_pause_is_part_of_the_answer(cli, agent):
+    agent.members[0]["Tags"] = {"role": "db"}
+    agent.will_answer("GET", PATH, *[summary(2)] * 2)
+    agent.will_answer("GET", "/v1/pause", Reply(200, {"paused": False, "tags": [{"tag": "role=db"}], "jobs": []}))
+    assert answer(cli("status")) == ["All 2 jobs are OK. one is paused."]
+    agent.mesh["paused"] = True
+    assert answer(cli("status")) == ["All schedules are paused. No job needs attention (2 OK)."]
+
+
+def test_an_agent_without_a_leader_does_not_call_its_jobs_ok(cli, agent):
+    agent.will_answer("GET", "/ready", refused(503, "no_leader", "no quorum"))
+    agent.will_answer("GET", PATH, summary(2))
+    result = cli("status")
+    assert result.exit_code == 4
+    assert answer(result) == ["The status of the jobs is unknown, because this agent is not ready."]
