@@ -457,8 +457,10 @@ class State(PendingIndex):
     def keeps_lock(self, run_id: str) -> bool:
         """Whether a run keeps its lock. It does from a check or a drain to its command, between rollout steps, and
         until a retry, unless a pause holds that back."""
+        if self.run_open.get(run_id):
+            return True
         retries = [run for run in self.waiting_of(run_id) if run.is_retry] if run_id in self.retrying_runs else []
-        if self.run_open.get(run_id) or not all(map(self._is_paused_retry, retries)):
+        if not all(map(self._is_paused_retry, retries)):
             return True
         has_begun = self.active_us(run_id) > 0 and not retries
         if not self.has_one_waiting_model:
