@@ -12,6 +12,7 @@ import pytest
 from meshcron.domain import commands
 from meshcron.domain.constants import INDEFINITE_US, SECOND_US
 from meshcron.domain.reasons import Reason, reason_of
+from tests.simulation.invariants import check_recorded
 from tests.simulation.scenes import put, run_now
 from tests.simulation.standalone_scenes import WORKERS, Site
 
@@ -83,6 +84,15 @@ def test_a_parent_whose_own_parent_has_failed_costs_one_night() -> None:
     site.edit(site.child, parent_jobs=("middle", "b"))
     site.failing_until(20)
     assert site.child_starts(180) == [90, 150]
+
+
+def test_the_skip_of_a_failing_child_is_counted_on_the_disk() -> None:
+    site = Nights()
+    site.until(2)
+    run_now(site.world, "child")
+    site.failing_until(20)
+    assert [one.status.value for one in site.records(site.child)] == ["failed", "skipped"]
+    check_recorded(site.voter.disk)
 
 
 def test_a_renamed_parent_keeps_its_round() -> None:

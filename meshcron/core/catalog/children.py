@@ -203,9 +203,8 @@ class Children:
 
     def _show_skipped(self, state: JobState) -> None:
         """Keep an earlier success from standing as the last result of a job. A failure stays."""
-        if self._state.has_health and state.last_status in FAILURES:
-            return
-        state.last_status = Status.SKIPPED.value
+        if not (self._state.has_health and state.last_status in FAILURES):
+            state.last_status = Status.SKIPPED.value
         self._context.rows.append(state.state_row())
         self._context.applied.touched.add(state.uid)
 
