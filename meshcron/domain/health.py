@@ -76,6 +76,8 @@ class Health(Struct, frozen=True, omit_defaults=True, kw_only=True):
     triggers: tuple[int, ...] = ()
     """The times at which the parents of a child job have triggered it since then: the first two, and the first that is
     not explained."""
+    removed_holder: str = ""
+    """The last machine of a standalone job, if it was removed without confirming that it has stopped the job."""
 
     @property
     def is_unreported(self) -> bool:

@@ -125,3 +125,19 @@ def test_after_a_recovery_a_run_may_have_run(site):
     site.run(14)
     assert [headline(one) for one in notices(site) if one.job] == ["job may have run"]
     assert (site.job(uid).last_status, status_of(site, uid).result) == ("lost", "lost")
+
+
+def test_after_a_recovery_a_standalone_job_may_have_run_on_its_removed_machine():
+    site = Site(voters=2, workers=0)
+    site.add_receiver()
+    uid = site.add(schedule=every(4), tags={"at": "1"}, **DEADLINE)
+    site.run_to(0.5, of=4)
+    site.cut_off(9)
+    recover(site.voter)
+    site.run(90)
+    assert {one.status for one in site.records(uid)} == {Status.SUCCESS, Status.LOST}
+    assert site.records(uid)[-1].reason == "no agent matches its tags; it may have run on host1, which was removed"
+    assert "job may have run" in [headline(one) for one in notices(site)]
+    assert [one for one in notices(site) if "did not run" in headline(one)] == []
+    site.heal(20)
+    assert status_of(site, uid).status == "ok"

@@ -37,6 +37,6 @@ def test_each_tick_has_one_record(second: float, reason: str) -> None:
 
     found = [statuses((last + at * STEP) * SECOND_US) for at in range(9)]
     assert found[:3] == [[Status.SUCCESS], [Status.LOST], [Status.LOST]]
-    assert found[-1] == [Status.SKIPPED], "no machine matches"
+    assert found[-1] == [Status.LOST], "the removed machine may still run it"
     assert {len(some) for some in found} == {1}
     assert [one.reason for one in site.records(uid, Status.LOST)] == [reason]

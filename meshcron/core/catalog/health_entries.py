@@ -74,5 +74,7 @@ class HealthEntries:
     def _follow_holders(self, job: JobState) -> None:
         """The leader assigns no runs of a standalone job, so its machines are judged as soon as they hold it."""
         holders, records = self._state.holders.by_job.get(job.uid, {}), self._state.health.by_job.get(job.uid, {})
+        if holders:
+            self._records.holder_removed(job, "")
         for _, holder in sorted(item for item in holders.items() if item[1].node_id not in records):
             self._records.assigned(job, holder.node_id, holder.due_wall_us or job.cursor_wall_us + 1)

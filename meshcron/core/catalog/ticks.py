@@ -11,7 +11,7 @@ from meshcron.core.catalog.waiting.drains import drained, hold_reason, reboot_wa
 from meshcron.core.catalog.waiting.store import WaitingStore
 from meshcron.domain.commands import JobResponse
 from meshcron.domain.model import CATCH_UP_TRIGGERS, Execution, Status, execution_id, manual_run_id, tick_run_id
-from meshcron.domain.reasons import IN_USE, WAITING_FOR_LOCK, WAITING_FOR_PREVIOUS
+from meshcron.domain.reasons import IN_USE, WAITING_FOR_LOCK, WAITING_FOR_PREVIOUS, Reason, reason_of
 from meshcron.formats import entries
 from meshcron.formats.entries import UNCHANGED, Intent
 from meshcron.formats.pending import WaitingRun
@@ -187,15 +187,18 @@ class Ticks:
             raise DecideAgain("the job changed meanwhile")
         record = entry.joins or entries.Joined(0, entry.from_wall_us, 0)
         run_id = tick_run_id(entry.uid, entry.epoch, record.from_wall_us)
+        whole, reason = self._state.health.get(state.uid), entry.reason
+        holder = whole.removed_holder if whole and state.job.standalone else ""
+        is_unknown = bool(holder) and reason_of(reason) is Reason.NO_MATCHING_AGENT
         self._context.record_skip(
             state,
             record.from_wall_us,
             entry.to_wall_us,
             record.count + entry.count,
-            entry.reason,
+            f"{reason}; it may have run on {holder}, which was removed" if is_unknown else reason,
             run_id,
             "schedule",
-            status=Status.LOST if entry.lost else Status.SKIPPED,
+            status=Status.LOST if entry.lost or is_unknown else Status.SKIPPED,
             index=record.index,
         )
         if entry.late:

@@ -272,7 +272,8 @@ def _missed_as(notice: Notice) -> str:
     """Return the key in MISSED for a notice, or "" if its event's own headline applies."""
     if notice.status == OVERDUE or _is_unreported(notice):
         return "overdue" if notice.status == OVERDUE else "unreported"
-    return "unknown" if notice.event == "missed" and reason_of(notice.reason) is Reason.CLUSTER_RECOVERED else ""
+    is_unknown = reason_of(notice.reason) in (Reason.CLUSTER_RECOVERED, Reason.NO_MATCHING_AGENT)
+    return "unknown" if is_unknown and (notice.event, notice.status) == ("missed", Status.LOST) else ""
 
 
 def title(notices: tuple[Notice, ...]) -> str:

@@ -248,6 +248,7 @@ class HealthRecords:
         """Follow a job that was just stored. `old` is its previous definition."""
         new, now = job.job, self._now
         if old is not None and (old.tags != new.tags or is_per_machine(old) != is_per_machine(new)):
+            self.holder_removed(job, "")
             members = {one.node_id: one for one in self._state.members.values()}
             for health in self._health.of(job.uid):
                 if health.node_id:
@@ -286,6 +287,11 @@ class HealthRecords:
             whole = replace(whole, result=health.result or whole.result)
             whole = outcomes.counting_from(whole, max(self._now.wall_us, job.cursor_wall_us), self._now)
         self._put(whole)
+
+    def holder_removed(self, job: JobState, name: str) -> None:
+        """Remember a removed machine that may still start a standalone job; "" = forget it."""
+        if name or ((whole := self._health.get(job.uid)) and whole.removed_holder):
+            self._put(replace(whole_record(self._state, job), removed_holder=name))
 
     def deleted(self, uid: int) -> None:
         for health in self._health.of(uid):

@@ -171,6 +171,8 @@ class Holders:
             if first := holder.due_wall_us or (job.next_wall_us if is_due else 0):
                 last = max(first, wall_us if is_due else job.cursor_wall_us)
                 self.record(holder, first, last, int(first == last), Status.LOST, f"{NO_REPORT}{holder.name}; {why}")
+            if self._state.has_health:
+                self._context.health.holder_removed(job, holder.name)
         self.release(holder, wall_us)
         if job and holder.uid not in self._state.holders.by_job and last > job.cursor_wall_us:
             job.cursor_wall_us = last  # the leader's scheduler takes over, and must not record these ticks again
