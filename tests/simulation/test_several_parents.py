@@ -88,7 +88,7 @@ def test_a_parent_whose_own_parent_has_failed_costs_one_night() -> None:
 
 def test_the_skip_of_a_failing_child_is_counted_on_the_disk() -> None:
     site = Nights()
-    site.until(2)
+    site.fails = lambda _host: True
     run_now(site.world, "child")
     site.failing_until(20)
     assert [one.status.value for one in site.records(site.child)] == ["failed", "skipped"]
