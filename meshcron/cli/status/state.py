@@ -91,8 +91,8 @@ def _for_pipe(screen: Screen, job: Json, *, has_agent: bool) -> Iterable[str]:
     is_asleep = _is_only_asleep(job)
     is_outdated = hides_result(job) and not is_asleep
     yield problem
-    if is_asleep and not (job.get("skip_reason") and job["health"]["status"] == SKIPPED):
-        yield from (result, activity if job.get("wait_reason") else "")
+    if is_asleep and job["status"] != "running" and job["health"]["status"] != SKIPPED:
+        yield from (job["health"]["result"], activity if job.get("wait_reason") else "")
     elif activity:
         yield "" if is_outdated and activity == _skipped(job) and job["skip_reason"].startswith("paused") else activity
     elif not problem and (_last_run(job)["status"] in FAILURES or not (is_stranded or is_outdated)):

@@ -475,6 +475,7 @@ HOME = {
     "forgotten": ("overdue", "overdue, paused", "overdue"),
     "hung": ("overdue", "overdue, running", "overdue"),
     "known": ("acknowledged", "overdue, acknowledged", "overdue"),
+    "needs-nas": ("ok", "success, waiting for nas", "OK"),
     "on-nas": ("ok", "success, nas is asleep", "OK"),
     "on-nas-failed": ("failed", "failed, nas is asleep", "failed"),
     "parent": ("failed", "failed", "failed"),
@@ -541,8 +542,8 @@ def statuses(report):
         yield f"ls {row[0]}", row[3][: len(HOME[row[0]][1])], HOME[row[0]][1]
         yield f"show {row[0]}", dict(report.cli("show", row[0]))["health"].partition(":")[0], expected[row[0]]
     headline, *lines = report.output("status").stdout.splitlines()
-    counts = "5 failed, 2 overdue, 2 acknowledged, 1 disabled, 2 OK"
-    yield "status", headline, f"7 of 12 jobs need attention ({counts}). nas is asleep."
+    counts = "5 failed, 2 overdue, 2 acknowledged, 1 disabled, 3 OK"
+    yield "status", headline, f"7 of 13 jobs need attention ({counts}). nas is asleep."
     yield "status jobs", {name: word for word, name in re.findall(r"(?m)^  (\w+) +(\S+):", "\n".join(lines))}, attention
 
     def on_page(path):
@@ -565,17 +566,20 @@ def test_all_interfaces_agree_on_the_status(tmp_path, ledger):
         add_and_run(server, "fine")
         add_and_run(server, "on-nas", machine="nas")
         add_and_run(server, "on-nas-failed", "exit 3", machine="nas")
+        add_and_run(server, "needs-nas", needs=["nas"])
         nas.kill()
         wait_for(lambda: server.mesh["failed"], "the NAS to be offline", WAIT_SECONDS)
+        server.call("PATCH", "/v1/jobs/needs-nas", {"schedule": "@every 1s"})
+        wait_for(lambda: server.call("GET", "/v1/jobs/needs-nas")["status"] == "skipped", "a superseded run")
         report = Report(server, [])
         cause_problems(server, marker.name)
         wrong = [f"{what}: shows {shown}, expected {want}" for what, shown, want in statuses(report) if shown != want]
         assert not wrong, "\n".join(wrong)
-        for name in HOME.keys() - {"fine", "on-nas", "parent"}:
+        for name in HOME.keys() - {"fine", "needs-nas", "on-nas", "parent"}:
             server.call("DELETE", f"/v1/jobs/{name}")
         add_and_run(server, "parent")
         status = report.output("status")
-        assert status.stdout.splitlines()[0] == "All 3 jobs are OK. nas is asleep."
+        assert status.stdout.splitlines()[0] == "All 4 jobs are OK. nas is asleep."
         assert ("warning" in status.stderr, "without a matching machine" in status.stdout) == (False, False)
         assert "Nothing needs attention" in page(report.browser, "/ui/")
         assert "\nmeshcron_members_asleep 1" in server.client("GET", "/metrics").body.decode()

@@ -39,6 +39,7 @@ CASES = [
         "success, no report from nas, nas is asleep",
         "success, nas is asleep",
     ),
+    (job("ok", status="running", **WAKE), "running, nas is asleep", f"success, {WAKE['note']}"),
     (job("ok", skip_reason="why"), "skipped: why", "success, skipped: why"),
     (job("waiting", note="waiting for nas", **NAS), "no online agent has its tags", "waiting for nas"),
     (job("waiting", status="running", note="nas went offline"), "running", "waiting: nas went offline"),
