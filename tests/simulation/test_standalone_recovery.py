@@ -39,4 +39,5 @@ def test_each_tick_has_one_record(second: float, reason: str) -> None:
     assert found[:3] == [[Status.SUCCESS], [Status.LOST], [Status.LOST]]
     assert found[-1] == [Status.LOST], "the removed machine may still run it"
     assert {len(some) for some in found} == {1}
-    assert [one.reason for one in site.records(uid, Status.LOST)] == [reason]
+    first, *later = (one.reason for one in site.records(uid, Status.LOST))
+    assert (first, set(later)) == (reason, {"no agent matches its tags; it may have run on host1, which was removed"})
