@@ -11,7 +11,8 @@ from threading import Event
 
 from msgspec.structs import replace
 
-from meshcron.formats.rows import ExecutionRow, JobStateRow, Loaded
+from meshcron.core.catalog.state.state import State
+from meshcron.formats.rows import ExecutionRow, Loaded, Row
 from meshcron.store.files.directory import machine_id
 from meshcron.store.store import Store
 from meshcron.store.writer import Writer
@@ -21,11 +22,11 @@ RUNS_MAX = 1000
 
 
 def make_older(folder: Path, name: str, by_us: int) -> None:
-    """Move the whole history of a job back by `by_us`."""
+    """Move the whole history of a job and its problems back by `by_us`."""
     with _opened(folder) as (store, loaded):
         uid = next(job.uid for job in loaded.jobs if job.name == name)
         state = next(one for one in loaded.job_states if one.uid == uid)
-        moved: list[ExecutionRow | JobStateRow] = [
+        moved: list[Row] = [
             ExecutionRow(
                 replace(
                     one,
@@ -44,6 +45,13 @@ def make_older(folder: Path, name: str, by_us: int) -> None:
                 last_error_wall_us=bad_us and bad_us - by_us,
             )
         )
+        records = State.load(loaded).health
+        for health in records.of(uid):
+            problems = tuple(
+                replace(one, due_wall_us=one.due_wall_us - by_us, ended_wall_us=one.ended_wall_us - by_us)
+                for one in health.problems
+            )
+            moved += records.put(replace(health, problems=problems))
         _write(store, moved)
 
 
@@ -55,7 +63,7 @@ def _opened(folder: Path) -> Iterator[tuple[Store, Loaded]]:
     store.close()
 
 
-def _write(store: Store, rows: Sequence[ExecutionRow | JobStateRow]) -> None:
+def _write(store: Store, rows: Sequence[Row]) -> None:
     durable = Event()
     writer = Writer(
         store,

@@ -34,7 +34,7 @@ WORDS = MappingProxyType(
         "killed": "killed",
         "new": "not run yet",
         "offline": "machine offline",
-        "asleep": "machine asleep",
+        "asleep": "asleep",
         "no_report": "no report",
         UNREPORTED: "no report",
         "unrunnable": "no matching machine",
