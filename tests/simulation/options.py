@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from itertools import combinations
+from random import Random
 
 from meshcron.domain.job_fields import ALL_FIELDS, MONITOR_KEYS, default_of
 from meshcron.domain.model import HOST_TAG, Job
@@ -80,6 +81,9 @@ CHANCES = dict.fromkeys(("disabled", "ephemeral", "executor", "expires_at", "pau
 CHANCE = 0.33
 """How likely a job has an option that is not in CHANCES."""
 
+LATER = ("overdue_after",)
+"""The options with their own random numbers, so that the seeds which mutations rely on keep their other options."""
+
 JOBS = 5
 
 NEEDS_THE_CLUSTER = {
@@ -110,11 +114,13 @@ def accepted(body: dict[str, object]) -> Job:
 
 
 def random_job(dice, name: str, earlier: list[str], *, may_stand_alone: bool) -> Job:
-    chosen = [
-        key for key in OPTIONS if key not in ("standalone", "container") and dice.random() < CHANCES.get(key, CHANCE)
-    ]
+    drawn = (key for key in OPTIONS if key not in ("standalone", "container", *LATER))
+    chosen = [key for key in drawn if dice.random() < CHANCES.get(key, CHANCE)]
     body = {key: dice.choice(OPTIONS[key]) for key in chosen if OPTIONS[key]}
     body |= {"name": name, "schedule": dice.choice(SCHEDULES), "command": "true", "history": {"runs": 100_000}}
+    for key in LATER:
+        if (own := Random(f"{key} {body}")).random() < CHANCES.get(key, CHANCE):
+            body[key] = own.choice(OPTIONS[key])
     if "parent_jobs" in chosen and earlier:
         body["parent_jobs"] = dice.sample(earlier, min(len(earlier), dice.choice((1, 1, 1, 2))))
         body["schedule"] = dice.choice(("@manually", "@manually", body["schedule"]))

@@ -72,7 +72,7 @@ MUTATIONS = (
         "with_gap",
         "if is_gap else final",
         "if False else final",
-        partial(seeds_from, 28),
+        partial(seeds_from, 44),
         "^32: ",
     ),
     Mutation(
@@ -108,7 +108,7 @@ MUTATIONS = (
         "uses_of",
         " or (one.uid, one.revision) in needing",
         "",
-        partial(seeds_from, 128),
+        partial(seeds_from, 252),
         "^38: ",
     ),
 )
