@@ -298,7 +298,7 @@ class JobForm(Page):
 
     def _preview(self, texts: Texts, job: Job, errors: dict[str, object]) -> Preview:
         """Builds the preview, and adds errors in the schedule or the tags to `errors`."""
-        explained, placement, members = None, "", self.context.service.cluster.member_views()
+        explained, placement, members = None, "", where.available(self.context.service.cluster.member_views())
         matching: list[MemberView] = []
         try:
             explained = self._explained(texts, job)

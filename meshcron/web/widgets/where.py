@@ -30,16 +30,21 @@ def wanted(job: Job) -> str:
     return f"any {_some(count)}" if count else "all machines"
 
 
+def available(members: Sequence[MemberView], *, is_standalone: bool = False) -> list[MemberView]:
+    """The members, with a sleeping one as online, because a run waits for it. A standalone job needs none online."""
+    return [
+        replace(one, status=ALIVE) if one.is_asleep or (is_standalone and one.status == FAILED) else one
+        for one in members
+    ]
+
+
 def found(job: Job, members: Sequence[MemberView]) -> str:
     """For a sentence: `on one of db1, db2`, `on all 3 machines`, `on no machine: no machine is online`."""
     if job.is_monitor:
         return "outside the cluster"
     if job.on_parent and job.parent_jobs:
         return f"on the machines where {job.parent_jobs[0]} ran"
-    members = [  # a run waits for a sleeping machine, and a standalone job needs no online machine
-        replace(one, status=ALIVE) if one.is_asleep or (job.standalone and one.status == FAILED) else one
-        for one in members
-    ]
+    members = available(members, is_standalone=job.standalone)
     alive = sum(member.status == ALIVE for member in members)
     fit = [member.name for member in fitting(job.tags, members)]
     count = lowest_count(job.tags)

@@ -252,6 +252,12 @@ def test_sleep_excuses_no_missing_report(admin, cluster):
     assert last_cell(admin) == "no report acknowledged last ran 2 h ago"
 
 
+def test_the_form_matches_a_sleeping_machine(admin, cluster):
+    cluster.failed = {"nas"}
+    preview = words(page(admin, f"{JOB}/edit"))
+    assert ("Runs on nas" in preview, "Its runs are skipped" in preview) == (True, False)
+
+
 @pytest.mark.parametrize(("typed", "us", "shown"), [("7d", 7 * DAY_US, "7 days"), ("never", INDEFINITE_US, "never")])
 def test_overdue_after_survives_the_form(admin, cluster, typed, us, shown):
     edit = f"{JOB}/edit"
