@@ -22,14 +22,14 @@ NOTICED_S = 70.0
 @contextmanager
 def miscounts(world: Cluster, host: Host) -> Iterator[None]:
     """From now on a machine adds one to each counter of successes that it computes."""
-    right = EntryContext.count
+    right = EntryContext.finish
 
-    def wrong(context: EntryContext, state: JobState, final: Execution) -> None:
-        right(context, state, final)
+    def wrong(context: EntryContext, state: JobState, final: Execution, **how: bool) -> None:
+        right(context, state, final, **how)
         state.success_count += host.is_up and context.state is host.agent.state
 
     world.differ = True
-    with changed("meshcron.core.catalog.entry_context.EntryContext.count", wrong):
+    with changed("meshcron.core.catalog.entry_context.EntryContext.finish", wrong):
         yield
 
 

@@ -116,7 +116,8 @@ def test_a_retry_waits_for_the_check_and_counts_as_failed_at_the_deadline():
     uid = start(world, only_if="check", retries=1, start_deadline_us=5 * SECOND_US)
     world.run_for(70)
     why = "gave up waiting for only_if (exit code 1): start_deadline is 5 s"
-    assert (records(world, uid), alerts(world)) == ([("failed", "exit code 1"), ("skipped", why)], [("failure", why)])
+    assert records(world, uid) == [("failed", "exit code 1"), ("skipped", why)]
+    assert alerts(world) == [("failure", f"exit code 1; not retried: {why}")]
     assert led(world).agent.state.jobs[uid].error_count == 1
 
 

@@ -381,7 +381,7 @@ def test_long_run_is_no_silence() -> None:
     site, _ = silent_site(concurrency="forbid")
     site.lasts = 100
     site.run(50)
-    assert site.notices() == []
+    assert [notice.status for message in site.world.notified for notice in message.notices] == ["overdue"]
 
 
 def test_machine_that_was_off_reports_what_it_has_missed() -> None:
