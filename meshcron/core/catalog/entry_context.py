@@ -15,6 +15,7 @@ from meshcron.core.catalog.state.idempotency import expire_responses
 from meshcron.core.catalog.state.state import JobState, LoggedClock, State, description_key, json_text
 from meshcron.domain.model import Execution, Status, Token, Trigger, execution_id
 from meshcron.domain.reasons import NOT_RETRIED, Reason, reason_of, reworded
+from meshcron.domain.results import problem_of
 from meshcron.domain.standalone import merged_counts
 from meshcron.errors import MeshcronError
 from meshcron.formats.entries import Described, Entry, JobPut
@@ -266,6 +267,9 @@ class EntryContext:
             counters.count_merged(state, merged, final.until_wall_us)
         last_success_wall_us, failure = state.last_success_wall_us, None
         has_health, is_unstarted = self.state.has_health, final.status is Status.SKIPPED or not is_result
+        if has_health and final.trigger == "retry" and problem_of(final) == "missed":  # lost, without a known start
+            before = self.state.health.attempt_before(final)
+            is_unstarted |= before is not None and problem_of(before) == "failure"
         if final.trigger == "retry" and is_unstarted and (has_health or not is_result):
             failure = self._given_up(state, final)
         elif is_result and (is_late or is_old):

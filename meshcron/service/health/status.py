@@ -10,8 +10,9 @@ from msgspec import Struct
 
 from meshcron.domain.health import UNREPORTED, Health, Problem, is_per_machine, overdue_words, problems_of
 from meshcron.domain.model import Execution, Job, Status, has_tags, without_counts
+from meshcron.domain.notices import is_sometimes_offline
 from meshcron.domain.pauses import of_job, pausing_failures, time_words
-from meshcron.domain.reasons import WAITING, names, reworded, sleep_words
+from meshcron.domain.reasons import WAITING, WAITING_FOR_EARLIER, names, reworded, sleep_words
 from meshcron.domain.results import FAILURES, worst
 from meshcron.service.cluster_views import ALIVE, FAILED, MemberView
 from meshcron.service.seen import covers
@@ -121,6 +122,8 @@ class Statuses:
         self._catalog, self._members, self._now_us, self._notes = catalog, members, now_us, notes
         self._from_history = None if catalog.health.is_derived else from_history
         self._offline = {one.node_id: one for one in members if one.status == FAILED}
+        self._offline_names = {one.name for one in self._offline.values()}
+        self._sleepers = {one.name for one in members if is_sometimes_offline(one.facts)}
         self._asleep = {one.name for one in self._offline.values() if one.is_asleep}
         self._matching: dict[frozenset[tuple[str, str]], tuple[bool, list[str]]] = {}
         self._plain: dict[object, JobStatus] = {}
@@ -289,13 +292,15 @@ class Statuses:
     def _of_waiting(self, attrs: JobAttributes) -> Iterable[_Hold]:
         if attrs.uid not in self._catalog.pending:
             return
-        if machines := self._catalog.waits_for(attrs.uid):
+        if machines := self._offline_names.intersection(self._catalog.waits_for(attrs.uid)):  # one may be back
             yield self._wait_for(machines)
         reasons = self._catalog.wait_reasons(attrs.uid) if attrs.job.lock or attrs.job.has_conditions else {}
         for reason in reasons.values():
             awaited = awaited_machines(reason)
             if self._asleep.issuperset(awaited):
                 yield self._wait_for(awaited)
+            elif reason == WAITING_FOR_EARLIER or self._sleepers.issuperset(awaited):  # a machine has just woken up
+                yield _Hold(None, reason)
             else:
                 yield _Hold("waiting", reason if reason.startswith(WAITING) else f"waiting for lock {attrs.job.lock}")
 

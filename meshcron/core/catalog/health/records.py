@@ -13,6 +13,7 @@ from meshcron.core.catalog.state.state import JobState, State, machine_tags
 from meshcron.core.tick_rules import REPEAT_US
 from meshcron.domain.health import UNREPORTED, Health, Overdue, Problem, has_age_limit, is_per_machine
 from meshcron.domain.model import Execution, Job, Member, Status, has_tags
+from meshcron.domain.results import problem_of
 from meshcron.formats import entries
 from meshcron.formats.rows import Row
 
@@ -138,7 +139,8 @@ class HealthRecords:
 
     def retried(self, failed: Execution) -> None:
         """Keep a failed attempt, which becomes the result of its run if the retry is given up."""
-        self._rows += self._health.put_attempt(replace(failed, env=None))
+        if problem_of(failed) == "failure" or not self._health.attempt_before(failed):  # a lost order hides no failure
+            self._rows += self._health.put_attempt(replace(failed, env=None))
 
     def forget_attempts(self, run_ids: Iterable[str]) -> None:
         """Drop the failed attempts of those runs that are over."""
@@ -234,9 +236,9 @@ class HealthRecords:
             triggers=(tick_wall_us,) if job.job.parent_jobs and self._is_triggered(job, tick_wall_us) else (),
         )
         others = self._health.by_job.get(job.uid, {}).values()
-        if whole.overdue or any(one.node_id and one.since_index < self._now.index for one in others):
+        if not whole.overdue and any(one.node_id and one.since_index < self._now.index for one in others):
             return health
-        return replace(health, age_cluster_us=min(whole.age_cluster_us, health.age_cluster_us))
+        return replace(health, age_cluster_us=min(whole.age_cluster_us, health.age_cluster_us), overdue=whole.overdue)
 
     def _is_triggered(self, job: JobState, wall_us: int) -> bool:
         return any(wall_us in one.triggers for one in self._health.by_job.get(job.uid, {}).values())

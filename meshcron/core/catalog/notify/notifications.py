@@ -181,7 +181,7 @@ class Notifications:
         report."""
         final, job = ended.final, ended.job
         event_types: list[EventType] = []
-        problem = problem_of(final, self._state.protocol)
+        problem = "failure" if ended.failure else problem_of(final, self._state.protocol)
         if problem == "missed" and not has_age_limit(job.job):
             track = self._count_missed(track, final)
             if self._state.protocol < Change.REMINDERS or reason_of(final.reason) not in NO_MACHINE:
