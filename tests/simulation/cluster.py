@@ -175,6 +175,7 @@ class Host:
         """Whether its agent has the setting `ledger`. A change takes effect at the next start."""
         self.priority = priority
         self.slots = 8
+        self.horizon_us = 3 * SECOND_US
         self.facts: dict[str, str] = {}
         self.containers: list[str] = []
         self.listings = 0
@@ -356,7 +357,7 @@ class Host:
             down_after_us=self.down_after_us,
             idle_after_us=self.idle_after_us,
             slots=self.slots,
-            horizon_us=3 * SECOND_US,
+            horizon_us=self.horizon_us,
             cluster=f"{self.world.random.getrandbits(128):032x}",
             tokens=(),
             public_key=f"key-{self.node_id}",

@@ -14,7 +14,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parents[2]))
 
-from tests.simulation import cluster_seeds, combinations, test_seeds
+from tests.simulation import cluster_seeds, combinations, health_seeds, test_seeds
 
 PROGRESS_S = 30
 CHUNK = 10
@@ -31,6 +31,8 @@ def run_some(first: int, count: int, *, alone: bool, on_etcd: bool, whole: bool)
             events += story(seed).events
             if not alone and combinations.combined([seed]):
                 events += combinations.lived_through(seed, on_etcd=on_etcd).events
+            if not alone and health_seeds.with_health([seed]):
+                events += health_seeds.stays_truthful(seed, on_etcd=on_etcd).events
         except Exception as failure:  # noqa: BLE001 - any exception is the seed's result
             line = f"{type(failure).__name__}: {failure}".splitlines()[0]
             failed.append((seed, traceback.format_exc() if whole else line))
