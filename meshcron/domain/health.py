@@ -58,7 +58,7 @@ class Health(Struct, frozen=True, omit_defaults=True, kw_only=True):
     node_id: str = WHOLE_JOB
     machine: str = ""
     result: str = ""
-    """The status of the last execution that ran."""
+    """The status of the last execution that ran; `skipped` if the work was left undone since, without a problem."""
     problems: tuple[Problem, ...] = ()
     overdue: Overdue | None = None
     success_wall_us: int = 0

@@ -10,7 +10,7 @@ from meshcron.domain.model import Status
 from meshcron.domain.notices import SOMETIMES_OFFLINE, Receiver
 from meshcron.runtime.notify.text import headline
 from meshcron.service.health.status import Statuses
-from tests.simulation.scenes import add_receiver, led, put, recover, standing
+from tests.simulation.scenes import add_receiver, led, put, recover, run_now, standing
 from tests.simulation.standalone_scenes import WORKERS, Site, every
 
 DEADLINE = {"start_deadline_us": 5 * SECOND_US}
@@ -85,6 +85,17 @@ def test_a_sleeping_machine_is_no_warning_until_its_job_is_too_old(site, standal
     assert events(site) == []
     site.run(30)
     assert (status_of(site, uid).status, events(site)) == ("overdue", ["overdue"])
+
+
+def test_a_child_on_a_sleeping_machine_is_not_ok_after_its_parent_has_failed(site):
+    put(site.world, "parent", "@manually", tags={"at": "0"})
+    child = put(site.world, "child", "@manually", tags=WORKERS, parent_jobs=("parent",))
+    for fails, expected in ((False, "ok"), (True, "skipped"), (False, "ok")):
+        site.fails = lambda _host, fails=fails: fails
+        site.cut_off(10) if fails else site.heal()
+        run_now(site.world, "parent")
+        site.run(2)
+        assert status_of(site, child).status == expected
 
 
 def test_a_hung_machine_is_overdue_although_the_other_succeeds(site):

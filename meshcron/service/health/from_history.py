@@ -41,7 +41,8 @@ def health_from_history(service: Service, last_runs: LastRuns, attrs: JobAttribu
             )
             for machine in missed.agents or ("",)
         )
-    return Health(uid=attrs.uid, result=last.status, problems=tuple(problems))
+    result = attrs.last_status if attrs.last_status == Status.SKIPPED else last.status
+    return Health(uid=attrs.uid, result=result, problems=tuple(problems))
 
 
 def _failure(service: Service, attrs: JobAttributes, status: str, machine: str) -> Problem:

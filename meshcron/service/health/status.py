@@ -131,8 +131,7 @@ class Statuses:
     def of(self, attrs: JobAttributes) -> JobStatus:
         """The status of a job."""
         job, records = attrs.job, self._records(attrs)
-        is_skipped = attrs.last_status == "skipped" and not self._asleep_machines(job)  # sleep keeps the last result
-        result = "skipped" if is_skipped else _result(attrs, records)
+        result = _result(attrs, records)
         if not self._is_plain(attrs, records):
             return self._status(attrs, records, result)
         key = result, job.executor, job.container, job.on_parent, job.needs, tuple(job.tags.items()) if job.tags else ()
@@ -341,7 +340,9 @@ NOTED: Mapping[str, Word] = {"no_report": "no_report", "waiting": "waiting", "pa
 
 
 def _result(attrs: JobAttributes, records: Sequence[Health]) -> str:
-    """The last result of a job, apart from its problems and a later skip."""
+    """The last result of a job, apart from its problems."""
+    if any(one.result == Status.SKIPPED for one in records):
+        return Status.SKIPPED.value
     results = [one.result for one in records if one.node_id and one.result] or [one.result for one in records]
     found = "killed" if "killed" in results else max(results, default="") or attrs.last_status
     if found in FAILURES:  # the problems decide whether it still counts

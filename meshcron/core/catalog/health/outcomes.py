@@ -130,7 +130,8 @@ def after_skip(job: Job, health: Health, final: Execution, now: Moment) -> Healt
         one.kind == "missed" and one.status == Status.SKIPPED for one in health.problems
     ):  # a frequent job reports its absent machine only once per start deadline
         return explained(health, final)
-    return health
+    is_gap = final.is_gap and reason not in (Reason.AGENT_DOWN_SUPERSEDED, Reason.SUPERSEDED)
+    return replace(health, result=final.status.value) if is_gap or reason is Reason.PARENT_FAILED else health
 
 
 def _as_reported(health: Health) -> Health:

@@ -99,6 +99,7 @@ class HealthRecords:
             health = outcomes.without_replaced(health, final, self._now, is_late=is_late, is_open=is_open)
             health = replace(health, result=final.status.value)
             changed = whole and outcomes.without_replaced(whole, final, self._now, is_late=is_late, is_open=is_open)
+            changed = changed and replace(changed, result="")
         if problem and not is_outdated:
             health = outcomes.explained(outcomes.with_problem(health, problem), final)
         if final.status is Status.SUCCESS and (health.node_id or not self._health.has_machines(job.uid)):
