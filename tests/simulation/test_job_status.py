@@ -107,6 +107,21 @@ def test_a_hung_machine_is_overdue_although_the_other_succeeds(site):
     assert (status_of(site, uid).status, events(site, "ping")[-1]) == ("overdue", "overdue")
 
 
+def test_a_job_is_watched_again_after_a_late_success(site):
+    site.lasts = 60
+    uid = put(site.world, "job", "@manually", tags=WORKERS, timeout_us=70 * SECOND_US, overdue_after_us=140 * SECOND_US)
+    site.run(1)
+    run_now(site.world, "job")
+    site.run(1)
+    site.cut_off(170)
+    assert site.records(uid)[-1].status is Status.LOST
+    assert status_of(site, uid).overdue_wall_us
+    site.heal()
+    assert status_of(site, uid).status == "ok"
+    site.run(30)
+    assert status_of(site, uid).status == "overdue"
+
+
 def test_an_overdue_ends_when_its_machine_no_longer_matches(site):
     site.lasts = 1000
     uid = put(site.world, "job", every(4), tags=WORKERS, concurrency="forbid", **DEADLINE)

@@ -42,7 +42,7 @@ class Applied(Struct):
     moved: list[Execution] = []
     """The executions that another replaced in the same record, because they were handed back or were checks."""
     touched: set[int] = set()
-    """The uids of the jobs whose next scheduled time, unfinished runs or pending runs may have changed."""
+    """The uids of the jobs whose next scheduled time, unfinished runs, pending runs or health may have changed."""
     revised: dict[int, int] = {}
     """The jobs that got a new revision without an edit (revisions.py): by uid, the revision that each had before."""
     redefined: set[int] = set()
@@ -277,6 +277,8 @@ class EntryContext:
         elif is_result or (has_health and final.status is Status.LOST):
             counters.count_result(state, final)
         had_problem = has_health and self.health.ended(state, failure or final, is_late=is_late)
+        if has_health:
+            self.applied.touched.add(state.uid)
         if not is_muted:
             self.ended.append(Ended(state, final, last_success_wall_us, is_late, is_old, failure, had_problem))
 

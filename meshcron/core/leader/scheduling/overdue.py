@@ -41,6 +41,7 @@ EXCLUSIONS_MAX = 1000
 """The search for a job's times ends after this many pauses, blackouts and calendar days."""
 
 ITEMS_MAX = 200
+"""The most records in one entry. Each may queue a notice for every receiver."""
 
 
 class OverdueWatch:
@@ -69,7 +70,9 @@ class OverdueWatch:
             self._changed.update(uid for uid, one in self._state.jobs.items() if entry.resource.name in one.job.skip)
         elif isinstance(entry, entries.ClockStep):
             self._heap, self._queued, self._changed = [], {}, set(self._state.jobs)
-        elif isinstance(entry, entries.MemberTags | entries.TagsAssigned | entries.MemberRemove):
+        elif isinstance(entry, entries.MemberTags | entries.TagsAssigned | entries.MemberRemove) or (
+            isinstance(entry, entries.MemberPut) and entry.replaces >= 0
+        ):  # a job that has lost its overdue machine is judged again
             self._changed.update(uid for uid in self._state.health.by_job if uid not in self._queued)
 
     def decide(self, now: Instant) -> entries.JobsOverdue | None:
