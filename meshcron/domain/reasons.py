@@ -25,6 +25,7 @@ WAITING = "waiting "
 WAITING_TO_START = "waiting to start"
 """The reason until the leader has evaluated the conditions, which takes milliseconds."""
 
+WAITING_FOR_RETRY = "waiting for a retry"
 WAITING_FOR_TURN = "waiting for its turn"
 WAITING_FOR_CHECK = "waiting for only_if"
 WAITING_FOR_VOTERS = "waiting for a majority of the other voters"
@@ -54,7 +55,7 @@ SUPERSEDED = "replaced by a later run while "
 
 ROLLOUT_FAILED = "not started: the run failed on "
 
-NOT_RETRIED = "not retried: "
+NO_RETRY = "its retry did not start: "
 """The prefix for why a retry was given up. It follows the reason of the failed attempt."""
 
 NO_REPORT = "no report from "

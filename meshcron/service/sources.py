@@ -123,6 +123,10 @@ class CatalogSource(Protocol):
         """The uids of the jobs that may have a waiting run."""
 
     @property
+    def retrying(self) -> Collection[int]:
+        """The uids of the jobs that have a waiting retry."""
+
+    @property
     def health(self) -> HealthSource: ...
     def obstacle(self, uid: int, node_id: str, wall_us: int) -> Obstacle: ...
     def wait_reasons(self, uid: int) -> Mapping[str, str]: ...

@@ -8,7 +8,7 @@ from msgspec import Struct
 
 from meshcron.domain.health import Problem
 from meshcron.domain.model import Execution
-from meshcron.domain.reasons import NOT_RETRIED, reworded
+from meshcron.domain.reasons import NO_RETRY, reworded
 from meshcron.domain.results import FAILURES
 from meshcron.errors import UnknownExecution
 from meshcron.service.health.status import JobStatus
@@ -47,7 +47,7 @@ class Failure(Struct, frozen=True):
     @property
     def why(self) -> str:
         """The cause, if the run's exit code does not give it. Only the problem knows that a retry was given up."""
-        is_in_run = self.run is not None and NOT_RETRIED not in self.problem.reason
+        is_in_run = self.run is not None and NO_RETRY not in self.problem.reason
         return self.run.decisive_part.why if self.run and is_in_run else reworded(self.problem.reason)
 
 

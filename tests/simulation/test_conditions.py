@@ -117,7 +117,7 @@ def test_a_retry_waits_for_the_check_and_counts_as_failed_at_the_deadline():
     world.run_for(70)
     why = "gave up waiting for only_if (exit code 1): start_deadline is 5 s"
     assert records(world, uid) == [("failed", "exit code 1"), ("skipped", why)]
-    assert alerts(world) == [("failure", f"exit code 1; not retried: {why}")]
+    assert alerts(world) == [("failure", f"exit code 1; its retry did not start: {why}")]
     assert led(world).agent.state.jobs[uid].error_count == 1
 
 

@@ -14,7 +14,7 @@ from meshcron.core.catalog.health.records import HealthRecords
 from meshcron.core.catalog.state.idempotency import expire_responses
 from meshcron.core.catalog.state.state import JobState, LoggedClock, State, description_key, json_text
 from meshcron.domain.model import Execution, Status, Token, Trigger, execution_id
-from meshcron.domain.reasons import NOT_RETRIED, Reason, reason_of, reworded
+from meshcron.domain.reasons import NO_RETRY, Reason, reason_of, reworded
 from meshcron.domain.results import problem_of
 from meshcron.domain.standalone import merged_counts
 from meshcron.errors import MeshcronError
@@ -289,7 +289,7 @@ class EntryContext:
             return None
         unknown = replace(retry, status=Status.FAILED, reason="", finished_wall_us=self.now.wall_us)
         failed = self.state.health.attempt_before(retry) or unknown  # it may have failed before the upgrade
-        reason = "; ".join(filter(None, (failed.reason, NOT_RETRIED + reworded(retry.reason))))
+        reason = "; ".join(filter(None, (failed.reason, NO_RETRY + reworded(retry.reason))))
         failed = replace(failed, reason=reason, node_id=retry.node_id or failed.node_id)
         counters.count_result(state, failed)
         return failed

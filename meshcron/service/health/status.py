@@ -12,7 +12,7 @@ from meshcron.domain.health import UNREPORTED, Health, Problem, is_per_machine, 
 from meshcron.domain.model import Execution, Job, Status, has_tags, without_counts
 from meshcron.domain.notices import is_sometimes_offline
 from meshcron.domain.pauses import of_job, pausing_failures, time_words
-from meshcron.domain.reasons import WAITING, WAITING_FOR_EARLIER, names, reworded, sleep_words
+from meshcron.domain.reasons import WAITING, WAITING_FOR_EARLIER, WAITING_FOR_RETRY, names, reworded, sleep_words
 from meshcron.domain.results import FAILURES, worst
 from meshcron.service.cluster_views import ALIVE, FAILED, MemberView
 from meshcron.service.seen import covers
@@ -291,6 +291,8 @@ class Statuses:
     def _of_waiting(self, attrs: JobAttributes) -> Iterable[_Hold]:
         if attrs.uid not in self._catalog.pending:
             return
+        if attrs.uid in self._catalog.retrying and not self._from_history:
+            yield _Hold("waiting", WAITING_FOR_RETRY)
         if machines := self._offline_names.intersection(self._catalog.waits_for(attrs.uid)):  # one may be back
             yield self._wait_for(machines)
         reasons = self._catalog.wait_reasons(attrs.uid) if attrs.job.lock or attrs.job.has_conditions else {}

@@ -206,8 +206,13 @@ def duration_or_never(value: object, path: str) -> int:
     """A duration of at least a second, 0, or the word `never` (INDEFINITE_US)."""
     if isinstance(value, str) and value.strip().lower() == NEVER:
         return INDEFINITE_US
-    if 0 < (span_us := duration(value, path)) < SECOND_US:
-        raise InvalidRequest(path, "is less than a second", f'such as "7d", or "{NEVER}"')
+    hint = f'a duration such as "7d" or "36h", or "{NEVER}"'
+    try:
+        span_us = duration(value, path)
+    except InvalidRequest as error:
+        raise InvalidRequest(path, error.why, hint) from None
+    if 0 < span_us < SECOND_US:
+        raise InvalidRequest(path, "is less than a second", hint)
     return span_us
 
 

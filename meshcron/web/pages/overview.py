@@ -228,6 +228,7 @@ class OverviewPage(Page):
                 if (
                     current
                     and current.result == "success"
+                    and found.last_success_wall_us > one.scheduled_wall_us  # `overdue_after` may only tolerate it
                     and not (current.problems or current.overdue_wall_us)
                     and run_of(job_cache.whole_run([one]), now_us).status in FAILURES
                 ):

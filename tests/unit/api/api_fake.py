@@ -254,6 +254,10 @@ class FakeCluster(FakeNotifications):
     def pending(self) -> Collection[int]:
         return {*self.waits, *(row.uid for row in self.rows if row.awaits_agent)}
 
+    @property
+    def retrying(self) -> Collection[int]:
+        return {run.uid for run in self.waiting.values() if isinstance(run, WaitingRun) and run.is_retry}
+
     def obstacle(self, uid: int, node_id: str, wall_us: int) -> Obstacle:
         return self.obstacles.get(uid, Obstacle())
 

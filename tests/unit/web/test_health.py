@@ -11,7 +11,7 @@ from meshcron.domain.constants import DAY_US, HOUR_US, INDEFINITE_US, MINUTE_US
 from meshcron.domain.health import UNREPORTED, Health, Obstacle, Overdue, Problem
 from meshcron.domain.model import AWAITS_AGENT, Status
 from meshcron.domain.notices import SOMETIMES_OFFLINE
-from meshcron.domain.reasons import NOT_RETRIED
+from meshcron.domain.reasons import NO_RETRY
 from meshcron.service.health.status import WORDS
 from meshcron.web.job_status import GROUPS
 from meshcron.web.widgets.text import Times
@@ -174,7 +174,7 @@ def test_a_failure_without_a_known_time_has_no_date(admin, cluster):
 def test_a_retry_that_was_given_up_shows_the_failed_attempt(admin, cluster):
     failed = on_nas(cluster, Status.FAILED, reason="exit code 3", exit_code=3, output_tail="error: disk full\n")
     on_nas(cluster, Status.SKIPPED, attempt=2, trigger="retry", reason="gave up waiting for pi", started_wall_us=0)
-    reason = f"exit code 3; {NOT_RETRIED}gave up waiting for pi"
+    reason = f"exit code 3; {NO_RETRY}gave up waiting for pi"
     record(cluster, problem(cluster, "failed", run_id="r2", execution_id=failed.id, reason=reason))
     for path in ("/ui/", JOB):
         html = page(admin, path)
@@ -268,3 +268,17 @@ def test_overdue_after_survives_the_form(admin, cluster, typed, us, shown):
     assert f"Overdue after {shown}" in words(page(admin, JOB))
     assert admin.post(edit, **fields(page(admin, edit)) | {"overdue_after": ""}).status == 303
     assert cluster.views["backup"].job.overdue_after_us == 0
+
+
+def test_a_tolerated_loss_is_not_called_recovered(admin, cluster):
+    """The job is OK only because its last success is recent enough."""
+    view = cluster.views["backup"]
+    cluster.views["backup"] = replace(view, job=replace(view.job, overdue_after_us=7 * DAY_US), error_count=1)
+    on_nas(cluster, Status.LOST, started_wall_us=0)
+    record(cluster, problem(cluster, "lost", run_id="r2"))
+    [health] = cluster.health.of(view.uid)
+    cluster.health.put(replace(health, problems=(replace(health.problems[0], kind="missed"),)))
+    assert "Recovered" not in page(admin, "/ui/")
+    cluster.note_end("backup", "success", cluster.wall_us)
+    record(cluster)
+    assert "Recovered" in page(admin, "/ui/")

@@ -38,7 +38,7 @@ from meshcron.domain.model import (
 )
 from meshcron.domain.notices import Delivery, Receiver
 from meshcron.domain.pauses import Paused
-from meshcron.domain.reasons import WAITING_FOR_TURN, WAITING_TO_START, waiting_text
+from meshcron.domain.reasons import WAITING_FOR_RETRY, WAITING_FOR_TURN, WAITING_TO_START, waiting_text
 from meshcron.formats.entries import Described
 from meshcron.formats.pending import WaitingRun
 from meshcron.formats.pending_rows import value_of
@@ -589,7 +589,7 @@ class State(PendingIndex):
             if node_id in ("", run.node_id) or not run.has_machine:
                 member = self.member_of(run.node_id) if run.awaits_agent else None
                 reason = f"waiting for {member.name}" if member else reasons.get(run.run_id, run.reason)
-                text = "waiting for a retry" if run.is_retry else waiting_text(reason or WAITING_TO_START)
+                text = WAITING_FOR_RETRY if run.is_retry else waiting_text(reason or WAITING_TO_START)
                 return Obstacle(text, run.run_id, run.scheduled_wall_us)
         if self.paused or job.job.paused_until > wall_us:
             return Obstacle("the cluster is paused" if self.paused else "the job is paused")

@@ -40,6 +40,7 @@ EXECUTION_KEYS = (
 MEMBER_KEYS = (
     "Name Addr Port Tags Status ProtocolMin ProtocolMax ProtocolCur DelegateMin DelegateMax DelegateCur id statusText"
     " voter leader role version clock_skew_ms running url facts slots load cpus heard_ms started_at assigned_tags"
+    " asleep"
 ).split()
 """api.md, The cluster."""
 

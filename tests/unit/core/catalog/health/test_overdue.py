@@ -316,12 +316,23 @@ def test_a_retry_that_is_given_up_counts_as_its_failed_attempt(lab, cause):
         lab.advance(120)
         view, status = lab.view(), status_of(lab)
         assert (view.error_count, view.last_error_wall_us, status.status) == (attempt, failed_us, "failed")
-        assert status.reason().startswith("The last run failed on one: exit code 3; not retried: gave up waiting for ")
+        assert status.reason().startswith("The last run failed on one: exit code 3; its retry did not start: gave up")
         acknowledge(lab)
         assert status_of(lab).status == "acknowledged"
     notices = [one for _, message in lab.notified for one in message.notices]
     assert {(one.event, one.exit_code, one.output_tail) for one in notices} == {("failure", 3, "said so")}
     assert lab.agent.state.health.attempts == {}
+
+
+def test_a_job_is_not_ok_while_its_failed_run_waits_for_a_retry(lab):
+    lab.put("job", MINUTELY, retries=1, retry_delay_us=20 * SECOND_US)
+    end_runs(lab, 1)
+    end_runs(lab, 2, code=1)
+    status = status_of(lab)
+    assert (status.status, status.reason(), status.needs_attention) == ("waiting", "Waiting for a retry.", False)
+    lab.advance(21)
+    lab.end_all()
+    assert (status_of(lab).status, events(lab)) == ("ok", [])
 
 
 def test_a_child_is_still_failing_after_its_parent_has_failed(lab):
