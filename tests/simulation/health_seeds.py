@@ -359,7 +359,7 @@ class Home:
             if now >= self._connected.get(one.machine, inf) + RECONNECT_S:
                 one.known = max(one.end + REPORT_S, self._connected[one.machine] + RECONNECT_S)
             elif one.machine not in self.hosts:
-                one.known = now
+                one.known, one.result = now, "vanished" if one.result == "failure" else one.result  # never reported
         self._unreported = [one for one in self._unreported if one.known == inf]
         return leader if leader and now >= self._terms[-1][0] + RECONNECT_S else None
 

@@ -42,7 +42,7 @@ class Process(Struct, eq=False):
     is_check: bool
     end: float = inf
     result: str = ""
-    """success, failure, killed, vanished (in a power cut), or for a check: passed, refused, not needed."""
+    """success, failure, killed, vanished (its result is gone), or for a check: passed, refused, not needed."""
     known: float = inf
     """When its machine had been connected to a leader for long enough to report the result."""
     is_interrupted: bool = False
@@ -151,7 +151,8 @@ class Work:
     def _given_up_at(self, failure):
         resumed = max((end for _, end in self.excluded), default=0)
         resumed = max(resumed, BLACKOUT_S[1] if self.job.blackout else 0)
-        return max(failure.known + self.job.retry_delay_us / SECOND_US, resumed) + self.deadline
+        ordered = ARMED_S + SLACK_S  # the last order may go to a machine that has just left
+        return max(failure.known + self.job.retry_delay_us / SECOND_US, resumed) + self.deadline + ordered
 
     def _decided_at(self, due, *, catch_up=0):
         """When a leader has acted on a deadline. One that has come too late for it may first take `catch_up`."""
@@ -170,6 +171,8 @@ class Work:
             is_overdue = self._decided_at(since + self.max_age) <= now
             return Problem("too old", unit, began, "missed") if is_overdue else None
         since = max([since, *(one.known for one in self._on(unit, "not needed"))])
+        if not successes and times and times[0][1] > self.terms[0][1] - ARMED_S:
+            since = max(since, self.terms[-1][0])  # a machine is judged from the first run that a leader gives it
         recent = [one for one in successes if one.known >= began]  # any of them may be the last that was reported
         grace = max(self.deadline, self.job.timeout_us / SECOND_US, *(3 * (one.end - one.start) for one in recent))
         if not self._is_overdue(since, grace, times, now):
