@@ -130,7 +130,7 @@ class Home:
         """How the command of a job behaves on a machine, if it does not simply succeed."""
         self.offline: dict[str, float] = {}
         """When each offline machine returns."""
-        self._launches, self._processes, self._unreported = {}, {}, []
+        self._launches, self._processes, self._unreported, self._killed = {}, {}, [], set()
         self._terms, self._term, self._absences, self._connected = [], None, [], {}
         self._undo = []
         """The time and the function that end each pause and each disabling."""
@@ -214,7 +214,9 @@ class Home:
             self._finish(execution_id, "not needed" if is_unneeded else "passed" if code == 0 else "refused")
         elif code is None:
             has_timed_out = 0 < work.job.timeout_us / SECOND_US <= self.now - process.start + 0.1
-            self._finish(execution_id, "failure" if has_timed_out else "killed")
+            is_replaced = work.job.concurrency == "replace" and (self.now + 0.1) % 10 < 0.3
+            is_killed = not has_timed_out or is_replaced or process.run in self._killed
+            self._finish(execution_id, "killed" if is_killed else "failure")
         else:
             self._finish(execution_id, "failure" if code else "success")
 
@@ -288,7 +290,7 @@ class Home:
             mode = "refuses" if work.job.only_if and dice.random() < 0.3 else mode
             for machine in self.hosts if dice.random() < 0.5 else sorted(work.machines)[-1:]:
                 self.modes[work.job.name, machine] = mode
-        elif chance < 0.09 and name not in self.offline and name != self._leaving:
+        elif chance < 0.09 and name not in (*self.offline, self._leaving) and not self.hosts[name].barriers.waiting:
             self.verdicts.has_outage = True
             self.leave(name, "loses power", dice.choice((4, 15, 40)))
             self._outages[name] = self.offline[name] + RECONNECT_S
@@ -338,6 +340,7 @@ class Home:
     def _kill(self, work):
         for run in sorted({one.run for one in work.processes if not one.result}):
             work.disturbed = self.now
+            self._killed.add(run)
             ask(self.world, commands.StopRun(run))
 
     # Time

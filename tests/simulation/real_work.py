@@ -165,7 +165,11 @@ class Work:
 
     def _overdue(self, unit, times, now):
         successes = self._on(unit, "success")
-        began = max((one.end for one in successes), default=self.created)
+        absent = {name for name, _, end in self.absences if end == inf}
+        if any(one.known > now - SLACK_S and one.machine not in absent for one in successes):
+            return None  # an old success ends the overdue when it arrives, and the job is then judged again
+        reported = [one for one in successes if one.known <= now]
+        began = max((one.end for one in reported), default=self.created)
         since = max([self.enabled, *(one.end for one in successes), *(() if unit else self.removed.values())])
         if self.max_age:
             is_overdue = self._decided_at(since + self.max_age) <= now
@@ -175,12 +179,17 @@ class Work:
             since = max(since, self.terms[-1][0])  # a machine is judged from the first run that a leader gives it
         recent = [one for one in successes if one.known >= began]  # any of them may be the last that was reported
         grace = max(self.deadline, self.job.timeout_us / SECOND_US, *(3 * (one.end - one.start) for one in recent))
+        since = max([since, *self._resumed_after(reported)])
         if not self._is_overdue(since, grace, times, now):
             return None
         # Failures keep their own rules, so the alert is certain only if the times since the last one are enough.
         failures = [one for one in self.processes if unit in ("", one.machine) and self._may_fail(one)]
         since = max([since, *map(self._settled_at, failures)])
         return Problem("overdue", unit, began, "missed" if self._is_overdue(since, grace, times, now) else "")
+
+    def _resumed_after(self, successes):
+        """The ends of the pauses that began before the cluster could act on these successes."""
+        return [end for begin, end in self.excluded if any(one.known + SLACK_S > begin for one in successes)]
 
     def _is_overdue(self, since, grace, times, now):
         """Whether two times and the grace period have passed, without a pause in between."""
