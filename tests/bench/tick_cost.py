@@ -20,6 +20,7 @@ from virtual import VirtualAgent
 from virtual_cluster import VirtualCluster
 
 from meshcron.domain.model import SECOND_US, Job
+from meshcron.formats.protocol import PROTOCOL
 from meshcron.formats.rows import BallotRow, JobRow, JobStateRow, Loaded, MarkRow
 
 SIZES = (1_000, 10_000, 100_000)
@@ -54,7 +55,7 @@ def loaded(count: int) -> Loaded:
     return Loaded(
         ballot=BallotRow(0, ""),
         log=[],
-        meta={},
+        meta={"protocol": str(PROTOCOL)},
         jobs=jobs,
         job_states=states,
         open_executions=[],

@@ -26,7 +26,7 @@ class Moment(Struct, frozen=True):
 
 def counting_from(health: Health, wall_us: int, now: Moment) -> Health:
     """Return the record in which only the scheduled times after `wall_us` count."""
-    triggers = tuple(one for one in health.triggers if wall_us < one <= now.wall_us)
+    triggers = health.triggers and tuple(one for one in health.triggers if wall_us < one <= now.wall_us)
     return replace(
         health, since_wall_us=wall_us, since_index=now.index, explained_wall_us=0, excluded=(0, 0), triggers=triggers
     )
@@ -56,6 +56,8 @@ def without_replaced(health: Health, final: Execution, now: Moment, *, is_late: 
 
     While its run `is_open`, it replaces only those of its own machine.
     """
+    if not health.problems:
+        return health
     began_us = max(final.started_wall_us, final.scheduled_wall_us, final.until_wall_us)
 
     def is_replaced(one: Problem) -> bool:

@@ -41,9 +41,10 @@ def _current(state: State, health: Health) -> Health:
 
 def judged_records(state: State, job: JobState) -> list[Health]:
     """Return the records that can become overdue: those of the job's machines, or else that of the whole job."""
-    whole = whole_record(state, job)
-    machines = (one for one in state.health.by_job.get(job.uid, {}).values() if one.node_id)
-    return [_with_whole(_current(state, one), whole) for one in machines] or [whole]
+    whole, records = whole_record(state, job), state.health.by_job.get(job.uid)
+    if not records:
+        return [whole]
+    return [_with_whole(_current(state, one), whole) for one in records.values() if one.node_id] or [whole]
 
 
 def _with_whole(health: Health, whole: Health) -> Health:
@@ -108,7 +109,7 @@ class HealthRecords:
         self._put(health)
         if changed:
             self._put(changed)
-        return any(one.problems or one.overdue for one in (before, whole) if one)
+        return bool(before.problems or before.overdue or (whole and (whole.problems or whole.overdue)))
 
     def _without(self, job: JobState, health: Health, final: Execution, *, is_late: bool) -> Health:
         """Return the record without the loss that a late result corrects."""

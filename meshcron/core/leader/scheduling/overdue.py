@@ -32,7 +32,7 @@ HEARING_US = 30 * SECOND_US
 """How long a new leader waits for results and starts the catch-up runs, before it judges any job."""
 
 QUEUED_PER_CHECK = 1000
-"""How many changed jobs one check queues, at about 3 us for each record."""
+"""How many changed jobs one check queues, at about 4 us for each record."""
 
 SEARCHES_PER_CHECK = 60
 """How many scheduled times one check may search for, at up to 150 us each, before it leaves the next job waiting."""
@@ -84,7 +84,9 @@ class OverdueWatch:
             return entries.JobsOverdue(cluster_us, ())
         for _ in range(min(QUEUED_PER_CHECK, len(self._changed))):
             if job := self._watched(uid := self._changed.pop()):
-                self._queue(uid, min(self._earliest(job, one) for one in judged_records(state, job)))
+                for health in judged_records(state, job):
+                    self._queue(uid, self._earliest(job, health))
+        self._changed = self._changed or set()  # an emptied set keeps its size, and `pop` would search all of it
         if cluster_us < self._led_cluster_us + HEARING_US:
             return None
         items: list[OverdueJob] = []
