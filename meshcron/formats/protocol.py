@@ -121,6 +121,8 @@ class Change:
 
     DELAYED_PARENTS = 6
     """A parent's result that arrives late starts a child within the child's own deadline. Otherwise it is missed."""
+    FORWARD_CURSORS = 6
+    """The ticks of a standalone job never move its cursor back."""
     HEALTH = 6
     """The catalog keeps the health record of each job, and the leader commits when a job becomes overdue."""
     PAUSED_RETRIES = 6

@@ -20,6 +20,7 @@ from meshcron.domain.reasons import NO_REPORT
 from meshcron.domain.results import problem_of
 from meshcron.domain.standalone import Holder
 from meshcron.formats import entries
+from meshcron.formats.protocol import Change
 from meshcron.formats.rows import ExecutionRow, MetaRow
 
 SETTINGS = entries.Pause | entries.ClockStep | entries.ResourcePut | entries.ResourceDelete
@@ -222,9 +223,12 @@ class Holders:
             seen = item.revision, item.epoch, item.first_wall_us
             if job is None or (job.revision, job.epoch, job.next_wall_us) != seen:
                 continue
-            if item.is_late:
-                jump_cursor(self._context, job, item.last_wall_us, item.last_wall_us + 1)
-            job.cursor_wall_us, job.next_wall_us = item.last_wall_us, item.next_wall_us
+            # The removal of its last holder may have moved the cursor further, and recorded these ticks as lost.
+            if item.last_wall_us >= job.cursor_wall_us or self._state.protocol < Change.FORWARD_CURSORS:
+                if item.is_late:
+                    jump_cursor(self._context, job, item.last_wall_us, item.last_wall_us + 1)
+                job.cursor_wall_us = item.last_wall_us
+            job.next_wall_us = item.next_wall_us
             self._context.rows.append(job.state_row())
             self._context.applied.touched.add(job.uid)
             for holder in self._state.holders.of(job.uid) if not item.is_quiet else ():

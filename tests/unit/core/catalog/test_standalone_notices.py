@@ -119,3 +119,18 @@ def test_an_outage_does_not_stop_standalone_jobs(event, line, affected):
     notice = Notice(event=event, job="", agent="nas", at_wall_us=1)
     assert rendered(with_jobs(notice, jobs))[-3:-1] == [line, f"Affected jobs: {affected}"]
     assert line not in rendered(with_jobs(notice, jobs[1:]))
+
+
+def test_ticks_in_flight_do_not_move_the_cursor_back_after_a_removal() -> None:
+    """The removal has recorded the ticks up to second 5 as lost. They must not be decided again."""
+    book = Book(members=2)
+    book.apply(entries.ProtocolVersion(Change.FORWARD_CURSORS))
+    book.apply(entries.MemberTags((entries.Described(2, {"role": "laptop"}, {}),)))
+    book.put(standalone=True, tags={"role": "laptop"})
+    job = book.state.named("job")
+    first = job.next_wall_us
+    tick = entries.LocalTick(job.uid, job.revision, job.epoch, first, first, first + 1_000_000, False, False)
+    book.apply(entries.Roster((book.state.members[1].node_id,)))
+    book.apply(entries.MemberRemove(2, second(5)))
+    book.apply(entries.LocalTicks(second(5), second(5), 0, (tick,)))
+    assert (job.cursor_wall_us, job.next_wall_us) == (second(5), tick.next_wall_us)
