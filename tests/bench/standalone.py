@@ -25,9 +25,9 @@ from trampolines import waiting_shells
 from meshcron.core.leader.leader import HEARING_US
 from meshcron.domain.model import HOST_TAG, SECOND_US
 
-JOBS, TICKS = 100, 50
+JOBS, TICKS = 100, 49
 RESULTS = JOBS * TICKS
-"""The size of the backlog: the most results that a machine stores while it cannot report them."""
+"""The size of the backlog. A machine stores 5,000 reports, and each job may need one for the start of a run."""
 
 OUTPUT_LINES = 50
 OUTPUT = f"seq -f 'copied /srv/data/photos/2026/IMG_%04g.jpg' {OUTPUT_LINES}"
