@@ -53,6 +53,9 @@ RESEND_MIN_US = 50_000
 
 RESEND_MAX_US = 5_000_000
 
+AHEAD_PAUSE_US = 1_000_000
+"""The pause after an agent has rejected an order as late, although it is not late by the leader's clock."""
+
 ORDERS_PER_MESSAGE = 200
 """The maximum number of orders in one Run message, and of stops (100 bytes each) in one Stop message. Fewer orders fit
 if they carry Specs or parameters. Responses are never larger than their requests."""
@@ -339,8 +342,12 @@ class Dispatch:
             if ack.state == "need_spec":
                 need_spec.append(execution)
                 continue
-            self._pending.pop((ack.execution_id, False), None)
-            if ack.state == "late" or (ack.state == "known" and ack.known == "late"):
+            pending = self._pending.pop((ack.execution_id, False), None)
+            if pending and ack.state == "late" and execution.start_by_cluster_us > self._clock.cluster_us(turn.now):
+                # The agent is ahead of this leader, and would reject the next attempt at once too.
+                pending.due_boot_us = turn.now.boot_us + AHEAD_PAUSE_US
+                self._await(pending)
+            elif ack.state == "late" or (ack.state == "known" and ack.known == "late"):
                 decided.append(ResultItem(execution_id=ack.execution_id, kind="skipped", reason=ORDER_TOO_LATE))
             elif ack.state == "known" and ack.known == "stopped":
                 decided.append(ResultItem(execution_id=ack.execution_id, kind="skipped", reason="stopped"))

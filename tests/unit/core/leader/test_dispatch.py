@@ -307,7 +307,6 @@ def test_stop_requests_are_sent_in_batches() -> None:
 @pytest.mark.parametrize(
     ("state", "more", "record"),
     [
-        ("late", {}, (0, "skipped", "late")),
         ("known", {"known": "late"}, (0, "skipped", "late")),
         ("known", {"known": "stopped"}, (0, "skipped", "stopped")),
     ],
@@ -321,6 +320,28 @@ def test_a_run_is_skipped_if_its_agent_responds_that_it_is_too_late_or_was_stopp
     lab.run()
     acknowledge(lab, state, **more)
     assert lab.records() == [record]
+
+
+def test_a_run_whose_order_has_expired_is_skipped_as_soon_as_the_agent_responds_late(lab: Lab) -> None:
+    drop_messages(lab, Run)
+    lab.run()
+    lab.advance(121)
+    acknowledge(lab, "late")
+    assert lab.records() == [(0, "skipped", "late")]
+
+
+def test_the_leader_pauses_for_a_second_when_an_agent_rejects_a_valid_order_as_late(lab: Lab) -> None:
+    """The agent's clock is ahead, as after a restart of the leader with a slow clock. Without the pause, the leader
+    would order and record hundreds of attempts each second."""
+    drop_messages(lab, Run)
+    lab.run()
+    acknowledge(lab, "late")
+    lab.advance(0.9)
+    assert (sent(lab, Run), lab.records()) == (1, [(0, "armed", "")])
+    lab.advance(0.11)
+    assert sent(lab, Run) == 2
+    acknowledge(lab, "known", known="late")
+    assert lab.records() == [(0, "skipped", "late")]
 
 
 @pytest.mark.parametrize("known", ["accepted", "starting", "running", "ended"])
