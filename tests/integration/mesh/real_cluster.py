@@ -328,9 +328,11 @@ class Watch:
         yield
         self._down += [Down(name, from_us, now_us(), only_missed=True) for name in ("", *self._cluster.names)]
 
-    def end(self, stalled: Stalled = never_stalled) -> Findings:
+    def end(self, stalled: Stalled = never_stalled, *, disable: bool = False) -> Findings:
         """Assert that no tick is missing or duplicated, and that all replicas report the same finished executions.
         Workers are left out, because their tokens see no jobs. Only a timed test may bound the lateness in the result.
+
+        `disable` stops the jobs before the replicas are compared, so that a saturated machine can read a long history.
         """
         self._cluster.heal()
         for name in [*self._away]:
@@ -339,6 +341,8 @@ class Watch:
         found = checked(self._jobs, self.file, self._cluster.leader.executions, self._down, stalled=stalled)
         print(found.line)
         assert found.clean, found.scenario()
+        for job in self._jobs if disable else ():
+            self._cluster.leader.call("POST", f"/v1/jobs/{job.name}/toggle")
         self._same_history_everywhere(int(time.time()) - self.horizon_us // SECOND_US)
         return found
 

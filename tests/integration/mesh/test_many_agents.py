@@ -63,7 +63,7 @@ def many_scenario(directory: Path, count: int, seconds: int, stalls: Stalls, led
         watch = Watch(cluster, "many")
         watch.begin()
         watch.wait_for_more(seconds)
-        found = watch.end(stalls.during_us)
+        found = watch.end(stalls.during_us, disable=True)
         print(f"{found.ticks} ticks, the latest start {found.worst_us // 1000} ms late")
         assert found.worst_us <= LATE_US, found.scenario()
         assert cluster.leader.mesh["term"] - term <= stalls.expired_leases - expired
