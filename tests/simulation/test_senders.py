@@ -348,7 +348,7 @@ ROWS: dict[type, Row] = {
     messages.RunAck: Row(
         "leader",
         lambda scene, _, term: messages.RunAck(
-            Fence(0, term), (messages.Ack(execution_id=scene.theirs, state="known", known="late"),)
+            Fence(0, term), (messages.Ack(execution_id=scene.theirs, state="known", known="stopped"),)
         ),
         frozenset({"voter", "old_leader"}),
     ),

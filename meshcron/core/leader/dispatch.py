@@ -53,8 +53,8 @@ RESEND_MIN_US = 50_000
 
 RESEND_MAX_US = 5_000_000
 
-AHEAD_PAUSE_US = 1_000_000
-"""The pause after an agent has rejected an order as late, although it is not late by the leader's clock."""
+LATE_AFTER_US = 1_000_000
+"""How long after its due time a valid order is still retransmitted, although the agent rejects it as late."""
 
 ORDERS_PER_MESSAGE = 200
 """The maximum number of orders in one Run message, and of stops (100 bytes each) in one Stop message. Fewer orders fit
@@ -342,12 +342,12 @@ class Dispatch:
             if ack.state == "need_spec":
                 need_spec.append(execution)
                 continue
-            pending = self._pending.pop((ack.execution_id, False), None)
-            if pending and ack.state == "late" and execution.start_by_cluster_us > self._clock.cluster_us(turn.now):
-                # The agent is ahead of this leader, and would reject the next attempt at once too.
-                pending.due_boot_us = turn.now.boot_us + AHEAD_PAUSE_US
-                self._await(pending)
-            elif ack.state == "late" or (ack.state == "known" and ack.known == "late"):
+            is_late = ack.state == "late" or (ack.state == "known" and ack.known == "late")
+            late_us = min(execution.start_by_cluster_us, execution.due_cluster_us + LATE_AFTER_US)
+            if is_late and (execution.id, False) in self._pending and self._clock.cluster_us(turn.now) < late_us:
+                continue  # the agent is ahead of this leader, and would reject the next attempt at once too
+            self._pending.pop((ack.execution_id, False), None)
+            if is_late:
                 decided.append(ResultItem(execution_id=ack.execution_id, kind="skipped", reason=ORDER_TOO_LATE))
             elif ack.state == "known" and ack.known == "stopped":
                 decided.append(ResultItem(execution_id=ack.execution_id, kind="skipped", reason="stopped"))

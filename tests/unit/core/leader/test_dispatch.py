@@ -304,22 +304,11 @@ def test_stop_requests_are_sent_in_batches() -> None:
 # ---- acknowledgments
 
 
-@pytest.mark.parametrize(
-    ("state", "more", "record"),
-    [
-        ("known", {"known": "late"}, (0, "skipped", "late")),
-        ("known", {"known": "stopped"}, (0, "skipped", "stopped")),
-    ],
-)
-def test_a_run_is_skipped_if_its_agent_responds_that_it_is_too_late_or_was_stopped(
-    lab: Lab, state: AckState, more: dict[str, str], record: tuple[int, str, str]
-) -> None:
-    """Either response to an order means that the agent will never start the run. The leader records the response as the
-    skip reason."""
+def test_a_run_is_skipped_if_its_agent_responds_that_it_was_stopped(lab: Lab) -> None:
     drop_messages(lab, Run)
     lab.run()
-    acknowledge(lab, state, **more)
-    assert lab.records() == [record]
+    acknowledge(lab, "known", known="stopped")
+    assert lab.records() == [(0, "skipped", "stopped")]
 
 
 def test_a_run_whose_order_has_expired_is_skipped_as_soon_as_the_agent_responds_late(lab: Lab) -> None:
@@ -330,17 +319,21 @@ def test_a_run_whose_order_has_expired_is_skipped_as_soon_as_the_agent_responds_
     assert lab.records() == [(0, "skipped", "late")]
 
 
-def test_the_leader_pauses_for_a_second_when_an_agent_rejects_a_valid_order_as_late(lab: Lab) -> None:
-    """The agent's clock is ahead, as after a restart of the leader with a slow clock. Without the pause, the leader
-    would order and record hundreds of attempts each second."""
+@pytest.mark.parametrize(("state", "more"), [("late", {}), ("known", {"known": "late"})])
+def test_the_leader_retransmits_an_order_for_a_second_although_the_agent_rejects_it_as_late(
+    lab: Lab, state: AckState, more: dict[str, str]
+) -> None:
+    """The agent's cluster time is ahead. Otherwise the leader would order and record hundreds of attempts each second.
+    The response is `known` if a retransmission arrives while a slow agent is still persisting `late`."""
     drop_messages(lab, Run)
     lab.run()
-    acknowledge(lab, "late")
     lab.advance(0.9)
-    assert (sent(lab, Run), lab.records()) == (1, [(0, "armed", "")])
-    lab.advance(0.11)
-    assert sent(lab, Run) == 2
-    acknowledge(lab, "known", known="late")
+    acknowledge(lab, state, **more)
+    assert lab.records() == [(0, "armed", "")]
+    before = sent(lab, Run)
+    lab.advance(1)
+    assert sent(lab, Run) > before
+    acknowledge(lab, state, **more)
     assert lab.records() == [(0, "skipped", "late")]
 
 
