@@ -265,7 +265,7 @@ class Report(Struct, frozen=True, omit_defaults=True):
     """The first and the last tick of the reports before this one that the machine has dropped."""
     tick_wall_us: int = 0
     run: int = 0
-    """The number from which the run's id is derived."""
+    """The number from which the run's id is derived. In `skipped`: an unfinished run that precedes the first tick."""
     revision: int = 0
     is_catch_up: bool = False
     started_wall_us: int = 0

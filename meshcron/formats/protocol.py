@@ -137,6 +137,8 @@ class Change:
     """A machine does not catch up a time that it has run for a deleted standalone job of the same name."""
     ROUNDS = 6
     """A job with several parents keeps their runs of one round together."""
+    SEPARATE_SKIPS = 6
+    """A record of skipped ticks of a standalone job does not span a run whose start is not reported."""
     SLEEPING_RUNS = 6
     """An open execution waits for a machine with `sometimes_offline`, and the leader repeats the orders that wait."""
 

@@ -601,6 +601,26 @@ def test_a_holder_that_wakes_from_suspend_does_not_catch_up_a_job_that_was_disab
     assert site.starts == []
 
 
+def test_a_record_of_missed_ticks_does_not_span_a_run_whose_start_is_not_reported() -> None:
+    """A machine that is cut off sleeps, starts a long run, and sleeps twice more. Only the last two sleeps share a
+    record."""
+    site = Site()
+    uid = site.add(schedule=every(30), catch_up="skip")
+    site.cut_off()
+    site.lasts = 200
+    first = site.run_to(-5, of=30) // 30 * 30
+    for asleep, awake in ((80, 20), (70, 10), (80, 10)):
+        site.worker.suspend(asleep * SECOND_US)
+        site.run(asleep + awake)
+    site.heal(3)
+    ranges = [(one.scheduled_wall_us, one.until_wall_us, one.count) for one in site.records(uid, Status.SKIPPED)]
+    assert site.ticks(uid) == [first + 90]
+    assert [(begin // SECOND_US - first, end // SECOND_US - first, count) for begin, end, count in ranges] == [
+        (0, 60, 3),
+        (120, 240, 5),
+    ]
+
+
 def test_a_clone_of_a_running_holder_starts_nothing() -> None:
     site = Site()
     uid = site.add()

@@ -44,8 +44,8 @@ class Backlog:
         hold.save(turn)
         if uid in self.reports and _continues(self.reports[uid][-1], report):
             before = self._remove(uid, -1, turn)
-            count = before.count + report.count
-            report = replace(report, tick_wall_us=before.tick_wall_us, count=count, merged=before.merged)
+            first_us, count = before.tick_wall_us, before.count + report.count
+            report = replace(report, tick_wall_us=first_us, run=before.run, count=count, merged=before.merged)
         self._keep(uid, report)
         turn.write(_row(uid, report))
         while hold.definition and len(self.reports[uid]) > hold.definition.kept and self._merge_oldest(uid, turn):
@@ -121,6 +121,6 @@ def _row(uid: int, report: Report) -> StandaloneRow:
 
 
 def _continues(before: Report, report: Report) -> bool:
-    """Whether both are about counted ticks that were skipped for the same reason."""
+    """Whether both are about counted ticks that were skipped for the same reason, with no start between them."""
     is_same = before.kind == report.kind == "skipped" and before.reason == report.reason
-    return is_same and before.count > 0 and report.count > 0
+    return is_same and not report.run and before.count > 0 and report.count > 0

@@ -154,12 +154,15 @@ class LocalScheduler:
         return True
 
     def _skip(self, hold: Hold, skip: Skip, turn: Turn) -> None:
+        just_started = (one.run for one in hold.mark.running.values() if one.tick_wall_us == hold.state.cursor_wall_us)
+        run = next(just_started, 0)
         if is_late(hold.state, turn.now.wall_us):
             hold.jump(skip.to_wall_us, skip.to_wall_us + 1)
         hold.state.cursor_wall_us, hold.state.next_wall_us = skip.to_wall_us, skip.next_wall_us
         report = Report(
             "skipped",
             tick_wall_us=skip.from_wall_us,
+            run=run,
             until_wall_us=skip.to_wall_us,
             count=skip.count,
             reason=skip.reason,

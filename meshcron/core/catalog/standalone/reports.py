@@ -125,7 +125,8 @@ class LocalRuns:
         """Record skipped ticks. `known` is the negative number of those that an earlier form of the report had."""
         count, last = max(1, report.count + known) if report.count else 0, report.until_wall_us
         before = holder.skip
-        if before is None or before.reason != report.reason or not (before.count and count):
+        follows_run = report.run and not known and self._state.protocol >= Change.SEPARATE_SKIPS
+        if before is None or follows_run or before.reason != report.reason or not (before.count and count):
             first = report.tick_wall_us
             record = self._holders.record(holder, first, last, count, Status.SKIPPED, report.reason)
             return replace(holder, skip=SkipRecord(record.index, first, count, report.reason))
