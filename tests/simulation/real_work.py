@@ -261,8 +261,18 @@ class Work:
         for earliest, latest in self._times(now):
             last = earliest + self.deadline - 1
             if now > last and not any(earliest - CLOCK_S <= one.start and one.known <= last for one in done):
-                over = latest + self.deadline + SLACK_S
+                over = max(over, latest + self.deadline + SLACK_S, self._order_returned_at(earliest))
         return over
+
+    def _order_returned_at(self, tick):
+        """When the machines are back that may have left with the order of a tick which no later run can supersede.
+
+        Until then, the cluster cannot know that the run was missed.
+        """
+        if self.job.catch_up != "all":
+            return -inf
+        ends = (end for name, begin, end in self.absences if name in self.machines and tick - ARMED_S <= begin <= tick)
+        return max(ends, default=-inf) + SLACK_S
 
     def _too_old(self, unit, now):
         """Return the last time at which the newest reported success was older than `overdue_after`."""

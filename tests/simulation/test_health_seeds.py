@@ -86,6 +86,20 @@ def test_a_job_is_reported_as_failed_if_a_run_fails_and_its_retry_is_lost(monkey
         assert (status(home), home.verdicts.events("failures", "backup")) == ("failed", ["failure"])
 
 
+def test_a_run_whose_machine_left_with_the_order_is_reported_as_missed_on_its_return():
+    """Another machine has done a later run by then, but nobody has been told of this one."""
+    with home_with(tags={"sleeps": "yes:1"}, catch_up="all", schedule="*/20 * * * * *") as home:
+        home.run_for(19 - int(home.now) % 20)
+        (armed,) = led(home.world).agent.state.open.values()
+        home.leave(armed.agent, "suspends", 30)
+        home.run_for(28)
+        assert (status(home), home.verdicts.events("ops", "backup")) == ("ok", [])
+        home.run_for(10)
+        assert (status(home), home.verdicts.events("ops", "backup")) == ("missed", ["missed"])
+        home.run_for(10)
+        assert status(home) == "ok"
+
+
 def test_an_overdue_job_recovers_only_when_its_first_run_has_succeeded_everywhere():
     with home_with(schedule="0 * * * * *", overdue_after_us=30 * SECOND_US) as home:
         home.leave("laptop", "suspends", 53)
