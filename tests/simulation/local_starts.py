@@ -11,6 +11,7 @@ from meshcron.core.schedule.job_schedule import job_schedule
 from meshcron.core.standalone import backlog, definitions
 from meshcron.domain.constants import MINUTE_US, SECOND_US
 from meshcron.domain.model import Execution, Job, Status, has_tags
+from meshcron.domain.reasons import Reason, reason_of
 from meshcron.domain.standalone import merged_counts
 from tests.simulation.clock_rules import is_fixed_time
 
@@ -251,14 +252,16 @@ class LocalStarts:
         world, state = self._world, leader.agent.state
         if not self.uids or state.generation or world.rolled_back:
             return
-        records = defaultdict(list)
+        records, unmatched = defaultdict(list), defaultdict(list)
         for one in leader.disk.history.values():
             if one.is_local:
                 records[one.uid, one.node_id].append(one)
+            elif reason_of(one.reason) is Reason.NO_MATCHING_AGENT:
+                unmatched[one.uid].append(one)
         for host in (one for one in world.hosts if one.is_up and state.member_of(one.node_id)):
             for uid in sorted(self.uids & state.jobs.keys() - world.pruned):
                 self._check_counted(host, uid, records[uid, host.node_id])
-                self._check_covered(host, state.jobs[uid], records[uid, host.node_id])
+                self._check_covered(host, state.jobs[uid], records[uid, host.node_id], unmatched[uid])
             listed = state.holders.on(state.member_of(host.node_id).number)
             held = {uid for uid, hold in host.agent.standalone.holds.items() if hold.definition}
             active = {one.uid for one in listed if one.stage == "active"}
@@ -277,14 +280,17 @@ class LocalStarts:
                 assert is_known, f"36: the result of {own[id_].run_id} is not recorded"
         assert without == merged, f"36: {without} starts on {host.name} have no record, and {merged} are merged"
 
-    def _check_covered(self, host, job, records):
-        """10: while a machine holds a job and its clock is right, each tick has one decision there."""
+    def _check_covered(self, host, job, records, unmatched):
+        """10: while a machine holds a job and its clock is right, each tick has one decision there.
+
+        A leader whose clock is ahead may have skipped some as `unmatched` before the machine got the job.
+        """
         grants = sum(one[:2] == (job.uid, host.node_id) for one in self._granted)
         if self._machines[host].is_turned or len(self._timings[job.uid]) > 1 or grants != 1 or not records:
             return
         singles = Counter(one.scheduled_wall_us for one in records if one.count == 1 and not merged_counts(one.reason))
         assert max(singles.values(), default=1) == 1, f"10: a tick of {job.job.name} has two records on {host.name}"
-        ranges = [(one.scheduled_wall_us, one.until_wall_us) for one in records if one.until_wall_us]
+        ranges = [(one.scheduled_wall_us, one.until_wall_us) for one in (*records, *unmatched) if one.until_wall_us]
         started = {
             tick for (uid, tick), some in self._starts.items() if uid == job.uid for one in some if one.host is host
         }
