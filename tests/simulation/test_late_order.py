@@ -9,8 +9,10 @@ from typing import Any
 
 import pytest
 
+from meshcron.core.leader.placement.intents import IntentBuilder
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Status
+from meshcron.formats import entries
 from tests.simulation.scenes import led, put
 from tests.simulation.standalone_scenes import Site
 
@@ -169,3 +171,26 @@ def test_a_run_that_holds_a_lock_does_not_wait_for_earlier_late_runs() -> None:
     assert [(home.names[one.uid], one.machine) for one in home.starts] == [("upload", "host1"), ("upload", "host2")]
     home.run(130)
     assert {one.status for uid in home.names for one in home.records(uid)} == {Status.SUCCESS}
+
+
+def test_the_leader_proposes_each_catch_up_of_a_job_without_overlap_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The runs take longer than the distance of their times, so all have had their turn, and wait for the running one.
+    Each proposal also takes a place in the staggering of all catch-ups, even if the catalog rejects it."""
+    site = Site()
+    site.worker.stop()
+    site.run(15)
+    uid = site.add(standalone=False, catch_up="all", concurrency="forbid")
+    site.run(12)
+    site.worker.start()
+    site.lasts, proposed, propose = 3, [], IntentBuilder.entry
+
+    def note(builder: IntentBuilder, *arguments: Any, **options: Any) -> entries.Intents:
+        entry = propose(builder, *arguments, **options)
+        catch_ups = (one for one in entry.items if one.targets and one.trigger == "catch_up")
+        proposed.extend(one.tick_wall_us // SECOND_US for one in catch_ups)
+        return entry
+
+    monkeypatch.setattr(IntentBuilder, "entry", note)
+    site.run(45)
+    assert len(set(proposed)) > 10
+    assert proposed == site.ticks(uid)[: len(proposed)] == sorted(set(proposed))

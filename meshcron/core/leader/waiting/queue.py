@@ -82,18 +82,21 @@ class WaitingRuns:
         cluster_us = self._obstacles.begin_turn(now)
         self._requeue(self._obstacles.locks.freed(undecided))
         moving: set[str] = set()  # two retries of a run must not choose the same machine
+        starting: dict[int, str] = {}  # the run of each job without overlap; the catalog would reject its others
         for _ in range(REVIEWS_PER_TURN):
             if not (key := self._reviews.take(cluster_us)):
                 break
             if not (run := self._state.waiting.get(key)) or not (state := self._state.jobs.get(run.uid)):
                 continue
-            if run.uid in undecided or run.run_id in moving:
+            if run.uid in undecided or run.run_id in moving or starting.get(run.uid, run.run_id) != run.run_id:
                 self._reviews.hold(run.uid, key)
                 continue
             decisions = self._decisions.decide(state, run, now)
             found += [(run.uid, one) for one in decisions]
             if decisions and run.is_retry and lowest_count(state.job.tags) > 1:
                 moving.add(run.run_id)
+            if state.job.concurrency != "allow" and _has_start(decisions):
+                starting[run.uid] = run.run_id
         if not self.is_due(cluster_us):
             self._start_rollout_steps(now, undecided, found)
         return found
@@ -106,6 +109,10 @@ class WaitingRuns:
             while free > 0 and len(found) < most and (run := rollouts.first(state.uid)):
                 decisions = self._decisions.decide(state, run, now, is_next=True)
                 found += [(run.uid, one) for one in decisions]
-                free -= any(isinstance(one, entries.Intent) and one.targets for one in decisions)
+                free -= _has_start(decisions)
                 if rollouts.has(run):  # the others must not overtake it
                     break
+
+
+def _has_start(decisions: list[Decision]) -> bool:
+    return any(isinstance(one, entries.Intent) and one.targets for one in decisions)
