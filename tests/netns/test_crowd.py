@@ -33,7 +33,7 @@ POLL_SECONDS = 1.0
 """Frequent polls would take processor time from the agents."""
 
 EXPECTED_WARNINGS = re.compile("its cluster was dissolved|no longer leader of term")
-"""While the agents start, they may form several clusters, or change their leader. Nothing else deserves a warning."""
+"""While the agents start, they may form several clusters, or change their leader."""
 
 
 def crowd_size() -> int:
@@ -82,6 +82,22 @@ def cost(lan: Lan) -> str:
     )
 
 
+def after_dissolution(logs: dict[str, str]) -> set[str]:
+    """The lines about agents that had first joined a cluster which was dissolved, from the logs by machine name.
+
+    An agent without a copy of the log learns of that late. Until then it is offline in the other cluster, which may
+    have admitted it too, and its handshakes with the former members fail, because they have new keys.
+    """
+    moved = {name for name, log in logs.items() if "its cluster was dissolved" in log}
+    return {
+        line
+        for name, log in logs.items()
+        for line in log.splitlines()
+        if ("handshakes failed" in line and name in moved)
+        or ("machine is offline" in line and line.rpartition("machine=")[2] in moved)
+    }
+
+
 def run_everywhere(lan: Lan, leader: Machine, file: Path) -> None:
     """Run a job once, and check that each machine starts it once and records its success."""
     job = {"name": "everywhere", "schedule": "@manually", "command": f'echo "$MESHCRON_AGENT" >> {file}'}
@@ -114,6 +130,7 @@ def test_up_to_100_agents_started_at_once_form_one_stable_cluster(crowd: Lan, tm
     term = leader.mesh()["term"]
     print(f"{len(machines)} agents are one cluster after {took:.1f} s, in term {term}; each: {cost(crowd)}")
     assert took <= FORMED_SECONDS
+    explained = after_dissolution({one.name: one.log for one in machines})
 
     until = time.monotonic() + float(os.environ.get("MESHCRON_SOAK_SECONDS", "300"))
     while time.monotonic() < until:
@@ -125,6 +142,5 @@ def test_up_to_100_agents_started_at_once_form_one_stable_cluster(crowd: Lan, tm
     assert (crowd.leader(), crowd.term()) == (leader, term)
     lines = crowd.logs().splitlines()
     print("warnings:", Counter(line.partition("] ")[2].partition("  ")[0] for line in lines if "[warning" in line))
-    assert [
-        line for line in lines if re.search(r"\[(warning|error)", line) and not EXPECTED_WARNINGS.search(line)
-    ] == []
+    warnings = [line for line in lines if re.search(r"\[(warning|error)", line) and line not in explained]
+    assert [line for line in warnings if not EXPECTED_WARNINGS.search(line)] == []
