@@ -265,9 +265,9 @@ class Work:
         return over
 
     def _order_returned_at(self, tick):
-        """When the machines are back that may have left with the order of a tick which no later run can supersede.
+        """Return when the last machine is back that may have left with the order of a tick.
 
-        Until then, the cluster cannot know that the run was missed.
+        Until then, the cluster cannot know that the run was missed. Only `catch_up: all` needs this allowance.
         """
         if self.job.catch_up != "all":
             return -inf

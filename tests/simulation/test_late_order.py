@@ -174,8 +174,8 @@ def test_a_run_that_holds_a_lock_does_not_wait_for_earlier_late_runs() -> None:
 
 
 def test_the_leader_proposes_each_catch_up_of_a_job_without_overlap_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The runs take longer than the distance of their times, so all have had their turn, and wait for the running one.
-    Each proposal also takes a place in the staggering of all catch-ups, even if the catalog rejects it."""
+    """Each run takes longer than the job's interval, so many catch-ups wait only for the running one. A proposal delays
+    the catch-ups of all jobs by 20 ms, even if the catalog rejects it."""
     site = Site()
     site.worker.stop()
     site.run(15)

@@ -53,7 +53,7 @@ RESEND_MIN_US = 50_000
 
 RESEND_MAX_US = 5_000_000
 
-LATE_AFTER_US = 1_000_000
+RESEND_LATE_US = 1_000_000
 """How long after its due time a valid order is still retransmitted, although the agent rejects it as late."""
 
 ORDERS_PER_MESSAGE = 200
@@ -343,7 +343,7 @@ class Dispatch:
                 need_spec.append(execution)
                 continue
             is_late = ack.state == "late" or (ack.state == "known" and ack.known == "late")
-            late_us = min(execution.start_by_cluster_us, execution.due_cluster_us + LATE_AFTER_US)
+            late_us = min(execution.start_by_cluster_us, execution.due_cluster_us + RESEND_LATE_US)
             if is_late and (execution.id, False) in self._pending and self._clock.cluster_us(turn.now) < late_us:
                 continue  # the agent is ahead of this leader, and would reject the next attempt at once too
             self._pending.pop((ack.execution_id, False), None)
