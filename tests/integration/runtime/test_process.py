@@ -212,8 +212,7 @@ def test_a_job_inherits_no_descriptors_signals_or_terminal(play: Play) -> None:
         fds = await stage.output("ls /proc/self/fd")
         assert fds.split() == ["0", "1", "2", "3"]  # 3: the directory that ls itself reads
         masks = await stage.output("grep -E '^Sig(Ign|Blk)' /proc/self/status", "b")
-        libc_own = 1 << 31 | 1 << 32  # glibc's posix_spawn leaves the two signals it uses itself ignored
-        assert [int(mask, 16) & ~libc_own for mask in masks.split()[1::2]] == [0, 0]
+        assert [int(mask, 16) for mask in masks.split()[1::2]] == [0, 0]
         session = await stage.output("cut -d' ' -f6 /proc/$$/stat; umask", "c")
         trampoline = [event for event in stage.events if isinstance(event, ProcessStarted)][-1]
         assert session.split() == [str(trampoline.pid), "0077"]

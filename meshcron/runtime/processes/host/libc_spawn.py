@@ -19,10 +19,11 @@ _SETSIGDEF, _SETSIGMASK, _SETSID = 0x04, 0x08, 0x80
 _OPAQUE_BYTES = 1024
 """The buffer size for libc's opaque structures. The largest, glibc's posix_spawnattr_t, has 336 bytes."""
 
-_DEFAULTS = [number for number in signal.Signals if number not in (signal.SIGKILL, signal.SIGSTOP)]
-"""The signals to reset to their default action.
+_ALL_SIGNALS = b"\xff" * _OPAQUE_BYTES
+"""The set of signals to reset to their default action.
 
-Python ignores SIGPIPE and SIGXFSZ, nohup ignores SIGHUP, and a shell cannot undo that.
+Python ignores SIGPIPE and SIGXFSZ, nohup ignores SIGHUP, and a shell cannot undo that. sigfillset would leave out the
+two signals that glibc reserves, and its posix_spawn would then ignore them.
 """
 
 _waiting = ctypes.CDLL(None)
@@ -85,16 +86,13 @@ class FileActions:
 def _attributes(*blocked: signal.Signals) -> ctypes.Array[ctypes.c_char]:
     """Build the attributes of a spawn: a new session, these blocked signals, and default signal actions."""
     attributes = ctypes.create_string_buffer(_OPAQUE_BYTES)
-    mask, defaults = ctypes.create_string_buffer(_OPAQUE_BYTES), ctypes.create_string_buffer(_OPAQUE_BYTES)
+    mask = ctypes.create_string_buffer(_OPAQUE_BYTES)
     _libc.sigemptyset(mask)
     for number in blocked:
         _libc.sigaddset(mask, int(number))
-    _libc.sigemptyset(defaults)
-    for number in _DEFAULTS:
-        _libc.sigaddset(defaults, int(number))
     _check(_libc.posix_spawnattr_init(attributes))
     _check(_libc.posix_spawnattr_setsigmask(attributes, mask))
-    _check(_libc.posix_spawnattr_setsigdefault(attributes, defaults))
+    _check(_libc.posix_spawnattr_setsigdefault(attributes, _ALL_SIGNALS))
     _check(_libc.posix_spawnattr_setflags(attributes, ctypes.c_short(_SETSID | _SETSIGDEF | _SETSIGMASK)))
     return attributes
 
