@@ -34,14 +34,14 @@ from meshcron.runtime.processes.host.network_mounts import NetworkMounts
 from meshcron.runtime.processes.host.table import ENV_MARK, threads_of
 from meshcron.runtime.processes.secrets import (
     NONE,
-    SCRIPT_NAME,
+    SCRIPT_SUFFIX,
     Opened,
     directory_of,
     files_root,
     open_secrets,
     with_encoded_forms,
 )
-from meshcron.runtime.processes.trampoline import PLAIN, SHELL, SWITCHED, job_script, removing
+from meshcron.runtime.processes.trampoline import IN_CONTAINER, ON_HOST, SHELL, job_script, removing, shell_is_bash
 from meshcron.systemd import how_to_add
 from meshcron.vault import Vault
 
@@ -111,12 +111,13 @@ class Tools(Struct, frozen=True):
     setpriv: str
     prlimit: str
     nice: str
+    shell_is_bash: bool = False
 
     @staticmethod
     def found(path: str = ROOT_PATH) -> Tools:
         """Find the helper programs. BusyBox's setpriv counts as missing, because it cannot change the user."""
         setpriv, prlimit, nice = (shutil.which(name, path=path) or "" for name in ("setpriv", "prlimit", "nice"))
-        return Tools(setpriv if _is_of_util_linux(setpriv) else "", prlimit, nice)
+        return Tools(setpriv if _is_of_util_linux(setpriv) else "", prlimit, nice, shell_is_bash())
 
 
 def _is_of_util_linux(program: str) -> bool:
@@ -194,7 +195,7 @@ class Planner:
         if launch.executor == "http" and launch.secrets:
             secrets = with_encoded_forms(secrets, launch.payload, env)
         directories = self._working_directories(launch.cwd, user.home)
-        arguments = [*self._wrapping(launch, user), *_waiting(launch, self._command(launch, env, directories[0]))]
+        arguments = [*self._wrapping(launch, user), *self._waiting(launch, self._command(launch, env, directories[0]))]
         if launch.barrier:
             env[WAIT_VARIABLE] = wait_script(launch.barrier)
         mark = f"{ENV_MARK}={env[ENV_MARK]}" if env.get(ENV_MARK) else ""
@@ -203,10 +204,11 @@ class Planner:
         first = f"{self._first}umask {launch.umask or DEFAULT_UMASK}; "
         if secrets.files:
             first += removing(files_directory)
+        argv = [SHELL, "-c", first + ON_HOST, directory]
         if user is self._own:
-            argv, script, gid = [SHELL, "-c", first + PLAIN, directory, directories[0], *arguments], b"", None
+            script, gid = job_script({}, directories, arguments), None
         else:
-            argv = [*self._switch(user), SHELL, "-c", first + SWITCHED, directory]
+            argv = [*self._switch(user), *argv]
             script, env, gid = job_script(env, directories, arguments), user.environment(), user.gid
         plan = Plan(argv, env, script, payload, user.uid, gid, mark.encode(), launch.limits.memory_bytes, secrets)
         return replace(plan, fail_on_output=launch.fail_on_output)
@@ -219,12 +221,13 @@ class Planner:
         command = [SHELL, "-c", launch.command] if launch.shell else _words(launch.command)
         own = {name: value for name, value in launch.env.items() if name.startswith("MESHCRON_")}
         host = HostCommand(launch.pipe_to, self._own.environment() | own, int(DEFAULT_UMASK, 8))
-        arguments = _waiting(launch, in_container.arguments(launch, command, directory, host if host.command else None))
+        client = in_container.arguments(launch, command, directory, host if host.command else None)
+        arguments = self._waiting(launch, client)
         env = public_environment()  # so that the client uses the same engine as the agent's list of containers
         if launch.barrier:
             env[WAIT_VARIABLE] = wait_script(launch.barrier)
         self._check_size(arguments)
-        argv = [SHELL, "-c", self._first + PLAIN, directory, "/", *arguments]
+        argv = [SHELL, "-c", self._first + IN_CONTAINER, directory, "/", *arguments]
         plan = Plan(argv, env, env_file(variables), _bytes("payload", launch.payload), self._own.uid, None, b"")
         return replace(plan, secrets=secrets, fail_on_output=launch.fail_on_output, in_container=True)
 
@@ -326,13 +329,29 @@ class Planner:
         arguments = _words(launch.command)
         return [self._program(arguments[0], env.get("PATH", ""), directory), *arguments[1:]]
 
+    def _waiting(self, launch: Launch, command: list[str]) -> list[str]:
+        """Make `command` wait at the launch's start barrier, if there is one, as late in its startup as possible.
+
+        A job's own shell waits, unless it is bash. bash replaces itself with the last command of `cd DIR && job`, but
+        not if another command precedes that list. The job would then find one more process with its name.
+        """
+        if launch.barrier is None:
+            return command
+        if launch.executor == "http":
+            return [*command, SHELL, "-c", WAIT_COMMAND]
+        if launch.shell and not _script(launch) and not launch.container and not self._tools.shell_is_bash:
+            return [SHELL, "-c", WAIT_COMMAND + launch.command]
+        return [SHELL, "-c", WAIT_COMMAND + 'exec "$@"', SHELL, *command]
+
     def _script_path(self, launch: Launch) -> str:
         """Return the path of the temporary file for a job whose command is a `#!` script.
 
         The file is created and deleted together with the job's secret files. The interpreter gets the path as an
-        argument, so a noexec mount is no obstacle.
+        argument, so a noexec mount is no obstacle. It has the job's name, so that a script that looks for a second copy
+        of itself does not find the scripts of other jobs.
         """
-        return f"{directory_of(self._files_root, launch.execution_id)}/{SCRIPT_NAME}"
+        name = launch.env.get("MESHCRON_JOB") or "job"
+        return f"{directory_of(self._files_root, launch.execution_id)}/{name}{SCRIPT_SUFFIX}"
 
     def _program(self, name: str, path: str, directory: str) -> str:
         """Return the full path of the program `name`, for a job that runs without a shell. Raises InvalidRequest.
@@ -377,17 +396,6 @@ def _words(command: str) -> list[str]:
     if not arguments:
         raise InvalidRequest("command", "is empty", "name a program")
     return arguments
-
-
-def _waiting(launch: Launch, command: list[str]) -> list[str]:
-    """Make `command` wait at the launch's start barrier, if there is one, as late in its startup as possible."""
-    if launch.barrier is None:
-        return command
-    if launch.executor == "http":
-        return [*command, SHELL, "-c", WAIT_COMMAND]
-    if launch.shell and not _script(launch) and not launch.container:
-        return [SHELL, "-c", WAIT_COMMAND + launch.command]
-    return [SHELL, "-c", WAIT_COMMAND + 'exec "$@"', SHELL, *command]
 
 
 def _script(launch: Launch) -> str:

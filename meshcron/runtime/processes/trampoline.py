@@ -38,16 +38,17 @@ so that the job gets the default actions.
 
 _REPORT = 'echo "$s ${0##*/}" >&2; exit "$s"'
 
-PLAIN = f'if cd -- "$1"; then shift; unset OLDPWD; {_TRAPS}; ( exec "$@" 2>&1 ); s=$?; else s=126; fi; {_REPORT}'
-"""The trampoline for a job of the agent's own user.
+ON_HOST = f"{_TRAPS}; ( . /proc/self/fd/3 ); s=$?; {_REPORT}"
+"""The trampoline for a job on the host.
 
-Its arguments are the execution's directory, the working directory and the command. The job inherits its environment.
+Its only argument is the execution's directory; the job itself is the script on descriptor 3 (`job_script`). A job that
+looks for a second copy of itself in the process table would otherwise find its own trampoline.
 """
 
-SWITCHED = f"{_TRAPS}; ( . /proc/self/fd/3 ); s=$?; {_REPORT}"
-"""The trampoline for a job of another user.
+IN_CONTAINER = f'if cd -- "$1"; then shift; unset OLDPWD; {_TRAPS}; ( exec "$@" 2>&1 ); s=$?; else s=126; fi; {_REPORT}'
+"""The trampoline for a job in a container, whose descriptor 3 is the env file.
 
-Its argument is the execution's directory; the job itself is the script on descriptor 3 (`job_script`).
+Its arguments are the execution's directory, the working directory and the program that starts the engine's client.
 """
 
 JOB_SCRIPT_FD = 3
@@ -130,7 +131,7 @@ def job_script(env: Mapping[str, str], directories: Sequence[str], arguments: Se
         "exec " + shlex.join(arguments),
         "",
     ]
-    return "\n".join(lines).encode("utf-8", "surrogateescape")
+    return os.fsencode("\n".join(lines))  # as the arguments of a spawn are encoded
 
 
 def read_status(path: Path, execution_id: str) -> StatusFile:
@@ -187,6 +188,12 @@ def exit_of(waited: int | None, status: StatusFile, shell_reports: bool) -> Exit
     if status.messages or not shell_reports or number in _AMBIGUOUS:
         return Exit(None, int(number))
     return Exit(status.code, None)
+
+
+def shell_is_bash() -> bool:
+    """Whether this machine's /bin/sh is bash. The test takes 2 ms, once at startup."""
+    probe = [SHELL, "-c", 'test -n "$BASH_VERSION"']
+    return subprocess.run(probe, stdin=subprocess.DEVNULL, capture_output=True, env={}, check=False).returncode == 0
 
 
 def shell_reports_deaths() -> bool:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import pwd
 import resource
+import shlex
 import shutil
 from pathlib import Path
 from typing import Any
@@ -14,8 +15,8 @@ import pytest
 from meshcron.domain.model import Launch, Limits
 from meshcron.errors import InvalidRequest
 from meshcron.runtime.processes.host.network_mounts import NetworkMounts
-from meshcron.runtime.processes.launch import Planner, RunAsPolicy, Tools, User, why_not
-from meshcron.runtime.processes.trampoline import PLAIN, SWITCHED
+from meshcron.runtime.processes.launch import Plan, Planner, RunAsPolicy, Tools, User, why_not
+from meshcron.runtime.processes.trampoline import ON_HOST
 
 ROOT = User("root", 0, 0, "/root")
 ALICE = User("alice", 1000, 1000, "/home/alice")
@@ -26,6 +27,16 @@ DIRECTORY = "/var/lib/meshcron/open/a"
 def launch(command: str = "date", **fields: Any) -> Launch:
     defaults: dict[str, Any] = {"env": {}, "cwd": "/", "run_as_user": "", "payload": "", "nice": 0, "limits": Limits()}
     return Launch(execution_id="a", command=command, **({"shell": True} | defaults | fields))
+
+
+def command_of(plan: Plan) -> list[str]:
+    """The arguments of the last line of a plan's script, after `exec`."""
+    return shlex.split(plan.script.decode().splitlines()[-1])[1:]
+
+
+def directory_of(plan: Plan) -> str:
+    """The working directory that a plan's script tries first."""
+    return shlex.split(plan.script.decode().splitlines()[-3])[2]
 
 
 @pytest.fixture
@@ -41,10 +52,12 @@ def users(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_job_that_runs_as_the_user_of_the_agent_gets_its_environment_directly() -> None:
-    """No switch to another user is needed. The trampoline is therefore started with the job's environment, and with the
-    job's command as its arguments."""
+    """No switch to another user is needed. The trampoline is therefore started with the job's environment. Its arguments
+    name neither the command nor the working directory."""
     plan = Planner(RunAsPolicy(), ALICE, TOOLS).plan(launch(env={"A": "b", "MESHCRON_EXECUTION": "7-x"}), DIRECTORY)
-    assert plan.argv == ["/bin/sh", "-c", f"umask 077; {PLAIN}", DIRECTORY, "/", "/bin/sh", "-c", "date"]
+    assert plan.argv == ["/bin/sh", "-c", f"umask 077; {ON_HOST}", DIRECTORY]
+    assert (directory_of(plan), command_of(plan)) == ("/", ["/bin/sh", "-c", "date"])
+    assert b"export" not in plan.script
     assert plan.env == {
         "A": "b",
         "HOME": "/home/alice",
@@ -54,7 +67,7 @@ def test_a_job_that_runs_as_the_user_of_the_agent_gets_its_environment_directly(
         "SHELL": "/bin/sh",
         "USER": "alice",
     }
-    assert (plan.script, plan.payload, plan.mark) == (b"", b"", b"MESHCRON_EXECUTION=7-x")
+    assert (plan.payload, plan.mark) == (b"", b"MESHCRON_EXECUTION=7-x")
     assert (plan.uid, plan.gid) == (1000, None)
 
 
@@ -66,7 +79,7 @@ def test_a_job_that_runs_as_another_user_gets_its_command_and_environment_from_a
     plan = planner.plan(launch("echo $LD_PRELOAD", run_as_user="bob", env={"LD_PRELOAD": "x.so"}, cwd=""), DIRECTORY)
     assert plan.argv[0] == TOOLS.setpriv
     assert {"--reuid=1001", "--regid=1002", "--init-groups"} < set(plan.argv)
-    assert plan.argv[-4:] == ["/bin/sh", "-c", f"umask 077; {SWITCHED}", DIRECTORY]
+    assert plan.argv[-4:] == ["/bin/sh", "-c", f"umask 077; {ON_HOST}", DIRECTORY]
     assert "LD_PRELOAD" not in plan.env
     assert not any("LD_PRELOAD" in argument for argument in plan.argv)
     assert plan.script.decode().splitlines()[-3:] == [
@@ -122,7 +135,7 @@ def test_preparing_a_launch_does_not_access_a_network_file_system(monkeypatch: p
     planner = Planner(RunAsPolicy(), ALICE, TOOLS)
     for cwd, directory in {"": "/home/alice", "far": "/home/alice/far"}.items():
         plan = planner.plan(launch("bin/tool -x", shell=False, cwd=cwd), DIRECTORY)
-        assert plan.argv[-3:] == [directory, f"{directory}/bin/tool", "-x"]
+        assert (directory_of(plan), command_of(plan)) == (directory, [f"{directory}/bin/tool", "-x"])
 
 
 def test_a_job_cannot_get_a_higher_process_limit_or_priority_than_the_agent_has(
@@ -134,7 +147,7 @@ def test_a_job_cannot_get_a_higher_process_limit_or_priority_than_the_agent_has(
 
     def wrapping(hard: int, **fields: Any) -> list[str]:
         monkeypatch.setattr(resource, "getrlimit", lambda _which: (hard, hard))
-        return planner.plan(launch(**fields), DIRECTORY).argv[5:-3]
+        return command_of(planner.plan(launch(**fields), DIRECTORY))[:-3]
 
     limits = Limits(memory_bytes=1000, processes=10)
     none = resource.RLIM_INFINITY
@@ -171,7 +184,7 @@ def test_the_setpriv_of_busybox_counts_as_missing(tmp_path: Path, version_text: 
     program = tmp_path / "setpriv"
     program.write_text(f"#!/bin/sh\necho {version_text}\n")
     program.chmod(0o755)
-    assert Tools.found(str(tmp_path)) == Tools(str(program) if is_usable else "", "", "")
+    assert Tools.found(str(tmp_path)).setpriv == (str(program) if is_usable else "")
 
 
 def test_a_process_limit_cannot_be_set_for_a_job_that_runs_as_root() -> None:
@@ -198,7 +211,7 @@ def test_the_working_directory_defaults_to_home_or_the_root_directory(
     (tmp_path / "here/below").mkdir(parents=True)
     path = str(tmp_path / home) if home else ""
     plan = Planner(RunAsPolicy(), User("alice", 1000, 1000, path), TOOLS).plan(launch(cwd=cwd), DIRECTORY)
-    assert plan.argv[4] == directory.format(home=path)
+    assert directory_of(plan) == directory.format(home=path)
 
 
 def test_without_a_shell_the_program_is_resolved_to_an_absolute_path(tmp_path: Path) -> None:
@@ -208,7 +221,7 @@ def test_without_a_shell_the_program_is_resolved_to_an_absolute_path(tmp_path: P
     program.chmod(0o755)
 
     def plan(command: str, **fields: Any) -> list[str]:
-        return Planner(RunAsPolicy(), ALICE, TOOLS).plan(launch(command, shell=False, **fields), DIRECTORY).argv[5:]
+        return command_of(Planner(RunAsPolicy(), ALICE, TOOLS).plan(launch(command, shell=False, **fields), DIRECTORY))
 
     assert plan("exit 'a b' $c", env={"PATH": str(tmp_path)}) == [str(program), "a b", "$c"]
     assert plan("./exit", cwd=str(tmp_path)) == [str(program)]

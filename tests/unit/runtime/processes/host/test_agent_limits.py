@@ -12,7 +12,7 @@ import pytest
 from meshcron.domain.model import Launch, Limits
 from meshcron.runtime.processes.host.agent_limits import lowering, raise_limit, share
 from meshcron.runtime.processes.launch import Planner, RunAsPolicy, Tools, User
-from meshcron.runtime.processes.trampoline import PLAIN
+from meshcron.runtime.processes.trampoline import ON_HOST
 
 INFINITE = resource.RLIM_INFINITY
 
@@ -87,7 +87,7 @@ def test_the_trampoline_restores_the_original_open_file_limit_before_it_starts_t
         limits=Limits(),
     )  # fmt: skip
     user, tools = User("alice", 1000, 1000, "/home/alice"), Tools("", "", "")
-    script = f"umask 077; {PLAIN}"
+    script = f"umask 077; {ON_HOST}"
     assert Planner(RunAsPolicy(), user, tools, 1024).plan(launch, "/f/a").argv[2] == "ulimit -S -n 1024; " + script
     assert Planner(RunAsPolicy(), user, tools).plan(launch, "/f/a").argv[2] == script
 
