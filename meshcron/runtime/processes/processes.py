@@ -32,7 +32,7 @@ from meshcron.runtime.processes.output import OUTPUT_BYTES_MIN, OutputFile
 from meshcron.runtime.processes.record import Process, ending_of
 from meshcron.runtime.processes.search import verdict
 from meshcron.runtime.processes.secrets import remove_files
-from meshcron.runtime.processes.spawn import become_subreaper, guard_descriptors
+from meshcron.runtime.processes.spawn import become_subreaper, check_copier, guard_descriptors
 from meshcron.runtime.processes.starts import Starts
 from meshcron.runtime.processes.trampoline import shell_reports_deaths
 from meshcron.runtime.processes.waiting import WaitingProcesses
@@ -142,6 +142,7 @@ class Processes:
         guard_descriptors()
         become_subreaper()
         raise_priority()
+        check_copier()
         self._directories.start()
         planner = Planner(self._policy, User.own(), Tools.found(), self._open_files, self._vault)
         self._starts.start(self._loop, planner)

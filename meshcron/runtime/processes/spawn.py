@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import fcntl
 import os
-import shutil
 import sys
 from contextlib import ExitStack, suppress
 
@@ -15,17 +14,22 @@ from meshcron.runtime.processes import mask_output
 from meshcron.runtime.processes.barrier import STATUS_FD
 from meshcron.runtime.processes.host import syscalls
 from meshcron.runtime.processes.host.libc_spawn import FileActions, posix_spawn
+from meshcron.runtime.processes.host.tee import Tee
 from meshcron.runtime.processes.launch import ROOT_PATH, Plan
 from meshcron.runtime.processes.mask_output import VALUES_FD
 from meshcron.runtime.processes.search import verdict
 from meshcron.runtime.processes.trampoline import JOB_SCRIPT_FD
 
-_TEE = shutil.which("tee", path=ROOT_PATH)
-"""The usual copier. It starts much faster than Python. Unlike `cat`, it keeps reading if the disk is full."""
+_TEE = Tee(ROOT_PATH)
 
 _MASK_OUTPUT = [sys.executable, "-I", "-S", mask_output.__file__]
 
 _log = structlog.get_logger(__name__)
+
+
+def check_copier() -> None:
+    """Check the machine's `tee` now, so that the first job does not wait for that."""
+    _TEE.command()
 
 
 def become_subreaper() -> None:
@@ -108,9 +112,8 @@ def _start_copier(plan: Plan, directory: str, pipe: int) -> Copier:
             actions.dup2(_closing(stack, verdict.create(directory)), 2)
         else:
             actions.open(2, os.devnull, os.O_WRONLY, 0)
-        if is_plain and _TEE:
-            argv = [_TEE, os.devnull]
-        else:
+        argv = _TEE.command() if is_plain else None
+        if argv is None:
             values = "\n".join(value.hex() for value in plan.secrets.masked).encode()
             actions.dup2(_closing(stack, _memory_file("masked", values)), VALUES_FD)
             argv = verdict.command(directory, plan.fail_on_output) if plan.fail_on_output else _MASK_OUTPUT

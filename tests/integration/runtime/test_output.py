@@ -6,6 +6,7 @@ import asyncio
 import errno
 import os
 import resource
+import shutil
 import signal
 from collections.abc import Callable
 from pathlib import Path
@@ -15,6 +16,7 @@ import pytest
 
 from meshcron.domain.constants import OUTPUT_TAIL_BYTES
 from meshcron.runtime.processes import output, processes, spawn, starts
+from meshcron.runtime.processes.host import tee
 from meshcron.runtime.processes.host.table import process_stat
 
 Play = Callable[..., None]
@@ -251,11 +253,48 @@ def test_a_job_that_reopens_stdout_or_stderr_keeps_its_earlier_output(play: Play
     play(scenario)
 
 
-def test_job_output_is_captured_by_python_if_tee_is_not_installed(play: Play, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(spawn, "_TEE", None)
+TEE_THAT_STOPS_EARLY = "#!/bin/sh\nexec /bin/dd bs=8192 count=1 2>/dev/null\n"
+"""Like the `tee` of uutils 0.8.0, it exits with 0 after the first read, if that was short."""
+
+
+async def check_a_job_that_pauses_does_all_its_work(stage: Stage, execution_id: str) -> None:
+    """The job ignores the failure of the program that writes after the pause, as many scripts do."""
+    ending = await stage.run("echo start; sleep 0.3; seq 20000 && echo done; true", execution_id)
+    assert (ending.output_bytes, ending.output_tail[-11:]) == (108_905, "20000\ndone\n")
+
+
+@pytest.mark.parametrize(
+    "program",
+    [None, TEE_THAT_STOPS_EARLY, "#!/bin/sh\nexit 1\n", "#!/bin/sh\nexec /bin/sleep 60\n", "not a program"],
+    ids=["missing", "stops early", "fails", "hangs", "cannot be started"],
+)
+def test_job_output_is_captured_by_python_if_tee_does_not_work(
+    play: Play, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, program: str | None
+) -> None:
+    if program:
+        (tmp_path / "tee").write_text(program)
+        (tmp_path / "tee").chmod(0o755)
+    monkeypatch.setattr(tee, "COPY_SECONDS_MAX", 0.5)
+    monkeypatch.setattr(spawn, "_TEE", tee.Tee(str(tmp_path)))
+    play(lambda stage: check_a_job_that_pauses_does_all_its_work(stage, "a"))
+
+
+def test_tee_is_checked_again_after_an_upgrade_has_replaced_it(
+    play: Play, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    link, faulty = tmp_path / "tee", tmp_path / "faulty"
+    link.symlink_to(shutil.which("tee"))
+    faulty.write_text(TEE_THAT_STOPS_EARLY)
+    faulty.chmod(0o755)
+    monkeypatch.setattr(spawn, "_TEE", tee.Tee(str(tmp_path)))
+    assert spawn._TEE.command() == [str(link), os.devnull]
 
     async def scenario(stage: Stage) -> None:
-        assert await stage.output("echo one; echo two >/dev/stderr") == "one\ntwo\n"
+        await check_a_job_that_pauses_does_all_its_work(stage, "before")
+        faulty.replace(link)
+        await check_a_job_that_pauses_does_all_its_work(stage, "replaced")
+        link.unlink()
+        await check_a_job_that_pauses_does_all_its_work(stage, "removed")
 
     play(scenario)
 

@@ -52,8 +52,8 @@ def users(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_job_that_runs_as_the_user_of_the_agent_gets_its_environment_directly() -> None:
-    """No switch to another user is needed. The trampoline is therefore started with the job's environment. Its arguments
-    name neither the command nor the working directory."""
+    """No switch to another user is needed. The trampoline is therefore started with the job's environment. Its
+    arguments name neither the command nor the working directory."""
     plan = Planner(RunAsPolicy(), ALICE, TOOLS).plan(launch(env={"A": "b", "MESHCRON_EXECUTION": "7-x"}), DIRECTORY)
     assert plan.argv == ["/bin/sh", "-c", f"umask 077; {ON_HOST}", DIRECTORY]
     assert (directory_of(plan), command_of(plan)) == ("/", ["/bin/sh", "-c", "date"])
