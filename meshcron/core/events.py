@@ -211,6 +211,8 @@ class ProcessEnded(Struct, frozen=True):
     """Why `fail_on_output` fails the execution: "" if it does not, and None if the output was not searched."""
     unstopped: str = ""
     """A warning that the command may still be running, because the agent cannot signal it in its container."""
+    ended_before_stop: bool = False
+    """True if the process had already exited when it was to be signalled. Its timeout or kill then does not count."""
 
 
 class ProcessLost(Struct, frozen=True):

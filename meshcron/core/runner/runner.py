@@ -445,6 +445,8 @@ class Runner:
         if seen is None or seen.order is None:
             return
         seen.started_wall_us = seen.started_wall_us or event.started_wall_us
+        if event.ended_before_stop:
+            seen.ending_as = ""
         failure = why_failed(self._specs[seen.order.digest], event)
         if seen.ending_as:
             reason = timed_out(seen.order.timeout_us) if seen.ending_as == "timeout" else ""

@@ -64,11 +64,12 @@ RECHECK_SECONDS_MIN = 0.001
 """When a finished job's copier is first checked again. It usually exits within this time; later checks are rarer."""
 
 DAEMON_SECONDS = 0.05
-"""If a finished job's pipe is still open after this time, it has left a daemon. Before that, the process of another
-spawn may hold the pipe until its exec."""
+"""If a job has exited with 0 and its pipe is still open after this time, it has left a daemon. Before that, the process
+of another spawn may hold the pipe until its exec."""
 
 COPIED_WITHIN_SECONDS = 2.0
-"""How long to wait for a finished job's output to reach the file.
+"""How long to wait for a finished job's output to reach the file. After a failure, that includes the output that a
+filter such as `exec > >(ts)` has yet to pass on, which often ends with the error.
 
 The wait is limited because a daemon that the job started may keep writing.
 """
@@ -241,7 +242,8 @@ class Processes:
     def signal(self, execution_id: str, force: bool) -> None:
         """Send TERM to an execution's process group. With `force` send KILL, also to processes that left the group.
 
-        An execution that still waits to be spawned is cancelled. An unknown execution is ignored.
+        An execution that still waits to be spawned is cancelled. An unknown execution is ignored. So is one that has
+        ended by itself and only waits for its output: it keeps its result, and any daemon that it has left.
         """
         if execution_id in self._starts:
             self._starts.stop(execution_id, force=force)
@@ -252,6 +254,9 @@ class Processes:
         if process.wait:
             with suppress(OSError):  # the signal below stops it too
                 self.cancel(execution_id)
+        if execution_id in self._running and process.over and not process.stopped and not self._survives(process):
+            process.ended_before_stop = True
+            return
         try:
             table = self._processes()
         except OSError:  # out of descriptors; the core does not ask again, but the repeats below do
@@ -332,9 +337,11 @@ class Processes:
     def _awaits_copier(self, process: Process, waited: float) -> bool:
         if not process.output.is_being_copied():
             return False
-        if waited < COPIED_WITHIN_SECONDS:
-            return waited < DAEMON_SECONDS or not process.has_idle_copier()
-        return waited < COPIED_WITHIN_SECONDS + SEARCHED_WITHIN_SECONDS and self._is_being_searched(process)
+        if waited >= COPIED_WITHIN_SECONDS:
+            return waited < COPIED_WITHIN_SECONDS + SEARCHED_WITHIN_SECONDS and self._is_being_searched(process)
+        if process.waited != 0 and not process.stopped:  # a stop has already waited for the job's filters
+            return True
+        return waited < DAEMON_SECONDS or not process.has_idle_copier()
 
     def _recheck(self, process: Process) -> None:
         process.has_recheck = False
@@ -365,7 +372,7 @@ class Processes:
         try:
             if process.wait and self._waiting.conclude(process):
                 return
-            ending = ending_of(process, directory, self._wall_clock_us(), self._shell_reports)
+            ending = ending_of(process, directory, self._exit_wall_us(process), self._shell_reports)
             problem = verdict.problem(directory) if process.is_searched else None
             if process.container_record:
                 record = process.inside()
@@ -391,9 +398,15 @@ class Processes:
         self._outputs.settle(process)
         self._watch_within(WATCH_SECONDS)
         if ending:
-            self._emit(ProcessEnded(process.execution_id, ending, started_wall_us, process.why, problem, unstopped))
+            details = process.why, problem, unstopped, process.ended_before_stop
+            self._emit(ProcessEnded(process.execution_id, ending, started_wall_us, *details))
         else:
             self._emit(ProcessLost(process.execution_id, why))
+
+    def _exit_wall_us(self, process: Process) -> int:
+        """Return when an execution's processes have exited. The wait for its output is no part of its duration."""
+        waited = self._loop.time() - process.ended_at if process.ended_at else 0
+        return self._wall_clock_us() - int(waited * SECOND_US)
 
     # Monitoring
 
@@ -407,7 +420,7 @@ class Processes:
 
     def _exceeded(self, excess: Excess) -> None:
         process = self._running.get(excess.execution_id)
-        if process and not process.why:
+        if process and not process.why and not process.ended_at:
             process.why = str(excess)
             self.signal(excess.execution_id, force=True)
 

@@ -83,6 +83,8 @@ class Process(Struct):
     """The reason to record, if the agent knows more than the exit status, such as an exceeded memory limit."""
     ended_at: float = 0.0
     """The event loop time at which the wait for the copier began, or 0 while the execution is running."""
+    ended_before_stop: bool = False
+    """True if a stop was requested during the wait for the copier, and therefore ignored."""
     has_recheck: bool = False
     """True while a timer will check the copier again."""
     is_searched: bool = True
@@ -241,7 +243,7 @@ class Process(Struct):
             return False
 
 
-def ending_of(process: Process, directory: str, now_wall_us: int, shell_reports: bool) -> Ending | None:
+def ending_of(process: Process, directory: str, exit_wall_us: int, shell_reports: bool) -> Ending | None:
     """Determine the result of an execution whose wrapper shell has exited. Returns None if the result is unknown.
 
     `directory` is the execution's directory. `shell_reports` is whether /bin/sh prints a message when a signal kills
@@ -255,15 +257,14 @@ def ending_of(process: Process, directory: str, now_wall_us: int, shell_reports:
     if how is None:
         return None
     if process.waited is None and status.code is not None:
-        now_wall_us = (
-            Path(directory, "status").stat().st_mtime_ns // 1000
-        )  # it may have exited while no agent was running
+        # It may have exited while no agent was running.
+        exit_wall_us = Path(directory, "status").stat().st_mtime_ns // 1000
     process.keep_bounded()
     output = process.output
     return Ending(
         exit_code=how.code,
         signal=how.signal,
-        finished_wall_us=now_wall_us,
+        finished_wall_us=exit_wall_us,
         # Without any output, show the trampoline's own error, such as an inaccessible working directory.
         output_tail=_tail(output) or (status.messages if how.signal is None else ""),
         output_bytes=output.total_bytes,

@@ -8,16 +8,20 @@ import os
 import resource
 import shutil
 import signal
+import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+from uuid import uuid4
 
 import pytest
 
+from meshcron.core.events import ProcessEnded
 from meshcron.domain.constants import OUTPUT_TAIL_BYTES
 from meshcron.runtime.processes import output, processes, spawn, starts
 from meshcron.runtime.processes.host import tee
 from meshcron.runtime.processes.host.table import process_stat
+from tests.integration.agent.real_agent import until_there
 
 Play = Callable[..., None]
 Stage = Any
@@ -315,6 +319,57 @@ def test_a_result_includes_the_last_output_without_waiting_for_a_background_proc
         assert (await stage.ended()).output_tail == "last\n"
         stage.processes.signal("a", force=True)
         await stage.until(lambda: process_stat(process.copier.pid) is None)
+
+    play(scenario)
+
+
+@pytest.mark.parametrize("ending", ["exit 3", "kill -USR1 $$"])
+def test_the_result_of_a_failed_job_includes_the_error_that_its_output_filter_passes_on_later(
+    play: Play, monkeypatch: pytest.MonkeyPatch, ending: str
+) -> None:
+    monkeypatch.setattr(processes, "COPIED_WITHIN_SECONDS", 3600.0)
+    script = f"""#!/bin/bash
+        exec > >(sleep 0.3; while read -r line; do echo "$(date +%Y) $line"; done) 2>&1
+        seq 200; echo 'disk is full' >&2; {ending}"""
+
+    async def scenario(stage: Stage) -> None:
+        lines = (await stage.run(script, uuid4().hex)).output_tail.splitlines()
+        assert [line[5:] for line in lines] == [*map(str, range(1, 201)), "disk is full"]
+
+    play(scenario)
+
+
+def test_a_failed_job_has_ended_at_its_exit_although_its_result_waits_for_its_output(
+    play: Play, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    """A timeout during the wait neither signals the job's processes nor changes its result."""
+    monkeypatch.setattr(processes, "COPIED_WITHIN_SECONDS", 3600.0)
+    go = tmp_path / "go"
+
+    async def scenario(stage: Stage) -> None:
+        await stage.started(f"({until_there(go)}; echo the error) & exit 3")
+        await stage.until(lambda: stage.processes._running["a"].over)
+        await asyncio.sleep(0.1)
+        timeout_wall_us = time.time_ns() // 1000
+        stage.processes.signal("a", force=False)
+        stage.processes.signal("a", force=True)
+        go.touch()
+        event = await stage.event(ProcessEnded)
+        assert (event.ending.exit_code, event.ending.output_tail, event.ended_before_stop) == (3, "the error\n", True)
+        assert event.ending.finished_wall_us < timeout_wall_us
+
+    play(scenario)
+
+
+def test_the_result_of_a_failed_job_does_not_wait_for_the_end_of_its_daemon(
+    play: Play, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(processes, "COPIED_WITHIN_SECONDS", 0.3)
+
+    async def scenario(stage: Stage) -> None:
+        ending = await stage.run("sleep 600 & exit 3")
+        stage.processes.signal("a", force=True)
+        assert ending.exit_code == 3
 
     play(scenario)
 

@@ -417,6 +417,19 @@ def test_a_timeout_exceeded_while_the_agent_was_down_is_mentioned_in_the_result(
     assert [(item.kind, item.success, item.reason) for item in hand.results] == [("ended", code == 0, reason)]
 
 
+@pytest.mark.parametrize(("code", "reason"), [(0, ""), (3, "exit code 3")])
+def test_a_timeout_does_not_count_if_the_process_had_exited_before(hand: Hand, code: int, reason: str) -> None:
+    """The timeout expires while the runtime waits for the rest of the process's output."""
+    hand.run(order(timeout_us=30 * SECOND_US))
+    hand.started()
+    hand.advance(29)
+    event = events.ProcessEnded("x", ending(code, finished_wall_us=hand.now().wall_us), ended_before_stop=True)
+    hand.advance(2)
+    assert hand.signals == [("x", False)]
+    hand.do(lambda turn: hand.runner.process(event, turn))
+    assert [(item.kind, item.success, item.reason) for item in hand.results] == [("ended", code == 0, reason)]
+
+
 def test_a_process_that_has_ended_gets_no_further_signal(hand: Hand) -> None:
     """A process that ends before its timeout gets no TERM, and one that ends within the grace period gets no KILL."""
     hand.run(order("a", timeout_us=30 * SECOND_US), order("b", timeout_us=30 * SECOND_US))
