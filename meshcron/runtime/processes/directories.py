@@ -28,7 +28,7 @@ from pathlib import Path
 import structlog
 from msgspec import Struct
 
-from meshcron.runtime.processes.output import OUTPUT_BYTES_MIN, OutputFile
+from meshcron.runtime.processes.output import OUTPUT_BYTES_MIN, STAT_BLOCK_BYTES, OutputFile
 
 SPARES_MAX = 256
 """Maximum number of spare directories kept for reuse: enough for the running and uncommitted executions of a burst."""
@@ -43,9 +43,6 @@ USES_MAX = 1000
 """A directory is deleted after this many executions, because its status file grows by about 40 bytes for each."""
 
 _ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,127}\Z")
-
-_STAT_BLOCK_BYTES = 512
-"""The unit of st_blocks, regardless of the file system's block size (stat(2))."""
 
 log = structlog.get_logger("meshcron")
 
@@ -249,4 +246,4 @@ def _remains(path: str, execution_id: str, *, has_directory: bool) -> ExecutionF
         found = os.lstat(path)
     except OSError:  # deleted meanwhile
         return None
-    return ExecutionFiles(execution_id, found.st_mtime_ns // 1000, found.st_blocks * _STAT_BLOCK_BYTES, has_directory)
+    return ExecutionFiles(execution_id, found.st_mtime_ns // 1000, found.st_blocks * STAT_BLOCK_BYTES, has_directory)

@@ -18,6 +18,7 @@ import fcntl
 import os
 import re
 import signal
+from bisect import bisect_left
 from collections.abc import Callable
 from pathlib import Path
 
@@ -28,6 +29,9 @@ from meshcron.domain.excerpts import tail_text
 
 BLOCK_BYTES = 4096
 """Holes are aligned to this size, because file systems free only whole blocks."""
+
+STAT_BLOCK_BYTES = 512
+"""The unit of st_blocks, regardless of the file system's block size (stat(2))."""
 
 OUTPUT_BYTES_MIN = 16 * BLOCK_BYTES
 """The smallest output size limit.
@@ -40,6 +44,8 @@ READ_BYTES_MAX = 1024 * 1024
 
 _COPY_BYTES = 256 * 1024
 """The buffer size for moving the tail on a file system that cannot punch holes."""
+
+_ZERO_BLOCK = bytes(BLOCK_BYTES)
 
 _CUT_LINE = b"\n[meshcron: %020d bytes not kept]\n"
 _CUT_LINE_BYTES = len(_CUT_LINE % 0)
@@ -86,25 +92,37 @@ class Gap(Struct, frozen=True):
         return self.end - self.resume
 
 
-def find_gap(fd: int, size: int, bytes_max: int) -> Gap | None:
+def find_gap(fd: int, bytes_max: int) -> Gap | None:
     """Locate the dropped middle of an output file: either a hole, or the marker line that a truncation left."""
     head = head_bytes(bytes_max)
     line = _CUT_LINE_FORM.fullmatch(os.pread(fd, _CUT_LINE_BYTES, head))
     if line:
         return Gap(head, head + int(line[1]), head + _CUT_LINE_BYTES)
-    if size == 0:
-        return None
-    try:
-        hole = os.lseek(fd, 0, os.SEEK_HOLE)
-    except OSError:  # the file system does not support holes
-        return None
-    if hole >= size:
-        return None
-    try:
-        data = os.lseek(fd, hole, os.SEEK_DATA)
-    except OSError:  # ENXIO: the hole extends to the end of the file
-        data = size
-    return Gap(hole, data, data)
+    found = os.fstat(fd)
+    is_sparse = found.st_blocks * STAT_BLOCK_BYTES < found.st_size  # it may have been cut under a lower limit
+    return _find_hole(fd, found.st_size // BLOCK_BYTES) if found.st_size > bytes_max or is_sparse else None
+
+
+def _find_hole(fd: int, blocks: int) -> Gap | None:
+    """Locate a punched hole by its zeros, in a few dozen reads.
+
+    lseek(SEEK_HOLE) would wait for a sync of the pool on ZFS, and find nothing on mergerfs. The limit at the time of
+    the cut is unknown. But under any limit, the hole is at least as long as the head, and the tail twice as long. So
+    the hole contains a block whose number is a power of two.
+    """
+
+    def is_zero(block: int) -> bool:
+        return os.pread(fd, BLOCK_BYTES, block * BLOCK_BYTES) == _ZERO_BLOCK
+
+    probe = head_bytes(OUTPUT_BYTES_MIN) // BLOCK_BYTES
+    while 2 * probe < blocks:
+        if is_zero(probe):
+            start = bisect_left(range(probe), True, lo=probe // 2 + 1, key=is_zero)
+            end = bisect_left(range(blocks - 2 * start), True, lo=probe, key=lambda block: not is_zero(block))
+            if end >= 2 * start:
+                return Gap(start * BLOCK_BYTES, end * BLOCK_BYTES, end * BLOCK_BYTES)
+        probe *= 2
+    return None
 
 
 def head_bytes(bytes_max: int) -> int:
@@ -138,6 +156,8 @@ class OutputFile:
         flags = os.O_RDONLY | os.O_CLOEXEC | (os.O_CREAT if create else 0)
         file = OutputFile(os.open(path, flags, 0o600), bytes_max, punch)
         file.measure()
+        if file._size:
+            file._gap = find_gap(file._fd, file._bytes_max)
         return file
 
     @property
@@ -162,12 +182,11 @@ class OutputFile:
     def measure(self) -> None:
         """Refresh the cached file size.
 
-        If the file has shrunk, search again for the dropped part. A job that was started by 0.2.0 has the file
-        itself, and shrinks it by opening /dev/stderr with `>`.
+        A job that was started by 0.2.0 has the file itself, and empties it by opening /dev/stderr with `>`.
         """
         size = os.fstat(self._fd).st_size
-        if size < self._size or not self._size:
-            self._gap = find_gap(self._fd, size, self._bytes_max)
+        if size < self._size:
+            self._gap = None
         self._size = size
 
     def keep_bounded(self) -> bool:
@@ -227,7 +246,9 @@ class OutputFile:
 
     def _give_back(self, writable: int) -> None:
         if not (self._gap and self._gap.removed):
-            start = self._gap.start if self._gap else head_bytes(self._bytes_max)
+            start = head_bytes(self._bytes_max)
+            if self._gap:  # it may have been cut under another limit
+                start = min(start, self._gap.start)
             end = (self._size - tail_bytes(self._bytes_max)) // BLOCK_BYTES * BLOCK_BYTES
             try:
                 self._punch(writable, start, end - start)
@@ -259,7 +280,7 @@ def read_output(path: Path, offset: int, most: int, bytes_max: int) -> tuple[byt
     """Read up to `most` bytes of an output file. Returns (data, next offset, whether that is the current end).
 
     `offset` counts all bytes that the job wrote. If the middle of the output was dropped, one line in its place says
-    how much is missing. `bytes_max` is the size limit under which the file was written. A missing file reads as empty.
+    how much is missing. `bytes_max` is the current size limit. A missing file reads as empty.
     """
     try:
         fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
@@ -273,7 +294,7 @@ def read_output(path: Path, offset: int, most: int, bytes_max: int) -> tuple[byt
 
 def _read(fd: int, offset: int, most: int, bytes_max: int) -> tuple[bytes, int, bool]:
     size = os.fstat(fd).st_size
-    gap = find_gap(fd, size, bytes_max)
+    gap = find_gap(fd, bytes_max)
     if gap is None or offset < gap.start:
         data = os.pread(fd, min(most, gap.start - offset) if gap else most, offset)
         return data, offset + len(data), gap is None and offset + len(data) >= size

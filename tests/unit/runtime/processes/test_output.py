@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import random
 from collections.abc import Callable
 from pathlib import Path
 
@@ -85,6 +86,78 @@ def test_a_size_limited_output_file_returns_the_right_bytes_at_every_offset(
         else:
             assert data == stream[before:offset]
     assert offset == len(stream)
+
+
+def read_whole(path: Path, bytes_max: int) -> bytes:
+    data, offset, ended = b"", 0, False
+    while not ended:
+        part, offset, ended = read_output(path, offset, 100_000, bytes_max)
+        data += part
+    return data
+
+
+def punched(path: Path, size: int, bytes_max: int) -> bytes:
+    """Write an output and cut it as 0.3.0 does. Returns what a reader must get."""
+    stream = b"".join(b"%015d\n" % number for number in range(size // 16 + 1))[:size]
+    start, end = bytes_max // 4 // 4096 * 4096, (size - bytes_max // 2 // 4096 * 4096) // 4096 * 4096
+    with path.open("wb", buffering=0) as file:
+        file.write(stream)
+        punch_hole(file.fileno(), start, end - start)
+    return stream[:start] + b"\n[meshcron: %d bytes not kept]\n" % (end - start) + stream[end:]
+
+
+@pytest.fixture
+def no_seeks(monkeypatch: pytest.MonkeyPatch) -> None:
+    """On ZFS, a seek to a hole waits for a sync of the pool. On mergerfs, it finds none."""
+    monkeypatch.setattr(os, "lseek", lambda *_: pytest.fail("the file system was asked for a hole"))
+
+
+@pytest.mark.usefixtures("no_seeks")
+@pytest.mark.parametrize("seed", range(20))
+def test_a_cut_output_keeps_its_marker_under_any_later_limit(tmp_path: Path, seed: int) -> None:
+    rng, path = random.Random(seed), tmp_path / "output"
+    bytes_max = rng.choice([CAP, 2 * CAP, rng.randrange(CAP, 9 * CAP)])
+    size = bytes_max + rng.choice([1, rng.randrange(1, 9000), rng.randrange(1, 3 * bytes_max)])
+    expected = punched(path, size, bytes_max)
+    for later in (bytes_max, CAP, size - 1, 100 * size):
+        assert read_whole(path, later) == expected
+        file = OutputFile.open(str(path), later)
+        assert (file.truncated, file.total_bytes) == (True, size)
+        file.close()
+
+
+@pytest.mark.usefixtures("no_seeks")
+def test_a_cut_output_keeps_its_marker_in_a_copy_without_holes(tmp_path: Path) -> None:
+    path = tmp_path / "output"
+    expected = punched(path, 5 * CAP, CAP)
+    (tmp_path / "copy").write_bytes(path.read_bytes())
+    assert read_whole(tmp_path / "copy", CAP) == expected
+
+
+@pytest.mark.usefixtures("no_seeks")
+@pytest.mark.parametrize("later", [CAP, 16 * CAP])
+def test_a_cut_output_stays_bounded_if_its_job_outlives_a_change_of_the_limit(tmp_path: Path, later: int) -> None:
+    path = tmp_path / "output"
+    punched(path, 9 * CAP, 8 * CAP)
+    file = OutputFile.open(str(path), later)
+    with path.open("ab") as writer:
+        writer.write(b"x" * 20 * CAP)
+    assert [file.keep_bounded(), file.keep_bounded()] == [True, False]
+    file.close()
+    data = read_whole(path, later)
+    assert (data.count(b"[meshcron: "), data.count(b"\0")) == (1, 0)
+    assert len(data) <= later
+
+
+@pytest.mark.usefixtures("no_seeks")
+def test_zeros_that_a_job_has_written_are_not_taken_for_a_cut(tmp_path: Path) -> None:
+    path = tmp_path / "output"
+    file = OutputFile.open(str(path), 16 * CAP)
+    stream = b"head" * CAP + bytes(4 * CAP) + b"tail" * 2 * CAP
+    path.write_bytes(stream)
+    assert (file.keep_bounded(), file.truncated) == (False, False)
+    file.close()
+    assert read_whole(path, 16 * CAP) == stream
 
 
 def test_reading_tolerates_a_missing_file_and_out_of_range_arguments(tmp_path: Path) -> None:
