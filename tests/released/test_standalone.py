@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from meshcron.formats.protocol import PROTOCOL
+from meshcron.formats.protocol import UNASKED
 from tests.integration.agent.commands import cli
 from tests.integration.agent.real_agent import wait_for
 from tests.integration.agent.ticks import Ticks
@@ -45,7 +45,7 @@ def test_standalone_jobs_need_every_machine_to_be_upgraded(tmp_path: Path, old_b
         cluster.agents[1] = old
         old.spawn()
         wait_for(lambda: "this agent only 4" in old.log or not old.running, "a refusal")
-        assert f"protocol {PROTOCOL}, this agent only 4" in old.log
+        assert f"protocol {UNASKED}, this agent only 4" in old.log
         assert "Traceback" not in old.log
         assert list(directory.glob("set-aside*")) == []
     finally:

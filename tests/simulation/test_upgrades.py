@@ -72,7 +72,7 @@ def test_the_new_protocol_is_not_used_until_the_last_agent_is_upgraded() -> None
                 host.start()
         world.run_for(4)
         assert not anything_new(world)
-        assert {host.agent.protocol for host in world.hosts} == {PROTOCOL_SCHEMA.protocol}
+        assert {host.agent.protocol for host in world.hosts} == {PROTOCOL_SCHEMA.unasked}
     upgrade(world, last)
     assert [new_keys_on(host) for host in world.hosts] == [NEW_KEYS] * 3
     assert {host.agent.protocol for host in world.hosts} == {NEXT.protocol}
