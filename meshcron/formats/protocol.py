@@ -142,6 +142,9 @@ class Change:
     SLEEPING_RUNS = 6
     """An open execution waits for a machine with `sometimes_offline`, and the leader repeats the orders that wait."""
 
+    OWN_USER = 7
+    """An agent that runs as root accepts jobs of root. Older agents need root in `run_as`."""
+
 
 class ProtocolSchema(Struct, frozen=True):
     """The protocols, entry kinds and fields that one build of the agent knows."""
