@@ -336,7 +336,7 @@ class Config:
     run_as: tuple[str, ...] = _key(
         values.listed(values.user_name),
         [],
-        "User that jobs may run as. root is allowed only if listed.",
+        "User that jobs may run as, besides the agent's own.",
         "USER",
         repeatable=True,
     )

@@ -266,7 +266,7 @@ FIELDS = (
         String("account"),
         Group.ENVIRONMENT,
         "User",
-        "Run as this user. The agent's run_as setting must allow it, except in a container.",
+        "Run as this user: the agent's own, one in its run_as setting, or any in a container.",
         "--user USER",
         unset="the agent's user",
         summary="User: {}",

@@ -546,7 +546,7 @@ def effective_tags(reported: Mapping[str, str], assigned: Iterable[tuple[str, st
 
 def may_run_as(user: str, own: str, allowed: Sequence[str]) -> bool:
     """Whether a job may run as `user` on an agent that runs as `own` and has `allowed` as its setting `run_as`."""
-    return user in allowed or (user == own and user != "root")
+    return user == own or user in allowed
 
 
 def has_tags(wanted: Mapping[str, str], tags: Mapping[str, str], facts: Mapping[str, str]) -> bool:

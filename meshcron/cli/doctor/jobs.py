@@ -15,13 +15,14 @@ from meshcron.cli.doctor.findings import Finding, counted, from_warnings
 from meshcron.cli.jobs.jobs import Job
 from meshcron.domain import model
 from meshcron.domain.diagnosis import Diagnosis
-from meshcron.domain.model import has_tags, may_run_as, named_machines, without_counts
+from meshcron.domain.model import has_tags, named_machines, without_counts
 from meshcron.domain.notices import is_sometimes_offline
 from meshcron.domain.reasons import NO_REPORT
 from meshcron.domain.standalone import check_standalone
 from meshcron.errors import InvalidRequest
 from meshcron.formats.api_constants import MANUALLY, MEMBER_STATUS
 from meshcron.formats.protocol import Change
+from meshcron.formats.run_as import accepts_user, listed_users
 from meshcron.text import wake_warning
 
 
@@ -47,7 +48,7 @@ def check_jobs(report: Diagnosis, client: Client) -> Iterator[Finding]:
         asleep = ", or one that is sometimes offline" if any(map(_sleeps, members)) else ""
         asleep += ", or is standalone" if any(job.get("standalone") for job in jobs) else ""
         yield Finding("jobs", "ok", f"every enabled job has an online machine{asleep}")
-    yield from _refused_users(jobs, members)
+    yield from _refused_users(report, jobs, members)
     yield from _needing_attention(jobs)
     yield from _advice(client)
     yield from check_containers(client, jobs)
@@ -72,12 +73,17 @@ def _unknown_names(jobs: Sequence[Job], paused: set[str], known: set[str]) -> It
             yield Finding("jobs", "warning", f"no machine is named {name}, so its pause has no effect", remedy)
 
 
-def _refused_users(jobs: Sequence[Job], members: Sequence[Member]) -> Iterator[Finding]:
+def _refused_users(report: Diagnosis, jobs: Sequence[Job], members: Sequence[Member]) -> Iterator[Finding]:
     """One finding for each machine and user, if the machine's agent will not run jobs as that user."""
+    protocols = {one.name: one.protocol for one in report.machines}
     names: dict[tuple[str, str, str], list[str]] = {}
     for job in (one for one in jobs if one.get("run_as_user") and not one.get("container")):
         targets = [one for one in members if _is_target(job, one)]
-        refusing = {one["Name"]: remedy for one in targets if (remedy := _to_allow(job["run_as_user"], one))}
+        refusing = {
+            one["Name"]: remedy
+            for one in targets
+            if (remedy := _to_allow(job["run_as_user"], one, protocols.get(one["Name"], 0)))
+        }
         if len(refusing) == len(targets) or not job.get("on_parent"):  # otherwise its parent's machine may allow it
             for machine, remedy in refusing.items():
                 names.setdefault((machine, job["run_as_user"], remedy), []).append(job["name"])
@@ -86,14 +92,15 @@ def _refused_users(jobs: Sequence[Job], members: Sequence[Member]) -> Iterator[F
         yield Finding("jobs", "problem", message, f"on {machine}: {remedy}")
 
 
-def _to_allow(user: str, member: Member) -> str:
+def _to_allow(user: str, member: Member, protocol: int) -> str:
     """What a machine needs to run jobs as a user; "" = nothing, or it has not reported its settings."""
-    own, allowed = member["facts"].get("meshcron.user"), member["facts"].get("meshcron.run_as", "").split(",")
-    if own and own not in (user, "root"):
-        return f"run the agent as root instead of {own}, with {user} in run_as"
-    if own and not may_run_as(user, own, allowed):
-        return f"meshcron config set run_as {shlex.join(filter(None, [*allowed, user]))}, then restart the agent"
-    return ""
+    facts = member["facts"]
+    own = facts.get("meshcron.user")
+    if not own or accepts_user(user, facts, protocol):
+        return ""
+    if own != "root":
+        return f"run the agent as root instead of {own}" + ("" if user == "root" else f", with {user} in run_as")
+    return f"meshcron config set run_as {shlex.join([*listed_users(facts), user])}, then restart the agent"
 
 
 def _needing_attention(jobs: Sequence[Job]) -> Iterator[Finding]:

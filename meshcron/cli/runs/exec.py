@@ -34,7 +34,7 @@ PLACES = "--tag role=web, --on web2, or --all"
     callback=secret_forms,
     help="Pass a secret to the command (repeatable).",
 )
-@click.option("--user", "run_as_user", metavar="USER", help="Run as this user (the agent's --run-as must allow it).")
+@click.option("--user", "run_as_user", metavar="USER", help="Run as this user: the agent's own, or one in run_as.")
 @click.option("--cwd", metavar="DIR", help="Working directory of the command.")
 @click.option("--timeout", metavar="TIME", help="Kill the command after this time, such as 10m.")
 @click.option(

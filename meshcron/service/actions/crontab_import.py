@@ -12,10 +12,11 @@ from msgspec.structs import replace
 
 from meshcron.domain.commands import PutJob
 from meshcron.domain.constants import SECOND_US
-from meshcron.domain.model import Job
+from meshcron.domain.model import Job, may_run_as
 from meshcron.domain.standalone import check_standalone
 from meshcron.errors import Conflict, InvalidRequest
 from meshcron.formats.protocol import Change
+from meshcron.formats.run_as import listed_users
 from meshcron.pacing import paced
 from meshcron.service.actions.crontab_environment import CronEnvironment, outdated, with_umask_in_command
 from meshcron.service.actions.jobs import NO_JOB, save_job
@@ -248,7 +249,7 @@ def _origin(service: Service, body: JsonObject, own_agent: str) -> CrontabOrigin
         timezone=zone,
         dialect=cast(Dialect, fields.choice(*crontab.DIALECTS)(body.get("cron") or "debian", "cron")),
         own_user="" if facts is None else facts.get("meshcron.user", "root"),
-        run_as=tuple((facts or {}).get("meshcron.run_as", "").split(",")),
+        run_as=tuple(listed_users(facts or {})),
     )
 
 
@@ -267,11 +268,9 @@ def _obstacle(user: str, origin: CrontabOrigin) -> str:
     """Why meshcron cannot run a job of this user there; "" = it can."""
     if not origin.own_user:
         return f"the cluster has no machine named {origin.agent}"
-    if user == origin.own_user:
-        return ""
-    if origin.own_user != "root":
+    if origin.own_user not in {user, "root"}:
         return f"the job runs as {user}, so the agent {origin.agent} must run as root"
-    if user in origin.run_as:
+    if may_run_as(user, origin.own_user, origin.run_as):  # on any version: a job of the own user names no user
         return ""
     return f'the job runs as {user}, so the configuration of {origin.agent} needs run_as = ["{user}"]'
 

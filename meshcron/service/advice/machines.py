@@ -10,6 +10,7 @@ from meshcron import systemd
 from meshcron.domain.model import Job, has_tags, tag_and_count, without_counts
 from meshcron.domain.notices import is_sometimes_offline
 from meshcron.domain.tag_words import machine_of
+from meshcron.formats.run_as import accepts_user
 from meshcron.service.advice.remedies import HOST, Advice, Edit
 from meshcron.service.cluster_views import MemberView
 from meshcron.service.schema.bodies import printable
@@ -60,14 +61,21 @@ def child_on_all(job: Job, members: Sequence[MemberView]) -> Iterator[Advice]:
         yield Advice("parent_jobs", text, ({"on_parent": True} if len(job.parent_jobs) == 1 else {HOST: "NAME"},))
 
 
-def other_user(job: Job) -> Iterator[Advice]:
-    """What a job needs in order to run as another user."""
-    if (user := job.run_as_user) and not job.container:
-        needs = f'The job needs run_as = ["{user}"] in the agent configuration, and fails on machines without it.'
-        allow = f'"meshcron config set run_as {shlex.quote(user)}" (append its current values)'
-        restart = systemd.command("restart") if systemd.in_image() else "meshcron service restart"
-        text = f'{needs} To allow it, run as root on each machine: {allow}, then "{restart}".'
-        yield Advice("run_as_user", text, level="hint")
+def other_user(job: Job, members: Sequence[MemberView]) -> Iterator[Advice]:
+    """What a job needs in order to run as its user, unless all of its machines accept that user."""
+    user, wanted = job.run_as_user, without_counts(job.tags)
+    targets = [one for one in members if has_tags(wanted, one.tags, one.facts)]
+    refusing = [one for one in targets if not accepts_user(user, one.facts, one.protocol)]
+    if targets and not refusing:
+        return
+    if user == "root" and not any(one.facts.get("meshcron.user") == "root" for one in refusing):
+        yield Advice("run_as_user", "The job fails on machines whose agent does not run as root.", level="hint")
+        return
+    needs = f'The job needs run_as = ["{user}"] in the agent configuration, and fails on machines without it.'
+    allow = f'"meshcron config set run_as {shlex.quote(user)}" (append its current values)'
+    restart = systemd.command("restart") if systemd.in_image() else "meshcron service restart"
+    text = f'{needs} To allow it, run as root on each machine: {allow}, then "{restart}".'
+    yield Advice("run_as_user", text, level="hint")
 
 
 def standalone_retries(job: Job) -> Iterator[Advice]:

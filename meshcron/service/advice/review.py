@@ -114,8 +114,8 @@ class Review:
         if job.overdue_after_us:
             yield from _about("overdue_after", deadlines.overdue_too_soon(job, self._service.schedules))
         yield from self._sleep(job, proposes_overdue=self._hints and is_given("schedule", "tags", "needs"))
-        if self._hints and is_given("run_as_user"):
-            yield from machines.other_user(job)
+        if self._hints and is_given("run_as_user") and job.run_as_user and not job.container:
+            yield from machines.other_user(job, self._members)
         if self._hints and is_given("standalone", "retries"):
             yield from machines.standalone_retries(job)
 

@@ -279,7 +279,7 @@ def test_without_a_shell_arguments_are_not_expanded(play: Play) -> None:
         ("echo 'open", {"shell": False}, "quotation"),
         ("  ", {"shell": False}, "empty"),
         ("true", {"run_as_user": "no-such-user"}, "may not run jobs as 'no-such-user'"),
-        ("true", {"run_as_user": "root"}, "may not run jobs as 'root'"),
+        ("true", {"run_as_user": "daemon"}, "may not run jobs as 'daemon'"),
         ("true", {"execution_id": "../x"}, "not an execution id"),
     ],
 )

@@ -15,6 +15,7 @@ from meshcron.cli.doctor.findings import CHECKS
 from meshcron.domain.constants import DAY_US
 from meshcron.domain.diagnosis import AgentWarning, Diagnosis, EtcdEndpoint, EtcdHealth, MachineReport, PortResult
 from meshcron.domain.notices import Receiver
+from meshcron.formats.protocol import PROTOCOL
 from meshcron.runtime.doctor.survey import Neighbor, Survey
 from meshcron.text.receivers import kind_warnings
 from tests.unit.cli.conftest import Reply, make_job, make_member, refused
@@ -420,3 +421,19 @@ def test_a_machine_that_may_not_run_a_job_as_its_user_is_a_problem(doctor, agent
     code, findings = doctor()
     problem = ("problem", "one may not run jobs as anna, so 2 jobs will fail: a, b", f"on one: {remedy}")
     assert (code, findings["jobs"] == problem) == ((1, True) if remedy else (0, False))
+
+
+@pytest.mark.parametrize(
+    ("own", "protocol", "remedy"),
+    [
+        ("root", PROTOCOL, ""),
+        ("root", 0, ""),
+        ("root", 6, f"on one: meshcron config set run_as root{RESTART}"),
+        ("bob", PROTOCOL, "on one: run the agent as root instead of bob"),
+    ],
+)
+def test_a_job_of_root_is_a_problem_only_for_an_older_or_unprivileged_agent(doctor, agent, own, protocol, remedy):
+    agent.members = [make_member("one", facts={"meshcron.user": own})]
+    agent.jobs = {"a": make_job("a", skip_reason="", run_as_user="root", tags={})}
+    code, findings = doctor(replace(ALONE, machines=(replace(OWN, protocol=protocol),)))
+    assert (code, findings["jobs"][2]) == (1 if remedy else 0, remedy)

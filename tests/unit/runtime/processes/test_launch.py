@@ -90,12 +90,14 @@ def test_a_job_that_runs_as_another_user_gets_its_command_and_environment_from_a
     assert (plan.uid, plan.gid) == (1001, 1002)
 
 
-def test_a_job_may_run_as_root_only_if_the_configuration_of_the_agent_allows_root() -> None:
-    """Root must be among the allowed users, even if the agent itself runs as root. An agent that is not root may always
-    run jobs as its own user."""
-    assert not RunAsPolicy().allows("root", own="root")
-    assert RunAsPolicy(("root",)).allows("root", own="root")
-    assert RunAsPolicy().allows("alice", own="alice")
+@pytest.mark.parametrize("own", [ROOT, ALICE])
+def test_a_job_that_names_the_user_of_the_agent_starts_like_one_that_names_no_user(own: User) -> None:
+    planner = Planner(RunAsPolicy(), own, TOOLS)
+    assert planner.plan(launch(run_as_user=own.name), DIRECTORY) == planner.plan(launch(), DIRECTORY)
+
+
+def test_any_other_user_must_be_listed() -> None:
+    assert not RunAsPolicy().allows("root", own="alice")
     assert not RunAsPolicy().allows("bob", own="alice")
     assert RunAsPolicy(("bob",)).allows("bob", own="alice")
 

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from meshcron.domain.model import HOST_TAG, Job
+from meshcron.formats.protocol import PROTOCOL
 from meshcron.service.advice.machines import woken_voters
 from meshcron.service.cluster_views import FAILED, LEFT
 from tests.unit.service.advice.reviewed import member, messages
@@ -66,6 +68,26 @@ def test_run_as_user_gets_a_hint_that_agents_must_allow_the_user():
     [hint] = messages([member("one")], hints=True, run_as_user="nobody")
     assert hint.startswith('The job needs run_as = ["nobody"] in the agent configuration')
     assert '"meshcron config set run_as nobody" (append its current values), then "meshcron service restart"' in hint
+
+
+@pytest.mark.parametrize(
+    ("user", "facts", "protocol", "hints"),
+    [
+        ("root", {"user": "root"}, PROTOCOL, []),
+        ("root", {"user": "root"}, 6, ['The job needs run_as = ["root"] in the agent configuration']),
+        ("root", {"user": "root", "run_as": "www,root"}, 6, []),
+        ("root", {"user": "anna"}, PROTOCOL, ["The job fails on machines whose agent does not run as root."]),
+        ("anna", {"user": "anna"}, 6, []),
+        ("anna", {"user": "root", "run_as": "anna"}, PROTOCOL, []),
+        ("anna", {"user": "root"}, PROTOCOL, ['The job needs run_as = ["anna"] in the agent configuration']),
+    ],
+)
+def test_the_hint_about_the_user_is_given_only_if_a_machine_of_the_job_refuses_it(user, facts, protocol, hints):
+    """An agent of protocol 6 needs root in `run_as`, even if it runs as root."""
+    facts = {f"meshcron.{key}": value for key, value in facts.items()}
+    members = [replace(member("one", tags={"role": "db"}), facts=facts, protocol=protocol), member("other")]
+    found = messages(members, hints=True, run_as_user=user, tags={"role": "db"})
+    assert [one.partition(",")[0] for one in found] == hints
 
 
 @pytest.mark.parametrize(("standalone", "retries", "count"), [(True, 3, 1), (True, 0, 0), (False, 3, 0)])

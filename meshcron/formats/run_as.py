@@ -1,0 +1,23 @@
+"""Reads from a member's built-in tags which users its jobs may run as."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from meshcron.domain.model import may_run_as
+from meshcron.formats.protocol import Change
+
+
+def listed_users(facts: Mapping[str, str]) -> list[str]:
+    """The member's setting `run_as`."""
+    return [user for user in facts.get("meshcron.run_as", "").split(",") if user]
+
+
+def accepts_user(user: str, facts: Mapping[str, str], protocol: int) -> bool:
+    """Whether a member runs jobs that name `user`. `protocol` is the highest that it supports; 0 = unknown."""
+    own, listed = facts.get("meshcron.user", ""), listed_users(facts)
+    if own not in {user, "root"}:  # only root can switch to another user
+        return False
+    if user == "root" and 0 < protocol < Change.OWN_USER:
+        return user in listed
+    return may_run_as(user, own, listed)
