@@ -111,6 +111,11 @@ def overwritten(line: str) -> str:
     return line.rstrip("\r").rpartition("\r")[2]
 
 
+def last_steps(output: str) -> str:
+    """An output in which each progress bar has only its last step."""
+    return "\n".join(map(overwritten, output.split("\n")))
+
+
 def _plain(line: str) -> str:
     return CONTROL_SEQUENCE.sub("", overwritten(line)).strip()
 

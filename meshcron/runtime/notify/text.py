@@ -14,7 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from meshcron.domain.constants import SECOND_US
-from meshcron.domain.excerpts import excerpt_of
+from meshcron.domain.excerpts import excerpt_of, last_steps
 from meshcron.domain.health import Obstacle, overdue_words
 from meshcron.domain.model import Status
 from meshcron.domain.notices import MACHINE_EVENTS, OVERDUE, READ_ONLY, EventType, Message, Notice, no_success
@@ -234,7 +234,9 @@ class Formatter:
             yield f"The job is paused after {notice.paused_after}. To resume it: meshcron resume {notice.job}"
         if last := _last_success(notice, zone):
             yield last
-        output = notice.output_tail if output_max is None else last_part(notice.output_tail, output_max)
+        output = last_steps(notice.output_tail)
+        if output_max is not None:
+            output = last_part(output, output_max)
         lines = [plain(line) for line in output.strip("\n").splitlines()]
         shown = lines if is_alone else lines[-LINES_OF_MANY:]
         if shown and notice.event != "recovery":

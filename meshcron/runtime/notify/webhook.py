@@ -13,6 +13,7 @@ from datetime import UTC, datetime
 from urllib.parse import parse_qsl, urlencode, urlsplit
 
 from meshcron.domain.constants import SECOND_US
+from meshcron.domain.excerpts import last_steps
 from meshcron.domain.model import Status
 from meshcron.domain.notices import MACHINE_EVENTS, Notice, Receiver
 from meshcron.runtime.notify import Undelivered
@@ -190,7 +191,7 @@ def _values(draft: Draft, bytes_max: int | None) -> dict[str, str]:
         "agent": joined(notice.agent for notice in notices),
         "status": joined(notice.status for notice in notices),
         "reason": joined(notice.reason for notice in notices),
-        "output": joined((notice.output_tail for notice in notices), "\n"),
+        "output": joined((last_steps(notice.output_tail) for notice in notices), "\n"),
         "url": joined((draft.url(notice) for notice in notices), "\n"),
     }
     if draft.is_title_only:

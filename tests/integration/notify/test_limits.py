@@ -61,6 +61,16 @@ def test_a_webhook_of_an_unknown_service_gets_the_full_output() -> None:
     assert json.loads(hook.requests[0].body) == {"log": LONG.output_tail}
 
 
+@pytest.mark.parametrize("placeholder", ["{text}", "{output}"])
+def test_the_steps_of_a_progress_bar_do_not_displace_the_lines_before_it(placeholder: str) -> None:
+    notice = replace(LONG, output_tail="copying photos\r\n" + "\rsent a part" * 300 + "\rsent 70%\n")
+    with Hook() as hook:
+        receiver = Receiver(kind="webhook", to=hook.url, template=json.dumps({"content": placeholder}))
+        assert send(receiver, notices=(notice,)) == ""
+    lines = [line.strip() for line in json.loads(hook.requests[0].body)["content"].split("\n")]
+    assert [line for line in lines if "photos" in line or "sent" in line] == ["copying photos", "sent 70%"]
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "notice", [WIDE, replace(FAILED, output_tail="ошибка" * 400 + "disk full\n")], ids=["wide", "ru"]

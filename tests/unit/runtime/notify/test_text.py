@@ -111,6 +111,21 @@ def test_output_is_shown_without_control_sequences() -> None:
     assert plain("\x1b]0;title\x07\x1b[1;31mred\x1b[0m\tand\x08 more\r") == "red     and more"
 
 
+@pytest.mark.parametrize(
+    ("output", "lines"),
+    [
+        ("copying\n\r 10%\r 50%\r 70%\nrsync: no space\n", ["copying", " 70%", "rsync: no space"]),
+        ("10%\r50%\r", ["50%"]),
+        ("10%\r\x1b[K50%\r\r\nstopped\r\n", ["50%", "stopped"]),
+        ("one\r\n\r\ntwo\r\n", ["one", "", "two"]),
+    ],
+)
+def test_only_the_last_step_of_a_progress_bar_is_shown(output: str, lines: list[str]) -> None:
+    _, text = rendered(replace(FAILED, output_tail=output))
+    shown = text.partition("Last lines of its output:\n")[2].partition("\n\nRead more")[0]
+    assert shown.split("\n") == [f"  {line}" for line in lines]
+
+
 def test_ordinal_numbers_get_their_english_suffix() -> None:
     assert [ordinal(count) for count in (2, 3, 4, 11, 12, 21, 113)] == [
         "2nd",
