@@ -173,6 +173,17 @@ def test_imported_job_keeps_its_machine_time_zone_shell_and_variables(admin: Cli
     )
 
 
+@pytest.mark.parametrize("first", ["# m h dom mon dow command", "MAILTO=root", "0 3 * * * tidy"])
+@pytest.mark.parametrize("dialect", ["debian", "cronie", "busybox"])
+def test_a_crontab_with_only_carriage_returns_is_one_invalid_line_that_names_the_cause(
+    admin: Client, cluster: FakeCluster, first: str, dialect: str
+) -> None:
+    """cron does not run these lines either, so taking them over would start jobs that have never run."""
+    [line] = imported(admin, f"{first}\r@daily report\r", user="root", cron=dialect, take_over=True)
+    why = "the line contains a carriage return: save the file with LF line endings"
+    assert (line["kind"], line["remarks"], cluster.views) == ("error", [why], {})
+
+
 def test_second_import_does_not_duplicate_a_job(admin: Client, cluster: FakeCluster) -> None:
     """A crontab is imported, its job is edited, and the crontab is imported again. The second import recognizes the
     job. A new line that runs the same program becomes a separate job, with a number in its name."""
