@@ -6,6 +6,7 @@ import re
 import shlex
 from collections.abc import Iterable
 from datetime import UTC, datetime
+from functools import partial
 from typing import NamedTuple, cast
 
 from msgspec.structs import replace
@@ -19,6 +20,7 @@ from meshcron.formats.protocol import Change
 from meshcron.formats.run_as import listed_users
 from meshcron.pacing import paced
 from meshcron.service.actions.crontab_environment import CronEnvironment, outdated, with_umask_in_command
+from meshcron.service.actions.crontab_exit_codes import ExitCodes, corrections
 from meshcron.service.actions.jobs import NO_JOB, save_job
 from meshcron.service.caller import Caller
 from meshcron.service.job_cache import JobCache
@@ -108,6 +110,7 @@ class ImportPlan:
         self._text = text.encode(errors="replace").decode()
         self._origin = _origin(service, body, own_agent)
         self._environment = CronEnvironment(body.get("environment"), self._origin.dialect, service.receivers())
+        self._exit_codes = ExitCodes(self._origin.dialect, self._origin.agent)
         self._ignored = fields.line()(body.get("ignored") or "", "ignored")
         self._take_over = fields.flag(body.get("take_over") or False, "take_over")
         self._standalone = fields.flag(body.get("standalone") or False, "standalone")
@@ -131,6 +134,8 @@ class ImportPlan:
             of_file.append(f"does not run today, but will in meshcron: cron ignores this file, because {ignored}")
         elif "\r\n" in self._text:
             of_file.append("cron treats a Windows line ending as part of the command; meshcron removes it")
+        async for line in paced(lines):
+            self._exit_codes.count_lock(line)
         found: list[Planned] = []
         async for line in paced(lines):
             try:
@@ -178,7 +183,8 @@ class ImportPlan:
         body, remarks = _job(line, origin)
         if origin.user and re.match(r"(root|www-data|nobody)\s", line.command):
             remarks.append("the command begins with a user: for a system crontab, use --system or leave the user empty")
-        same = self._same(body)
+        corrected = None if (same := self._same(body)) else self._corrected(line)
+        same = same or corrected
         if not same and misread and (same := self._same(_job(misread, origin)[0])):
             why = f"{same.name} was imported by Debian's rules and differs from this line. Delete it and import again"
             if self._take_over and line.kind == "job":
@@ -187,13 +193,21 @@ class ImportPlan:
             remarks.append(why)
         body |= self._environment.settings(line, body)
         changes = tuple(outdated(same, body)) if same else ()
+        failures = partial(self._exit_codes.remarks, line, is_corrected=bool(corrected))
         if line.kind == "taken":
             self._taken |= {same.name} if same else set()
             off = f", but the job is disabled. Try: meshcron enable {same.name}" if same and same.disabled else ""
-            if same and misread and (same.schedule, same.command) != (body["schedule"], body["command"]):
+            if (
+                same
+                and misread
+                and not corrected
+                and (same.schedule, same.command) != (body["schedule"], body["command"])
+            ):
                 off = f", but {same.name} was imported by Debian's rules and differs. Use --give-back, and import again"
-            mail = self._environment.mail_remarks(line, origin.user or line.user, same) if same else ()
-            return Planned(line.number, "off", {}, (f"meshcron has taken it over{off}", *changes, *mail))
+            more = (
+                (*failures(same), *self._environment.mail_remarks(line, origin.user or line.user, same)) if same else ()
+            )
+            return Planned(line.number, "off", {}, (f"meshcron has taken it over{off}", *changes, *more))
         obstacle = _obstacle(origin.user or line.user, origin)
         if obstacle and self._take_over:
             return Planned(line.number, "left", {}, (f"stays with cron: {obstacle}",))
@@ -207,7 +221,11 @@ class ImportPlan:
         self._taken.add(job.name)
         if same and (same.timezone or "UTC") != (job.timezone or "UTC"):
             remarks.append(f"the stored job has the time zone {same.timezone or 'UTC'}, not {job.timezone or 'UTC'}")
-        remarks += [*changes, *self._environment.remarks(line, origin.user or line.user, same or job)]
+        remarks += [
+            *changes,
+            *failures(same or job),
+            *self._environment.remarks(line, origin.user or line.user, same or job),
+        ]
         clock_change = clock_change_differs(job.schedule, job.timezone, self._year, origin.dialect)
         all_remarks = filter(None, (*of_file, obstacle, *line.remarks, *remarks, clock_change))
         words = self._job_cache.ahead(job, 0).words
@@ -222,6 +240,10 @@ class ImportPlan:
             if alike and job.name not in self._taken and (wanted.env or {}).items() <= (job.env or {}).items():
                 return job
         return None
+
+    def _corrected(self, line: Line) -> Job | None:
+        """The stored job of a line, if it was changed as the plan proposes, so that no second job is added."""
+        return next(filter(None, (self._same(_job(one, self._origin)[0]) for one in corrections(line))), None)
 
     def _free_name(self, command: str) -> str:
         """A name made of the program and the machine."""

@@ -19,6 +19,7 @@ from systemd. BusyBox reads none.
 """
 
 UNLIKE_CRON = (
+    "a run fails if its exit code is not 0, and receivers are notified",
     "a run that was missed while the machine was off still starts, if it is at most 1 hour late (--start-deadline)",
     "without a PATH in the crontab, PATH has /usr/local before /usr/bin and /bin",
     "USER is always set",

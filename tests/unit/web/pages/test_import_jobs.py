@@ -79,3 +79,10 @@ def test_the_import_preview_recommends_standalone_jobs_until_that_option_is_sele
     assert "Recommended" not in html
     admin.post("/ui/import", **PASTED | dict(HIDDEN.findall(html)) | {"do": "add", "standalone": "true"})
     assert [view.job.standalone for view in cluster.views.values()] == [True, True]
+
+
+def test_the_plan_says_that_exit_codes_count_and_names_a_line_that_would_fail(admin):
+    form = {"crontab": "@hourly flock -n /run/a sync", "agent": "agent1", "user": "root"}
+    html = admin.send("/ui/import", **form).body.decode()
+    assert "Try: meshcron set sync-agent1 --concurrency forbid" in html
+    assert "a run fails if its exit code is not 0" in html
