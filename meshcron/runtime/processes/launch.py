@@ -62,9 +62,8 @@ _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*\Z")
 class RunAsPolicy(Struct, frozen=True):
     """Defines which users an agent's jobs may run as.
 
-    `allowed` lists user names. The agent's own user is allowed too, except root, which must always be listed. With
-    `no_new_privileges`, a job that runs as a different user cannot gain privileges through setuid programs such as
-    sudo.
+    `allowed` lists user names. The agent's own user is always allowed. With `no_new_privileges`, a job that runs as a
+    different user cannot gain privileges through setuid programs such as sudo.
     """
 
     allowed: tuple[str, ...] = ()
