@@ -59,6 +59,7 @@ INTERRUPTED = "interrupted "
 OVERLAP = "overlap: the last run is still open"
 OVERLAP_WAITING = "overlap: one run waits already"
 MISSED = "missed: nobody could run it in time"
+NO_FREE_SLOT = "late: no free slot in time"
 NOT_NEEDED = "not needed"
 PARENT_FAILED = "parent failed"
 ALREADY_RUN = "already run by the deleted job of this name"
@@ -234,6 +235,11 @@ def names(machines: Iterable[str]) -> str:
 def sleep_words(machines: Collection[str]) -> str:
     """`nas is asleep`, or `laptop and nas are asleep`."""
     return f"{names(machines)} {'is' if len(machines) == 1 else 'are'} asleep"
+
+
+def most_slots(job: str, count: int, slots: int) -> str:
+    """The detail that follows the reason of a run that got no slot. The text before it decides the code."""
+    return f"; {job} has the most slots ({count} of {slots})"
 
 
 def is_wait_for_pause(reason: str) -> bool:

@@ -763,8 +763,15 @@ class Host:
         self.barriers.break_chance = 0.05 if self.world.crash_chance else 0.0
         if not self.barriers.spawn(launch):
             self.spawn(launch.execution_id, launch.env)
-        busy = len(self.holding & (self.processes.keys() | self.barriers.waiting.keys()))
-        assert busy <= self.slots, f"17: {busy} processes of {self.name} in {self.slots} slots"
+        self._check_slots(launch.execution_id)
+
+    def _check_slots(self, launched: str) -> None:
+        busy = self.holding & (self.processes.keys() | self.barriers.waiting.keys())
+        assert len(busy) <= self.slots, f"17: {len(busy)} processes of {self.name} in {self.slots} slots"
+        if launched in busy and len(busy) > self.slots - self.slots // 8:
+            records = self.world.latest_records
+            same_job = [one for one in busy if records[one].uid == records[launched].uid]
+            assert same_job == [launched], f"44: {launched} takes a kept slot of {self.name}, although its job has one"
 
     def spawn(self, execution_id: str, env: dict[str, str] | None) -> None:
         world = self.world

@@ -69,6 +69,10 @@ class Machine:
         """By uid: the definition and the local pause that were last seen, and the next tick to check."""
         self.ended_us = {}
         """By uid: when a process of the job last ended."""
+        self.blocked = set()
+        """The uids of the jobs that may not take a free slot."""
+        self.blocked_us = {}
+        """By uid: when the job was last blocked."""
 
 
 class LocalStarts:
@@ -121,10 +125,12 @@ class LocalStarts:
 
     def watch(self, host):
         machine, agent = self._machines[host], host.agent
-        was_full, machine.is_full = machine.is_full, not agent.runner.has_slot or agent.runner.stopping
+        was_full, machine.is_full = machine.is_full, not agent.runner.slots.has_free or agent.runner.stopping
         if was_full or machine.is_full:
             self.disturb(host, 0)
         wall_us = host.now().wall_us
+        was_blocked, machine.blocked = machine.blocked, set(filter(agent.runner.slots.blocks, agent.standalone.holds))
+        machine.blocked_us.update(dict.fromkeys(was_blocked | machine.blocked, self._world.now_us))
         for uid, hold in agent.standalone.holds.items():
             for id_, start in hold.mark.running.items():
                 execution = self._world.latest_records.get(
@@ -183,7 +189,8 @@ class LocalStarts:
             due_us = world.now_us - (wall_us - tick) - SECOND_US // 10
             is_running = any(world.latest_records[id_].uid == definition.uid for id_ in host.processes)
             was_busy = is_running or machine.ended_us.get(definition.uid, 0) >= due_us
-            is_excused = machine.calm_us >= due_us or (was_busy and definition.job.concurrency == "forbid")
+            calm_us = max(machine.calm_us, machine.blocked_us.get(definition.uid, 0))
+            is_excused = calm_us >= due_us or (was_busy and definition.job.concurrency == "forbid")
             assert is_excused or hold.quiet(hold.state, tick), f"35: {host.name} has not started the tick {tick}"
         machine.due[definition.uid] = definition, hold.mark.paused, _tick_after(definition, tick)
 

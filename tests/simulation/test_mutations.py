@@ -44,6 +44,7 @@ from meshcron.core.runner import outbox, runner
 from meshcron.core.runner.fencing import FenceState
 from meshcron.core.runner.records import Records
 from meshcron.core.runner.slot_queue import SlotQueue
+from meshcron.core.runner.slots import Slots
 from tests.next_build import TOO_OLD
 from tests.simulation import test_absent_agents as absent_agents
 from tests.simulation import test_addresses as addresses
@@ -56,6 +57,7 @@ from tests.simulation import test_elections as elections
 from tests.simulation import test_failure_detection as failure_detection
 from tests.simulation import test_flapping as flapping
 from tests.simulation import test_formation as formation
+from tests.simulation import test_hanging_jobs as hanging_jobs
 from tests.simulation import test_identities as identities
 from tests.simulation import test_leader_crashes as leader_crashes
 from tests.simulation import test_leadership as leadership
@@ -547,10 +549,19 @@ MUTATIONS = (
         "an agent starts no more than it has slots",
         runner.Runner,
         "_fire",
-        "self._busy < self._slots and started",
+        "self.slots.has_free and started",
         "started",
         absent_agents.test_an_agent_runs_no_more_processes_than_it_has_slots,
         "17: 3 processes of host0 in 2 slots",
+    ),
+    Mutation(
+        "slots are kept for jobs that have none",
+        Slots,
+        "blocks",
+        "self.kept > 0",
+        "False",
+        lambda: hanging_jobs.test_other_jobs_run_on_time_beside_a_job_that_hangs_at_each_run(standalone=False),
+        "44: .* takes a kept slot",
     ),
     Mutation(
         "start_by holds again after a restart",

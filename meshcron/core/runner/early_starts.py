@@ -7,6 +7,7 @@ from collections.abc import Mapping
 
 from meshcron.core.clocks import BACK_US, ClusterClock
 from meshcron.core.runner.execution import LocalExecution
+from meshcron.core.runner.slots import Slots
 from meshcron.domain.model import Barrier
 from meshcron.formats.messages import Order
 
@@ -26,9 +27,10 @@ AHEAD_MAX_US = 50_000
 class EarlyStarts:
     """Decides which executions are spawned early, and which of the waiting processes must be cancelled."""
 
-    def __init__(self, seen: Mapping[str, LocalExecution], clock: ClusterClock) -> None:
+    def __init__(self, seen: Mapping[str, LocalExecution], clock: ClusterClock, slots: Slots) -> None:
         self._seen = seen
         self._clock = clock
+        self._slots = slots
         self.lead_us = LEAD_US
         self._candidates: list[tuple[int, str]] = []
         """A heap of (due time, execution id)."""
@@ -76,13 +78,18 @@ class EarlyStarts:
             heapq.heappop(self._candidates)
 
     def take(self, cluster_us: int) -> tuple[LocalExecution, Order, Barrier] | None:
-        """Pop the next execution to spawn early, or return None if there is none yet."""
+        """Pop the next execution to spawn early, or return None if there is none yet.
+
+        A blocked execution is dropped here, and joins the queue for a slot when it is due.
+        """
         while self._candidates and len(self._waiting) < WAITING_MAX:
             if self._candidates[0][0] > cluster_us + self.lead_us:
                 break
             due_us, execution_id = heapq.heappop(self._candidates)
             seen = self._seen.get(execution_id)
-            if seen is not None and seen.state == "accepted" and seen.order is not None:
+            if seen is None or seen.state != "accepted" or seen.order is None:
+                continue
+            if not self._slots.blocks(seen.order.uid):
                 barrier = Barrier(self._clock.boot_us(due_us), self._clock.boot_us(seen.start_by_cluster_us))
                 self._waiting[execution_id] = due_us, barrier.opens_boot_us
                 return seen, seen.order, barrier

@@ -35,11 +35,12 @@ from meshcron.core.runner.fencing import FenceState
 from meshcron.core.runner.reboots import HELD, RebootWaits
 from meshcron.core.runner.records import Records
 from meshcron.core.runner.slot_queue import SlotQueue
+from meshcron.core.runner.slots import Slots
 from meshcron.core.runner.specs import Specs, launch_of, spec_digest
 from meshcron.core.turn import Turn
 from meshcron.domain.constants import GRACE_US, SECOND_US
 from meshcron.domain.model import Barrier, Instant, Spec
-from meshcron.domain.reasons import NO_EXIT_STATUS, OVERLAP
+from meshcron.domain.reasons import NO_EXIT_STATUS, NO_FREE_SLOT, OVERLAP
 from meshcron.formats.messages import (
     AGENT_WAS_AWAY,
     Ack,
@@ -61,6 +62,9 @@ STARTS_PER_TURN = 64
 
 TICKS_PER_SECOND = 100
 """The kernel's unit of a process's start time (USER_HZ, fixed at 100 on Linux for user space)."""
+
+_UNKNOWN_JOB = Spec(uid=0, revision=0, job="an unknown job", command="")
+"""Stands for the job of an adopted process whose order was not stored."""
 
 
 class LocalRuns(Protocol):
@@ -84,7 +88,7 @@ class Runner:
         self._incarnation = incarnation
         self.start_id = ""
         """The random id of this start of the agent. Run requests addressed to another start are rejected."""
-        self._slots = slots
+        self.slots = Slots(slots)
         self._specs = Specs(loaded.specs)
         self.fencing = FenceState(loaded.mark)
         """The state that decides which run requests are rejected as outdated."""
@@ -95,14 +99,13 @@ class Runner:
         """The node id of the leader, to which results are sent. Updated after each event."""
         self._ordered_by = ""
         """The sender of the last run request. It can arrive before the heartbeat that names the leader."""
-        self._queue = SlotQueue(self._seen, incarnation)
-        self.early = EarlyStarts(self._seen, clock)
+        self._queue = SlotQueue(self._seen, incarnation, self.slots)
+        self.early = EarlyStarts(self._seen, clock, self.slots)
         self._stops: dict[str, str] = {}
         """The senders of the stop requests that are not acknowledged until a waiting process starts or is cancelled."""
         self._unconfirmed: set[str] = set()
         """Executions accepted before the last restart. A copy of this data directory may hold them too. So they start
         only if the leader repeats the run request to the restarted agent before their start deadline."""
-        self._busy = 0
         self.freed = 0
         """Increases whenever slots have become free."""
         self.local: LocalRuns | None = None
@@ -130,10 +133,11 @@ class Runner:
             turn.write(Drop("seen", dropped))
         for seen in self._seen.values():
             if seen.state in ("starting", "running"):
-                self._busy += 1
+                spec = self._specs[seen.order.digest] if seen.order else _UNKNOWN_JOB
+                self.slots.take(seen.execution_id, spec)
                 if seen.state == "starting":
                     self.early.adopt(seen.execution_id)
-                memory_bytes = self._specs[seen.order.digest].limits.memory_bytes if seen.order else 0
+                memory_bytes = spec.limits.memory_bytes
                 rebooted = seen.incarnation < boot_start
                 turn.at_once(AdoptProcess(seen.execution_id, seen.pid, seen.process_start, memory_bytes, rebooted))
             elif seen.state == "accepted" and seen.order:
@@ -219,6 +223,7 @@ class Runner:
             LocalExecution(order.execution_id, "accepted", self._incarnation, order.start_by_cluster_us, order=order),
             turn,
         )
+        self.slots.note_revision(self._specs[order.digest])
         self._schedule(order)
         return Ack(execution_id=order.execution_id, state="accepted")
 
@@ -265,26 +270,37 @@ class Runner:
         for execution_id in self.early.mistimed():
             self._cancel(execution_id, turn)
         self._queue.fall_due(cluster_us)
-        for seen, why in self._queue.give_up(cluster_us):
-            self._finish(seen, ResultItem(execution_id=seen.execution_id, kind="skipped", reason=why), turn)
+        if self._queue.is_late(cluster_us):
+            self._skip_expired(cluster_us, turn)
         if self._queue.is_late(cluster_us):
             self.more = True  # more have expired than one turn can handle, and none of those may start
             return
         started = 0
-        while self._busy < self._slots and started < STARTS_PER_TURN and (waiting := self._queue.take()):
+        while self.slots.has_free and started < STARTS_PER_TURN and (waiting := self._queue.take()):
             self._start(*waiting, turn)
             started += 1
-        self.more = len(self._queue) > 0 and self._busy < self._slots
-        for execution_id in self.early.displaced(len(self._queue) + self._busy - self._slots, cluster_us):
+        self.more = self._queue.first() is not None and self.slots.has_free
+        if len(self._queue) and not self.more:
+            self.slots.warn_of_wait(turn)
+        missing = self._queue.slots_wanted + self.slots.used - self.slots.total
+        for execution_id in self.early.displaced(missing, cluster_us):
             self._cancel(execution_id, turn)
         while self._has_spare_slot() and started < STARTS_PER_TURN and (early := self.early.take(cluster_us)):
             seen, order, barrier = early
             self._start(seen, order, turn, barrier)
             started += 1
 
+    def _skip_expired(self, cluster_us: int, turn: Turn) -> None:
+        note = self.slots.note()
+        for seen, why in self._queue.give_up(cluster_us):
+            if why == NO_FREE_SLOT:
+                self.slots.warn_of_skip(note, turn)
+            reason = why + note if why == NO_FREE_SLOT else why
+            self._finish(seen, ResultItem(execution_id=seen.execution_id, kind="skipped", reason=reason), turn)
+
     def _has_spare_slot(self) -> bool:
         """Whether an execution that is not due yet may take a slot. It never takes the last one."""
-        return self._busy + 1 < self._slots and not len(self._queue)
+        return self.slots.used + 1 < self.slots.total and not self._queue.slots_wanted
 
     def _cancel(self, execution_id: str, turn: Turn) -> None:
         turn.at_once(CancelProcess(execution_id))
@@ -305,27 +321,24 @@ class Runner:
         seen.slept_us = turn.now.slept_us if order.survives_sleep else 0
         if order.reboots:
             seen.incarnation = self._incarnation  # only a boot after this start counts
-        self._busy += 1
+        self.slots.take(seen.execution_id, self._specs[order.digest])
         turn.write(seen.row())
         turn.after_writes(StartProcess(launch_of(order, self._specs[order.digest], self._agent, barrier, deadline_us)))
+
+    def _release(self, execution_id: str) -> None:
+        if execution_id in self.slots.execution_ids():
+            self._queue.blocked.slot_freed(self.slots.release(execution_id))
 
     # Standalone jobs
 
     @property
-    def has_slot(self) -> bool:
-        return self._busy < self._slots
-
-    @property
     def busy(self) -> bool:
-        return self._busy > 0
-
-    def busy_jobs(self) -> set[int]:
-        """Return the uids of the jobs that have a process."""
-        return {seen.order.uid for seen in self._seen.values() if seen.order and seen.state in ("starting", "running")}
+        return self.slots.used > 0
 
     def open_orders(self) -> list[Order]:
-        """Return the orders of the executions that are accepted or have a process."""
-        return [seen.order for seen in self._seen.values() if seen.order and seen.state not in DEAD]
+        """Return the orders of the executions that have a process, or are accepted and not blocked."""
+        found = map(self._seen.get, dict.fromkeys((*self.slots.execution_ids(), *self._queue.unblocked_ids())))
+        return [seen.order for seen in found if seen and seen.order and seen.state not in DEAD]
 
     def started_wall_us(self, execution_id: str) -> int:
         """Return when a command has started, or 0 if it has not."""
@@ -351,7 +364,7 @@ class Runner:
     def process(self, event: ProcessEvent | ProcessesChanged, turn: Turn) -> None:
         """Handle a batch of process events, then notify the leader and start waiting executions, once for the whole
         batch."""
-        busy = self._busy
+        busy = self.slots.used
         started: list[StartedItem] = []
         for change in event.changes if isinstance(event, ProcessesChanged) else (event,):
             match change:
@@ -367,9 +380,9 @@ class Runner:
                     self._process_lost(change, turn)
         if started and (leader := self.leader or self._ordered_by):
             turn.at_once(Send(leader, StartedReport(tuple(started))))
-        if self._busy < busy:
+        if self.slots.used < busy:
             self.freed += 1
-            self._deadlines.prune(self._busy)
+            self._deadlines.prune(self.slots.used)
             self._fire(turn)
         self._records.send(self.leader, turn)
 
@@ -397,7 +410,7 @@ class Runner:
         if order.survives_sleep:  # the process may have slept at its barrier
             seen.slept_us = max(seen.slept_us, now.slept_us - (now.boot_us - started_boot_us))
         seen.expires_boot_us = started_boot_us + order.timeout_us
-        self._deadlines.add(seen.expires_boot_us, seen.execution_id, force=False, busy=self._busy)
+        self._deadlines.add(seen.expires_boot_us, seen.execution_id, force=False, busy=self.slots.used)
 
     def _process_cancelled(self, event: ProcessCancelled, turn: Turn) -> None:
         """Take back the start of an execution whose command certainly never ran.
@@ -409,11 +422,10 @@ class Runner:
         if seen is None or seen.order is None or seen.state != "starting" or not seen.start_by_cluster_us:
             self._process_lost(ProcessLost(execution_id, NO_EXIT_STATUS), turn)
             return
+        self._release(execution_id)
         if execution_id not in self.early:  # its deadline passed before the spawn
-            self._busy -= 1
             self._finish(seen, ResultItem(execution_id=execution_id, kind="skipped", reason=AGENT_WAS_AWAY), turn)
             return
-        self._busy -= 1
         seen.become("accepted")
         turn.write(seen.row())
         if execution_id in self._stops:
@@ -473,7 +485,7 @@ class Runner:
         seen = self._seen.get(execution_id)
         if seen is None or seen.state in DEAD:
             return
-        self._busy -= 1
+        self._release(execution_id)
         self._finish(seen, self._reboots.result(seen, item, turn.now), turn)
         self._end_wait(execution_id, "ended", turn)
 
@@ -544,7 +556,7 @@ class Runner:
         if seen.state == "starting":
             return  # there is no process to signal yet
         turn.at_once(SignalProcess(seen.execution_id, force=False))
-        self._deadlines.add(turn.now.boot_us + GRACE_US, seen.execution_id, force=True, busy=self._busy)
+        self._deadlines.add(turn.now.boot_us + GRACE_US, seen.execution_id, force=True, busy=self.slots.used)
 
     def _runs(self, execution_id: str) -> bool:
         seen = self._seen.get(execution_id)
@@ -558,7 +570,7 @@ class Runner:
             if force:
                 turn.at_once(SignalProcess(execution_id, force=True))
             elif (expires_boot_us := seen.expires_boot_us + seen.sleep_us(turn.now)) > turn.now.boot_us:
-                self._deadlines.add(expires_boot_us, execution_id, force=False, busy=self._busy)
+                self._deadlines.add(expires_boot_us, execution_id, force=False, busy=self.slots.used)
             elif not seen.ending_as:
                 self._terminate(seen, "timeout", turn)
 
@@ -595,17 +607,17 @@ class Runner:
     @property
     def running(self) -> int:
         """The number of executions whose process is starting or running, and does not wait at a start barrier."""
-        return self._busy - len(self.early)
+        return self.slots.used - len(self.early)
 
     def check(self) -> None:
         """Assert the invariants of the runner."""
         active = [seen for seen in self._seen.values() if seen.state in ("starting", "running")]
-        assert len(active) == self._busy, f"{len(active)} executions hold a slot, {self._busy} are counted"
+        assert len(active) == self.slots.used, f"{len(active)} executions hold a slot, {self.slots.used} are counted"
         ours = sum(seen.incarnation == self._incarnation for seen in active)  # adopted processes may exceed the slots
-        assert ours <= self._slots, f"{ours} executions of this start in {self._slots} slots"
+        assert ours <= self.slots.total, f"{ours} executions of this start in {self.slots.total} slots"
         assert len(self.early) <= WAITING_MAX, f"{len(self.early)} processes wait at a barrier"
         assert all(one in self.early for one in self._stops), "a stop request will never be acknowledged"
-        assert not self._deadlines.too_many(self._busy), f"{len(self._deadlines)} deadlines, {self._busy} executions"
+        assert not self._deadlines.too_many(len(active)), f"{len(self._deadlines)} deadlines, {len(active)} executions"
         self._records.check(held=len(self._reboots))
 
 

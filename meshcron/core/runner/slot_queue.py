@@ -8,7 +8,10 @@ from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
+from meshcron.core.runner.blocked_runs import BlockedRuns
 from meshcron.core.runner.execution import LocalExecution
+from meshcron.core.runner.slots import Slots
+from meshcron.domain.reasons import NO_FREE_SLOT
 from meshcron.formats.messages import AGENT_WAS_AWAY, Order
 
 GIVEN_UP_PER_TURN = 200
@@ -19,20 +22,33 @@ ms."""
 class SlotQueue:
     """The executions on this agent that wait for their due time or for a free slot. All times are in cluster time."""
 
-    def __init__(self, seen: Mapping[str, LocalExecution], incarnation: int) -> None:
+    def __init__(self, seen: Mapping[str, LocalExecution], incarnation: int, slots: Slots) -> None:
         """`seen` holds the runner's executions by id. `incarnation` is the agent's current start number."""
         self._seen = seen
         self._incarnation = incarnation
+        self._slots = slots
         self._due: list[tuple[int, str]] = []
-        self._waiting: OrderedDict[str, int] = OrderedDict()
-        """The due executions that have no slot yet, in the order of their due times, with the time each began to
-        wait."""
+        self._waiting: dict[str, int] = {}
+        """When each due execution began to wait for a slot. Each is in `blocked` or in `_line`."""
+        self.blocked = BlockedRuns(slots)
+        self._line: OrderedDict[str, None] = OrderedDict()
+        """The executions whose turn has not come, in the order of their due times. They are behind the blocked ones."""
         self._given_up: list[tuple[int, str]] = []
         """A heap of (expiry time, execution id) for the executions that wait for a slot."""
 
     def __len__(self) -> int:
         """Return the number of executions that wait for a slot."""
         return len(self._waiting)
+
+    @property
+    def slots_wanted(self) -> int:
+        """The number of waiting executions that are not known to be blocked."""
+        return len(self._line) + self.blocked.released
+
+    def unblocked_ids(self) -> Iterator[str]:
+        """Yield the queued executions, due or not, except the blocked ones. Some may no longer be `accepted`."""
+        yield from self._line
+        yield from (execution_id for _, execution_id in self._due)
 
     def add(self, due_cluster_us: int, execution_id: str) -> None:
         heapq.heappush(self._due, (due_cluster_us, execution_id))
@@ -52,6 +68,8 @@ class SlotQueue:
         """Queue a due execution until a slot is free or it expires."""
         seen = self._seen.get(execution_id)
         if seen is not None and seen.state == "accepted" and seen.order is not None:
+            if execution_id not in self._waiting:
+                self._line[execution_id] = None
             self._waiting[execution_id] = cluster_us
             heapq.heappush(self._given_up, (self.expires_us(seen, seen.order), execution_id))
 
@@ -83,22 +101,41 @@ class SlotQueue:
             if seen is None or execution_id not in self._waiting:
                 continue
             if seen.state != "accepted" or seen.order is None:
-                del self._waiting[execution_id]
+                self._remove(execution_id)
             elif (until := self.expires_us(seen, seen.order)) > cluster_us:  # its order was renewed
                 heapq.heappush(self._given_up, (until, execution_id))
             else:
-                waited_here = self._waiting.pop(execution_id) <= until and seen.incarnation == self._incarnation
+                waited_here = self._remove(execution_id) <= until and seen.incarnation == self._incarnation
                 had_no_slot = waited_here and until >= seen.order.wait_until_cluster_us
-                yield seen, "late: no free slot in time" if had_no_slot else AGENT_WAS_AWAY
+                yield seen, NO_FREE_SLOT if had_no_slot else AGENT_WAS_AWAY
 
     def is_late(self, cluster_us: int) -> bool:
         """Whether the earliest start deadline of the executions that wait for a slot has passed."""
         return bool(self._given_up) and self._given_up[0][0] <= cluster_us
 
     def take(self) -> tuple[LocalExecution, Order] | None:
-        """Pop the next execution to start, or return None if none is waiting for a slot."""
-        while self._waiting:
-            seen = self._seen.get(self._waiting.popitem(last=False)[0])
-            if seen is not None and seen.state == "accepted" and seen.order is not None:
+        """Pop the next execution to start, or return None if all that wait for a slot are blocked."""
+        if found := self.first():
+            self._remove(found[0].execution_id)
+        return found
+
+    def first(self) -> tuple[LocalExecution, Order] | None:
+        """Return the first waiting execution that is not blocked. Blocked ones before it are set aside, once each."""
+        while self._waiting and (execution_id := self.blocked.first_unblocked() or next(iter(self._line), None)):
+            seen = self._seen.get(execution_id)
+            if seen is None or seen.state != "accepted" or seen.order is None:
+                self._remove(execution_id)
+            elif self._slots.blocks(seen.order.uid):
+                del self._line[execution_id]
+                self.blocked.add(execution_id, seen.order.uid)
+            else:
                 return seen, seen.order
         return None
+
+    def _remove(self, execution_id: str) -> int:
+        """End the wait of an execution, and return when it began."""
+        if execution_id in self._line:
+            del self._line[execution_id]
+        else:
+            self.blocked.remove(execution_id)
+        return self._waiting.pop(execution_id)

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from bisect import insort
 from collections.abc import Callable, Mapping
-from functools import cache
+
+from msgspec.structs import replace
 
 from meshcron.core.due_ticks import DueTicks, is_late
 from meshcron.core.runner.runner import STARTS_PER_TURN, Runner
@@ -50,6 +51,8 @@ class LocalScheduler:
         """`Runner.freed` when they were last tried."""
         self._waiting: set[Hold] = set()
         """The holds whose catch-up waits for another run. Deciding it again could use up every turn."""
+        self._shortage = 0, ""
+        """The wall time at which a due tick last found no slot, and the note that names the job with the most."""
 
     def advance(self, turn: Turn) -> None:
         """Decide the ticks that are due, oldest first, as far as one turn allows."""
@@ -61,13 +64,19 @@ class LocalScheduler:
         if not is_current:
             self._find_due(turn)
         self.order.begin_turn()
-        busy_jobs, blocked = cache(runner.busy_jobs), []
-        while self._due and runner.has_slot:
+        slots, undecided, is_blocked = runner.slots, [], False
+        while self._due and slots.has_free:
             if self.rules.spent >= STARTS_PER_TURN:
-                self.next_wall_us = 0
+                self.next_wall_us, is_blocked = 0, False
                 break
             hold = self._due.pop()
-            is_busy = hold.state.job.concurrency == "forbid" and hold.mark.uid in busy_jobs()
+            is_busy = hold.state.job.concurrency == "forbid" and slots.has_job(hold.mark.uid)
+            if not is_busy and slots.blocks(hold.mark.uid):  # such a job has a slot, so there are few of them
+                slots.note_revision(hold.spec)
+                self._waiting.discard(hold)
+                undecided.append(hold)
+                is_blocked = True
+                continue
             keeps_waiting = hold in self._waiting and (is_busy or self._awaits_turn(hold, wall_us))
             running = len(hold.mark.running)
             if not keeps_waiting and self._decide(hold, turn, is_busy=is_busy):
@@ -79,8 +88,11 @@ class LocalScheduler:
                     insort(self._due, hold, key=lambda one: -_tick_of(one))
             else:
                 self._waiting.add(hold)
-                blocked.append(hold)
-        self._due += reversed(blocked)
+                undecided.append(hold)
+        if is_blocked or (self._due and not slots.has_free):
+            self._shortage = wall_us, slots.note()
+            slots.warn_of_wait(turn)
+        self._due += reversed(undecided)
 
     def _awaits_turn(self, hold: Hold, wall_us: int) -> bool:
         """Whether a catch-up waits for earlier runs. If so, the next look is arranged."""
@@ -142,7 +154,7 @@ class LocalScheduler:
         if isinstance(found, Quiet):
             self._skip(hold, self.rules.skip_quiet(state, found, wall_us), turn)
         elif isinstance(found, Skip):
-            self._skip(hold, found, turn)
+            self._skip(hold, self._with_shortage(hold, found, turn), turn)
         elif found == "catch_up" and self._awaits_turn(hold, wall_us):
             return False
         elif not is_busy:
@@ -152,6 +164,14 @@ class LocalScheduler:
         else:
             self._skip(hold, self.rules.skip(state, state.next_wall_us, OVERLAP), turn)
         return True
+
+    def _with_shortage(self, hold: Hold, skip: Skip, turn: Turn) -> Skip:
+        """Name the job that had the most slots, if the missed ticks have waited for a slot."""
+        short_wall_us, note = self._shortage
+        if not skip.from_wall_us <= short_wall_us <= turn.now.wall_us or hold in self._waiting:
+            return skip
+        self._runner.slots.warn_of_skip(note, turn)
+        return replace(skip, reason=skip.reason + note)
 
     def _skip(self, hold: Hold, skip: Skip, turn: Turn) -> None:
         just_started = (one.run for one in hold.mark.running.values() if one.tick_wall_us == hold.state.cursor_wall_us)

@@ -238,7 +238,7 @@ def test_an_execution_is_skipped_if_no_slot_is_free_by_its_deadline() -> None:
     hand.advance_to(599)
     assert hand.outcomes == []
     hand.advance_to(601)
-    assert hand.outcomes == [("y", "skipped", "late: no free slot in time")]
+    assert hand.outcomes == [("y", "skipped", "late: no free slot in time; job has the most slots (1 of 1)")]
     hand.ended("x")
     assert hand.starts == ["x"]
 

@@ -3,9 +3,7 @@ all."""
 
 from __future__ import annotations
 
-import cProfile
 from collections import Counter
-from collections.abc import Callable
 
 import pytest
 
@@ -15,6 +13,7 @@ from meshcron.core.ledger.interface import Committed
 from meshcron.core.turn import Turn
 from meshcron.domain import commands
 from meshcron.domain.model import Job
+from tests.calls import calls_of
 from tests.unit.core.lab import Lab
 
 
@@ -32,12 +31,6 @@ def with_jobs(count: int, *, slots: int = 64) -> Lab:
     outcomes = together(lab, [commands.PutJob(job) for job in jobs])
     assert [type(one) for one in outcomes] == [commands.JobResponse] * count
     return lab
-
-
-def calls_of(act: Callable[[], object]) -> int:
-    with cProfile.Profile() as profile:
-        act()
-    return sum(one.callcount for one in profile.getstats())
 
 
 def test_the_first_standalone_jobs_of_a_cluster_can_be_created_together() -> None:
