@@ -458,10 +458,14 @@ class AgentStatus:
 
     def why_waiting(self, execution: Execution) -> str:
         """Return why a due execution has not started, or "" if it is not waiting or belongs to another agent."""
-        agent, slots = self._agent, self._info.slots
+        agent, slots = self._agent, self._agent.runner.slots
         if execution.status is not Status.ARMED or execution.stop or execution.node_id != self._info.node_id:
             return ""
         late_us = agent.clock.cluster_us(self._now()) - execution.due_cluster_us
-        if late_us < WAITING_US or agent.runner.running < slots:
+        if late_us < WAITING_US:
             return ""
-        return f"all {slots} slots of {execution.agent} are in use"
+        if agent.runner.running >= slots.total:
+            return f"all {slots.total} slots of {execution.agent} are in use{slots.note()}"
+        if slots.blocks(execution.uid) and execution.id not in slots.execution_ids():
+            return f"the last slots of {execution.agent} are kept for jobs that are not running{slots.note()}"
+        return ""

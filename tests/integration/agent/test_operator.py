@@ -189,7 +189,7 @@ def test_a_run_without_a_free_slot_is_shown_as_waiting(stopped: RealAgent) -> No
         agent.call("POST", f"/v1/jobs/{name}/run")
     (waits,) = wait_for(lambda: agent.call("GET", "/v1/history?status=waiting"), "it waits")
     assert (waits["job_name"], waits["status"]) == ("short", "waiting")
-    assert waits["reason"] == "all 1 slots of one are in use"
+    assert waits["reason"] == "all 1 slots of one are in use; long has the most slots (1 of 1)"
     assert [agent.call("GET", f"/v1/jobs/{name}")["status"] for name in ("long", "short")] == ["running", ""]
     go.touch()
     wait_for(lambda: agent.executions("short")[-1]["status"] == "success", "its turn")

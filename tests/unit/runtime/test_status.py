@@ -276,11 +276,21 @@ def test_an_execution_that_waits_for_a_slot_shows_that_reason() -> None:
         lab.run()
     assert waiting(lab) == ""
     lab.advance(2)
-    assert waiting(lab) == "all 2 slots of one are in use"
+    assert waiting(lab) == "all 2 slots of one are in use; job has the most slots (2 of 2)"
     assert status_of(lab).why_waiting(lab.executions()[0]) == ""
     lab.end(lab.executions()[0].id)
     lab.advance(2)
     assert waiting(lab) == ""
+
+
+def test_a_blocked_execution_names_the_job_with_the_most_slots() -> None:
+    lab = Lab(slots=8).start()
+    lab.put(schedule="@manually")
+    for _ in range(8):
+        lab.run()
+    lab.advance(2)
+    kept = "the last slots of one are kept for jobs that are not running; job has the most slots (7 of 8)"
+    assert [status_of(lab).why_waiting(one) for one in lab.executions()] == [""] * 7 + [kept]
 
 
 def test_an_execution_that_is_stopped_or_not_yet_due_is_not_shown_as_waiting_for_a_slot() -> None:
