@@ -331,7 +331,10 @@ class Config:
     )
     timing: Literal["lan", "slow"] = _choice(("lan", "slow"), "Timing profile for heartbeats and elections.")
     slots: int = _key(
-        values.integer(1, SLOTS_MAX), 64, "Maximum number of concurrent runs on this machine. Further runs wait.", "N"
+        values.integer(1, SLOTS_MAX),
+        64,
+        "Maximum number of concurrent runs on this machine. An eighth is kept for jobs that are not running.",
+        "N",
     )
     run_as: tuple[str, ...] = _key(
         values.listed(values.user_name),
