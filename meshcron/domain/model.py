@@ -66,7 +66,7 @@ _ENDED = {
     Status.SUCCESS: "a successful exit code",
     Status.FAILED: "another exit code, a signal, or it could not start",
     Status.TIMEOUT: "it timed out",
-    Status.KILLED: "killed on request",
+    Status.KILLED: "killed on request, or a shutdown ended a @reboot job",
 }
 _UNSTARTED = {
     Status.SKIPPED: "stopped, or late",

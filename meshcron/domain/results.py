@@ -70,6 +70,11 @@ def problem_of(final: Finished, classify: Callable[[str], Reason] = reason_of) -
     return ""
 
 
+def is_shutdown(final: Finished) -> bool:
+    """Whether a finished execution is that of a `@reboot` job, and ended with its machine. That is its normal end."""
+    return final.status == "killed" and reason_of(final.reason) is Reason.MACHINE_RESTARTED
+
+
 def decisive(executions: Iterable[Item], attempt_of: Callable[[Item], Attempt]) -> list[Item]:
     """Return the executions that determine the result of one run.
 

@@ -206,6 +206,8 @@ class Progress(Struct, frozen=True, kw_only=True):
     """Its scheduled time, if a machine has missed it."""
     reported: Literal["", "failed", "success"] = ""
     """The outcome that the child jobs have got."""
+    has_shutdown: bool = False
+    """True if a shutdown has ended it on a machine, so it is no success. Since protocol 7."""
 
     @property
     def key(self) -> str:

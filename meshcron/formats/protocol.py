@@ -144,6 +144,8 @@ class Change:
 
     OWN_USER = 7
     """An agent that runs as root accepts jobs of root. Older agents need root in `run_as`."""
+    SHUTDOWNS = 7
+    """A shutdown ends the run of a `@reboot` job as `killed`. A reboot does not wait for one that runs forever."""
 
 
 class ProtocolSchema(Struct, frozen=True):
@@ -288,8 +290,8 @@ RECEIVER_FIELDS: dict[str, int] = dict.fromkeys(("format", "headers", "ca", "sea
 TOKEN_FIELDS: dict[str, int] = {"jobs": Change.JOB_TOKENS, "parent": Change.DEVICES}
 """Fields added to a token, each with the protocol that added it. The API uses the same names."""
 
-UNASKED = 6
-"""Protocols 3 to 6 change what the catalog computes from existing entries, such as catch-up runs and notifications."""
+UNASKED = 7
+"""Protocols 3 to 7 change what the catalog computes from existing entries, such as catch-up runs and notifications."""
 
 PROTOCOL_SCHEMA = ProtocolSchema(
     PROTOCOL,

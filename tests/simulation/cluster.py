@@ -51,6 +51,7 @@ from meshcron.domain.model import (
     runs_anywhere,
 )
 from meshcron.domain.notices import SOMETIMES_OFFLINE, SendResult
+from meshcron.domain.reasons import MACHINE_RESTARTED, NO_EXIT_STATUS
 from meshcron.formats import entries, ledger_messages, messages
 from meshcron.formats.containers import LISTING_SECONDS, MachineContainers
 from meshcron.formats.messages import Endpoint, MemberInfo
@@ -674,7 +675,7 @@ class Host:
             case effects.CancelProcess():
                 self.barriers.cancel(effect.execution_id)
             case effects.AdoptProcess():
-                self.later(50, lambda: self.adopt(effect.execution_id))
+                self.later(50, lambda: self.adopt(effect.execution_id, rebooted=effect.rebooted))
             case effects.SignalProcess():
                 world.sleep_rules.check_timeout(self, effect.execution_id)
                 self.sleep.later(1000, lambda: self.end(effect.execution_id, None, 15))
@@ -812,7 +813,7 @@ class Host:
         problem = self.world.conditions.output_problem()
         self.later(400, lambda: self.give(events.ProcessEnded(execution_id, ending, output_problem=problem)))
 
-    def adopt(self, execution_id: str) -> None:
+    def adopt(self, execution_id: str, *, rebooted: bool) -> None:
         if self.barriers.adopt(execution_id):
             return
         if execution_id in self.processes:
@@ -822,7 +823,7 @@ class Host:
         elif execution_id in self.ended:
             self.give(events.ProcessEnded(execution_id, self.ended[execution_id], self.now().wall_us))
         else:
-            self.give(events.ProcessLost(execution_id, "no process and no status"))
+            self.give(events.ProcessLost(execution_id, MACHINE_RESTARTED if rebooted else NO_EXIT_STATUS))
 
 
 class Cluster:

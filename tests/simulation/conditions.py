@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections import Counter
 
 from meshcron.domain import commands
-from meshcron.domain.constants import SECOND_US
+from meshcron.domain.constants import INDEFINITE_US, SECOND_US
 from meshcron.domain.model import History, Job
 from meshcron.formats import pending
+from meshcron.formats.protocol import Change
 
 DEADLINE_US = 20 * SECOND_US
 
@@ -134,7 +135,8 @@ class Conditions:
     def _check_unused(self, host, reboot):
         """38: a reboot starts only on a machine that is not in use, or after the hour.
 
-        A process that the leader has given up does not count. A standalone job may start at any time.
+        A process that the leader has given up does not count. A standalone job may start at any time, and a
+        `@reboot` job may be declared to run forever.
         """
         world, leader = self.world, self.world.leader()
         running = [
@@ -153,6 +155,7 @@ class Conditions:
             for one in others
             if one.node_id == host.node_id or (one.id in self._jobs and host.name in self._jobs[one.id].needs)
         ]
+        uses = [one for one in uses if not _runs_forever(leader.agent.state, one.uid)]
         is_forced = reboot.reason.startswith("interrupted ")
         world.happened["interrupted"] += is_forced
         assert not uses or is_forced, f"38: {host.name} reboots while {uses[0].run_id} on {uses[0].agent} uses it"
@@ -179,3 +182,8 @@ class Conditions:
         if execution.is_check and code == 0:
             self._passed.add((execution.run_id, execution.index))
         self.world.happened["check failed"] += execution.is_check and code == 1
+
+
+def _runs_forever(state, uid):
+    job = state.job_state(uid).job
+    return state.protocol >= Change.SHUTDOWNS and (job.schedule, job.overdue_after_us) == ("@reboot", INDEFINITE_US)

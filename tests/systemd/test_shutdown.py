@@ -98,3 +98,24 @@ def test_running_job_survives_a_restart_a_stop_and_a_crash_of_the_agent(service)
     service.run(f"kill -9 $({systemctl} show --value -p MainPID meshcron); sleep 1; {systemctl} start meshcron")
     service.run("touch ~/done")
     assert (service.result(), service.log.read_text()) == ([("success", "")], "started\n")
+
+
+def test_a_reboot_job_runs_until_each_shutdown_and_never_fails(machines):
+    """The machine is shut down, and later loses power. Each boot starts the job again, although it forbids overlap."""
+    service = Service(machines, "system")
+    service.run("meshcron set backup --schedule @reboot --concurrency forbid --retries 2")
+
+    def history():
+        runs = json.loads(service.attempt("meshcron history backup --json").stdout or "[]")
+        return sorted((run["status"], run["reason"]) for run in runs)
+
+    for boots, go_down in enumerate((service.shut_down, service.machine.power_off), 1):
+        go_down()
+        service.machine.boot()
+        expected = [("killed", "the machine restarted")] * boots + [("running", "")]
+        wait_for(lambda expected=expected: history() == expected, "the run of the boot", 60)
+    waiting = service.attempt("meshcron pause --on $(hostname) --wait --for 2s")
+    assert (waiting.returncode, "meshcron set backup --overdue-after never" in waiting.stderr) == (1, True), waiting
+    service.run("meshcron set backup --overdue-after never && meshcron pause --on $(hostname) --wait --for 1m")
+    health = json.loads(service.attempt("meshcron show backup --json").stdout)["health"]
+    assert (health["status"], health["needs_attention"]) == ("running", False)

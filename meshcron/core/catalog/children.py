@@ -12,7 +12,7 @@ from meshcron.core.catalog.rounds import Rounds, renamed_join
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.domain.model import Execution, Job, Status, lowest_count
 from meshcron.domain.reasons import MISSED, PARENT_FAILED, Reason, reason_of
-from meshcron.domain.results import FAILURES, problem_of
+from meshcron.domain.results import FAILURES, is_shutdown, problem_of
 from meshcron.formats.pending import Progress, WaitingRun
 from meshcron.formats.protocol import Change
 from meshcron.formats.rows import ExecutionRow
@@ -60,7 +60,11 @@ class Children:
         if progress.reported and has_run and not state.job.has_conditions:  # a machine has caught up
             before, progress = progress, Progress(uid=final.uid, run_id=final.run_id)
             if self._state.protocol >= Change.SLEEPING_RUNS:  # its success does not undo a failure on another machine
-                progress = replace(progress, has_failed=before.has_failed, lost=before.lost)
+                progress = replace(
+                    progress, has_failed=before.has_failed, lost=before.lost, has_shutdown=before.has_shutdown
+                )
+        if is_shutdown(final):
+            return _after_shutdown(progress, final, cluster_us)
         failed = final.run_failed or final.status is not Status.SUCCESS
         if not self._state.has_one_waiting_model:
             failed = failed and not final.is_check
@@ -78,7 +82,9 @@ class Children:
     def corrected(self, final: Execution, cluster_us: int, *, is_awaited: bool) -> None:
         """Handle the real result of a lost execution. `is_awaited`: it never started, and its run waits for it."""
         progress = self._progress(final)
-        if final.id in progress.lost:
+        if final.id in progress.lost and is_shutdown(final):
+            self._changed[final.run_id] = _after_shutdown(progress, final, cluster_us)
+        elif final.id in progress.lost:
             self._changed[final.run_id] = replace(
                 progress,
                 active_us=cluster_us,
@@ -145,6 +151,8 @@ class Children:
 
     def _reported(self, state: JobState, run: Progress) -> Progress:
         """Give the child jobs the outcome of a run that is not open, if it is news."""
+        if run.has_shutdown and not run.is_failure:
+            return run
         has_gap = run.has_failed and state.job.has_conditions and state.last_status == Status.SUCCESS
         if has_gap and not run.reported and self._state.has_one_waiting_model:
             self._show_skipped(state)
@@ -257,6 +265,12 @@ class Children:
             env=_parent_env(parent, final, failed=run.is_failure) if has_variables else None,
         )
         self._context.add_pending(waiting)
+
+
+def _after_shutdown(run: Progress, final: Execution, cluster_us: int) -> Progress:
+    """Note that a shutdown has ended a run on one machine. Only a failure elsewhere starts a child."""
+    lost = tuple(id_ for id_ in run.lost if id_ != final.id)
+    return replace(run, active_us=cluster_us, has_shutdown=True, lost=lost)
 
 
 def rename_parent(context: EntryContext, old: str, new: str) -> None:

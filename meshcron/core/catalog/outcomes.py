@@ -11,12 +11,22 @@ from meshcron.core.catalog.entry_context import EntryContext
 from meshcron.core.catalog.jobs import Jobs
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.sleepers import update_asleep
+from meshcron.core.catalog.state.state import State
 from meshcron.core.catalog.waiting.checks import Checks
 from meshcron.core.catalog.waiting.store import WaitingStore
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import STATUS_CHANGES, Execution, Job, Status
 from meshcron.domain.pauses import is_muted
-from meshcron.domain.reasons import ENDED_ON_RETURN, INTERRUPTED, SLEPT_TOO_LONG, WAS_LOST, Reason, reason_of
+from meshcron.domain.reasons import (
+    ENDED_ON_RETURN,
+    INTERRUPTED,
+    MACHINE_RESTARTED,
+    SLEPT_TOO_LONG,
+    WAS_LOST,
+    Reason,
+    reason_of,
+)
+from meshcron.domain.results import is_shutdown
 from meshcron.formats import entries
 from meshcron.formats.messages import ResultItem
 from meshcron.formats.pending import LateResult, WaitingRun, retry_key
@@ -74,7 +84,7 @@ class Outcomes:
                 assert execution is not None
                 self._drop_unnamed_revision(self._state.jobs[execution.uid], execution.revision)
                 continue
-            final = finished(execution, item) if execution is not None else None
+            final = finished(execution, _as_shutdown(self._state, execution, item)) if execution else None
             if execution is None or final is None:
                 self._late.came(item, states, entry.cluster_us)
                 continue
@@ -184,20 +194,21 @@ class LostExecutions:
         """Correct the record of a lost execution when its real result arrives late.
 
         A late failure starts no retry, because retrying was already decided when the execution was lost. A late success
-        cancels a pending rerun.
+        cancels a pending rerun, and so does a shutdown.
         """
         late = self._state.late.get(item.execution_id)
         if late is None:
             return
         lost, state = late.lost, self._state.jobs.get(late.uid)
         lost = replace(lost, stop="") if lost.reason == SLEPT_TOO_LONG else lost  # if it never started, it still may
-        if (reported := finished(lost, item)) is None:
+        if (reported := finished(lost, _as_shutdown(self._state, lost, item))) is None:
             self._explain(late, item)
             return
         self._context.drop_pending(late)
         if state is None:
             return
-        if reported.status is Status.KILLED and lost.reason == SLEPT_TOO_LONG:  # no user has decided that
+        is_stopped = reported.status is Status.KILLED and not is_shutdown(reported)
+        if is_stopped and lost.reason == SLEPT_TOO_LONG:  # no user has decided that
             final = replace(reported, status=Status.LOST, reason=f"{lost.reason}; {ENDED_ON_RETURN}")
             self._context.rows.append(ExecutionRow(final))
             self._context.applied.touched.add(state.uid)
@@ -212,7 +223,7 @@ class LostExecutions:
         else:  # another attempt has already followed
             self._context.rows.append(ExecutionRow(final))
         rerun = self._state.waiting.get(retry_key(lost.id))
-        if rerun is not None and final.status is Status.SUCCESS:
+        if rerun is not None and (final.status is Status.SUCCESS or is_shutdown(final)):
             self._context.drop_pending(rerun)
             self._context.applied.touched.add(state.uid)
             self._context.finish(state, final, is_result=True, is_late=True)
@@ -234,6 +245,15 @@ class LostExecutions:
             reason = f"{item.reason}; {WAS_LOST}{late.lost.reason}"
             self._context.rows.append(ExecutionRow(replace(late.lost, reason=reason)))
             self._context.applied.touched.add(state.uid)
+
+
+def _as_shutdown(state: State, execution: Execution, item: ResultItem) -> ResultItem:
+    """Return the result `killed` if a restart of the machine has ended a `@reboot` job; otherwise `item`.
+
+    A power loss counts too, because the boot starts the job again in either case.
+    """
+    is_interrupted = item.kind in ("ended", "lost") and item.reason == MACHINE_RESTARTED
+    return replace(item, kind="killed") if is_interrupted and state.ends_at_shutdown(execution) else item
 
 
 def status_of(item: ResultItem) -> Status:

@@ -9,7 +9,7 @@ from meshcron.core.leader.placement.availability import Availability
 from meshcron.core.runner.reboots import not_returned
 from meshcron.core.shared import Shared
 from meshcron.domain.constants import DAY_US, GRACE_US, INDEFINITE_US, REBOOT_TIMEOUT_US
-from meshcron.domain.model import CHECK_TIMEOUT_US, Execution, Instant, Job, Status
+from meshcron.domain.model import CHECK_TIMEOUT_US, HOST_TAG, Execution, Instant, Job, Status
 from meshcron.domain.reasons import AGENT_SILENT, SLEPT_TOO_LONG
 from meshcron.formats.messages import ResultItem
 from meshcron.formats.protocol import Change
@@ -141,12 +141,24 @@ class Losses:
         timeout_us = 0 if is_killed else self.timeout_us(job, execution)
         if job.reboots and not is_killed and not execution.is_check:
             return self._not_returned(execution, timeout_us, cluster_us, silent_us)
+        if not is_killed and self._waits_for_boot(execution, job, silent_us):
+            return None
         if timeout_us and cluster_us <= execution.due_cluster_us + timeout_us + GRACE_US + self._lost_us:
             return None
         is_asleep = silent_us > self._lost_us and not is_killed and self.waits_for_sleep(execution)
         if is_asleep and cluster_us <= self._state.asleep.get(execution.node_id, cluster_us) + SLEEP_MAX_US:
             return None
         return ResultItem(execution_id=execution.id, kind="lost", reason=SLEPT_TOO_LONG if is_asleep else AGENT_SILENT)
+
+    def _waits_for_boot(self, execution: Execution, job: Job, silent_us: int) -> bool:
+        """Whether the run of a `@reboot` job stays open, because its machine may have been shut down.
+
+        The machine reports that after its next boot. A run that would hold up other machines until then is given up.
+        """
+        if execution.status is not Status.RUNNING or not self._state.ends_at_shutdown(execution):
+            return False
+        is_removed = silent_us == INDEFINITE_US
+        return not (is_removed or self._availability.has_vanished(execution.node_id) or _holds_up_others(job))
 
     def _not_returned(self, reboot: Execution, timeout_us: int, cluster_us: int, silent_us: int) -> ResultItem | None:
         """Return the result of a reboot, if its offline machine has had the whole timeout to return.
@@ -160,3 +172,9 @@ class Losses:
         if cluster_us <= from_us + timeout_us:
             return None
         return ResultItem(execution_id=reboot.id, kind="timeout", reason=not_returned(timeout_us))
+
+
+def _holds_up_others(job: Job) -> bool:
+    """Whether an open execution of a job keeps other machines from starting a run, or keeps them in use."""
+    is_exclusive = job.concurrency != "allow" or job.max_parallel > 0
+    return bool(job.lock or job.needs or (is_exclusive and HOST_TAG not in (job.tags or ())))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.domain.model import Execution, Status
+from meshcron.domain.results import is_shutdown
 from meshcron.domain.standalone import Counts
 
 
@@ -12,7 +13,7 @@ def count_result(state: JobState, final: Execution) -> None:
     if final.status is Status.SUCCESS:
         state.success_count += 1
         state.last_success_wall_us = final.finished_wall_us
-    elif final.status is not Status.SKIPPED:
+    elif final.status is not Status.SKIPPED and not is_shutdown(final):
         state.error_count += 1
         state.last_error_wall_us = final.finished_wall_us or final.scheduled_wall_us
     state.last_status = final.status.value

@@ -9,10 +9,13 @@ from meshcron.core.tick_rules import REPEAT_US
 from meshcron.domain.health import UNREPORTED, Health, Problem, has_age_limit
 from meshcron.domain.model import Execution, Job, Status
 from meshcron.domain.reasons import SUPERSEDED, Reason, is_wait_for_pause, reason_of
-from meshcron.domain.results import problem_of
+from meshcron.domain.results import is_shutdown, problem_of
 
 PROBLEMS_MAX = 20
 """The most problems in one record. Only a job with a count, such as `role=web:30`, can have more than a few."""
+
+OUTAGES = frozenset({Reason.MACHINE_RESTARTED, Reason.AGENT_SILENT})
+"""The reasons of the failures that say nothing about the command: its machine went down."""
 
 
 class Moment(Struct, frozen=True):
@@ -54,7 +57,7 @@ def _restarted(health: Health, wall_us: int, now: Moment) -> Health:
 def without_replaced(health: Health, final: Execution, now: Moment, *, is_late: bool, is_open: bool) -> Health:
     """Return the record without the problems that an execution which ran has replaced.
 
-    While its run `is_open`, it replaces only those of its own machine.
+    While its run `is_open`, it replaces only those of its own machine. A shutdown leaves the failures of the command.
     """
     if not health.problems:
         return health
@@ -66,6 +69,8 @@ def without_replaced(health: Health, final: Execution, now: Moment, *, is_late: 
             return False
         if one.kind == "missed":
             return not began_us < one.due_wall_us <= now.wall_us
+        if is_shutdown(final) and reason_of(one.reason) not in OUTAGES:
+            return False
         return not is_late or one.ended_wall_us <= final.finished_wall_us
 
     return replace(health, problems=tuple(one for one in health.problems if not is_replaced(one)))

@@ -24,6 +24,7 @@ from meshcron.domain.model import Execution, Job, Status
 from meshcron.domain.notices import NAMES_MAX, EventType, Notice
 from meshcron.domain.pauses import pausing_failures
 from meshcron.domain.reasons import MERGED, Reason, reason_of
+from meshcron.domain.results import is_shutdown
 from meshcron.formats import entries
 from meshcron.formats.protocol import Change
 from meshcron.formats.rows import Drop, MetaRow, Row
@@ -130,6 +131,8 @@ class Notifications:
     def _run_ended(self, result: Result, now_us: int) -> None:
         """Send the result of a run to the receivers of kind `ping`, and count the run for daily summaries."""
         job, final = result.about.job, result.about.final
+        if is_shutdown(final):
+            return
         subscriptions, outcome = list(subscriptions_of(self._state.receivers, job.job)), outcome_of(final)
         if outcome is Status.SUCCESS and not (result.has_just_ended or result.is_withheld):
             track, event_types = _succeeded(self._track(job), ["success"], now_us)
@@ -157,6 +160,8 @@ class Notifications:
         machines, or None if this execution did not determine it."""
         subscriptions = list(subscriptions_of(self._state.receivers, ended.job.job))
         if not subscriptions or (ended.is_late and ended.final.status is Status.SKIPPED):  # already reported as lost
+            return
+        if is_shutdown(ended.final):  # not even its output is sent
             return
         final, track = ended.final, self._track(ended.job)
         is_counted = self._state.protocol < Change.WHOLE_RUNS or final.status is Status.SKIPPED

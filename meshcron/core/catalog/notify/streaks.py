@@ -1,7 +1,7 @@
 """Counts the failed runs in a row of each job that has `pause_after`, and pauses the job. Since protocol 4.
 
 A run counts at its first final failure on any machine, so the notification of that failure can mention the pause. Only
-a run that succeeds as a whole resets the count.
+a run that succeeds as a whole resets the count, or a shutdown that leaves a `@reboot` job without a problem.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from meshcron.core.catalog.state.notice_tracks import Track
 from meshcron.domain.constants import INDEFINITE_US
 from meshcron.domain.model import Status
 from meshcron.domain.pauses import paused_by_failures
+from meshcron.domain.results import is_shutdown
 from meshcron.formats import entries
 
 
@@ -51,6 +52,9 @@ class Streaks:
                 self._store(one.job, ())
             elif one.job.uid in self._state.jobs and one.job.job.paused_until < INDEFINITE_US:
                 self._failed(one.job, one.final.run_id)
+        for one in self._context.ended:
+            if is_shutdown(one.final) and not self._state.health.has_problem(one.job.uid, one.job.job):
+                self._keep(replace(self._track(one.job), streak=(), failures=0))
 
     def _failed(self, state: JobState, run_id: str) -> None:
         streak = tuple(dict.fromkeys((*self._track(state).streak, run_id)))

@@ -6,7 +6,7 @@ This module only stores and looks up data. Only the catalog changes the state, o
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 from itertools import filterfalse
 from typing import NamedTuple
 
@@ -36,6 +36,7 @@ from meshcron.core.catalog.state.summaries import Summaries
 from meshcron.core.catalog.state.wakes import Wakes
 from meshcron.core.tick_rules import Decided
 from meshcron.domain.commands import JobView
+from meshcron.domain.constants import INDEFINITE_US
 from meshcron.domain.health import Obstacle
 from meshcron.domain.model import (
     AWAITS_AGENT,
@@ -394,6 +395,16 @@ class State(PendingIndex):
         assert job is not None, f"no definition for open execution {execution.id}"
         return job
 
+    def ends_at_shutdown(self, execution: Execution) -> bool:
+        """Whether a shutdown is the normal end of an execution: its job is `@reboot`, or a boot has started it.
+
+        A manual run counts, because that is how such a job is started between two boots.
+        """
+        if self.protocol < Change.SHUTDOWNS or execution.is_check:
+            return False
+        state = self.job_state(execution.uid)
+        return state is not None and (state.job.runs_at_boot or execution.trigger == "reboot")
+
     def sleepers(self) -> set[str]:
         """Return the node ids of the machines for which open executions wait: those with `sometimes_offline`."""
         described = self.described.values() if self.protocol >= Change.SLEEPING_RUNS else ()
@@ -506,6 +517,15 @@ class State(PendingIndex):
         uses = (one for one in found if one.node_id == member.node_id or (one.uid, one.revision) in needing)
         return sorted(filterfalse(self.is_asleep, uses), key=lambda one: (one.index, one.id))
 
+    def awaited_uses(self, member: Member, *, except_uid: int = 0) -> list[Execution]:
+        """Return the uses of a machine for which a reboot and `pause --wait` wait: those that end by themselves."""
+        return list(filterfalse(self._runs_forever, self.uses_of(member, except_uid=except_uid)))
+
+    def _runs_forever(self, execution: Execution) -> bool:
+        """Whether the user has declared that only a shutdown ends an execution, even if only after its start."""
+        state = self.job_state(execution.uid)
+        return state is not None and state.job.overdue_after_us == INDEFINITE_US and self.ends_at_shutdown(execution)
+
     def job_state(self, uid: int) -> JobState | None:
         """Return a job by its uid, including a deleted job that still has open executions."""
         return self.jobs.get(uid) or self.hidden.get(uid)
@@ -581,7 +601,7 @@ class State(PendingIndex):
     def used_by(self, name: str) -> str:
         """Name the runs that keep the machine with this name in use, such as `backup on laptop`; "" if none does."""
         member = next((one for one in self.members.values() if one.name == name), None)
-        return uses_text(self, self.uses_of(member)) if member else ""
+        return awaited_text(self, self.awaited_uses(member)) if member else ""
 
     def jobs_with_lock(self, lock: str) -> Collection[int]:
         """Return the uids of the jobs that use a lock."""
@@ -650,6 +670,15 @@ def uses_text(state: State, uses: Iterable[Execution]) -> str:
     named = list(dict.fromkeys(f"{state.job_name(one.uid)} on {one.agent}" for one in uses))
     rest = len(named) - AGENTS_NAMED_MAX
     return ", ".join(named[:AGENTS_NAMED_MAX]) + (f" and {rest} more" if rest > 0 else "")
+
+
+def awaited_text(state: State, uses: Sequence[Execution]) -> str:
+    """Like `uses_text`, with the remedy if the wait is for a `@reboot` job, which may never end."""
+    text = uses_text(state, uses)
+    endless = next((one for one in uses if one.uid in state.jobs and state.ends_at_shutdown(one)), None)
+    if endless is None:
+        return text
+    return f"{text} (if it runs until the shutdown: meshcron set {state.job_name(endless.uid)} --overdue-after never)"
 
 
 def holder_text(state: State, lock: str) -> str:

@@ -6,8 +6,8 @@ The leader and the catalog both apply these rules, because a run and a reboot ma
 from __future__ import annotations
 
 from meshcron.core.catalog.state.job_state import JobState
-from meshcron.core.catalog.state.state import State, uses_text
-from meshcron.domain.model import HOST_TAG, Member, Trigger
+from meshcron.core.catalog.state.state import State, awaited_text
+from meshcron.domain.model import HOST_TAG, Execution, Member, Trigger
 from meshcron.domain.reasons import WAITING_FOR_REBOOT, WAITING_FOR_RESUME
 from meshcron.formats import pending
 from meshcron.formats.pending import WaitingRun
@@ -42,11 +42,11 @@ def hold_reason(state: State, job: JobState, node_id: str, trigger: Trigger, clu
     return ""
 
 
-def in_use_by(state: State, job: JobState, member: Member | None) -> str:
-    """Name the runs that a job would interrupt by rebooting a machine now; "" if there are none."""
+def in_use_by(state: State, job: JobState, member: Member | None) -> list[Execution]:
+    """Return the executions that a job would interrupt by rebooting a machine now."""
     if member is None or not job.job.reboots or state.protocol < Change.DRAINS:
-        return ""
-    return uses_text(state, state.uses_of(member, except_uid=job.uid))
+        return []
+    return state.awaited_uses(member, except_uid=job.uid)
 
 
 def reboot_waits_for(state: State, job: JobState, run: WaitingRun, member: Member | None, cluster_us: int) -> str:
@@ -57,4 +57,4 @@ def reboot_waits_for(state: State, job: JobState, run: WaitingRun, member: Membe
     is_check = job.job.only_if and not run.has_passed(run.node_id, cluster_us)
     if (run.draining_us and cluster_us >= run.draining_us + pending.DRAIN_US) or (is_check and not run.draining_us):
         return ""
-    return in_use_by(state, job, member)
+    return awaited_text(state, in_use_by(state, job, member))

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from meshcron.core.catalog.children import Children
 from meshcron.core.catalog.entry_context import EntryContext, waiting_execution
 from meshcron.core.catalog.state.job_state import JobState
-from meshcron.core.catalog.state.state import State
+from meshcron.core.catalog.state.state import State, uses_text
 from meshcron.core.catalog.waiting.drains import in_use_by
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import (
@@ -342,7 +342,7 @@ class WaitingStore:
                 self._note_activity(run, item.due_cluster_us)
             self._start_check(execution, run)
         else:
-            uses = in_use_by(self._state, state, member)
+            uses = uses_text(self._state, in_use_by(self._state, state, member))
             self.start(
                 execution,
                 is_rollout_step=run.is_rollout_step or (state.job.is_rollout and self._state.has_one_waiting_model),

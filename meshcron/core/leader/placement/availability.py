@@ -33,6 +33,11 @@ class Availability:
             return 0
         return min(self._ring.silent_us(node_id, now.boot_us), now.boot_us - self.led_boot_us)
 
+    def has_vanished(self, node_id: str) -> bool:
+        """Whether a silent member is known to have gone without announcing that its agent stops."""
+        beat = self._ring.beat_of(node_id)
+        return beat is not None and not beat.stopping
+
     def is_voter(self, node_id: str) -> bool:
         return node_id in self._ledger.voters
 

@@ -149,7 +149,7 @@ class Decisions:
         if self._obstacles.only_catches_up(state, run, now):
             return []
         if verdict.what == "skip":
-            return [self._skip(state, run, now, verdict.reason)]
+            return [] if self._follows_shutdown(state, run) else [self._skip(state, run, now, verdict.reason)]
         self._obstacles.reviews.hold(run.uid, run.key)
         queued = entries.Queued(
             uid=state.uid,
@@ -165,6 +165,11 @@ class Decisions:
             node_id=run.node_id,
         )
         return list(queue_entries(self._state, state, queued))
+
+    def _follows_shutdown(self, state: JobState, run: WaitingRun) -> bool:
+        """Whether the run of a boot only overlaps that of the previous boot, whose end is about to be reported."""
+        others = [self._state.open[id_] for id_ in self._state.in_the_way(state)] if run.trigger == "reboot" else []
+        return bool(others) and all(one.node_id == run.node_id and self._state.ends_at_shutdown(one) for one in others)
 
     def _replace(self, state: JobState, run: WaitingRun, machine: Candidate, now: Instant) -> list[Decision]:
         """Kill the runs that began before this one was due, if nothing else keeps it from starting."""

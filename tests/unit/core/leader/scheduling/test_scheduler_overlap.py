@@ -134,10 +134,10 @@ def test_concurrency_replace_cancels_a_pending_retry() -> None:
     assert sorted(lab.records()) == [(10, "failed", "exit code 1"), (10, "skipped", "stopped"), (20, "running", "")]
 
 
-@pytest.mark.parametrize(("policy", "shown"), [("forbid", "skipped"), ("queue", "success"), ("replace", "success")])
-def test_a_job_that_runs_at_reboot_follows_its_concurrency_policy(policy: str, shown: str) -> None:
-    """A machine boots again while the run from its previous boot has no result yet. Depending on the policy, the new
-    run starts or is skipped. In both cases it gets a record (P2)."""
+@pytest.mark.parametrize("policy", ["forbid", "queue", "replace"])
+def test_a_job_that_runs_at_reboot_follows_its_concurrency_policy(policy: str) -> None:
+    """A machine boots again while the run from its previous boot has no result yet. The new run waits for that
+    result even with `forbid`, because nothing else would start the job until the next boot."""
     lab = Lab().start()
     lab.put(schedule="@reboot", concurrency=policy)
     lab.crash()
@@ -149,7 +149,7 @@ def test_a_job_that_runs_at_reboot_follows_its_concurrency_policy(policy: str, s
         lab.advance(1)
     first, second_run = lab.executions()
     assert first.status == ("killed" if policy == "replace" else "success")
-    assert (second_run.status, second_run.trigger) == (shown, "reboot")
+    assert (second_run.status, second_run.trigger) == ("success", "reboot")
     assert first.run_id != second_run.run_id
 
 
