@@ -213,6 +213,8 @@ class ProcessEnded(Struct, frozen=True):
     """A warning that the command may still be running, because the agent cannot signal it in its container."""
     ended_before_stop: bool = False
     """True if the process had already exited when it was to be signalled. Its timeout or kill then does not count."""
+    got_term: bool = False
+    """True if its wrapper shell has received TERM, whatever the command's exit code is."""
 
 
 class ProcessLost(Struct, frozen=True):

@@ -60,6 +60,8 @@ class Order(Struct, frozen=True, kw_only=True, omit_defaults=True):
     for a slot. Each repetition of the order extends this time. 0 = no limit, as before protocol 6."""
     survives_sleep: bool = False
     """True if the timeout counts only the time during which the machine is awake."""
+    ends_at_shutdown: bool = False
+    """True for a `@reboot` job. If a signal ends it, the agent waits briefly for a shutdown. Since protocol 7."""
 
 
 class Run(Struct, frozen=True, tag="run"):

@@ -301,6 +301,7 @@ class Dispatch:
             start_id=self._start_of(execution.node_id),
             movable=self._is_movable(execution),
             reboots=job.reboots and not execution.is_check,
+            ends_at_shutdown=self._state.ends_at_shutdown(execution),
             valid_until_cluster_us=self._losses.valid_until_us(execution, now) if may_start_later else 0,
             survives_sleep=bool(timeout_us) and self._losses.waits_for_sleep(execution),
         )

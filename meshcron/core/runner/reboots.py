@@ -2,6 +2,8 @@
 
 Even a command that has failed may have started a reboot, so its machine keeps its place in the rollout for a while.
 The held result is stored like any other, so it survives the reboot.
+
+The result of a `@reboot` job is held too if a signal has ended it: a shutdown may reach the job before the agent.
 """
 
 from __future__ import annotations
@@ -11,7 +13,7 @@ from msgspec.structs import replace
 from meshcron.core.runner.execution import LocalExecution
 from meshcron.domain.constants import REBOOT_TIMEOUT_US, SECOND_US
 from meshcron.domain.model import Ending, Instant
-from meshcron.domain.reasons import Reason, reason_of
+from meshcron.domain.reasons import MACHINE_RESTARTED, Reason, reason_of
 from meshcron.formats.messages import ResultItem
 from meshcron.text.durations import spaced
 
@@ -23,6 +25,9 @@ HELD_FAILURE = f"{HELD}; "
 
 AFTER_FAILURE_US = 70 * SECOND_US
 """How long a failed command may take to reboot the machine after all. `shutdown -r` waits for a minute."""
+
+AFTER_SIGNAL_US = 10 * SECOND_US
+"""How much later than a `@reboot` job a shutdown may end the agent."""
 
 SHUTDOWN_SIGNALS = frozenset({1, 9, 15})
 """HUP, KILL and TERM, with which a shutdown ends processes. A shell reports them as 128 plus the number."""
@@ -49,8 +54,11 @@ class RebootWaits:
     def expired(self, now: Instant) -> list[str]:
         return [execution_id for execution_id, boot_us in self._deadlines.items() if boot_us <= now.boot_us]
 
-    def result(self, seen: LocalExecution, item: ResultItem, now: Instant) -> ResultItem:
+    def result(self, seen: LocalExecution, item: ResultItem, now: Instant, *, got_term: bool = False) -> ResultItem:
         """Return the result of an execution whose command has ended with `item`. It may be one to hold."""
+        if seen.order and seen.order.ends_at_shutdown and item.kind == "ended":
+            is_signalled = got_term or _has_shutdown_signal(item) or item.reason.startswith(HELD)
+            return self._after_signal(seen, item, now) if is_signalled else item
         if seen.order is None or not seen.order.reboots or item.kind == "failed":  # the command has not started
             return item
         held = item if item.reason.startswith(HELD) else _held(item, seen.started_wall_us or now.wall_us, now)
@@ -65,9 +73,20 @@ class RebootWaits:
             return _ended(replace(held, kind="timeout", reason=not_returned(limit_us), success=False), now)
         return _ended(replace(held, reason="", success=True), now)
 
+    def _after_signal(self, seen: LocalExecution, item: ResultItem, now: Instant) -> ResultItem:
+        """Return the result of a `@reboot` job that a signal has ended: a shutdown, if the machine has booted since."""
+        assert item.ending is not None
+        if seen.incarnation < self.boot_start:
+            return replace(item, reason=MACHINE_RESTARTED, success=False)
+        waited_us = max(0, now.wall_us - item.ending.finished_wall_us)
+        self._deadlines[seen.execution_id] = now.boot_us + AFTER_SIGNAL_US - waited_us
+        return replace(item, reason=HELD_FAILURE + item.reason.removeprefix(HELD_FAILURE))
+
     def killed(self, seen: LocalExecution, now: Instant) -> ResultItem:
         """Return the held result of an execution that is killed while it waits."""
         assert seen.result is not None
+        if seen.order and seen.order.ends_at_shutdown:  # no reboot is expected
+            return replace(self.give_up(seen, now), kind="killed", reason="", success=False)
         return self.result(seen, replace(seen.result, kind="killed", reason=HELD_FAILURE, success=False), now)
 
     def give_up(self, seen: LocalExecution, now: Instant) -> ResultItem:
@@ -105,8 +124,12 @@ def _may_have_rebooted(item: ResultItem) -> bool:
     """Whether a command succeeded, or may have been cut off by a shutdown."""
     if item.kind != "ended" or item.ending is None:
         return item.kind == "lost"
-    signal = item.ending.signal or (item.ending.exit_code or 0) - 128
-    return item.success or signal in SHUTDOWN_SIGNALS or reason_of(item.reason) is Reason.MACHINE_RESTARTED
+    return item.success or _has_shutdown_signal(item) or reason_of(item.reason) is Reason.MACHINE_RESTARTED
+
+
+def _has_shutdown_signal(item: ResultItem) -> bool:
+    assert item.ending is not None
+    return (item.ending.signal or (item.ending.exit_code or 0) - 128) in SHUTDOWN_SIGNALS
 
 
 def _without_signal(item: ResultItem, now: Instant) -> Ending:
