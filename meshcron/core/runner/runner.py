@@ -319,7 +319,7 @@ class Runner:
         deadline_us = self._clock.boot_us(self._queue.expires_us(seen, order)) if order.start_by_cluster_us else 0
         seen.become("starting")
         seen.slept_us = turn.now.slept_us if order.survives_sleep else 0
-        if order.reboots:
+        if order.reboots or order.ends_at_shutdown:
             seen.incarnation = self._incarnation  # only a boot after this start counts
         self.slots.take(seen.execution_id, self._specs[order.digest])
         turn.write(seen.row())
@@ -473,7 +473,7 @@ class Runner:
             # A file's time is too coarse for a short run that ended without an agent.
             ending=replace(event.ending, finished_wall_us=max(event.ending.finished_wall_us, seen.started_wall_us)),
         )
-        self._ended(event.execution_id, item, turn)
+        self._ended(event.execution_id, item, turn, got_term=event.got_term)
 
     def _process_lost(self, event: ProcessLost, turn: Turn) -> None:
         """Record the execution as lost, because neither its process nor its exit status was found."""
@@ -481,12 +481,12 @@ class Runner:
             event.execution_id, ResultItem(execution_id=event.execution_id, kind="lost", reason=event.why), turn
         )
 
-    def _ended(self, execution_id: str, item: ResultItem, turn: Turn) -> None:
+    def _ended(self, execution_id: str, item: ResultItem, turn: Turn, *, got_term: bool = False) -> None:
         seen = self._seen.get(execution_id)
         if seen is None or seen.state in DEAD:
             return
         self._release(execution_id)
-        self._finish(seen, self._reboots.result(seen, item, turn.now), turn)
+        self._finish(seen, self._reboots.result(seen, item, turn.now, got_term=got_term), turn)
         self._end_wait(execution_id, "ended", turn)
 
     def _finish(self, seen: LocalExecution, item: ResultItem, turn: Turn) -> None:

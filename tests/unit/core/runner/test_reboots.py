@@ -1,9 +1,10 @@
-"""The result of a command that reboots its machine."""
+"""The result of a command that reboots its machine, and of a `@reboot` job that a signal ends."""
 
 from __future__ import annotations
 
 import pytest
 
+from meshcron.core.events import ProcessEnded
 from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
 from tests.unit.core.lab import Lab
@@ -98,3 +99,68 @@ def test_stopping_a_run_shortens_its_wait_for_the_reboot():
     assert result(lab)[0] == "running"  # the reboot may be under way
     lab.advance(70)
     assert result(lab)[0] == "killed"
+
+
+# ---- a signal ends a @reboot job while its agent runs
+
+SIGNALLED = [(None, 15, True), (143, None, False), (137, None, False), (0, None, True), (1, None, True)]
+"""The exit code, the signal, and whether the wrapper shell got TERM. The last two are scripts with a trap."""
+
+
+def signalled(code, signal, got_term, schedule="@reboot"):
+    lab = Lab()
+    lab.boot_start = 1
+    lab.start().put(schedule=schedule)
+    run_id = lab.run()
+    lab.advance(1)
+    [execution_id] = lab.running
+    lab.end(execution_id, code, signal=signal, unseen=True)
+    lab.give(ProcessEnded(execution_id, lab.ended[execution_id], got_term=got_term))
+    lab.advance(1)
+    return lab, run_id
+
+
+def first_result(lab):
+    one = lab.executions()[0]
+    return one.status.value, one.reason, one.exit_code, one.signal
+
+
+@pytest.mark.parametrize(("code", "signal", "got_term"), SIGNALLED)
+def test_a_shutdown_that_reaches_a_boot_job_before_its_agent_kills_the_run(code, signal, got_term):
+    lab, _ = signalled(code, signal, got_term)
+    boot(lab, 600)
+    assert first_result(lab) == ("killed", "the machine restarted", code, signal)
+
+
+@pytest.mark.parametrize("agent_restarts", [False, True])
+@pytest.mark.parametrize(
+    ("code", "signal", "expected"),
+    [(None, 15, ("failed", "killed by signal 15")), (1, None, ("failed", "exit code 1")), (0, None, ("success", ""))],
+)
+def test_a_signal_without_a_shutdown_gives_a_boot_job_its_own_result_after_10_s(code, signal, expected, agent_restarts):
+    lab, _ = signalled(code, signal, got_term=True)
+    if agent_restarts:
+        lab.crash()
+    lab.advance(8)
+    assert result(lab)[0] == "running"
+    lab.advance(2)
+    assert result(lab) == (*expected, code, signal)
+
+
+@pytest.mark.parametrize(("code", "expected"), [(0, ("success", "")), (1, ("failed", "exit code 1"))])
+def test_a_boot_job_that_ends_by_itself_just_before_a_shutdown_keeps_its_result(code, expected):
+    lab, _ = signalled(code, None, got_term=False)
+    boot(lab)
+    assert first_result(lab) == (*expected, code, None)
+
+
+def test_the_result_of_a_signalled_job_with_another_schedule_is_not_held():
+    lab, _ = signalled(None, 15, got_term=True, schedule="@manually")
+    assert result(lab) == ("failed", "killed by signal 15", None, 15)
+
+
+def test_a_kill_ends_the_wait_of_a_signalled_boot_job_for_a_shutdown():
+    lab, run_id = signalled(None, 15, got_term=True)
+    lab.ask(commands.StopRun(run_id))
+    lab.advance(1)
+    assert result(lab) == ("killed", "", None, 15)
