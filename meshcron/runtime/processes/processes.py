@@ -34,7 +34,7 @@ from meshcron.runtime.processes.search import verdict
 from meshcron.runtime.processes.secrets import remove_files
 from meshcron.runtime.processes.spawn import become_subreaper, check_copier, guard_descriptors
 from meshcron.runtime.processes.starts import Starts
-from meshcron.runtime.processes.trampoline import shell_reports_deaths
+from meshcron.runtime.processes.trampoline import read_status, shell_reports_deaths
 from meshcron.runtime.processes.waiting import WaitingProcesses
 from meshcron.runtime.tasks import seconds_to_check
 from meshcron.vault import Vault
@@ -368,11 +368,12 @@ class Processes:
     def _conclude(self, process: Process, started_wall_us: int = 0) -> None:
         """Emit the result of an execution whose wrapper shell has exited, or ProcessLost if the result is unknown."""
         directory = self._directories.path(process.execution_id)
-        why, unstopped = process.why or NO_EXIT_STATUS, ""
+        why, unstopped, got_term = process.why or NO_EXIT_STATUS, "", False
         try:
             if process.wait and self._waiting.conclude(process):
                 return
             ending = ending_of(process, directory, self._exit_wall_us(process), self._shell_reports)
+            got_term = read_status(Path(directory, "status"), process.execution_id).got_term
             problem = verdict.problem(directory) if process.is_searched else None
             if process.container_record:
                 record = process.inside()
@@ -398,7 +399,7 @@ class Processes:
         self._outputs.settle(process)
         self._watch_within(WATCH_SECONDS)
         if ending:
-            details = process.why, problem, unstopped, process.ended_before_stop
+            details = process.why, problem, unstopped, process.ended_before_stop, got_term
             self._emit(ProcessEnded(process.execution_id, ending, started_wall_us, *details))
         else:
             self._emit(ProcessLost(process.execution_id, why))

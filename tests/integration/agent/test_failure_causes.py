@@ -110,3 +110,34 @@ def test_a_reboot_is_shown_as_the_cause_of_an_interrupted_run(agent, tmp_path):
     assert [highlighted_errors(page(agent, f"jobs/{name}")) for name in ("shutdown", "power")] == [[RESTARTED]] * 2
     assert RESTARTED in page(agent, f"runs/{ended(agent, 'power')['run_id']}")
     assert history(agent)["shutdown"] == RESTARTED
+
+
+@pytest.mark.parametrize("first", ["agent", "jobs"])
+def test_a_shutdown_ends_the_runs_of_reboot_jobs_as_killed(agent, tmp_path, first):
+    """The test simulates a shutdown, which reaches either the agent or its jobs first, and then a boot."""
+    traps = {"plain": "", "cleaned": "trap 'exit 0' TERM; ", "handled": "trap 'exit 1' TERM; "}
+    for name, trap in traps.items():
+        once = f"test -e {tmp_path}/{name} && exit; "
+        agent.add(name, f"{once}{trap}echo $PPID >{tmp_path}/{name}; sleep 60 & wait", "@reboot")
+        agent.call("POST", f"/v1/jobs/{name}")
+    files = [tmp_path / name for name in traps]
+    wait_for(lambda: all(file.exists() and file.read_text() for file in files), "the start")
+    pids = [int(file.read_text()) for file in files]
+    if first == "agent":
+        agent.stop()
+    for pid in pids:
+        os.killpg(pid, signal.SIGTERM)
+    wait_for(lambda: all(not (stat := process_stat(pid)) or stat.state == "Z" for pid in pids), "the end")
+    if first == "jobs":
+        wait_for(lambda: agent.call("GET", "/v1/members")[0]["running"] == 0, "the agent to notice")
+        agent.stop()
+    boot = agent.directory / BOOT_FILE
+    boot.write_text(json.dumps(json.loads(boot.read_text()) | {"boot": "the previous boot"}))
+    agent.start()
+
+    def results():
+        found = {name: sorted((one["status"], one["reason"]) for one in agent.executions(name)) for name in traps}
+        is_over = all(len(runs) == 2 and not {"armed", "running"} & dict(runs).keys() for runs in found.values())
+        return is_over and found
+
+    assert wait_for(results, "the results") == {name: [("killed", RESTARTED), ("success", "")] for name in traps}
