@@ -32,7 +32,10 @@ PATHS = """
 /ready /v1/jobs/j/seen /v1/jobs/j/run-on /v1/jobs/j/next /v1/export /v1/apply /v1/import /v1/restore /v1/exec
 /v1/history/counts /v1/day /v1/upcoming /v1/pause /v1/unpause /v1/calendars /v1/calendars/x /v1/notify /v1/notify/x
 /v1/notify/x/test /v1/secrets /v1/secrets/x /v1/secrets-key /v1/login-links /v1/match /v1/openapi.json /v1/stats
-/v1/events /v1/audit /debug/vars
+/v1/events /v1/audit /debug/vars /v1/jobs/j/rename /v1/monitors /v1/monitors/j/url /v1/standalone /v1/local/jobs
+/v1/local/pause /v1/local/unpause /v1/cluster-key /v1/cluster-key/rotate /v1/backup /v1/backup/last /v1/invitations
+/v1/invitations/x /v1/members/x/tags /v1/members/x/wake /v1/containers /v1/diagnosis /v1/advice /v1/advice/containers
+/v1/stats/health
 """.split()
 JOB = {
     "name": "j",
@@ -62,6 +65,11 @@ STORED = [  # so that no list is empty; the receiver gets no notifications, and 
         },
     ),
     ("PATCH", "/v1/jobs/later", {"retries": 1}),
+    (
+        "POST",
+        "/v1/jobs",
+        {"name": "advised", "schedule": "@manually", "command": "docker exec db true", "timeout": "1h"},
+    ),
     ("POST", "/v1/pause", {"jobs": ["url"]}),
     ("POST", "/v1/pause", {"tag": "role=db"}),
 ]
@@ -91,6 +99,7 @@ MORE_REQUESTS = {  # these need STORED
     "match": "/v1/match",
     "stats": "/v1/stats",
     "health of all jobs": "/v1/stats/health",
+    "advice": "/v1/advice",
     "audit": "/v1/audit",
     "expvar": "/debug/vars",
     "apply": ("/v1/apply", {"jobs": [{**JOB, "retries": 1}], "dry_run": True}),
@@ -98,8 +107,6 @@ MORE_REQUESTS = {  # these need STORED
     "new token": ("/v1/tokens", {"name": "t", "role": "viewer"}),
     "login link": ("/v1/login-links", {}),
 }
-NEVER_EXISTED = {"run": {"--otherwise"}, "members reassign": {"--needs"}}
-"""Options in the record of 4b78b09e that only the descriptions of these commands mention."""
 ENV = {key: value for key, value in os.environ.items() if not key.startswith("MESHCRON_")}
 
 
@@ -232,7 +239,7 @@ def lost(old, meshcron):
         helps = list(pool.map(lambda command: help_of(meshcron, command), old["commands"]))
     for (command, options), text in zip(old["commands"].items(), helps, strict=True):
         listed = options_in(text) if re.match(rf"Usage: \S+ {re.escape(command)} ?\[", text) else []
-        for option in set(options or ["--help"]) - {*listed, *NEVER_EXISTED.get(command, ())}:  # it may be an alias
+        for option in set(options or ["--help"]) - set(listed):  # it may be an alias
             args = [*command.split(), option, "1", "--help"]
             ended = subprocess.run([meshcron, *args], capture_output=True, text=True, env=ENV, check=False)
             unknown = re.search(r"(?i)(?:no|no such|unknown) (?:option|command):? [\"']?([\w-]+)", ended.stderr)

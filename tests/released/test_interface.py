@@ -13,7 +13,7 @@ import pytest
 
 from meshcron.cli.base.groups import COMMON_OPTIONS
 from meshcron.cli.root import root
-from tests.released.interface import NEVER_EXISTED, options_in
+from tests.released.interface import options_in
 from tests.released.releases import RELEASED, RELEASES
 
 RECORDS = sorted(RELEASED.glob("interface-*.json"))
@@ -47,9 +47,7 @@ def test_every_released_command_keeps_its_options(record: Path) -> None:
         today = {name for option in known.params for name in [*option.opts, *option.secondary_opts]}
         if known is root:
             today |= COMMON_OPTIONS.keys()  # these may come before the command
-        assert set(options) - {"--help", "--version", *NEVER_EXISTED.get(command_name, ())} <= today, (
-            f"meshcron {command_name}"
-        )
+        assert set(options) - {"--help", "--version"} <= today, f"meshcron {command_name}"
 
 
 def test_every_release_has_a_recorded_interface() -> None:
