@@ -6,6 +6,7 @@ import json
 import subprocess
 import sys
 import tarfile
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -103,17 +104,28 @@ R_4B78B09E = Release(
 )
 """Version 0.2.0."""
 
-RELEASES = (R_480D0A9, R_8034C91, R_AF03D821, R_4B78B09E)
+R_47544F77 = Release(
+    commit="47544f77",
+    protocol=6,
+    catalog_modules=R_AF03D821.catalog_modules,
+    restart_at="2026-12-30T04:37:00Z",
+    needs_namespace=True,
+)
+"""Version 0.3.0."""
+
+RELEASES = (R_480D0A9, R_8034C91, R_AF03D821, R_4B78B09E, R_47544F77)
 
 LAST_RELEASE = RELEASES[-1]
 
-last_release_in_ci = pytest.mark.parametrize(
-    "release",
-    [*(pytest.param(one, marks=pytest.mark.named) for one in RELEASES[:-1]), LAST_RELEASE],
-    indirect=True,
-    ids=str,
-)
-"""Runs a long test with the last release by default. The cases for earlier releases are marked `named`."""
+
+def releases_since(first: Release) -> tuple[Release, ...]:
+    return RELEASES[RELEASES.index(first) :]
+
+
+def last_in_ci(releases: Sequence[Release]) -> pytest.MarkDecorator:
+    """Runs a long test with the last of these releases by default. The cases for the others are marked `named`."""
+    earlier = (pytest.param(one, marks=pytest.mark.named) for one in releases[:-1])
+    return pytest.mark.parametrize("release", [*earlier, releases[-1]], indirect=True, ids=str)
 
 
 class OldAgent(MeshAgent):

@@ -10,8 +10,17 @@ import pytest
 from tests.etcd import Etcd
 from tests.integration.agent.real_agent import RealAgent, meshcron
 from tests.integration.mesh.real_cluster import RealCluster
-from tests.released.releases import R_4B78B09E, R_480D0A9, R_8034C91, R_AF03D821, OldAgent, Release
-from tests.released.upgraded import known_part, upgraded
+from tests.released.releases import (
+    R_4B78B09E,
+    R_480D0A9,
+    R_8034C91,
+    R_47544F77,
+    R_AF03D821,
+    OldAgent,
+    Release,
+    releases_since,
+)
+from tests.released.upgraded import assert_health_is_kept, known_part, upgraded
 from tests.unit.api.api_client import Client
 
 pytestmark = pytest.mark.slow
@@ -50,7 +59,7 @@ def restore_format_1(tmp_path: Path, **variables: str) -> None:
         agent.kill()
 
 
-@pytest.mark.parametrize("release", [R_AF03D821, R_4B78B09E], indirect=True, ids=str)
+@pytest.mark.parametrize("release", releases_since(R_AF03D821), indirect=True, ids=str)
 def test_a_backup_from_an_earlier_release_can_be_restored(release: Release, tmp_path: Path) -> None:
     """After the restore, the API returns the same jobs, calendars and receivers as the release did, and the tokens
     work. The secrets still decrypt, even if the cluster key had been rotated."""
@@ -59,9 +68,11 @@ def test_a_backup_from_an_earlier_release_can_be_restored(release: Release, tmp_
         recorded = {name: release.responses[name] for name in ("calendars", "notify", "pause", "secrets")}
         assert known_part({name: agent.call("GET", f"/v1/{name}") for name in recorded}, recorded) == recorded
         assert agent.client_with("reader.token")("GET", "/v1/jobs").status == 200
-        if release == R_AF03D821:
+        if release != R_4B78B09E:
             assert agent.client_with("revoked.token")("GET", "/v1/jobs").status == 401
-        else:
+        if release == R_47544F77:
+            assert_health_is_kept(agent, "broken", "known", "stale", "yearly")
+        if release == R_4B78B09E:
             assert {job["name"] for job in agent.call("GET", "/v1/standalone")} == {"snapshot", "held", "prune"}
             agent.call("POST", "/v1/unpause", {"tag": "meshcron.host=one"})
         [before] = [one for one in release.responses["executions"] if one["job_name"] == "secret"]

@@ -9,23 +9,36 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from datetime import datetime, timedelta
+from functools import partial
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
 import pytest
 
-from meshcron.formats.protocol import UNASKED
+from meshcron.formats.protocol import UNASKED, Change
+from meshcron.runtime import volume
 from tests.integration.agent.real_agent import wait_for
 from tests.netns.network import enter
-from tests.released.releases import R_4B78B09E, R_8034C91, R_AF03D821, RELEASES, Release
+from tests.released.releases import R_4B78B09E, R_8034C91, R_47544F77, R_AF03D821, RELEASES, Release, releases_since
 from tests.released.sample import FLAGS, served_certificate
-from tests.released.upgraded import UpgradedAgent, known_part, stopped_agents, upgraded
+from tests.released.upgraded import UpgradedAgent, assert_health_is_kept, known_part, stopped_agents, upgraded
+from tests.unit.api.api_client import Client
 
 only_8034c91 = pytest.mark.parametrize("release", [R_8034C91], indirect=True, ids=str)
 only_af03d821 = pytest.mark.parametrize("release", [R_AF03D821], indirect=True, ids=str)
 only_4b78b09e = pytest.mark.parametrize("release", [R_4B78B09E], indirect=True, ids=str)
-since_8034c91 = pytest.mark.parametrize("release", RELEASES[1:], indirect=True, ids=str)
+only_47544f77 = pytest.mark.parametrize("release", [R_47544F77], indirect=True, ids=str)
+since_8034c91 = pytest.mark.parametrize("release", releases_since(R_8034C91), indirect=True, ids=str)
+before_health = pytest.mark.parametrize(
+    "release", [one for one in RELEASES if one.protocol < Change.HEALTH], indirect=True, ids=str
+)
+
+NAS_FLAGS = [
+    *("--gate-port", "9946", "--mesh-port", "9947", "--pub-port", "9948"),
+    *("--name", "nas", "--join", "127.0.0.1:8946", "--sometimes-offline"),
+]
+"""The options of the sleeping machine in the data of 47544f77."""
 
 
 @pytest.fixture(scope="module")
@@ -39,6 +52,17 @@ def output_of(agent: UpgradedAgent, execution: dict[str, Any]) -> str:
     response = agent.client("GET", f"/v1/executions/{quote(execution['job_name'])}/{execution['id']}/output")
     assert response.status == 200, response
     return response.body.decode()
+
+
+def statuses_of(agent: UpgradedAgent, name: str) -> list[str]:
+    return [one["status"] for one in agent.executions(name)]
+
+
+def assert_shared_page_keeps_its_certificate(voter: UpgradedAgent) -> None:
+    with ThreadPoolExecutor(1, initializer=enter, initargs=(voter.namespace,)) as in_namespace:
+        certificate = ssl.PEM_cert_to_DER_cert(in_namespace.submit(served_certificate).result())
+    fingerprint = hashlib.sha256(certificate).digest().hex(":").upper()
+    assert fingerprint == (voter.unpacked / "share.fingerprint").read_text().strip()
 
 
 def test_jobs_keep_their_settings_after_an_upgrade(agent: UpgradedAgent, release: Release) -> None:
@@ -61,10 +85,11 @@ def assert_history_is_kept(agent: UpgradedAgent, release: Release) -> None:
     assert known_part(found, recorded) == recorded
 
 
-def test_an_execution_interrupted_by_the_upgrade_ends_as_failed_or_lost(agent: UpgradedAgent) -> None:
-    """The job `slow` was running when the old agent was killed. Its process is gone, so the upgraded agent closes the
+def test_an_execution_interrupted_by_the_upgrade_ends_as_failed_or_lost(agent: UpgradedAgent, release: Release) -> None:
+    """A job was running when the old agent was killed. Its process is gone, so the upgraded agent closes the
     execution."""
-    wait_for(lambda: [one["status"] for one in agent.executions("slow")] in (["failed"], ["lost"]), "the end of slow")
+    name = "forever" if release == R_47544F77 else "slow"
+    wait_for(lambda: statuses_of(agent, name) in (["failed"], ["lost"]), f"the end of {name}")
 
 
 def test_tokens_are_kept_after_an_upgrade(agent: UpgradedAgent, release: Release) -> None:
@@ -76,6 +101,7 @@ def test_tokens_are_kept_after_an_upgrade(agent: UpgradedAgent, release: Release
 
 
 @pytest.mark.slow
+@before_health
 def test_an_upgraded_cluster_raises_its_protocol_automatically(release: Release, tmp_path: Path) -> None:
     """After all agents are upgraded, the cluster switches to the newer protocol without a command. It keeps its jobs
     and their history."""
@@ -212,10 +238,7 @@ def test_waiting_runs_monitors_and_job_tokens_work_after_an_upgrade(
     """The old release leaves two waiting runs, an unfinished run of a monitor, and a token that is limited to one job.
     After the upgrade, all three runs can finish, and the token still starts only its job."""
     with upgraded(release, tmp_path_factory.mktemp("continued")) as agent:
-
-        def statuses(name: str) -> list[str]:
-            return [one["status"] for one in agent.executions(name)]
-
+        statuses = partial(statuses_of, agent)
         assert agent.call("GET", "/v1/jobs/backup")["next"] == "2027-01-01T02:10:04Z", "the seed of H and of the jitter"
         assert (statuses("copy"), statuses("guarded")) == (["waiting"], ["waiting"])
         agent.call("PATCH", "/v1/jobs/copy", {"needs": [], "wake": False})
@@ -288,8 +311,89 @@ def test_an_upgraded_worker_reports_its_standalone_runs_from_before_the_upgrade(
         [before] = [one for one in R_4B78B09E.responses["executions"] if one["job_name"] == "snapshot"]
         assert {(one["node_name"], one["output"]) for one in succeeded()} == {("two", before["output"])}
 
-        with ThreadPoolExecutor(1, initializer=enter, initargs=(voter.namespace,)) as in_namespace:
-            certificate = ssl.PEM_cert_to_DER_cert(in_namespace.submit(served_certificate).result())
-        fingerprint = hashlib.sha256(certificate).digest().hex(":").upper()
-        assert fingerprint == (tmp_path / "share.fingerprint").read_text().strip()
+        assert_shared_page_keeps_its_certificate(voter)
         wait_for(lambda: [one["output"] for one in voter.executions("queued")] == ["after slow\n"], "the lock", 60)
+
+
+@only_47544f77
+def test_jobs_keep_their_health_after_an_upgrade(agent: UpgradedAgent, release: Release) -> None:
+    """The jobs are failed, acknowledged, overdue, waiting, new or fine. Only `forever` changes, because its process is
+    gone."""
+    assert_health_is_kept(agent, *(job["name"] for job in release.responses["jobs"] if job["name"] != "forever"))
+
+
+@only_47544f77
+def test_a_sleeping_run_keeps_its_lock_and_waiting_runs_still_wait_after_an_upgrade(agent: UpgradedAgent) -> None:
+    """The run of `nap` is open on a sleeping machine, `scrub` waits for its lock, and `dump` for a container."""
+    history = json.loads((agent.unpacked / "history.json").read_bytes())
+    recorded = [one for one in history if one["job_name"] in {"scrub", "nap", "dump"}]
+    for one in recorded:
+        del one["reason"]  # its text may change at any time
+    assert [one["status"] for one in recorded] == ["waiting", "running", "waiting"]
+    assert known_part([one for old in recorded for one in agent.executions(old["job_name"])], recorded) == recorded
+
+
+@only_47544f77
+def test_a_receiver_keeps_its_waiting_notifications_after_an_upgrade(agent: UpgradedAgent) -> None:
+    """Three notifications were waiting. The fourth is about the interrupted run of `forever`."""
+    wait_for(lambda: statuses_of(agent, "forever") != ["running"], "the end of forever")
+    assert [(one["waiting"], one["given_up"]) for one in agent.call("GET", "/v1/notify")] == [(4, 0)]
+
+
+@only_47544f77
+def test_devices_and_tokens_keep_their_roles_after_an_upgrade(agent: UpgradedAgent) -> None:
+    """One device is an operator, one a viewer, and one was revoked. So was one of the two tokens."""
+    browser = agent.client
+    browser.token = None
+
+    def permissions(client: Client, **headers: str) -> tuple[int, int]:
+        # The job `nowhere` does not exist, so a client that may start jobs gets 404 instead of 403.
+        read, run = client("GET", "/v1/jobs", headers=headers), client("POST", "/v1/jobs/nowhere/run", headers=headers)
+        return read.status, run.status
+
+    cookies = [(agent.unpacked / f"{name}.cookie").read_text().strip() for name in ("device", "guest", "revoked")]
+    devices = [permissions(browser, Cookie=cookie, Origin=agent.url) for cookie in cookies]
+    assert devices == [(200, 404), (200, 403), (401, 401)]
+    tokens = [permissions(agent.client_with(f"{name}.token")) for name in ("reader", "revoked")]
+    assert tokens == [(200, 403), (401, 401)]
+
+
+def test_the_volume_that_a_release_recorded_is_awaited_after_an_upgrade(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    R_47544F77.unpack_data(tmp_path)
+    monkeypatch.setattr(volume, "record_file", lambda: tmp_path / "volumes.json")
+    monkeypatch.setattr(volume, "mount_types", lambda: {"/": "ext4"})
+    assert "is on the volume /srv, which is not mounted" in volume.missing_volume(Path("/srv/data"))
+
+
+@pytest.mark.slow
+def test_the_unfinished_runs_of_0_3_0_continue_after_an_upgrade(tmp_path: Path) -> None:
+    """The second parent completes a round, a container starts, and a sleeping machine returns without its process,
+    which releases a lock. Each starts the run that was waiting for it. The cluster reaches the newest protocol."""
+    with stopped_agents(R_47544F77, tmp_path, "data", "sleeper") as (voter, nas):
+
+        def results(name: str) -> list[tuple[str, str]]:
+            return [(one["status"], one["output"]) for one in voter.executions(name)]
+
+        with (tmp_path / "bin/containers").open("a") as containers:
+            containers.write("shop-db-1 shop db\n")
+        voter.module = nas.module = "tests.soon_raised"
+        voter.start(*FLAGS["data"])
+        wait_for(lambda: voter.client("GET", "/ready").status == 200, "a ready voter")
+        assert_shared_page_keeps_its_certificate(voter)
+
+        assert results("both") == []
+        voter.call("POST", "/v1/jobs/second/run")
+        wait_for(lambda: results("both") == [("success", "after both\n")], "the child of both parents")
+
+        assert (statuses_of(voter, "nap"), statuses_of(voter, "scrub")) == (["running"], ["waiting"])
+        nas.start(*NAS_FLAGS)
+        wait_for(lambda: statuses_of(voter, "nap") in (["failed"], ["lost"]), "the end of the sleeping run")
+        wait_for(lambda: results("scrub") == [("success", "scrubbed\n")], "the run that waited for the lock")
+        wait_for(lambda: results("dump") == [("success", "ROWS OF SHOP-DB-1\n")], "the run in the container", 90)
+
+        wait_for(lambda: voter.call("GET", "/v1/")["mesh"]["protocol"] == UNASKED, "the newest protocol", 60)
+        assert_health_is_kept(voter, "broken", "known", "stale", "yearly")
+        assert_history_is_kept(voter, R_47544F77)
+        assert list(tmp_path.glob("*/set-aside*")) == []

@@ -7,12 +7,12 @@ from urllib.parse import urlencode
 
 import pytest
 
-from tests.released.releases import R_4B78B09E, R_AF03D821, Release
+from tests.released.releases import R_AF03D821, Release, releases_since
 from tests.released.upgraded import upgraded
 from tests.unit.web.job_form import fields
 
 
-@pytest.mark.parametrize("release", [R_AF03D821, R_4B78B09E], indirect=True, ids=str)
+@pytest.mark.parametrize("release", releases_since(R_AF03D821), indirect=True, ids=str)
 def test_saving_the_unedited_web_form_of_a_job_from_an_earlier_release_changes_no_field(
     release: Release, tmp_path: Path
 ) -> None:

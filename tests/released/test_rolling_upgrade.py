@@ -11,9 +11,9 @@ import pytest
 from meshcron.formats.protocol import UNASKED
 from tests.integration.agent.real_agent import wait_for
 from tests.integration.mesh.real_cluster import FORM_SECONDS, MeshAgent, RealCluster, Watch
-from tests.released.releases import LAST_RELEASE, R_AF03D821, OldAgent, Release
+from tests.released.releases import R_AF03D821, OldAgent, Release, releases_since
 
-pytestmark = [pytest.mark.named, pytest.mark.parametrize("release", [R_AF03D821, LAST_RELEASE], indirect=True, ids=str)]
+pytestmark = [pytest.mark.named, pytest.mark.parametrize("release", releases_since(R_AF03D821), indirect=True, ids=str)]
 
 SLEEPERS = ("nas", "laptop")
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 import subprocess
@@ -17,6 +18,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from meshcron.runtime.containers.engine import ENGINES
 from meshcron.store.files.directory import DataDirectory, machine_id
 from tests.integration.agent.real_agent import ROOT, RealAgent, environment, wait_for
 from tests.netns.network import Network, enter
@@ -56,8 +58,9 @@ class UpgradedAgent(RealAgent):
         self.namespace = namespace
 
     def start(self, *flags: str, **variables: str) -> None:
-        """Start the agent with the shifted clock."""
-        super().start(*flags, **variables, PYTHONPATH=f"{self.unpacked}:{ROOT}")
+        """Start the agent with the shifted clock, and with stand-ins for the container engines."""
+        path = f"{self.unpacked}/bin:{os.environ['PATH']}"
+        super().start(*flags, **variables, PYTHONPATH=f"{self.unpacked}:{ROOT}", PATH=path)
 
     @property
     def client(self) -> Client:
@@ -101,6 +104,7 @@ def stopped_agents(release: Release, directory: Path, *names: str) -> Iterator[l
     release.unpack_data(directory)
     for name in names:
         claim(directory / name, machine_id())
+    _hide_container_engines(directory / "bin")
     offset_ns = int(datetime.fromisoformat(release.restart_at).timestamp()) * 10**9 - time.time_ns()
     (directory / "sitecustomize.py").write_text(SHIFTED_CLOCK.format(offset_ns=offset_ns))
     with ExitStack() as stack:
@@ -114,6 +118,13 @@ def stopped_agents(release: Release, directory: Path, *names: str) -> Iterator[l
                     agent.kill()
 
 
+def assert_health_is_kept(agent: UpgradedAgent, *names: str) -> None:
+    """Assert that these jobs have the health that the archive records in `health.json`."""
+    recorded = json.loads((agent.unpacked / "health.json").read_bytes())
+    expected = {name: recorded[name] for name in names}
+    assert known_part({name: agent.call("GET", f"/v1/jobs/{name}")["health"] for name in names}, expected) == expected
+
+
 def known_part(current: Any, recorded: Any) -> Any:
     """`current` without the keys that `recorded` lacks, because later builds may add fields to a response."""
     if isinstance(current, dict) and isinstance(recorded, dict) and recorded:
@@ -121,6 +132,14 @@ def known_part(current: Any, recorded: Any) -> Any:
     if isinstance(current, list) and isinstance(recorded, list) and len(current) == len(recorded):
         return [known_part(*pair) for pair in zip(current, recorded, strict=True)]
     return current
+
+
+def _hide_container_engines(programs: Path) -> None:
+    """Keep the agents away from this machine's containers. An engine for which the archive has no stand-in fails."""
+    programs.mkdir(exist_ok=True)
+    for name in ENGINES:
+        if not (programs / name).exists():
+            (programs / name).symlink_to("/bin/false")
 
 
 @contextmanager

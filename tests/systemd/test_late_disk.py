@@ -6,7 +6,7 @@ import time
 import pytest
 
 from tests.integration.agent.real_agent import wait_for
-from tests.released.releases import LAST_RELEASE
+from tests.released.releases import R_4B78B09E
 from tests.systemd import layers
 from tests.systemd.clusters import INSTALL
 
@@ -36,10 +36,10 @@ def mount_late(machine, booted):
     wait_for(lambda: not machine.attempt("test -s /var/tmp/ticks").returncode, "the job runs again", 60)
 
 
-def test_a_service_upgraded_from_the_last_release_waits_for_its_data_volume_at_boot(machines, tmp_path):
-    """The last release installed the service, and only the program is upgraded. The volume with the data directory is
-    then mounted late at boot, and the agent waits for it."""
-    LAST_RELEASE.unpack_sources(tmp_path / "released")
+def test_a_service_upgraded_from_0_2_0_waits_for_its_data_volume_at_boot(machines, tmp_path):
+    """Version 0.2.0, which records no volume, installed the service, and only the program is upgraded. The volume with
+    the data directory is then mounted late at boot, and the agent waits for it."""
+    R_4B78B09E.unpack_sources(tmp_path / "released")
     released = layers.package(tmp_path / "released-package", tmp_path / "released")
     machine = machines.add(released, layers.dependencies())
     machine.run(f"{MOUNT} && echo '/var/disk /mnt/data none bind,noauto' >>/etc/fstab && {CONFIGURE} && {INSTALL}")
