@@ -123,7 +123,7 @@ def posts(builds: Builds) -> Iterator[Row]:
     bare_rate, bare_us = bare_posts(body, length, builds.long_turns * POSTS)
     rates, costs = ([[one[at] for one in pair] for pair in pairs] for at in (0, 1))
     name = f"POST of a job, {CONNECTIONS} connections, per second"
-    yield builds.row(name, rates, builds.goals.posts, rate=True, limit=bare_rate)
+    yield builds.row(name, rates, rate=True, limit=bare_rate)
     yield builds.row("POST of a job, CPU us", costs, limit=bare_us)
 
 

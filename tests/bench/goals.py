@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-BASELINE = "4b78b09e"
+BASELINE = "47544f77"
 """The commit that all `Ratios` refer to. A comparison with any other commit has no goals."""
 
 
@@ -14,8 +14,6 @@ class Ratios:
 
     written: float | None = None
     """The maximum for the bytes that a run writes."""
-    posts: float | None = None
-    """The minimum for the POSTs a second."""
     others: float | None = None
     """Any other figure misses its goal if the whole middle half of its ratios is worse than this factor."""
 
@@ -49,7 +47,7 @@ ONE_AGENT = Goals(
     idle_kb_per_second=None,
     many_ready_s=5,
     many_rss_mb=400,
-    ratios=Ratios(written=0.5, others=1.10),
+    ratios=Ratios(written=1.10, others=1.10),
 )
 THREE_VOTERS = Goals(
     column="three voters",
@@ -61,7 +59,7 @@ THREE_VOTERS = Goals(
     idle_kb_per_second=13,
     many_ready_s=5,
     many_rss_mb=400,
-    ratios=Ratios(written=0.5, posts=1.2, others=1.10),
+    ratios=Ratios(written=1.10, others=1.10),
 )
 TWO_MACHINES = replace(
     THREE_VOTERS,
