@@ -214,7 +214,7 @@ class ProcessEnded(Struct, frozen=True):
     ended_before_stop: bool = False
     """True if the process had already exited when it was to be signalled. Its timeout or kill then does not count."""
     got_term: bool = False
-    """True if its wrapper shell has received TERM, whatever the command's exit code is."""
+    """True if the wrapper shell of a `@reboot` job has received TERM, whatever the command's exit code is."""
 
 
 class ProcessLost(Struct, frozen=True):

@@ -344,6 +344,8 @@ class Launch(Struct, frozen=True, kw_only=True):
     """None = the command starts at once."""
     deadline_boot_us: int = 0
     """From this monotonic time on it must not be spawned, because the leader may have given it up; 0 = never."""
+    ends_at_shutdown: bool = False
+    """True for a `@reboot` job, whose result depends on whether it got TERM."""
 
 
 class Ending(Struct, frozen=True, kw_only=True):

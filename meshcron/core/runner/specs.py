@@ -120,6 +120,7 @@ def launch_of(
         success_exit_codes=spec.success_exit_codes,
         barrier=barrier,
         deadline_boot_us=deadline_boot_us,
+        ends_at_shutdown=order.ends_at_shutdown,
     )
 
 

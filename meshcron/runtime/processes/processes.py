@@ -373,7 +373,8 @@ class Processes:
             if process.wait and self._waiting.conclude(process):
                 return
             ending = ending_of(process, directory, self._exit_wall_us(process), self._shell_reports)
-            got_term = read_status(Path(directory, "status"), process.execution_id).got_term
+            if process.ends_at_shutdown:
+                got_term = read_status(Path(directory, "status"), process.execution_id).got_term
             problem = verdict.problem(directory) if process.is_searched else None
             if process.container_record:
                 record = process.inside()

@@ -89,6 +89,8 @@ class Process(Struct):
     """True while a timer will check the copier again."""
     is_searched: bool = True
     """False if the output is known not to be searched for `fail_on_output`. After an adoption, only its files tell."""
+    ends_at_shutdown: bool = True
+    """False if it is known not to be a `@reboot` job, so that it does not matter whether it got TERM."""
     unbounded: bool = False
     """True after enforcing the output size limit has failed, so that the warning is logged only once."""
     wait: Wait | None = None

@@ -133,9 +133,9 @@ def _memory_file(name: str, data: bytes) -> int:
     """
     fd = syscalls.memory_file(name)
     try:
-        with os.fdopen(fd, "wb", closefd=False) as file:
-            file.write(data)
-        os.lseek(fd, 0, os.SEEK_SET)
+        written = 0
+        while written < len(data):  # a file object would make four more system calls
+            written += os.pwrite(fd, data[written:], written)
     except OSError:
         os.close(fd)
         raise

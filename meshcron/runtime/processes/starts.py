@@ -183,6 +183,7 @@ class _PendingSpawn(Struct):
     output: OutputFile
     number: int
     """The sequence number of this spawn."""
+    ends_at_shutdown: bool
     stop: bool | None = None
     """A stop request that arrived before the PID was known: True for KILL, False for TERM."""
     wait: Wait | None = None
@@ -335,7 +336,7 @@ class Starts:
                 return
             plan, wait = replace(plan, barrier_fds=place.descriptors), place.wait
         self._count += 1
-        self._pending[execution_id] = _PendingSpawn(plan, output, self._count, wait=wait)
+        self._pending[execution_id] = _PendingSpawn(plan, output, self._count, launch.ends_at_shutdown, wait=wait)
         self._spawner.spawn(execution_id, plan, directory)
 
     def _take(self, execution_id: str) -> None:
@@ -387,7 +388,7 @@ class Starts:
             process.uid, process.mark = asked.plan.uid, asked.plan.mark
             process.memory_bytes, process.wait = asked.plan.memory_bytes, asked.wait
             process.copier, process.stream = outcome.copier, outcome.copier.pipe
-            process.is_searched = bool(asked.plan.fail_on_output)
+            process.is_searched, process.ends_at_shutdown = bool(asked.plan.fail_on_output), asked.ends_at_shutdown
             if asked.plan.in_container:
                 process.container_record = self._directories.path(execution_id)
             self._stranger = 0, 0  # the unknown child may be this one, and its pid may be reused later
