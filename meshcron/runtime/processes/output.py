@@ -299,7 +299,7 @@ def _read(fd: int, offset: int, most: int, bytes_max: int) -> tuple[bytes, int, 
         data = os.pread(fd, min(most, gap.start - offset) if gap else most, offset)
         return data, offset + len(data), gap is None and offset + len(data) >= size
     if offset < gap.end:
-        line = f"\n[meshcron: {gap.end - gap.start} bytes not kept]\n".encode()
+        line = f"\n[meshcron: {gap.end - offset} bytes not kept]\n".encode()
         return line, gap.end, gap.end - gap.removed >= size
     data = os.pread(fd, most, offset - gap.removed)
     reached = offset + len(data)

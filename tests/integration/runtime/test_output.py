@@ -165,9 +165,9 @@ def test_a_truncated_output_keeps_its_head_and_tail_and_marks_the_gap(play: Play
         assert whole.startswith(head)
         assert whole.endswith(tail)
         assert disk_bytes(stage.processes.output_path("a")) <= 600 * 1024
-        # A read from an offset inside the gap returns the marker, and continues after the gap.
+        # A read from an offset inside the gap returns a marker for the rest of the gap.
         part, offset, _ = stage.processes.read_output("a", len(head) + 10, 100)
-        assert b"bytes not kept" in part
+        assert part == b"\n[meshcron: %d bytes not kept]\n" % (missing - 10)
         assert offset == len(head) + missing
 
     play(scenario, output_bytes_max=600 * 1024)
