@@ -22,7 +22,10 @@ LOCK_NAME_CHARS = 30
 
 COUNTS = "the exit code now counts: "
 
-FILTERED = "a run fails whenever grep prints nothing, and succeeds whenever it prints an error. Remove the filter"
+FILTERED = (
+    "a run fails whenever grep prints nothing, and succeeds whenever it prints an error. "
+    "Remove the filter in the crontab before you import it"
+)
 
 
 class ExitCodes:
