@@ -7,11 +7,9 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from meshcron.domain.acknowledgment import SEEN
 from meshcron.domain.constants import IMPORT_SOURCES
 from meshcron.domain.model import Job
-
-SEEN = "meshcron.seen"
-"""Who acknowledged the last failure (seen.py)."""
 
 SOURCE = "meshcron.source"
 """The source label of the `apply` or import that created the job."""

@@ -1,6 +1,6 @@
 """Records that a user has acknowledged the last failure or missed run of a job, which then needs no attention.
 
-The record is a mark in the job's metadata (job_metadata.py). Responses show it as `seen` and `missed.acknowledged`.
+The record is a mark (domain/acknowledgment.py). Responses show it as `seen` and `missed.acknowledged`.
 """
 
 from __future__ import annotations
@@ -10,28 +10,12 @@ from typing import Protocol
 import msgspec
 from msgspec.structs import replace
 
+from meshcron.domain.acknowledgment import SEEN, Acknowledgment, is_acknowledged, mark_of
 from meshcron.domain.health import Overdue, Problem
 from meshcron.domain.model import Job
-from meshcron.service.job_metadata import SEEN
 
 NO_FAILURE = -1
 """The `failed_us` of a mark that covers only a missed run. Zero would match a job that has never failed."""
-
-
-class Acknowledgment(msgspec.Struct, frozen=True, omit_defaults=True):
-    """Who acknowledged which failure and which missed run."""
-
-    run_id: str
-    by: str
-    at_us: int
-    failed_us: int
-    """The time of the acknowledged failure. A different time means a new failure."""
-    succeeded_us: int = 0
-    """The job's last success at that time. It is after `failed_us` if the run failed on only some machines."""
-    missed_us: int = 0
-    """The scheduled time of the acknowledged missed run; 0 = none."""
-    index: int = 0
-    """The last log entry whose problems are acknowledged. The other fields cover problems from before protocol 6."""
 
 
 class FailedJob(Protocol):
@@ -63,18 +47,8 @@ def seen_missed(job: Job, due_us: int) -> Acknowledgment | None:
 def covers(attrs: FailedJob, problem: Problem | Overdue) -> bool:
     """Whether a user has acknowledged a problem of a job. A later problem needs its own acknowledgment."""
     if problem.index or isinstance(problem, Overdue):
-        found = mark_of(attrs.job)
-        return found is not None and problem.index <= found.index
+        return is_acknowledged(attrs.job, problem.index)
     return (seen_of(attrs) if problem.kind == "failure" else seen_missed(attrs.job, problem.due_wall_us)) is not None
-
-
-def mark_of(job: Job) -> Acknowledgment | None:
-    """The last acknowledgment of a job, whether or not it covers a current problem."""
-    text = (job.metadata or {}).get(SEEN)
-    try:
-        return None if text is None else msgspec.json.decode(text, type=Acknowledgment)
-    except msgspec.MsgspecError:  # a user wrote this key through an older agent
-        return None
 
 
 def with_seen(job: Job, seen: Acknowledgment) -> Job:

@@ -25,6 +25,7 @@ from meshcron.api.server import ApiServer, serve
 from meshcron.core.due_ticks import next_tick
 from meshcron.core.schedule import schedule as grammar
 from meshcron.core.schedule.job_schedule import job_schedule
+from meshcron.domain.acknowledgment import Acknowledgment
 from meshcron.domain.constants import DAY_US, HOUR_US, SECOND_US
 from meshcron.domain.health import Obstacle, Overdue
 from meshcron.domain.model import (
@@ -45,7 +46,7 @@ from meshcron.formats.audit import Note, Record
 from meshcron.service.cluster_views import AgentView, MemberView
 from meshcron.service.health.from_history import health_from_history
 from meshcron.service.last_run import LastRuns
-from meshcron.service.seen import Acknowledgment, with_seen
+from meshcron.service.seen import with_seen
 from meshcron.service.sources import Explained
 from meshcron.web.routes import ROUTES
 from tests.browser.demo_jobs import (

@@ -7,6 +7,7 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
+from meshcron.domain.acknowledgment import Acknowledgment
 from meshcron.domain.commands import ClearHistory, DeleteJob, JobResponse, PutJob, RenameJob
 from meshcron.domain.health import Problem
 from meshcron.domain.model import Job
@@ -17,7 +18,7 @@ from meshcron.service.caller import ANONYMOUS, LOCAL, Caller, split_local
 from meshcron.service.job_cache import JobCache
 from meshcron.service.job_metadata import is_managed
 from meshcron.service.missed_run import missed_run
-from meshcron.service.seen import NO_FAILURE, Acknowledgment, with_seen
+from meshcron.service.seen import NO_FAILURE, with_seen
 from meshcron.service.service import Service
 
 NO_JOB = 0

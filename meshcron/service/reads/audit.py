@@ -7,11 +7,11 @@ from typing import Annotated, Any
 
 from msgspec import Struct
 
+from meshcron.domain.acknowledgment import SEEN
 from meshcron.domain.rotation import KIND as CLUSTER_KEY
 from meshcron.formats.audit import VIA, Record
 from meshcron.pacing import paced
 from meshcron.service.caller import LOCAL, split_local
-from meshcron.service.job_metadata import SEEN
 from meshcron.service.schema.job_files import compact
 from meshcron.service.schema.json_types import about
 from meshcron.service.schema.query import INDEX_MAX, Query

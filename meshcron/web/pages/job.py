@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import ClassVar
 
+from meshcron.domain.acknowledgment import mark_of
 from meshcron.domain.commands import JobView
 from meshcron.domain.model import notified_receivers
 from meshcron.domain.pauses import of_job
@@ -20,7 +21,6 @@ from meshcron.service.job_metadata import is_managed
 from meshcron.service.reads.chains import chain_of
 from meshcron.service.reads.day import last_end_us
 from meshcron.service.schema import fields, forms
-from meshcron.service.seen import mark_of
 from meshcron.service.sources import JobAttributes
 from meshcron.service.standalone import MachineNotes
 from meshcron.service.timeline import usual_us

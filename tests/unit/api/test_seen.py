@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from meshcron.domain.acknowledgment import SEEN
 from meshcron.domain.model import Status
-from meshcron.service.job_metadata import SEEN
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import SECRETS, FakeCluster
 

@@ -8,13 +8,14 @@ from msgspec.structs import replace
 
 from meshcron.core.leader import pruning
 from meshcron.domain import commands
+from meshcron.domain.acknowledgment import Acknowledgment
 from meshcron.domain.constants import INDEFINITE_US, SECOND_US
 from meshcron.domain.health import Problem
 from meshcron.domain.model import Resource
 from meshcron.domain.notices import NotifyRule, Receiver
 from meshcron.runtime.notify.text import Formatter
 from meshcron.service.health.status import Statuses
-from meshcron.service.seen import Acknowledgment, with_seen
+from meshcron.service.seen import with_seen
 from tests.unit.core.disk import second
 from tests.unit.core.lab import Lab
 
