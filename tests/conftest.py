@@ -24,6 +24,7 @@ pytest.register_assert_rewrite(
     "tests.simulation.scenes",
     "tests.systemd.clusters",
     "tests.unit.cli.command_tree",
+    "tests.unit.core.catalog.health.overdue_lab",
 )
 
 # Disable the deadline of 200 ms for each example, because its duration depends on the machine.

@@ -10,7 +10,8 @@ from typing import Literal
 
 from msgspec import Struct
 
-from meshcron.domain.constants import INDEFINITE_US
+from meshcron.domain.acknowledgment import is_acknowledged
+from meshcron.domain.constants import DAY_US, INDEFINITE_US
 from meshcron.domain.model import Job, lowest_count
 
 WHOLE_JOB = ""
@@ -19,8 +20,18 @@ WHOLE_JOB = ""
 UNREPORTED = "unreported"
 """The status of a problem if the machine of a standalone job has not reported a run. The run has no record."""
 
+TIMES_MAX = 2
+"""A job is overdue after this many scheduled times without a success, and the grace period."""
+
 DURATION_FACTOR = 3
-"""A run may take this many times as long as the last success before its job is overdue."""
+"""A run may take this many times as long as the longest recent success before its job is overdue."""
+
+RECENT_US = 8 * DAY_US
+"""A success is recent for at least this long, and at most until two such periods have begun. So a frequent job may have
+a long run each week, and a single long run does not delay the alerts for good."""
+
+STILL_RUNNING = "still running on "
+"""The start of the text of an obstacle that is a running execution. The name of its machine follows."""
 
 
 class Problem(Struct, frozen=True, omit_defaults=True, kw_only=True):
@@ -62,8 +73,9 @@ class Health(Struct, frozen=True, omit_defaults=True, kw_only=True):
     problems: tuple[Problem, ...] = ()
     overdue: Overdue | None = None
     success_wall_us: int = 0
+    """When the last success ended."""
     took_us: int = 0
-    """When the last success ended, and how long it took."""
+    """The longest success since `took_cluster_us`. Before protocol 7, it is the last one."""
     age_cluster_us: int = 0
     """The time from which `overdue_after` counts. It is a cluster time, so a step of the clock does not change it."""
     since_wall_us: int = 0
@@ -79,10 +91,38 @@ class Health(Struct, frozen=True, omit_defaults=True, kw_only=True):
     removed_holder: str = ""
     """The last machine of a standalone job, if it was removed without confirming that it has stopped the job."""
 
+    # Since protocol 7
+
+    hung_id: str = ""
+    """The execution that keeps the job overdue until it ends, whatever other runs do."""
+    alert_cluster_us: int = 0
+    """When receivers were last notified that the job is overdue."""
+    took_cluster_us: int = 0
+    took_before_us: int = 0
+    """When the period of `took_us` began, and the longest success of the period before."""
+    disabled_cluster_us: int = 0
+    """When the job was disabled. Only the record of the whole job has it."""
+
+    @property
+    def is_reported(self) -> bool:
+        """Whether the job is overdue, and receivers were notified of that."""
+        return self.overdue is not None and self.overdue.is_reported
+
     @property
     def is_unreported(self) -> bool:
         """Whether the machine has been silent beyond the start deadline. That explains all later times too."""
         return any(one.status == UNREPORTED for one in self.problems)
+
+
+class OpenRun(Struct, frozen=True, omit_defaults=True):
+    """What decides whether a running execution has run for too long, apart from its start. Since protocol 7."""
+
+    slept_us: int = 0
+    """How long its machine has slept since."""
+    triggers: tuple[int, ...] = ()
+    """The first times at which the parents of a child job have triggered it since."""
+    is_exempt: bool = False
+    """True if it was open at the upgrade to protocol 7."""
 
 
 class Obstacle(Struct, frozen=True):
@@ -97,6 +137,9 @@ class Obstacle(Struct, frozen=True):
 
 def overdue_words(subject: str, success_wall_us: int, obstacle: Obstacle) -> tuple[str | int, ...]:
     """The sentences that explain an overdue job. The numbers are times, which each surface shows in its own zone."""
+    if 0 < obstacle.due_wall_us < success_wall_us:
+        last = f"{subject} last succeeded ", success_wall_us
+        return *last, ", but its run of ", obstacle.due_wall_us, f" is {obstacle.text}."
     since = (
         (f"{subject} has not succeeded since ", success_wall_us)
         if success_wall_us
@@ -119,7 +162,12 @@ def has_age_limit(job: Job) -> bool:
 
 def grace_us(job: Job, health: Health) -> int:
     """How long after its second scheduled time without a success a job becomes overdue."""
-    return max(job.start_deadline_us, job.timeout_us, DURATION_FACTOR * health.took_us)
+    return max(job.start_deadline_us, job.timeout_us, DURATION_FACTOR * max(health.took_us, health.took_before_us))
+
+
+def is_alert_acknowledged(job: Job, health: Health) -> bool:
+    """Whether a record is reported as overdue, and a user has acknowledged that."""
+    return health.overdue is not None and health.overdue.is_reported and is_acknowledged(job, health.overdue.index)
 
 
 def problems_of(job: Job, health: Health) -> tuple[Problem, ...]:

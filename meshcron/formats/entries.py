@@ -542,11 +542,44 @@ class OverdueJob(Struct, frozen=True, array_like=True):
     """True if its scheduled times have ended in failures and missed runs, which have their own notifications."""
 
 
-class JobsOverdue(Struct, frozen=True, tag="jobs_overdue"):
+class HungRun(Struct, frozen=True, array_like=True):
+    """An execution that has run for so long that its job is overdue, provided that the job has not changed."""
+
+    uid: int
+    revision: int
+    node_id: str
+    """The health record that it belongs to."""
+    execution_id: str
+
+
+class Reminder(Struct, frozen=True, array_like=True):
+    """A health record whose overdue alert is to be repeated."""
+
+    uid: int
+    node_id: str
+    alert_cluster_us: int
+    """`Health.alert_cluster_us`, as the leader saw it."""
+
+
+Finding = OverdueJob | HungRun | Reminder
+
+
+class LeaderSleep(Struct, frozen=True, array_like=True):
+    """A time in which the leader's own machine was suspended."""
+
+    node_id: str
+    from_cluster_us: int
+    until_cluster_us: int
+
+
+class JobsOverdue(Struct, frozen=True, tag="jobs_overdue", omit_defaults=True):
     """Records that jobs are overdue. The first such entry records the time of the upgrade. Since protocol 6."""
 
     cluster_us: int
     items: tuple[OverdueJob, ...]
+    hung: tuple[HungRun, ...] = ()
+    reminders: tuple[Reminder, ...] = ()
+    sleep: LeaderSleep | None = None
 
 
 class ProblemsDerived(Struct, frozen=True, tag="problems_derived"):

@@ -144,6 +144,9 @@ class Change:
 
     OWN_USER = 7
     """An agent that runs as root accepts jobs of root. Older agents need root in `run_as`."""
+    OPEN_RUNS = 7
+    """A run that does not end keeps its job overdue, and the alert is repeated until it is acknowledged. A kill clears
+    no problem, and time in which a job may not run adds no age."""
     SHUTDOWNS = 7
     """A shutdown ends the run of a `@reboot` job as `killed`. A reboot does not wait for one that runs forever."""
 
@@ -274,6 +277,7 @@ JOB_FIELDS: dict[str, int] = {"listed": 3} | {
 
 ENTRY_FIELDS: dict[type[Struct], dict[str, int]] = {
     entries.Intents: {"named": 3},
+    entries.JobsOverdue: dict.fromkeys(("hung", "reminders", "sleep"), Change.OPEN_RUNS),
     entries.MachineStates: {"clocks": Change.CLOCK_EVENTS},
     entries.MemberPut: {"expired": 4},
     entries.Queued: {"named": 3},

@@ -6,6 +6,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from meshcron.core.catalog.entry_context import DecideAgain, EntryContext
+from meshcron.core.catalog.health.open_runs import exempt_all
 from meshcron.core.catalog.outcomes import Outcomes
 from meshcron.core.catalog.pauses import Pauses
 from meshcron.core.catalog.secrets import NAMES_MAX, check_unused
@@ -61,6 +62,8 @@ class Cluster:
         """Raise the cluster's protocol version. The version never decreases."""
         if entry.protocol <= self._state.protocol:
             raise DecideAgain("the cluster already uses that protocol")
+        if self._state.protocol < Change.OPEN_RUNS <= entry.protocol:
+            self._context.rows += exempt_all(self._state)
         self._state.protocol = entry.protocol
         if self._state.has_health and not self._state.jobs:  # otherwise the leader records the time of the upgrade
             self._context.health.start_counting(0)

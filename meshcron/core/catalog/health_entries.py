@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from meshcron.core.catalog.entry_context import EntryContext
+from meshcron.core.catalog.health.open_runs import forget_ended, note_sleep
 from meshcron.core.catalog.notify.notifications import Notifications
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.domain.health import Health
@@ -22,14 +23,25 @@ class HealthEntries:
 
     def overdue(self, entry: entries.JobsOverdue) -> object:
         self._records.start_counting(self._context.now.wall_us)
-        for item in entry.items:
-            if job := self._state.jobs.get(item.uid):
-                waiting = (run for run in self._state.waiting_for(job.uid) if run.node_id in (item.node_id, ""))
-                runs = waiting if item.node_id else self._state.waiting_for(job.uid)
-                is_held = any(is_wait_for_pause(run.reason) for run in runs)
-                if health := self._records.overdue(job, item, is_held=is_held):
-                    self._notifications.job_overdue(job, self._notice(job, health), entry.cluster_us)
+        if sleep := entry.sleep:
+            self._context.rows += note_sleep(self._state, sleep.node_id, sleep.from_cluster_us, sleep.until_cluster_us)
+        findings: tuple[entries.Finding, ...] = (*entry.hung, *entry.items, *entry.reminders)
+        for item in findings:
+            job = self._state.jobs.get(item.uid)
+            if job and (health := self._alert(job, item)):
+                self._notifications.job_overdue(job, self._notice(job, health), entry.cluster_us)
         return None
+
+    def _alert(self, job: JobState, item: entries.Finding) -> Health | None:
+        alerts = self._records.alerts
+        if isinstance(item, entries.HungRun):
+            return alerts.hung(job, item)
+        if isinstance(item, entries.Reminder):
+            return alerts.reminder(job, item)
+        runs = self._state.waiting_for(job.uid)
+        if item.node_id:
+            runs = [run for run in runs if run.node_id in (item.node_id, "")]
+        return alerts.overdue(job, item, is_held=any(is_wait_for_pause(run.reason) for run in runs))
 
     def _notice(self, job: JobState, health: Health) -> Notice:
         now_us = self._context.now.wall_us
@@ -68,6 +80,11 @@ class HealthEntries:
             self._records.members_changed(changed)
         for uid in sorted(context.applied.touched & state.holders.jobs) if state.holders.jobs else ():
             self._follow_holders(state.jobs[uid])
+        for closed in context.applied.closed:
+            if closed.started_wall_us and not closed.is_check and (job := state.jobs.get(closed.uid)):
+                self._records.alerts.ended(job, closed)
+        if state.health.runs and context.applied.closed:
+            context.rows += forget_ended(state)
         if state.health.attempts:
             self._records.forget_attempts(context.given_up.union(one.run_id for one in context.applied.closed))
 

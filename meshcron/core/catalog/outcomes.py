@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from meshcron.core.catalog.children import Children
 from meshcron.core.catalog.entry_context import EntryContext
+from meshcron.core.catalog.health.open_runs import note_sleep
 from meshcron.core.catalog.jobs import Jobs
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.sleepers import update_asleep
@@ -57,10 +58,15 @@ class Outcomes:
                 running = replace(execution, status=Status.RUNNING, reason=reason, started_wall_us=item.started_wall_us)
                 self._state.add_open(running)
                 self._context.rows.append(ExecutionRow(running))
+                if job := self._state.jobs.get(running.uid):
+                    self._context.health.alerts.started(job, running)
         return None
 
     def asleep(self, entry: entries.MachinesAsleep) -> object:
         """Record which machines sleep. A run that is left with only such machines has its result on the others."""
+        for node_id in entry.awake:
+            if node_id in self._state.asleep and self._state.judges_open_runs:
+                self._context.rows += note_sleep(self._state, node_id, self._state.asleep[node_id], entry.cluster_us)
         self._context.rows += update_asleep(self._state.asleep, entry)
         changed = {*dict(entry.heard), *entry.awake}
         for execution in self._state.open.values():

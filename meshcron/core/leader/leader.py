@@ -101,7 +101,7 @@ class LeaderTerm:
         self.holders = Exchange(shared, self._start_of)
         self._standalone = shared.standalone
         self._standalone_watch = StandaloneWatch(shared.state, shared.clock, self._scheduler.rules)
-        self._overdue = OverdueWatch(shared.state, shared.clock)
+        self._overdue = OverdueWatch(shared)
         self._machine_watch = MachineWatch(shared)
         self._clock_watch = ClockWatch(shared)
         self._reports = Reports(shared, self._clock_watch.skew.ahead_us, hand_backs)

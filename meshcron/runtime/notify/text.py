@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.excerpts import excerpt_of, last_steps
-from meshcron.domain.health import Obstacle, overdue_words
+from meshcron.domain.health import STILL_RUNNING, Obstacle, overdue_words
 from meshcron.domain.model import Status
 from meshcron.domain.notices import MACHINE_EVENTS, OVERDUE, READ_ONLY, EventType, Message, Notice, no_success
 from meshcron.domain.reasons import MERGED, NO_REPORT, Reason, reason_of, reworded
@@ -214,9 +214,7 @@ class Formatter:
             yield f"Read more: {self.url(notice) or 'meshcron status'}"
             return
         if notice.status == OVERDUE:
-            obstacle = Obstacle(notice.reason, notice.run_id, notice.started_wall_us)
-            words = overdue_words(notice.job, notice.last_success_wall_us, obstacle)
-            yield one_line("".join(one if isinstance(one, str) else stamp(one, zone) for one in words))
+            yield from _overdue_lines(notice, zone)
             yield from _description(notice, is_alone=is_alone)
             yield self._more(notice)
             return
@@ -255,6 +253,16 @@ class Formatter:
         ):
             return f"Read more: meshcron output {notice.job} {notice.execution_id}"
         return f"Read more: meshcron history {notice.job}" if notice.job else ""
+
+
+def _overdue_lines(notice: Notice, zone: tzinfo) -> Iterator[str]:
+    obstacle = Obstacle(notice.reason, notice.run_id, notice.started_wall_us)
+    words = overdue_words(notice.job, notice.last_success_wall_us, obstacle)
+    yield one_line("".join(one if isinstance(one, str) else stamp(one, zone) for one in words))
+    if notice.reason.startswith(STILL_RUNNING):
+        yield f"To see its output: meshcron output {notice.job} {notice.run_id}"
+        yield f"To stop it: meshcron kill {notice.job} {notice.run_id}"
+        yield f"If it is meant to run forever: meshcron set {notice.job} --overdue-after never"
 
 
 def _description(notice: Notice, *, is_alone: bool) -> Iterator[str]:

@@ -46,6 +46,7 @@ class Lab:
         self.tags = tags or {"role": "web"}
         self.boot_us = BOOT_US
         self.wall_shift_us = START_WALL_US - BOOT_US
+        self.slept_us = 0
         self.incarnation = 0
         self.boot_start = 0
         """The number of the first start since the machine booted; 0 = every start follows a boot."""
@@ -79,7 +80,12 @@ class Lab:
     # time
 
     def now(self) -> Instant:
-        return Instant(self.boot_us, self.boot_us + self.wall_shift_us)
+        return Instant(self.boot_us, self.boot_us + self.wall_shift_us, self.slept_us)
+
+    def suspend(self, seconds: float) -> None:
+        """Let time pass while the machine sleeps."""
+        self.boot_us += int(seconds * SECOND_US)
+        self.slept_us += int(seconds * SECOND_US)
 
     def advance(self, seconds: float) -> None:
         """Advance the time, and wake the agent at each time that it has requested."""

@@ -6,7 +6,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from meshcron.core.tick_rules import REPEAT_US
-from meshcron.domain.health import UNREPORTED, Health, Problem, has_age_limit
+from meshcron.domain.health import RECENT_US, TIMES_MAX, UNREPORTED, Health, Problem, has_age_limit
 from meshcron.domain.model import Execution, Job, Status
 from meshcron.domain.reasons import SUPERSEDED, Reason, is_wait_for_pause, reason_of
 from meshcron.domain.results import is_shutdown, problem_of
@@ -26,6 +26,10 @@ class Moment(Struct, frozen=True):
     offset_us: int
     """Wall time minus cluster time."""
 
+    @property
+    def cluster_us(self) -> int:
+        return self.wall_us - self.offset_us
+
 
 def counting_from(health: Health, wall_us: int, now: Moment) -> Health:
     """Return the record in which only the scheduled times after `wall_us` count."""
@@ -35,18 +39,42 @@ def counting_from(health: Health, wall_us: int, now: Moment) -> Health:
     )
 
 
-def after_success(health: Health, final: Execution, now: Moment) -> Health:
-    """Return the record with a new last success. A wrong clock cannot date it before its tick, or far ahead."""
+def not_overdue(health: Health) -> Health:
+    """Return the record without its overdue mark, and without what belongs to that."""
+    return replace(health, overdue=None, hung_id="", alert_cluster_us=0) if health.overdue else health
+
+
+def after_success(health: Health, final: Execution, now: Moment) -> Health | None:
+    """Return the record with a new last success, or None if it has a later one.
+
+    A wrong clock cannot date the success before its tick, or far ahead.
+    """
     tick_us = max(final.scheduled_wall_us, final.until_wall_us)
     is_own_tick = tick_us <= now.wall_us + REPEAT_US  # the clock of a standalone job's machine may be a little ahead
     ended_us = max(min(now.wall_us, final.finished_wall_us), tick_us) if is_own_tick else now.wall_us
     if ended_us < health.success_wall_us <= now.wall_us:  # a late result
-        return health
-    took_us = max(0, final.finished_wall_us - final.started_wall_us) if final.started_wall_us else 0
-    health = replace(
-        health, success_wall_us=ended_us, took_us=took_us, age_cluster_us=ended_us - now.offset_us, overdue=None
-    )
-    return _restarted(health, ended_us, now)
+        return None
+    return _restarted(replace(health, success_wall_us=ended_us, age_cluster_us=ended_us - now.offset_us), ended_us, now)
+
+
+def with_duration(health: Health, took_us: int, now: Moment) -> Health:
+    """Return the record that knows the longest success of the current period, and of the one before."""
+    if health.took_cluster_us and now.cluster_us < health.took_cluster_us + RECENT_US:
+        return replace(health, took_us=max(health.took_us, took_us))
+    return replace(health, took_us=took_us, took_before_us=health.took_us, took_cluster_us=now.cluster_us)
+
+
+def without_inactive_time(health: Health, old: Job, disabled_cluster_us: int, now: Moment) -> Health:
+    """Return the record whose age leaves out the time in which the job's `old` definition did not let it run."""
+    age_us, stopped_us = health.age_cluster_us, now.cluster_us
+    if old.starts_at_wall_us:
+        age_us = max(age_us, min(old.starts_at_wall_us - now.offset_us, now.cluster_us))
+    if old.expires_at_wall_us:
+        stopped_us = min(stopped_us, old.expires_at_wall_us - now.offset_us)
+    if old.disabled:
+        stopped_us = min(stopped_us, disabled_cluster_us)
+    inactive_us = max(0, now.cluster_us - max(age_us, stopped_us))
+    return replace(health, age_cluster_us=age_us + inactive_us)
 
 
 def _restarted(health: Health, wall_us: int, now: Moment) -> Health:
@@ -109,14 +137,14 @@ def explained(health: Health, final: Execution) -> Health:
     if final.trigger == "manual":
         return health
     until_us = max(health.explained_wall_us, final.scheduled_wall_us, final.until_wall_us)
-    triggers = (*health.triggers[:2], *(one for one in health.triggers[2:] if one > until_us))
+    triggers = (*health.triggers[:TIMES_MAX], *(one for one in health.triggers[TIMES_MAX:] if one > until_us))
     return replace(health, explained_wall_us=until_us, triggers=triggers)
 
 
 def triggered(health: Health, wall_us: int) -> Health:
     """Return the record of a child job with one more scheduled time, if that can decide when it is overdue."""
     triggers = health.triggers
-    if wall_us in triggers or (len(triggers) >= 2 and triggers[-1] > health.explained_wall_us):
+    if wall_us in triggers or (len(triggers) >= TIMES_MAX and triggers[-1] > health.explained_wall_us):
         return health
     return replace(health, triggers=(*triggers, wall_us))
 
@@ -126,8 +154,9 @@ def after_skip(job: Job, health: Health, final: Execution, now: Moment) -> Healt
     reason, last_us = reason_of(final.reason), max(final.scheduled_wall_us, final.until_wall_us)
     if reason is Reason.NOT_NEEDED:  # there was no work to do
         problems = tuple(one for one in health.problems if one.kind != "missed")
-        health = replace(health, problems=problems, overdue=health.overdue if has_age_limit(job) else None)
-        return _restarted(health, last_us, now)
+        if not has_age_limit(job) and not health.hung_id:
+            health = not_overdue(health)
+        return _restarted(replace(health, problems=problems), last_us, now)
     if reason is Reason.PAUSED or (reason is Reason.SUPERSEDED and is_wait_for_pause(final.reason[len(SUPERSEDED) :])):
         return _restarted(_as_reported(health), last_us, now)
     if reason in (Reason.BLACKOUT, Reason.CALENDAR):

@@ -6,61 +6,19 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from meshcron.core.catalog.health import outcomes
+from meshcron.core.catalog.health import open_runs, outcomes
+from meshcron.core.catalog.health.alerts import OverdueAlerts
+from meshcron.core.catalog.health.lookup import current, judged_records, whole_record
 from meshcron.core.catalog.health.outcomes import Moment
 from meshcron.core.catalog.state.health import Counting
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.state import State, machine_tags
 from meshcron.core.tick_rules import REPEAT_US
-from meshcron.domain.health import UNREPORTED, Health, Overdue, Problem, has_age_limit, is_per_machine
+from meshcron.domain.health import UNREPORTED, Health, Problem, has_age_limit, is_per_machine
 from meshcron.domain.model import Execution, Job, Member, Status, has_tags
-from meshcron.domain.results import problem_of
+from meshcron.domain.results import is_shutdown, problem_of
 from meshcron.formats import entries
 from meshcron.formats.rows import Row
-
-
-def whole_record(state: State, job: JobState) -> Health:
-    """Return the record of a job as a whole. If it has none yet, its counters say what is known."""
-    health = state.health.get(job.uid) or Health(
-        uid=job.uid,
-        success_wall_us=job.last_success_wall_us,
-        age_cluster_us=(job.last_success_wall_us or job.created_wall_us) - state.clock.offset_us,
-        since_wall_us=job.created_wall_us,
-        since_index=job.uid,
-    )
-    return _current(state, health)
-
-
-def _current(state: State, health: Health) -> Health:
-    """Return a record without the times from before counting last started again for all jobs."""
-    counting = state.health.counting
-    if counting is None or health.since_index >= counting.index:
-        return health
-    now = Moment(counting.index, counting.wall_us, 0)
-    return outcomes.counting_from(replace(health, triggers=()), counting.wall_us, now)
-
-
-def judged_records(state: State, job: JobState) -> list[Health]:
-    """Return the records that can become overdue: those of the job's machines, or else that of the whole job."""
-    whole, records = whole_record(state, job), state.health.by_job.get(job.uid)
-    if not records:
-        return [whole]
-    return [_with_whole(_current(state, one), whole) for one in records.values() if one.node_id] or [whole]
-
-
-def _with_whole(health: Health, whole: Health) -> Health:
-    """Return the record of a machine, together with what has happened to the job on all machines at once."""
-    if whole.since_wall_us <= health.since_wall_us and not whole.explained_wall_us and not whole.excluded[1]:
-        return health
-    since_us, (first, last) = max(health.since_wall_us, whole.since_wall_us), max(health.excluded, whole.excluded)
-    return replace(
-        health,
-        since_wall_us=since_us,
-        since_index=max(health.since_index, whole.since_index),
-        explained_wall_us=max(health.explained_wall_us, whole.explained_wall_us),
-        excluded=(first, last),
-        triggers=tuple(one for one in health.triggers if one > since_us and not first <= one <= last),
-    )
 
 
 def _times(job: Job) -> tuple[object, ...]:
@@ -68,17 +26,24 @@ def _times(job: Job) -> tuple[object, ...]:
     return job.timing, job.blackout, job.skip, len(job.parent_jobs), job.overdue_after_us
 
 
+def _limits(job: Job) -> tuple[object, ...]:
+    """The fields that determine whether a job may run at all."""
+    return job.disabled, job.starts_at_wall_us, job.expires_at_wall_us
+
+
 class HealthRecords:
-    """The only writer of `State.health`. Call `begin` before each entry."""
+    """Writes `State.health`, together with `alerts`. Call `begin` before each entry."""
 
     def __init__(self, state: State) -> None:
         self._state = state
         self._health = state.health
         self._rows: list[Row] = []
         self._now = Moment(0, 0, 0)
+        self.alerts = OverdueAlerts(state)
 
     def begin(self, rows: list[Row], now: Moment) -> None:
         self._health, self._rows, self._now = self._state.health, rows, now  # a snapshot replaces `State.health`
+        self.alerts.begin(rows, now)
 
     def _put(self, health: Health) -> None:
         self._rows += self._health.put(health)
@@ -94,23 +59,43 @@ class HealthRecords:
         if problem is None and final.status is Status.SKIPPED:
             self._put(outcomes.after_skip(job.job, health, final, self._now))
             return False
+        whole = self._health.get(job.uid) if health.node_id else None
+        had_problem = any(one.problems or one.overdue for one in (before, whole) if one)
         is_outdated = is_late and (final.finished_wall_us or final.scheduled_wall_us) < health.success_wall_us
-        whole = changed = self._health.get(job.uid) if health.node_id else None
-        if (problem is None or problem.kind == "failure") and not is_outdated:
-            is_open = self._state.is_open(final.run_id)
-            health = outcomes.without_replaced(health, final, self._now, is_late=is_late, is_open=is_open)
-            health = replace(health, result=final.status.value)
-            changed = whole and outcomes.without_replaced(whole, final, self._now, is_late=is_late, is_open=is_open)
-            changed = changed and replace(changed, result="")
+        has_run = problem is None or problem.kind == "failure"
+        if has_run and not is_outdated:
+            health = replace(self._without_replaced(health, final, is_late=is_late), result=final.status.value)
+            if whole:
+                whole = replace(self._without_replaced(whole, final, is_late=is_late), result="")
         if problem and not is_outdated:
             health = outcomes.explained(outcomes.with_problem(health, problem), final)
-        if final.status is Status.SUCCESS and (health.node_id or not self._health.has_machines(job.uid)):
-            health = outcomes.after_success(health, final, self._now)
-            changed = changed and replace(changed, overdue=None)
+        is_judged = bool(health.node_id) or not self._health.has_machines(job.uid)
+        if final.status is Status.SUCCESS and is_judged:
+            health = self._after_success(health, final)
+            if whole:
+                whole = outcomes.not_overdue(whole)
         self._put(health)
-        if changed:
-            self._put(changed)
-        return bool(before.problems or before.overdue or (whole and (whole.problems or whole.overdue)))
+        if whole:
+            self._put(whole)
+        return had_problem
+
+    def _without_replaced(self, health: Health, final: Execution, *, is_late: bool) -> Health:
+        """Return the record without the problems that an execution has replaced. One that was killed did no work."""
+        if final.status is Status.KILLED and self._state.judges_open_runs and not is_shutdown(final):
+            return health
+        is_open = self._state.is_open(final.run_id)
+        return outcomes.without_replaced(health, final, self._now, is_late=is_late, is_open=is_open)
+
+    def _after_success(self, before: Health, final: Execution) -> Health:
+        health = outcomes.after_success(before, final, self._now)
+        if health is None:
+            return before
+        if health.hung_id not in self._state.open:
+            health = outcomes.not_overdue(health)
+        took_us = max(0, final.finished_wall_us - final.started_wall_us) if final.started_wall_us else 0
+        if not self._state.judges_open_runs:
+            return replace(health, took_us=took_us)
+        return outcomes.with_duration(health, max(0, took_us - self._health.run(final.id).slept_us), self._now)
 
     def _without(self, job: JobState, health: Health, final: Execution, *, is_late: bool) -> Health:
         """Return the record without the loss that a late result corrects."""
@@ -175,28 +160,8 @@ class HealthRecords:
         """Note a scheduled time of a child job."""
         for health in judged_records(self._state, job):
             self._put(outcomes.triggered(health, wall_us))
-
-    def overdue(self, job: JobState, item: entries.OverdueJob, *, is_held: bool) -> Health | None:
-        """Mark a job as overdue. Returns its record if receivers must be notified.
-
-        If a pause holds back one of its runs (`is_held`), counting starts again instead.
-        """
-        whole, health = whole_record(self._state, job), self._health.get(job.uid, item.node_id)
-        if item.node_id and health is None:
-            return None
-        health = _with_whole(_current(self._state, health), whole) if health and item.node_id else whole
-        if (job.revision, health.since_index) != (item.revision, item.since_index):
-            return None
-        is_explained = item.is_explained or (health.is_unreported and not has_age_limit(job.job))
-        if health.overdue and (health.overdue.is_reported or is_explained):
-            return None
-        if is_held and not has_age_limit(job.job):
-            self._put(outcomes.counting_from(health, self._now.wall_us, self._now))
-            return None
-        since_us = health.overdue.since_wall_us if health.overdue else self._now.wall_us
-        health = replace(health, overdue=Overdue(since_us, self._now.index, not is_explained))
-        self._put(health)
-        return None if is_explained else health
+        if self._state.judges_open_runs:
+            self._rows += open_runs.note_trigger(self._state, job, wall_us)
 
     def start_counting(self, wall_us: int) -> None:
         """Record the time of the upgrade. Earlier scheduled times do not count."""
@@ -212,8 +177,9 @@ class HealthRecords:
         """Start counting again for all jobs. A small step loses and repeats no run, and may come with every boot."""
         counting = self._health.counting
         if counting and abs(entry.to_offset_us - entry.from_offset_us) > REPEAT_US:
-            is_back = entry.to_offset_us < entry.from_offset_us
-            repeated_us = max(counting.repeated_wall_us, entry.cluster_us + entry.from_offset_us if is_back else 0)
+            repeated_us = counting.repeated_wall_us
+            if entry.to_offset_us < entry.from_offset_us:
+                repeated_us = max(repeated_us, entry.cluster_us + entry.from_offset_us)
             self._rows += self._health.restart(
                 Counting(self._now.index, entry.cluster_us + entry.to_offset_us, repeated_us)
             )
@@ -223,25 +189,30 @@ class HealthRecords:
     def _record_for(self, job: JobState, node_id: str, tick_wall_us: int) -> Health:
         """Return the record for what happens on a machine. It is not stored yet if this is the machine's first run."""
         if node_id and (known := self._health.get(job.uid, node_id)):
-            return _current(self._state, known)
-        whole = whole_record(self._state, job)
+            return current(self._state, known)
         member = self._state.member_of(node_id) if node_id and is_per_machine(job.job) else None
         if member is None or not self._matches(job, member):
-            return whole
-        since_us = tick_wall_us - 1
+            return whole_record(self._state, job)
+        return self._new_record(job, member, tick_wall_us)
+
+    def _new_record(self, job: JobState, member: Member, tick_wall_us: int) -> Health:
+        """Return the first record of a machine. One that joins a job which is fine elsewhere inherits nothing."""
+        is_trigger = bool(job.job.parent_jobs) and self._is_triggered(job, tick_wall_us)
         health = Health(
             uid=job.uid,
-            node_id=node_id,
+            node_id=member.node_id,
             machine=member.name,
-            age_cluster_us=self._now.wall_us - self._now.offset_us,
-            since_wall_us=since_us,
+            age_cluster_us=self._now.cluster_us,
+            since_wall_us=tick_wall_us - 1,
             since_index=self._now.index,
-            triggers=(tick_wall_us,) if job.job.parent_jobs and self._is_triggered(job, tick_wall_us) else (),
+            triggers=(tick_wall_us,) if is_trigger else (),
         )
-        others = self._health.by_job.get(job.uid, {}).values()
-        if not whole.overdue and any(one.node_id and one.since_index < self._now.index for one in others):
+        whole, others = whole_record(self._state, job), self._health.by_job.get(job.uid, {}).values()
+        is_newcomer = any(one.node_id and one.since_index < self._now.index for one in others)
+        if is_newcomer and not whole.overdue:
             return health
-        return replace(health, age_cluster_us=min(whole.age_cluster_us, health.age_cluster_us), overdue=whole.overdue)
+        age_us = min(whole.age_cluster_us, health.age_cluster_us)
+        return replace(health, age_cluster_us=age_us, overdue=whole.overdue, alert_cluster_us=whole.alert_cluster_us)
 
     def _is_triggered(self, job: JobState, wall_us: int) -> bool:
         return any(wall_us in one.triggers for one in self._health.by_job.get(job.uid, {}).values())
@@ -253,19 +224,33 @@ class HealthRecords:
         """Follow a job that was just stored. `old` is its previous definition."""
         new, now = job.job, self._now
         if old is not None and (old.tags != new.tags or is_per_machine(old) != is_per_machine(new)):
-            self.holder_removed(job, "")
-            members = {one.node_id: one for one in self._state.members.values()}
-            for health in self._health.of(job.uid):
-                if health.node_id:
-                    self._follow(job, health, members.get(health.node_id))
+            self._machines_edited(job)
+        if old is not None and _limits(old) != _limits(new) and self._state.judges_open_runs:
+            self._limits_edited(job, old)
         is_resumed = old is not None and old.paused_until > now.wall_us >= new.paused_until
         if old is not None and (is_resumed or _times(old) != _times(new)):
             self._put(outcomes.counting_from(whole_record(self._state, job), now.wall_us, now))
         elif has_age_limit(new):  # its age must be stored before the clock steps
             self._put(whole_record(self._state, job))
-        if new.disabled or (old is not None and old.overdue_after_us != new.overdue_after_us):
+        has_new_rule = old is not None and old.overdue_after_us != new.overdue_after_us
+        if new.disabled or has_new_rule:
             for health in self._health.of(job.uid):
-                self._put(replace(health, overdue=None))
+                self._put(outcomes.not_overdue(health))
+
+    def _machines_edited(self, job: JobState) -> None:
+        self.holder_removed(job, "")
+        members = {one.node_id: one for one in self._state.members.values()}
+        for health in self._health.of(job.uid):
+            if health.node_id:
+                self._follow(job, health, members.get(health.node_id))
+
+    def _limits_edited(self, job: JobState, old: Job) -> None:
+        """Take the time in which a job could not run off its age. If it is unknown when the job was disabled, as for
+        one that was created so, the age starts now."""
+        whole = whole_record(self._state, job)
+        self._put(replace(whole, disabled_cluster_us=self._now.cluster_us if job.job.disabled else 0))
+        for health in self._health.of(job.uid):
+            self._put(outcomes.without_inactive_time(health, old, whole.disabled_cluster_us, self._now))
 
     def members_changed(self, node_ids: Iterable[str]) -> None:
         """Follow machines that were removed or renamed, or whose tags have changed."""
@@ -286,7 +271,13 @@ class HealthRecords:
             if problem.status != UNREPORTED:
                 whole = outcomes.with_problem(whole, problem)
         if health.success_wall_us >= whole.success_wall_us:
-            whole = replace(whole, success_wall_us=health.success_wall_us, took_us=health.took_us)
+            whole = replace(
+                whole,
+                success_wall_us=health.success_wall_us,
+                took_us=health.took_us,
+                took_before_us=health.took_before_us,
+                took_cluster_us=health.took_cluster_us,
+            )
         whole = replace(whole, age_cluster_us=max(whole.age_cluster_us, health.age_cluster_us))
         if not self._health.has_machines(job.uid):
             whole = replace(whole, result=health.result or whole.result)
@@ -295,7 +286,9 @@ class HealthRecords:
 
     def holder_removed(self, job: JobState, name: str) -> None:
         """Remember a removed machine that may still start a standalone job; "" = forget it."""
-        if name or ((whole := self._health.get(job.uid)) and whole.removed_holder):
+        whole = self._health.get(job.uid)
+        is_remembered = whole is not None and bool(whole.removed_holder)
+        if name or is_remembered:
             self._put(replace(whole_record(self._state, job), removed_holder=name))
 
     def deleted(self, uid: int) -> None:

@@ -312,7 +312,7 @@ class Notifications:
             self._notify(ended, ["missed"], track, subscriptions, cluster_us)
 
     def job_overdue(self, job: JobState, notice: Notice, cluster_us: int) -> None:
-        """Queue the notification that a job is overdue. It is sent once, without the backoff of missed runs."""
+        """Queue the notification that a job is overdue. The backoff of missed runs does not apply to it."""
         for one in subscriptions_of(self._state.receivers, job.job):
             self._keep(replace(self._track(job), is_told=True))
             if "missed" in one.on:

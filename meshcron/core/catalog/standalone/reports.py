@@ -107,6 +107,7 @@ class LocalRuns:
             )
             self._state.add_open(execution)
             self._context.rows.append(ExecutionRow(execution))
+            self._context.health.alerts.started(job, execution)
         if report.result is not None:
             self._outcomes.results(entries.Results(cluster_us, (replace(report.result, execution_id=id_),)), is_old)
 

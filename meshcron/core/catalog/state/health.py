@@ -1,24 +1,29 @@
-"""Stores the health records of the jobs (domain/health.py), and the failed attempts whose retry is undecided."""
+"""Stores the health records of the jobs (domain/health.py), the failed attempts whose retry is undecided, and what
+is known about long runs."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 import msgspec
 from msgspec import Struct
 
-from meshcron.domain.health import WHOLE_JOB, Health, problems_of
+from meshcron.domain.health import WHOLE_JOB, Health, OpenRun, problems_of
 from meshcron.domain.model import Execution, Job
 from meshcron.formats.rows import HEALTH, Drop, MetaRow, Row
 
 ATTEMPT = "attempt "
 """The key prefix of the `meta` rows that hold a failed attempt. Its run id and node id follow."""
 
+OPEN_RUN = "open_run "
+"""The key prefix of the `meta` rows that hold an `OpenRun`. The id of its execution follows."""
+
 COUNTING = "counting"
 DERIVED = "derived"
 
 _encode = msgspec.json.Encoder().encode
 _health = msgspec.json.Decoder(Health).decode
+_run = msgspec.json.Decoder(OpenRun).decode
 _execution = msgspec.json.Decoder(Execution).decode
 
 
@@ -40,6 +45,8 @@ class HealthStates(Struct):
     """The uids of the jobs that have a record for a machine."""
     attempts: dict[str, dict[str, Execution]] = {}
     """The last failed attempt on each machine, by run id and node id, for as long as its run goes on."""
+    runs: dict[str, OpenRun] = {}
+    """By execution id. Most executions need none."""
     counting: Counting | None = None
     """None until the leader has recorded the time of the upgrade to protocol 6."""
     is_derived: bool = False
@@ -51,6 +58,8 @@ class HealthStates(Struct):
                 self._index(_health(text))
             elif key.startswith(ATTEMPT):
                 self.put_attempt(_execution(text))
+            elif key.startswith(OPEN_RUN):
+                self.runs[key.removeprefix(OPEN_RUN)] = _run(text)
         self.is_derived = DERIVED in meta
         if COUNTING in meta:
             self.counting = Counting(*map(int, meta[COUNTING].split()))
@@ -104,6 +113,18 @@ class HealthStates(Struct):
 
     def drop_attempts(self, run_id: str) -> list[Row]:
         return [Drop("meta", tuple(sorted(map(_attempt_key, self.attempts.pop(run_id).values()))))]
+
+    def run(self, execution_id: str) -> OpenRun:
+        return self.runs.get(execution_id) or OpenRun()
+
+    def put_run(self, execution_id: str, run: OpenRun) -> list[Row]:
+        self.runs[execution_id] = run
+        return [MetaRow(OPEN_RUN + execution_id, _encode(run).decode())]
+
+    def drop_runs(self, execution_ids: Collection[str]) -> list[Row]:
+        for execution_id in execution_ids:
+            del self.runs[execution_id]
+        return [Drop("meta", tuple(sorted(OPEN_RUN + one for one in execution_ids)))] if execution_ids else []
 
     def restart(self, counting: Counting) -> list[Row]:
         self.counting = counting

@@ -37,7 +37,7 @@ from meshcron.core.catalog.state.wakes import Wakes
 from meshcron.core.tick_rules import Decided
 from meshcron.domain.commands import JobView
 from meshcron.domain.constants import INDEFINITE_US
-from meshcron.domain.health import Obstacle
+from meshcron.domain.health import STILL_RUNNING, Obstacle
 from meshcron.domain.model import (
     AWAITS_AGENT,
     HOST_TAG,
@@ -363,6 +363,10 @@ class State(PendingIndex):
         """Whether the catalog keeps health records."""
         return self.protocol >= Change.HEALTH
 
+    @property
+    def judges_open_runs(self) -> bool:
+        return self.protocol >= Change.OPEN_RUNS
+
     def record_id(self, run: WaitingRun) -> str:
         """Return the id of the record that shows a waiting run."""
         return run.subject_id if run.has_machine else execution_id(self.cluster, run.run_id, "", run.attempt)
@@ -566,14 +570,15 @@ class State(PendingIndex):
     def obstacle(self, uid: int, node_id: str, wall_us: int) -> Obstacle:
         """Return what keeps a job from succeeding on a machine, or on any if `node_id` is empty."""
         job = self.jobs[uid]
-        open_ = sorted((self.open[id_] for id_ in job.open_ids), key=lambda one: (one.node_id != node_id, one.index))
-        for one in open_:
+        hung_id = health.hung_id if (health := self.health.get(uid, node_id)) else ""
+        open_ = map(self.open.__getitem__, job.open_ids)
+        for one in sorted(open_, key=lambda one: (one.id != hung_id, one.node_id != node_id, one.index)):
             blocks = job.job.concurrency != "allow" and not one.is_local and one.id in self.in_the_way(job)
             is_in_way = node_id in ("", one.node_id) or blocks
             if is_in_way and self.is_asleep(one):
                 return Obstacle(f"asleep on {one.agent}", one.run_id, one.scheduled_wall_us)
             if is_in_way and one.status is Status.RUNNING:
-                return Obstacle(f"still running on {one.agent}", one.run_id, one.scheduled_wall_us)
+                return Obstacle(STILL_RUNNING + one.agent, one.run_id, one.scheduled_wall_us)
         reasons = self.wait_reasons(uid)
         for run in sorted(self.waiting_for(uid), key=lambda run: -run.scheduled_wall_us):
             if node_id in ("", run.node_id) or not run.has_machine:

@@ -2,79 +2,34 @@
 
 from __future__ import annotations
 
-import msgspec
 import pytest
 from msgspec.structs import replace
 
 from meshcron.core.leader import pruning
 from meshcron.domain import commands
-from meshcron.domain.acknowledgment import Acknowledgment
 from meshcron.domain.constants import INDEFINITE_US, SECOND_US
 from meshcron.domain.health import Problem
-from meshcron.domain.model import Resource
-from meshcron.domain.notices import NotifyRule, Receiver
+from meshcron.domain.notices import NotifyRule
 from meshcron.runtime.notify.text import Formatter
-from meshcron.service.health.status import Statuses
-from meshcron.service.seen import with_seen
+from tests.unit.core.catalog.health.overdue_lab import (
+    DEADLINE,
+    MINUTELY,
+    acknowledge,
+    edit,
+    end_runs,
+    events,
+    hang,
+    kill,
+    status_of,
+    with_receivers,
+)
 from tests.unit.core.disk import second
 from tests.unit.core.lab import Lab
-
-MINUTELY = "0 * * * * *"
-DEADLINE = {"start_deadline_us": 20 * SECOND_US}
 
 
 @pytest.fixture
 def lab():
     return with_receivers(Lab().start())
-
-
-def with_receivers(lab):
-    lab.advance(1)
-    for name, kind in (("hook", "webhook"), ("ping", "ping")):
-        body = msgspec.json.encode(Receiver(kind=kind, to="http://localhost/")).decode()
-        assert isinstance(lab.ask(commands.PutResource(Resource("receiver", name, body))), Resource)
-    return lab
-
-
-def status_of(lab):
-    state = lab.agent.state
-    return Statuses(state, [], lab.agent.clock.wall_us(lab.now())).of(state.named("job"))
-
-
-def sent(lab, receiver="hook"):
-    return [
-        (at, "overdue" if one.status == "overdue" else one.event)
-        for at, message in lab.notified
-        for one in message.notices
-        if message.receiver == receiver
-    ]
-
-
-def events(lab, receiver="hook"):
-    return [event for _, event in sent(lab, receiver)]
-
-
-def end_runs(lab, *minutes, code=0):
-    """Let the runs of these minutes end after a second."""
-    for minute in minutes:
-        lab.advance_to(60 * minute + 1)
-        assert lab.running
-        lab.end_all(code)
-
-
-def edit(lab, **changes):
-    assert isinstance(lab.ask(commands.PutJob(replace(lab.view().job, **changes))), commands.JobResponse)
-
-
-def acknowledge(lab):
-    mark = Acknowledgment("", "anna", 0, 0, index=lab.agent.state.applied[0])
-    edit(lab, metadata=with_seen(lab.view().job, mark).metadata)
-
-
-def hang(lab, **fields):
-    """Create a job whose first run succeeds, and whose second run, at second 120, never ends."""
-    lab.put("job", MINUTELY, concurrency="forbid", **DEADLINE | fields)
-    end_runs(lab, 1)
 
 
 def test_a_hung_run_causes_one_overdue_alert_that_says_it_is_still_running(lab):
@@ -90,6 +45,9 @@ def test_a_hung_run_causes_one_overdue_alert_that_says_it_is_still_running(lab):
     assert rendered.title == "job is overdue on one"
     assert rendered.text.splitlines()[1:] == [
         "job has not succeeded since Fri 15 Jan, 08:01 UTC. Its run of Fri 15 Jan, 08:02 UTC is still running on one.",
+        f"To see its output: meshcron output job {status.blocking_run_id}",
+        f"To stop it: meshcron kill job {status.blocking_run_id}",
+        "If it is meant to run forever: meshcron set job --overdue-after never",
         "Read more: meshcron history job",
     ]
     assert events(lab, "ping") == ["success", "overdue"]
@@ -116,7 +74,7 @@ def test_only_a_success_clears_the_overdue_status(lab):
 )
 def test_a_hung_job_becomes_overdue_later_if_it_has_a_long_timeout_or_usually_runs_long(lab, fields, took, overdue_at):
     """A job becomes overdue only after a grace period. That period is the longest of three values: `start_deadline`,
-    `timeout`, and three times the duration of the last successful run."""
+    `timeout`, and three times the duration of the longest recent success."""
     lab.put("job", MINUTELY, concurrency="forbid", **DEADLINE | fields)
     lab.advance_to(60 + took)
     lab.end_all()
@@ -370,3 +328,63 @@ def test_a_deleted_job_leaves_no_health_record(lab):
     lab.ask(commands.DeleteJob("job"))
     lab.end_all()
     assert [key for key in lab.disk.load().meta if key.startswith("health ")] == []
+
+
+def test_a_job_is_still_failed_if_its_next_run_is_killed(lab):
+    lab.put("job", MINUTELY, **DEADLINE)
+    end_runs(lab, 1, code=1)
+    lab.run("job")
+    lab.advance(1)
+    kill(lab, next(iter(lab.running)))
+    assert (status_of(lab).status, status_of(lab).needs_attention) == ("failed", True)
+    end_runs(lab, 2)
+    assert status_of(lab).status == "ok"
+
+
+@pytest.mark.parametrize("is_frozen", [False, True], ids=["suspended", "frozen"])
+def test_a_job_is_not_overdue_while_it_catches_up_after_a_suspend_of_the_only_machine(lab, is_frozen):
+    lab.put("job", MINUTELY, start_deadline_us=60 * SECOND_US)
+    end_runs(lab, 1)
+    for morning in (1, 2):
+        lab.suspend(3000 * morning + 15 - (lab.now().wall_us - second(0)) / SECOND_US)
+        lab.slept_us *= not is_frozen
+        lab.advance(40)  # the catch-up takes longer than a leader waits for results
+        assert (morning, len(lab.running), status_of(lab).overdue_wall_us) == (morning, 1, 0)
+        lab.end_all()
+        lab.advance(20)
+        lab.end_all()
+    assert events(lab) == []
+
+
+def test_the_time_before_the_start_of_a_job_adds_no_age(lab):
+    lab.put("job", "@manually", overdue_after_us=100 * SECOND_US, starts_at_wall_us=second(500))
+    lab.advance_to(400)
+    edit(lab, starts_at_wall_us=0)
+    lab.advance_to(499)
+    assert events(lab) == []
+    lab.advance(3)
+    assert status_of(lab).status == "overdue"
+
+
+def test_the_time_after_the_expiry_of_a_job_adds_no_age(lab):
+    lab.put("job", "@manually", overdue_after_us=100 * SECOND_US, expires_at_wall_us=second(61))
+    lab.advance_to(400)
+    edit(lab, expires_at_wall_us=second(9000))
+    lab.advance_to(438)
+    assert not status_of(lab).overdue_wall_us
+    lab.advance(4)
+    assert status_of(lab).status == "overdue"
+
+
+@pytest.mark.parametrize(("disabled_at", "overdue_at"), [(0, 500), (61, 440)], ids=["created so", "later"])
+def test_the_time_while_a_job_is_disabled_adds_no_age(lab, disabled_at, overdue_at):
+    lab.put("job", "@manually", overdue_after_us=100 * SECOND_US, disabled=not disabled_at)
+    if disabled_at:
+        lab.advance_to(disabled_at)
+        edit(lab, disabled=True)
+    lab.advance_to(400)
+    edit(lab, disabled=False)
+    lab.advance_to(overdue_at - 2)
+    assert not status_of(lab).overdue_wall_us
+    lab.advance(4)
+    assert status_of(lab).status == "overdue"
