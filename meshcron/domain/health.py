@@ -102,6 +102,8 @@ class Health(Struct, frozen=True, omit_defaults=True, kw_only=True):
     """When the period of `took_us` began, and the longest success of the period before."""
     disabled_cluster_us: int = 0
     """When the job was disabled. Only the record of the whole job has it."""
+    disabled_tick_wall_us: int = 0
+    """The first scheduled time that a parent job lost when it was last disabled; 0 = unknown."""
 
     @property
     def is_reported(self) -> bool:

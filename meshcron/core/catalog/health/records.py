@@ -163,6 +163,10 @@ class HealthRecords:
         if self._state.judges_open_runs:
             self._rows += open_runs.note_trigger(self._state, job, wall_us)
 
+    def parent_disabled(self, job: JobState, tick_wall_us: int) -> None:
+        """Note the first scheduled time at which a parent job will not trigger its children."""
+        self._put(replace(whole_record(self._state, job), disabled_tick_wall_us=tick_wall_us))
+
     def start_counting(self, wall_us: int) -> None:
         """Record the time of the upgrade. Earlier scheduled times do not count."""
         if self._health.counting is None:
