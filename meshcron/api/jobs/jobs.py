@@ -28,7 +28,7 @@ from meshcron.errors import MissingField
 from meshcron.pacing import batches
 from meshcron.service.actions.delivery import undelivered
 from meshcron.service.actions.jobs import NO_JOB, acknowledge, delete_job, rename_job
-from meshcron.service.advice.writes import managed_by_apply, managed_children
+from meshcron.service.advice.writes import blocked_children, managed_by_apply, managed_children
 from meshcron.service.schema import fields, forms
 from meshcron.service.schema.bodies import JsonObject
 from meshcron.service.schema.job_schema import JobInput, JobJson, RecentRunJson
@@ -147,7 +147,8 @@ class ToggleHandler(Handler):
     async def post(self, name: str) -> JobJson:
         result = await edit(self, fields.name(name, "name"), lambda job: replace(job, disabled=not job.disabled))
         behind = await undelivered(self.context.service, [result.view.uid], stops=result.view.job.disabled)
-        return write_response(self, result, managed_by_apply(result.view.job) + behind)
+        blocked = blocked_children(self.context.service, result.view.job)
+        return write_response(self, result, managed_by_apply(result.view.job) + blocked + behind)
 
 
 class RenameHandler(Handler):

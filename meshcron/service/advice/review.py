@@ -42,6 +42,8 @@ class Review:
         if patch is None or patch.keys() - {"paused_until"}:  # apply keeps a pause, and a pause skips dispatched runs
             found += _about("", [] if from_file else writes.managed_by_apply(job))
             found += _about("", writes.dispatched_runs(self._service, job))
+        if patch is None or "disabled" in patch:
+            found += _about("disabled", writes.blocked_children(self._service, job))
         if patch is None or patch.keys() - SWITCHES:
             found += (one for one in self._definition(job, patch) if self._hints or one.level != "hint")
         return found

@@ -5,6 +5,7 @@ from __future__ import annotations
 from meshcron.domain.commands import JobView
 from meshcron.domain.job_fields import FIELDS, default_of
 from meshcron.domain.model import Job, Status
+from meshcron.domain.parents import has_own_schedule, stop_of
 from meshcron.domain.pauses import time_words
 from meshcron.service.job_metadata import is_managed
 from meshcron.service.schema.bodies import JsonObject
@@ -49,6 +50,23 @@ def managed_by_apply(job: Job) -> list[str]:
     if not is_managed(job):
         return []
     return [f'"{job.name}" comes from a file: the next "meshcron apply" resets it. Change the file too']
+
+
+def blocked_children(service: Service, job: Job) -> list[str]:
+    """Warnings for the children of a disabled job whose other parents keep running in vain."""
+    view = service.find_job(job.name) if job.disabled else None
+    if view is None:
+        return []
+    now_us, warnings = service.cluster.cluster_wall_us(), list[str]()
+    for child in service.jobs(view.dependents):
+        if child.job.disabled or has_own_schedule(child.job, child.next_wall_us):
+            continue
+        others = (service.catalog.named(name) for name in child.job.parent_jobs if name != job.name)
+        if any(one and not stop_of(one.job, now_us) for one in others):
+            warnings.append(
+                f'"{child.job.name}" waits for all of its parents, so it does not run while "{job.name}" is disabled'
+            )
+    return warnings
 
 
 def managed_children(service: Service, view: JobView) -> list[str]:

@@ -22,6 +22,7 @@ from meshcron.service.job_metadata import source_of
 from meshcron.service.reads.day import last_end_us
 from meshcron.service.sources import JobAttributes
 from meshcron.service.timeline import RunSummary, usual_us
+from meshcron.web import saved_advice
 from meshcron.web.job_status import ALIASES, GROUPS, RANKS, count_groups, is_in, of_all
 from meshcron.web.page import Page, unknown_action
 from meshcron.web.widgets import charts, links, where
@@ -132,6 +133,7 @@ class JobsPage(Page):
             "jobs.html",
             "Jobs",
             rows=rows,
+            child_warnings=saved_advice.child_warnings(self),
             total=len(jobs),
             chosen_count=len(chosen),
             begin=begin,
@@ -174,7 +176,8 @@ class JobsPage(Page):
                 failed.append(f"{name}: {error}")
         if failed:
             raise Conflict("pick", f"{len(names) - len(failed)} of {len(names)} done. {'; '.join(failed)}")
-        self.go(self.request.uri or links.page_url("jobs"))
+        url = self.request.uri or links.page_url("jobs")
+        self.go(saved_advice.after_disabling(self.context.service, url, names) if action == "disable" else url)
 
     async def _apply(self, action: str, name: str, until_us: int) -> None:
         service = self.context.service
