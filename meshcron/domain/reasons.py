@@ -62,6 +62,7 @@ MISSED = "missed: nobody could run it in time"
 NO_FREE_SLOT = "late: no free slot in time"
 NOT_NEEDED = "not needed"
 PARENT_FAILED = "parent failed"
+PARENT_NOT_NEEDED = "parent not needed"
 ALREADY_RUN = "already run by the deleted job of this name"
 
 GAVE_UP = "gave up "
@@ -143,6 +144,7 @@ _PREFIXES = {
     ROLLOUT_FAILED: Reason.ROLLOUT_FAILED,
     NOT_NEEDED: Reason.NOT_NEEDED,
     PARENT_FAILED: Reason.PARENT_FAILED,
+    PARENT_NOT_NEEDED: Reason.PARENT_FAILED,  # either way, the child was not triggered
     NO_REPORT: Reason.NO_REPORT,
     MERGED: Reason.MERGED,
 }

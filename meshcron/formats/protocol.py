@@ -147,6 +147,9 @@ class Change:
     OPEN_RUNS = 7
     """A run that does not end keeps its job overdue, and the alert is repeated until it is acknowledged. A kill clears
     no problem, and time in which a job may not run adds no age."""
+    STOPPED_PARENTS = 7
+    """A round that a disabled or expired parent holds up counts as a time of the child. A parent that is not needed
+    skips its children."""
     SHUTDOWNS = 7
     """A shutdown ends the run of a `@reboot` job as `killed`. A reboot does not wait for one that runs forever."""
 

@@ -10,8 +10,9 @@ from meshcron.core.catalog.entry_context import Ended, EntryContext
 from meshcron.core.catalog.revisions import revise
 from meshcron.core.catalog.rounds import Rounds, renamed_join
 from meshcron.core.catalog.state.job_state import JobState
-from meshcron.domain.model import Execution, Job, Status, lowest_count
-from meshcron.domain.reasons import MISSED, PARENT_FAILED, Reason, reason_of
+from meshcron.core.catalog.stopped_parents import loses_round, next_run_us
+from meshcron.domain.model import Execution, Job, Status, is_manual_run, lowest_count
+from meshcron.domain.reasons import MISSED, PARENT_FAILED, PARENT_NOT_NEEDED, Reason, reason_of
 from meshcron.domain.results import FAILURES, is_shutdown, problem_of
 from meshcron.formats.pending import Progress, WaitingRun
 from meshcron.formats.protocol import Change
@@ -30,6 +31,8 @@ class Children:
         """The progress of the runs that the current entry has changed, by run id."""
         self._ages_us: dict[str, int] = {}
         """The age of the results that the current entry has reported late, by run id."""
+        self._unneeded: dict[str, int] = {}
+        """The scheduled time of the runs that the current entry has skipped as not needed, by run id."""
 
     def run_ended(self, state: JobState, final: Execution, cluster_us: int) -> None:
         """Handle an execution that has finished, and is not retried."""
@@ -122,6 +125,7 @@ class Children:
             if job and before.reported != progress.reported == "success":
                 succeeded.append(job)
         self._ages_us.clear()
+        self._unneeded.clear()
         return succeeded
 
     def _note(self, ended: Ended) -> None:
@@ -142,8 +146,15 @@ class Children:
                 progress = replace(progress, last=replace(final, status=Status.FAILED, env=None))
             elif problem_of(final):
                 progress = replace(progress, missed_wall_us=max(final.scheduled_wall_us, final.until_wall_us))
-        if progress != before:
+        if self._is_unneeded_parent(ended):
+            self._unneeded[final.run_id] = final.scheduled_wall_us
+        if progress != before or final.run_id in self._unneeded:
             self._changed[final.run_id] = progress
+
+    def _is_unneeded_parent(self, ended: Ended) -> bool:
+        if self._state.protocol < Change.STOPPED_PARENTS or not self._state.children.get(ended.job.job.name):
+            return False
+        return ended.final.status is Status.SKIPPED and reason_of(ended.final.reason) is Reason.NOT_NEEDED
 
     def _note_in_rounds(self, state: JobState, final: Execution) -> None:
         for child in self._children(state):
@@ -160,6 +171,9 @@ class Children:
             self._trigger_children(state, run)
         elif run.missed_wall_us and not run.reported and not self._state.has_machines_left(run.run_id):
             self._skip_children(state, run.run_id, run.missed_wall_us, set())
+        elif run.run_id in self._unneeded and not run.reported and not self._state.has_machines_left(run.run_id):
+            reason = f"{PARENT_NOT_NEEDED}: {state.job.name}"
+            self._skip_children(state, run.run_id, self._unneeded[run.run_id], set(), reason)
         else:
             return run
         return replace(run, reported="success" if run.last and not run.is_failure else "failed")
@@ -191,17 +205,22 @@ class Children:
             if run.reported:  # a run that a later success has superseded is not missed
                 is_relevant = can_miss or age_us <= child.job.start_deadline_us
                 if when == "success" and is_relevant and not self._rounds.is_past(child, run.last):
-                    self._trigger_child(child, state.job, run, at_us, age_us)
+                    self._trigger_child(child, state, run, at_us, age_us)
             elif when in ("always", "failure" if run.is_failure else "success"):
-                self._trigger_child(child, state.job, run, at_us, age_us)
+                self._trigger_child(child, state, run, at_us, age_us)
             elif when == "success" and self._state.has_one_waiting_model:
                 self._skip(child, f"{PARENT_FAILED}: {state.job.name}", run.last.run_id, at_us, set())
 
-    def _skip_children(self, state: JobState, run_id: str, at_us: int, skipped: set[int]) -> None:
-        """Record that the children of a job do not run, because it did not."""
+    def _skip_children(self, state: JobState, run_id: str, at_us: int, skipped: set[int], cause: str = "") -> None:
+        """Record that the children of a job do not run, because it did not. `cause` is the reason of its own skip."""
+        is_unneeded = cause.startswith(PARENT_NOT_NEEDED)
+        reason = cause if is_unneeded else f"{PARENT_FAILED}: {state.job.name} did not run"
         for child in self._children(state):
-            if not child.job.disabled and child.job.when != "failure" and child.uid not in skipped:
-                self._skip(child, f"{PARENT_FAILED}: {state.job.name} did not run", run_id, at_us, skipped)
+            if child.job.disabled or child.job.when == "failure" or child.uid in skipped:
+                continue
+            if is_unneeded and self._rounds.has_triggered(child, state.job.name):  # it can still run in this round
+                continue
+            self._skip(child, reason, run_id, at_us, skipped)
 
     def _skip(self, child: JobState, reason: str, parent_run: str, at_us: int, skipped: set[int]) -> None:
         skipped.add(child.uid)
@@ -209,7 +228,7 @@ class Children:
         self._context.record_skip(child, at_us, at_us, 1, reason, run_id, "parent")
         self._note_in_rounds(child, self._context.applied.closed[-1])
         self._show_skipped(child)
-        self._skip_children(child, run_id, at_us, skipped)
+        self._skip_children(child, run_id, at_us, skipped, reason)
 
     def _show_skipped(self, state: JobState) -> None:
         """Keep an earlier success from standing as the last result of a job. A failure stays."""
@@ -236,17 +255,20 @@ class Children:
                 self._state.add_open(marked)
                 self._context.rows.append(ExecutionRow(marked))
 
-    def _trigger_child(self, child: JobState, parent: Job, run: Progress, at_us: int, age_us: int) -> None:
+    def _trigger_child(self, child: JobState, parent: JobState, run: Progress, at_us: int, age_us: int) -> None:
         """Create a waiting run of a child job. With several parents, each must have finished since the child last
         started. `age_us` is how late the parent's result has arrived."""
-        due_us = self._rounds.triggered(child, parent.name, at_us)
-        if due_us is None:
-            return
         final = run.last
         assert final is not None
+        is_repeated = self._rounds.has_triggered(child, parent.job.name)
+        due_us = self._rounds.triggered(child, parent.job.name, at_us)
+        if due_us is None:
+            if not is_repeated and not is_manual_run(final.run_id):
+                self._count_lost_round(child, parent, at_us)
+            return
         is_paused = self._state.paused or child.job.paused_until > at_us  # that stops the deadline
         if at_us + age_us > due_us + child.job.start_deadline_us and not is_paused:
-            why = f"{parent.name} was reported too late; start_deadline is {spaced(child.job.start_deadline_us)}"
+            why = f"{parent.job.name} was reported too late; start_deadline is {spaced(child.job.start_deadline_us)}"
             self._skip(child, f"{MISSED}; {why}", final.run_id, at_us, set())
             return
         node_ids = " ".join(dict.fromkeys(run.node_ids or [final.node_id])) if child.job.on_parent else ""
@@ -262,15 +284,25 @@ class Children:
             scheduled_wall_us=at_us,
             due_cluster_us=run.active_us,
             node_id=node_ids,
-            env=_parent_env(parent, final, failed=run.is_failure) if has_variables else None,
+            env=_parent_env(parent.job, final, failed=run.is_failure) if has_variables else None,
         )
         self._context.add_pending(waiting)
+
+    def _count_lost_round(self, child: JobState, parent: JobState, at_us: int) -> None:
+        if self._state.protocol >= Change.STOPPED_PARENTS and loses_round(self._state, child, parent, at_us):
+            self._context.health.triggered(child, at_us)
 
 
 def _after_shutdown(run: Progress, final: Execution, cluster_us: int) -> Progress:
     """Note that a shutdown has ended a run on one machine. Only a failure elsewhere starts a child."""
     lost = tuple(id_ for id_ in run.lost if id_ != final.id)
     return replace(run, active_us=cluster_us, has_shutdown=True, lost=lost)
+
+
+def note_disabled_parent(context: EntryContext, old: JobState) -> None:
+    """Remember when a job that is being disabled would next have triggered its children."""
+    if context.state.protocol >= Change.STOPPED_PARENTS and old.job.listed:
+        context.health.parent_disabled(old, next_run_us(context.state, old))
 
 
 def rename_parent(context: EntryContext, old: str, new: str) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from meshcron.core.catalog.children import rename_parent
+from meshcron.core.catalog.children import note_disabled_parent, rename_parent
 from meshcron.core.catalog.entry_context import DecideAgain, EntryContext
 from meshcron.core.catalog.revisions import retire, revise
 from meshcron.core.catalog.secrets import check_stored
@@ -46,6 +46,8 @@ class Jobs:
             if ("calendar", name) not in self._state.resources:
                 raise InvalidRequest("skip", f"no calendar named {name!r}", f"meshcron calendar set {name} FILE")
         self._context.use()
+        if old and entry.job.disabled and not old.job.disabled:
+            note_disabled_parent(self._context, old)
         state = self._replaced(old, entry) if old else self._created(entry)
         self._state.add_job(state)
         self._context.rows += [job_row(state), state.state_row()]

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from meshcron.core.catalog.entry_context import EntryContext
 from meshcron.core.catalog.state.job_state import JobState
+from meshcron.core.catalog.stopped_parents import is_stopped
 from meshcron.domain.model import Execution, is_manual_run
 from meshcron.formats.pending import Join, Round
 from meshcron.formats.protocol import Change
@@ -42,10 +43,23 @@ class Rounds:
             done, round_ = done & ends.keys(), replace(round_, after_wall_us=over_us)
         first_us, last_us = ends.get(parent, (at_us, at_us))
         ends[parent] = first_us, max(last_us, at_us)
-        for name in child.job.parent_jobs:  # a disabled job leaves no records
-            if (other := self._state.named(name)) and other.job.disabled:
+        for name in child.job.parent_jobs:
+            if self._leaves_no_records(name, at_us):
                 ends.setdefault(name, (at_us, at_us))
         self._store(Join(child.uid, tuple(sorted(done)), replace(round_, ends=dict(sorted(ends.items())))))
+
+    def _leaves_no_records(self, name: str, wall_us: int) -> bool:
+        parent = self._state.named(name)
+        if parent is None:
+            return False
+        if parent.job.disabled:
+            return True
+        return self._state.protocol >= Change.STOPPED_PARENTS and is_stopped(self._state, parent, wall_us)
+
+    def has_triggered(self, child: JobState, parent: str) -> bool:
+        """Whether a parent has triggered a child that still waits for its other parents."""
+        join = self._state.joins.get(child.uid)
+        return join is not None and parent in join.parents
 
     def is_past(self, child: JobState, final: Execution) -> bool:
         """Whether a scheduled run belongs to a round that a new one has replaced."""

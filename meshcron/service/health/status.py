@@ -24,6 +24,7 @@ from meshcron.domain.reasons import (
 )
 from meshcron.domain.results import FAILURES, worst
 from meshcron.service.cluster_views import ALIVE, FAILED, LEFT, MemberView
+from meshcron.service.health.parents import pause_by_parents
 from meshcron.service.seen import covers
 from meshcron.service.sources import CatalogSource, JobAttributes
 from meshcron.service.standalone import Note
@@ -161,6 +162,7 @@ class Statuses:
             or job.paused_until
             or uid in catalog.pending
             or uid in catalog.holders.by_job
+            or (job.parent_jobs and pause_by_parents(catalog, attrs, self._now_us))
         )
 
     def _status(self, attrs: JobAttributes, records: Sequence[Health], result: str) -> JobStatus:
@@ -272,6 +274,8 @@ class Statuses:
         found = [*self._of_notes(uid), *self._of_open(attrs)]
         if not job.disabled:
             found += (*self._of_waiting(attrs), *self._of_machines(attrs))
+            if job.parent_jobs and (note := pause_by_parents(self._catalog, attrs, self._now_us)):
+                found.append(_Hold("paused", note))
         hold = min(found, key=lambda one: WORDS.index(one.status) if one.status else len(WORDS), default=None)
         return self._wait_for({name for one in found for name in one.sleepers}) if hold and hold.sleepers else hold
 

@@ -54,6 +54,7 @@ from meshcron.domain.model import (
     runs_anywhere,
 )
 from meshcron.domain.notices import Delivery, Receiver, is_sometimes_offline
+from meshcron.domain.parents import stop_of
 from meshcron.domain.pauses import Paused
 from meshcron.domain.reasons import (
     RELEASE_LOCK,
@@ -588,6 +589,10 @@ class State(PendingIndex):
                 return Obstacle(text, run.run_id, run.scheduled_wall_us)
         if self.paused or job.job.paused_until > wall_us:
             return Obstacle("the cluster is paused" if self.paused else "the job is paused")
+        if self.protocol >= Change.STOPPED_PARENTS:
+            for parent in filter(None, map(self.named, job.job.parent_jobs)):
+                if stop := stop_of(parent.job, wall_us):
+                    return Obstacle(f"its parent {parent.job.name} {stop}")
         return Obstacle()
 
     def sleep_reason(self, execution: Execution) -> str:

@@ -1,0 +1,49 @@
+"""Decides whether a child job loses a round because a parent is disabled or has expired. Since protocol 7.
+
+Such a round counts as a scheduled time of the child, which otherwise would never run again, and never be overdue.
+"""
+
+from __future__ import annotations
+
+from meshcron.core.catalog.state.job_state import JobState
+from meshcron.core.catalog.state.state import State
+from meshcron.domain.parents import has_own_schedule, stop_of
+
+
+def is_stopped(state: State, parent: JobState, wall_us: int) -> bool:
+    """Whether a parent will trigger no child by itself. Its last run may still do that."""
+    has_run = bool(parent.open_ids) or any(True for _ in state.waiting_for(parent.uid))
+    return bool(stop_of(parent.job, wall_us)) and not has_run
+
+
+def next_run_us(state: State, job: JobState) -> int:
+    """Return a job's next scheduled time; without one, the latest among the jobs that it waits for. 0 = unknown."""
+    latest_us, unvisited, seen = 0, [job], {job.uid}
+    while unvisited:
+        one = unvisited.pop()
+        if one.next_wall_us:
+            latest_us = max(latest_us, one.next_wall_us)
+            continue
+        for parent in filter(None, map(state.named, one.job.parent_jobs)):
+            if parent.uid not in seen:
+                seen.add(parent.uid)
+                unvisited.append(parent)
+    return latest_us
+
+
+def loses_round(state: State, child: JobState, parent: JobState, wall_us: int) -> bool:
+    """Whether a child that `parent` has just triggered now waits only for stopped parents that were due in this round.
+
+    So a weekly parent may be disabled between its times, however often an hourly one runs.
+    """
+    if child.job.when == "failure" or has_own_schedule(child.job, child.next_wall_us):
+        return False
+    round_end_us = max(wall_us + 1, next_run_us(state, parent))
+    for name in set(child.job.parent_jobs).difference(state.joins[child.uid].parents):
+        other = state.named(name)
+        if other is None or not is_stopped(state, other, wall_us):
+            return False
+        health = state.health.get(other.uid)
+        if other.job.disabled and health and health.disabled_tick_wall_us >= round_end_us:
+            return False
+    return True
