@@ -11,7 +11,7 @@ from meshcron.core.alerts.no_quorum import NoQuorum
 from meshcron.core.catalog.catalog import Catalog
 from meshcron.core.catalog.state.audit_log import AuditLog, record_of, with_revisions
 from meshcron.core.catalog.state.digest import Digest
-from meshcron.core.catalog.state.state import State
+from meshcron.core.catalog.state.readable import ReadableState
 from meshcron.core.clocks import ClusterClock
 from meshcron.core.effects import Alarm, Effect, Halt, SendMagicPackets, StartOver
 from meshcron.core.erasure import Erasure
@@ -75,7 +75,7 @@ class Agent:
         """Raises NewerProtocol if a newer version of meshcron wrote the stored state."""
         settings.protocol_schema.refuse_newer_disk(loaded)
         self._settings = settings
-        self.state = State.load(loaded)
+        self.state = ReadableState.load(loaded)
         self.clock = ClusterClock()
         self.ring = Ring(settings.node_id, settings.timing)
         self.runner = Runner(settings.node_id, settings.name, settings.incarnation, settings.slots, loaded, self.clock)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from meshcron.core.catalog.entry_context import EntryContext
 from meshcron.core.catalog.health.open_runs import forget_ended, note_sleep
 from meshcron.core.catalog.notify.notifications import Notifications
+from meshcron.core.catalog.state import wait_texts
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.domain.health import Health
 from meshcron.domain.notices import OVERDUE, Notice
@@ -45,7 +46,7 @@ class HealthEntries:
 
     def _notice(self, job: JobState, health: Health) -> Notice:
         now_us = self._context.now.wall_us
-        obstacle = self._state.obstacle(job.uid, health.node_id, now_us)
+        obstacle = wait_texts.obstacle(self._state, job.uid, health.node_id, now_us)
         return Notice(
             event="missed",
             job=job.job.name,

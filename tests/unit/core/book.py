@@ -9,6 +9,7 @@ import msgspec
 
 from meshcron.core.catalog.catalog import Catalog
 from meshcron.core.catalog.entry_context import Applied
+from meshcron.core.catalog.state.readable import ReadableState
 from meshcron.core.catalog.state.state import State
 from meshcron.core.ledger.interface import Committed
 from meshcron.domain.constants import SECOND_US
@@ -26,7 +27,7 @@ class Book:
 
     def __init__(self, members: int = 1) -> None:
         self.disk = Disk()
-        self.state = State()
+        self.state = ReadableState()
         self.index = 0
         self.log: list[Entry] = []
         self.rows: list[Row] = []
@@ -62,7 +63,7 @@ class Book:
 
     def restart(self) -> None:
         """Discard the state in memory, and reload it from the disk."""
-        self.state = State.load(self.disk.load())
+        self.state = ReadableState.load(self.disk.load())
         self._catalog = Catalog(self.state)
 
     # entries, built from the current state as a leader would build them

@@ -6,9 +6,9 @@ This module only stores and looks up data. Only the catalog changes the state, o
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection
 from itertools import filterfalse
-from typing import NamedTuple
+from typing import NamedTuple, Self
 
 import msgspec
 
@@ -37,9 +37,7 @@ from meshcron.core.catalog.state.wakes import Wakes
 from meshcron.core.tick_rules import Decided
 from meshcron.domain.commands import JobView
 from meshcron.domain.constants import INDEFINITE_US
-from meshcron.domain.health import STILL_RUNNING, Obstacle
 from meshcron.domain.model import (
-    AWAITS_AGENT,
     HOST_TAG,
     Execution,
     Job,
@@ -54,17 +52,7 @@ from meshcron.domain.model import (
     runs_anywhere,
 )
 from meshcron.domain.notices import Delivery, Receiver, is_sometimes_offline
-from meshcron.domain.parents import stop_of
 from meshcron.domain.pauses import Paused
-from meshcron.domain.reasons import (
-    RELEASE_LOCK,
-    WAITING_FOR_LOCK,
-    WAITING_FOR_RETRY,
-    WAITING_FOR_TURN,
-    WAITING_TO_START,
-    sleep_words,
-    waiting_text,
-)
 from meshcron.formats.entries import Described
 from meshcron.formats.pending import WaitingRun
 from meshcron.formats.pending_rows import value_of
@@ -187,10 +175,10 @@ class State(PendingIndex):
 
     # Loading
 
-    @staticmethod
-    def load(loaded: Loaded) -> State:
+    @classmethod
+    def load(cls, loaded: Loaded) -> Self:
         """Build the state from the database rows, as of their last applied index."""
-        state = State()
+        state = cls()
         state._load_meta(loaded.meta)
         states = {row.uid: row for row in loaded.job_states}
         for row in loaded.jobs:
@@ -549,70 +537,6 @@ class State(PendingIndex):
 
     # Queries of the service layer
 
-    def wait_reasons(self, uid: int) -> dict[str, str]:
-        """Return why each of a job's runs is waiting, by run id, oldest first.
-
-        A run that is in progress on some machine is left out. So is one that only waits for its offline machine.
-        """
-        job = self.jobs.get(uid)
-        if job is None or uid not in self.pending:
-            return {}
-        running = {one.run_id for one in map(self.open.__getitem__, job.open_ids) if not one.is_check}
-        holder, is_holder_asleep = holder_text(self, job.job.lock), bool(sleeping_holders(self, job.job.lock))
-        found: dict[str, str] = {}
-        for run in sorted(self.waiting_for(uid), key=lambda run: (run.scheduled_wall_us, run.run_id)):
-            has_no_machine = not (run.has_machine or run.is_checking or run.run_id in self.locks.runs)
-            if holder and (has_no_machine or (is_holder_asleep and run.reason.startswith(WAITING_FOR_LOCK))):
-                found[run.run_id] = f"lock {job.job.lock} is held by {holder}"
-            elif run.run_id not in running and run.reason not in ("", AWAITS_AGENT, WAITING_TO_START, WAITING_FOR_TURN):
-                found.setdefault(run.run_id, run.reason)
-        return found
-
-    def obstacle(self, uid: int, node_id: str, wall_us: int) -> Obstacle:
-        """Return what keeps a job from succeeding on a machine, or on any if `node_id` is empty."""
-        job = self.jobs[uid]
-        hung_id = health.hung_id if (health := self.health.get(uid, node_id)) else ""
-        open_ = map(self.open.__getitem__, job.open_ids)
-        for one in sorted(open_, key=lambda one: (one.id != hung_id, one.node_id != node_id, one.index)):
-            blocks = job.job.concurrency != "allow" and not one.is_local and one.id in self.in_the_way(job)
-            is_in_way = node_id in ("", one.node_id) or blocks
-            if is_in_way and self.is_asleep(one):
-                return Obstacle(f"asleep on {one.agent}", one.run_id, one.scheduled_wall_us)
-            if is_in_way and one.status is Status.RUNNING:
-                return Obstacle(STILL_RUNNING + one.agent, one.run_id, one.scheduled_wall_us)
-        reasons = self.wait_reasons(uid)
-        for run in sorted(self.waiting_for(uid), key=lambda run: -run.scheduled_wall_us):
-            if node_id in ("", run.node_id) or not run.has_machine:
-                member = self.member_of(run.node_id) if run.awaits_agent else None
-                reason = f"waiting for {member.name}" if member else reasons.get(run.run_id, run.reason)
-                text = WAITING_FOR_RETRY if run.is_retry else waiting_text(reason or WAITING_TO_START)
-                return Obstacle(text, run.run_id, run.scheduled_wall_us)
-        if self.paused or job.job.paused_until > wall_us:
-            return Obstacle("the cluster is paused" if self.paused else "the job is paused")
-        if self.protocol >= Change.STOPPED_PARENTS:
-            for parent in filter(None, map(self.named, job.job.parent_jobs)):
-                if stop := stop_of(parent.job, wall_us):
-                    return Obstacle(f"its parent {parent.job.name} {stop}")
-        return Obstacle()
-
-    def sleep_reason(self, execution: Execution) -> str:
-        """Return how a sleeping machine holds up an unfinished execution: its own, or one that has its lock."""
-        if not self.asleep or execution.status.final:
-            return ""
-        if execution.id in self.open and self.is_asleep(execution):
-            return sleep_words([execution.agent])
-        lock = execution.reason.removeprefix(WAITING_FOR_LOCK) if execution.reason.startswith(WAITING_FOR_LOCK) else ""
-        return f"{execution.reason}, held by {holder_text(self, lock)}" if sleeping_holders(self, lock) else ""
-
-    def lock_holder(self, lock: str) -> str:
-        """Describe the run that holds a lock, such as `backup-db on db1`; "" if the lock is free."""
-        return holder_text(self, lock)
-
-    def used_by(self, name: str) -> str:
-        """Name the runs that keep the machine with this name in use, such as `backup on laptop`; "" if none does."""
-        member = next((one for one in self.members.values() if one.name == name), None)
-        return awaited_text(self, self.awaited_uses(member)) if member else ""
-
     def jobs_with_lock(self, lock: str) -> Collection[int]:
         """Return the uids of the jobs that use a lock."""
         return self.locks.jobs.get(lock, ())
@@ -665,48 +589,10 @@ class State(PendingIndex):
         return sorted(self.token_map.values(), key=lambda token: (token.created_wall_us, token.id))
 
 
-AGENTS_NAMED_MAX = 3
-"""The maximum number of machines listed in the description of a lock's holder. Above that, only the count is shown."""
-
-
 def machine_tags(state: State, member: int) -> tuple[dict[str, str], dict[str, str]]:
     """Return the tags and the host attributes of a member, as the log has them."""
     described, assigned = state.described.get(member), state.assigned.get(state.members[member].name, {})
     return effective_tags(described.tags if described else {}, assigned.items()), described.facts if described else {}
-
-
-def uses_text(state: State, uses: Iterable[Execution]) -> str:
-    """Name executions by their job and machine: `backup on laptop, scrub on nas`. Beyond three, they are counted."""
-    named = list(dict.fromkeys(f"{state.job_name(one.uid)} on {one.agent}" for one in uses))
-    rest = len(named) - AGENTS_NAMED_MAX
-    return ", ".join(named[:AGENTS_NAMED_MAX]) + (f" and {rest} more" if rest > 0 else "")
-
-
-def awaited_text(state: State, uses: Sequence[Execution]) -> str:
-    """Like `uses_text`, with the remedy if the wait is for a `@reboot` job, which may never end."""
-    text = uses_text(state, uses)
-    endless = next((one for one in uses if one.uid in state.jobs and state.ends_at_shutdown(one)), None)
-    if endless is None:
-        return text
-    return f"{text} (if it runs until the shutdown: meshcron set {state.job_name(endless.uid)} --overdue-after never)"
-
-
-def holder_text(state: State, lock: str) -> str:
-    """Describe the run that holds a lock, such as `backup-db on db1`; "" if the lock is free."""
-    holder = state.locks.holders.get(lock)
-    if holder is None:
-        return ""
-    node_ids = {state.open[id_].node_id for id_ in state.run_open.get(holder.run_id, ())}
-    if not node_ids:  # the run is waiting for a retry
-        node_ids = {run.node_id for run in state.waiting_of(holder.run_id)}
-    names = sorted(member.name for member in state.members.values() if member.node_id in node_ids)
-    where = ", ".join(names) if len(names) <= AGENTS_NAMED_MAX else f"{len(names)} agents"
-    name = state.job_name(holder.uid) or "a deleted job"
-    text = f"{name} on {where}" if where else name
-    if not (asleep := sleeping_holders(state, lock)):
-        return text
-    who = "which is asleep" if len(node_ids) == 1 else f"and {sleep_words({one.agent for one in asleep})}"
-    return f"{text}, {who} ({RELEASE_LOCK}{asleep[0].public_id})"
 
 
 def sleeping_holders(state: State, lock: str) -> list[Execution]:

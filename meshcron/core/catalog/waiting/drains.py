@@ -6,7 +6,8 @@ The leader and the catalog both apply these rules, because a run and a reboot ma
 from __future__ import annotations
 
 from meshcron.core.catalog.state.job_state import JobState
-from meshcron.core.catalog.state.state import State, awaited_text
+from meshcron.core.catalog.state.state import State
+from meshcron.core.catalog.state.wait_texts import awaited_text
 from meshcron.domain.model import HOST_TAG, Execution, Member, Trigger
 from meshcron.domain.reasons import WAITING_FOR_REBOOT, WAITING_FOR_RESUME
 from meshcron.formats import pending

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from meshcron.core.catalog.entry_context import EntryContext
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.notice_runs import outcome_of
-from meshcron.core.catalog.state.state import AGENTS_NAMED_MAX
+from meshcron.core.catalog.state.wait_texts import AGENTS_NAMED_MAX
 from meshcron.domain.model import Execution, Status
 from meshcron.domain.reasons import ROLLOUT_FAILED
 from meshcron.formats.rows import ExecutionRow

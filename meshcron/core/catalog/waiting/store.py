@@ -7,7 +7,8 @@ from msgspec.structs import replace
 from meshcron.core.catalog.children import Children
 from meshcron.core.catalog.entry_context import EntryContext, waiting_execution
 from meshcron.core.catalog.state.job_state import JobState
-from meshcron.core.catalog.state.state import State, uses_text
+from meshcron.core.catalog.state.state import State
+from meshcron.core.catalog.state.wait_texts import uses_text
 from meshcron.core.catalog.waiting.drains import in_use_by
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import (

@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Container
 
 from meshcron.core.catalog.state.job_state import JobState
-from meshcron.core.catalog.state.state import State, holder_text
+from meshcron.core.catalog.state.state import State
+from meshcron.core.catalog.state.wait_texts import holder_text
 from meshcron.formats.pending import WaitingRun
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from meshcron.core.catalog.state.state import uses_text
+from meshcron.core.catalog.state.wait_texts import uses_text
 from meshcron.formats import entries
 from tests.unit.core.book import Book
 from tests.unit.core.disk import member

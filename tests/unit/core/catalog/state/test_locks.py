@@ -6,7 +6,7 @@ import pytest
 
 from meshcron.core.catalog.entry_context import DecideAgain
 from meshcron.core.catalog.state.locks import LockHolder
-from meshcron.core.catalog.state.state import holder_text
+from meshcron.core.catalog.state.wait_texts import holder_text
 from meshcron.formats import entries
 from tests.unit.core.book import Book
 from tests.unit.core.disk import second
