@@ -48,53 +48,72 @@ class Children:
     def reported_late(self, run_id: str, age_us: int, cluster_us: int) -> None:
         """Handle the newest result of a standalone job, which was just recorded although it is too old for a retry."""
         ended = next((one for one in reversed(self._context.ended) if one.final.run_id == run_id), None)
-        if ended and ended.is_old and self._state.protocol >= Change.DELAYED_PARENTS and self._children(ended.job):
+        if ended is None or not ended.is_old:
+            return
+        if self._state.protocol >= Change.DELAYED_PARENTS and self._children(ended.job):
             self._ages_us[run_id] = age_us
             self.run_ended(ended.job, ended.final, cluster_us)
 
     def _is_followed(self, state: JobState, run_id: str) -> bool:
-        job, children = state.job, self._children(state)
-        if self._state.has_one_waiting_model and (children or job.ephemeral):
+        """Whether a run needs a Progress."""
+        if self._needs_outcome(state) or state.job.has_conditions or run_id in self._state.progress:
             return True
-        return any(child.job.on_parent for child in children) or job.has_conditions or run_id in self._state.progress
+        return any(child.job.on_parent for child in self._children(state))
+
+    def _needs_outcome(self, state: JobState) -> bool:
+        """Whether the outcome of a job's whole run starts a child, or deletes the job."""
+        has_children = bool(self._state.children.get(state.job.name))
+        return self._state.has_one_waiting_model and (has_children or state.job.ephemeral)
 
     def _with_result(self, state: JobState, final: Execution, cluster_us: int) -> Progress:
         progress, has_run = self._progress(final), final.status is not Status.SKIPPED
-        if progress.reported and has_run and not state.job.has_conditions:  # a machine has caught up
-            before, progress = progress, Progress(uid=final.uid, run_id=final.run_id)
-            if self._state.protocol >= Change.SLEEPING_RUNS:  # its success does not undo a failure on another machine
-                progress = replace(
-                    progress, has_failed=before.has_failed, lost=before.lost, has_shutdown=before.has_shutdown
-                )
+        has_caught_up = bool(progress.reported) and has_run and not state.job.has_conditions
+        if has_caught_up:
+            progress = self._reopened(progress, final)
         if is_shutdown(final):
             return _after_shutdown(progress, final, cluster_us)
-        failed = final.run_failed or final.status is not Status.SUCCESS
-        if not self._state.has_one_waiting_model:
-            failed = failed and not final.is_check
-        elif final.id in self._state.late and not final.run_failed:
-            progress, failed = replace(progress, lost=(*progress.lost, final.id)), False
-        else:
-            failed = failed and has_run  # `_note` decides what a skip means
-        progress = replace(progress, active_us=cluster_us, has_failed=progress.has_failed or failed)
+        progress = replace(progress, active_us=cluster_us)
+        if self._awaits_result(final):
+            progress = replace(progress, lost=(*progress.lost, final.id))
+        elif self._fails_run(final):
+            progress = replace(progress, has_failed=True)
         if not has_run:
             return progress
-        follows = any(child.job.on_parent for child in self._children(state))
-        node_ids = (*progress.node_ids, final.node_id) if follows else progress.node_ids
-        return replace(progress, last=replace(final, env=None, output_tail=""), node_ids=node_ids)
+        if any(child.job.on_parent for child in self._children(state)):
+            progress = replace(progress, node_ids=(*progress.node_ids, final.node_id))
+        return _with_last(progress, final)
+
+    def _reopened(self, before: Progress, final: Execution) -> Progress:
+        """Return the progress of a run that a machine has caught up on. That undoes no failure on another machine."""
+        progress = Progress(uid=final.uid, run_id=final.run_id)
+        if self._state.protocol < Change.SLEEPING_RUNS:
+            return progress
+        return replace(progress, has_failed=before.has_failed, lost=before.lost, has_shutdown=before.has_shutdown)
+
+    def _awaits_result(self, final: Execution) -> bool:
+        """Whether an execution is lost, and its real result may still turn its run into a success."""
+        return self._state.has_one_waiting_model and final.id in self._state.late and not final.run_failed
+
+    def _fails_run(self, final: Execution) -> bool:
+        if final.status is Status.SUCCESS and not final.run_failed:
+            return False
+        if not self._state.has_one_waiting_model:
+            return not final.is_check
+        return final.status is not Status.SKIPPED  # `_with_record` decides what a skip means
 
     def corrected(self, final: Execution, cluster_us: int, *, is_awaited: bool) -> None:
         """Handle the real result of a lost execution. `is_awaited`: it never started, and its run waits for it."""
         progress = self._progress(final)
-        if final.id in progress.lost and is_shutdown(final):
-            self._changed[final.run_id] = _after_shutdown(progress, final, cluster_us)
-        elif final.id in progress.lost:
-            self._changed[final.run_id] = replace(
-                progress,
-                active_us=cluster_us,
-                last=replace(final, env=None, output_tail="") if final.status is Status.SUCCESS else progress.last,
-                has_failed=progress.has_failed or not (final.status is Status.SUCCESS or is_awaited),
-                lost=tuple(id_ for id_ in progress.lost if id_ != final.id),
-            )
+        if final.id not in progress.lost:
+            return
+        progress = _without_loss(progress, final, cluster_us)
+        if is_shutdown(final):
+            progress = _after_shutdown(progress, final, cluster_us)
+        elif final.status is Status.SUCCESS:
+            progress = _with_last(progress, final)
+        elif not is_awaited:
+            progress = replace(progress, has_failed=True)
+        self._changed[final.run_id] = progress
 
     def rollout_step_began(self, execution: Execution) -> None:
         """Note that a machine of a rollout has started."""
@@ -117,12 +136,15 @@ class Children:
         changed, self._changed = self._changed, {}
         for run_id, before in changed.items():
             job, is_open = state.jobs.get(before.uid), state.is_open(run_id)
-            progress = self._reported(job, before) if job and not is_open else before
+            progress = before
+            if job and not is_open:
+                progress = self._reported(job, before)
             if job and (is_open or self._may_change(job, progress)):
                 context.add_pending(progress)
             elif run_id in state.progress:
                 context.drop_pending(progress)
-            if job and before.reported != progress.reported == "success":
+            is_new_success = progress.reported == "success" and before.reported != "success"
+            if job and is_new_success:
                 succeeded.append(job)
         self._ages_us.clear()
         self._unneeded.clear()
@@ -137,15 +159,11 @@ class Children:
             if is_gap and reason_of(final.reason) is not Reason.PAUSED:
                 self._changed[final.run_id] = replace(progress, has_failed=True)
             return
-        if (job.retries or job.on_lost == "rerun") and lowest_count(job.tags) > 1:
+        may_repeat = bool(job.retries) or job.on_lost == "rerun"
+        if may_repeat and lowest_count(job.tags) > 1:
             progress = replace(progress, targets=(*progress.targets, final.node_id))
         if final.status in (Status.SKIPPED, Status.LOST) and self._is_followed(ended.job, final.run_id):
-            is_given_up = final.status is Status.SKIPPED and final.trigger == "retry"
-            progress = replace(progress, has_failed=progress.has_failed or final.is_gap or is_given_up)
-            if is_given_up and problem_of(final):
-                progress = replace(progress, last=replace(final, status=Status.FAILED, env=None))
-            elif problem_of(final):
-                progress = replace(progress, missed_wall_us=max(final.scheduled_wall_us, final.until_wall_us))
+            progress = _with_record(progress, final)
         if self._is_unneeded_parent(ended):
             self._unneeded[final.run_id] = final.scheduled_wall_us
         if progress != before or final.run_id in self._unneeded:
@@ -167,21 +185,26 @@ class Children:
         has_gap = run.has_failed and state.job.has_conditions and state.last_status == Status.SUCCESS
         if has_gap and not run.reported and self._state.has_one_waiting_model:
             self._show_skipped(state)
-        if run.last and (not run.reported or (run.reported == "failed" and not run.is_failure)):
+        is_corrected = run.reported == "failed" and not run.is_failure
+        if run.last and (not run.reported or is_corrected):
             self._trigger_children(state, run)
-        elif run.missed_wall_us and not run.reported and not self._state.has_machines_left(run.run_id):
+            return replace(run, reported="failed" if run.is_failure else "success")
+        if run.reported or self._state.has_machines_left(run.run_id):
+            return run
+        if run.missed_wall_us:
             self._skip_children(state, run.run_id, run.missed_wall_us, set())
-        elif run.run_id in self._unneeded and not run.reported and not self._state.has_machines_left(run.run_id):
+        elif run.run_id in self._unneeded:
             reason = f"{PARENT_NOT_NEEDED}: {state.job.name}"
             self._skip_children(state, run.run_id, self._unneeded[run.run_id], set(), reason)
         else:
             return run
-        return replace(run, reported="success" if run.last and not run.is_failure else "failed")
+        return replace(run, reported="failed")
 
     def _may_change(self, state: JobState, run: Progress) -> bool:
         """Whether a machine can still catch up or report a late result, and child jobs depend on that."""
-        is_expected = self._state.has_machines_left(run.run_id) or any(id_ in self._state.late for id_ in run.lost)
-        return is_expected and self._state.has_one_waiting_model and bool(self._children(state) or state.job.ephemeral)
+        if not self._needs_outcome(state):
+            return False
+        return self._state.has_machines_left(run.run_id) or any(id_ in self._state.late for id_ in run.lost)
 
     def _progress(self, execution: Execution) -> Progress:
         known = self._changed.get(execution.run_id) or self._state.progress.get(execution.run_id)
@@ -194,22 +217,31 @@ class Children:
         """After a correction, only the children that need a success start. A result that was corrected or reported
         late starts a child only within the child's start deadline."""
         assert run.last is not None
-        at_us, now_wall_us = run.last.finished_wall_us, run.active_us + self._state.clock.offset_us
-        if self._state.has_one_waiting_model and not at_us:
-            at_us = now_wall_us if run.active_us else run.last.scheduled_wall_us
+        now_wall_us = run.active_us + self._state.clock.offset_us
+        at_us = self._ended_wall_us(run, run.last)
         self._note_in_rounds(state, run.last)
-        age_us = now_wall_us - at_us if run.reported else self._ages_us.get(run.last.run_id, 0)
-        can_miss = self._state.protocol >= Change.DELAYED_PARENTS and state.last_success_wall_us <= at_us
+        is_correction = bool(run.reported)
+        age_us = now_wall_us - at_us if is_correction else self._ages_us.get(run.last.run_id, 0)
+        is_superseded = state.last_success_wall_us > at_us
+        can_miss = self._state.protocol >= Change.DELAYED_PARENTS and not is_superseded
         for child in (one for one in self._children(state) if not one.job.disabled):
-            when = child.job.when
-            if run.reported:  # a run that a later success has superseded is not missed
+            needs_success = child.job.when == "success"
+            if is_correction:
                 is_relevant = can_miss or age_us <= child.job.start_deadline_us
-                if when == "success" and is_relevant and not self._rounds.is_past(child, run.last):
+                if needs_success and is_relevant and not self._rounds.is_past(child, run.last):
                     self._trigger_child(child, state, run, at_us, age_us)
-            elif when in ("always", "failure" if run.is_failure else "success"):
+            elif _is_awaited_outcome(child.job, run):
                 self._trigger_child(child, state, run, at_us, age_us)
-            elif when == "success" and self._state.has_one_waiting_model:
+            elif needs_success and self._state.has_one_waiting_model:
                 self._skip(child, f"{PARENT_FAILED}: {state.job.name}", run.last.run_id, at_us, set())
+
+    def _ended_wall_us(self, run: Progress, last: Execution) -> int:
+        """Return when a run has ended. An execution that was lost or given up has no such time."""
+        if last.finished_wall_us or not self._state.has_one_waiting_model:
+            return last.finished_wall_us
+        if run.active_us:
+            return run.active_us + self._state.clock.offset_us
+        return last.scheduled_wall_us
 
     def _skip_children(self, state: JobState, run_id: str, at_us: int, skipped: set[int], cause: str = "") -> None:
         """Record that the children of a job do not run, because it did not. `cause` is the reason of its own skip."""
@@ -232,7 +264,8 @@ class Children:
 
     def _show_skipped(self, state: JobState) -> None:
         """Keep an earlier success from standing as the last result of a job. A failure stays."""
-        if not (self._state.has_health and state.last_status in FAILURES):
+        keeps_failure = self._state.has_health and state.last_status in FAILURES
+        if not keeps_failure:
             state.last_status = Status.SKIPPED.value
         self._context.rows.append(state.state_row())
         self._context.applied.touched.add(state.uid)
@@ -267,7 +300,8 @@ class Children:
                 self._count_lost_round(child, parent, at_us)
             return
         is_paused = self._state.paused or child.job.paused_until > at_us  # that stops the deadline
-        if at_us + age_us > due_us + child.job.start_deadline_us and not is_paused:
+        is_too_late = at_us + age_us > due_us + child.job.start_deadline_us
+        if is_too_late and not is_paused:
             why = f"{parent.job.name} was reported too late; start_deadline is {spaced(child.job.start_deadline_us)}"
             self._skip(child, f"{MISSED}; {why}", final.run_id, at_us, set())
             return
@@ -295,8 +329,37 @@ class Children:
 
 def _after_shutdown(run: Progress, final: Execution, cluster_us: int) -> Progress:
     """Note that a shutdown has ended a run on one machine. Only a failure elsewhere starts a child."""
-    lost = tuple(id_ for id_ in run.lost if id_ != final.id)
-    return replace(run, active_us=cluster_us, has_shutdown=True, lost=lost)
+    return replace(_without_loss(run, final, cluster_us), has_shutdown=True)
+
+
+def _without_loss(run: Progress, final: Execution, cluster_us: int) -> Progress:
+    """Note that the real result of an execution has arrived."""
+    return replace(run, active_us=cluster_us, lost=tuple(id_ for id_ in run.lost if id_ != final.id))
+
+
+def _with_last(run: Progress, final: Execution) -> Progress:
+    return replace(run, last=replace(final, env=None, output_tail=""))
+
+
+def _with_record(run: Progress, final: Execution) -> Progress:
+    """Note a skipped or lost execution."""
+    is_given_up = final.status is Status.SKIPPED and final.trigger == "retry"
+    if final.is_gap or is_given_up:
+        run = replace(run, has_failed=True)
+    if not problem_of(final):
+        return run
+    if is_given_up:
+        return replace(run, last=replace(final, status=Status.FAILED, env=None))
+    return replace(run, missed_wall_us=max(final.scheduled_wall_us, final.until_wall_us))
+
+
+def _is_awaited_outcome(child: Job, run: Progress) -> bool:
+    """Whether a run's outcome is the one that a child's `when` asks for."""
+    if child.when == "always":
+        return True
+    if run.is_failure:
+        return child.when == "failure"
+    return child.when == "success"
 
 
 def note_disabled_parent(context: EntryContext, old: JobState) -> None:

@@ -70,16 +70,20 @@ class Rounds:
         """Note that a parent triggers a child. Once all have, returns the latest wall time at which one did."""
         join, parents = self._state.joins.get(child.uid), set(child.job.parent_jobs)
         done = {*(join.parents if join else ()), parent} & parents
-        round_ = None
+        is_complete, round_ = done == parents, None
         if self._has_rounds(child):
             round_ = self._current(child)[1]
             at_us = max(at_us, round_.triggered_wall_us)
-            round_ = replace(round_, triggered_wall_us=at_us * (done != parents))
-        if done != parents or round_:
-            self._store(Join(child.uid, tuple(sorted(done)) if done != parents else (), round_))
+        if not is_complete:
+            if round_:
+                round_ = replace(round_, triggered_wall_us=at_us)
+            self._store(Join(child.uid, tuple(sorted(done)), round_))
+            return None
+        if round_:
+            self._store(Join(child.uid, (), replace(round_, triggered_wall_us=0)))
         elif join:
             self._context.drop_pending(join)
-        return at_us if done == parents else None
+        return at_us
 
     def _current(self, child: JobState) -> tuple[Join, Round]:
         """Return a child's join and round. Times are unknown after an upgrade, and useless after a clock step."""

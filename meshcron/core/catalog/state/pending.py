@@ -112,12 +112,17 @@ class PendingIndex:
             _discard(self.rollouts, run.uid, run.run_id)
 
     def _count(self, run: WaitingRun, change: int) -> None:
-        self.waiting_count += change * run.has_machine
-        count(self.awaited, run.run_id, change * (not run.awaits_agent))
-        count(self.rollout_steps, run.run_id, change * run.is_rollout_step)
-        count(self.retrying, run.uid, change * run.is_retry)
-        count(self.retrying_runs, run.run_id, change * run.is_retry)
-        count(self.locks.waiting, run.uid, change * run.wants_lock)
+        if run.has_machine:
+            self.waiting_count += change
+        if not run.awaits_agent:
+            count(self.awaited, run.run_id, change)
+        if run.is_rollout_step:
+            count(self.rollout_steps, run.run_id, change)
+        if run.is_retry:
+            count(self.retrying, run.uid, change)
+            count(self.retrying_runs, run.run_id, change)
+        if run.wants_lock:
+            count(self.locks.waiting, run.uid, change)
 
     def active_us(self, run_id: str) -> int:
         """Return the cluster time at which a machine last started or finished in a rollout; 0 if it has not begun."""

@@ -6,11 +6,7 @@ from collections.abc import Iterable, Sequence
 
 from meshcron.core.catalog.state.state import State, sleeping_holders
 from meshcron.domain.health import STILL_RUNNING, Obstacle
-from meshcron.domain.model import (
-    AWAITS_AGENT,
-    Execution,
-    Status,
-)
+from meshcron.domain.model import AWAITS_AGENT, Execution, Status
 from meshcron.domain.parents import stop_of
 from meshcron.domain.reasons import (
     RELEASE_LOCK,

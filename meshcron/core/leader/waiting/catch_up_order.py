@@ -13,11 +13,13 @@ from typing import Literal
 
 from msgspec import Struct
 
+from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.state import State
 from meshcron.core.leader.waiting.review_queue import ReviewQueue
 from meshcron.domain.constants import INDEFINITE_US
 from meshcron.domain.model import CATCH_UP_TRIGGERS, Execution, is_manual_run
 from meshcron.domain.reasons import WAITING_FOR_CHECK
+from meshcron.domain.standalone import Holder
 from meshcron.formats.pending import PASSED_US, WaitingRun, execution_key
 from meshcron.formats.rows import Drop, ExecutionRow, PendingRow, Row
 
@@ -55,10 +57,27 @@ def _rank(place: LineEntry) -> tuple[int, str]:
     return place.rank
 
 
+def _is_ordered(execution: Execution) -> bool:
+    return bool(execution.start_by_cluster_us) or execution.is_local
+
+
 def _may_be_free(place: LineEntry, later: LineEntry) -> bool:
     """Whether what has held a later run may have released this one too. A check that has just failed still counts."""
-    is_stale = place.looked_us < later.ready_us and place.since_us + PASSED_US * place.awaits_check < later.ready_us
-    return place.stage == "held" and place.awaits_check == later.awaits_check and is_stale
+    if place.stage != "held" or place.awaits_check != later.awaits_check:
+        return False
+    settled_us = place.since_us
+    if place.awaits_check:
+        settled_us += PASSED_US
+    return max(place.looked_us, settled_us) < later.ready_us
+
+
+def _unreported_tick_us(holder: Holder, job: JobState, before_wall_us: int) -> int:
+    """Return the tick before a time that the machine of a standalone job has not reported; 0 = none."""
+    is_undecided = 0 < job.next_wall_us < before_wall_us
+    tick_us = job.next_wall_us if is_undecided else job.cursor_wall_us
+    if max(holder.reported_wall_us, holder.since_wall_us) < tick_us < before_wall_us:
+        return tick_us
+    return 0
 
 
 class CatchUpOrder:
@@ -104,19 +123,25 @@ class CatchUpOrder:
             elif self._places and isinstance(row, Drop) and row.table in ("executions", "owed"):
                 left += (self._remove(str(key)) for key in row.keys)
         for place in left:
-            if place and not place.ids and self._of_run.pop((place.node_id, place.rank[1]), None):
+            if place is None or place.ids:  # a check or a retry continues the run
+                continue
+            was_in_line = self._of_run.pop((place.node_id, place.rank[1]), None) is not None
+            if was_in_line:
                 self._leave(place)
 
     def _belongs(self, one: Execution) -> bool:
         """Whether an unfinished execution is a catch-up, waits, or continues a run that has a place."""
-        waits = one.trigger in CATCH_UP_TRIGGERS and not (one.start_by_cluster_us or one.is_local)
+        if not one.node_id:
+            return False
+        waits = one.trigger in CATCH_UP_TRIGGERS and not _is_ordered(one)
         is_known = one.id in self._places or (one.node_id, one.run_id) in self._of_run
-        return bool(one.node_id) and (waits or is_known or one.trigger == "catch_up")
+        return waits or is_known or one.trigger == "catch_up"
 
     def _note(self, execution: Execution) -> None:
         place = self._enter(execution.id, execution)
-        if execution.start_by_cluster_us or execution.is_local:  # it has been ordered
-            place.has_started |= not execution.is_check
+        if _is_ordered(execution):
+            if not execution.is_check:
+                place.has_started = True
             self._begin(place, execution.due_cluster_us)
 
     def _retried(self, id_: str, retry: WaitingRun | Execution | PendingRow, ordered_us: int) -> None:
@@ -159,8 +184,12 @@ class CatchUpOrder:
     def hold(self, run: WaitingRun, now_us: int, *, is_awaited: bool) -> None:
         """Note that a run waits for something other than its turn. With `is_awaited`, later runs wait for it."""
         if place := self._place_of(run):
-            place.held_us = (place.held_us or now_us) * is_awaited
-            place.counts_from_us, place.looked_us, place.is_called, place.ready_us = place.held_us, now_us, False, 0
+            if not is_awaited:
+                place.held_us = 0
+            elif not place.held_us:
+                place.held_us = now_us
+            place.counts_from_us, place.looked_us = place.held_us, now_us
+            place.is_called, place.ready_us = False, 0
             place.awaits_check = run.reason.startswith(WAITING_FOR_CHECK)
             self._change(place, "held", now_us)
 
@@ -199,7 +228,9 @@ class CatchUpOrder:
         place = self._place_of(run)
         if place is None or place.stage == "begun":
             return False
-        place.stage, place.ready_us = "queued", place.ready_us or now_us
+        place.stage = "queued"
+        if not place.ready_us:
+            place.ready_us = now_us
         return True
 
     def _earlier(self, run: WaitingRun) -> Iterator[LineEntry]:
@@ -246,10 +277,9 @@ class CatchUpOrder:
             if is_namesake and holder.reported_wall_us < run.scheduled_wall_us:
                 return True
             if holder.stage == "active" and (job := state.jobs.get(holder.uid)):
-                is_noted = not 0 < job.next_wall_us < run.scheduled_wall_us
-                tick_us = job.cursor_wall_us if is_noted else job.next_wall_us
-                is_unreported = max(holder.reported_wall_us, holder.since_wall_us) < tick_us < run.scheduled_wall_us
+                tick_us = _unreported_tick_us(holder, job, run.scheduled_wall_us)
                 deadline_us = tick_us - state.clock.offset_us + job.job.start_deadline_us
-                if is_unreported and now_us < min(deadline_us, ready_us + run.scheduled_wall_us - tick_us):
+                turn_us = ready_us + run.scheduled_wall_us - tick_us
+                if tick_us and now_us < min(deadline_us, turn_us):
                     return True
         return False
