@@ -220,8 +220,9 @@ class EntryContext:
         If the skipped run has waited, pass it as `run`. The record keeps its number. Its key becomes part of the id,
         which keeps ids unique when one entry skips several retries of a run on the same agent.
         """
-        state.recorded += not index
-        index = index or self.number_after(run)
+        if not index:
+            state.recorded += 1
+            index = self.number_after(run)
         member = self.state.member_of(node_id)
         ended = f"{run_id}#{index}|{run.key}" if run else f"{run_id}#{index}"
         record = Execution(

@@ -182,7 +182,9 @@ class Replication:
         raft, voters = self._raft, self._raft.voters
         others = [self._promised_until_us(one) for id_, one in self._progress.items() if id_ in voters]
         others.sort()
-        needed = len(voters) // 2 + (raft.node_id not in voters)  # not counting this agent
+        needed = len(voters) // 2 + 1
+        if raft.node_id in voters:  # its own vote needs no acknowledgment
+            needed -= 1
         if needed == 0:
             return 1 << 62
         if len(others) < needed:

@@ -119,7 +119,9 @@ def _has_live_majority(leader: str, voters: frozenset[str], health: Mapping[str,
     """
     heard = (health[one] for one in voters - {leader} if one in health)
     fresh_us = timing.pause_us + (FRESH_BEATS - 1) * timing.beat_us  # how long one heartbeat can count as fresh
-    alive = (leader in voters) + sum(_is_fresh(one, timing) and one.stable_us > fresh_us for one in heard)
+    alive = sum(1 for one in heard if _is_fresh(one, timing) and one.stable_us > fresh_us)
+    if leader in voters:
+        alive += 1
     return 2 * alive > len(voters)
 
 

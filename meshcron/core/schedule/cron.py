@@ -160,7 +160,8 @@ class CronFields:
         first = min(_values(self.day), default=DAY.high + 1)
         comes = any(first <= _LONGEST_MONTH.get(month, DAY.high) for month in _values(self.month))
         plain = [_values_pattern(DAY, self.day)] if comes else []
-        return plain + ["l"] * any(part.ordinal for part in self.day)
+        has_last_day = any(part.ordinal for part in self.day)
+        return [*plain, "l"] if has_last_day else plain
 
 
 def _may_fall_on(weekday: CronPart, days: Sequence[CronPart]) -> bool:

@@ -72,7 +72,10 @@ def read_instant(token: CronToken) -> int:
         CronToken("", token.column + error.at).refuse(str(error), _RFC3339_HINT)
     if found is None:
         token.refuse(f"{token.shown!r} is not a time" if token.text else "the time is missing", _RFC3339_HINT)
-    return (found.unix_seconds + bool(found.fraction.strip("0"))) * SECOND_US
+    seconds = found.unix_seconds
+    if found.fraction.strip("0"):  # round up
+        seconds += 1
+    return seconds * SECOND_US
 
 
 def period_words(period_us: int) -> str:

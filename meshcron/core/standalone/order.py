@@ -71,4 +71,5 @@ class LocalOrder:
             if at_us < tick_wall_us <= since_us
         )
         is_expected = self._expected_wall_us <= wall_us + ORDER_US  # unless the clock has stepped back
-        return min(max([self._expected_wall_us * is_expected, *limits]), wall_us + POLL_US)
+        expected_us = self._expected_wall_us if is_expected else 0
+        return min(max([expected_us, *limits]), wall_us + POLL_US)

@@ -106,7 +106,8 @@ class Standalone:
             self._send(turn)
         if self._unsaved:
             digest, write = self._unsaved
-            self._unsaved = digest, write or persists + bool(turn.rows)
+            if not write:
+                self._unsaved = digest, persists + 1 if turn.rows else persists
             if durable >= self._unsaved[1]:
                 self.digest, self._unsaved = digest, None
 

@@ -308,13 +308,16 @@ class WaitingStore:
         """
         if drains or run.draining_us:
             self._note_activity(run, cluster_us)
+        draining_us = 0
         if drains:
             self._context.rows += self._state.locks.take(state.uid, state.job, run.run_id)
-        run = replace(run, reason=reason, draining_us=(run.draining_us or cluster_us) * drains)
+            draining_us = run.draining_us or cluster_us
+        run = replace(run, reason=reason, draining_us=draining_us)
         if self._state.has_one_waiting_model:
             is_paused = reason == WAITING_FOR_PAUSE and run.trigger not in ("schedule", "catch_up")
             is_paused = is_paused or drains or reason.startswith((WAITING_FOR_REBOOT, WAITING_FOR_RESUME))
-            run = replace(run, passed_us=0, excused_us=run.excused_at(cluster_us), paused_us=cluster_us * is_paused)
+            paused_us = cluster_us if is_paused else 0
+            run = replace(run, passed_us=0, excused_us=run.excused_at(cluster_us), paused_us=paused_us)
             self._context.given_up.add(run.run_id)  # it may lose its lock, or no longer be awaited
         self.store(run)
         if run.is_triggered and reason == WAITING_FOR_PAUSE:

@@ -78,7 +78,9 @@ class IntentBuilder:
     def _cost(self, state: JobState) -> Callable[[Candidate], int]:
         """Return the function by which a job ranks the online machines."""
         closed = drained(self._state, state, self._state.clock.cluster_us)
-        return (lambda one: self._load(one) + DRAINED_LOAD * (one.node_id in closed)) if closed else self._load
+        if not closed:
+            return self._load
+        return lambda one: self._load(one) + (DRAINED_LOAD if one.node_id in closed else 0)
 
     def least_busy(self, candidates: Iterable[Candidate]) -> Candidate | None:
         """Return the candidate with the smallest load, or None if there is none."""
@@ -201,7 +203,11 @@ class IntentBuilder:
         return select(state.job.tags, candidates, cost, at_most=1 if state.job.container else None)
 
     def _wake_cost(self, one: Candidate, paused: Mapping[int, Quiet]) -> int:
-        return 2 * (one.number in paused) + bool(self.neighbors.obstacle(one))
+        """Rank an offline machine: a pause weighs more than an obstacle to waking it."""
+        cost = 2 if one.number in paused else 0
+        if self.neighbors.obstacle(one):
+            cost += 1
+        return cost
 
     def _named(self, node_ids: str) -> Selected:
         """Select the members that a user chose by name. `node_ids` is a space-separated list."""

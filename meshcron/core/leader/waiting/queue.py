@@ -109,7 +109,8 @@ class WaitingRuns:
             while free > 0 and len(found) < most and (run := rollouts.first(state.uid)):
                 decisions = self._decisions.decide(state, run, now, is_next=True)
                 found += [(run.uid, one) for one in decisions]
-                free -= _has_start(decisions)
+                if _has_start(decisions):
+                    free -= 1
                 if rollouts.has(run):  # the others must not overtake it
                     break
 
