@@ -33,7 +33,7 @@ _NOTIFY = (
             Choice(
                 {
                     "failure": "a run failed after its last retry",
-                    "recovery": "a run succeeded after a notified failure",
+                    "recovery": "a run succeeded after a notified failure or missed run",
                     "missed": "a scheduled run unexpectedly did not start",
                     "late": "a run has not started 10 s after it was due",
                     "long": "a run takes three times as long as usual, and at least a minute longer",

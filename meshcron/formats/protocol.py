@@ -142,6 +142,8 @@ class Change:
     SLEEPING_RUNS = 6
     """An open execution waits for a machine with `sometimes_offline`, and the leader repeats the orders that wait."""
 
+    MISSED_RECOVERIES = 7
+    """A success is reported as a recovery to the receivers that were notified of a missed run or an overdue job."""
     OWN_USER = 7
     """An agent that runs as root accepts jobs of root. Older agents need root in `run_as`."""
     OPEN_RUNS = 7

@@ -57,7 +57,7 @@ def test_a_job_that_missed_runs_on_an_offline_machine_recovers_only_after_it_suc
     site.heal(30)
     assert not status_of(site, uid).needs_attention
     assert events(site, "ping")[-1] == "success"
-    assert "recovery" in events(site) or not standalone  # a missed run has no recovery
+    assert "recovery" in events(site)
 
 
 def test_a_job_stays_failed_while_the_failing_machine_sleeps(site):

@@ -41,14 +41,6 @@ def _failures_needed(job: Job) -> int:
     return job.notify.after if job.notify and not pausing_failures(job) else 1
 
 
-def _succeeded(track: Track, event_types: list[EventType], now_us: int) -> tuple[Track, list[EventType]]:
-    """Return a job's notification state after a successful run, and the events to report.
-
-    The events are `event_types`, preceded by `recovery` if a failure was reported earlier.
-    """
-    return track.after_success(now_us), ["recovery", *event_types] if track.is_told else event_types
-
-
 def _ping_of(decisive: Execution, track: Track, job: Job) -> EventType | None:
     """Return the event to send to a `ping` receiver for a run whose result is that of the execution `decisive`.
 
@@ -135,8 +127,7 @@ class Notifications:
             return
         subscriptions, outcome = list(subscriptions_of(self._state.receivers, job.job)), outcome_of(final)
         if outcome is Status.SUCCESS and not (result.has_just_ended or result.is_withheld):
-            track, event_types = _succeeded(self._track(job), ["success"], now_us)
-            self._notify(result.about, event_types, track, self._by_execution(subscriptions), now_us)
+            self._notify_success(result.about, ["success"], self._track(job), self._by_execution(subscriptions), now_us)
         track = self._track(job)
         event = None if result.is_withheld else _ping_of(final, track, job.job)
         for one in subscriptions:
@@ -175,10 +166,10 @@ class Notifications:
             if final.started_wall_us and any("long" in one.on for one in subscriptions):
                 took_us = max(0, final.finished_wall_us - final.started_wall_us)
                 track = replace(track, durations_us=(*track.durations_us, took_us)[-DURATIONS_MAX:])
-            track, event_types = self._after_success(ended, result, track, now_us)
+            self._after_success(ended, result, track, self._by_execution(subscriptions), now_us)
         else:
             track, event_types = self._after_problem(ended, track, self._by_execution(subscriptions))
-        self._notify(ended, event_types, track, self._by_execution(subscriptions), now_us)
+            self._notify(ended, event_types, track, self._by_execution(subscriptions), now_us)
 
     def _after_problem(
         self, ended: Ended, track: Track, subscriptions: list[Subscription]
@@ -197,7 +188,9 @@ class Notifications:
             ):
                 event_types.append("missed")
                 track = replace(track, unmatched=(job.revision, final.scheduled_wall_us))
-            if final.status is Status.LOST:  # it may have run, and its agent may report that later
+            if "missed" in event_types and self._recovers_from_missed:
+                track = self._after_missed_alert(track, subscriptions)
+            elif final.status is Status.LOST and not self._recovers_from_missed:  # it may turn out to have run
                 track = replace(track, is_told=True)
         elif problem == "failure":
             failures = track.failures + (final.run_id != track.failed_run)
@@ -209,6 +202,17 @@ class Notifications:
             event_types.append("output")
         return track, event_types
 
+    @property
+    def _recovers_from_missed(self) -> bool:
+        return self._state.protocol >= Change.MISSED_RECOVERIES
+
+    def _after_missed_alert(self, track: Track, subscriptions: Iterable[Subscription]) -> Track:
+        """Record who gets a recovery for a `missed` notice. Before protocol 7, all receivers do."""
+        if not self._recovers_from_missed:
+            return replace(track, is_told=True)
+        notified = {one.name for one in subscriptions if "missed" in one.on}
+        return replace(track, missed_receivers=tuple(sorted(notified.union(track.missed_receivers))))
+
     def _count_missed(self, track: Track, final: Execution) -> Track:
         """Count the runs of a record as missed, unless the record of another machine has already counted them."""
         counted = replace(track, missed=track.missed + max(1, final.count))
@@ -219,20 +223,41 @@ class Notifications:
         return replace(counted, missed_wall_us=final.scheduled_wall_us)
 
     def _after_success(
-        self, ended: Ended, result: Result | None, track: Track, now_us: int
-    ) -> tuple[Track, list[EventType]]:
-        """Handle a successful execution. Returns the job's new notification state and the events to report."""
+        self, ended: Ended, result: Result | None, track: Track, subscriptions: list[Subscription], now_us: int
+    ) -> None:
+        """Queue the notifications for a successful execution."""
         final = ended.final
-        output: list[EventType] = ["output"] if final.output_bytes else []
+        event_types: list[EventType] = ["output"] if final.output_bytes else []
         if self._state.protocol >= Change.WHOLE_RUNS:
             is_decisive = result is not None and result.about is ended and not result.is_withheld
-            return _succeeded(track, [*output, "success"], now_us) if is_decisive else (track, output)
-        is_open = self._state.is_open(final.run_id)
-        has_failed = final.run_failed or track.failed_run == final.run_id
-        if ended.is_late:
-            is_open, has_failed = False, ended.job.last_status != Status.SUCCESS.value
-        event_types: list[EventType] = [*output, "success"]
-        return (track, event_types) if is_open or has_failed else _succeeded(track, event_types, now_us)
+        elif ended.is_late:
+            is_decisive = ended.job.last_status == Status.SUCCESS.value
+        else:
+            has_failed = final.run_failed or track.failed_run == final.run_id
+            is_decisive = not (has_failed or self._state.is_open(final.run_id))
+        if is_decisive or self._state.protocol < Change.WHOLE_RUNS:
+            event_types.append("success")
+        notify = self._notify_success if is_decisive else self._notify
+        notify(ended, event_types, track, subscriptions, now_us)
+
+    def _notify_success(
+        self,
+        ended: Ended,
+        event_types: list[EventType],
+        before: Track,
+        subscriptions: Iterable[Subscription],
+        now_us: int,
+    ) -> None:
+        """Report the success of a whole run: as a recovery if a problem was reported, otherwise as `event_types`."""
+        track = before.after_success(now_us)
+        self._keep(track)
+        for one in subscriptions:
+            has_missed = one.name in before.missed_receivers
+            if "recovery" in one.on and (before.is_told or has_missed):
+                due_us = max(now_us, track.held_us("failure"), track.held_us("missed") if has_missed else 0)
+                self._add(one, self._notice(ended, "recovery", track, now_us), due_us)
+            else:
+                self._notify(ended, event_types, track, [one], now_us)
 
     def _notify(
         self,
@@ -248,8 +273,6 @@ class Notifications:
             due_us[problem], track = track.next_report(problem, now_us)
         if "failure" in event_types and ended.job.uid in self._context.applied.revised:
             due_us["failure"] = now_us  # the job was just paused, so no later failure would be reported
-        if "recovery" in event_types:
-            due_us["recovery"] = max(now_us, track.held_us())
         self._keep(track)
         for one in subscriptions:
             event = next((event for event in event_types if event in one.on), None)
@@ -306,15 +329,15 @@ class Notifications:
         """Queue the notification that the machine of a standalone job has not reported a tick. It has no record."""
         if has_age_limit(job.job):
             return
-        track = replace(self._track(job), is_told=True)
         if subscriptions := list(subscriptions_of(self._state.receivers, job.job)):
+            track = self._after_missed_alert(self._track(job), subscriptions)
             ended = Ended(job, replace(about, run_id=""), job.last_success_wall_us)
             self._notify(ended, ["missed"], track, subscriptions, cluster_us)
 
     def job_overdue(self, job: JobState, notice: Notice, cluster_us: int) -> None:
         """Queue the notification that a job is overdue. The backoff of missed runs does not apply to it."""
         for one in subscriptions_of(self._state.receivers, job.job):
-            self._keep(replace(self._track(job), is_told=True))
+            self._keep(self._after_missed_alert(self._track(job), [one]))
             if "missed" in one.on:
                 self._add(one, notice, cluster_us)
 
@@ -363,6 +386,8 @@ class Notifications:
     # Storage
 
     def _add(self, subscriptions: Subscription, notice: Notice, due_us: int, rest: tuple[Notice, ...] = ()) -> None:
+        if notice.event == "missed" and self._recovers_from_missed:
+            self._store(self._state.notices.withdraw_recovery((subscriptions.name, subscriptions.to), notice.job))
         self._context.stored += 1
         number = self._context.index * NUMBERS + self._context.stored
         waiting = QueuedNotice(number, subscriptions.name, subscriptions.to, due_us, notice, rest)

@@ -255,6 +255,14 @@ class NoticeQueues(Struct):
             rows += self._omit_oldest(fullest)
         return rows
 
+    def withdraw_recovery(self, address: Address, job: str) -> list[Row]:
+        """Drop the unsent recoveries of a job that has a new problem."""
+        queue = self.queues.get(address)
+        if queue is None:
+            return []
+        outdated = [one for one in queue.untaken() if (one.notice.job, one.notice.event) == (job, "recovery")]
+        return self._drop(queue, outdated)
+
     def _forget_idle(self) -> list[Row]:
         """Evict the least recently used empty queue if the number of queues has reached its limit."""
         idle = [queue for queue in self.queues.values() if not queue.waiting]

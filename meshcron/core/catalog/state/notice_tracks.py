@@ -71,6 +71,8 @@ class Track(Struct, frozen=True, omit_defaults=True, kw_only=True):
     """The id of the last run that failed on any machine."""
     is_told: bool = False
     """True if a failure was reported, so the next success is reported as a recovery."""
+    missed_receivers: tuple[str, ...] = ()
+    """The receivers that were notified of `missed` since the last success, and so get a recovery. Since protocol 7."""
     repeats: dict[str, Backoff] = {}
     """The backoff state by event type."""
     durations_us: tuple[int, ...] = ()
@@ -103,15 +105,16 @@ class Track(Struct, frozen=True, omit_defaults=True, kw_only=True):
         """Return the job's notification state after a run has succeeded on all its machines."""
         recent = {kind: one for kind, one in self.repeats.items() if now_us < one.next_us + REPEAT_MAX_US}
         repeats = {kind: one.after_success(now_us) for kind, one in recent.items()}
-        return replace(self, failures=0, missed=0, missed_wall_us=0, failed_run="", is_told=False, repeats=repeats)
+        cleared = replace(self, failures=0, missed=0, missed_wall_us=0, failed_run="", repeats=repeats)
+        return replace(cleared, is_told=False, missed_receivers=())
 
-    def held_us(self) -> int:
-        """Return the time until which the job's failure notice is delayed by backoff, or 0 if none is delayed.
+    def held_us(self, problem: EventType) -> int:
+        """Return the time until which the notice of a problem is delayed by backoff, or 0 if none is delayed.
 
         A recovery notice waits until the same time, so that both are sent together.
         """
-        failure = self.repeats.get("failure")
-        return failure.next_us if failure and failure.is_held else 0
+        backoff = self.repeats.get(problem)
+        return backoff.next_us if backoff and backoff.is_held else 0
 
 
 _decoder = msgspec.json.Decoder(Track)
