@@ -8,12 +8,12 @@ from collections.abc import Collection, Iterator, Sequence
 from msgspec.structs import replace
 
 from meshcron.core.catalog.entry_context import EntryContext
-from meshcron.core.catalog.notify.rules import Subscription, subscriptions_of
 from meshcron.core.catalog.state.meta_rows import DOWN, OUTAGE_CLOSED, WRONG_CLOCKS, json_text
 from meshcron.core.catalog.state.state import State
 from meshcron.core.clocks import NOTIFY_US
 from meshcron.domain.model import Job, effective_tags, has_tags, lowest_count, without_counts
 from meshcron.domain.notices import NAMES_MAX, QUORUM_RESTORED, Notice
+from meshcron.domain.subscriptions import Subscription, subscriptions_of
 from meshcron.formats import entries
 from meshcron.formats.protocol import Change
 from meshcron.formats.rows import Drop, MetaRow

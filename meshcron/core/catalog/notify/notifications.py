@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from meshcron.core.catalog.entry_context import Ended, EntryContext
 from meshcron.core.catalog.notify.machines import MachineReports
-from meshcron.core.catalog.notify.rules import Subscription, problem_of, subscriptions_of
+from meshcron.core.catalog.notify.rules import problem_of
 from meshcron.core.catalog.notify.run_results import Result, RunTracker
 from meshcron.core.catalog.notify.streaks import Streaks
 from meshcron.core.catalog.state.job_state import JobState
@@ -25,6 +25,7 @@ from meshcron.domain.notices import NAMES_MAX, EventType, Notice
 from meshcron.domain.pauses import pausing_failures
 from meshcron.domain.reasons import MERGED, Reason, reason_of
 from meshcron.domain.results import is_shutdown
+from meshcron.domain.subscriptions import Subscription, subscriptions_of
 from meshcron.formats import entries
 from meshcron.formats.protocol import Change
 from meshcron.formats.rows import Drop, MetaRow, Row

@@ -14,9 +14,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from meshcron.core.catalog.entry_context import Ended, EntryContext
-from meshcron.core.catalog.notify.rules import problem_of, subscriptions_of
+from meshcron.core.catalog.notify.rules import problem_of
 from meshcron.core.catalog.state.notice_runs import RunResult, kind_of
 from meshcron.domain.model import Execution, Status
+from meshcron.domain.subscriptions import subscriptions_of
 from meshcron.formats.pending import LateResult, WaitingRun
 
 
