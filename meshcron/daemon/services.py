@@ -143,7 +143,7 @@ def _notify(context: Context, parts: Parts, service: Service, sender: Sender) ->
 
     parts.driver.deliver_with(deliver)
     context.disk_alert.deliver_with(lambda: parts.agent.state.receivers, sender.deliver)
-    return ReceiverTests(parts.agent, context.store.identity.node_id, parts.mesh.calls, sender.send)
+    return ReceiverTests(parts.agent, context.store.identity.node_id, parts.mesh.calls, sender.send, service)
 
 
 def _api(

@@ -188,6 +188,15 @@ class RecordProblems(Struct, frozen=True, tag="record_problems"):
     """Always empty: the leader issues this command itself."""
 
 
+class ClearDeliveryError(Struct, frozen=True, tag="clear_delivery_error"):
+    """Forget the last error of a receiver's address, unless a message to it is still being retried."""
+
+    receiver: str
+    to: str
+    actor: str = ""
+    """Always empty: the leader issues this command itself."""
+
+
 Command = (
     PutJob
     | DeleteJob
@@ -197,6 +206,7 @@ Command = (
     | SetPingUrl
     | RecordPing
     | RecordProblems
+    | ClearDeliveryError
     | SetPaused
     | ClearHistory
     | PutToken

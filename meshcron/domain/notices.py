@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Literal, get_args
 
 from msgspec import Struct, field
@@ -247,6 +247,11 @@ class Delivery(Struct, frozen=True, kw_only=True):
     """The number of queued notices."""
     given_up: int = 0
     """The number of notices abandoned since the last successful delivery."""
+
+
+def failing_receivers(deliveries: Iterable[Delivery]) -> dict[str, Delivery]:
+    """The receivers that did not accept their last notification, each with a failed delivery."""
+    return {one.receiver: one for one in deliveries if one.said}
 
 
 class ReceiverTestResult(Struct, frozen=True, kw_only=True):

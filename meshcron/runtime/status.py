@@ -26,7 +26,7 @@ from meshcron.domain.commands import RunCounts
 from meshcron.domain.constants import SECOND_US, STAYS_A_WORKER
 from meshcron.domain.diagnosis import TRY_DOCTOR, AgentWarning, EtcdHealth, Subject, tcp_ports
 from meshcron.domain.model import Condition, Execution, Instant, Status, effective_tags
-from meshcron.domain.notices import Delivery, is_sometimes_offline
+from meshcron.domain.notices import Delivery, failing_receivers, is_sometimes_offline
 from meshcron.domain.standalone import LocalJob
 from meshcron.formats.ledger_messages import generation_number
 from meshcron.formats.messages import Endpoint, MemberInfo, Profile
@@ -117,8 +117,7 @@ def condition(slots: int, started_wall_us: int) -> Condition:
 
 def unreached(deliveries: Iterable[Delivery]) -> Iterator[str]:
     """Yield a warning for each receiver that did not accept its last notification."""
-    failed = {one.receiver: one for one in deliveries if one.said}
-    for name, one in failed.items():
+    for name, one in failing_receivers(deliveries).items():
         is_over = one.given_up and not one.waiting
         what = f"the last notification to {name!r} failed" if is_over else f"cannot deliver notifications to {name!r}"
         yield f"{what}: {one.said}. Try: meshcron notify test {name}"

@@ -14,6 +14,7 @@ from meshcron.domain.commands import JobView, RunCounts
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.diagnosis import EtcdHealth
 from meshcron.domain.model import Status
+from meshcron.domain.notices import failing_receivers
 from meshcron.domain.results import FAILURES
 from meshcron.formats.api_constants import MEMBER_STATUS
 from meshcron.pacing import batches
@@ -82,8 +83,10 @@ class MetricsHandler(Handler):
     async def get(self) -> None:
         metrics, caller = Exposition(), self.auth_result.caller
         _add_agent(metrics, self.context)
-        if self.auth_result.is_verified and caller and caller.may("viewer") and self.query.flag("jobs") is not False:
-            await _add_jobs(metrics, self.context)
+        if self.auth_result.is_verified and caller and caller.may("viewer"):
+            _add_receivers(metrics, self.context)
+            if self.query.flag("jobs") is not False:
+                await _add_jobs(metrics, self.context)
         self.set_header("Content-Type", MEDIA_TYPE)
         self.finish(bytes(metrics))
 
@@ -140,6 +143,13 @@ def _add_etcd(metrics: Exposition, etcd: EtcdHealth) -> None:
         for name, value in (("etcd_size_bytes", one.size_bytes), ("etcd_quota_bytes", one.quota_bytes)):
             if value:
                 metrics.add(name, value, address)
+
+
+def _add_receivers(metrics: Exposition, context: Context) -> None:
+    failing = failing_receivers(context.service.catalog.deliveries())
+    metrics.declare("receiver_failing", "gauge", "1 if the last delivery to the receiver failed.")
+    for name in context.service.receivers():
+        metrics.add("receiver_failing", float(name in failing), label("receiver", name))
 
 
 async def _add_jobs(metrics: Exposition, context: Context) -> None:

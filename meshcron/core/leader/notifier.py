@@ -149,8 +149,9 @@ class Notifier:
             case entries.SummaryDue():
                 self._summarized.discard(entry.receiver)
             case entries.NoticeOutcome():
-                for _, name, to, _ in entry.items:
-                    self._in_flight.pop((name, to), None)
+                for message, name, to, _ in entry.items:
+                    if message:  # the result of a test ends no attempt
+                        self._in_flight.pop((name, to), None)
             case _:
                 pass
 

@@ -116,6 +116,8 @@ class Proposals:
                 return [self._waker.manual(self._member(command.name), now)]
             case commands.RecordProblems():
                 return [entries.ProblemsDerived(command.items, command.is_last)]
+            case commands.ClearDeliveryError():  # a success for no message, which only an idle queue accepts
+                return [entries.NoticeOutcome(self._clock.cluster_us(now), (("", command.receiver, command.to, ""),))]
             case commands.RevokeToken():
                 return [entries.TokenRevoke(command.id, call)]
             case _:

@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from http import HTTPStatus
 
 import msgspec
 from msgspec.structs import replace
 
 from meshcron.core.agent import Agent
+from meshcron.domain.commands import ClearDeliveryError
 from meshcron.domain.notices import Message, Receiver, ReceiverTestResult
-from meshcron.errors import NoLeader, OutcomeUnknown
+from meshcron.errors import MeshcronError, NoLeader, OutcomeUnknown
 from meshcron.formats.messages import Call, MemberInfo
 from meshcron.runtime.peers.rpc import TEST_RECEIVER, RemoteCalls, RpcResponse, unavailable
+from meshcron.service.service import Service
 
 SECONDS_MAX = 20.0
 """The timeout of one test. The calling agent waits slightly longer, and the CLI waits 30 s."""
@@ -28,11 +31,12 @@ _answer = msgspec.json.Decoder(ReceiverTestResult)
 class ReceiverTests:
     """Asks every voter to send a test notification, and serves the same request from other agents."""
 
-    def __init__(self, agent: Agent, node_id: str, calls: RemoteCalls, send: Send) -> None:
+    def __init__(self, agent: Agent, node_id: str, calls: RemoteCalls, send: Send, service: Service) -> None:
         self._agent = agent
         self._node_id = node_id
         self._calls = calls
         self._send = send
+        self._service = service
 
     async def __call__(self, message: Message, receiver: Receiver) -> list[ReceiverTestResult]:
         """Have every voter send the message, each with its own message ID, and return the results."""
@@ -75,4 +79,13 @@ class ReceiverTests:
                 error = await self._send(message, receiver)
         except TimeoutError:
             error = f"the delivery timed out after {SECONDS_MAX:g} s"
-        return ReceiverTestResult(agent=name, said=error, took_ms=round(1000 * (loop.time() - began)))
+        took_ms = round(1000 * (loop.time() - began))
+        if not error and self._agent.leading:
+            await self._clear_error(message.receiver, message.to)
+        return ReceiverTestResult(agent=name, said=error, took_ms=took_ms)
+
+    async def _clear_error(self, receiver: str, to: str) -> None:
+        """End the warnings about an abandoned message. The next real notification may be months away."""
+        if any(one.said and (one.receiver, one.to) == (receiver, to) for one in self._agent.state.deliveries()):
+            with suppress(MeshcronError):  # the test has succeeded anyway
+                await self._service.write(type(None), ClearDeliveryError(receiver, to))

@@ -12,6 +12,7 @@ from msgspec import Struct, structs
 
 from meshcron.domain.constants import DAY_US, INDEFINITE_US
 from meshcron.domain.model import Execution, Job, Status
+from meshcron.domain.notices import failing_receivers
 from meshcron.domain.pauses import pausing_failures
 from meshcron.domain.reasons import reworded, sleep_words, waiting_text
 from meshcron.domain.results import FAILURES
@@ -131,6 +132,7 @@ class OverviewPage(Page):
             local_jobs=[one for one in service.cluster.local_jobs() if not one.job.disabled] if why_not else [],
             local_shown=FAILING_MAX,
             paused=[one for one in [whole, *tags] if one and one.covers(self.context.wall_clock_us())],
+            failing_receivers=list(failing_receivers(service.catalog.deliveries())),
             where=where,
             reworded=reworded,
             waiting_text=waiting_text,

@@ -56,6 +56,11 @@ def machine_link(name: str) -> Markup:
     return tag("a", name, href=machine_url(name))
 
 
+def receiver_link(name: str) -> Markup:
+    """The name of a receiver as a link to its page, which only an admin may open."""
+    return tag("a", name, href=page_url("receivers", name))
+
+
 def machine_links(names: Sequence[str]) -> Markup:
     """For a table cell: links to a few machines, or their number."""
     return listed(machine_link, names) if len(names) <= MACHINES_NAMED_MAX else join(f"{len(names)} machines")

@@ -146,3 +146,25 @@ def last_delivery_error(agent: RealAgent, receiver: str) -> str:
     """Returns the error of the last delivery to a receiver, or "" if there is none."""
     last = agent.call("GET", f"/v1/notify/{receiver}")["last"]
     return str(last["error"]) if last else ""
+
+
+def test_a_successful_test_ends_the_warning_about_an_abandoned_message(cluster: RealCluster) -> None:
+    def run(*args: str) -> str:
+        result = meshcron(*args[:2], "--data-dir", cluster.followers[0].directory, *args[2:])
+        assert result.returncode == 0, result.stderr
+        return result.stdout
+
+    def error() -> str:
+        (one,) = (one for one in json.loads(run("notify", "ls", "--json")) if one["name"] == "moved")
+        return one["last"]["error"] if one["last"] and not one["waiting"] else ""
+
+    with Hook(lambda _: (404, {}, b"")) as moved:
+        run("notify", "add", "moved", moved.url, "--only-named")
+        run("add", "refused", "@manually", "--one", "--notify", "moved", "--", "false")
+        meshcron("run", "refused", "--data-dir", cluster.leader.directory)
+        wait_for(error, "the message to be abandoned")
+        moved.answer = lambda _: (200, {}, b"")
+        run("notify", "test", "moved")
+        wait_for(lambda: not error(), "the error to be cleared")
+    run("rm", "refused")
+    run("notify", "rm", "moved")

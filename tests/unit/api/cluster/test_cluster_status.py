@@ -5,6 +5,7 @@ from __future__ import annotations
 from prometheus_client.parser import text_string_to_metric_families
 
 from meshcron.domain.diagnosis import EtcdEndpoint, EtcdHealth
+from meshcron.domain.notices import Delivery
 from meshcron.formats.protocol import PROTOCOL
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import FakeCluster
@@ -84,3 +85,12 @@ def test_etcd_health_appears_in_the_status_page_and_the_metrics(admin: Client, c
     page = admin("GET", "/v1/").json
     assert (page["mesh"]["ledger"], page["serf"]["ledger"], "etcd" in page["serf"]) == ("etcd", "etcd", False)
     assert [one["problem"] for one in page["mesh"]["etcd"]["endpoints"]] == ["", "down"]
+
+
+def test_metrics_show_a_receiver_as_failing_until_it_works_or_is_removed(admin: Client, cluster: FakeCluster) -> None:
+    admin("POST", "/v1/notify", {"name": "chat", "to": "https://hooks.example.org/a"})
+    for error in ("connection refused", ""):
+        cluster.delivered = [Delivery(receiver="chat", said=error, at_wall_us=1)]
+        assert metrics(admin)["meshcron_receiver_failing", "chat"] == bool(error)
+    admin("DELETE", "/v1/notify/chat")
+    assert ("meshcron_receiver_failing", "chat") not in metrics(admin)

@@ -16,6 +16,7 @@ from meshcron.formats.messages import Call, MemberInfo
 from meshcron.runtime.peers import receiver_tests
 from meshcron.runtime.peers.receiver_tests import ReceiverTests
 from meshcron.runtime.peers.rpc import TEST_RECEIVER, RemoteCalls, RpcResponse
+from meshcron.service.service import Service
 from tests.unit import virtual_time
 
 RECEIVER = Receiver(kind="webhook", to="https://example.org/")
@@ -34,11 +35,13 @@ class Others:
         """The id of each sent message, and the agent that it names as its sender."""
         members = (member("two"), member("one"), member("three"), member("down"), member("worker", voter=False))
         self.agent = SimpleNamespace(
+            leading=False,
             roster=lambda: members,
             ring=SimpleNamespace(failed={"down-node-id"}),
             can_vote=lambda node_id: node_id != "worker-node-id",
         )
-        self.receiver_tests = ReceiverTests(cast(Agent, self.agent), "one-node-id", cast(RemoteCalls, self), self.send)
+        agent, calls, service = cast(Agent, self.agent), cast(RemoteCalls, self), cast(Service, None)
+        self.receiver_tests = ReceiverTests(agent, "one-node-id", calls, self.send, service)
 
     async def send(self, message: Message, receiver: Receiver) -> str:
         assert receiver == RECEIVER

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from meshcron.domain.constants import DAY_US, HOUR_US, MINUTE_US, SECOND_US
 from meshcron.domain.model import Status
+from meshcron.domain.notices import Delivery
 from meshcron.web.pages import overview
 from tests.unit.api.api_fake import NOW_US
 from tests.unit.web.reading import fail, listed, page, text, words
@@ -176,3 +177,12 @@ def test_the_timeline_shows_only_15_jobs_until_the_user_expands_it(admin, cluste
     jobs = [f"job-{number:02}" for number in range(20)]
     assert re.findall(r'href="/ui/jobs/([\w-]+)', timeline(admin)) == ["zfs", *jobs[:14]]
     assert re.findall(r'href="/ui/jobs/([\w-]+)', timeline(admin, "?rows=all")) == ["zfs", *jobs, "an-old-job"]
+
+
+def test_the_overview_warns_while_a_receiver_fails(admin, cluster):
+    ran(cluster, "good", HOUR_US)
+    for error in ("connection refused", ""):
+        cluster.delivered = [Delivery(receiver="chat", said=error, at_wall_us=NOW_US)]
+        shown = text(page(admin, "/ui/"))
+        found = ["There are warnings." in shown, "notification to chat was not delivered" in shown]
+        assert found == [bool(error)] * 2
