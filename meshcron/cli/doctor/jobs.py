@@ -11,7 +11,7 @@ from meshcron.cli.base.screen import NAMES_SHOWN, listed
 from meshcron.cli.cluster.cluster import Member
 from meshcron.cli.cluster.reassign import machines_of, paused_machines
 from meshcron.cli.doctor.containers import check_containers
-from meshcron.cli.doctor.findings import Finding, counted, from_warnings
+from meshcron.cli.doctor.findings import Finding, counted, from_text, from_warnings
 from meshcron.cli.jobs.jobs import Job
 from meshcron.domain import model
 from meshcron.domain.diagnosis import Diagnosis
@@ -24,6 +24,9 @@ from meshcron.formats.api_constants import MANUALLY, MEMBER_STATUS
 from meshcron.formats.protocol import Change
 from meshcron.formats.run_as import accepts_user, listed_users
 from meshcron.text import wake_warning
+
+SKIPPED_ADVICE = frozenset({"tags", "needs", "wake", "reboots"})
+"""The fields whose advice is not shown. The first three have checks of their own, and the last describes no mistake."""
 
 
 def check_jobs(report: Diagnosis, client: Client) -> Iterator[Finding]:
@@ -115,18 +118,35 @@ def _needing_attention(jobs: Sequence[Job]) -> Iterator[Finding]:
 
 
 def _advice(client: Client) -> Iterator[Finding]:
-    """The agent's advice on the jobs. One laptop can cause many short deadlines, so those are summarized."""
+    """The agent's advice on the jobs. Short deadlines, and a mistake that many jobs share, are summarized."""
     try:
         found = client.get(url_path("advice"), wait_for_leader=False)
     except Failure as failure:  # as from an older agent
         yield Finding("jobs", "not_checked", f"cannot check the jobs for likely mistakes: {failure}")
         return
     deadlines = [one for one in found if one["field"] == "schedule"]
-    for one in (*deadlines[:NAMES_SHOWN], *(one for one in found if one["field"] != "schedule")):
-        yield Finding("jobs", one["level"], one["text"], one["remedy"])
+    alike: dict[str, list[Job]] = {}
+    for one in found:
+        if one["field"] != "schedule" and one["field"] not in SKIPPED_ADVICE:
+            alike.setdefault(one["text"].replace(f'"{one["job"]}"', ""), []).append(one)
+    for group in alike.values():
+        yield from map(_advised, group[:NAMES_SHOWN])
+        if rest := [one["job"] for one in group[NAMES_SHOWN:]]:
+            message = f"the same applies to {counted(len(rest), 'more job')}: {listed(rest)}"
+            yield Finding("jobs", group[0]["level"], message, "correct them in the same way")
+    yield from map(_advised, deadlines[:NAMES_SHOWN])
     if rest := [one["job"] for one in deadlines[NAMES_SHOWN:]]:
         message = f"the start deadline is also too short for {listed(rest)}"
         yield Finding("jobs", "warning", message, "meshcron set JOB --start-deadline TIME")
+
+
+def _advised(advice: Job) -> Finding:
+    """The finding for a piece of advice. Some texts name no job, and some contain their remedy."""
+    name, text = advice["job"], advice["text"]
+    message = text if f'"{name}"' in text else f"{name}: {text}"
+    if advice["remedy"]:
+        return Finding("jobs", advice["level"], message, advice["remedy"])
+    return from_text("jobs", advice["level"], message, f"meshcron edit {shlex.quote(name)}")
 
 
 def _woken_voters(jobs: Sequence[Job], members: Sequence[Member]) -> Iterator[Finding]:

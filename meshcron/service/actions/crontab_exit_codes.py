@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 from msgspec.structs import replace
 
 from meshcron.domain.model import Job
-from meshcron.service.advice import exit_codes
+from meshcron.service.advice import crontab, exit_codes
 from meshcron.service.advice.remedies import Advice, Edit
 from meshcron.text.cron.crontab import Line
 from meshcron.text.cron.crontab_schedules import Dialect
@@ -43,6 +43,7 @@ class ExitCodes:
 
     def remarks(self, line: Line, job: Job, *, is_corrected: bool) -> Iterator[str]:
         """`job`: the new or the stored job. `is_corrected`: it has one of the `corrections` of its line."""
+        yield from (one.message(job.name, "command") for one in crontab.keep_alive(job))
         if not POSIX_SHELL.fullmatch(_shell(line)) or 1 in job.success_exit_codes:
             return
         found: Iterable[Advice] = (*(() if is_corrected else self._false_condition(line)), *self._busy_lock(line, job))

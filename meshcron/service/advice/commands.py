@@ -19,6 +19,12 @@ NOT_COMMANDS = re.compile(
 )
 """Shell syntax in which `|` and `&` do not separate the job's commands, such as quotes, comments and patterns."""
 
+SUDO = (
+    r"(?:\S*/)?sudo\s+(?:(?:(?:-[AbEHiknPSs]*[CDghpRrTtUu]|--(?:user|group|host|prompt|chdir|chroot|role|type|close-from"
+    r"""|command-timeout|other-user))\s+(?:'[^']*'|"[^"]*"|\S+)|-\S+|\w+=(?:'[^']*'|"[^"]*"|\S*))\s+)*+"""
+)
+"""A pattern for `sudo` with its options and variables, up to the command that it runs."""
+
 SHELL_SCRIPT = re.compile(r"#!.*\b(?:ba|da|a|k|z)?sh\b")
 NESTED_SHELL = re.compile(r"(?:\S*/)?(?:ba|da)?sh -\w*c '([^']*)'\s*")
 PIPEFAIL_SHELL = re.compile(r"(?:\S*/)?bash -\w*o pipefail -c '([^']*)'\s*")
@@ -31,12 +37,18 @@ CONDITIONS = frozenset({"if", "elif", "while", "until", "!"})
 EARLY_READER = re.compile(r"\s*(?:head\b|grep\s+-\w*[qm])")
 """Commands that close their input early. With pipefail, the writer's SIGPIPE would fail a good run."""
 
-SERVICE_START = re.compile(r"(?:\S*/)?systemctl\s(?:.*\s)?start(?=\s)")
+SERVICE_START = re.compile(rf"(?:{SUDO})?(?:\S*/)?systemctl\s(?:.*\s)?start(?=\s)")
 NO_WORK_TO_AWAIT = re.compile(r"--wait\b|--no-block\b|\sstop\s|\.(?:timer|target|mount|socket|path)\b")
 
 SELF_LOCK = re.compile(r"""(?:\bflock(?:\s+-\S+(?:\s+\d+)?)*\s+|\bexec\s+\S*<\s*)"?\$\{?(?:0|BASH_SOURCE)""")
 
 URL_FIRST = re.compile(r"""\s*['"]?(?i:https?)://""")
+
+
+def split_sudo(command: str) -> tuple[str, str]:
+    """`sudo` with its options, or "", and the command that it runs."""
+    found = re.match(rf"\s*{SUDO}", command)
+    return (found[0], command[found.end() :]) if found else ("", command)
 
 
 def not_a_program(job: Job) -> Iterator[Advice]:
@@ -58,12 +70,16 @@ def hidden_failures(job: Job) -> Iterator[Advice]:
 
 
 def _unchecked_pipe(job: Job) -> Iterator[Advice]:
-    nested = NESTED_SHELL.fullmatch(job.command)
+    sudo, command = split_sudo(job.command)
+    nested = NESTED_SHELL.fullmatch(command)
     text = nested[1] if nested else job.command
     if (nested or job.shell) and (source := _unchecked_source(text)):
         problem = f'if {source} fails, "{job.name}" still succeeds, because only the last command of a pipe counts'
         if "\n" in text.strip():
             yield Advice("command", f'{problem}; begin with the lines "#!/bin/bash" and "set -eo pipefail"')
+        elif nested and sudo:
+            checked = f"{sudo}bash -o pipefail -c {shlex.quote(text)}"
+            yield Advice("command", f"{problem}; use pipefail", ({"command": checked},))
         else:
             yield Advice("command", f"{problem}; use pipefail", ({"command": ("bash", "-o", "pipefail", "-c", text)},))
 
@@ -87,7 +103,7 @@ def _unchecked_source(command: str) -> str:
         return ""
     plain = NOT_COMMANDS.sub(" ", command)
     for pipeline in re.split(r"&&|\|\||[;(){}]|(?<!\|)[&\n]", plain):
-        stages = pipeline.split("|")
+        stages = [split_sudo(stage)[1] for stage in pipeline.split("|")]
         if any(EARLY_READER.match(stage) for stage in stages[1:]):
             continue
         for stage in stages[:-1]:

@@ -1,4 +1,4 @@
-"""Advice on habits from crontabs that have no effect here."""
+"""Advice on habits from crontabs that have no effect here, or another one."""
 
 from __future__ import annotations
 
@@ -6,6 +6,8 @@ import shlex
 from collections.abc import Collection, Iterator
 
 from meshcron.domain.model import Job
+from meshcron.formats.api_constants import MANUALLY
+from meshcron.service.advice.exit_codes import keeps_alive
 from meshcron.service.advice.remedies import Advice, Edit
 
 EFFECTS = {
@@ -25,9 +27,20 @@ def variables(job: Job, names: Collection[str]) -> Iterator[Advice]:
     """A warning for each of these variables of a job that only cron obeys."""
     env = job.env or {}
     for name in (one for one in EFFECTS if one in env and one in names):
-        if name != "MAILTO" or (env[name] and not job.owner_email):  # else it is as `import crontab` leaves it
+        if not _is_in_effect(job, name, env[name]):
             text = f"{name} has no special meaning in meshcron: {EFFECTS[name]}"
             yield Advice(f"env.{name}", text, _remedy(job, name, env[name]))
+
+
+def _is_in_effect(job: Job, name: str, value: str) -> bool:
+    """Whether a job does what cron would do for a variable, as after its remedy or after `import crontab`."""
+    if name == "MAILTO":
+        return not value or bool(job.owner_email)
+    if name == "SHELL":
+        return value == "/bin/sh" or job.command.startswith(f"{value} ")
+    if name == "RANDOM_DELAY":
+        return bool(job.jitter) or job.schedule.startswith("H")
+    return bool(getattr(job, EQUIVALENT_FIELDS[name]) == value)
 
 
 def _remedy(job: Job, name: str, value: str) -> tuple[str | Edit, ...]:
@@ -38,6 +51,14 @@ def _remedy(job: Job, name: str, value: str) -> tuple[str | Edit, ...]:
     if name == "RANDOM_DELAY":
         return {"schedule": "H 3 * * *"}, "(H picks a minute for each job)"
     return ({EQUIVALENT_FIELDS[name]: value},)
+
+
+def keep_alive(job: Job) -> Iterator[Advice]:
+    """A warning if a run lasts as long as the daemon that it starts, which makes the job overdue."""
+    if job.overdue_after_us or job.timeout_us or job.schedule in {"@reboot", MANUALLY} or not keeps_alive(job.command):
+        return
+    text = f'if "{job.name}" starts a daemon, its run lasts as long as the daemon, and the job becomes overdue'
+    yield Advice("overdue_after", text, ({"overdue_after": "never"},))
 
 
 def escapes(job: Job) -> Iterator[Advice]:

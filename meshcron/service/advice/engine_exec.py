@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import PurePosixPath
 
 from meshcron.domain.model import HOST_TAG, Job, Limits
-from meshcron.service.advice.commands import COMMAND_CHARS_MAX, NESTED_SHELL, PIPEFAIL_SHELL
+from meshcron.service.advice.commands import COMMAND_CHARS_MAX, NESTED_SHELL, PIPEFAIL_SHELL, SUDO, split_sudo
 from meshcron.service.advice.containers import needs_stop
 from meshcron.service.advice.remedies import HOST, Advice, Edit
 
@@ -24,7 +24,7 @@ OUTLINE: Edit = {
 }
 
 ENGINE_EXEC = re.compile(
-    r"\s*(?:cd\s+(?P<directory>\S+)\s*&&\s*)?(?:\S*/)?(?P<engine>docker|podman)"
+    rf"\s*(?:cd\s+(?P<directory>\S+)\s*&&\s*)?(?P<sudo>{SUDO})?(?:\S*/)?(?P<engine>docker|podman)"
     r"(?:\s+container|(?P<compose>[ -]compose)(?P<options>(?:\s+-\S+(?:\s+[^-\s]\S*)??)*))?\s+exec\s"
 )
 
@@ -52,11 +52,14 @@ def unstoppable(job: Job) -> Iterator[Advice]:
     """A warning if a job relies on stopping a command that it starts with `docker exec` or the like."""
     if job.container or not needs_stop(job) or len(job.command) > COMMAND_CHARS_MAX:
         return
-    nested = PIPEFAIL_SHELL.fullmatch(job.command) or NESTED_SHELL.fullmatch(job.command)
+    sudo, command = split_sudo(job.command)
+    nested = PIPEFAIL_SHELL.fullmatch(command) or NESTED_SHELL.fullmatch(command)
     if not (found := ENGINE_EXEC.match(nested[1] if nested else job.command)):
         return
     client = f"{found['engine']}{found['compose'] or ''} exec"
     text = f'a timeout or kill of "{job.name}" stops only {client}, and the command keeps running in the container'
+    if sudo or found["sudo"]:
+        text += f". A container job needs an agent that can use {found['engine']} without sudo"
     try:
         yield Advice("command", text, (_as_container_job(job, found),))
     except _NoEquivalent:
@@ -68,7 +71,7 @@ def _as_container_job(job: Job, found: re.Match[str]) -> Edit:
     end = next((index for index, token in enumerate(tokens) if not token["word"]), len(tokens))
     directory = found["directory"] or job.cwd
     sided = (*(getattr(job, field) for field in SIDED_FIELDS), job.limits != Limits())
-    if any(sided) or not re.fullmatch(r"(/[\w./-]*)?", directory):
+    if any(sided) or _depends_on_sudo(job, found) or not re.fullmatch(r"(/[\w./-]*)?", directory):
         raise _NoEquivalent
     edit, name, command = _container_side([token[0] for token in tokens[:end]])
     if found["compose"]:
@@ -83,6 +86,13 @@ def _as_container_job(job: Job, found: re.Match[str]) -> Edit:
             edit[HOST] = "MACHINE"
         edit["pipe_to"] = host
     return {"container": name, **edit, "command": shlex.join(command)}
+
+
+def _depends_on_sudo(job: Job, found: re.Match[str]) -> bool:
+    """Whether sudo does more than give access to the engine: it runs the host's side, or sets a user or variables."""
+    if not found["sudo"]:
+        return bool(split_sudo(job.command)[0])
+    return not {"-n", "--non-interactive", "--"}.issuperset(found["sudo"].split()[1:])
 
 
 def _container_side(typed: list[str]) -> tuple[Edit, str, list[str]]:

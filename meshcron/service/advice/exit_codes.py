@@ -1,4 +1,7 @@
-"""Finds the crontab commands whose exit code is not 0 in normal operation. cron ignores it, but here the run fails."""
+"""Finds the crontab commands whose exit code is not 0 in normal operation, and those that never exit.
+
+cron ignores both, but here the run fails, or the job becomes overdue.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +11,7 @@ import shlex
 from itertools import pairwise
 from typing import NamedTuple
 
-from meshcron.service.advice.commands import NESTED_SHELL, NOT_COMMANDS
+from meshcron.service.advice.commands import NESTED_SHELL, NOT_COMMANDS, split_sudo
 from meshcron.text.cron.crontab import COMMAND_BYTES_MAX
 from meshcron.text.cron.crontab_schedules import DAYS, FIELDS
 
@@ -51,6 +54,22 @@ BRIEF_WAIT = re.compile(r"[0-5]?\d?(?:\.\d*)?")
 
 OR_FAIL = re.compile(r"exit(?:\s+[1-9]\d*)?")
 FILTER = re.compile(r"(?:\S*/)?[ef]?grep\s+(?:-\w+\s+)*?(?:-\w*v|--invert-match)")
+
+PROCESS_SEARCH = re.compile(r"(?:\S*/)?(?:pgrep|pidof)\s")
+IF_NOT = re.compile(r"\s*if\s+!\s+([^;]+);\s*then\s(.*[;&])\s*fi\s*")
+REDIRECTION = re.compile(r"(?:\d|&)?>[>&]?\s*\S+")
+RETURNS_AT_ONCE = re.compile(
+    r"(?:\S*/)?(?:systemctl|systemd-run|service|rc-service|start-stop-daemon|daemon|daemonize|supervisorctl|screen|tmux"
+    r"|echo|printf|logger|mail|curl|wget|rm|touch)\s|/etc/(?:init|rc)\.d/"
+    r"|.*\s(?:start|restart|-d|--daemon|--daemonize|--background|--detach|--fork)(?!\S)"
+    r"|(?:.*[\s/])?(?:(?:auto)?ssh|setsid)\s(?:.*\s)?-[A-Za-z]*f"
+)
+"""Commands that start a service or a daemon in the background, or that only report or clean up."""
+
+FOREGROUND = re.compile(
+    r"\s(?:--foreground|--no-?daemon|--no-?detach|--no-?fork)(?!\S)|\b(?:auto)?ssh\s(?:.*\s)?-[A-Za-z]*N"
+)
+"""Arguments that only a command that runs forever has."""
 
 
 class Command(NamedTuple):
@@ -117,7 +136,7 @@ def _guarded_inside(script: str, last: Command, depth: int) -> Guarded | None:
 
 
 def _is_condition(command: Command) -> bool:
-    return bool(CONDITION.match(command.text if command.text.startswith("!") else command.last_stage))
+    return bool(CONDITION.match(command.text if command.text.startswith("!") else split_sudo(command.last_stage)[1]))
 
 
 def _is_preparation(command: Command, later: list[Command]) -> bool:
@@ -181,6 +200,53 @@ def ends_with_filter(script: str) -> bool:
     """Whether a script ends with `| grep -v`, which fails if no line remains."""
     chain = _last_chain(script)
     return bool(chain and "|" in chain[-1].outline and FILTER.match(chain[-1].last_stage))
+
+
+def keeps_alive(script: str, depth: int = 0) -> bool:
+    """Whether a script starts a daemon unless it is running, and then lasts as long as the daemon."""
+    if "\n" in script.strip() or len(script) > COMMAND_BYTES_MAX or depth >= NESTING_MAX:
+        return False
+    if negated := IF_NOT.fullmatch(script):
+        script = f"{negated[1]} || {{ {negated[2]} }}"
+    if not (chain := _last_chain(script)):
+        return False
+    last = chain[-1]
+    for check, following in pairwise(chain):
+        is_negated = check.text.startswith("!")
+        if following.operator == ("&&" if is_negated else "||"):
+            name = _searched_process(check.text.removeprefix("!").lstrip())
+            if name and name in (command := _foreground_command(last)) and not RETURNS_AT_ONCE.match(command):
+                return True
+    if FLOCK.search(last.outline) and FOREGROUND.search(last.text) and not RETURNS_AT_ONCE.match(last.text):
+        return True
+    start, end = _inside(last)
+    return keeps_alive(script[start:end], depth + 1)
+
+
+def _searched_process(command: str) -> str:
+    """The longest word of the name that `pgrep` or `pidof` looks for; "" for any other command."""
+    command = split_sudo(command)[1]
+    if not PROCESS_SEARCH.match(command):
+        return ""
+    try:
+        names = [word for word in shlex.split(REDIRECTION.sub("", command))[1:] if not word.startswith("-")]
+    except ValueError:
+        return ""
+    plain = re.sub(r"[][]", "", "".join(names[-1:]))  # as in [d]aemon
+    return max(re.findall(r"\w+", plain), key=len, default="")
+
+
+def _foreground_command(command: Command) -> str:
+    """The innermost last command of a group, without `sudo` and redirections; "" if it runs in the background."""
+    for _ in range(NESTING_MAX):
+        start, end = _inside(command)
+        if start == end:
+            sudo, text = split_sudo(command.text)
+            return "" if {"-b", "--background"} & set(sudo.split()) else REDIRECTION.sub("", text)
+        if not (chain := _last_chain(command.text[start - command.start : end - command.start])):
+            break
+        command = chain[-1]
+    return ""
 
 
 def _inside(command: Command) -> tuple[int, int]:

@@ -17,8 +17,9 @@ Style = Literal["command", "file", "form"]
 Level = Literal["hint", "warning", "problem"]
 """A hint is also given for a correct job. With a problem, every run fails."""
 
-Edit = dict[str, str | tuple[str, ...] | Literal[True] | None]
-"""New values by field, or by `FIELD.KEY`. None resets one. A tuple has the arguments of a command."""
+Edit = dict[str, str | tuple[str, ...] | list[str] | Literal[True] | None]
+"""New values by field, or by `FIELD.KEY`. None resets one. A tuple has the arguments of a command, and a
+list has choices."""
 
 HOST = f"tags.{HOST_TAG}"
 
@@ -60,19 +61,25 @@ def _arguments(edit: Edit) -> Iterator[str]:
             yield option
         elif isinstance(value, tuple):
             yield from (option, *value)
+        elif isinstance(value, list):
+            yield from (option, f"{key}={','.join(value)}")
         else:
             yield from ("--on", value) if path == HOST else (option, f"{key}={value}" if key else value)
 
 
-def _in_file(path: str, value: str | bool | None) -> str:
+def _in_file(path: str, value: str | list[str] | bool | None) -> str:
     if value is None:
         return f"remove {path}"
+    if isinstance(value, list):
+        return f"set {path} to [{', '.join(value)}]"
     field, _, key = path.partition(".")
     text = value if isinstance(value, str) and PLAIN_YAML.fullmatch(value) else json.dumps(value, ensure_ascii=False)
     return f"{field}: {{{key}: {text}}}" if key else f"{field}: {text}"
 
 
-def _in_form(path: str, value: str | bool | None) -> str:
+def _in_form(path: str, value: str | list[str] | bool | None) -> str:
+    if isinstance(value, list):
+        return f'select {", ".join(value)} in "{ALL_FIELDS[path].label}"'
     field, _, key = path.partition(".")
     label = f'"{ALL_FIELDS[field].label}"'
     if value is None:

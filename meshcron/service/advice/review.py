@@ -5,13 +5,25 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
 
+from meshcron.domain.constants import IMPORT_SOURCES
 from meshcron.domain.model import Job, has_tags, without_counts
-from meshcron.domain.notices import is_sometimes_offline
+from meshcron.domain.notices import Receiver, is_sometimes_offline
 from meshcron.formats.containers import REQUEST_SECONDS, MachineContainers
 from meshcron.formats.protocol import Change
-from meshcron.service.advice import commands, containers, crontab, deadlines, engine_exec, machines, monitors, writes
+from meshcron.service.advice import (
+    commands,
+    containers,
+    crontab,
+    deadlines,
+    engine_exec,
+    events,
+    machines,
+    monitors,
+    writes,
+)
 from meshcron.service.advice.remedies import Advice
 from meshcron.service.cluster_views import ALIVE, LEFT, MemberView, job_protocol
+from meshcron.service.job_metadata import source_of
 from meshcron.service.schema import forms, http_jobs
 from meshcron.service.schema.bodies import JsonObject
 from meshcron.service.service import Service
@@ -36,7 +48,7 @@ class Review:
     def of_write(self, job: Job, patch: JsonObject | None = None, *, from_file: bool = False) -> list[Advice]:
         """The advice for a job that is written as a whole, or with a patch. It asks no other machine.
 
-        A patch does not repeat the advice on fields that it leaves alone, except the advice that `doctor` also gives.
+        A patch does not repeat most of the advice on fields that it leaves alone.
         """
         found = list(self._basics(job))
         if patch is None or patch.keys() - {"paused_until"}:  # apply keeps a pause, and a pause skips dispatched runs
@@ -49,8 +61,11 @@ class Review:
         return found
 
     def of_stored(self, job: Job) -> list[Advice]:
-        """The advice for `doctor`: short start deadlines, and commands that cannot be stopped."""
-        return [*self._sleep(job, proposes_overdue=False), *engine_exec.unstoppable(job)]
+        """The advice for `doctor`: what `add` would say about the job's definition, without the hints."""
+        found = [one for one in (*self._basics(job), *self._definition(job, None)) if one.level != "hint"]
+        if source_of(job) in IMPORT_SOURCES:  # the import copies cron's variables on purpose
+            return [one for one in found if not one.field.startswith("env.")]
+        return found
 
     async def list_containers(self, jobs: Iterable[Job], seconds: float = REQUEST_SECONDS) -> None:
         """Asks the machines if one of the jobs has a container. A write must neither wait for that nor depend on it."""
@@ -81,6 +96,10 @@ class Review:
         return job_protocol(self._service.cluster.agent_view(), self._members)
 
     @cached_property
+    def _receivers(self) -> dict[str, Receiver]:
+        return self._service.receivers()
+
+    @cached_property
     def _has_sleepers(self) -> bool:
         return any(is_sometimes_offline(one.facts) for one in self._members)
 
@@ -109,6 +128,10 @@ class Review:
         is_converted = any(engine_exec.OUTLINE not in one.remedy for one in unstoppable)  # with a checked pipe
         if is_given("command", "executor_config") and not is_converted:
             yield from (*commands.not_a_program(job), *commands.hidden_failures(job), *commands.ineffective_lock(job))
+        if is_given("command", "executor_config", "schedule", "overdue_after"):
+            yield from crontab.keep_alive(job)
+        if job.notify and is_given("notify", "owner_email"):
+            yield from events.lost_alerts(job, self._receivers)
         if job.pipe_to and is_given("pipe_to", "env", "secrets", "parameters"):
             yield from commands.pipe_mistakes(job)
         if job.parent_jobs and is_given("parent_jobs", "parent_job"):

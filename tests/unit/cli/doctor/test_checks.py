@@ -437,3 +437,10 @@ def test_a_job_of_root_is_a_problem_only_for_an_older_or_unprivileged_agent(doct
     agent.jobs = {"a": make_job("a", skip_reason="", run_as_user="root", tags={})}
     code, findings = doctor(replace(ALONE, machines=(replace(OWN, protocol=protocol),)))
     assert (code, findings["jobs"][2]) == (1 if remedy else 0, remedy)
+
+
+def test_doctor_summarizes_a_mistake_that_many_jobs_share_and_repeats_none_of_its_own_checks(doctor, agent):
+    advice = [{"job": name, "field": "command", "text": f'"{name}" hides a failure'} for name in "abcdefg"]
+    advice += [{"job": "h", "field": field, "text": field} for field in ("tags", "needs", "wake", "reboots")]
+    agent.will_respond("GET", "/v1/advice", Reply(200, [one | {"level": "warning", "remedy": ""} for one in advice]))
+    assert doctor()[1]["jobs"][:2] == ("warning", "the same applies to 2 more jobs: f, g")

@@ -33,7 +33,9 @@ def review(members, *, hints=False, protocol=PROTOCOL, containers=None):
     )
     catalog, schedules = SimpleNamespace(named=lambda _: None), Schedules(None, lambda: NOW)
     schedules.coming_of = lambda *_: ()
-    service = SimpleNamespace(cluster=cluster, catalog=catalog, schedules=schedules, containers=containers)
+    service = SimpleNamespace(
+        cluster=cluster, catalog=catalog, schedules=schedules, containers=containers, receivers=dict
+    )
     return Review(service, hints=hints)
 
 
