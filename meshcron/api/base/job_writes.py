@@ -143,10 +143,11 @@ async def put(handler: Handler, body: JsonObject, name: str | None) -> JobJson:
     """Saves the job that a body describes."""
     service = handler.context.service
     stored = service.find_job(body.get("name") if name is None else name)
+    body, more = forms.with_valid_description(body, stored.job if stored else None)
     save = _replace if must_exist(handler.request.headers) else _create_or_replace
     response = await save(handler, body, name, stored)
     handler.set_header("Location", f"/v1/jobs/{quote(response.view.job.name)}")
-    more = dropped_fields(body, stored.job, response.view.job) if stored else paused_cluster(service)
+    more += dropped_fields(body, stored.job, response.view.job) if stored else paused_cluster(service)
     more += await undelivered(service, [response.view.uid])
     return advised_response(handler, response, body, more, is_patch=False)
 

@@ -124,10 +124,10 @@ class JobHandler(Handler):
     @operation(Section.JOBS, "editor", "Change some fields of a job", HINTS, *JOB_EDIT, body=JobInput)
     async def patch(self, name: str) -> JobJson:
         """The body is a JSON merge patch (RFC 7396)."""
-        body = self.body()
+        body, ignored = forms.with_valid_description(self.body(), None)
         result = await edit(self, fields.name(name, "name"), lambda job: forms.job_patch(body, job))
         behind = await undelivered(self.context.service, [result.view.uid])
-        return advised_response(self, result, body, behind, is_patch=True)
+        return advised_response(self, result, body, ignored + behind, is_patch=True)
 
     @operation(Section.JOBS, "editor", "Delete a job and its history", *JOB_EDIT)
     async def delete(self, name: str) -> JobJson:

@@ -121,6 +121,22 @@ def job_patch(body: JsonObject, stored: Job) -> Job:
     return _whole_job(keep_marks(msgspec.structs.replace(stored, **changes), stored), stored.name)
 
 
+def with_valid_description(body: JsonObject, stored: Job | None) -> tuple[JsonObject, list[str]]:
+    """The body with the stored description instead of an invalid one, and a warning about that.
+
+    Clients send a `description` of their own, and a note is no reason to refuse their job.
+    """
+    try:
+        if body.get("description") is not None:
+            _changes({"description": body["description"]}, None)
+    except InvalidRequest as error:
+        valid = {key: value for key, value in body.items() if key != "description"}
+        if stored:
+            valid["description"] = stored.description
+        return valid, [f"{error}. The description was not saved"]
+    return body, []
+
+
 def with_fields(job: Job, body: JsonObject) -> Job:
     """Copies the non-empty fields of a body into a job, which may still be incomplete. Raises InvalidRequest."""
     return msgspec.structs.replace(job, **_changes({key: value for key, value in body.items() if value}, None))

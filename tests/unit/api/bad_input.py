@@ -25,7 +25,6 @@ BAD_FIELDS: list[tuple[str, object]] = [
     ("otherwise", "skip"),
     ("standalone", "nas"),
     *[("container", bad) for bad in (1, ["db"], "--privileged", "-u", "a b", "db\n", "/db", "a:b", "x" * 257)],
-    *[("description", bad) for bad in (1, ["notes"], "\x1b[2J", "\x9b2J", "x" * 2001)],
     *[("pipe_to", bad) for bad in (1, ["gzip"], "a\0b", "x" * 4097)],
     ("reboots", "often"),
     ("on_parent", True),
