@@ -102,9 +102,13 @@ def _gaps_us(job: Job, schedules: ScheduleSource, count: int) -> list[int]:
     return sorted(after - before for before, after in pairwise(found.next_wall_us))
 
 
-def overdue_too_soon(job: Job, schedules: ScheduleSource) -> list[str]:
-    """A warning if a job reaches its `overdue_after` between two successful runs. Parents may start a job any time."""
-    gap_us = _longest_gap_us(job, schedules) if has_age_limit(job) and not job.parent_jobs else 0
+def overdue_too_soon(job: Job, schedules: ScheduleSource, *, is_brief: bool = False) -> list[str]:
+    """A warning if a job reaches its `overdue_after` between two successful runs. Parents may start a job any time.
+
+    With `is_brief`, only the next few runs count, which is quick enough for thousands of jobs.
+    """
+    count = GAPS if is_brief else LONGEST_OF_GAPS
+    gap_us = _longest_gap_us(job, schedules, count) if has_age_limit(job) and not job.parent_jobs else 0
     if not 0 < job.overdue_after_us <= gap_us:
         return []
     limit, gap = typed_format(job.overdue_after_us), short(gap_us)
@@ -112,9 +116,9 @@ def overdue_too_soon(job: Job, schedules: ScheduleSource) -> list[str]:
     return [f"overdue_after is {limit}, but the schedule has a gap of at least {gap}, so {effect}. Use a longer time"]
 
 
-def _longest_gap_us(job: Job, schedules: ScheduleSource) -> int:
+def _longest_gap_us(job: Job, schedules: ScheduleSource, count: int) -> int:
     """A lower bound of the longest time between two runs. Probes find the nights and weekends of a frequent job."""
-    ticks = schedules.coming_of(job, LONGEST_OF_GAPS)
+    ticks = schedules.coming_of(job, count)
     gaps_us = [after - before for before, after in pairwise(ticks)]
     if len(ticks) == LONGEST_OF_GAPS:
         for at_us in range(ticks[-1], ticks[0] + 8 * DAY_US, GAP_PROBE_US):

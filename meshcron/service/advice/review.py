@@ -62,7 +62,9 @@ class Review:
 
     def of_stored(self, job: Job) -> list[Advice]:
         """The advice for `doctor`: what `add` would say about the job's definition, without the hints."""
-        found = [one for one in (*self._basics(job), *self._definition(job, None)) if one.level != "hint"]
+        found = [
+            one for one in (*self._basics(job), *self._definition(job, None, is_brief=True)) if one.level != "hint"
+        ]
         if source_of(job) in IMPORT_SOURCES:  # the import copies cron's variables on purpose
             return [one for one in found if not one.field.startswith("env.")]
         return found
@@ -115,7 +117,7 @@ class Review:
             yield from _about("wake", machines.woken_voters(job, self._members) if job.wake else [])
             yield from _about("reboots", machines.sole_voter(job, self._members))
 
-    def _definition(self, job: Job, patch: JsonObject | None) -> Iterator[Advice]:
+    def _definition(self, job: Job, patch: JsonObject | None, *, is_brief: bool = False) -> Iterator[Advice]:
         def is_given(*keys: str) -> bool:
             return patch is None or any(key in patch for key in keys)
 
@@ -137,7 +139,9 @@ class Review:
         if job.parent_jobs and is_given("parent_jobs", "parent_job"):
             yield from machines.child_on_all(job, self._members)
         if job.overdue_after_us:
-            yield from _about("overdue_after", deadlines.overdue_too_soon(job, self._service.schedules))
+            yield from _about(
+                "overdue_after", deadlines.overdue_too_soon(job, self._service.schedules, is_brief=is_brief)
+            )
         yield from self._sleep(job, proposes_overdue=self._hints and is_given("schedule", "tags", "needs"))
         if self._hints and is_given("run_as_user") and job.run_as_user and not job.container:
             yield from machines.other_user(job, self._members)
