@@ -20,8 +20,8 @@ NOT_COMMANDS = re.compile(
 """Shell syntax in which `|` and `&` do not separate the job's commands, such as quotes, comments and patterns."""
 
 SUDO = (
-    r"(?:\S*/)?sudo\s+(?:(?:(?:-[AbEHiknPSs]*[CDghpRrTtUu]|--(?:user|group|host|prompt|chdir|chroot|role|type|close-from"
-    r"""|command-timeout|other-user))\s+(?:'[^']*'|"[^"]*"|\S+)|-\S+|\w+=(?:'[^']*'|"[^"]*"|\S*))\s+)*+"""
+    r"(?:\S*/)?sudo\s+(?>(?:(?:(?:-[AbEHiknPSs]*[CDghpRrTtUu]|--(?:user|group|host|prompt|chdir|chroot|role|type|close-from"
+    r"""|command-timeout|other-user))\s+(?:'[^']*'|"[^"]*"|\S+)|-\S+|\w+=(?:'[^']*'|"[^"]*"|\S*))\s+)*)"""
 )
 """A pattern for `sudo` with its options and variables, up to the command that it runs."""
 
