@@ -13,6 +13,9 @@ from tests.unit.api.api_fake import SECRETS
 
 MIB = 1024 * 1024
 
+BAD_DESCRIPTIONS = [1, ["notes"], "\x1b[2J", "\x9b2J", "x" * 2001]
+"""A file and the form refuse these. A write of one job ignores them with a warning."""
+
 BAD_FIELDS: list[tuple[str, object]] = [
     ("grace", "soon"),
     ("grace", "5m"),

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from tests.unit.api.api_client import Client
+from tests.unit.api.bad_input import BAD_DESCRIPTIONS
 from tests.unit.api.samples import imported
 
 JOB = {"name": "dump", "schedule": "@daily", "command": "true"}
@@ -90,7 +91,7 @@ def test_the_import_plan_names_the_option_for_a_keep_alive_line(admin: Client) -
     assert [any(one.endswith("--overdue-after never") for one in line["remarks"]) for line in lines] == [True, False]
 
 
-@pytest.mark.parametrize("description", [1, ["notes"], "\x1b[2J", "\x9b2J", "x" * 2001])
+@pytest.mark.parametrize("description", BAD_DESCRIPTIONS)
 def test_an_invalid_description_is_ignored_with_a_warning(admin: Client, description: object) -> None:
     (warning,) = warnings(admin, description=description)
     assert warning.startswith("description")

@@ -17,7 +17,7 @@ from meshcron.errors import InvalidRequest, TooLarge
 from meshcron.service.schema import forms, views
 from meshcron.service.schema.bodies import parse_object
 from meshcron.text import yaml_text
-from tests.unit.api.bad_input import BAD_FIELDS, BAD_RUNS, BAD_TOKENS
+from tests.unit.api.bad_input import BAD_DESCRIPTIONS, BAD_FIELDS, BAD_RUNS, BAD_TOKENS
 
 CONTRACT_BODY = {
     "name": "cron_job",
@@ -52,6 +52,8 @@ CONTRACT_JOB = Job(
     run_as_user="johndoe",
     tags={"role": "web"},
 )
+
+INVALID_FIELDS = [*BAD_FIELDS, *(("description", bad) for bad in BAD_DESCRIPTIONS)]
 
 FULL_JOB = Job(
     name="full",
@@ -289,7 +291,7 @@ def test_unknown_executor_config_keys_are_kept_as_strings() -> None:
     assert forms.job_form(body).executor_config == {"mem_limit_kb": "5", "flag": "true"}
 
 
-@pytest.mark.parametrize(("field", "value"), BAD_FIELDS)
+@pytest.mark.parametrize(("field", "value"), INVALID_FIELDS)
 def test_invalid_job_field_is_rejected_with_its_name_and_a_hint(field: str, value: object) -> None:
     """Wrong types, empty values, oversized values and values out of range are rejected in both a full body and
     a patch."""
@@ -317,7 +319,10 @@ def test_a_job_that_reboots_its_machine_rejects_options_that_would_repeat_it(
 
 
 def test_the_table_of_invalid_test_values_covers_every_job_field() -> None:
-    assert {field.partition(".")[0] for field, _ in BAD_FIELDS} == forms._JOB.keys() | {"executor_config", "parent_job"}
+    assert {field.partition(".")[0] for field, _ in INVALID_FIELDS} == forms._JOB.keys() | {
+        "executor_config",
+        "parent_job",
+    }
 
 
 @pytest.mark.parametrize("missing", ["name", "schedule", "command"])
