@@ -13,6 +13,7 @@ from meshcron.core.due_ticks import next_tick
 from meshcron.core.leader.placement.quiet_times import QuietTimes
 from meshcron.core.leader.scheduling.monitors import check_monitor
 from meshcron.core.schedule import schedule as grammar
+from meshcron.core.schedule.blacked_out import is_blacked_out
 from meshcron.core.schedule.blackouts import read_window
 from meshcron.core.schedule.job_schedule import job_schedule
 from meshcron.core.schedule.schedule import zone_of
@@ -69,11 +70,20 @@ class Schedules:
 
     def coming_of(self, job: Job, count: int) -> tuple[int, ...]:
         """Return the times at which a job would run if it were saved now. Raises InvalidSchedule."""
+        return self._outside_quiet_times(self._draft(job), count)
+
+    def is_blacked_out(self, job: Job) -> bool:
+        """Return whether the blackouts of a job, which need not be saved yet, cover all of its scheduled times."""
+        state = self._agent.state.named(job.name)
+        if state is None or state.job is not job:
+            state = self._draft(job)
+        return is_blacked_out(job, state.created_wall_us, state.next_wall_us)
+
+    def _draft(self, job: Job) -> JobState:
         wall_us, stored = self._now().wall_us, self._agent.state.named(job.name)
         created_us = stored.created_wall_us if stored else wall_us
         tick = next_tick(job_schedule(job, created_us), job, wall_us)
-        draft = JobState(job, 0, 0, created_us, self._agent.state.epoch, wall_us, tick)
-        return self._outside_quiet_times(draft, count)
+        return JobState(job, 0, 0, created_us, self._agent.state.epoch, wall_us, tick)
 
     def _outside_quiet_times(self, state: JobState, count: int) -> tuple[int, ...]:
         quiet, schedule = QuietTimes(self._agent.state), job_schedule(state.job, state.created_wall_us)

@@ -18,7 +18,8 @@ from meshcron.domain.results import FAILURES
 from meshcron.errors import MeshcronError, UnknownExecution
 from meshcron.pacing import paced
 from meshcron.service.health.from_history import statuses_of
-from meshcron.service.health.status import WORDS, JobStatus, Statuses
+from meshcron.service.health.status import JobStatus, Statuses
+from meshcron.service.health.words import WORDS
 from meshcron.service.last_run import LastRuns
 from meshcron.service.seen import seen_of
 from meshcron.service.service import Service

@@ -11,7 +11,9 @@ from meshcron.domain.model import Status
 from meshcron.domain.reasons import NO_REPORT, sleep_words
 from meshcron.domain.results import FAILURES
 from meshcron.pacing import paced
-from meshcron.service.health.status import NO_MATCH, WORDS, JobStatus, Statuses
+from meshcron.service.health.holds import NO_MATCH
+from meshcron.service.health.status import JobStatus, Statuses
+from meshcron.service.health.words import WORDS
 from meshcron.service.service import Service
 from meshcron.service.sources import JobAttributes
 from meshcron.web.widgets import states
@@ -114,12 +116,12 @@ def note(status: JobStatus, times: Times) -> str:
 
 def summary(status: JobStatus, times: Times) -> Markup:
     """A status in a few words: `OK nas is asleep`, `failed running again`, `waiting for nas`."""
-    detail = states.WORDS["unrunnable"] if status.note == NO_MATCH else note(status, times)
+    detail = "no matching machine" if status.note == NO_MATCH else note(status, times)
     match status.status:
         case "waiting" | "no_report" if not status.needs_attention:
             return states.status(status.status, word=detail)
-        case "unrunnable":
-            detail = ""
+        case "unrunnable" if status.note == NO_MATCH:
+            return states.status(status.status, word=detail)
         case "acknowledged":
             detail = "acknowledged"
         case "failed" | "missed" if status.is_running:

@@ -19,7 +19,8 @@ from meshcron.errors import InvalidRequest
 from meshcron.formats.api_constants import UNTRIGGERED
 from meshcron.pacing import Turnstile, batches, paced
 from meshcron.service.health.from_history import statuses_of
-from meshcron.service.health.status import WORDS, Statuses
+from meshcron.service.health.status import Statuses
+from meshcron.service.health.words import WORDS
 from meshcron.service.last_run import LastRuns
 from meshcron.service.schema import fields, views
 from meshcron.service.schema.job_schema import JobJson

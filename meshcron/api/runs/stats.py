@@ -14,7 +14,8 @@ from meshcron.domain.constants import DAY_US, MINUTE_US, SECOND_US
 from meshcron.domain.model import Status
 from meshcron.pacing import batches, paced
 from meshcron.service.cluster_views import ALIVE
-from meshcron.service.health.status import WORDS, JobStatus
+from meshcron.service.health.status import JobStatus
+from meshcron.service.health.words import WORDS
 from meshcron.service.reads.counts import Counting
 from meshcron.service.schema import views
 from meshcron.service.schema.execution_json import JobTickJson

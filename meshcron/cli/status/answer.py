@@ -18,7 +18,7 @@ from meshcron.formats.api_constants import MEMBER_STATUS
 
 UNKNOWN = "The status of the jobs is unknown"
 
-COUNTED = {"new": "not run yet", "no_report": "not reported", "unrunnable": "without a machine"}
+COUNTED = {"new": "not run yet", "no_report": "not reported", "unrunnable": "unable to run"}
 """The words after a number of jobs, where they differ from their status."""
 
 

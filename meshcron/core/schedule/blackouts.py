@@ -16,7 +16,7 @@ WEEKDAYS = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", 
 
 EXAMPLES = "Mon-Fri 08:00-18:00, 22:00-06:00 or 2026-12-24..2027-01-02"
 
-
+_NO_LAST_DAY = 1 << 62
 _TIMES = re.compile(r"(.*?)\s*\b(\d{1,2}):(\d\d)-(\d{1,2}):(\d\d)", re.ASCII)
 _DATES = re.compile(r"(\d{4}-\d\d-\d\d)(?:(?:\.\.|-|/)(\d{4}-\d\d-\d\d))?", re.ASCII)
 _JOINTS = re.compile(r"\s*(\.\.|[-,/])\s*")
@@ -33,6 +33,11 @@ class BlackoutWindow(Struct, frozen=True):
     begin: int
     end: int
     """The start and end time, as seconds since midnight in local time."""
+
+    @property
+    def is_weekly(self) -> bool:
+        """Whether it repeats every week, unlike a window with dates."""
+        return self.last == _NO_LAST_DAY
 
     def end_at(self, reading: int) -> int | None:
         """Return when this window ends, if the local time `reading` is inside it; otherwise None.
@@ -75,7 +80,7 @@ def read_window(text: str) -> BlackoutWindow:
         if last < first:
             raise _wrong(text, "ends before it begins")
         return BlackoutWindow(frozenset(range(7)), first, last, begin, end)
-    return BlackoutWindow(_weekdays(days, text), 0, 1 << 62, begin, end)
+    return BlackoutWindow(_weekdays(days, text), 0, _NO_LAST_DAY, begin, end)
 
 
 def _weekdays(words: str, text: str) -> frozenset[int]:

@@ -1,4 +1,4 @@
-"""Advice on the start deadline and on `overdue_after`, above all for machines that are sometimes offline."""
+"""Advice on the times of a job: its start deadline, `overdue_after` and blackouts."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from meshcron.domain.notices import is_sometimes_offline
 from meshcron.service.advice.machines import listed
 from meshcron.service.advice.remedies import Advice, Edit
 from meshcron.service.cluster_views import MemberView
+from meshcron.service.health.holds import BLACKED_OUT
 from meshcron.service.sources import ScheduleSource
 from meshcron.text.durations import short, typed_format
 
@@ -100,6 +101,13 @@ def _gaps_us(job: Job, schedules: ScheduleSource, count: int) -> list[int]:
     """The times between the next ticks, shortest first. Empty if the schedule does not repeat."""
     found = schedules.explain(job.schedule, job.timezone, job.seed, count + 1, crontab_days=job.crontab_days)
     return sorted(after - before for before, after in pairwise(found.next_wall_us))
+
+
+def blacked_out(job: Job, schedules: ScheduleSource) -> list[str]:
+    """A warning if a job never runs on its schedule because of its blackouts."""
+    if not (job.blackout and schedules.is_blacked_out(replace(job, disabled=False) if job.disabled else job)):
+        return []
+    return [f'"{job.name}" cannot run: {BLACKED_OUT}. Change the schedule or the blackouts']
 
 
 def overdue_too_soon(job: Job, schedules: ScheduleSource, *, is_brief: bool = False) -> list[str]:

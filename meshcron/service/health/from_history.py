@@ -20,7 +20,8 @@ from meshcron.service.standalone import MachineNotes
 def statuses_of(service: Service, last_runs: LastRuns, now_us: int) -> Statuses:
     """Finds the status of a cluster's jobs, whatever its protocol. The result serves one request."""
     from_history = partial(health_from_history, service, last_runs)
-    return Statuses(service.catalog, service.cluster.member_views(), now_us, MachineNotes(service).of, from_history)
+    members, notes = service.cluster.member_views(), MachineNotes(service).of
+    return Statuses(service.catalog, members, now_us, notes, from_history, service.schedules.is_blacked_out)
 
 
 def health_from_history(service: Service, last_runs: LastRuns, attrs: JobAttributes) -> Health:

@@ -2,56 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from itertools import groupby
-from typing import Literal, NamedTuple, get_args
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import NamedTuple
 
 from msgspec import Struct
 
-from meshcron.domain.health import UNREPORTED, Health, Problem, is_per_machine, overdue_words, problems_of
-from meshcron.domain.model import Execution, Job, Status, has_tags, without_counts
-from meshcron.domain.notices import is_sometimes_offline
+from meshcron.domain.health import UNREPORTED, Health, Problem, overdue_words, problems_of
+from meshcron.domain.model import Job, Status
 from meshcron.domain.pauses import of_job, pausing_failures, time_words
 from meshcron.domain.reasons import (
-    RELEASE_LOCK,
-    TO_WAKE_UP,
     WAITING,
-    WAITING_FOR_EARLIER,
-    WAITING_FOR_RETRY,
     names,
     reworded,
     sleep_words,
 )
 from meshcron.domain.results import FAILURES, worst
-from meshcron.service.cluster_views import ALIVE, FAILED, LEFT, MemberView
+from meshcron.service.cluster_views import MemberView
+from meshcron.service.health.holds import Hold, Holds
 from meshcron.service.health.parents import pause_by_parents
+from meshcron.service.health.words import Word
 from meshcron.service.seen import covers
 from meshcron.service.sources import CatalogSource, JobAttributes
 from meshcron.service.standalone import Note
-from meshcron.service.timeline import is_late
-from meshcron.text.durations import rounded
-
-Word = Literal[
-    "failed",
-    "overdue",
-    "missed",
-    "unrunnable",
-    "no_report",
-    "waiting",
-    "running",
-    "acknowledged",
-    "ok",
-    "killed",
-    "skipped",
-    "new",
-    "paused",
-    "disabled",
-]
-
-WORDS: tuple[Word, ...] = get_args(Word)
-"""All statuses, the most urgent first."""
-
-NO_MATCH = "no machine matches the job's tags"
 
 Sentence = tuple[str | int, ...]
 """Text and wall times, which each surface shows in its own zone."""
@@ -99,16 +71,6 @@ class JobStatus(Struct, frozen=True):
         return "".join(one if isinstance(one, str) else time(one) for one in self.why)
 
 
-class _Hold(Struct, frozen=True):
-    """What keeps a job from running, or from being reported. Without a status, it is no warning."""
-
-    status: Word | None
-    note: str
-    since_wall_us: int = 0
-    sleepers: tuple[str, ...] = ()
-    """The machines that must wake up."""
-
-
 class _Verdict(NamedTuple):
     """A status and its reason, with the run that is in the way of an overdue job."""
 
@@ -130,15 +92,11 @@ class Statuses:
         now_us: int,
         notes: Callable[[int], Sequence[Note]] = lambda _: (),
         from_history: Callable[[JobAttributes], Health] | None = None,
+        is_blacked_out: Callable[[Job], bool] = lambda _: False,
     ) -> None:
-        self._catalog, self._members, self._now_us, self._notes = catalog, members, now_us, notes
+        self._catalog, self._now_us = catalog, now_us
         self._from_history = None if catalog.health.is_derived else from_history
-        self._offline = {one.node_id: one for one in members if one.status == FAILED}
-        self._names = {one.name for one in members if one.status != LEFT}
-        self._offline_names = {one.name for one in self._offline.values()}
-        self._sleepers = {one.name for one in members if is_sometimes_offline(one.facts)}
-        self._asleep = {one.name for one in self._offline.values() if one.is_asleep}
-        self._matching: dict[frozenset[tuple[str, str]], tuple[bool, list[str]]] = {}
+        self._holds = Holds(catalog, members, now_us, notes, is_blacked_out, shows_retries=not self._from_history)
         self._plain: dict[object, JobStatus] = {}
 
     def of(self, attrs: JobAttributes) -> JobStatus:
@@ -163,18 +121,21 @@ class Statuses:
             or uid in catalog.pending
             or uid in catalog.holders.by_job
             or (job.parent_jobs and pause_by_parents(catalog, attrs, self._now_us))
+            or (job.blackout and self._holds.is_blacked_out(job))
         )
 
     def _status(self, attrs: JobAttributes, records: Sequence[Health], result: str) -> JobStatus:
-        job, hold, asleep = attrs.job, self._hold(attrs), self._asleep_machines(attrs.job)
-        is_running = any(one.status is Status.RUNNING and one.node_id not in self._offline for one in self._open(attrs))
+        job, hold, asleep = attrs.job, self._holds.of(attrs), self._holds.asleep_machines(attrs.job)
+        is_running = any(
+            one.status is Status.RUNNING and one.node_id not in self._holds.offline for one in self._holds.open(attrs)
+        )
         problems = sorted((one for health in records for one in problems_of(job, health)), key=_newest_first)
         if failures := [one.status for one in problems if one.status in FAILURES]:
             result = worst(failures)
         trouble = None if job.disabled else self._trouble(attrs, records, problems, is_acknowledged=False)
         known = trouble or (None if job.disabled else self._trouble(attrs, records, problems, is_acknowledged=True))
         status, why = trouble[:2] if trouble else self._without_trouble(job, known, result, hold, is_running=is_running)
-        if status == "new" and any(one.status is Status.RUNNING for one in self._open(attrs)):
+        if status == "new" and any(one.status is Status.RUNNING for one in self._holds.open(attrs)):
             why = ("The first run has not finished.",)
         if asleep and status in ("ok", "new", "skipped", "killed"):
             why = *why, f" {_sentence(hold.note if hold else sleep_words(asleep))}"
@@ -189,7 +150,7 @@ class Statuses:
             problems=tuple(problems),
             overdue_wall_us=min((one.overdue.since_wall_us for one in records if one.overdue), default=0),
             unreported_wall_us=min(
-                (one.since_wall_us for one in self._notes_of(attrs.uid) if one.kind == "no_report"), default=0
+                (one.since_wall_us for one in self._holds.notes_of(attrs.uid) if one.kind == "no_report"), default=0
             ),
             blocking_run_id=known.run_id if known else "",
         )
@@ -198,9 +159,6 @@ class Statuses:
         if self._from_history or not attrs.job.listed:
             return [self._from_history(attrs)] if self._from_history else []
         return list(self._catalog.health.by_job.get(attrs.uid, {}).values())
-
-    def _open(self, attrs: JobAttributes) -> Iterable[Execution]:
-        return (self._catalog.open[id_] for id_ in sorted(attrs.open_ids))
 
     # Problems
 
@@ -237,7 +195,7 @@ class Statuses:
         return None
 
     def _without_trouble(
-        self, job: Job, known: _Verdict | None, result: str, hold: _Hold | None, *, is_running: bool
+        self, job: Job, known: _Verdict | None, result: str, hold: Hold | None, *, is_running: bool
     ) -> tuple[Word, Sentence]:
         """The status of a job that needs no attention. `known` describes its acknowledged problems."""
         pause = of_job(job)
@@ -259,111 +217,15 @@ class Statuses:
                 *((" until ", pause.until_wall_us) if pause.until_wall_us else ()),
                 ".",
             )
+        if hold and hold.pause:
+            until = (" until ", hold.pause.until_wall_us) if hold.pause.until_wall_us else ()
+            return "paused", (_sentence(hold.note)[:-1], *until, ".")
         if acknowledged:
             return acknowledged
         if hold and hold.status:
             return hold.status, (_sentence(hold.note),)
         status, why = _RESULTS[result]
         return status, (why,)
-
-    # What keeps a job from running
-
-    def _hold(self, attrs: JobAttributes) -> _Hold | None:
-        """The most urgent thing that keeps a job from running. A sleeping machine matters only if nothing else does."""
-        job, uid = attrs.job, attrs.uid
-        found = [*self._of_notes(uid), *self._of_open(attrs)]
-        if not job.disabled:
-            found += (*self._of_waiting(attrs), *self._of_machines(attrs))
-            if job.parent_jobs and (note := pause_by_parents(self._catalog, attrs, self._now_us)):
-                found.append(_Hold("paused", note))
-        hold = min(found, key=lambda one: WORDS.index(one.status) if one.status else len(WORDS), default=None)
-        return self._wait_for({name for one in found for name in one.sleepers}) if hold and hold.sleepers else hold
-
-    def _notes_of(self, uid: int) -> Sequence[Note]:
-        return self._notes(uid) if uid in self._catalog.holders.by_job else ()
-
-    def _of_notes(self, uid: int) -> Iterable[_Hold]:
-        notes = self._notes_of(uid)
-        for kind, group in groupby(
-            notes, lambda one: (one.kind, one.kind == "no_report" and one.machine in self._asleep)
-        ):
-            first, *more = group
-            status = None if kind[1] else NOTED.get(first.kind)
-            text = sleep_words([one.machine for one in (first, *more)]) if kind[1] else first.text
-            others = f" (and {len(more)} more)" if more and not kind[1] else ""
-            yield _Hold(status, text + others, min(one.since_wall_us for one in (first, *more)))
-
-    def _of_open(self, attrs: JobAttributes) -> Iterable[_Hold]:
-        stalled = set[str]()
-        for one in self._open(attrs):
-            if one.status is Status.RUNNING and one.node_id in self._offline:
-                stalled.add(one.agent)
-            elif one.node_id in self._offline and one.scheduled_wall_us <= self._now_us:
-                yield self._wait_for([one.agent])
-            elif is_late(one, self._now_us) and not attrs.job.disabled:
-                status: Word | None = None if one.agent in self._sleepers else "waiting"  # it may have just woken up
-                yield _Hold(status, f"{rounded(self._now_us - one.scheduled_wall_us)} late on {one.agent}")
-        if stalled - self._asleep:
-            yield _Hold("waiting", f"{names(stalled - self._asleep)} went offline")
-        elif stalled:
-            yield self._wait_for(stalled)
-
-    def _of_waiting(self, attrs: JobAttributes) -> Iterable[_Hold]:
-        if attrs.uid not in self._catalog.pending:
-            return
-        if attrs.uid in self._catalog.retrying and not self._from_history:
-            yield _Hold("waiting", WAITING_FOR_RETRY)
-        if machines := self._offline_names.intersection(self._catalog.waits_for(attrs.uid)):  # one may be back
-            yield self._wait_for(machines)
-        reasons = self._catalog.wait_reasons(attrs.uid) if attrs.job.lock or attrs.job.has_conditions else {}
-        for reason in reasons.values():
-            awaited = awaited_machines(reason)
-            if self._asleep.issuperset(awaited):
-                yield self._wait_for(awaited)
-            elif reason == WAITING_FOR_EARLIER or self._sleepers.issuperset(awaited):  # a machine has just woken up
-                yield _Hold(None, reason)
-            elif reason.startswith(WAITING):
-                yield _Hold("waiting", reason)
-            else:
-                holder = ", whose holder is asleep" if RELEASE_LOCK in reason else ""
-                yield _Hold("waiting", f"waiting for lock {attrs.job.lock}{holder}")
-
-    def _of_machines(self, attrs: JobAttributes) -> Iterable[_Hold]:
-        """The machine of a standalone job need not be online."""
-        if unknown := attrs.job.needs and set(attrs.job.needs) - self._names:
-            yield _Hold("unrunnable", f"no machine is named {names(unknown)}")
-        if not attrs.job.tags or any(one.stage != "leaving" for one in self._catalog.holders.of(attrs.uid)):
-            return
-        has_online, offline = self._machines(attrs.job)
-        if not has_online and not offline:
-            yield _Hold("unrunnable", NO_MATCH)
-        elif not has_online and self._asleep.isdisjoint(offline):
-            yield self._wait_for(offline)
-
-    def _wait_for(self, machines: Collection[str]) -> _Hold:
-        if down := set(machines) - self._asleep:
-            return _Hold("waiting", f"waiting for {names(down)}")
-        return _Hold(None, f"waiting for {names(machines)}{TO_WAKE_UP}", sleepers=tuple(machines))
-
-    def _machines(self, job: Job) -> tuple[bool, list[str]]:
-        """Whether an online machine matches a job's tags, and the offline machines that do."""
-        wanted = without_counts(job.tags)
-        if (key := frozenset(wanted.items())) not in self._matching:
-            found = [one for one in self._members if has_tags(wanted, one.tags, one.facts)]
-            offline = [one.name for one in found if one.status == FAILED]
-            self._matching[key] = any(one.status == ALIVE for one in found), offline
-        return self._matching[key]
-
-    def _asleep_machines(self, job: Job) -> tuple[str, ...]:
-        if not self._asleep or job.is_monitor:
-            return ()
-        has_online, offline = self._machines(job)
-        own = () if has_online and not is_per_machine(job) else offline
-        return tuple(sorted(self._asleep.intersection((*own, *job.needs))))
-
-
-NOTED: Mapping[str, Word] = {"no_report": "no_report", "waiting": "waiting", "paused": "paused"}
-"""The status of a standalone job whose last result does not describe one of its machines."""
 
 
 def _result(attrs: JobAttributes, records: Sequence[Health]) -> str:
@@ -388,9 +250,6 @@ def _problem_words(what: str, problems: Sequence[Problem]) -> Sentence:
 
 def _sentence(note: str) -> str:
     """A note as a sentence. One that begins with the name of a machine keeps its case."""
-    return f"{note[:1].upper() if note.startswith((WAITING, 'no ', 'paused ')) else note[:1]}{note[1:]}."
-
-
-def awaited_machines(reason: str) -> list[str]:
-    """The machines in a reason such as `waiting for nas, pi to wake up`. Other reasons give no name of a machine."""
-    return reason.removeprefix(f"{WAITING}for ").removesuffix(TO_WAKE_UP).split(", ")
+    return (
+        f"{note[:1].upper() if note.startswith((WAITING, 'no ', 'paused ', 'the ', 'its ')) else note[:1]}{note[1:]}."
+    )

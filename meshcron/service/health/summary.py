@@ -8,7 +8,8 @@ from msgspec.structs import replace
 
 from meshcron.domain.model import notified_receivers
 from meshcron.domain.notices import NAMES_MAX, Message
-from meshcron.service.health.status import WORDS, Statuses
+from meshcron.service.health.status import Statuses
+from meshcron.service.health.words import WORDS
 from meshcron.service.service import Service
 
 

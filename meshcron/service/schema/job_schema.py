@@ -9,7 +9,7 @@ from meshcron.domain import field_types as types
 from meshcron.domain.field_types import Field, FieldType
 from meshcron.domain.job_fields import FIELDS, default_of, default_text
 from meshcron.domain.model import SecretForm
-from meshcron.service.health.status import WORDS
+from meshcron.service.health.words import WORDS
 from meshcron.service.schema.json_types import Duration, Name, Time, about, one_of
 from meshcron.service.standalone import KINDS
 

@@ -16,7 +16,7 @@ from meshcron.service.actions.jobs import acknowledge, delete_job, rename_job, s
 from meshcron.service.actions.monitors import replace_ping_url
 from meshcron.service.actions.pauses import pause_job
 from meshcron.service.actions.runs import allowed_machines, run_job
-from meshcron.service.health.status import awaited_machines
+from meshcron.service.health.holds import awaited_machines
 from meshcron.service.job_metadata import is_managed
 from meshcron.service.reads.chains import chain_of
 from meshcron.service.reads.day import last_end_us

@@ -10,7 +10,8 @@ from meshcron.errors import Conflict, InvalidRequest, NotFound
 from meshcron.pacing import paced
 from meshcron.service.actions.pauses import pause_schedules, resume_schedules
 from meshcron.service.cluster_views import MemberView
-from meshcron.service.health.status import NOTED, JobStatus, Statuses
+from meshcron.service.health.holds import NOTED
+from meshcron.service.health.status import JobStatus, Statuses
 from meshcron.service.schema import fields
 from meshcron.service.sources import JobAttributes
 from meshcron.service.standalone import MachineNotes, Note

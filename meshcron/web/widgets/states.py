@@ -11,7 +11,7 @@ from types import MappingProxyType
 from meshcron.domain.health import UNREPORTED
 from meshcron.domain.results import FAILURES
 from meshcron.service.cluster_views import MemberView
-from meshcron.service.health.status import awaited_machines
+from meshcron.service.health.holds import awaited_machines
 from meshcron.service.timeline import Part
 from meshcron.web.widgets.markup import Markup, join, tag
 
@@ -37,7 +37,7 @@ WORDS = MappingProxyType(
         "asleep": "asleep",
         "no_report": "no report",
         UNREPORTED: "no report",
-        "unrunnable": "no matching machine",
+        "unrunnable": "cannot run",
     }
 )
 """The label of each state. `offline` is a run that had started when its machine went offline. `asleep` is a

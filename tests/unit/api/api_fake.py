@@ -20,6 +20,8 @@ from meshcron.api.routes import make_app
 from meshcron.api.server import serve
 from meshcron.core.catalog.state.health import HealthStates
 from meshcron.core.catalog.state.holders import HolderStates
+from meshcron.core.schedule.blacked_out import is_blacked_out
+from meshcron.core.schedule.job_schedule import job_schedule
 from meshcron.domain.commands import (
     AssignTags,
     ClearHistory,
@@ -445,6 +447,9 @@ class FakeCluster(FakeNotifications):
     def coming_of(self, job: Job, count: int) -> tuple[int, ...]:
         """The next ticks of a job, one step later than `explain` gives for its schedule alone."""
         return tuple(NOW_US + at * self.step_us for at in range(1, count + 1))
+
+    def is_blacked_out(self, job: Job) -> bool:
+        return is_blacked_out(job, NOW_US, job_schedule(job, NOW_US).next_after(self.wall_us) or 0)
 
     async def read_calendar(self, text: str) -> tuple[str, tuple[str, ...]]:
         return await CalendarReader().read(text, self.wall_us)

@@ -12,7 +12,7 @@ from meshcron.domain.health import UNREPORTED, Health, Obstacle, Overdue, Proble
 from meshcron.domain.model import AWAITS_AGENT, Status
 from meshcron.domain.notices import SOMETIMES_OFFLINE
 from meshcron.domain.reasons import NO_RETRY
-from meshcron.service.health.status import WORDS
+from meshcron.service.health.words import WORDS
 from meshcron.web.job_status import GROUPS
 from meshcron.web.widgets.text import Times
 from tests.unit.api.api_fake import NOW_US
@@ -272,6 +272,13 @@ def test_the_web_ui_warns_about_a_job_that_needs_an_unknown_machine(admin, clust
     cluster.add_job("backup", needs=("nsa",), tags={"meshcron.host": "server"})
     assert headline(admin) == "There are warnings."
     assert "backup cannot run: no machine is named nsa" in words(page(admin, "/ui/"))
+
+
+def test_a_job_whose_blackouts_cover_all_of_its_times_cannot_run(admin, cluster):
+    cluster.add_job("backup", schedule="0 3 * * *", blackout=("02:00-04:00",))
+    why = "its blackouts cover all of its scheduled times"
+    assert f"backup cannot run: {why}" in words(page(admin, "/ui/"))
+    assert f"cannot run {why}" in words(page(admin, "/ui/jobs"))
 
 
 def test_the_web_ui_warns_if_a_sleeping_machine_has_not_reported_a_standalone_run(admin, cluster):

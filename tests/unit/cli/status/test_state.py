@@ -7,7 +7,8 @@ import re
 import pytest
 
 from meshcron.cli.status.state import FILTERS
-from meshcron.service.health.status import WORDS, JobStatus
+from meshcron.service.health.status import JobStatus
+from meshcron.service.health.words import WORDS
 from meshcron.service.schema import views
 from tests.unit.cli.conftest import make_job
 

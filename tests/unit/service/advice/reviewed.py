@@ -31,7 +31,8 @@ def review(members, *, hints=False, protocol=PROTOCOL, containers=None):
         is_sometimes_offline=lambda: bool(members) and SOMETIMES_OFFLINE in members[0].facts,
         **({"member_views": lambda: members} if members else {}),
     )
-    catalog, schedules = SimpleNamespace(named=lambda _: None), Schedules(None, lambda: NOW)
+    agent = SimpleNamespace(state=SimpleNamespace(named=lambda _: None, epoch=0))
+    catalog, schedules = SimpleNamespace(named=lambda _: None), Schedules(agent, lambda: NOW)
     schedules.coming_of = lambda *_: ()
     service = SimpleNamespace(
         cluster=cluster, catalog=catalog, schedules=schedules, containers=containers, receivers=dict

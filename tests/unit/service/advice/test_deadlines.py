@@ -84,3 +84,12 @@ def test_a_single_warning_suggests_both_start_deadline_and_overdue_after_for_a_l
 def test_the_overdue_after_option_is_suggested_for_jobs_on_machines_that_are_sometimes_offline(schedule, fields, days):
     found = " ".join(messages(HOME, hints=True, schedule=schedule, **fields))
     assert re.findall(r"--overdue-after (\d+)d", found) == days
+
+
+@pytest.mark.parametrize("patch", [None, {"schedule": "0 3 * * *"}, {"timezone": "UTC"}])
+@pytest.mark.parametrize("disabled", [False, True])
+def test_a_job_whose_blackouts_cover_all_of_its_times_gets_a_warning(patch, disabled):
+    warning = '"dump" cannot run: its blackouts cover all of its scheduled times. Change the schedule or the blackouts'
+    fields = {"schedule": "0 3 * * *", "disabled": disabled}
+    assert messages(HOME[:1], patch, blackout=["02:00-04:00"], **fields) == [warning]
+    assert messages(HOME[:1], patch, blackout=["Mon-Sat 02:00-04:00"], **fields) == []

@@ -1,0 +1,208 @@
+"""Finds what keeps a job from running: its machines, a pause, its blackouts, or what its runs wait for."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from itertools import groupby
+
+from msgspec import Struct
+
+from meshcron.domain.constants import INDEFINITE_US
+from meshcron.domain.health import is_per_machine
+from meshcron.domain.model import HOST_TAG, Execution, Job, Status, has_tags, without_counts
+from meshcron.domain.notices import is_sometimes_offline
+from meshcron.domain.pauses import Paused
+from meshcron.domain.reasons import (
+    RELEASE_LOCK,
+    TO_WAKE_UP,
+    WAITING,
+    WAITING_FOR_EARLIER,
+    WAITING_FOR_RETRY,
+    is_wait_for_pause,
+    names,
+    sleep_words,
+)
+from meshcron.service.cluster_views import ALIVE, FAILED, LEFT, MemberView
+from meshcron.service.health.parents import pause_by_parents
+from meshcron.service.health.words import WORDS, Word
+from meshcron.service.sources import CatalogSource, JobAttributes
+from meshcron.service.standalone import Note
+from meshcron.service.timeline import is_late
+from meshcron.text.durations import rounded
+
+NO_MATCH = "no machine matches the job's tags"
+BLACKED_OUT = "its blackouts cover all of its scheduled times"
+
+NOTED: Mapping[str, Word] = {"no_report": "no_report", "waiting": "waiting", "paused": "paused"}
+"""The status of a standalone job whose last result does not describe one of its machines."""
+
+
+class Hold(Struct, frozen=True):
+    """What keeps a job from running, or from being reported. Without a status, it is no warning."""
+
+    status: Word | None
+    note: str
+    since_wall_us: int = 0
+    sleepers: tuple[str, ...] = ()
+    """The machines that must wake up."""
+    pause: Paused | None = None
+    """The pause of the cluster or of machines that stops the whole job."""
+
+
+class Holds:
+    """Finds the holds of jobs at one moment. `notes` are those of the standalone jobs."""
+
+    def __init__(
+        self,
+        catalog: CatalogSource,
+        members: Sequence[MemberView],
+        now_us: int,
+        notes: Callable[[int], Sequence[Note]],
+        is_blacked_out: Callable[[Job], bool],
+        *,
+        shows_retries: bool,
+    ) -> None:
+        self._catalog, self._members, self._now_us, self._notes = catalog, members, now_us, notes
+        self.is_blacked_out, self._shows_retries = is_blacked_out, shows_retries
+        self.offline = {one.node_id: one for one in members if one.status == FAILED}
+        self._names = {one.name for one in members if one.status != LEFT}
+        self._offline_names = {one.name for one in self.offline.values()}
+        self._sleepers = {one.name for one in members if is_sometimes_offline(one.facts)}
+        self._asleep = {one.name for one in self.offline.values() if one.is_asleep}
+        self._matching: dict[frozenset[tuple[str, str]], tuple[set[str], set[str]]] = {}
+        self._pauses = {tag: one for tag, one in catalog.paused_parts.items() if one.covers(now_us)}
+        self._paused = {one.name: pause for one in members if (pause := self._pause_of_machine(one))}
+
+    def of(self, attrs: JobAttributes) -> Hold | None:
+        """The most urgent thing that keeps a job from running. A sleeping machine matters only if nothing else does."""
+        job, uid = attrs.job, attrs.uid
+        found = [*self._of_notes(uid), *self._of_open(attrs)]
+        if not job.disabled:
+            found += (*self._of_waiting(attrs), *self._of_machines(attrs), *self._of_pauses(job))
+            if job.blackout and self.is_blacked_out(job):
+                found.append(Hold("unrunnable", BLACKED_OUT))
+            if job.parent_jobs and (note := pause_by_parents(self._catalog, attrs, self._now_us)):
+                found.append(Hold("paused", note))
+        hold = min(found, key=lambda one: WORDS.index(one.status) if one.status else len(WORDS), default=None)
+        return self._wait_for({name for one in found for name in one.sleepers}) if hold and hold.sleepers else hold
+
+    def notes_of(self, uid: int) -> Sequence[Note]:
+        return self._notes(uid) if uid in self._catalog.holders.by_job else ()
+
+    def _of_notes(self, uid: int) -> Iterable[Hold]:
+        notes = self.notes_of(uid)
+        for kind, group in groupby(
+            notes, lambda one: (one.kind, one.kind == "no_report" and one.machine in self._asleep)
+        ):
+            first, *more = group
+            status = None if kind[1] else NOTED.get(first.kind)
+            text = sleep_words([one.machine for one in (first, *more)]) if kind[1] else first.text
+            others = f" (and {len(more)} more)" if more and not kind[1] else ""
+            yield Hold(status, text + others, min(one.since_wall_us for one in (first, *more)))
+
+    def _of_open(self, attrs: JobAttributes) -> Iterable[Hold]:
+        stalled = set[str]()
+        for one in self.open(attrs):
+            if one.status is Status.RUNNING and one.node_id in self.offline:
+                stalled.add(one.agent)
+            elif one.node_id in self.offline and one.scheduled_wall_us <= self._now_us:
+                yield self._wait_for([one.agent])
+            elif is_late(one, self._now_us) and not attrs.job.disabled:
+                status: Word | None = None if one.agent in self._sleepers else "waiting"  # it may have just woken up
+                yield Hold(status, f"{rounded(self._now_us - one.scheduled_wall_us)} late on {one.agent}")
+        if stalled - self._asleep:
+            yield Hold("waiting", f"{names(stalled - self._asleep)} went offline")
+        elif stalled:
+            yield self._wait_for(stalled)
+
+    def _of_waiting(self, attrs: JobAttributes) -> Iterable[Hold]:
+        if attrs.uid not in self._catalog.pending:
+            return
+        if attrs.uid in self._catalog.retrying and self._shows_retries:
+            yield Hold("waiting", WAITING_FOR_RETRY)
+        offline = self._offline_names.intersection(self._catalog.waits_for(attrs.uid))  # one may be back
+        if machines := offline.difference(self._paused):
+            yield self._wait_for(machines)
+        reasons = self._catalog.wait_reasons(attrs.uid) if attrs.job.lock or attrs.job.has_conditions else {}
+        for reason in reasons.values():
+            awaited = awaited_machines(reason)
+            if self._asleep.issuperset(awaited):
+                yield self._wait_for(awaited)
+            elif is_wait_for_pause(reason) or reason == WAITING_FOR_EARLIER or self._sleepers.issuperset(awaited):
+                yield Hold(None, reason)
+            elif reason.startswith(WAITING):
+                yield Hold("waiting", reason)
+            else:
+                holder = ", whose holder is asleep" if RELEASE_LOCK in reason else ""
+                yield Hold("waiting", f"waiting for lock {attrs.job.lock}{holder}")
+
+    def _of_machines(self, attrs: JobAttributes) -> Iterable[Hold]:
+        """The machine of a standalone job need not be online."""
+        if unknown := attrs.job.needs and set(attrs.job.needs) - self._names:
+            yield Hold("unrunnable", f"no machine is named {names(unknown)}")
+        if not attrs.job.tags or any(one.stage != "leaving" for one in self._catalog.holders.of(attrs.uid)):
+            return
+        online, offline = self._machines(attrs.job)
+        awaited = offline.difference(self._paused)
+        if not online and not offline:
+            yield Hold("unrunnable", NO_MATCH)
+        elif awaited and online <= self._paused.keys() and self._asleep.isdisjoint(awaited):
+            yield self._wait_for(awaited)
+
+    def _of_pauses(self, job: Job) -> Iterable[Hold]:
+        """The pause of a needed machine stops a job only if it drains that machine (`pause --wait`)."""
+        if self._catalog.paused and ("" in self._pauses or "" not in self._catalog.paused_parts):
+            yield Hold("paused", "the cluster is paused", pause=self._pauses.get("", Paused()))
+        if not self._paused or job.is_monitor:
+            return
+        for name in job.needs:
+            if (pause := self._pauses.get(f"{HOST_TAG}={name}")) and pause.drain:
+                yield Hold("paused", _paused_words([name]), pause=pause)
+        online, offline = self._machines(job)
+        paused = [name for name in self._paused if name in online or name in offline]
+        if paused and len(paused) == len(online) + len(offline):
+            yield Hold("paused", _paused_words(paused), pause=min(map(self._paused.__getitem__, paused), key=_end_us))
+        elif paused and is_per_machine(job) and not self.asleep_machines(job):
+            yield Hold(None, _paused_words(paused))
+
+    def _pause_of_machine(self, machine: MemberView) -> Paused | None:
+        """The pause of a machine that ends last."""
+        found = (one for one in self._pauses.values() if one.selects(machine.tags, machine.facts))
+        return max(found, key=_end_us, default=None)
+
+    def _wait_for(self, machines: Collection[str]) -> Hold:
+        if down := set(machines) - self._asleep:
+            return Hold("waiting", f"waiting for {names(down)}")
+        return Hold(None, f"waiting for {names(machines)}{TO_WAKE_UP}", sleepers=tuple(machines))
+
+    def _machines(self, job: Job) -> tuple[set[str], set[str]]:
+        """The online and the offline machines that match a job's tags."""
+        wanted = without_counts(job.tags)
+        if (key := frozenset(wanted.items())) not in self._matching:
+            found = [one for one in self._members if has_tags(wanted, one.tags, one.facts)]
+            offline = {one.name for one in found if one.status == FAILED}
+            self._matching[key] = {one.name for one in found if one.status == ALIVE}, offline
+        return self._matching[key]
+
+    def asleep_machines(self, job: Job) -> tuple[str, ...]:
+        if not self._asleep or job.is_monitor:
+            return ()
+        online, offline = self._machines(job)
+        own = () if online and not is_per_machine(job) else offline
+        return tuple(sorted(self._asleep.intersection((*own, *job.needs))))
+
+    def open(self, attrs: JobAttributes) -> Iterable[Execution]:
+        return (self._catalog.open[id_] for id_ in sorted(attrs.open_ids))
+
+
+def _end_us(pause: Paused) -> int:
+    return pause.until_wall_us or INDEFINITE_US
+
+
+def _paused_words(machines: Collection[str]) -> str:
+    return f"{names(machines)} {'is' if len(machines) == 1 else 'are'} paused"
+
+
+def awaited_machines(reason: str) -> list[str]:
+    """The machines in a reason such as `waiting for nas, pi to wake up`. Other reasons give no name of a machine."""
+    return reason.removeprefix(f"{WAITING}for ").removesuffix(TO_WAKE_UP).split(", ")
