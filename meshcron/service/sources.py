@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Protocol
 
 from msgspec import Struct
@@ -87,6 +87,29 @@ class HealthSource(Protocol):
         """Whether the records are complete. They are not before protocol 6, and for a moment after the upgrade."""
 
 
+class HeldLock(Protocol):
+    """A lock that a run holds."""
+
+    @property
+    def uid(self) -> int:
+        """The job of that run."""
+
+
+class LockSource(Protocol):
+    """The locks that are held, by name."""
+
+    @property
+    def holders(self) -> Mapping[str, HeldLock]: ...
+
+
+class ClockSource(Protocol):
+    """The relation between the cluster's two times."""
+
+    @property
+    def offset_us(self) -> int:
+        """Wall time minus cluster time."""
+
+
 class CatalogSource(Protocol):
     """The committed state of jobs, tokens and members, held in memory by the core. The service only reads it."""
 
@@ -128,6 +151,11 @@ class CatalogSource(Protocol):
 
     @property
     def health(self) -> HealthSource: ...
+    @property
+    def locks(self) -> LockSource: ...
+    @property
+    def clock(self) -> ClockSource: ...
+    def waiting_of(self, run_id: str) -> Iterable[WaitingRun]: ...
     def obstacle(self, uid: int, node_id: str, wall_us: int) -> Obstacle: ...
     def wait_reasons(self, uid: int) -> Mapping[str, str]: ...
     def sleep_reason(self, execution: Execution) -> str: ...

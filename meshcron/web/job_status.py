@@ -95,6 +95,8 @@ def state(status: JobStatus) -> str:
             return UNREPORTED if all(one.status == UNREPORTED for one in status.problems) else "missed"
         case "no_report" if status.needs_attention:
             return UNREPORTED
+        case "waiting" if status.is_expected_wait:
+            return "expected_wait"
     return status.status
 
 
@@ -119,7 +121,7 @@ def summary(status: JobStatus, times: Times) -> Markup:
     detail = "no matching machine" if status.note == NO_MATCH else note(status, times)
     match status.status:
         case "waiting" | "no_report" if not status.needs_attention:
-            return states.status(status.status, word=detail)
+            return states.status(state(status), word=detail)
         case "unrunnable" if status.note == NO_MATCH:
             return states.status(status.status, word=detail)
         case "acknowledged":

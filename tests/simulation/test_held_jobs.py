@@ -9,8 +9,10 @@ from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import HOST_TAG
 from meshcron.runtime.schedules import Schedules
 from meshcron.service.health.status import Statuses
-from tests.simulation.scenes import led, put, standing
+from tests.simulation.scenes import led, put, run_now, standing
 from tests.simulation.standalone_scenes import WORKERS, Site, every
+
+DEADLINE = {"start_deadline_us": 40 * SECOND_US}
 
 
 @pytest.fixture
@@ -98,3 +100,56 @@ def test_a_job_whose_blackouts_cover_all_of_its_times_is_unrunnable(site):
     assert statuses(site, uids[1])[0].reason() == "Its blackouts cover all of its scheduled times."
     site.edit(uids[1], schedule="0 5 * * *")
     assert words(site, uids[1]) == ["new"]
+
+
+def wait_of(site, uid):
+    [status] = statuses(site, uid)
+    return status.status, status.is_warning
+
+
+@pytest.mark.parametrize("fields", [{}, {"needs": ("host1",)}])
+def test_a_wait_for_a_lock_is_a_warning_only_in_the_second_half_of_its_deadline(site, fields):
+    site.lasts = 1000
+    put(site.world, "holder", "@manually", tags=on(site.worker), lock="repo")
+    uid = put(site.world, "job", "@manually", tags=on(site.worker), lock="repo", **DEADLINE, **fields)
+    run_now(site.world, "holder")
+    run_now(site.world, "job")
+    site.run(18)
+    assert wait_of(site, uid) == ("waiting", False)
+    site.run(4)
+    assert wait_of(site, uid) == ("waiting", True)
+
+
+def test_a_wait_for_a_lock_is_a_warning_as_soon_as_its_holder_is_overdue(site):
+    site.lasts = 1000
+    holder = put(site.world, "holder", "@manually", tags=on(site.worker), lock="repo", overdue_after_us=40 * SECOND_US)
+    uid = put(site.world, "job", "@manually", tags=on(site.worker), lock="repo")
+    run_now(site.world, "holder")
+    run_now(site.world, "job")
+    site.run(5)
+    assert wait_of(site, uid) == ("waiting", False)
+    assert site.world.run_until(lambda: words(site, holder) == ["overdue"], 90)
+    assert wait_of(site, uid) == ("waiting", True)
+    assert statuses(site, uid)[0].reason() == "Waiting for lock repo, whose holder is overdue."
+
+
+@pytest.mark.parametrize("schedule", ["@manually", every(4)])
+def test_a_wait_for_only_if_is_a_warning_in_the_second_half_even_if_later_runs_replace_it(site, schedule):
+    site.fails = lambda _host: True
+    site.run_to(3, of=4)
+    uid = put(site.world, "job", schedule, tags=on(site.worker), only_if="false", **DEADLINE)
+    if schedule == "@manually":
+        run_now(site.world, "job")
+    site.run(15)
+    assert wait_of(site, uid) == ("waiting", False)
+    site.run(8)
+    assert wait_of(site, uid) == ("waiting", True)
+
+
+def test_a_wait_for_an_offline_machine_is_a_warning_at_once(site):
+    uid = put(site.world, "job", "@manually", tags={"at": "0"}, needs=(site.worker.name,))
+    site.worker.crash()
+    site.run(10)
+    run_now(site.world, "job")
+    site.run(1)
+    assert wait_of(site, uid) == ("waiting", True)

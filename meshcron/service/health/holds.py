@@ -16,8 +16,14 @@ from meshcron.domain.reasons import (
     RELEASE_LOCK,
     TO_WAKE_UP,
     WAITING,
+    WAITING_FOR_CHECK,
     WAITING_FOR_EARLIER,
+    WAITING_FOR_END,
+    WAITING_FOR_LOCK,
+    WAITING_FOR_PREVIOUS,
+    WAITING_FOR_REBOOT,
     WAITING_FOR_RETRY,
+    WAITING_FOR_VOTERS,
     is_wait_for_pause,
     names,
     sleep_words,
@@ -33,6 +39,9 @@ from meshcron.text.durations import rounded
 NO_MATCH = "no machine matches the job's tags"
 BLACKED_OUT = "its blackouts cover all of its scheduled times"
 
+REQUESTED = (WAITING_FOR_CHECK, WAITING_FOR_PREVIOUS, WAITING_FOR_END, WAITING_FOR_REBOOT)
+"""The waits, besides that for a lock, which follow from a user's settings although nothing is wrong."""
+
 NOTED: Mapping[str, Word] = {"no_report": "no_report", "waiting": "waiting", "paused": "paused"}
 """The status of a standalone job whose last result does not describe one of its machines."""
 
@@ -47,6 +56,8 @@ class Hold(Struct, frozen=True):
     """The machines that must wake up."""
     pause: Paused | None = None
     """The pause of the cluster or of machines that stops the whole job."""
+    is_expected: bool = False
+    """True for a wait that a user asked for, while it is no warning."""
 
 
 class Holds:
@@ -83,7 +94,7 @@ class Holds:
                 found.append(Hold("unrunnable", BLACKED_OUT))
             if job.parent_jobs and (note := pause_by_parents(self._catalog, attrs, self._now_us)):
                 found.append(Hold("paused", note))
-        hold = min(found, key=lambda one: WORDS.index(one.status) if one.status else len(WORDS), default=None)
+        hold = min(found, key=_urgency, default=None)
         return self._wait_for({name for one in found for name in one.sleepers}) if hold and hold.sleepers else hold
 
     def notes_of(self, uid: int) -> Sequence[Note]:
@@ -124,17 +135,40 @@ class Holds:
         if machines := offline.difference(self._paused):
             yield self._wait_for(machines)
         reasons = self._catalog.wait_reasons(attrs.uid) if attrs.job.lock or attrs.job.has_conditions else {}
-        for reason in reasons.values():
+        for run_id, reason in reasons.items():
             awaited = awaited_machines(reason)
             if self._asleep.issuperset(awaited):
                 yield self._wait_for(awaited)
             elif is_wait_for_pause(reason) or reason == WAITING_FOR_EARLIER or self._sleepers.issuperset(awaited):
                 yield Hold(None, reason)
-            elif reason.startswith(WAITING):
-                yield Hold("waiting", reason)
+            elif reason.startswith(WAITING_FOR_LOCK) or not reason.startswith(WAITING):
+                yield self._wait_for_lock(attrs.job, run_id, reason)
             else:
-                holder = ", whose holder is asleep" if RELEASE_LOCK in reason else ""
-                yield Hold("waiting", f"waiting for lock {attrs.job.lock}{holder}")
+                is_requested = reason.startswith(REQUESTED) or self._reboot_awaits_runs(run_id, reason)
+                yield Hold("waiting", reason, is_expected=is_requested and self._is_early(attrs.job, run_id))
+
+    def _wait_for_lock(self, job: Job, run_id: str, reason: str) -> Hold:
+        note, holder = WAITING_FOR_LOCK + job.lock, self._catalog.locks.holders.get(job.lock)
+        if RELEASE_LOCK in reason:
+            return Hold("waiting", f"{note}, whose holder is asleep")
+        if holder and any(one.overdue for one in self._catalog.health.by_job.get(holder.uid, {}).values()):
+            return Hold("waiting", f"{note}, whose holder is overdue")
+        return Hold("waiting", note, is_expected=self._is_early(job, run_id))
+
+    def _reboot_awaits_runs(self, run_id: str, reason: str) -> bool:
+        return reason != WAITING_FOR_VOTERS and any(run.draining_us for run in self._catalog.waiting_of(run_id))
+
+    def _is_early(self, job: Job, run_id: str) -> bool:
+        """Whether a run is in the first half of its deadline.
+
+        The wait of the runs that it has replaced counts too. Otherwise a frequent job would never leave that half.
+        """
+        offset_us = self._catalog.clock.offset_us
+        now_us, waits_us = self._now_us - offset_us, list[int]()
+        for run in self._catalog.waiting_of(run_id):
+            due_us = run.due_cluster_us or run.scheduled_wall_us - offset_us
+            waits_us.append(now_us - min(due_us, run.since_us or due_us) - run.excused_at(now_us))
+        return bool(waits_us) and max(waits_us) < job.start_deadline_us // 2
 
     def _of_machines(self, attrs: JobAttributes) -> Iterable[Hold]:
         """The machine of a standalone job need not be online."""
@@ -193,6 +227,10 @@ class Holds:
 
     def open(self, attrs: JobAttributes) -> Iterable[Execution]:
         return (self._catalog.open[id_] for id_ in sorted(attrs.open_ids))
+
+
+def _urgency(hold: Hold) -> tuple[int, bool]:
+    return WORDS.index(hold.status) if hold.status else len(WORDS), hold.is_expected
 
 
 def _end_us(pause: Paused) -> int:

@@ -60,11 +60,14 @@ class JobStatus(Struct, frozen=True):
     """The oldest scheduled time that a machine of a standalone job has not reported; 0 = none."""
     blocking_run_id: str = ""
     """The run that is in the way of an overdue job, if that is known."""
+    is_expected_wait: bool = False
+    """True if it is `waiting` as a user asked, and has plenty of time left."""
 
     @property
     def is_warning(self) -> bool:
         """Whether the job needs attention, or probably will if nothing changes."""
-        return self.needs_attention or self.status in ("unrunnable", "no_report", "waiting")
+        is_held = self.status in ("unrunnable", "no_report", "waiting")
+        return self.needs_attention or (is_held and not self.is_expected_wait)
 
     def reason(self, time: Callable[[int], str] = time_words) -> str:
         """The sentence that says why, with its times formatted by `time`."""
@@ -153,6 +156,7 @@ class Statuses:
                 (one.since_wall_us for one in self._holds.notes_of(attrs.uid) if one.kind == "no_report"), default=0
             ),
             blocking_run_id=known.run_id if known else "",
+            is_expected_wait=status == "waiting" and hold is not None and hold.is_expected,
         )
 
     def _records(self, attrs: JobAttributes) -> Sequence[Health]:

@@ -5,6 +5,7 @@ Also the full list of upcoming jobs.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import ClassVar
 
@@ -86,6 +87,8 @@ class JobsSummary(Struct, frozen=True, kw_only=True):
     job_count: int
     counts: Mapping[str, int]
     """The number of jobs that each filter of the Jobs page selects."""
+    warnings: Mapping[str, int]
+    """The number of jobs with a warning, by status."""
     attention: Mapping[str, Sequence[Problems]]
     blocked: Mapping[str, Sequence[Blocked]]
     """The first of the jobs that need attention, and of those with a warning, by status."""
@@ -172,6 +175,7 @@ class OverviewPage(Page):
             state=state,
             job_count=len(jobs),
             counts=count_groups(by_uid.values()),
+            warnings=Counter(one.status for one in by_uid.values() if one.is_warning),
             attention=attention,
             blocked=blocked,
             recovered=sorted(recovered),

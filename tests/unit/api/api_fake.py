@@ -11,6 +11,7 @@ import json
 import sys
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
+from types import SimpleNamespace
 from typing import Any
 
 import msgspec
@@ -155,6 +156,7 @@ class FakeCluster(FakeNotifications):
         self.failed: Collection[str] = ()
         """The names of the failed members."""
         self.waiting: dict[str, WaitingRun] = {}
+        self.locks, self.clock = SimpleNamespace(holders={}), SimpleNamespace(offset_us=0)
         self.audited = []
         self.disk_lags = 0
         """The number of log entries that are applied in memory, but not yet on disk."""
@@ -259,6 +261,9 @@ class FakeCluster(FakeNotifications):
     @property
     def retrying(self) -> Collection[int]:
         return {run.uid for run in self.waiting.values() if isinstance(run, WaitingRun) and run.is_retry}
+
+    def waiting_of(self, run_id: str) -> list[WaitingRun]:
+        return [run for run in self.waiting.values() if isinstance(run, WaitingRun) and run.run_id == run_id]
 
     def obstacle(self, uid: int, node_id: str, wall_us: int) -> Obstacle:
         return self.obstacles.get(uid, Obstacle())

@@ -266,6 +266,27 @@ def test_a_run_waiting_for_a_machine_to_wake_is_a_warning_only_if_waking_fails(a
     assert headline(admin) == expected
 
 
+@pytest.mark.parametrize(("minutes", "is_warning"), [(29, False), (31, True)])
+@pytest.mark.parametrize(
+    "reason",
+    [
+        "lock db is held by report on server",
+        "waiting for only_if (exit code 1)",
+        "waiting for the end of blackout 08:00-18:00",
+        "waiting for the reboot of server",
+    ],
+)
+def test_a_requested_wait_is_a_warning_only_after_half_of_its_deadline(admin, cluster, reason, minutes, is_warning):
+    cluster.waits[cluster.add_job("dump", lock="db").uid] = {"r2": reason}
+    cluster.add_waiting("dump", "r2", due_us=cluster.wall_us - minutes * MINUTE_US)
+    assert headline(admin) == ("There are warnings." if is_warning else "Nothing needs attention.")
+    for path in ("/ui/", "/ui/jobs", "/ui/jobs/dump"):
+        assert bool(warnings(admin, path)) == is_warning, path
+    assert admin.get("/v1/stats/health").json["warnings"] == is_warning
+    health = admin.get("/v1/jobs/dump").json["health"]
+    assert (health["status"], health["warning"]) == ("waiting", is_warning)
+
+
 def test_the_web_ui_warns_about_a_job_that_needs_an_unknown_machine(admin, cluster):
     """A machine name in the job's `needs` field is mistyped. The Overview page says that the job cannot run, although
     its last run succeeded."""

@@ -28,6 +28,7 @@ from meshcron.domain.reasons import (
     WAITING_FOR_CHECK,
     WAITING_FOR_CONTAINER,
     WAITING_FOR_EARLIER,
+    WAITING_FOR_END,
     WAITING_FOR_LOCK,
     WAITING_FOR_PAUSE,
     WAITING_FOR_PREVIOUS,
@@ -198,7 +199,7 @@ class Obstacles:
             return None
         self._locked_out_us.pop(run.key, None)
         until_us = min(self._now_us + POLL_US, max(self._now_us + 1, quiet.until_wall_us - self._clock.offset_us))
-        return Obstacle(WAITING_FOR_PAUSE if quiet.pause else f"waiting for the end of {quiet.reason}", until_us)
+        return Obstacle(WAITING_FOR_PAUSE if quiet.pause else WAITING_FOR_END + quiet.reason, until_us)
 
     def _drain(self, state: JobState, run: WaitingRun, node_id: str) -> Obstacle | None:
         if not (reason := hold_reason(self._state, state, node_id, run.trigger, self._now_us)):
