@@ -173,14 +173,27 @@ class JobCache:
     def runs(self, attrs: JobAttributes, now_us: int) -> list[RunSummary]:
         """The runs of a job, newest first."""
         name = attrs.job.name
-        made_of = (attrs.uid, attrs.success_count, attrs.error_count, attrs.last_status, attrs.next_wall_us, attrs.job)
+        counters = attrs.success_count, attrs.error_count, attrs.last_status
+        made_of = (attrs.uid, counters, attrs.next_wall_us, attrs.job, self.last_runs.failures(attrs))
         known = None if attrs.open_ids else self._runs.get(name, made_of)
         if known is not None:
             return known
         found = runs_of(self.executions(attrs, 0), now_us)
         if failing := self.last_runs.failing_machines(attrs):
             found = list(_unresolved_on(failing, found))
-        return self._runs.put(name, made_of, [_as_seen(run, attrs) for run in found])
+        return self._runs.put(name, made_of, self.checked(attrs, found))
+
+    def checked(self, attrs: JobAttributes, runs: Iterable[RunSummary]) -> list[RunSummary]:
+        """The runs, with no failure resolved that the job's health records still have, unless it is acknowledged."""
+        if self.last_runs.failures(attrs):
+            runs = (
+                replace(run, resolved=False) if run.resolved and self._is_still_failed(run, attrs) else run
+                for run in runs
+            )
+        return [_as_seen(run, attrs) for run in runs]
+
+    def _is_still_failed(self, run: RunSummary, attrs: JobAttributes) -> bool:
+        return not self.last_runs.resolved_us(attrs, run.failed_machines) > (run.finished_us or run.until_us) > 0
 
     def executions(self, attrs: JobAttributes, offset: int) -> list[Execution]:
         """RUNS_MAX executions of a job, newest first."""
@@ -276,7 +289,7 @@ class JobCache:
         attrs = self.service.catalog.named(name)
         if attrs is None or run.status not in FAILURES:
             return run
-        good = self.last_runs.succeeded_us(attrs) > (run.finished_us or run.until_us) > 0
+        good = not self._is_still_failed(run, attrs)
         good = good and self.last_runs.failing_machines(attrs).keys().isdisjoint(run.failed_machines)
         return replace(run, resolved=True) if good else _as_seen(run, attrs)
 

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 
 from msgspec import Struct
 
 from meshcron.cache import Cache
+from meshcron.domain.health import Health, Problem
 from meshcron.domain.model import Execution, Status
 from meshcron.domain.results import FAILURES, Attempt, decisive, worst
 from meshcron.errors import UnknownExecution
@@ -60,9 +61,24 @@ class LastRuns:
             {one.name: one.failure for one in holders.values() if one.failure} if holders and attrs.error_count else {}
         )
 
-    def succeeded_us(self, attrs: JobAttributes) -> int:
-        """When a run of the job last succeeded; 0 = not known. A success on only some machines does not count."""
-        return self._read(attrs)[1]
+    def failures(self, attrs: JobAttributes) -> list[tuple[Health, Problem]]:
+        """The failures in a job's health records, each with its record."""
+        records = self._service.catalog.health.by_job.get(attrs.uid, {}).values() if attrs.error_count else ()
+        return [(health, one) for health in records for one in health.problems if one.status in FAILURES]
+
+    def resolved_us(self, attrs: JobAttributes, machines: Collection[str] = ()) -> int:
+        """The time before which a job's failures are resolved, on these machines or on any; 0 = none is.
+
+        That is the end of its last successful run, unless a health record still has an earlier failure: a machine that
+        is paused or asleep takes no part in the later runs.
+        """
+        succeeded_us = self._read(attrs)[1]
+        limits_us = (
+            min(one.due_wall_us, health.success_wall_us) if health.node_id else one.due_wall_us
+            for health, one in self.failures(attrs)
+            if one.due_wall_us < succeeded_us and (not machines or not health.node_id or one.machine in machines)
+        )
+        return min(limits_us, default=succeeded_us)
 
     def is_known(self, attrs: JobAttributes) -> bool:
         """Whether the other methods need no disk access for this job."""
@@ -86,8 +102,7 @@ class LastRuns:
 
     def _without_history(self, attrs: JobAttributes) -> LastRun:
         """The last run of a job that has never failed, or whose runs were pruned."""
-        records = self._service.catalog.health.by_job.get(attrs.uid, {}).values() if attrs.error_count else ()
-        failures = [one for health in records for one in health.problems if one.status in FAILURES]
+        failures = [one for _, one in self.failures(attrs)]
         if not failures:
             return LastRun(attrs.last_status)
         status = worst(one.status for one in failures)

@@ -32,10 +32,11 @@ async def runs_since(job_cache: JobCache, attrs: JobAttributes, since_us: int, n
         begin = _place_of(newest[len(newest) // 2], found)
         if begin is not None and not any(run.status in OPEN for run in found[begin:]):
             job_cache.older.put(attrs.job.name, attrs.uid, Older(found[begin:], since_us))
-        return list(_with_resolved(found))
+        return job_cache.checked(attrs, _with_resolved(found))
     # A run that was retried much later is in both lists.
     whole = {run.run_id for run in known.runs if run.status not in FAILURES}
-    return list(_with_resolved([*(run for run in newest[:at] if run.run_id not in whole), *known.runs]))
+    found = [*(run for run in newest[:at] if run.run_id not in whole), *known.runs]
+    return job_cache.checked(attrs, _with_resolved(found))
 
 
 def _place_of(wanted: RunSummary, runs: Iterable[RunSummary]) -> int | None:

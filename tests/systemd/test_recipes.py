@@ -8,6 +8,7 @@ import time
 
 import pytest
 import yaml
+from jinja2 import Template
 
 from tests.integration.agent.real_agent import ROOT, wait_for
 from tests.systemd import engines, layers
@@ -342,11 +343,13 @@ def test_home_assistant_recipe_reads_and_runs_a_job(machines, web1):
     def read():
         return send("get", sensor["resource"], sensor["headers"])
 
-    field = re.search(r"value_json\.(\w+)", sensor["value_template"])[1]
+    def state():
+        return Template(sensor["value_template"]).render(value_json=read())
+
     wait_for(lambda: not web1.attempt("meshcron show backup").returncode, "the leader", 30)
-    assert read()[field] == ""
+    assert state() == "new"
     send(**command)
-    wait_for(lambda: read()[field] == "success", "the run", 30)
+    wait_for(lambda: state() == "ok", "the run", 30)
     assert all(read()[name] for name in sensor["json_attributes"])
 
 

@@ -169,11 +169,6 @@ class JobLists:
         now_us = self._wall_clock_us()
         return min((tick for tick in ticks if tick > now_us), default=None)
 
-    def last_status(self, name: str) -> str:
-        """The worst outcome of the last finished run of a job; "" before the first."""
-        attrs = self._service.catalog.named(name)
-        return self._last_runs.of(attrs).status if attrs else ""
-
     def state(self, attrs: JobAttributes) -> str:
         """`running`, or the worst outcome of the last run; "" before the first run."""
         status = self._service.job_status(attrs)

@@ -28,7 +28,7 @@ JOB_FAMILIES = {
     "run_duration_seconds": ("summary", "Duration of the last attempt of each run."),
     "run_lateness_seconds": ("summary", "Start delay of runs without a retry."),
     "job_status": ("gauge", "1 for the current status of the job, as in the command line and the web UI."),
-    "job_failed": ("gauge", "1 if the job is enabled and its last run failed on any machine."),
+    "job_failed": ("gauge", "1 if the job is enabled and its last run on any one machine failed."),
     "job_last_success_timestamp_seconds": ("gauge", "Unix time of the job's last success; 0 means never."),
     "job_last_missed_timestamp_seconds": ("gauge", "Unix time of the job's last missed run."),
     "job_unreported_machines": ("gauge", "Machines that have not reported a standalone job within its start deadline."),
@@ -165,9 +165,10 @@ async def _add_jobs(metrics: Exposition, context: Context) -> None:
             status = statuses.of(attrs)
             labels = {"job_name": name, "status": status.status, "needs_attention": str(status.needs_attention).lower()}
             metrics.add("job_status", 1, ",".join(starmap(label, labels.items())))
+            has_failed = not attrs.job.disabled and any(one.status in FAILURES for one in status.problems)
+            metrics.add("job_failed", int(has_failed), label("job_name", name))
         for view in service.jobs([name]):
-            failed = not view.job.disabled and lists.last_status(name) in FAILURES
-            _add_job(metrics, view, service.cluster.run_counts(view.uid), failed=failed)
+            _add_job(metrics, view, service.cluster.run_counts(view.uid))
             if view.job.standalone:
                 silent = sum(one.is_silent for one in service.catalog.holders.of(view.uid))
                 metrics.add("job_unreported_machines", silent, label("job_name", name))
@@ -176,7 +177,7 @@ async def _add_jobs(metrics: Exposition, context: Context) -> None:
         await lists.turnstile.wait()
 
 
-def _add_job(metrics: Exposition, view: JobView, counts: RunCounts, *, failed: bool) -> None:
+def _add_job(metrics: Exposition, view: JobView, counts: RunCounts) -> None:
     job = label("job_name", view.job.name)
     for status, count in (FROM_ZERO | counts.ended).items():
         metrics.add("runs_total", count, f"{job},{label('status', status)}")
@@ -186,7 +187,6 @@ def _add_job(metrics: Exposition, view: JobView, counts: RunCounts, *, failed: b
     metrics.add("run_duration_seconds_count", counts.timed, job)
     metrics.add("run_lateness_seconds_sum", counts.late_us / SECOND_US, job)
     metrics.add("run_lateness_seconds_count", counts.started, job)
-    metrics.add("job_failed", int(failed), job)
     metrics.add("job_last_success_timestamp_seconds", view.last_success_wall_us // SECOND_US, job)
     if counts.missed_wall_us:
         metrics.add("job_last_missed_timestamp_seconds", counts.missed_wall_us // SECOND_US, job)

@@ -33,7 +33,7 @@ STEP = Parameter("step", Annotated[Duration, about("The length of one interval."
 class Outcomes(TypedDict):
     success: int
     failed: int
-    mended: Annotated[int, about("Failures of jobs that have succeeded since.")]
+    mended: Annotated[int, about("Failures from which the job has recovered.")]
     skipped: int
 
 

@@ -31,9 +31,9 @@ class Count(Struct, frozen=True, kw_only=True):
     from_us: int
     success: int
     failed: int
-    """Failed runs of jobs that have not succeeded since."""
+    """Failed runs of jobs that have not recovered."""
     resolved: int
-    """Failed runs of jobs that have succeeded since."""
+    """Failed runs of jobs that have recovered."""
     skipped: int
 
 
@@ -45,8 +45,8 @@ class Counting:
         self._last_runs = last_runs
         self._window = window
         self._step_us = step_us
-        self._succeeded_since: dict[int, int] = {}
-        """Cache: job uid -> time of its last success."""
+        self._resolved_us: dict[int, int] = {}
+        """Cache: job uid -> the time before which its failures are resolved."""
 
     async def count(self) -> list[Count]:
         """Counts each interval. Intervals begin at multiples of `step_us`, so the first may begin before the window."""
@@ -86,8 +86,8 @@ class Counting:
     def _word(self, status: Status, uid: int, finished_us: int) -> str:
         if status not in FAILURES:
             return str(status)
-        if uid not in self._succeeded_since:
+        if uid not in self._resolved_us:
             attrs = self._service.catalog.named(self._service.job_name(uid))
             may_have = attrs and not self._last_runs.failing_machines(attrs)
-            self._succeeded_since[uid] = self._last_runs.succeeded_us(attrs) if attrs and may_have else 0
-        return "resolved" if self._succeeded_since[uid] > finished_us > 0 else "failed"
+            self._resolved_us[uid] = self._last_runs.resolved_us(attrs) if attrs and may_have else 0
+        return "resolved" if self._resolved_us[uid] > finished_us > 0 else "failed"

@@ -19,14 +19,18 @@ from tempfile import NamedTemporaryFile
 from urllib.parse import urlsplit
 
 import pytest
+import yaml
 from click.testing import CliRunner
+from jinja2 import StrictUndefined, Template
 from prometheus_client.parser import text_string_to_metric_families
 
 from meshcron.cli.root import root
 from meshcron.web.widgets.states import WORDS
-from tests.integration.agent.real_agent import wait_for
+from tests.integration.agent.alert_rules import check_alerts, scrape
+from tests.integration.agent.real_agent import ROOT, wait_for
 from tests.integration.mesh.real_cluster import RealCluster, three_voters
 from tests.integration.notify.loopback import Hook
+from tests.programs import needs as needs_program
 from tests.unit.web.conftest import Browser
 from tests.unit.web.reading import page
 
@@ -594,3 +598,99 @@ def test_all_interfaces_agree_on_the_status_of_jobs(tmp_path, ledger):
         assert ("warning" in status.stderr, "without a matching machine" in status.stdout) == (False, False)
         assert "Nothing needs attention" in page(report.browser, "/ui/")
         assert "\nmeshcron_members_asleep 1" in server.client("GET", "/metrics").body.decode()
+
+
+MONITORED = {
+    "blacked-out": "unrunnable",
+    "checked": "waiting",
+    "fine": "ok",
+    "missed": "missed",
+    "on-nas": "paused",
+    "overdue": "overdue",
+    "overdue-then-failed": "failed",
+    "split": "failed",
+}
+"""The status of each job. The last run of `missed` and of `split` has succeeded."""
+
+
+def sensor_state(agent, name):
+    """What the sensor of the recipe for Home Assistant shows for a job."""
+    recipes = (ROOT / "docs/recipes.md").read_text()
+    text = re.search(r"```yaml\n(sensor:.*?)```", recipes, re.DOTALL)[1]
+    [sensor] = yaml.safe_load(text.replace("!secret", ""))["sensor"]
+    response = agent.call("GET", urlsplit(sensor["resource"]).path.replace("backup", name))
+    return Template(sensor["value_template"], undefined=StrictUndefined).render(value_json=response)
+
+
+def run_on_schedule(agent, name, **fields):
+    """Let a job have one scheduled run, because a manual run ignores pauses and is never missed."""
+    due = datetime.now(UTC) + timedelta(seconds=3)
+    agent.call("PATCH", f"/v1/jobs/{name}", {"schedule": f"@at {due:%FT%TZ}", **fields})
+
+
+def cause_hidden_problems(server, marker):
+    """`split` fails on the NAS until `marker` exists, and then runs without the NAS."""
+    here = {"tags": {"meshcron.host": "server"}}
+    for name in ("overdue", "overdue-then-failed"):
+        add_and_run(server, name, overdue_after="2s")
+    for name in ("fine", "missed"):
+        add_and_run(server, name)
+    add_and_run(server, "on-nas", machine="nas")
+    server.add("blacked-out", schedule="0 3 * * *", blackout=["02:00-04:00"])
+    server.add("checked", only_if="false", **here)
+    server.call("POST", "/v1/jobs/checked/run")
+    server.add("split", f'[ "$MESHCRON_AGENT" = server ] || [ -e {marker} ]')
+    for _ in range(2):
+        server.call("POST", "/v1/jobs/split/run?wait=30")
+    server.call("POST", "/v1/pause", {"tag": "meshcron.host=nas"})
+    run_on_schedule(server, "split")
+    run_on_schedule(server, "missed", tags={"role": "none"})
+    wait_for(lambda: server.call("GET", "/v1/jobs/split")["last_run"]["status"] == "success", "split", WAIT_SECONDS)
+    for name in ("overdue", "overdue-then-failed"):
+        wait_for_status(server, name, "overdue")
+    server.call("PATCH", "/v1/jobs/overdue-then-failed", {"command": "exit 3"})
+    server.call("POST", "/v1/jobs/overdue-then-failed/run?wait=30")
+    wait_for_status(server, "missed", "missed")
+    wait_for_status(server, "checked", "waiting")
+
+
+def failure_counts(agent):
+    """The failed and the resolved failures in the counts, and in the marks of the day."""
+    counts = agent.call("GET", "/v1/history/counts")
+    marks = [mark for row in agent.call("GET", "/v1/day") for mark in row["marks"] if mark["status"] == "failed"]
+    counted = tuple(sum(one[key] for one in counts) for key in ("failed", "mended"))
+    today = agent.call("GET", "/v1/stats")["today"]
+    if not agent.call("GET", f"/v1/history?until={today['since']}"):  # midnight has not passed
+        assert (today["failed"], today["mended"]) == counted
+    return counted, (sum(not one["mended"] for one in marks), sum(one["mended"] for one in marks))
+
+
+@pytest.mark.slow
+@needs_program("promtool")
+def test_the_monitoring_examples_of_the_manual_agree_with_the_status_of_jobs(tmp_path, ledger):
+    """The last run of a job does not say whether it is fine. The rules for Prometheus, the sensor for Home Assistant
+    and the statistics follow its status instead."""
+    with home(tmp_path, ledger) as (server, _):
+        cause_hidden_problems(server, tmp_path / "repaired")
+        health = {job["name"]: job["health"] for job in server.call("GET", "/v1/jobs")}
+        assert {name: one["status"] for name, one in health.items()} == MONITORED
+        assert [name for name in MONITORED if not health[name]["warning"]] == ["checked", "fine", "on-nas"]
+        assert {name: sensor_state(server, name) for name in MONITORED} == MONITORED
+        others = {"overdue": ["overdue"], "did_not_run": ["missed"]}
+        check_alerts(tmp_path, scrape(server), 1, failed=["overdue-then-failed", "split"], **others)
+        assert failure_counts(server) == ((3, 0), (3, 0))
+        report = Report(server, [])
+        counts = "2 failed, 1 overdue, 1 missed, 1 unable to run, 1 waiting, 1 paused, 1 OK"
+        headline = report.output("status").stdout.splitlines()[0]
+        assert headline == f"4 of 8 jobs need attention ({counts}). nas is paused."
+        for status in set(MONITORED.values()):
+            shown = [re.search(r"/ui/jobs/([\w-]+)", row)[1] for row in report.rows(f"/ui/jobs?status={status}")]
+            assert sorted(shown) == [name for name in MONITORED if MONITORED[name] == status]
+
+        (tmp_path / "repaired").touch()
+        server.call("POST", "/v1/unpause", {"tag": "meshcron.host=nas"})
+        server.call("POST", "/v1/jobs/split/run?wait=30")
+        server.call("POST", "/v1/jobs/overdue-then-failed/toggle")
+        assert [sensor_state(server, name) for name in ("on-nas", "split")] == ["ok", "ok"]
+        check_alerts(tmp_path, scrape(server), 1, failed=[], **others)
+        assert failure_counts(server) == ((1, 2), (1, 2))
