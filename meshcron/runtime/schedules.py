@@ -39,6 +39,8 @@ class Schedules:
         self._agent = agent
         self._now = now
         self._calendars = CalendarReader()
+        self._blacked_out: dict[int, tuple[Job, int, bool]] = {}
+        """By uid: a definition, its next tick, and the result of `is_blacked_out`. Every job list asks for it."""
 
     def check_job(self, command: PutJob) -> None:
         """Raise InvalidSchedule if a job's schedule is invalid or never fires."""
@@ -76,8 +78,15 @@ class Schedules:
         """Return whether the blackouts of a job, which need not be saved yet, cover all of its scheduled times."""
         state = self._agent.state.named(job.name)
         if state is None or state.job is not job:
-            state = self._draft(job)
-        return is_blacked_out(job, state.created_wall_us, state.next_wall_us)
+            draft = self._draft(job)
+            return is_blacked_out(job, draft.created_wall_us, draft.next_wall_us)
+        known = self._blacked_out.get(state.uid)
+        if known is None or known[0] is not job or known[1] != state.next_wall_us:
+            if len(self._blacked_out) > 2 * len(self._agent.state.jobs):  # most are of deleted jobs
+                self._blacked_out.clear()
+            found = is_blacked_out(job, state.created_wall_us, state.next_wall_us)
+            known = self._blacked_out[state.uid] = job, state.next_wall_us, found
+        return known[2]
 
     def _draft(self, job: Job) -> JobState:
         wall_us, stored = self._now().wall_us, self._agent.state.named(job.name)
