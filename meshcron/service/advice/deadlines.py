@@ -103,11 +103,11 @@ def _gaps_us(job: Job, schedules: ScheduleSource, count: int) -> list[int]:
     return sorted(after - before for before, after in pairwise(found.next_wall_us))
 
 
-def blacked_out(job: Job, schedules: ScheduleSource) -> list[str]:
+def blacked_out(job: Job, schedules: ScheduleSource) -> list[Advice]:
     """A warning if a job never runs on its schedule because of its blackouts."""
     if not (job.blackout and schedules.is_blacked_out(replace(job, disabled=False) if job.disabled else job)):
         return []
-    return [f'"{job.name}" cannot run: {BLACKED_OUT}. Change the schedule or the blackouts']
+    return [Advice("blackout", f'"{job.name}" cannot run: {BLACKED_OUT}. Change the schedule or the blackouts')]
 
 
 def overdue_too_soon(job: Job, schedules: ScheduleSource, *, is_brief: bool = False) -> list[str]:

@@ -138,7 +138,7 @@ class Review:
             yield from commands.pipe_mistakes(job)
         if job.parent_jobs and is_given("parent_jobs", "parent_job"):
             yield from machines.child_on_all(job, self._members)
-        yield from _about("blackout", deadlines.blacked_out(job, self._service.schedules))
+        yield from deadlines.blacked_out(job, self._service.schedules)
         if job.overdue_after_us:
             yield from _about(
                 "overdue_after", deadlines.overdue_too_soon(job, self._service.schedules, is_brief=is_brief)

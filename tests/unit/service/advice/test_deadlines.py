@@ -92,4 +92,5 @@ def test_a_job_whose_blackouts_cover_all_of_its_times_gets_a_warning(patch, disa
     warning = '"dump" cannot run: its blackouts cover all of its scheduled times. Change the schedule or the blackouts'
     fields = {"schedule": "0 3 * * *", "disabled": disabled}
     assert messages(HOME[:1], patch, blackout=["02:00-04:00"], **fields) == [warning]
+    assert [one.text for one in review(HOME[:1]).of_stored(job(blackout=["02:00-04:00"], **fields))] == [warning]
     assert messages(HOME[:1], patch, blackout=["Mon-Sat 02:00-04:00"], **fields) == []
