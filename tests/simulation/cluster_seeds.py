@@ -125,6 +125,8 @@ LONG_TIMES_US = {
     "meshcron.core.leader.notifier.LONG_LEAST_US": 60 * SECOND_US,
     "meshcron.core.leader.standalone.watch.HEARING_US": 30 * SECOND_US,
     "meshcron.core.leader.scheduling.overdue.HEARING_US": 30 * SECOND_US,
+    "meshcron.core.leader.scheduling.overdue.REMIND_US": 24 * 3600 * SECOND_US,
+    "meshcron.core.leader.scheduling.overdue.PAUSED_CHECK_US": 60 * SECOND_US,
     "meshcron.core.leader.etcd_voters.SILENT_US": 30 * SECOND_US,
     "meshcron.core.ledger.etcd.writer.SNAPSHOT_RETRY_US": 30 * SECOND_US,
 }
@@ -156,6 +158,7 @@ UNSCALED_US = {
     "meshcron.core.catalog.pauses.FAR_WALL_US": "means never",
     "meshcron.core.leader.dispatch.LAST_US": "means after all others",
     "meshcron.core.alerts.cluster_log.CROWD_SILENCE_US": "it only decides when a line is logged",
+    "meshcron.core.runner.slots.WARN_EVERY_US": "it only decides when a line is logged",
     "meshcron.core.joining.merging.NEARBY_US": "it only decides how long a warning is shown",
     "meshcron.core.joining.formation.REJOIN_SEARCH_US": (
         "whom it misses comes back in a seed; if not, that is for directed stories"

@@ -193,6 +193,7 @@ class LeaderTerm:
             self._watch_monitors(turn)
             if self._state.holders.by_job or self._standalone.digest:
                 self._watch_standalone(turn)
+            self._overdue.notice_absence(turn.now)
             if not self._cold:
                 self._watch_overdue(turn)
                 self._machine_watch.watch(self._intents.candidates, turn.now.boot_us - self._led_boot_us, turn)

@@ -67,6 +67,8 @@ class OverdueWatch:
         self._absent_cluster_us = 0
         """When the time without a working leader before that began. Later catch-ups are this leader's."""
         self._checked: Instant
+        self._sleep: entries.LeaderSleep | None = None
+        """The leader's own suspend, until it is proposed."""
         self._searches = 0
 
     def lead(self, now: Instant) -> None:
@@ -88,6 +90,17 @@ class OverdueWatch:
         ):  # a job that has lost its overdue machine is judged again
             self._changed.update(uid for uid in self._state.health.by_job if uid not in self._queued)
 
+    def notice_absence(self, now: Instant) -> None:
+        """Let a leader that was suspended or frozen wait like a new one. Call this every second."""
+        before, self._checked = self._checked, now
+        gap_us, slept_us = now.boot_us - before.boot_us, now.slept_us - before.slept_us
+        if gap_us <= SETTLE_US:
+            return
+        self._led_cluster_us = self._clock.cluster_us(now)
+        self._absent_cluster_us = from_us = self._led_cluster_us - gap_us
+        if slept_us > 0 and self._node_id in self._state.open_on and self._state.judges_open_runs:
+            self._sleep = entries.LeaderSleep(self._node_id, from_us, from_us + slept_us)
+
     def decide(self, now: Instant) -> entries.JobsOverdue | None:
         """Return the entry that is due. One that is proposed again before it is applied has no effect."""
         state, cluster_us, wall_us = self._state, self._clock.cluster_us(now), self._clock.wall_us(now)
@@ -95,7 +108,8 @@ class OverdueWatch:
             return None
         if state.health.counting is None:
             return entries.JobsOverdue(cluster_us, ())
-        if sleep := self._notice_absence(now):
+        if self._sleep:
+            sleep, self._sleep = self._sleep, None
             return entries.JobsOverdue(cluster_us, (), sleep=sleep)
         for _ in range(min(QUEUED_PER_CHECK, len(self._changed))):
             if job := self._watched(uid := self._changed.pop()):
@@ -112,18 +126,6 @@ class OverdueWatch:
             tuple(one for one in found if isinstance(one, HungRun)),
             tuple(one for one in found if isinstance(one, Reminder)),
         )
-
-    def _notice_absence(self, now: Instant) -> entries.LeaderSleep | None:
-        """Let a leader that was suspended or frozen wait like a new one. Returns a sleep that its runs must know of."""
-        before, self._checked = self._checked, now
-        gap_us, slept_us = now.boot_us - before.boot_us, now.slept_us - before.slept_us
-        if gap_us <= SETTLE_US:
-            return None
-        self._led_cluster_us = self._clock.cluster_us(now)
-        self._absent_cluster_us = from_us = self._led_cluster_us - gap_us
-        if slept_us > 0 and self._node_id in self._state.open_on and self._state.judges_open_runs:
-            return entries.LeaderSleep(self._node_id, from_us, from_us + slept_us)
-        return None
 
     def _findings(self, now: Instant) -> list[Finding]:
         """Check the jobs whose time has come, as far as one check may."""
