@@ -74,16 +74,24 @@ class Run:
         return any(status in statuses for statuses in self.attempts.values())
 
 
-def planned(job, rng):
+def planned(job, rng, earlier):
     """Plan a random run. It has timeouts or kills but not both, because on a busy machine the timeout could come before
-    the kill."""
+    the kill.
+
+    A kill or a skip leaves an earlier failure in place. The plan has none after a failure, so that the last run decides
+    the status. MONITORED has those cases.
+    """
+    failing = {machine for run in earlier[-JOBS:] if run.job == job for machine in run.machines(*FAILED)}
     retries = rng.randrange(2)
     choices = ["success"] * rng.choice([1, 2, 8]) + ["failed", rng.choice(["timeout", "killed"])]
     attempts = {machine: [rng.choice(choices)] for machine in MACHINES}
     for statuses in attempts.values():
         if retries and statuses[0] in FAILED:
             statuses.append(rng.choice([*choices, "success"]))
-    if rng.random() < 0.2:
+    for machine in failing:
+        if attempts[machine][-1] == "killed":
+            attempts[machine][-1] = "success"
+    if rng.random() < 0.2 and PAUSED not in failing:
         attempts[PAUSED] = ["skipped"]
     return Run(job, attempts, retries)
 
@@ -377,7 +385,7 @@ def test_all_interfaces_agree_on_the_results_of_runs(tmp_path, ledger):
             add_job(leader, hook, job)
         # Each of the three rounds queries another agent.
         for number, agent in enumerate(cluster.agents, 1):
-            new = [planned(job, rng) for job in jobs]
+            new = [planned(job, rng, runs) for job in jobs]
             play(cluster, agent, new, runs, rng)
             runs += new
             wrong += [f"round {number}, {line}" for line in Report(agent, runs).differences()]
@@ -603,6 +611,7 @@ def test_all_interfaces_agree_on_the_status_of_jobs(tmp_path, ledger):
 MONITORED = {
     "blacked-out": "unrunnable",
     "checked": "waiting",
+    "failed-then-killed": "failed",
     "fine": "ok",
     "missed": "missed",
     "on-nas": "paused",
@@ -636,6 +645,12 @@ def cause_hidden_problems(server, marker):
     for name in ("fine", "missed"):
         add_and_run(server, name)
     add_and_run(server, "on-nas", machine="nas")
+    add_and_run(server, "failed-then-killed", "exit 3")
+    server.call("PATCH", "/v1/jobs/failed-then-killed", {"command": "exec sleep 120"})
+    server.call("POST", "/v1/jobs/failed-then-killed/run")
+    kill = Run("failed-then-killed", {"server": ["killed"]}, 0)
+    earlier = {server.executions(kill.job)[0]["run_id"]}
+    wait_for(lambda: advance(server, kill, earlier), "the kill", WAIT_SECONDS)
     server.add("blacked-out", schedule="0 3 * * *", blackout=["02:00-04:00"])
     server.add("checked", only_if="false", **here)
     server.call("POST", "/v1/jobs/checked/run")
@@ -677,12 +692,14 @@ def test_the_monitoring_examples_of_the_manual_agree_with_the_status_of_jobs(tmp
         assert [name for name in MONITORED if not health[name]["warning"]] == ["checked", "fine", "on-nas"]
         assert {name: sensor_state(server, name) for name in MONITORED} == MONITORED
         others = {"overdue": ["overdue"], "did_not_run": ["missed"]}
-        check_alerts(tmp_path, scrape(server), 1, failed=["overdue-then-failed", "split"], **others)
-        assert failure_counts(server) == ((3, 0), (3, 0))
+        check_alerts(
+            tmp_path, scrape(server), 1, failed=["failed-then-killed", "overdue-then-failed", "split"], **others
+        )
+        assert failure_counts(server) == ((4, 0), (4, 0))
         report = Report(server, [])
-        counts = "2 failed, 1 overdue, 1 missed, 1 unable to run, 1 waiting, 1 paused, 1 OK"
+        counts = "3 failed, 1 overdue, 1 missed, 1 unable to run, 1 waiting, 1 paused, 1 OK"
         headline = report.output("status").stdout.splitlines()[0]
-        assert headline == f"4 of 8 jobs need attention ({counts}). nas is paused."
+        assert headline == f"5 of 9 jobs need attention ({counts}). nas is paused."
         for status in set(MONITORED.values()):
             shown = [re.search(r"/ui/jobs/([\w-]+)", row)[1] for row in report.rows(f"/ui/jobs?status={status}")]
             assert sorted(shown) == [name for name in MONITORED if MONITORED[name] == status]
@@ -692,5 +709,5 @@ def test_the_monitoring_examples_of_the_manual_agree_with_the_status_of_jobs(tmp
         server.call("POST", "/v1/jobs/split/run?wait=30")
         server.call("POST", "/v1/jobs/overdue-then-failed/toggle")
         assert [sensor_state(server, name) for name in ("on-nas", "split")] == ["ok", "ok"]
-        check_alerts(tmp_path, scrape(server), 1, failed=[], **others)
-        assert failure_counts(server) == ((1, 2), (1, 2))
+        check_alerts(tmp_path, scrape(server), 1, failed=["failed-then-killed"], **others)
+        assert failure_counts(server) == ((2, 2), (2, 2))
