@@ -110,9 +110,9 @@ class DueTicks:
         self.spent += len(catch_up_ticks)
         if not catch_up_ticks:
             older = _last_missed(job, schedule, tick, last, wall_us)
-            if job.standalone and job.catch_up == "latest" and tick >= wall_us - job.start_deadline_us:
-                return self.skip(state, older, _SUPERSEDED)  # its machine is back in time, and the latest tick runs
             too_old = job.catch_up != "skip" and last < wall_us - job.start_deadline_us
+            if job.catch_up == "latest" and not too_old:  # the latest tick is recent enough to run normally
+                return self.skip(state, older, _SUPERSEDED)
             limit = f"; start_deadline is {spaced(job.start_deadline_us)}" if too_old else ""
             return self.skip(state, older, MISSED + limit)
         if catch_up_ticks[0] == tick:

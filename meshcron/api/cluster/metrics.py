@@ -13,6 +13,7 @@ from meshcron.api.base.parameters import Parameter
 from meshcron.domain.commands import JobView, RunCounts
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.diagnosis import EtcdHealth
+from meshcron.domain.health import has_age_limit
 from meshcron.domain.model import Status
 from meshcron.domain.notices import failing_receivers
 from meshcron.domain.results import FAILURES
@@ -188,7 +189,7 @@ def _add_job(metrics: Exposition, view: JobView, counts: RunCounts) -> None:
     metrics.add("run_lateness_seconds_sum", counts.late_us / SECOND_US, job)
     metrics.add("run_lateness_seconds_count", counts.started, job)
     metrics.add("job_last_success_timestamp_seconds", view.last_success_wall_us // SECOND_US, job)
-    if counts.missed_wall_us:
+    if counts.missed_wall_us and not has_age_limit(view.job):
         metrics.add("job_last_missed_timestamp_seconds", counts.missed_wall_us // SECOND_US, job)
     if view.next_wall_us and not (view.job.disabled or view.job.paused_until or view.job.standalone):
         grace_us = view.job.ping_grace_us if view.job.is_monitor else 0

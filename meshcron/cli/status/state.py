@@ -96,7 +96,7 @@ def _for_pipe(screen: Screen, job: Json, *, has_agent: bool) -> Iterable[str]:
     elif activity:
         yield "" if is_outdated and activity == _skipped(job) and job["skip_reason"].startswith("paused") else activity
     elif not problem and (_last_run(job)["status"] in FAILURES or not (is_stranded or is_outdated)):
-        yield result
+        yield _held(job) or result
     yield NO_AGENT if is_stranded else ""
     if waits_for:
         yield f"waits for {', '.join(waits_for) if len(waits_for) <= NAMED_MAX else f'{len(waits_for)} agents'}"
@@ -130,6 +130,12 @@ def _activity(screen: Screen, job: Json) -> str:
     if job["status"] == "running":
         return "running"
     return waiting_text(reason_text(job["wait_reason"])) if job.get("wait_reason") else _skipped(job)
+
+
+def _held(job: Json) -> str:
+    """The status of a job that its parents, its machines or its blackouts keep from running; else ""."""
+    status: str = job.get("health", {}).get("status", "")
+    return status if status in {"paused", "unrunnable"} else ""
 
 
 def _skipped(job: Json) -> str:

@@ -188,7 +188,8 @@ class Statuses:
             first = min(overdue, key=lambda one: (one.success_wall_us, one.machine))
             subject = f"On {names(one.machine for one in overdue)}, the job" if first.machine else "The job"
             obstacle = self._catalog.obstacle(attrs.uid, first.node_id, self._now_us)
-            return _Verdict("overdue", overdue_words(subject, first.success_wall_us, obstacle), obstacle.run_id)
+            success_us = max(one.success_wall_us for one in overdue)  # the sentence must hold for all of them
+            return _Verdict("overdue", overdue_words(subject, success_us, obstacle), obstacle.run_id)
         if missed := [one for one in found if one.status != UNREPORTED]:
             return _Verdict("missed", ("The run of ", missed[0].due_wall_us, *_problem_words(" did not start", missed)))
         if found:

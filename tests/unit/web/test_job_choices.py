@@ -133,7 +133,9 @@ def test_the_form_offers_existing_jobs_secrets_calendars_and_receivers(admin, cl
     cluster.add_job("b")
     cluster.add_job("a", needs=("agent1",))
     for kind, name in (("secret", "KEY"), ("calendar", "holidays"), ("receiver", "ops")):
-        cluster.resources[kind, name] = Resource(kind, name, "{}")
+        cluster.resources[kind, name] = Resource(
+            kind, name, '{"kind": "mail", "to": ""}' if kind == "receiver" else "{}"
+        )
     html = page(admin, EDIT)
     assert [boxes(html, name) for name in ("parent_jobs", "secrets", "skip", "notify.to")] == [
         ["b"],

@@ -5,6 +5,8 @@ from __future__ import annotations
 from prometheus_client.parser import text_string_to_metric_families
 
 from meshcron.api.cluster.metrics import Exposition, label
+from meshcron.domain.commands import RunCounts
+from meshcron.domain.constants import SECOND_US
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import SECRETS
 
@@ -26,6 +28,17 @@ def test_the_token_of_a_worker_gets_agent_metrics_but_no_job_metrics(admin, clus
     body = Client(admin.port, SECRETS["local"])("GET", "/metrics").body
     assert b"meshcron_up 1" in body
     assert b"job_name" not in body
+
+
+def test_a_job_that_tolerates_missed_runs_has_no_time_of_its_last_missed_run(admin, cluster, monkeypatch):
+    """The manual's rule JobDidNotRun would otherwise fire for a laptop that only sleeps."""
+    monkeypatch.setattr(cluster, "run_counts", lambda _uid: RunCounts(missed_wall_us=7 * SECOND_US))
+    cluster.add_job("laptop", overdue_after_us=3600 * SECOND_US)
+    cluster.add_job("server")
+    lines = admin("GET", "/metrics").body.decode().splitlines()
+    assert [line for line in lines if line.startswith("meshcron_job_last_missed")] == [
+        'meshcron_job_last_missed_timestamp_seconds{job_name="server"} 7'
+    ]
 
 
 def test_label_values_are_escaped():

@@ -35,7 +35,12 @@ def review(members, *, hints=False, protocol=PROTOCOL, containers=None):
     catalog, schedules = SimpleNamespace(named=lambda _: None), Schedules(agent, lambda: NOW)
     schedules.coming_of = lambda *_: ()
     service = SimpleNamespace(
-        cluster=cluster, catalog=catalog, schedules=schedules, containers=containers, receivers=dict
+        cluster=cluster,
+        catalog=catalog,
+        schedules=schedules,
+        containers=containers,
+        find_job=lambda _name: None,
+        receivers=dict,
     )
     return Review(service, hints=hints)
 

@@ -341,12 +341,13 @@ def test_a_job_is_still_failed_if_its_next_run_is_killed(lab):
     assert status_of(lab).status == "ok"
 
 
+@pytest.mark.parametrize("after_tick", [3, 15])
 @pytest.mark.parametrize("is_frozen", [False, True], ids=["suspended", "frozen"])
-def test_a_job_is_not_overdue_while_it_catches_up_after_a_suspend_of_the_only_machine(lab, is_frozen):
+def test_a_job_is_not_overdue_while_it_catches_up_after_a_suspend_of_the_only_machine(lab, is_frozen, after_tick):
     lab.put("job", MINUTELY, start_deadline_us=60 * SECOND_US)
     end_runs(lab, 1)
     for morning in (1, 2):
-        lab.suspend(3000 * morning + 15 - (lab.now().wall_us - second(0)) / SECOND_US)
+        lab.suspend(3000 * morning + after_tick - (lab.now().wall_us - second(0)) / SECOND_US)
         lab.slept_us *= not is_frozen
         lab.advance(40)  # the catch-up takes longer than a leader waits for results
         assert (morning, len(lab.running), status_of(lab).overdue_wall_us) == (morning, 1, 0)

@@ -85,9 +85,9 @@ def test_catch_up_latest_runs_a_single_missed_tick_without_a_skip_record() -> No
 
 def test_the_catch_up_policy_latest_catches_up_nothing_if_a_regular_run_has_just_become_due() -> None:
     """The agent returns from an outage a few seconds after a tick, so that tick runs normally. The nine earlier ticks
-    are skipped, with one record for all nine."""
+    are skipped as if it were a catch-up, so that the second of the return does not decide whether there is an alert."""
     lab = after_down_time(10 * MINUTE_S - 25, catch_up="latest")
-    assert later_records(lab) == [(120, "skipped", MISSED, 9), (11 * MINUTE_S, "running", "", 1)]
+    assert later_records(lab) == [(120, "skipped", CATCH_UP_TRIGGERS, 9), (11 * MINUTE_S, "running", "", 1)]
     assert lab.executions()[-1].trigger == "schedule"
 
 
