@@ -103,3 +103,14 @@ def test_a_job_gets_no_warning_while_its_machine_has_just_returned_and_is_about_
         home.leave("nas", "travels", seconds)
         home.run_for(26)
         assert home.world.happened["must be green"] >= 2 * 20
+
+
+def test_a_child_is_overdue_if_a_parent_is_disabled_while_its_run_hangs():
+    with home_with(is_alone=True) as home:
+        home.add(replace(BACKUP, name="scan"))
+        home.add(replace(BACKUP, name="upload", schedule="@manually", parent_jobs=("backup", "scan")))
+        home.modes["scan", "server"] = "hangs"
+        home.run_for(10)
+        home.operator.disable(home.works["scan"], 1000)
+        home.run_for(55)
+        assert (home.status("upload").status, home.verdicts.events("ops", "upload")) == ("overdue", ["missed"])

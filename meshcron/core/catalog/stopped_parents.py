@@ -11,7 +11,12 @@ from meshcron.domain.parents import has_own_schedule, stop_of
 
 
 def is_stopped(state: State, parent: JobState, wall_us: int) -> bool:
-    """Whether a parent will trigger no child by itself. Its last run may still do that."""
+    """Whether a parent will trigger no child by itself. The last run of one that has expired may still do that.
+
+    That of a disabled parent may hang unnoticed, so it stands only for the rounds before the parent's next time.
+    """
+    if parent.job.disabled:
+        return True
     has_run = bool(parent.open_ids) or any(True for _ in state.waiting_for(parent.uid))
     return bool(stop_of(parent.job, wall_us)) and not has_run
 
