@@ -152,6 +152,8 @@ class Change:
     STOPPED_PARENTS = 7
     """A round that a disabled or expired parent holds up counts as a time of the child. A parent that is not needed
     skips its children."""
+    REPLACED_ORDERS = 7
+    """An order that a machine has slept through is not missed if a later run has succeeded on another machine."""
     SHUTDOWNS = 7
     """A shutdown ends the run of a `@reboot` job as `killed`. A reboot does not wait for one that runs forever."""
 

@@ -44,11 +44,8 @@ def _too_late(work, unit, times, now):
 
 
 def _caught_up_by(work, tick):
-    """Return the tick whose run stands for `tick`: the last one that the only machine has slept through.
-
-    That does not apply to a job that runs every 10 seconds, which never has a catch-up run.
-    """
-    if work.job.catch_up == "latest" and work.period > 10 and not work.parents:
+    """Return the tick whose run stands for `tick`: the last one that the only machine has slept through."""
+    if work.job.catch_up == "latest" and not work.parents:
         for begin, end in periods_of("server", work.around.suspends):
             last = end // work.period * work.period
             if begin < tick < end < inf and not overlaps(work.blackouts, tick, last) and last < work.expires:
@@ -68,9 +65,11 @@ def _is_merely_long(work, unit, tick, now):
 def _order_returned_at(work, tick):
     """Return when the last machine is back that may have left with the order of a tick, or the leader that has slept.
 
-    Until then, the cluster cannot know that the run was missed.
+    Until then, the cluster cannot know that the run was missed. With `catch_up: latest`, a success of a job for any
+    one machine replaces it.
     """
-    absences = work.around.absences
+    is_replaced = work.job.catch_up == "latest" and work.units() == [""] and not work.parents
+    absences = [] if is_replaced else work.around.absences
     ends = (end for name, begin, end in absences if name in work.machines and tick - ARMED_S <= begin <= tick)
     awake = (end for begin, end in periods_of("server", work.around.suspends) if begin < tick + work.deadline < end)
     return max((*ends, *awake), default=-inf) + SLACK_S

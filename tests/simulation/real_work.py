@@ -81,8 +81,7 @@ class Machines(Struct):
         `catch_up` is the earliest that the deadline can be, and the seconds that a leader may add if it is new then.
         """
         for begin, end in self.terms:
-            awaits_machines = any(left <= begin + SLACK_S and begin < back for _, left, back in self.absences)
-            ready = begin + NEW_LEADER_S * (2 if awaits_machines else 1)  # it judges nothing during that wait
+            ready = begin + NEW_LEADER_S
             at = max(due, ready + (catch_up[1] if ready > catch_up[0] - SLACK_S else 0)) + SLACK_S
             if at < end:
                 return at

@@ -80,6 +80,15 @@ def test_a_run_whose_machine_left_with_the_order_is_reported_as_missed_on_its_re
         assert status(home) == "ok"
 
 
+def test_a_run_whose_machine_left_with_the_order_is_not_missed_if_the_latest_run_suffices():
+    with home_with(tags={"sleeps": "yes:1"}, schedule="*/20 * * * * *") as home:
+        home.run_for(19 - int(home.now) % 20)
+        (armed,) = led(home.world).agent.state.open.values()
+        home.leave(armed.agent, "suspends", 30)
+        home.run_for(38)
+        assert (status(home), home.verdicts.events("ops", "backup")) == ("ok", [])
+
+
 def test_an_overdue_job_recovers_only_when_its_first_run_has_succeeded_everywhere():
     with home_with(schedule="0 * * * * *", overdue_after_us=30 * SECOND_US) as home:
         home.leave("laptop", "suspends", 53)
@@ -105,12 +114,25 @@ def test_a_job_gets_no_warning_while_its_machine_has_just_returned_and_is_about_
         assert home.world.happened["must be green"] >= 2 * 20
 
 
-def test_a_child_is_overdue_if_a_parent_is_disabled_while_its_run_hangs():
+@pytest.mark.parametrize("stop", ["disable", "expire"])
+def test_a_child_is_overdue_if_a_parent_stops_while_its_run_hangs(stop):
     with home_with(is_alone=True) as home:
         home.add(replace(BACKUP, name="scan"))
         home.add(replace(BACKUP, name="upload", schedule="@manually", parent_jobs=("backup", "scan")))
         home.modes["scan", "server"] = "hangs"
         home.run_for(10)
-        home.operator.disable(home.works["scan"], 1000)
-        home.run_for(55)
+        if stop == "disable":
+            home.operator.disable(home.works["scan"], 1000)
+        else:
+            home.operator.expire(home.works["scan"])
+        home.run_for(65)
         assert (home.status("upload").status, home.verdicts.events("ops", "upload")) == ("overdue", ["missed"])
+
+
+@pytest.mark.parametrize("seconds", [40, 50], ids=["just after a tick", "later"])
+def test_the_only_machine_reports_no_missed_run_whenever_it_wakes_up(seconds):
+    with home_with(is_alone=True, schedule="*/20 * * * * *", start_deadline_us=15 * SECOND_US) as home:
+        home.run_for(10)
+        home.leave("server", "suspends", seconds)
+        home.run_for(seconds + 10)
+        assert (status(home), home.verdicts.events("ops", "backup")) == ("ok", [])

@@ -5,20 +5,27 @@ Such a round counts as a scheduled time of the child, which otherwise would neve
 
 from __future__ import annotations
 
+from meshcron.core.catalog.health.lookup import judged_records
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.state import State
+from meshcron.domain.health import grace_us
 from meshcron.domain.parents import has_own_schedule, stop_of
 
 
 def is_stopped(state: State, parent: JobState, wall_us: int) -> bool:
-    """Whether a parent will trigger no child by itself. The last run of one that has expired may still do that.
+    """Whether a parent will trigger no child by itself.
 
-    That of a disabled parent may hang unnoticed, so it stands only for the rounds before the parent's next time.
+    The last run of one that has expired may still do that. It has the grace period, because it may hang unnoticed.
     """
     if parent.job.disabled:
         return True
+    if not stop_of(parent.job, wall_us):
+        return False
     has_run = bool(parent.open_ids) or any(True for _ in state.waiting_for(parent.uid))
-    return bool(stop_of(parent.job, wall_us)) and not has_run
+    if not has_run:
+        return True
+    longest_us = max(grace_us(parent.job, one) for one in judged_records(state, parent))
+    return wall_us > parent.job.expires_at_wall_us + longest_us
 
 
 def next_run_us(state: State, job: JobState) -> int:

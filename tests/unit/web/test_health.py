@@ -93,6 +93,16 @@ def test_the_job_list_has_a_filter_for_every_job_status():
     assert tuple(GROUPS) == WORDS
 
 
+def test_the_last_success_of_several_overdue_machines_is_the_newest(admin, cluster):
+    uid = on_nas(cluster, Status.RUNNING).uid
+    for machine, success_us in (("nas", 0), ("pi", NOW_US)):
+        overdue = Overdue(NOW_US, 1, is_reported=True)
+        cluster.health.put(
+            Health(uid=uid, node_id=machine, machine=machine, overdue=overdue, success_wall_us=success_us)
+        )
+    assert "On nas and pi, the job has not succeeded since" in page(admin, JOB)
+
+
 @pytest.mark.parametrize("form_on", ["/ui/", JOB])
 def test_a_run_that_hangs_needs_attention_until_it_is_acknowledged(admin, cluster, form_on):
     hung = on_nas(cluster, Status.RUNNING)

@@ -20,6 +20,7 @@ from meshcron.domain.model import (
     Trigger,
     execution_id,
     is_named_run,
+    lowest_count,
     runs_anywhere,
 )
 from meshcron.domain.reasons import (
@@ -407,10 +408,19 @@ class WaitingStore:
 
     def _outdated(self, state: JobState, unstarted: Execution, cluster_us: int) -> str:
         """Return why it is too late to order an execution again; "" if it is not."""
+        is_limited = state.job.catch_up == "latest" and unstarted.trigger in CATCH_UP_TRIGGERS
+        is_replaced = is_limited and state.cursor_wall_us > unstarted.scheduled_wall_us
+        if is_replaced and self._is_done_elsewhere(state, unstarted):
+            return REPLACED
         if cluster_us >= self._counts_from(unstarted) + state.job.start_deadline_us:
             return self._expired(state.job, unstarted)
-        is_limited = state.job.catch_up == "latest" and unstarted.trigger in CATCH_UP_TRIGGERS
-        return REPLACED if is_limited and state.cursor_wall_us > unstarted.scheduled_wall_us else ""
+        return REPLACED if is_replaced else ""
+
+    def _is_done_elsewhere(self, state: JobState, unstarted: Execution) -> bool:
+        """Whether a job for any one machine has succeeded since an order was due."""
+        if self._state.protocol < Change.REPLACED_ORDERS or lowest_count(state.job.tags) != 1:
+            return False
+        return state.last_success_wall_us > unstarted.scheduled_wall_us
 
     def _expired(self, job: Job, final: Execution) -> str:
         """Return why an order was not started by the deadline. One that left no time says nothing about its machine."""

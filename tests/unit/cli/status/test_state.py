@@ -34,6 +34,8 @@ WAKE = {"note": "waiting for nas to wake up", **ASLEEP}
 CASES = [
     (job("ok"), "success", None),
     (job("new", ""), "-", None),
+    (job("paused", note="paused because dump is disabled"), "paused", "paused because dump is disabled"),
+    (job("unrunnable", note="its blackouts cover all times"), "unrunnable", "its blackouts cover all times"),
     (job("ok", **ASLEEP), "success, nas is asleep", None),
     (job("ok", waits_for=["nas"], **WAKE), "success, waits for nas, nas is asleep", f"success, {WAKE['note']}"),
     (job("ok", skip_reason="agent down", **ASLEEP), "success, nas is asleep", None),
