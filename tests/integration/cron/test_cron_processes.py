@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import json
 import re
+import secrets
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
@@ -51,6 +52,7 @@ class Crontab:
     def __init__(self, machine: CronMachine, prefix: str, user: str) -> None:
         """Install the crontab, in place of the user's previous one."""
         self.machine, self.user = machine, user
+        prefix += secrets.token_hex(2)  # the guards also see the processes of other test runs
         self.paths = {name: machine.root / "scripts" / f"{prefix}-{name}.sh" for name in SCRIPTS}
         text = ""
         for name, script in SCRIPTS.items():

@@ -89,3 +89,14 @@ def test_malformed_acknowledgement_is_ignored(admin: Client, cluster: FakeCluste
     cluster.add_job("backup", metadata={SEEN: "{}"})
     assert "seen" not in admin("GET", "/v1/jobs/backup").json
     assert needing_attention(admin) == 1
+
+
+def test_the_state_filter_lists_failed_jobs_that_are_acknowledged_or_disabled(
+    admin: Client, cluster: FakeCluster, failed: str
+) -> None:
+    """The manual names this filter for scripts that need every job whose last run failed."""
+    cluster.add_job("off", disabled=True)
+    fail(cluster, "off")
+    assert admin("POST", "/v1/jobs/backup/seen", {"run_id": failed}).status == 200
+    assert [job["name"] for job in admin("GET", "/v1/jobs?state=failed").json] == ["backup", "off"]
+    assert admin("GET", "/v1/jobs?health=failed").json == []

@@ -194,7 +194,8 @@ class Notifications:
             elif final.status is Status.LOST and not self._recovers_from_missed:  # it may turn out to have run
                 track = replace(track, is_told=True)
         elif problem == "failure":
-            failures = track.failures + (final.run_id != track.failed_run)
+            is_new_run = final.run_id != track.failed_run
+            failures = track.failures + 1 if is_new_run else track.failures
             track = replace(track, failures=failures, missed=0, missed_wall_us=0, failed_run=final.run_id)
             if failures >= _failures_needed(job.job):
                 event_types.append("failure")
