@@ -339,7 +339,7 @@ class Processes:
             return False
         if waited >= COPIED_WITHIN_SECONDS:
             return waited < COPIED_WITHIN_SECONDS + SEARCHED_WITHIN_SECONDS and self._is_being_searched(process)
-        if process.waited != 0 and not process.stopped:  # a stop has already waited for the job's filters
+        if process.has_failed_by_itself():
             return True
         return waited < DAEMON_SECONDS or not process.has_idle_copier()
 

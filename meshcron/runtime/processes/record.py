@@ -209,6 +209,15 @@ class Process(Struct):
             0 if self.over else self.pid, self.start, self.stream or self.output.identity(), self.mark
         )
 
+    def has_failed_by_itself(self) -> bool:
+        """Whether the command has ended with a non-zero status, and was not stopped.
+
+        If the wrapper shell was killed instead, the command may still wait at its barrier, and must be cancelled soon.
+        """
+        if self.stopped or self.waited is None:
+            return False
+        return os.WIFEXITED(self.waited) and os.WEXITSTATUS(self.waited) != 0
+
     def has_idle_copier(self) -> bool:
         """Whether the copier is known to have written all that it got. Call this only while it holds its lock.
 

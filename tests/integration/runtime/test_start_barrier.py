@@ -18,7 +18,7 @@ from meshcron.core.events import ProcessCancelled, ProcessEnded, ProcessLost, Pr
 from meshcron.domain.model import SealedSecret
 from meshcron.domain.reasons import MACHINE_RESTARTED
 from meshcron.runtime.processes.barrier import OPENED_FD, boot_us
-from meshcron.runtime.processes.host.table import children
+from meshcron.runtime.processes.host.table import Table, children
 from meshcron.runtime.processes.launch import RunAsPolicy
 from meshcron.runtime.processes.secrets import directory_of, files_root
 from meshcron.vault import Vault
@@ -218,12 +218,17 @@ def test_a_failure_of_the_start_barrier_cancels_the_command_so_that_it_can_be_st
 
     async def scenario(stage: Stage) -> None:
         command, at = f"echo once >>{tmp_path}/ran", barrier(0.4, 0.3 if fault == "deadline passed" else 60)
+        if fault == "wrapper killed":
+            monkeypatch.setattr("meshcron.runtime.processes.processes.COPIED_WITHIN_SECONDS", 3600.0)
+            at = barrier(2)
         stage.launch(command, barrier=at)
         await spawned(stage)
         if fault.startswith("timer"):
             os.kill(timers()[0], signal.SIGKILL if fault == "timer killed" else signal.SIGSTOP)
         elif fault == "wrapper killed":
-            os.kill(stage.processes._running["a"].pid, signal.SIGKILL)
+            wrapper = stage.processes._running["a"].pid
+            await stage.until(lambda: Table.taken().job(wrapper))  # its child keeps waiting
+            os.kill(wrapper, signal.SIGKILL)
         await stage.event(ProcessCancelled)
         assert stage.events == [ProcessCancelled("a")]
         await stage.until(lambda: boot_us() > at.opens_boot_us + 50_000)
