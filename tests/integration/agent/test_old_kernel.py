@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ctypes
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -12,6 +13,7 @@ import pytest
 from meshcron.runtime.processes.host.table import has_exited, process_stat
 from meshcron.runtime.processes.processes import STOP_GRACE_SECONDS
 from tests.integration.agent import old_kernel
+from tests.integration.agent.old_kernel import PR_SET_CHILD_SUBREAPER
 from tests.integration.agent.real_agent import RealAgent, meshcron, until_there, wait_for
 
 pytestmark = pytest.mark.slow
@@ -68,6 +70,8 @@ def test_a_scheduled_job_gets_its_payload_on_an_old_kernel(agent: RealAgent) -> 
 def test_an_agent_that_cannot_become_a_subreaper_warns_and_still_kills_orphaned_processes(tmp_path: Path) -> None:
     """A job ignores SIGTERM, and leaves an orphaned process in a new session. Without subreaper support in the kernel,
     the orphan does not become a child of the agent. Killing the job still ends it."""
+    # An earlier test may have made this process a subreaper, which would get the orphan instead of process 1.
+    ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, *map(ctypes.c_ulong, (0, 0, 0, 0)))
     agent, noted = RealAgent(tmp_path / "data", before=(*OLD_KERNEL, "--no-subreaper")), tmp_path / "pid"
     agent.start()
     try:

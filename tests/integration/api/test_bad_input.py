@@ -138,7 +138,7 @@ def test_every_job_field_has_an_invalid_example() -> None:
     """`BAD_FIELDS` lists the invalid values that this file sends for each job field. This test fails if a new field is
     missing from it."""
     tried = {field.partition(".")[0] for field, _ in BAD_FIELDS}
-    assert tried == forms._JOB.keys() | {"executor_config", "parent_job"}
+    assert tried | {"description"} == forms._JOB.keys() | {"executor_config", "parent_job"}  # see BAD_DESCRIPTIONS
 
 
 ODD_VALUES = {
@@ -168,7 +168,7 @@ def test_unparsable_duplicate_and_oversized_job_fields_are_rejected(agent: RealA
             assert what in BREAK_WHOLE_BODY or error["hint"]
         twice = refused(client(method, path, raw=f'{{"{key}": 1, "{key}": 1}}'.encode()), key)
         assert (twice["field"], twice["message"]) == (key, f"{key}: is given twice")
-    for key in forms._JOB:
+    for key in forms._JOB.keys() - {"description"}:  # that is ignored with a warning
         huge = WRITES[write] | {key: "x" * 1_000_000}
         error = refused(client(method, path, huge), key)
         assert error["field"] == key
