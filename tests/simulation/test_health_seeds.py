@@ -129,10 +129,12 @@ def test_a_child_is_overdue_if_a_parent_stops_while_its_run_hangs(stop):
         assert (home.status("upload").status, home.verdicts.events("ops", "upload")) == ("overdue", ["missed"])
 
 
+@pytest.mark.parametrize("standalone", [False, True])
 @pytest.mark.parametrize("seconds", [40, 50], ids=["just after a tick", "later"])
-def test_the_only_machine_reports_no_missed_run_whenever_it_wakes_up(seconds):
-    with home_with(is_alone=True, schedule="*/20 * * * * *", start_deadline_us=15 * SECOND_US) as home:
-        home.run_for(10)
-        home.leave("server", "suspends", seconds)
-        home.run_for(seconds + 10)
+def test_the_only_machine_reports_no_missed_run_whenever_it_wakes_up(seconds, standalone):
+    options = {"schedule": "*/20 * * * * *", "start_deadline_us": 15 * SECOND_US, "standalone": standalone}
+    with home_with(is_alone=True, **options) as home:
+        home.run_for(30)
+        home.leave("server", "suspends", seconds + 20)
+        home.run_for(seconds + 30)
         assert (status(home), home.verdicts.events("ops", "backup")) == ("ok", [])

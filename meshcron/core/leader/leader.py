@@ -276,7 +276,7 @@ class LeaderTerm:
     def _watch_standalone(self, turn: Turn) -> None:
         self.holders.compare_all(turn)
         if not self._calls.stepping and self._ledger.can_propose(turn.now.boot_us):
-            for entry in self._standalone_watch.decide(turn.now, turn.now.boot_us - self._led_boot_us):
+            for entry in self._standalone_watch.decide(turn.now, self._overdue.working_us(turn.now)):
                 self._ledger.propose(entry, turn)
 
     def _watch_overdue(self, turn: Turn) -> None:

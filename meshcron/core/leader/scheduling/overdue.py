@@ -101,6 +101,10 @@ class OverdueWatch:
         if slept_us > 0 and self._node_id in self._state.open_on and self._state.judges_open_runs:
             self._sleep = entries.LeaderSleep(self._node_id, from_us, from_us + slept_us)
 
+    def working_us(self, now: Instant) -> int:
+        """Return how long the leader has worked since its term began, or since it was last suspended or frozen."""
+        return self._clock.cluster_us(now) - self._led_cluster_us
+
     def decide(self, now: Instant) -> entries.JobsOverdue | None:
         """Return the entry that is due. One that is proposed again before it is applied has no effect."""
         state, cluster_us, wall_us = self._state, self._clock.cluster_us(now), self._clock.wall_us(now)

@@ -26,7 +26,7 @@ HOLDERS_PER_ENTRY = 500
 """Applying a tick may change each holder of its job. That many take a few milliseconds."""
 
 HEARING_US = 30 * SECOND_US
-"""How long a new leader waits for reports before it calls a machine silent."""
+"""How long a leader that is new or has woken up waits for reports before it calls a machine silent."""
 
 
 class StandaloneWatch:
@@ -38,7 +38,7 @@ class StandaloneWatch:
         self._rules = rules
 
     def decide(self, now: Instant, led_us: int) -> Iterator[Entry]:
-        """Yield the entries that are due. `led_us` is the age of the term."""
+        """Yield the entries that are due. `led_us` is how long the leader has worked without a suspend."""
         state, cluster_us, wall_us = self._state, self._clock.cluster_us(now), self._clock.wall_us(now)
         jobs = (state.jobs[uid] for uid in state.holders.jobs if uid in state.holders.by_job)
         due = [one for one in jobs if 0 < one.next_wall_us <= wall_us - BEHIND_US and one.epoch == state.epoch]
