@@ -304,7 +304,7 @@ MUTATIONS = (
     Mutation(
         "a leader that was suspended waits like a new one",
         OverdueWatch,
-        "_notice_absence",
+        "notice_absence",
         "gap_us <= SETTLE_US",
         "True",
         the_only_machine_sleeps,
