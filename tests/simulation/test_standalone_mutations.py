@@ -156,7 +156,7 @@ MUTATIONS = (
         "a full backlog drops its oldest reports",
         Backlog,
         "add",
-        "while hold.definition and",
+        "while len(self.reports[uid]) > kept and",
         "while False and",
         a_partition_fills_the_backlog,
         "^36: .* keeps ",

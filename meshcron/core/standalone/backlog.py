@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from meshcron.core.catalog.state.meta_rows import json_text
 from meshcron.core.chunks import ENTRY_ITEMS_BYTES, json_bytes
+from meshcron.core.standalone import definitions
 from meshcron.core.standalone.holds import Hold
 from meshcron.core.turn import Turn
 from meshcron.formats.messages import REPORTS_PER_MESSAGE, JobReports, Report
@@ -48,7 +49,8 @@ class Backlog:
             report = replace(report, tick_wall_us=first_us, run=before.run, count=count, merged=before.merged)
         self._keep(uid, report)
         turn.write(_row(uid, report))
-        while hold.definition and len(self.reports[uid]) > hold.definition.kept and self._merge_oldest(uid, turn):
+        kept = hold.definition.kept if hold.definition else definitions.KEPT_MAX  # the job may have left this machine
+        while len(self.reports[uid]) > kept and self._merge_oldest(uid, turn):
             pass
         while self.count > REPORTS_MAX or self.bytes > BYTES_MAX:
             if len(self.reports[uid]) == max(map(len, self.reports.values())) and self._merge_oldest(uid, turn):
