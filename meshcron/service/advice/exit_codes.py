@@ -98,7 +98,7 @@ class Guarded(NamedTuple):
 
     condition: str
     with_if: str
-    """The same script, but with the exit code 0 if the condition is false."""
+    """The script rewritten with `if`, so that it exits with 0 when the condition is false."""
     needs_bash: str = ""
     """The syntax in the condition that a POSIX shell rejects, unless the script itself starts bash."""
 
