@@ -142,6 +142,8 @@ class Change:
     SLEEPING_RUNS = 6
     """An open execution waits for a machine with `sometimes_offline`, and the leader repeats the orders that wait."""
 
+    KEPT_FAILURES = 7
+    """A job with the default `history` also keeps its newest failures within `days`, and its newest run at any age."""
     MISSED_RECOVERIES = 7
     """A success is reported as a recovery to the receivers that were notified of a missed run or an overdue job."""
     OWN_USER = 7
@@ -152,6 +154,8 @@ class Change:
     STOPPED_PARENTS = 7
     """A round that a disabled or expired parent holds up counts as a time of the child. A parent that is not needed
     skips its children."""
+    RENEWED_DEVICES = 7
+    """Use extends a device that was remembered for 30 days."""
     REPLACED_ORDERS = 7
     """An order that a machine has slept through is not missed if a later run has succeeded on another machine."""
     SHUTDOWNS = 7
