@@ -117,7 +117,7 @@ class Health(Struct, frozen=True, omit_defaults=True, kw_only=True):
 
 
 class OpenRun(Struct, frozen=True, omit_defaults=True):
-    """What decides whether a running execution has run for too long, apart from its start. Since protocol 7."""
+    """What has happened to a running execution since its start. Since protocol 7."""
 
     slept_us: int = 0
     """How long its machine has slept since."""
@@ -125,6 +125,8 @@ class OpenRun(Struct, frozen=True, omit_defaults=True):
     """The first times at which the parents of a child job have triggered it since."""
     is_exempt: bool = False
     """True if it was open at the upgrade to protocol 7."""
+    sleep: tuple[int, int] | None = None
+    """The cluster times at which its machine first fell asleep, and last returned."""
 
 
 class Obstacle(Struct, frozen=True):

@@ -41,7 +41,8 @@ def note_sleep(state: State, node_id: str, from_cluster_us: int, until_cluster_u
         slept_us = until_cluster_us - max(from_cluster_us, one.due_cluster_us)
         if one.node_id == node_id and one.status is Status.RUNNING and slept_us > 0:
             run = state.health.run(id_)
-            rows += state.health.put_run(id_, replace(run, slept_us=run.slept_us + slept_us))
+            sleep = run.sleep[0] if run.sleep else from_cluster_us, until_cluster_us
+            rows += state.health.put_run(id_, replace(run, slept_us=run.slept_us + slept_us, sleep=sleep))
     return rows
 
 

@@ -11,11 +11,15 @@ from meshcron.core.clocks import ClusterClock
 from meshcron.core.leader.placement.intents import IntentBuilder
 from meshcron.core.leader.placement.selector import Candidate, matches
 from meshcron.core.members.ring import Ring
-from meshcron.domain.constants import MINUTE_US
-from meshcron.domain.model import Instant, tick_run_id
+from meshcron.domain.constants import MINUTE_US, SECOND_US
+from meshcron.domain.model import Execution, Instant, tick_run_id
 
 AHEAD_US = 3 * MINUTE_US
 """How long before a tick its machines are woken, so that they have time to boot."""
+
+AROUND_SLEEP_US = 15 * SECOND_US
+"""A machine that goes offline this close to the sleep of a run counts as having done so during it. Its `when_idle` may
+have been ordered just before the run returned."""
 
 
 class Demands:
@@ -52,18 +56,25 @@ class Demands:
                 yield run_id, one
 
     def _of_open(self, job: JobState) -> Iterator[tuple[str, Candidate]]:
-        """Find the machines that went offline after a run was ordered. Only a pause of the machine holds that back.
-
-        A machine in `needs` counts only if it went offline before the run was due: the command may have powered it off.
-        """
+        """Find the machines that went offline after a run was ordered. Only a machine's pause holds that back."""
         for run in (self._state.open[id_] for id_ in sorted(job.open_ids)):
             if run.stop or (own := self._by_node.get(run.node_id)) is None:
                 continue
             for one in self._offline(job, [own]):
-                heard_us = self._cluster_us - self._ring.silent_us(one.node_id, self._now.boot_us)
                 is_paused = run.trigger != "manual" and self._intents.quiet.of_machine(one, self._wall_us)
-                if not is_paused and (one is own or heard_us < run.due_cluster_us):
+                if not is_paused and (one is own or self._left_while_inactive(one, run)):
                     yield run.run_id, one
+
+    def _left_while_inactive(self, needed: Candidate, run: Execution) -> bool:
+        """Whether a machine went offline before a run was due, or while the run was asleep.
+
+        At any other time, the command may have powered it off.
+        """
+        heard_us = self._cluster_us - self._ring.silent_us(needed.node_id, self._now.boot_us)
+        sleep = self._state.health.run(run.id).sleep
+        if sleep and sleep[0] - AROUND_SLEEP_US <= heard_us <= sleep[1] + AROUND_SLEEP_US:
+            return True
+        return heard_us < run.due_cluster_us
 
     def _of_waiting(self, job: JobState) -> Iterator[tuple[str, Candidate]]:
         runs = [run for run in self._state.waiting_for(job.uid) if run.has_machine]
