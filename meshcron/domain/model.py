@@ -584,6 +584,11 @@ def runs_anywhere(job: Job) -> bool:
     return (lowest_count(job.tags) == 1 or bool(job.container)) and not job.on_parent
 
 
+def moves_between_machines(job: Job) -> bool:
+    """Whether the next run of a job may do the same work on another machine."""
+    return runs_anywhere(job) and HOST_TAG not in (job.tags or ())
+
+
 def on_one_agent(tags: Mapping[str, str], systems: Iterable[str]) -> dict[str, str]:
     """Changes the tags of a job so that one machine runs it. The lowest count applies, so one `:1` is enough.
 

@@ -38,7 +38,6 @@ from meshcron.core.tick_rules import Decided
 from meshcron.domain.commands import JobView
 from meshcron.domain.constants import INDEFINITE_US
 from meshcron.domain.model import (
-    HOST_TAG,
     Execution,
     Job,
     LedgerKind,
@@ -49,7 +48,7 @@ from meshcron.domain.model import (
     Token,
     effective_tags,
     execution_id,
-    runs_anywhere,
+    moves_between_machines,
 )
 from meshcron.domain.notices import Delivery, Receiver, is_sometimes_offline
 from meshcron.domain.pauses import Paused
@@ -419,7 +418,7 @@ class State(PendingIndex):
         One that is asleep holds back only its own machine, which gets no run until it is awake. It does count in a job
         that moves between machines, whose next run would otherwise do the same work elsewhere.
         """
-        if not self.asleep or (runs_anywhere(state.job) and HOST_TAG not in (state.job.tags or ())):
+        if not self.asleep or moves_between_machines(state.job):
             return state.open_ids
         return [id_ for id_ in state.open_ids if not self.is_asleep(self.open[id_])]
 

@@ -17,7 +17,8 @@ from meshcron.core.leader.placement.quiet_times import QuietTimes
 from meshcron.core.leader.placement.selector import Candidate, Selected, matches, select
 from meshcron.core.schedule.quiet import Quiet
 from meshcron.domain.constants import SECOND_US
-from meshcron.domain.model import CATCH_UP_TRIGGERS, Instant, Job, Trigger, lowest_count
+from meshcron.domain.model import CATCH_UP_TRIGGERS, Instant, Job, Trigger, lowest_count, moves_between_machines
+from meshcron.domain.notices import is_sometimes_offline
 from meshcron.formats import entries
 from meshcron.formats.entries import UNCHANGED, Intent
 
@@ -28,8 +29,20 @@ START_WINDOW_US = 120 * SECOND_US
 DRAINED_LOAD = 1 << 32
 """The load that is added to a drained machine, so that every other online machine is preferred."""
 
+SLEEPER_LOAD = 1 << 24
+"""The load that is added to a machine that a job avoids. It is preferred only to one that is drained."""
+
 NO_MATCH = "no agent matches its tags"
 NO_MEMBER = "its agent is no member any more"
+
+
+def avoids(job: Job, one: Candidate) -> bool:
+    """Whether a job prefers other machines, because a run that falls asleep on this one would stop it everywhere."""
+    return is_sometimes_offline(one.facts) and _is_exclusive(job) and moves_between_machines(job)
+
+
+def _is_exclusive(job: Job) -> bool:
+    return job.concurrency != "allow" or bool(job.lock)
 
 
 class IntentBuilder:
@@ -78,13 +91,14 @@ class IntentBuilder:
     def _cost(self, state: JobState) -> Callable[[Candidate], int]:
         """Return the function by which a job ranks the online machines."""
         closed = drained(self._state, state, self._state.clock.cluster_us)
-        if not closed:
+        job = state.job
+        if not closed and not _is_exclusive(job):
             return self._load
-        return lambda one: self._load(one) + (DRAINED_LOAD if one.node_id in closed else 0)
+        return lambda one: self._load(one) + DRAINED_LOAD * (one.node_id in closed) + SLEEPER_LOAD * avoids(job, one)
 
-    def least_busy(self, candidates: Iterable[Candidate]) -> Candidate | None:
-        """Return the candidate with the smallest load, or None if there is none."""
-        return min(candidates, key=lambda one: (self._load(one), one.number), default=None)
+    def least_busy(self, job: Job, candidates: Iterable[Candidate]) -> Candidate | None:
+        """Return the candidate with the smallest load, preferably one that the job does not avoid."""
+        return min(candidates, key=lambda one: (avoids(job, one), self._load(one), one.number), default=None)
 
     def entry(self, now: Instant, intents: list[Intent], call: str = "", *, named: bool = False) -> entries.Intents:
         clocks = self._clock.cluster_us(now), now.wall_us, self._clock.offset_us

@@ -42,7 +42,7 @@ class HandBacks:
             execution = self._handed_back(item, cluster_us)
             results.append(replace(item, reason=STOPPED) if execution and execution.stop else item)
             if execution and not execution.stop:
-                other = self._intents.least_busy(self._others(execution))
+                other = self._intents.least_busy(self._state.job_of(execution), self._others(execution))
                 moves.append(Move(execution.id, other.node_id if other else execution.node_id))
         return tuple(results), tuple(moves)
 

@@ -9,7 +9,7 @@ from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.state import State
 from meshcron.core.catalog.waiting.drains import drained
 from meshcron.core.catalog.waiting.store import is_unbound, may_move
-from meshcron.core.leader.placement.intents import IntentBuilder
+from meshcron.core.leader.placement.intents import IntentBuilder, avoids
 from meshcron.core.leader.placement.selector import Candidate, matches
 from meshcron.core.leader.waiting.containers import ContainerSearch
 from meshcron.core.leader.waiting.review_queue import REVIEWS_PER_TURN, ReviewQueue
@@ -75,13 +75,13 @@ class Machines:
         closed = set() if state.job.reboots else drained(self._state, state, self._state.clock.cluster_us)
         if (run.tried or run.node_id in closed) and is_unbound(state, run) and not run.draining_us:
             untried = (one for one in self._matching(state) if one.node_id not in (*run.tried, *closed))
-            for one in untried:
+            for one in sorted(untried, key=lambda one: avoids(state.job, one)):
                 if run.trigger == "manual" or not self._intents.quiet.of_machine(one, wall_us):
                     return one
         if (own := self._online.get(run.node_id)) or not may_move(state, run):
             return own
         self.watching.add(run.key)
-        return min(self._matching(state), key=lambda one: one.node_id in closed, default=None)
+        return min(self._matching(state), key=lambda one: (one.node_id in closed, avoids(state.job, one)), default=None)
 
     def searched(self, state: JobState, run: WaitingRun) -> list[Candidate]:
         """Return the online machines on which to look for the job's container, if it has one."""
