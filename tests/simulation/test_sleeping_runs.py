@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from meshcron.domain import commands
-from meshcron.domain.constants import SECOND_US
+from meshcron.domain.constants import INDEFINITE_US, SECOND_US
 from meshcron.domain.model import Status
 from meshcron.domain.notices import SOMETIMES_OFFLINE, Receiver
 from meshcron.domain.reasons import ENDED_ON_RETURN, SLEPT_TOO_LONG
@@ -202,6 +202,38 @@ def test_a_run_on_a_sleeping_machine_is_not_lost_before_its_timeout(site):
     assert results(site, uid) == [(Status.RUNNING, "")]
     site.run(20)
     assert results(site, uid) == [(Status.LOST, SLEPT_TOO_LONG)]
+
+
+AGE = {"overdue_after_us": 2 * SLEEP_MAX * SECOND_US}
+
+
+@pytest.mark.parametrize(
+    ("options", "limit"),
+    [
+        (AGE, 2 * SLEEP_MAX),
+        (AGE | {"concurrency": "forbid"}, 2 * SLEEP_MAX),
+        ({"overdue_after_us": SLEEP_MAX // 2 * SECOND_US}, SLEEP_MAX),
+        ({"overdue_after_us": INDEFINITE_US}, SLEEP_MAX),
+        (AGE | {"lock": "repo"}, SLEEP_MAX),
+        (AGE | {"on_lost": "rerun"}, SLEEP_MAX),
+        (AGE | {"tags": {"role": "worker:1"}}, SLEEP_MAX),
+        (AGE | {"tags": {"role": "worker:2"}}, SLEEP_MAX),
+    ],
+)
+def test_a_sleeping_run_that_holds_up_nothing_waits_for_the_age_limit_of_its_job(site, options, limit):
+    uid = start(site, **options)
+    sleep(site, limit - 3)
+    assert results(site, uid) == [(Status.RUNNING, "")]
+    site.run(5)
+    assert (Status.LOST, SLEPT_TOO_LONG) in results(site, uid)
+
+
+def test_a_run_that_sleeps_for_a_weekend_within_its_age_limit_starts_its_child_and_causes_no_alert(site):
+    uid = start(site, **AGE)
+    child = put(site.world, "prune", "@manually", parent_jobs=("backup",), tags=SERVER)
+    sleep(site, SLEEP_MAX * 1.5)
+    wake(site)
+    assert (results(site, uid), results(site, child), events(site)) == ([(Status.SUCCESS, "")],) * 2 + ([],)
 
 
 @pytest.mark.parametrize(
