@@ -25,6 +25,10 @@ INTERFACES_MAX = 8
 RUNS_MAX = 100
 """The maximum number of runs for which one wake-up counts. A run id takes about 25 bytes."""
 
+REBOOTING = "rebooting"
+"""Stands among the run ids of a wake-up while a job reboots the machine. No run has this id, so agents that do not
+know the mark ignore it."""
+
 _INTERFACE = re.compile(r"((?:[0-9a-f]{2}:){5}[0-9a-f]{2})@([0-9.]{7,15}/[0-9]{1,2})")
 
 

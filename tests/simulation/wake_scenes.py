@@ -22,7 +22,7 @@ def short_times():
     with (
         changed("meshcron.core.leader.wake.demands.AHEAD_US", 8 * SECOND_US),
         changed(f"{waker}.OFFLINE_US", 3 * SECOND_US),
-        changed(f"{waker}.POWER_ON_US", 6 * SECOND_US),
+        changed("meshcron.core.leader.wake.woken.POWER_ON_US", 6 * SECOND_US),
         changed(f"{waker}.REPEAT_MIN_US", 2 * SECOND_US),
         changed(f"{waker}.REPEAT_MAX_US", 7 * SECOND_US),
     ):

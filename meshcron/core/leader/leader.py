@@ -86,7 +86,7 @@ class LeaderTerm:
         self._reboots = Reboots(shared)
         hand_backs = HandBacks(shared.state, self._intents)
         self._waker = Waker(shared, self._intents)
-        self._idle = IdleWatch(shared, self._intents, self._waker, self._scheduler)
+        self._idle = IdleWatch(shared, self._intents, self._scheduler)
         self._losses = Losses(shared, availability)
         self._dispatch = Dispatch(shared, self._losses, self._start_of, hand_backs.is_movable, self._waker.woken)
         self._sleep_watch = SleepWatch(shared, availability)

@@ -10,13 +10,13 @@ from meshcron.core.leader.placement.intents import IntentBuilder
 from meshcron.core.leader.placement.selector import Candidate, matches
 from meshcron.core.leader.scheduling.scheduler import Scheduler
 from meshcron.core.leader.wake import demands
-from meshcron.core.leader.wake.waker import Waker
+from meshcron.core.leader.wake.woken import Woken
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Execution, Instant, Member
 from meshcron.formats.ledger_messages import Fence
-from meshcron.formats.messages import Idle, IdleState
+from meshcron.formats.messages import Idle
 from meshcron.formats.pending import WaitingRun
 
 VALID_US = 2 * SECOND_US
@@ -29,14 +29,13 @@ QUIET_PERIODS_MAX = 10
 class IdleWatch:
     """Watches the woken machines during one leader term. A new leader counts `idle_after` from its own start."""
 
-    def __init__(self, shared: Shared, intents: IntentBuilder, waker: Waker, scheduler: Scheduler) -> None:
+    def __init__(self, shared: Shared, intents: IntentBuilder, scheduler: Scheduler) -> None:
         self._state = shared.state
         self._clock = shared.clock
         self._ledger = shared.ledger
-        self._ring = shared.ring
         self._fencing = shared.runner.fencing
         self._intents = intents
-        self._waker = waker
+        self._woken = Woken(shared)
         self._scheduler = scheduler
         self._used_boot_us: dict[int, int] = {}
         """The machines that have yet to run their command, by member number, and when each was last in use."""
@@ -54,22 +53,17 @@ class IdleWatch:
         """Tell the machines that are idle, until their heartbeats confirm it. Call this once a second."""
         now, before, self._used_boot_us = turn.now, self._used_boot_us, {}
         for one in self._intents.candidates:
-            if one.number not in self._state.wakes.machines or not (idle := self._pending(one, now)):
+            wake = self._state.wakes.machines.get(one.number)
+            if wake is None or not self._woken.is_online(one.node_id, now):
+                continue
+            if not (idle := self._woken.pending_idle(one.node_id, wake, now)):
                 continue
             member = self._state.members[one.number]
             used_us = now.boot_us if self._is_held(one, member, now) else before.get(one.number, now.boot_us)
             self._used_boot_us[one.number] = used_us
             if now.boot_us - used_us >= idle.after_us and not self._is_due(one, member, idle.after_us, now):
                 fence = Fence(self._fencing.fence.generation, self._ledger.term)
-                woken_us = self._state.wakes.machines[one.number].first_us
-                turn.at_once(Send(one.node_id, Idle(fence, woken_us, self._clock.cluster_us(now) + VALID_US)))
-
-    def _pending(self, one: Candidate, now: Instant) -> IdleState | None:
-        """Return the settings of a machine that a job has woken, and that has not run its command since."""
-        wake, beat = self._state.wakes.machines[one.number], self._ring.beat_of(one.node_id)
-        if wake.is_manual or beat is None or not beat.idle or beat.idle.done_us == wake.first_us:
-            return None
-        return beat.idle if self._waker.has_woken(self._state.members[one.number], wake, now) else None
+                turn.at_once(Send(one.node_id, Idle(fence, wake.first_us, self._clock.cluster_us(now) + VALID_US)))
 
     def _is_held(self, one: Candidate, member: Member, now: Instant) -> bool:
         """Whether a machine is in use, is paused, or has a vote that the cluster may need."""

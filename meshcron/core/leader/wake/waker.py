@@ -15,7 +15,9 @@ from meshcron.core.leader.placement.intents import IntentBuilder
 from meshcron.core.leader.placement.neighbors import NO_MAC
 from meshcron.core.leader.placement.selector import Candidate
 from meshcron.core.leader.waiting.rollouts import rebooting
+from meshcron.core.leader.wake import woken
 from meshcron.core.leader.wake.demands import Demands
+from meshcron.core.leader.wake.job_reboots import JobReboots
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
 from meshcron.domain.constants import MINUTE_US, SECOND_US
@@ -30,10 +32,6 @@ OFFLINE_US = 2 * MINUTE_US
 """How long a machine that may be rebooting must be offline before it is woken for a run. It starts within this time,
 and must not count as woken."""
 
-POWER_ON_US = 2 * MINUTE_US
-"""A machine counts as woken only if it boots or resumes this soon after the first packet. If it starts later, the
-packets had no effect, and somebody else has switched it on."""
-
 REPEAT_MIN_US = 10 * SECOND_US
 REPEAT_MAX_US = 5 * MINUTE_US
 """The limits of the pause between two packets for a machine. The pause doubles."""
@@ -46,17 +44,17 @@ class Waker:
     """Wakes machines during one leader term."""
 
     def __init__(self, shared: Shared, intents: IntentBuilder) -> None:
-        self._own = shared.settings.node_id
         self._state = shared.state
         self._clock = shared.clock
         self._ledger = shared.ledger
         self._ring = shared.ring
-        self._known = shared.known
+        self._woken = woken.Woken(shared)
+        self._reboots = JobReboots(shared)
         self._intents = intents
         self._proposed_index = 0
         self._previous: dict[int, Wake] = {}
         """The attempt before the one that is under way, by member number."""
-        self._woken: tuple[tuple[str, Instant], str] | None = None
+        self._names: tuple[tuple[str, Instant], str] | None = None
         """The last result of `woken` with its arguments. The orders of a run on many machines all need it."""
 
     def watch(self, turn: Turn) -> None:
@@ -65,8 +63,8 @@ class Waker:
         if self._proposed_index > state.applied[0] or not self._ledger.can_propose(now.boot_us):
             return
         tried = (state.members[number] for number, wake in state.wakes.machines.items() if not wake.is_over)
-        online = tuple(sorted(one.number for one in tried if self._is_online(one.node_id, now)))
-        if (items := (*self._restored(online, now), *self._due(now))) or online:
+        online = tuple(sorted(one.number for one in tried if self._woken.is_online(one.node_id, now)))
+        if (items := (*self._reboots.due(now), *self._restored(online, now), *self._due(now))) or online:
             self._proposed_index = self._ledger.propose(entries.MachinesWake(items, online=online), turn)
 
     def _restored(self, online: Sequence[int], now: Instant) -> Iterator[entries.WakeItem]:
@@ -74,9 +72,9 @@ class Waker:
         for number in online:
             member, wake = self._state.members[number], self._state.wakes.machines[number]
             previous = self._previous.pop(number, None)
-            if previous is None or wake.is_manual or self.has_woken(member, wake, now):
+            if previous is None or wake.is_manual or self._woken.has_woken(member, wake, now):
                 continue
-            if self.has_woken(member, previous, now):
+            if self._woken.has_woken(member, previous, now):
                 yield entries.WakeItem(previous, wake.last_us, ())
 
     def _due(self, now: Instant) -> tuple[entries.WakeItem, ...]:
@@ -100,7 +98,7 @@ class Waker:
             wake = replace(old, last_us=now_us)
         else:
             wake, senders = old, ()
-        if not wake.is_manual and now_us <= wake.first_us + POWER_ON_US:
+        if not wake.is_manual and now_us <= wake.first_us + woken.POWER_ON_US:
             wake = replace(wake, run_ids=tuple(dict.fromkeys((*wake.run_ids, *run_ids)))[:RUNS_MAX])
         return None if wake == old else entries.WakeItem(wake, old.last_us if old else 0, senders)
 
@@ -113,12 +111,12 @@ class Waker:
         if self._ring.silent_us(target.node_id, now.boot_us) >= OFFLINE_US:
             return True
         beat = self._ring.beat_of(target.node_id)
-        if beat is None or not is_sometimes_offline(target.facts) or self._is_online(target.node_id, now):
+        if beat is None or not is_sometimes_offline(target.facts) or self._woken.is_online(target.node_id, now):
             return False
         if not beat.stopping or (old and not old.is_over):
             return True
         done_us = beat.idle.done_us if beat.idle else 0
-        return old is not None and done_us == old.first_us and self._began_after(target.node_id, old, now)
+        return old is not None and done_us == old.first_us and self._woken.began_after(target.node_id, old, now)
 
     def _senders(self, target: Candidate, now: Instant) -> tuple[int, ...]:
         return self._intents.neighbors.senders(target, self._clock.cluster_us(now) // SECOND_US)
@@ -130,7 +128,7 @@ class Waker:
             raise Conflict("name", f"cannot wake {member.name}: it is leaving the cluster")
         if target is None:
             raise NoLeader("the leader is still waiting to hear from the machines; try again")
-        is_online = self._is_online(member.node_id, now)
+        is_online = self._woken.is_online(member.node_id, now)
         if not is_online and (why := self._intents.neighbors.obstacle(target)):
             hint = "switch it on once: its agent must be up to date, and on an IPv4 network with broadcasts"
             hint = hint if why == NO_MAC else "the packet cannot cross routers, so start an agent on that network"
@@ -157,26 +155,8 @@ class Waker:
         wakes = self._state.wakes
         if run_id not in wakes.runs:
             return ""
-        if self._woken is None or self._woken[0] != (run_id, now):
+        if self._names is None or self._names[0] != (run_id, now):
             members = (self._state.members[number] for number in wakes.runs[run_id])
-            names = sorted(one.name for one in members if self.has_woken(one, wakes.machines[one.number], now))
-            self._woken = (run_id, now), " ".join(names)
-        return self._woken[1]
-
-    def has_woken(self, member: Member, wake: Wake, now: Instant) -> bool:
-        """Whether a machine's last boot or resume followed the first packet. An agent that only returns has neither."""
-        return self._is_online(member.node_id, now) and self._began_after(member.node_id, wake, now)
-
-    def _began_after(self, node_id: str, wake: Wake, now: Instant) -> bool:
-        """Whether the last boot or resume that a machine has reported came soon after the first packet."""
-        beat = self._ring.beat_of(node_id)
-        if node_id == self._own:
-            awake_us = now.boot_us - self._known.awake_boot_us
-        elif beat and beat.awake_us:
-            awake_us = beat.awake_us + self._ring.silent_us(node_id, now.boot_us)
-        else:
-            return False
-        return 0 <= self._clock.cluster_us(now) - awake_us - wake.first_us <= POWER_ON_US
-
-    def _is_online(self, node_id: str, now: Instant) -> bool:
-        return node_id == self._own or self._ring.is_heard(node_id, now.boot_us)
+            names = (one.name for one in members if self._woken.has_woken(one, wakes.machines[one.number], now))
+            self._names = (run_id, now), " ".join(sorted(names))
+        return self._names[1]
