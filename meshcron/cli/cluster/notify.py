@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from typing import Any
 
@@ -14,6 +15,8 @@ from meshcron.cli.base.inputs import read_input
 from meshcron.cli.base.options import filled, with_client, with_screen
 from meshcron.cli.base.resources import RECEIVERS, add_commands, print_warnings
 from meshcron.cli.base.screen import Screen
+from meshcron.cli.base.times import local_zone
+from meshcron.cli.jobs.job_options import named_zone
 from meshcron.domain.model import RESOURCE_BYTES_MAX
 from meshcron.domain.notices import FORMATS, NO_MACHINE_ALERTS, RECEIVER_EVENTS
 from meshcron.errors import InvalidRequest
@@ -44,7 +47,7 @@ def notify() -> None:
     help="Event type, repeatable (default: failure, recovery, missed, machine_down, machine_up, no_quorum, clock).",
 )
 @click.option("--only-named", is_flag=True, help="Report only the jobs that name this receiver.")
-@click.option("--digest", metavar="HH:MM", help="Also send a daily summary at this time.")
+@click.option("--digest", metavar="HH:MM", help="Also send a daily summary at this time, in the zone of --tz or UTC.")
 @click.option(
     "--tz", "timezone", metavar="ZONE", help="Time zone of the summary and of all times (default: the job's, else UTC)."
 )
@@ -85,6 +88,7 @@ def add(
     each job is notified (owner_email).
     """
     body: Receiver = {"name": name, "to": to, "every_job": not only_named, "on": list(on) or None, **more}
+    body["timezone"] = more["timezone"] and named_zone(more["timezone"], os.environ)
     body["machine_alerts"] = None if on or more["kind"] == "ping" else True
     body["password"] = _password(password_file, more["server"])
     body["template"] = _read(template) if template else None
@@ -98,7 +102,18 @@ def add(
         screen.warning(f"{name}: {NO_MACHINE_ALERTS}. Try: repeat this command with --replace when they do")
     events = ", ".join(created["on"]) or "daily summary only"
     screen.result(created, f'{"Saved" if replace else "Added"} receiver "{name}". Events: {events}.')
+    if created["digest"]:
+        screen.hint(_summary_time(created))
     screen.hint(f"Try: meshcron notify test {name}")
+
+
+def _summary_time(receiver: Receiver) -> str:
+    """When the daily summary is sent, and how to get it at that time in the terminal's zone instead of UTC."""
+    zone, here = receiver.get("timezone"), local_zone(os.environ)
+    when = f"The daily summary is sent at {receiver['digest']} {zone or 'UTC'}."
+    if zone or here.rpartition("/")[2] in {"", "UTC"}:
+        return when
+    return f"{when} For local time, repeat this command with --replace --tz {here}"
 
 
 def _headers(options: tuple[str, ...]) -> dict[str, str]:

@@ -190,7 +190,8 @@ def _settings(receiver: Receiver) -> dict[str, str]:
 
 def _shown(name: str, receiver: Receiver, deliveries: Iterable[Delivery], receivers: Receivers) -> ShownReceiver:
     own = [one for one in deliveries if one.receiver == name]
-    events = [EVENTS[one] for one in receiver.on] + ([f"a summary at {receiver.digest}"] if receiver.digest else [])
+    summary = [f"a summary at {receiver.digest} {receiver.timezone or 'UTC'}"] if receiver.digest else []
+    events = [EVENTS[one] for one in receiver.on] + summary
     return ShownReceiver(
         name=name,
         address=redacted_address(receiver) if receiver.to else "the owner of each job",

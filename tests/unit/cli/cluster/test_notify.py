@@ -6,6 +6,8 @@ import json
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from tests.unit.cli.conftest import Reply, refused
 
 
@@ -130,3 +132,21 @@ def test_notify_add_sends_the_content_of_the_ca_file_instead_of_its_path(cli: An
     agent.will_respond("POST", "/v1/notify", Reply(201, receiver("ops")))
     cli("notify", "add", "ops", "root", "--ca-file", str(tmp_path / "ca.pem"))
     assert agent.requests[-1].body["ca"] == "certificate"
+
+
+@pytest.mark.parametrize(
+    ("here", "options", "sent", "time"),
+    [
+        ("Etc/UTC", (), None, "07:00 UTC."),
+        ("Asia/Tokyo", (), None, "07:00 UTC. For local time, repeat this command with --replace --tz Asia/Tokyo"),
+        ("Asia/Tokyo", ("--tz", "UTC"), "UTC", "07:00 UTC."),
+        ("Asia/Tokyo", ("--tz", "local"), "Asia/Tokyo", "07:00 Asia/Tokyo."),
+    ],
+)
+def test_notify_add_names_the_time_zone_of_the_daily_summary(
+    cli: Any, agent: Any, here: str, options: tuple[str, ...], sent: str | None, time: str
+) -> None:
+    agent.will_respond("POST", "/v1/notify", Reply(201, receiver("ops", digest="07:00", timezone=sent or "")))
+    result = cli("notify", "add", "ops", "ops@example.org", "--digest", "07:00", *options, env={"TZ": here})
+    assert f"The daily summary is sent at {time}" in result.stderr.splitlines()
+    assert agent.requests[-1].body.get("timezone") == sent

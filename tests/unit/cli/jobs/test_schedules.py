@@ -175,3 +175,10 @@ def test_the_next_command_asks_the_agent_for_the_ticks_of_a_job_that_skips_some_
     assert (
         "every 2 weeks (time zone UTC)\n  not in Sat\n  not on the days of the calendar holidays\n2999-01-01" in message
     )
+
+
+@pytest.mark.parametrize("command", ["next", "explain"])
+def test_the_zone_local_is_that_of_the_terminal(cli: Any, command: str) -> None:
+    env = NO_AGENT | {"TZ": "Asia/Tokyo"}
+    local, named = (cli(command, "0 3 1 1 *", "--tz", zone, "--json", env=env) for zone in ("local", "Asia/Tokyo"))
+    assert (local.exit_code, local.stdout, "18:00:00" in local.stdout) == (0, named.stdout, True)
