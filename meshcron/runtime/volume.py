@@ -55,6 +55,11 @@ def missing_volume(data_dir: Path) -> str:
     return missing and _describe(data_dir, missing, f"remove it from {FSTAB}")
 
 
+def nofail_mounts() -> list[str]:
+    """The mount points in fstab with the option `nofail`. systemd does not order their unmount after services."""
+    return [point for point, options in _fstab().items() if "nofail" in options]
+
+
 def _describe(data_dir: Path, point: str, give_up: str) -> str:
     return (
         f"the data directory {data_dir} is on the volume {point}, which is not mounted. Try: mount it, and the service "
@@ -77,13 +82,13 @@ def _holds(data_dir: Path, node_id: str) -> bool:
     return False
 
 
-def _fstab() -> list[str]:
-    """The mount points in fstab(5), except the root."""
+def _fstab() -> dict[str, list[str]]:
+    """The options of each mount point in fstab(5), except the root."""
     with suppress(OSError):
         lines = (line.split() for line in os.fsdecode(FSTAB.read_bytes()).split("\n"))
-        points = (unescaped(fields[1]) for fields in lines if len(fields) > 1 and not fields[0].startswith("#"))
-        return [str(_real(one)) for one in points if one.startswith("/") and one != "/"]
-    return []
+        listed = {unescaped(one[1]): "".join(one[3:4]) for one in lines if len(one) > 1 and not one[0].startswith("#")}
+        return {str(_real(at)): text.split(",") for at, text in listed.items() if at.startswith("/") and at != "/"}
+    return {}
 
 
 def _is_mounted(point: str) -> bool:

@@ -262,3 +262,20 @@ def test_doctor_explains_why_the_agent_is_not_running(cluster):
         assert "TCP port 8947 (mesh_port) is in use by sshd (pid" in messages(doctor(third), "agent")
     finally:
         third.run(f"rm -f {EXTRA_CONFIG}; systemctl stop squatter; {RESTART}")
+
+
+def test_doctor_offers_the_drop_in_that_orders_a_nofail_disk(machines):
+    """The name of the unit has an escape. test_shutdown.py shows the effect of the drop-in."""
+    machine = machines.add_with_package()
+    machine.run("echo 'tmpfs /srv/my-disk tmpfs nofail' >/etc/fstab && systemctl daemon-reload")
+    machine.run("systemctl start /srv/my-disk && /opt/meshcron/bin/meshcron install")
+
+    def offers():
+        return [one for one in machine.json("meshcron doctor --json")["findings"] if "nofail" in one["message"]]
+
+    [offer] = offers()
+    lines = offer["remedy"].split('"')[1:4:2]
+    assert (offer["status"], lines) == ("ok", ["[Unit]", r"After=srv-my\x2ddisk.mount"])
+    machine.run("install -D -m 644 /dev/stdin /etc/systemd/system/meshcron.service.d/override.conf", "\n".join(lines))
+    machine.run("systemctl daemon-reload")
+    assert offers() == []

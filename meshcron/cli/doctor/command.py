@@ -118,6 +118,8 @@ class Examination:
         if self._is_local:
             yield self._configuration
             yield machine.check_disk(self._record.directory)
+            if self._is_service:
+                yield from machine.check_shutdown_order()
         elif report:
             warnings = list(from_warnings(report, "disk", "problem", machine.DISK_REMEDY))
             yield from warnings or [Finding("disk", "ok", f"the disk of {report.name} has free space")]

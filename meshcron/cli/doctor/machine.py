@@ -10,6 +10,7 @@ from pathlib import Path
 from meshcron import config_loader, systemd
 from meshcron.cli.base.failures import Failure, from_error, one_line
 from meshcron.cli.base.local import AgentRecord
+from meshcron.cli.base.screen import listed
 from meshcron.cli.doctor.findings import Finding, from_text
 from meshcron.cli.machine import service
 from meshcron.config import Config
@@ -18,9 +19,12 @@ from meshcron.files import LOCAL_FILE
 from meshcron.net.keys import VARIABLE, ClusterKey, find_key
 from meshcron.runtime.absent_addresses import absent_addresses
 from meshcron.runtime.doctor.survey import disk_warning, port_conflicts
-from meshcron.runtime.volume import missing_volume
+from meshcron.runtime.volume import missing_volume, nofail_mounts
 
 DISK_REMEDY = 'delete files on that disk, or lower output_total_max; "du -xh --max-depth=2 /" shows what uses the space'
+
+BOOT_PARTITIONS = frozenset({"/boot", "/boot/efi", "/boot/firmware", "/efi"})
+"""They often have `nofail`, but hold no data of jobs."""
 
 
 def read_configuration(data_dir: Path | None, *, is_service: bool) -> tuple[Config | None, Finding]:
@@ -96,3 +100,17 @@ def check_disk(data_dir: Path) -> Finding:
     if warning := missing_volume(data_dir) or disk_warning(data_dir):
         return from_text("disk", "problem", warning, DISK_REMEDY)
     return Finding("disk", "ok", f"the disk of {data_dir} has free space")
+
+
+def check_shutdown_order() -> Iterator[Finding]:
+    """Offer a drop-in for the disks that a shutdown may unmount under a job. It is no warning: no job may use them."""
+    points = [one for one in nofail_mounts() if one not in BOOT_PARTITIONS] if service.has_systemd() else []
+    try:
+        units = {point: unit for point in points if (unit := service.early_unmount(point))}
+    except Failure as failure:
+        yield Finding("disk", "not_checked", one_line(f"cannot check the disks with nofail: {failure}"))
+        return
+    if units:
+        message = f"a shutdown may unmount {listed(units)} (nofail) before jobs have ended"
+        lines = f'"[Unit]" and "After={" ".join(units.values())}"'
+        yield Finding("disk", "ok", message, f'to prevent that, add the lines {lines} with "systemctl edit meshcron"')

@@ -186,6 +186,14 @@ def show(name: str) -> str:
     return systemctl("show", f"--property={name}", NAME).strip().removeprefix(f"{name}=")  # --value needs systemd 230
 
 
+def early_unmount(point: str) -> str:
+    """The unit of a mount point if a shutdown may unmount it before the service has stopped; otherwise ""."""
+    shown = systemctl("show", "--property=Id,Before", point)
+    properties = dict(line.partition("=")[::2] for line in shown.splitlines())
+    is_ordered = {NAME, "local-fs.target", "remote-fs.target"} & set(properties.get("Before", "").split())
+    return "" if is_ordered else properties.get("Id", "")
+
+
 def systemctl(*arguments: str) -> str:
     """Run systemctl, and return its output."""
     done = _run("systemctl", "--no-ask-password", *arguments)
