@@ -16,6 +16,7 @@ from meshcron.cli.base.groups import Group
 from meshcron.cli.base.options import DATA_DIR, with_screen
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.machine import running_config, service
+from meshcron.cli.machine.failover import failover_warning
 from meshcron.cli.machine.running_config import Running, Unknown
 from meshcron.config import FILE_KEYS, RELOADED, Key, Setting
 from meshcron.domain.constants import STAYS_A_WORKER
@@ -276,6 +277,9 @@ def _change(screen: Screen, target: Target, changes: Mapping[str, Any]) -> None:
             screen.warning(warning)
     if "voter" in names and (rows["voter"].in_use, rows["voter"].value) == ("never", "auto"):
         screen.warning(STAYS_A_WORKER)
+    pending = {name: rows[name].value for name in names if rows[name].state == "needs_restart"}
+    if isinstance(agent, Running) and (warning := failover_warning(agent.directory, pending)):
+        screen.warning(warning)
     if failure:
         raise Failure(f"the file is saved, but the reload failed: {failure}", JOB_FAILED)
 
