@@ -15,7 +15,7 @@ from meshcron.cli.base.failures import JOB_FAILED, USAGE, Failure
 from meshcron.cli.base.inputs import STDIN, read_input
 from meshcron.cli.base.local import recorded
 from meshcron.cli.base.options import with_screen
-from meshcron.cli.base.screen import Screen, progress
+from meshcron.cli.base.screen import Screen, progress, warn
 from meshcron.cli.cluster.agent import load, option
 from meshcron.cli.machine import service
 from meshcron.errors import InvalidRequest
@@ -36,7 +36,8 @@ def join(screen: Screen, /, code: str, **flags: Any) -> None:
 
     CODE comes from "meshcron invite" on a machine of that cluster; - reads it from standard input. The command starts
     the service, and waits until this machine is a member. It replaces an unused cluster on this machine, and refuses to
-    replace one that is in use. Without the service, start the agent afterwards with "meshcron up".
+    replace one that is in use. A machine that was removed joins as a new member. Without the service, start the agent
+    afterwards with "meshcron up".
     """
     invitation = read_code(code)
     if not _means_service(flags):
@@ -82,7 +83,7 @@ def join_with_service(code: InvitationCode, program: Sequence[str] = ()) -> Clie
             raise Failure(newcomer.IN_USE.format(what=what), JOB_FAILED)
         service.stop()
         try:
-            newcomer.accept(settings, environment, code)
+            warning = newcomer.accept(settings, environment, code)
         except BaseException:
             if was_running:
                 service.start()
@@ -91,6 +92,8 @@ def join_with_service(code: InvitationCode, program: Sequence[str] = ()) -> Clie
         update("Starting the agent")
         service.start()
         client = service.wait_until_ready(report=lambda reason: update(f"Joining: {reason}"))
+    if warning:
+        warn(warning)
     if not code.is_for(client.get(url_path(""))["mesh"]["cluster"]):
         message = "this machine has the cluster key, but the agent is in another cluster"
         raise Failure(f'{message}; run "meshcron doctor", then this command again', JOB_FAILED)
@@ -119,7 +122,9 @@ def _join_without_service(screen: Screen, code: InvitationCode, settings: config
     if (record := recorded(settings.data_dir)).runs:
         raise Failure(f"an agent is running in {record.directory} (pid {record.pid}); stop it first", USAGE)
     with progress("Contacting the cluster"):
-        newcomer.accept(settings, os.environ, code)
+        warning = newcomer.accept(settings, os.environ, code)
+    if warning:
+        screen.warning(warning)
     screen.result({"name": settings.name, "member": False})
     screen.line(f"{settings.name} now has the cluster key, and joins when its agent starts.")
     screen.line('Start it with "meshcron up" and the same options, or as a service with "meshcron install".')

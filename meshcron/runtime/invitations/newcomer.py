@@ -7,18 +7,21 @@ import os
 from collections.abc import Mapping
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from meshcron.config import Config
 from meshcron.domain.model import LedgerKind
 from meshcron.errors import StartRefused
 from meshcron.files import is_inside
 from meshcron.formats.invitation_code import InvitationCode
-from meshcron.formats.messages import Redeem
+from meshcron.formats.messages import REMOVED, Redeem, Refused, Welcome
 from meshcron.formats.protocol import PROTOCOL
 from meshcron.formats.rows import Loaded
 from meshcron.net.keys import FILE_NAME, GATE, SYSTEM_FILE, VARIABLE, ClusterKey, FoundKey, find_key, parse_key, raw_key
 from meshcron.runtime.credentials import new_identity, prepare_private, write_private
 from meshcron.runtime.invitations.redemption import Redemption
 from meshcron.runtime.recovery import quarantine, voter_note
+from meshcron.runtime.recovery.survivors import Inquiry, held
 from meshcron.store.database import DATABASE
 from meshcron.store.errors import describe_error
 from meshcron.store.files.directory import Identity, machine_id
@@ -29,13 +32,17 @@ IN_USE = (
     "this machine belongs to another cluster that is in use ({what}), and nothing was changed; to discard its data on "
     'this machine, run "meshcron uninstall --purge" and install again with --invite, or use an empty data directory'
 )
+REJOINS = (
+    "this machine had been removed from the cluster, so it joins as a new member, without its assigned tags. "
+    "Its old data is in {quarantined}"
+)
 
 
-def accept(config: Config, environment: Mapping[str, str], code: InvitationCode) -> None:
-    """Configure the stopped agent to join the invitation's cluster at its next start.
+def accept(config: Config, environment: Mapping[str, str], code: InvitationCode) -> str:
+    """Configure the stopped agent to join the invitation's cluster at its next start. Returns a warning, or "".
 
-    If this machine has an unused cluster of its own, its database is quarantined, but only after the new key has
-    arrived. The call can be repeated after an interruption. Raises StartRefused.
+    If this machine has an unused cluster of its own, or was removed from the inviting one, its database is quarantined,
+    but only after the invitation was accepted. The call can be repeated after an interruption. Raises StartRefused.
     """
     data_dir = config.data_dir
     store = Store(data_dir, machine_id())
@@ -48,17 +55,25 @@ def accept(config: Config, environment: Mapping[str, str], code: InvitationCode)
         cluster = loaded.meta.get("cluster", loaded.mark.cluster) if loaded else ""
         found = _own_key(config, environment)
         key = found.key if found and _is_key_of(found.key, code) else None
-        if key and code.is_for(cluster):
-            return
-        if loaded and (what := _use_of(loaded)):
+        own = loaded if code.is_for(cluster) else None
+        if key and own and not _was_removed(own, identity, key, code):
+            return ""
+        if loaded and not own and (what := _use_of(loaded)):
             raise StartRefused(IN_USE.format(what=what))
-        file, gates, put_key = _key_file(config, found), code.gates, None
+        file, gates, put_key, warning = _key_file(config, found), code.gates, None, ""
         if key is None:
             _refuse_fixed(file, found)
             key, gates = _redeem(config, code, identity)
             put_key = prepare_private(file, key.text + "\n")
+            if own and not _was_removed(own, identity, key, code):  # a member that has missed a change of the key
+                put_key()
+                return ""
+        elif own:  # an old code in a script must not undo the removal
+            _, gates = _redeem(config, code, identity)
         if cluster:
-            quarantined = quarantine.begin(data_dir, identity.node_id, "this machine was invited to another cluster")
+            why = "this machine was invited " + ("again after its removal" if own else "to another cluster")
+            quarantined = quarantine.begin(data_dir, identity.node_id, why)
+            warning = REJOINS.format(quarantined=quarantined) if own else ""
             if found and put_key:
                 quarantined.mkdir(mode=0o700)
                 write_private(quarantined / FILE_NAME, found.key.text + "\n")
@@ -73,6 +88,15 @@ def accept(config: Config, environment: Mapping[str, str], code: InvitationCode)
         raise StartRefused(describe_error(error, data_dir)) from error
     finally:
         store.close()
+    return warning
+
+
+def _was_removed(loaded: Loaded, identity: Identity, key: ClusterKey, code: InvitationCode) -> bool:
+    """Whether the machines in the code report that this agent was removed. False if none responds."""
+    ours = replace(held(loaded, identity.node_id), cluster=loaded.meta.get("cluster", loaded.mark.cluster))
+    responses = asyncio.run(Inquiry(ours, identity.public_key, 0, key).ask(code.gates, None))
+    is_known = any(isinstance(one, Welcome) for one in responses)  # a machine that lags may never have heard of it
+    return not is_known and any(isinstance(one, Refused) and one.why == REMOVED for one in responses)
 
 
 def _own_key(config: Config, environment: Mapping[str, str]) -> FoundKey | None:

@@ -256,3 +256,51 @@ def test_an_invited_agent_waits_for_its_cluster(inviter: RealAgent, other: RealA
     finally:
         other.kill()
         inviter.process.send_signal(signal.SIGCONT)
+
+
+def joined(inviter: RealAgent, other: RealAgent) -> str:
+    """Start an invited agent, and return its node ID when it is ready."""
+    other.start()
+    wait_for(lambda: other.client("GET", "/v1/members").status == other.client("GET", "/ready").status == 200, "a join")
+    return next(str(one["id"]) for one in inviter.call("GET", "/v1/members") if one["Name"] == other.directory.name)
+
+
+@pytest.mark.parametrize(("voter", "rotates"), [("auto", False), ("never", False), ("auto", True)])
+def test_join_keeps_a_member_and_adds_a_removed_machine_again(
+    other: RealAgent, tmp_path: Path, voter: str, rotates: bool
+) -> None:
+    """The machine is off during its removal, so only the cluster knows of it. It needs a valid invitation to return,
+    although it may still have the key. With `rotates`, the key changes each time that the machine is off."""
+    inviter = agent_named(tmp_path / "inviter")
+    other.flags += ("--voter", voter)
+
+    def join() -> str:
+        if rotates:
+            assert meshcron("key", "rotate", "--yes", "--data-dir", inviter.directory).returncode == 0
+        flags = ("--data-dir", other.directory, "--name", other.directory.name)
+        done = meshcron("join", invite(inviter)[1].text, *flags, MESHCRON_VOTER=voter)
+        assert done.returncode == 0, done.stderr
+        return done.stderr
+
+    inviter.start()
+    try:
+        inviter.add("mine")
+        id_, used = invite(inviter)
+        accept(other, used)
+        first = joined(inviter, other)
+        inviter.call("DELETE", f"/v1/invitations/{id_}")
+        other.stop()
+        assert (join(), joined(inviter, other)) == ("", first)
+
+        other.stop()
+        assert inviter.client("DELETE", f"/v1/members/{other.directory.name}").status == 202
+        wait_for(lambda: members(inviter) == ["inviter"], "the removal")
+        if not rotates:
+            with pytest.raises(StartRefused, match="does not accept this invitation"):
+                accept(other, used)
+        assert list(other.directory.glob("set-aside*")) == []
+        assert "had been removed from the cluster, so it joins as a new member" in join()
+        assert joined(inviter, other) != first
+        assert members(inviter) == ["inviter", other.directory.name]
+    finally:
+        inviter.kill()

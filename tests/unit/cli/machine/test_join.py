@@ -4,9 +4,11 @@ join port."""
 import pytest
 from click.testing import CliRunner
 
+from meshcron.cli.base.failures import Failure
 from meshcron.cli.machine import service
 from meshcron.cli.root import root
 from meshcron.formats.invitation_code import InvitationCode
+from meshcron.formats.messages import REMOVED
 from meshcron.net.keys import GATE, ClusterKey
 from meshcron.runtime.recovery import voter_note
 from meshcron.vault import public_key_of
@@ -54,3 +56,12 @@ def test_an_invalid_invitation_code_changes_nothing(join, tmp_path, given, reaso
 def test_a_key_file_that_cannot_be_written_is_refused(join, tmp_path):
     result = join(CODE, "--key-file", str(tmp_path / "missing" / "key"))
     assert (result.exit_code, "cannot write the cluster key" in result.stderr) == (1, True)
+
+
+def test_waiting_for_the_service_of_a_removed_machine_ends_at_once_with_the_remedy(monkeypatch):
+    monkeypatch.setattr(service, "has_systemd", lambda: False)
+    monkeypatch.setattr(service, "running", lambda: True)
+    monkeypatch.setattr(service, "client", lambda: None)
+    monkeypatch.setattr(service, "why_not_ready", lambda _: f"this agent is no longer a member: {REMOVED}")
+    with pytest.raises(Failure, match=r'was removed from its cluster.*"meshcron join CODE"'):
+        service.wait_until_ready(report=pytest.fail)
