@@ -42,14 +42,19 @@ class SharedPage:
         self._own_host = own_host
         self._connections_max = connections_max
         self._server: ApiServer | None = None
-        self._serving: tuple[Address, str] | None = None
-        """The configured address and the certificate's fingerprint of `_server`."""
+        self._address: Address | None = None
+        """The configured address of `_server`."""
+        self._shown: dict[str, str] = {}
+        """The `url` and `sha256` of `_server`."""
         self._tasks = Tasks()
         self._is_closed = False
 
     def apply(self, config: Config) -> dict[str, str]:
         """Open, change or close the listener. Returns its `url` and the `sha256` of its certificate, or nothing if it
-        is closed. Raises StartRefused, and then leaves it closed."""
+        is closed. Raises StartRefused, and then leaves it closed.
+
+        If only a new certificate fails, the listener keeps the previous one, and `error` is the reason.
+        """
         address = config.share_http
         if address is None or self._is_closed:
             self._stop()
@@ -57,19 +62,22 @@ class SharedPage:
         host = self._host(config, address)
         try:
             context, sha256 = _certificate(config, {host, self._own_host}) if config.share_tls == "on" else (None, "")
-        except StartRefused:
+        except StartRefused as error:
+            if self._server is not None and self._address == address and self._shown["sha256"]:
+                return self._shown | {"error": str(error)}
             self._stop()
             raise
-        if self._server is None or self._serving != (address, sha256):
+        if self._server is None or (self._address, self._shown["sha256"]) != (address, sha256):
             self._stop()
             sockets, warn = (
                 listen(address, "meshcron ui --share --listen ADDR:PORT"),
                 ThrottledLog(monotonic_seconds).warn,
             )
             self._server = serve_on(self._app, sockets, context, connections_max=self._connections_max, warn=warn)
-            self._serving = (address, sha256)
+            self._address = address
         place = Address(host, self._server.port)
-        return {"url": f"{'https' if context else 'http'}://{place}", "sha256": sha256}
+        self._shown = {"url": f"{'https' if context else 'http'}://{place}", "sha256": sha256}
+        return self._shown
 
     async def aclose(self) -> None:
         """Close the listener and its connections for good."""

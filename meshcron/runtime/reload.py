@@ -15,7 +15,8 @@ TagsCallback = Callable[[dict[str, str]], None]
 """The callback that receives the new tags."""
 
 ShareCallback = Callable[[Config], Mapping[str, str]]
-"""Opens, changes or closes the listener `share_http`, and describes it. Raises MeshcronError."""
+"""Opens, changes or closes the listener `share_http`, and describes it. Raises MeshcronError if it is closed instead.
+`error` in the description is the reason why it has kept its previous certificate."""
 
 log = structlog.get_logger("meshcron")
 
@@ -67,9 +68,9 @@ class Reload:
         }
 
     def warnings(self) -> dict[str, str]:
-        """Why a configured listener accepts no connections, by configuration key."""
-        closed = {"share_http": f"the page is not shared: {self._share_error}"} if self._share_error else {}
-        return absent_addresses(self._config) | closed
+        """Why a listener is not as configured, by configuration key."""
+        failed = {"share_http": f"{self._share_state()}: {self._share_error}"} if self._share_error else {}
+        return absent_addresses(self._config) | failed
 
     def hang_up(self) -> None:
         """Handle SIGHUP by reloading the configuration. If the new one is invalid, log the error and keep the old
@@ -103,11 +104,17 @@ class Reload:
 
     def _apply_share(self) -> str:
         try:
-            self._share, self._share_error = self._on_share(self._config), ""
+            share = dict(self._on_share(self._config))
         except MeshcronError as error:
-            self._share, self._share_error = {}, str(error)
-            log.warning("the page is not shared", why=str(error))
+            share = {"error": str(error)}
+        self._share_error = share.pop("error", "")
+        self._share = share
+        if self._share_error:
+            log.warning(self._share_state(), why=self._share_error)
         return self._share_error
+
+    def _share_state(self) -> str:
+        return "the page keeps its previous certificate until a restart" if self._share else "the page is not shared"
 
     def _differs(self, config: Config, attribute: str) -> bool:
         return bool(getattr(config, attribute) != getattr(self._config, attribute))

@@ -57,17 +57,35 @@ def change(
     Raises InvalidRequest, StartRefused, Failure.
     """
     main = main or config.DEFAULT_FILE
+    with _editing(main):
+        old = file_texts(main)
+        new = _changed_texts(old, changes)
+        settings = config_loader.from_texts(new)
+        config_loader.build(settings)
+        config_loader.build({**settings, **(overrides or {})})
+        changed = [file for file in new if new[file] != old[file]]
+        for file in changed:
+            _write(file, new[file])
+        return changed
+
+
+def file_texts(main: Path) -> dict[Path, str]:
+    """The text of each configuration file; "" if `main` does not exist. Raises StartRefused."""
+    return {main: ""} | {file: config_loader.file_text(file) for file in config_loader.files_beside(main)}
+
+
+def undo(main: Path, texts: Mapping[Path, str]) -> None:
+    """Give files the texts that they had before a change. Raises Failure."""
+    with _editing(main):
+        for file, text in texts.items():
+            _write(file, text)
+
+
+@contextmanager
+def _editing(main: Path) -> Iterator[None]:
     try:
         with _locked(main.parent):
-            old = {main: ""} | {file: config_loader.file_text(file) for file in config_loader.files_beside(main)}
-            new = _changed_texts(old, changes)
-            settings = config_loader.from_texts(new)
-            config_loader.build(settings)
-            config_loader.build({**settings, **(overrides or {})})
-            changed = [file for file in new if new[file] != old[file]]
-            for file in changed:
-                _write(file, new[file])
-            return changed
+            yield
     except PermissionError as error:
         raise Failure(f"cannot write {error.filename or main}: permission denied; use sudo", NOT_ALLOWED) from None
     except OSError as error:

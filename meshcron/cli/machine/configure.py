@@ -18,7 +18,7 @@ from meshcron.cli.base.screen import Screen
 from meshcron.cli.machine import running_config, service
 from meshcron.cli.machine.failover import failover_warning
 from meshcron.cli.machine.running_config import Running, Unknown
-from meshcron.config import FILE_KEYS, RELOADED, Key, Setting
+from meshcron.config import FILE_KEYS, RELOADED, SHARE_KEYS, Key, Setting
 from meshcron.domain.constants import STAYS_A_WORKER
 from meshcron.errors import InvalidRequest, MeshcronError
 
@@ -254,10 +254,11 @@ def _effect(row: Row, target: Target) -> str:
 
 
 def _change(screen: Screen, target: Target, changes: Mapping[str, Any]) -> None:
-    from meshcron.cli.machine.config_file import change  # noqa: PLC0415 - only a change needs tomlkit
+    from meshcron.cli.machine.config_file import change, file_texts, undo  # noqa: PLC0415 - loads tomlkit
 
     agent = target.agent
     try:
+        before = file_texts(target.main) if isinstance(agent, Running) else {}
         files = change(changes, target.main, target.overrides)
     except InvalidRequest as error:
         hint = f"; {error.hint}" if error.hint else ""
@@ -267,6 +268,10 @@ def _change(screen: Screen, target: Target, changes: Mapping[str, Any]) -> None:
     if isinstance(agent, Running) and any(_rows(target)[name].state == "needs_reload" for name in names):
         target = target._replace(agent=(after := running_config.reload(agent)))
         failure = after.why if isinstance(after, Unknown) else after.error if after else ""
+        if failure and isinstance(after, Running) and agent.share and files and not {*names}.isdisjoint(SHARE_KEYS):
+            undo(target.main, {file: before[file] for file in files})  # the shared page must keep working
+            running_config.reload(agent)
+            raise Failure(f"nothing was changed: {failure}{_pair_hint(names)}", JOB_FAILED)
     rows, stored = _rows(target), _rows(Target(target.main, None, {}))
     screen.result({"files": list(map(str, files)), "keys": [rows[name]._asdict() for name in names]})
     screen.line(f"Saved {', '.join(map(str, files))}." if files else "No file needed a change.")
@@ -282,6 +287,12 @@ def _change(screen: Screen, target: Target, changes: Mapping[str, Any]) -> None:
         screen.warning(warning)
     if failure:
         raise Failure(f"the file is saved, but the reload failed: {failure}", JOB_FAILED)
+
+
+def _pair_hint(names: Sequence[str]) -> str:
+    """A certificate does not work with the key of the previous one."""
+    is_half = ("share_cert" in names) != ("share_key" in names)
+    return ". To replace both files: meshcron config set share_cert=FILE share_key=FILE" * is_half
 
 
 def _warning(row: Row) -> str:

@@ -6,6 +6,7 @@ import hashlib
 import json
 import re
 import shutil
+import signal
 import socket
 import ssl
 from collections.abc import Iterator
@@ -16,7 +17,8 @@ import pytest
 import requests
 
 from tests.certificates import certificate
-from tests.integration.agent.real_agent import RealAgent, meshcron
+from tests.integration.agent.real_agent import RealAgent, meshcron, wait_for
+from tests.ports import HERE, free_ports
 
 pytestmark = pytest.mark.skipif(shutil.which("openssl") is None, reason="openssl makes the certificate")
 
@@ -106,3 +108,39 @@ def test_sharing_is_refused_while_authentication_is_off(agent: RealAgent, file: 
     assert (result.returncode, "with auth off" in result.stderr, file.read_text()) == (2, True, 'auth = "off"\n')
     result = meshcron("config", "set", "auth=on", "share_http=127.0.0.1:0", "--data-dir", agent.directory)
     assert (result.returncode, "with auth off" in result.stderr, "share" in agent.record["config"]) == (1, True, False)
+
+
+def test_a_wrong_setting_does_not_close_the_shared_page(agent: RealAgent, file: Path, tmp_path: Path) -> None:
+    """`config set` changes nothing. After an edit and a reload, the page keeps its certificate, with a warning."""
+    chain, key = certificate(tmp_path)
+    (port,), missing = free_ports([HERE], 1), tmp_path / "missing.pem"
+    file.write_text(before := f'share_http = "{HERE}:{port}"\nshare_cert = "{chain}"  # mine\nshare_key = "{key}"\n')
+    agent.start()
+    shared, served = agent.record["config"]["share"], ssl.get_server_certificate((HERE, port))
+
+    def state() -> tuple[object, ...]:
+        warnings = [one for one in agent.call("GET", "/v1/")["mesh"]["warnings"] if "the page" in one]
+        return agent.record["config"].get("share"), ssl.get_server_certificate((HERE, port)), warnings
+
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        causes = {
+            f"share_cert={missing}": f"cannot read {missing}",
+            f"share_key={chain}": "contains no private key",
+            f"share_http=127.0.0.1:{other.getsockname()[1]}": "already in use",
+        }
+        for setting, cause in causes.items():
+            result = meshcron("config", "set", setting, "--data-dir", agent.directory)
+            assert (result.returncode, "nothing was changed" in result.stderr, cause in result.stderr) == (
+                1,
+                True,
+                True,
+            )
+            assert (file.read_text(), state()) == (before, (shared, served, []))
+
+    file.write_text(before.replace(str(chain), str(missing)))
+    assert agent.process is not None
+    agent.process.send_signal(signal.SIGHUP)
+    error = wait_for(lambda: agent.record["config"]["error"], "the reload")
+    assert state() == (shared, served, [f"the page keeps its previous certificate until a restart: {error}"])
+    assert meshcron("config", "set", "share_cert", chain, "--data-dir", agent.directory).returncode == 0
+    assert state() == (shared, served, [])
