@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 
 OVER = "X-Meshcron-Over"
 """The response header that says whether a run or its output has ended and has been sent completely."""
@@ -43,3 +44,14 @@ _PING_SECRET = re.compile(rf"(?<={PING_PATH})[^/?]+|[0-9a-f]{{8}}(-[0-9a-f]{{4}}
 def without_ping_secret(path: str) -> str:
     """A request's path for a log. A UUID is masked anywhere, because it may be the secret of a mistyped ping URL."""
     return _PING_SECRET.sub("***", path)
+
+
+def ping_example(url: str) -> tuple[str, str]:
+    """The shell line with which a task requests a ping URL, and a note on that line, or "".
+
+    HTTPS at an IP address, as that of a shared page, has no certificate of a public authority.
+    """
+    is_private = bool(re.match(r"https://(\[|[0-9.]+[:/])", url))
+    note = "--insecure accepts a self-signed certificate. Leave it out if the task's machine trusts the certificate."
+    line = f"your-task; curl -fsS{' --insecure' * is_private} -m 10 --retry 5 -o /dev/null {shlex.quote(url)}/$?"
+    return line, note * is_private

@@ -107,3 +107,13 @@ def test_sign_in_link_expires_after_ten_minutes(machines, tmp_path):
         time.sleep(max(0, end - time.monotonic()))
         page = visit(browser, late)
         assert ("has expired" in page.inner_text("main"), is_signed_in(page, base)) == (True, False)
+
+
+def test_the_printed_line_of_a_monitor_reaches_the_shared_page_from_another_machine(machines):
+    host, router = machines.add_with_package(), machines.add()
+    host.run(f"{INSTALL} && meshcron ui --share")
+    added = host.attempt("meshcron monitor add router @daily")
+    assert added.stdout.startswith(f"https://{host.address}:8443/ping/")
+    [line] = [one for one in added.stderr.splitlines() if "your-task" in one]
+    router.run(line.replace("your-task", "true"))
+    assert [run["status"] for run in host.json("meshcron history router --json")] == ["success"]

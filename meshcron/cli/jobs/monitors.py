@@ -29,7 +29,7 @@ from meshcron.cli.jobs.typed_schedule import day_rule, is_schedule, reject_infor
 from meshcron.cli.status.state import state
 from meshcron.domain.job_fields import FIELDS, MONITOR_KEYS
 from meshcron.domain.model import MONITOR
-from meshcron.formats.api_constants import ENABLE_PINGS, NO_PING_URL
+from meshcron.formats.api_constants import ENABLE_PINGS, NO_PING_URL, ping_example
 from meshcron.formats.protocol import Change
 from meshcron.text.times import NEVER
 
@@ -130,7 +130,10 @@ def _print_new_url(client: Client, screen: Screen, name: str) -> None:
     url = next(iter(made["urls"]), client.endpoint.url.rstrip("/") + made["path"])
     screen.result(made | {"url": url}, url)
     screen.hint("Save this URL now: it is not shown again. After each run, request it with the exit code:")
-    screen.hint(f"  your-task; curl -fsS -m 10 --retry 5 -o /dev/null {shlex.quote(url)}/$?")
+    line, note = ping_example(url)
+    screen.hint(f"  {line}")
+    if note:
+        screen.hint(note)
     if not made["urls"]:
         screen.warning(f"other machines cannot reach this URL, because the agents listen only locally. {ENABLE_PINGS}")
 

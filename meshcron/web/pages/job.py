@@ -11,7 +11,7 @@ from meshcron.domain.pauses import of_job
 from meshcron.domain.reasons import reworded, waiting_text
 from meshcron.domain.results import FAILURES
 from meshcron.errors import Conflict, InvalidRequest, UnknownJob
-from meshcron.formats.api_constants import ENABLE_PINGS
+from meshcron.formats.api_constants import ENABLE_PINGS, ping_example
 from meshcron.service.actions.jobs import acknowledge, delete_job, rename_job, set_disabled
 from meshcron.service.actions.monitors import replace_ping_url
 from meshcron.service.actions.pauses import pause_job
@@ -135,7 +135,9 @@ class JobPage(Page):
         made = await replace_ping_url(self.context.service, self.caller, name, contacted, settings.public_url)
         address = "ADDRESS:PORT" if self.auth_result.via else self.request.host  # forwarding drops `Host`
         url = next(iter(made.urls), f"{self.request.protocol}://{address}{made.path}")
-        self.show_page("ping_url.html", "Ping URL", name=name, made=made, url=url, enable_pings=f"{ENABLE_PINGS}.")
+        line, note = ping_example(url)
+        shown = {"url": url, "line": line, "note": note, "enable_pings": f"{ENABLE_PINGS}."}
+        self.show_page("ping_url.html", "Ping URL", name=name, made=made, **shown)
 
     def _confirm_delete(self, view: JobView) -> None:
         name = view.job.name

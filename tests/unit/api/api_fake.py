@@ -404,6 +404,9 @@ class FakeCluster(FakeNotifications):
     def is_sometimes_offline(self) -> bool:
         return False
 
+    def page_url(self) -> str:
+        return ""
+
     def member_views(self) -> Sequence[MemberView]:
         return [
             MemberView(

@@ -17,6 +17,7 @@ from meshcron.api.application import BODY_DROPPED, PING_BYTES_MAX
 from meshcron.api.base.ping_body import INFLATED_BYTES_MAX, NOT_INFLATED
 from meshcron.domain.commands import Ping, RecordPing
 from meshcron.errors import NoLeader, OutcomeUnknown
+from meshcron.formats.api_constants import ping_example
 from tests.unit.api.api_client import Client
 
 UNKNOWN_PING_PATH = "/ping/5bf66975-d4c7-4bf5-bcc8-b8d8a82ea278"
@@ -281,3 +282,27 @@ def test_no_log_line_contains_the_ping_secret(start, settings, cluster, path, ca
         assert client.bytes(f"GET {path} HTTP/1.0\r\n\r\n".encode()).startswith(b"HTTP/1.1 500")
     assert ("GET /ping/***/start 200" in caplog.text, "unexpected error" in caplog.text) == (True, True)
     assert secret[:8] not in caplog.text.lower()
+
+
+@pytest.mark.parametrize(
+    ("base", "is_insecure"),
+    [
+        ("https://192.0.2.1:8443", True),
+        ("https://[2001:db8::1]:8443", True),
+        ("http://192.0.2.1:8081", False),
+        ("https://cron.example.org", False),
+        ("https://1.example.org:8443", False),
+    ],
+)
+def test_the_example_of_a_ping_accepts_a_self_signed_certificate_only_at_an_ip_address(base, is_insecure):
+    line, note = ping_example(f"{base}/ping/x")
+    assert ("--insecure" in line, bool(note)) == (is_insecure, is_insecure)
+
+
+def test_the_shared_page_is_the_last_choice_for_a_ping_url(admin, cluster, monkeypatch):
+    """tests/systemd/test_share.py requests such a URL from another machine."""
+    admin("POST", "/v1/jobs", {"name": "router", "schedule": "@daily", "executor": "monitor"})
+    monkeypatch.setattr(cluster, "page_url", lambda: "https://10.0.0.1:8443")
+    cluster.failed = {"agent2"}
+    made = admin("POST", "/v1/monitors/router/url").json
+    assert made["urls"] == [base + made["path"] for base in ("http://10.0.0.1:8080", "https://10.0.0.1:8443")]
