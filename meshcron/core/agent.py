@@ -42,7 +42,7 @@ from meshcron.domain.standalone import PauseLocally
 from meshcron.errors import NewerProtocol
 from meshcron.formats import entries, ledger_messages, messages
 from meshcron.formats.messages import Endpoint, Hello, MemberInfo
-from meshcron.formats.protocol import protocol_of
+from meshcron.formats.protocol import Change, protocol_of
 from meshcron.formats.rows import Loaded
 from meshcron.formats.wake import MAC_TAG
 
@@ -229,6 +229,16 @@ class Agent:
         """Whether this agent has handed back runs that the leader has not acknowledged yet, but still may."""
         return not self._over and self.is_led(now) and self.runner.is_handing_back
 
+    @property
+    def only_reports(self) -> bool:
+        """Whether the machine is shutting down, and this agent stays to report the runs that end."""
+        return not self._over and self.runner.only_reports
+
+    @property
+    def has_last_results(self) -> bool:
+        """Whether the machine is shutting down, and a leader has yet to acknowledge some results."""
+        return self.only_reports and self.runner.has_results
+
     def answer(self, hello: Hello, now: Instant) -> messages.GateMessage:
         """Return the response to a join request, without changing state. The HelloHeard event makes the changes
         later."""
@@ -366,7 +376,7 @@ class Agent:
             case events.PageShared():
                 self.known.shared_page = event.url
             case events.Stopping():
-                self._stop(turn)
+                self._stop(event, turn)
             case events.EndpointChanged():
                 self.known.moved(event.endpoint, event.addresses)
                 self._handshake.moved(turn)
@@ -382,7 +392,9 @@ class Agent:
             case _:
                 assert_never(event)
 
-    def _stop(self, turn: Turn) -> None:
+    def _stop(self, event: events.Stopping, turn: Turn) -> None:
+        if event.with_machine:
+            self.runner.shut_down(turn, reports=self.protocol >= Change.SHUTDOWNS and len(self.roster()) > 1)
         self.runner.hand_back_all(turn)
         if self.leadership.term is not None:
             self.leadership.term.candidate_changed(turn)

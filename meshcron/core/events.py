@@ -124,6 +124,9 @@ class Delivered(Struct, frozen=True):
 class Stopping(Struct, frozen=True):
     """The agent is shutting down. It hands back the runs that another machine can take."""
 
+    with_machine: bool = False
+    """True if the whole machine shuts down, so that its jobs are about to get TERM. The agent then starts no more."""
+
 
 class TagsChanged(Struct, frozen=True):
     """The operator changed this agent's tags."""

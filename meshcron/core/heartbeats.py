@@ -192,6 +192,7 @@ class Heartbeats:
             may_pause=leads and self._ring.may_pause,
             outage=self._outages.open,
             stopping=self._runner.stopping,
+            only_reports=self._runner.only_reports,
             awake_us=max(1, turn.now.boot_us - self._known.awake_boot_us),
             standalone=self._standalone.digest or UNSET,
             idle=self._when_idle.state,

@@ -20,7 +20,7 @@ from meshcron.api.connection_limit import CONNECTIONS_MAX
 from meshcron.api.routes import make_ping_app
 from meshcron.api.server import ApiServer, close_server, listen, serve_on, tls
 from meshcron.config import Config
-from meshcron.core.events import Found, PageShared, TagsChanged
+from meshcron.core.events import Found, PageShared, Stopping, TagsChanged
 from meshcron.daemon import etcd_wiring, wiring
 from meshcron.daemon.assembly import Context, Parts, build
 from meshcron.daemon.checks import Rejoin, open_database, remember_volume, wait_for_volume
@@ -167,6 +167,7 @@ class AgentProcess:
             for one in self._ping_sockets:
                 one.close()
             self._store.close()
+            self._shutdown.close()
 
     def _context(self, keys: Keys) -> Context:
         return Context(
@@ -252,8 +253,13 @@ class AgentProcess:
                 config=self._reload.report(),
             )
 
+        def machine_stops() -> None:
+            parts.processes.shut_down()
+            parts.driver.handle(Stopping(with_machine=True))
+
         def reachable(show: Callable[[], None]) -> None:
             self._shutdown.listen()
+            self._shutdown.listen_for_machine(machine_stops)
             show()
             try:
                 systemd.notify_started()
@@ -272,7 +278,7 @@ class AgentProcess:
         gc.freeze()  # a garbage collection over 5,000 jobs would block the loop for 50 ms
         code = await self._shutdown.code()
         if code == 0:
-            await parts.driver.hand_back()
+            await parts.driver.hand_back(lambda: self._shutdown.awaits_jobs and parts.processes.is_busy)
         if self._shutdown.failure:
             log.error(self._shutdown.failure)
         return self._start_over(self._shutdown.restart_reason) if code == START_OVER else code

@@ -409,6 +409,8 @@ class Heartbeat(Struct, frozen=True, tag="heartbeat", kw_only=True):
     """An outage that was reported with `no_quorum`, until its end is in the sender's log."""
     stopping: bool = False
     """True if the sender is shutting down."""
+    only_reports: bool = False
+    """True if its machine is shutting down: it starts nothing, and reports the runs that end. Since protocol 7."""
     awake_us: int = 0
     """The time since the sender's machine last booted or resumed; 0 = not sent."""
     standalone: int | UnsetType = UNSET

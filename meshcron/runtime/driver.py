@@ -83,8 +83,10 @@ FINISH_SECONDS = 5.0
 
 FINISH_POLL_SECONDS = 0.002
 
+JOBS_POLL_SECONDS = 0.02
+
 HAND_BACK_SECONDS = 2.0
-"""How long a stopping agent waits until the leader has acknowledged the runs that it hands back."""
+"""How long a stopping agent waits until the leader has acknowledged the runs that it hands back or reports."""
 
 IN_FLIGHT_SECONDS = 0.05
 """How long a stopping agent stays for run requests that are in flight, from the leader or, as the leader, to others."""
@@ -226,15 +228,20 @@ class Driver:
                 # The write may be in the log already, and other agents may commit it.
                 response.set_result(OutcomeUnknown("this agent is shutting down; the write may still take effect"))
 
-    async def hand_back(self) -> None:
-        """Announce the shutdown, and wait until other machines have the runs that they can take from this agent."""
+    async def hand_back(self, awaits_jobs: Callable[[], bool] = lambda: False) -> None:
+        """Announce the shutdown, and wait until other machines have the runs that they can take from this agent.
+
+        If the machine shuts down, first wait while `awaits_jobs`, and then also for the acknowledgement of the results.
+        """
         if self._closed or len(self._agent.roster()) <= 1:
             return
         self.handle(Stopping())
+        while self._agent.only_reports and awaits_jobs():  # noqa: ASYNC110 - only at shutdown
+            await asyncio.sleep(JOBS_POLL_SECONDS)
         began = busy = self._loop.time()
         while self._loop.time() < min(busy + IN_FLIGHT_SECONDS, began + HAND_BACK_SECONDS):
             await asyncio.sleep(FINISH_POLL_SECONDS)
-            if self._agent.is_handing_back(self._now()):
+            if self._agent.is_handing_back(self._now()) or self._agent.has_last_results:
                 busy = self._loop.time()
 
     async def finish(self) -> None:

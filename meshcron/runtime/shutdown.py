@@ -5,9 +5,13 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
+from collections.abc import Callable
 
 START_OVER = -1
 """A pseudo exit code that makes `main.run` restart the agent with a new identity."""
+
+MACHINE_STOPS = signal.Signals(30)
+"""SIGPWR on most architectures. conf/meshcron.service sends it at a shutdown, just before it sends TERM to the jobs."""
 
 
 class Shutdown:
@@ -20,6 +24,8 @@ class Shutdown:
         """The description of the failure that stops the agent, or ""."""
         self.restart_reason = ""
         """The reason why the agent restarts with a new identity, or ""."""
+        self.awaits_jobs = False
+        """True from MACHINE_STOPS until TERM, which systemd sends when the jobs have had their time."""
 
     @property
     def decided(self) -> bool:
@@ -35,6 +41,25 @@ class Shutdown:
         for number in (signal.SIGTERM, signal.SIGINT):
             self._loop.add_signal_handler(number, self._asked)
 
+    def listen_for_machine(self, on_stop: Callable[[], None]) -> None:
+        """Install the handler for MACHINE_STOPS, which calls `on_stop` and shuts the agent down.
+
+        A handler of the event loop would run one iteration later, after the exits of the jobs that got TERM.
+        """
+
+        def stops() -> None:
+            if not self._code.done():
+                self.awaits_jobs = True
+                self._code.set_result(0)
+            on_stop()
+
+        signal.signal(MACHINE_STOPS, lambda *_: self._loop.call_soon_threadsafe(stops))
+        signal.siginterrupt(MACHINE_STOPS, False)
+
+    def close(self) -> None:
+        """Remove the handler for MACHINE_STOPS. Jobs would inherit an ignored signal after a start-over."""
+        signal.signal(MACHINE_STOPS, signal.SIG_DFL)
+
     def halt(self, why: str) -> None:
         """Stop the agent with exit code 1 because of a failure."""
         if not self._code.done():
@@ -49,6 +74,9 @@ class Shutdown:
             self._code.set_result(START_OVER)
 
     def _asked(self) -> None:
-        if self._code.done():
+        if self.awaits_jobs:
+            self.awaits_jobs = False
+        elif self._code.done():
             os._exit(0)  # a second TERM exits at once
-        self._code.set_result(0)
+        else:
+            self._code.set_result(0)

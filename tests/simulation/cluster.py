@@ -102,6 +102,9 @@ SAMPLED_ENTRIES = 200
 BACKLOG_MAX = 5_000
 """17: the limit for events that queue up while a machine is paused."""
 
+STOP_TIMEOUT_US = 20 * SECOND_US
+"""`TimeoutStopSec` of conf/meshcron.service."""
+
 SLOW_COMMIT_US = 50_000
 """35: a commit that takes this long excuses a late start."""
 
@@ -244,6 +247,8 @@ class Host:
         self.holding: set[str] = set()
         """Executions that the agent has started or adopted since its start. Each occupies a slot while it runs."""
         self.ended: dict[str, Ending] = {}
+        self.interrupted: set[str] = set()
+        """The executions that got TERM from a shutdown."""
         self.connected: effects.Connect | None = None
         self.known: dict[str, MemberInfo] = {}
         """The members that the agent accepts, with their addresses as it knows them."""
@@ -454,6 +459,39 @@ class Host:
                 self.world.later(down_us, lambda: self.is_up or self.start())
 
         self.world.later(SECOND_US, power_off)
+
+    def shut_down(self, *, cleanup_us: int = 1000, code: int | None = None) -> None:
+        """Power the machine off as systemd does with conf/meshcron.service. `start` boots it once `is_up` is false.
+
+        Its processes get TERM, and end after `cleanup_us` with the exit code `code`; None = by the signal. Those that
+        need more than STOP_TIMEOUT_US leave no exit status.
+        """
+
+        def power_off() -> None:
+            self.crash()
+            self.processes.clear()
+            self.boot_start = self.starts_taken + 1
+
+        def wait_for_jobs(until_us: int) -> None:
+            if self.processes and self.world.now_us < until_us:
+                self.later(10_000, lambda: wait_for_jobs(until_us))
+            else:
+                self.later(10_000, lambda: wait_for_leader(self.world.now_us + int(HAND_BACK_SECONDS * SECOND_US)))
+
+        def wait_for_leader(until_us: int) -> None:
+            if self.world.now_us < until_us and (self.agent.has_last_results or self.agent.is_handing_back(self.now())):
+                self.later(10_000, lambda: wait_for_leader(until_us))
+            else:
+                self.later(int(IN_FLIGHT_SECONDS * SECOND_US), power_off)
+
+        def terminate(execution_id: str) -> None:
+            self.interrupted.add(execution_id)
+            self.later(cleanup_us, lambda: self.end(execution_id, code, 15 if code is None else None))
+
+        self.later(0, lambda: wait_for_jobs(self.world.now_us + STOP_TIMEOUT_US))
+        self.give(events.Stopping(with_machine=True))
+        for execution_id in self.processes:
+            terminate(execution_id)
 
     def roll_back(self, disk: Disk) -> None:
         """Restart the agent with an older copy of the disk, which it treats as current."""
@@ -811,7 +849,8 @@ class Host:
         self.world.local.ended(self, execution_id)
         self.world.conditions.ended(execution_id, code)
         problem = self.world.conditions.output_problem()
-        self.later(400, lambda: self.give(events.ProcessEnded(execution_id, ending, output_problem=problem)))
+        why = MACHINE_RESTARTED if execution_id in self.interrupted else ""
+        self.later(400, lambda: self.give(events.ProcessEnded(execution_id, ending, why=why, output_problem=problem)))
 
     def adopt(self, execution_id: str, *, rebooted: bool) -> None:
         if self.barriers.adopt(execution_id):
@@ -821,7 +860,8 @@ class Host:
             process = self.processes[execution_id]
             self.give(events.ProcessStarted(execution_id, process.pid, process.start, self.now().wall_us))
         elif execution_id in self.ended:
-            self.give(events.ProcessEnded(execution_id, self.ended[execution_id], self.now().wall_us))
+            why = MACHINE_RESTARTED if execution_id in self.interrupted else ""
+            self.give(events.ProcessEnded(execution_id, self.ended[execution_id], self.now().wall_us, why))
         else:
             self.give(events.ProcessLost(execution_id, MACHINE_RESTARTED if rebooted else NO_EXIT_STATUS))
 

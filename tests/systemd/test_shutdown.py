@@ -7,8 +7,9 @@ import shlex
 import pytest
 
 from tests.integration.agent.real_agent import ROOT, wait_for
+from tests.released.releases import RELEASES
 from tests.systemd import layers
-from tests.systemd.clusters import INSTALL
+from tests.systemd.clusters import INSTALL, online
 
 pytestmark = [pytest.mark.systemd, pytest.mark.named]
 
@@ -19,13 +20,16 @@ until test -e ~/done; do sleep 0.2; done
 """
 """A job whose TERM handler takes 2 s, reads from a mounted file system, and exits with 0."""
 
+RESTARTED = ("failed", "the machine restarted")
+
 RECIPE = re.search(r"(?s)meshcron up --print-unit.*?--now meshcron", (ROOT / "docs/recipes.md").read_text())[0]
 
 
 class Service:
     """A machine on which the system service or a user service runs the job `backup`."""
 
-    def __init__(self, machines, manager):
+    def __init__(self, machines, manager, server=None):
+        """With `server`, the machine is a laptop in that machine's cluster, and the job has a lock."""
         self.machine = machine = machines.add(
             *machines.package_layers, layers.with_packages("user-bus", ("dbus-user-session",))
         )
@@ -34,15 +38,27 @@ class Service:
         machine.run("systemctl start /srv/disk && echo mounted >/srv/disk/state")
         if manager == "system":
             self.user, self.log = "root", machine.disk / "root/log"
-            machine.run(INSTALL)
+            machine.run(f"{INSTALL} --no-start" if server else INSTALL)
         else:
             self.user, self.log = "alice", machine.disk / "home/alice/log"
             machine.run("useradd -m alice && ln -s /opt/meshcron/bin/meshcron /usr/local/bin")
             machine.run("loginctl enable-linger alice && systemctl start user@1000")
-            self.run(f"mkdir -p ~/.config/systemd/user\n{RECIPE}")
+            self.run(f"mkdir -p ~/.config/systemd/user\n{RECIPE.replace('--now ', '') if server else RECIPE}")
         self.systemctl = f"systemctl --{manager}"
-        self.run("meshcron add backup @manually -- backup && meshcron run backup")
+        if server:
+            self._join(server, "/etc/meshcron" if manager == "system" else "~/.config/meshcron")
+        else:
+            self.run("meshcron add backup @manually -- backup && meshcron run backup")
         wait_for(self.log.exists, "the run", 60)
+
+    def _join(self, server, directory):
+        key = server.run("meshcron key show --secret").strip()
+        self.run(f"mkdir -p {directory}; umask 077; echo {key} >{directory}/cluster.key")
+        self.run(f"meshcron config set sometimes_offline true && {self.systemctl} start meshcron")
+        wait_for(lambda: len(online(server)) == 2, "the laptop", 60)
+        server.run(f"meshcron add other @manually --on {server.name} --lock nas -- true")
+        server.run(f"meshcron add backup @manually --on {self.machine.name} --lock nas -- backup")
+        server.run("meshcron run backup")
 
     def attempt(self, script):
         become = f"setpriv --reuid {self.user} --regid {self.user} --init-groups --reset-env"
@@ -78,7 +94,80 @@ def test_a_shutdown_ends_a_job_before_the_file_systems_are_unmounted(service):
     service.shut_down()
     assert service.log.read_text() == "started\nmounted\n"
     service.machine.boot()
-    assert service.result() == [("failed", "the machine restarted")]
+    assert service.result() == [RESTARTED]
+
+
+@pytest.fixture
+def server(machines):
+    machine = machines.add_with_package()
+    machine.run(INSTALL)
+    return machine
+
+
+def runs(server, job):
+    return [(run["status"], run["reason"]) for run in server.json(f"meshcron history {job} --json")]
+
+
+def start_again(laptop, server, script):
+    """End the run of `backup`, and start one of this script."""
+    laptop.run("touch ~/done")
+    wait_for(lambda: runs(server, "backup") == [("success", "")], "the first run", 60)
+    laptop.run("rm ~/done ~/log")
+    laptop.machine.run("install /dev/stdin /usr/local/bin/backup", stdin=script)
+    server.run("meshcron run backup")
+    wait_for(laptop.log.exists, "the run", 60)
+
+
+@pytest.mark.parametrize("manager", ["system", "user"])
+def test_a_laptop_that_shuts_down_reports_its_run_and_releases_the_lock(machines, server, manager):
+    """The agent is restarted first, so it has adopted the run. The job gets TERM once, and exits with 0."""
+    laptop = Service(machines, manager, server)
+    laptop.run(f"{laptop.systemctl} restart meshcron")
+    wait_for(lambda: len(online(server)) == 2, "the laptop", 60)
+    server.run("meshcron run other")
+    assert runs(server, "backup") == [("running", "")]
+    laptop.shut_down()
+    assert (laptop.log.read_text(), runs(server, "backup")) == ("started\nmounted\n", [RESTARTED])
+    wait_for(lambda: runs(server, "other") == [("success", "")], "the server's run", 60)
+
+
+def test_a_run_whose_child_outlasts_the_shutdown_keeps_its_lock(machines, server):
+    """The job's shell dies of TERM, and its child keeps working. The unit sends no second TERM after its timeout."""
+    laptop = Service(machines, "system", server)
+    child = 'trap "systemctl is-active meshcron >>~/log" TERM; echo started >~/log; while :; do sleep 0.2; done'
+    start_again(laptop, server, f"#!/bin/sh\nsh -c '{child}' &\nwait\n")
+    server.run("meshcron run other")
+    laptop.shut_down()
+    assert laptop.log.read_text().count("deactivating") == 1
+    assert (runs(server, "backup")[0][0], runs(server, "other")[0][0]) == ("running", "waiting")
+    laptop.machine.boot()
+    wait_for(lambda: runs(server, "other") == [("success", "")], "the server's run", 60)
+    assert runs(server, "backup")[0] == RESTARTED
+
+
+def test_the_jobs_of_a_hung_agent_get_term_at_a_shutdown(machines):
+    service = Service(machines, "system")
+    service.run("kill -STOP $(systemctl show --value -p MainPID meshcron)")
+    service.machine.attempt("systemctl poweroff")
+    wait_for(lambda: service.log.read_text() == "started\nmounted\n", "the job's TERM handler", 15)
+    service.shut_down()
+    service.machine.boot()
+    assert (service.log.read_text(), service.result()) == ("started\nmounted\n", [RESTARTED])
+
+
+@pytest.mark.parametrize("older", ["unit", "agent"])
+def test_with_an_older_unit_or_agent_the_run_fails_after_the_boot(machines, server, older):
+    """An older agent has no handler for the unit's signal. The test removes it from this one."""
+    laptop = Service(machines, "system", server)
+    if older == "unit":
+        laptop.machine.run("cat >/etc/systemd/system/meshcron.service", stdin=RELEASES[-1].unit)
+    else:
+        laptop.run(f"sed -i '/listen_for_machine/d' /{layers.SITE_PACKAGES}/meshcron/daemon/main.py")
+    laptop.run("systemctl daemon-reload && systemctl restart meshcron")
+    laptop.shut_down()
+    assert (laptop.log.read_text(), runs(server, "backup")[0][0]) == ("started\nmounted\n", "running")
+    laptop.machine.boot()
+    wait_for(lambda: runs(server, "backup") == [RESTARTED], "the result", 60)
 
 
 def test_systemd_drop_in_keeps_a_nofail_disk_mounted_at_shutdown_until_jobs_have_ended(machines):

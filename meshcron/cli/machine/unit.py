@@ -11,7 +11,7 @@ from pathlib import Path
 
 from meshcron.cli.cluster import shipped
 
-EARLIER_UNITS = frozenset({"f2c2da1b78bca6f8", "12f80c3d71ef1626", "89a622c471a1d0f8"})
+EARLIER_UNITS = frozenset({"f2c2da1b78bca6f8", "12f80c3d71ef1626", "89a622c471a1d0f8", "6b0e9435f0e436be"})
 """The `fingerprint` of the unit of each earlier release."""
 
 AGENT_COMMAND = re.compile(r"""(?P<program>"[^"]*"|\S+)(?: -m meshcron)?\s+(?:up|agent)(?P<arguments>\s.*)?""")

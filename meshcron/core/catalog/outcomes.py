@@ -16,7 +16,7 @@ from meshcron.core.catalog.state.state import State
 from meshcron.core.catalog.waiting.checks import Checks
 from meshcron.core.catalog.waiting.store import WaitingStore
 from meshcron.domain.constants import SECOND_US
-from meshcron.domain.model import STATUS_CHANGES, Execution, Job, Status
+from meshcron.domain.model import STATUS_CHANGES, Execution, Job, Status, lowest_count
 from meshcron.domain.pauses import is_muted
 from meshcron.domain.reasons import (
     ENDED_ON_RETURN,
@@ -45,7 +45,7 @@ class Outcomes:
         self._away = away
         self._jobs = jobs
         self._late = late
-        self._retries = Retries(context)
+        self._retries = Retries(context, away)
         self._checks = Checks(context, away)
         self._children = children
         self._state = context.state
@@ -315,8 +315,9 @@ RETRY_DELAY_MAX_US = 30 * 86_400 * SECOND_US
 class Retries:
     """Decides whether and when an execution is retried, and creates the waiting run that the leader then launches."""
 
-    def __init__(self, context: EntryContext) -> None:
+    def __init__(self, context: EntryContext, away: WaitingStore) -> None:
         self._context = context
+        self._away = away
 
     def decide(self, state: JobState, final: Execution, cluster_us: int) -> bool:
         """Schedule a retry of a finished execution if its job calls for one. Returns True if a retry was scheduled.
@@ -341,10 +342,19 @@ class Retries:
             node_id=final.node_id,
             env=final.env or None,
         )
-        self._context.add_pending(retry)
+        if failed and self._waits_for_boot(job, final):
+            self._away.retry_after_boot(state, final, retry.due_cluster_us)
+        else:
+            self._context.add_pending(retry)
         if self._context.state.has_health:
             self._context.health.retried(final)
         return True
+
+    def _waits_for_boot(self, job: Job, failed: Execution) -> bool:
+        """Whether a shutdown has ended an attempt, and the next one is for the same machine, which may be off."""
+        is_shut_down = self._context.state.protocol >= Change.SHUTDOWNS and failed.reason == MACHINE_RESTARTED
+        may_move = job.retry_on != "same" and lowest_count(job.tags) > 0
+        return is_shut_down and not (may_move or failed.is_local)
 
 
 def retry_delay_us(job: Job, attempt: int) -> int:

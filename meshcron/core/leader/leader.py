@@ -239,7 +239,9 @@ class LeaderTerm:
             )
         else:
             one = self._unheard(member)
-        if node_id in self._state.asleep:  # until the log says otherwise, its open executions hold nothing back
+        only_reports = self._runner.only_reports if node_id == self._settings.node_id else beat and beat.only_reports
+        # Until the log says that a machine is awake, its open executions hold nothing back.
+        if only_reports or node_id in self._state.asleep:
             one = replace(one, failed=True)
         assigned = self._state.assigned.get(member.name)
         return one, replace(one, tags=effective_tags(one.tags, assigned.items())) if assigned else one

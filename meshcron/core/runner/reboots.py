@@ -8,6 +8,8 @@ The result of a `@reboot` job is held too if a signal has ended it: a shutdown m
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from msgspec.structs import replace
 
 from meshcron.core.runner.execution import LocalExecution
@@ -48,6 +50,9 @@ class RebootWaits:
     def __contains__(self, execution_id: str) -> bool:
         return execution_id in self._deadlines
 
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._deadlines)
+
     def next_wakeup(self) -> int | None:
         return min(self._deadlines.values(), default=None)
 
@@ -58,7 +63,7 @@ class RebootWaits:
         """Return the result of an execution whose command has ended with `item`. It may be one to hold."""
         if seen.order and seen.order.ends_at_shutdown and item.kind == "ended":
             is_signalled = got_term or _has_shutdown_signal(item) or item.reason.startswith(HELD)
-            return self._after_signal(seen, item, now) if is_signalled else item
+            return self._after_signal(seen, item, now) if is_signalled and item.reason != MACHINE_RESTARTED else item
         if seen.order is None or not seen.order.reboots or item.kind == "failed":  # the command has not started
             return item
         held = item if item.reason.startswith(HELD) else _held(item, seen.started_wall_us or now.wall_us, now)

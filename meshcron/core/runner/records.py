@@ -47,6 +47,10 @@ class Records:
         elif seen.result:
             self._outbox.put(seen.result)
 
+    @property
+    def has_results(self) -> bool:
+        return len(self._outbox) > 0
+
     def wakeups(self, *, has_leader: bool) -> list[int]:
         """Return the monotonic times of the next retransmission and the next deletion, if there are any."""
         wakeups = [at_us] if has_leader and (at_us := self._outbox.next_wakeup()) is not None else []

@@ -40,7 +40,7 @@ from meshcron.core.runner.specs import Specs, launch_of, spec_digest
 from meshcron.core.turn import Turn
 from meshcron.domain.constants import GRACE_US, SECOND_US
 from meshcron.domain.model import Barrier, Instant, Spec
-from meshcron.domain.reasons import NO_EXIT_STATUS, NO_FREE_SLOT, OVERLAP
+from meshcron.domain.reasons import MACHINE_RESTARTED, NO_EXIT_STATUS, NO_FREE_SLOT, OVERLAP
 from meshcron.formats.messages import (
     AGENT_WAS_AWAY,
     Ack,
@@ -114,6 +114,9 @@ class Runner:
         self.more = False
         self.stopping = False
         """True once the agent is shutting down."""
+        self._machine_stops = False
+        self.only_reports = False
+        """True if the machine is shutting down, and the runs that end are reported before its next boot."""
         self._handing_back: set[str] = set()
         """The executions that are being handed back, until they start after all or their result is acknowledged."""
 
@@ -153,9 +156,9 @@ class Runner:
     def next_wakeup(self) -> int | None:
         """Return the monotonic time of the next process start, signal deadline or retransmission."""
         wakeups: list[int] = []
-        if self._clock.running and (next_us := self._queue.next_cluster_us()) is not None:
+        if self._may_start and (next_us := self._queue.next_cluster_us()) is not None:
             wakeups.append(self._clock.boot_us(next_us))
-        if self._clock.running and (early := self.early.next_wakeup(has_slot=self._has_spare_slot())) is not None:
+        if self._may_start and (early := self.early.next_wakeup(has_slot=self._has_spare_slot())) is not None:
             wakeups.append(early)
         if (deadline := self._deadlines.next_wakeup()) is not None:
             wakeups.append(deadline)
@@ -260,10 +263,14 @@ class Runner:
 
     # Starting processes
 
+    @property
+    def _may_start(self) -> bool:
+        return self._clock.running and not self._machine_stops
+
     def _fire(self, turn: Turn) -> None:
         """Start as many due executions as the limit on concurrent processes allows. The others wait, earliest due
         first."""
-        if not self._clock.running:
+        if not self._may_start:
             return
         cluster_us = self._clock.cluster_us(turn.now)
         self.early.expire(cluster_us)
@@ -483,7 +490,7 @@ class Runner:
 
     def _ended(self, execution_id: str, item: ResultItem, turn: Turn, *, got_term: bool = False) -> None:
         seen = self._seen.get(execution_id)
-        if seen is None or seen.state in DEAD:
+        if seen is None or seen.state in DEAD or self._is_left_to_boot(seen):
             return
         self._release(execution_id)
         self._finish(seen, self._reboots.result(seen, item, turn.now, got_term=got_term), turn)
@@ -576,6 +583,26 @@ class Runner:
 
     # Shutting down
 
+    def shut_down(self, turn: Turn, *, reports: bool) -> None:
+        """The machine shuts down: start nothing more. Without `reports`, the results follow after the next boot."""
+        self._machine_stops, self.only_reports = True, reports
+        for seen in [self._seen[execution_id] for execution_id in self._reboots]:
+            if seen.order and seen.order.ends_at_shutdown and not self._is_left_to_boot(seen):
+                held = self._reboots.give_up(seen, turn.now)
+                self._finish(seen, replace(held, reason=MACHINE_RESTARTED, success=False), turn)
+
+    def _is_left_to_boot(self, seen: LocalExecution) -> bool:
+        """Whether the end of an execution is ignored, so that the next start finds it in its status file.
+
+        A standalone run holds up no other machine, and its retry would expire while the machine is off.
+        """
+        return self._machine_stops and not (self.only_reports and seen.start_by_cluster_us)
+
+    @property
+    def has_results(self) -> bool:
+        """Whether the leader has yet to acknowledge a result that is not held."""
+        return self._records.has_results
+
     def hand_back_all(self, turn: Turn) -> None:
         """Begin to shut down: from now on, hand back each execution that another machine can take."""
         self.stopping = True
@@ -583,13 +610,14 @@ class Runner:
         self._records.send(self.leader, turn)
 
     def _hand_back(self, execution_ids: list[str], turn: Turn) -> None:
-        """Cancel the movable executions that have not started, and report them.
+        """Cancel the movable executions that have not started, and report them. At a shutdown of the machine, that
+        applies to all, because they would keep their locks while it is off.
 
         Those from before the last restart stay, because a copy of this data directory may have started them.
         """
         for execution_id in execution_ids:
             seen = self._seen.get(execution_id)
-            if seen is None or seen.order is None or not seen.order.movable:
+            if seen is None or seen.order is None or not (seen.order.movable or self.only_reports):
                 continue
             if seen.state == "accepted" and execution_id not in self._unconfirmed:
                 self._handing_back.add(execution_id)

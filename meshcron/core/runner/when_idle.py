@@ -41,8 +41,11 @@ class WhenIdle:
             turn.after_writes(RunWhenIdle())
 
     def failed(self, turn: Turn) -> None:
-        """Report that the command has yet to run, so that the leader tells this machine again when it is idle."""
-        if self.state:
+        """Report that the command has yet to run, so that the leader tells this machine again when it is idle.
+
+        A command that shuts the machine down may get TERM for that, which is no failure.
+        """
+        if self.state and not self._runner.stopping:
             self.state = IdleState(self.state.after_us, 0)
             self._retry_boot_us = turn.now.boot_us + self.state.after_us
             turn.write(StandaloneRow(KEY, "0"))

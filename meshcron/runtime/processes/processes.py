@@ -17,7 +17,7 @@ from pathlib import Path
 from meshcron.core.events import Event, ProcessEnded, ProcessLost, ProcessStarted
 from meshcron.domain.constants import GRACE_US, SECOND_US
 from meshcron.domain.model import Launch
-from meshcron.domain.reasons import NO_EXIT_STATUS
+from meshcron.domain.reasons import MACHINE_RESTARTED, NO_EXIT_STATUS
 from meshcron.runtime.processes.adoption import Adoptions
 from meshcron.runtime.processes.barrier import claim_not_started
 from meshcron.runtime.processes.directories import ExecutionDirectories, ExecutionFiles
@@ -34,7 +34,7 @@ from meshcron.runtime.processes.search import verdict
 from meshcron.runtime.processes.secrets import remove_files
 from meshcron.runtime.processes.spawn import become_subreaper, check_copier, guard_descriptors
 from meshcron.runtime.processes.starts import Starts
-from meshcron.runtime.processes.trampoline import read_status, shell_reports_deaths
+from meshcron.runtime.processes.trampoline import STARTED, read_status, shell_reports_deaths
 from meshcron.runtime.processes.waiting import WaitingProcesses
 from meshcron.runtime.tasks import seconds_to_check
 from meshcron.vault import Vault
@@ -120,6 +120,7 @@ class Processes:
         self._table: Table | None = None
         self._reaper: Reaper
         self._watch: asyncio.TimerHandle | None = None
+        self._machine_stops = False
         self._fast_until = 0.0
         self._ends_until = 0.0
         """The deadline for handling exits in the current event loop iteration, or 0 if none has been handled yet."""
@@ -165,6 +166,15 @@ class Processes:
         self._running.clear()
         self._outputs.close()
 
+    def shut_down(self) -> None:
+        """Note that the machine shuts down. The service manager then sends TERM to the jobs; the agent does not."""
+        self._machine_stops = True
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether any execution has processes, or is about to."""
+        return bool(self._running or self._starts)
+
     # Starting
 
     def launch(self, launch: Launch) -> None:
@@ -186,6 +196,8 @@ class Processes:
             self._emit(ProcessStarted(process.execution_id, process.pid, process.start, wall_us))
         if stop is not None:
             self.signal(process.execution_id, stop)
+        elif self._machine_stops:  # it may be too young for the service manager's TERM
+            self.signal(process.execution_id, force=False)
 
     def _enter(self, process: Process) -> None:
         self._running[process.execution_id] = process
@@ -302,10 +314,20 @@ class Processes:
                 return
         process.over = True
         self._let_go(process)
+        if self._machine_stops and self._is_interrupted(process):
+            process.stopped, process.why = True, MACHINE_RESTARTED
         if self._survives(process):
             self._watch_within(WATCH_FAST_SECONDS)
         else:
             self._finish(process)
+
+    def _is_interrupted(self, process: Process) -> bool:
+        """Whether the shutdown has ended a command, by the same rule as after a boot (adoption.py)."""
+        try:
+            status = read_status(Path(self._directories.path(process.execution_id), "status"), process.execution_id)
+        except OSError:
+            return True
+        return status.is_interrupted() and (process.wait is None or status.claim == STARTED)
 
     def _survives(self, process: Process) -> bool:
         """Whether an execution was told to stop, but some of its processes ignored TERM and outlived its wrapper shell.
@@ -378,6 +400,9 @@ class Processes:
             problem = verdict.problem(directory) if process.is_searched else None
             if process.container_record:
                 record = process.inside()
+                if self._machine_stops and record.may_run_unseen:
+                    process.output.close()
+                    return  # it stays open, with its lock, until the next boot
                 process.why, unstopped = process.why or record.why, record.unstoppable
                 if record.is_unknown and not process.stopped:
                     ending, why = None, process.why

@@ -230,6 +230,9 @@ class Starts:
     def __contains__(self, execution_id: str) -> bool:
         return execution_id in self._queue or execution_id in self._pending
 
+    def __len__(self) -> int:
+        return len(self._queue) + len(self._pending)
+
     def start(self, loop: AbstractEventLoop, planner: Planner) -> None:
         """Set the event loop and the planner."""
         self._loop, self._planner = loop, planner

@@ -10,7 +10,7 @@ from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.state import State
 from meshcron.core.catalog.state.wait_texts import uses_text
 from meshcron.core.catalog.waiting.drains import in_use_by
-from meshcron.domain.constants import SECOND_US
+from meshcron.domain.constants import DAY_US, SECOND_US
 from meshcron.domain.model import (
     AWAITS_AGENT,
     CATCH_UP_TRIGGERS,
@@ -172,10 +172,20 @@ class WaitingStore:
         is_awaited = has_others and state.job.has_conditions and self._state.has_one_waiting_model
         self.put(state, self._waiting_run(execution, f"waiting for {member.name}" if is_awaited else AWAITS_AGENT))
 
-    def hold(self, state: JobState, execution: Execution, *, not_before_us: int = 0) -> None:
+    def hold(self, state: JobState, execution: Execution, *, not_before_us: int = 0, excused_us: int = 0) -> None:
         """Make an execution on an online machine wait, until the leader finds nothing in its way."""
-        run = replace(self._waiting_run(execution, ready_reason(state.job)), not_before_us=not_before_us)
+        run = self._waiting_run(execution, ready_reason(state.job))
+        run = replace(run, not_before_us=not_before_us, excused_us=excused_us)
         self.put(state, replace(run, kind="turn") if state.job.is_rollout else run)
+
+    def retry_after_boot(self, state: JobState, failed: Execution, due_us: int) -> None:
+        """Make the retry of an attempt that a shutdown has ended wait for its machine, without the run's lock.
+
+        A machine with `sometimes_offline` gets the 24 hours for which the attempt would have stayed open.
+        """
+        retry = replace(self._next_attempt(failed), trigger="retry", due_cluster_us=due_us)
+        excused_us = DAY_US if failed.node_id in self._state.sleepers() else 0
+        self.hold(state, retry, not_before_us=due_us, excused_us=excused_us)
 
     def _waiting_run(self, execution: Execution, reason: str) -> WaitingRun:
         due_us = self._counts_from(execution)

@@ -30,6 +30,11 @@ class Inside(msgspec.Struct, frozen=True):
     known: frozenset[ProcessStat] = frozenset()
     """The processes that got TERM, which may have orphaned some of them."""
 
+    @property
+    def may_run_unseen(self) -> bool:
+        """Whether the command may still run, although its client has exited and no process of it is found."""
+        return bool(self.unstoppable) or (self.is_unknown and self.command is None)
+
     def processes(self, table: Table) -> frozenset[ProcessStat]:
         """The running processes of the job: those with its session or its mark, and their descendants.
 

@@ -1,0 +1,207 @@
+"""A machine that shuts down reports the runs that this has ended, and holds nothing while it is off."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import pytest
+
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Status
+from meshcron.domain.notices import SOMETIMES_OFFLINE
+from meshcron.domain.reasons import MACHINE_RESTARTED
+from tests.simulation.scenes import formed_cluster, led, put, run_now
+from tests.simulation.standalone_scenes import WORKERS, Site, every
+
+SERVER = {"at": "0"}
+INTERRUPTED = (Status.FAILED, MACHINE_RESTARTED)
+SUCCEEDED = (Status.SUCCESS, "")
+
+
+def home(*, sleeps=True, voters=1):
+    site = Site(voters=voters)
+    site.worker.crash()
+    site.worker.facts = {SOMETIMES_OFFLINE: "true"} if sleeps else {}
+    site.worker.start()
+    site.worker.boot_start = site.worker.starts_taken
+    site.add_receiver()
+    site.run(3)
+    return site
+
+
+@pytest.fixture
+def site():
+    """A server, and a laptop that may sleep."""
+    return home()
+
+
+def start(site, name="backup", schedule="@manually", lasts=1000, **more):
+    """Start a manual run, by default on the laptop, and let it run for a second. Returns the job's uid."""
+    uid = put(site.world, name, schedule, **{"tags": WORKERS, **more})
+    site.lasts = lasts
+    run_now(site.world, name)
+    site.run(1)
+    site.lasts = 0.01
+    return uid
+
+
+def shut_down(site, host=None, within=3, **how):
+    host = host or site.worker
+    host.shut_down(**how)
+    assert site.world.run_until(lambda: not host.is_up, within)
+
+
+def boot(site, host=None):
+    (host or site.worker).start()
+    site.run(8)
+
+
+def results(site, uid):
+    return [(one.status, one.reason) for one in sorted(site.records(uid), key=lambda one: one.index)]
+
+
+def events(site):
+    messages = {one.id: one for one in site.world.notified}.values()
+    return [(notice.job, notice.event) for message in messages for notice in message.notices if notice.job]
+
+
+def locks(site):
+    return list(led(site.world).agent.state.locks.holders)
+
+
+@pytest.mark.parametrize("code", [None, 0])
+def test_a_run_that_the_shutdown_ends_fails_at_once_and_releases_its_lock(site, code):
+    backup = start(site, lock="nas")
+    other = start(site, "other", lasts=0.01, lock="nas", tags=SERVER)
+    shut_down(site, code=code)
+    site.run(5)
+    assert (results(site, backup), results(site, other), locks(site)) == ([INTERRUPTED], [SUCCEEDED], [])
+    boot(site)
+    assert (results(site, backup), events(site)) == ([INTERRUPTED], [("backup", "failure")])
+
+
+def test_a_run_keeps_its_lock_while_it_cleans_up_and_if_it_outlasts_the_agent(site):
+    backup = start(site, lock="nas")
+    shut_down(site, cleanup_us=60 * SECOND_US, within=21)
+    site.run(20)
+    assert (results(site, backup), locks(site)) == ([(Status.RUNNING, "")], ["nas"])
+    boot(site)
+    assert (results(site, backup), locks(site)) == ([(Status.LOST, MACHINE_RESTARTED)], [])
+
+
+def test_without_a_leader_the_agent_exits_after_2_s_and_reports_after_the_boot(site):
+    backup = start(site, lock="nas")
+    site.voter.crash()
+    shut_down(site, code=0, within=2.2)
+    site.voter.start()
+    boot(site)
+    assert (results(site, backup), locks(site)) == ([INTERRUPTED], [])
+
+
+def test_the_released_lock_does_not_go_to_another_run_of_the_machine_that_shuts_down(site):
+    start(site, lock="nas")
+    queued = put(site.world, "prune", every(30), tags=WORKERS, lock="nas")
+    site.run_to(1, of=30)
+    shut_down(site)
+    site.run(5)
+    assert (locks(site), len(site.starts)) == ([], 1)
+    boot(site)
+    assert results(site, queued) == [SUCCEEDED]
+
+
+@pytest.mark.parametrize("seconds", [-1, -0.4, 2])
+def test_a_run_that_is_due_during_the_shutdown_waits_for_the_boot_without_its_lock(site, seconds):
+    start(site)
+    site.run_to(1, of=60)
+    due = put(site.world, "prune", every(60), tags=WORKERS, lock="nas")
+    site.run_to(-5 if seconds > 0 else seconds, of=60)
+    shut_down(site, cleanup_us=8 * SECOND_US, within=9)
+    assert (locks(site), len(site.starts)) == ([], 1)
+    boot(site)
+    assert (results(site, due), events(site)) == ([SUCCEEDED], [("backup", "failure")])
+
+
+@pytest.mark.parametrize("more", [{}, {"retry_delay_us": 10 * SECOND_US}, {"needs": ("host0",)}, {"max_parallel": 1}])
+@pytest.mark.parametrize("sleeps", [True, False])
+def test_the_retry_waits_for_the_boot_without_the_lock(sleeps, more):
+    """The laptop is off for longer than the `start_deadline`. Any other machine returns within it."""
+    site = home(sleeps=sleeps)
+    backup = start(site, lock="nas", retries=1, start_deadline_us=(20 if sleeps else 90) * SECOND_US, **more)
+    child = put(site.world, "child", "@manually", tags=SERVER, parent_jobs=("backup",))
+    shut_down(site)
+    site.run(40)
+    assert (locks(site), results(site, child)) == ([], [])
+    boot(site)
+    assert (results(site, backup), results(site, child), events(site)) == ([INTERRUPTED, SUCCEEDED], [SUCCEEDED], [])
+
+
+def test_a_retry_whose_machine_stays_off_is_a_failure():
+    site = home(sleeps=False)
+    backup = start(site, retries=1, start_deadline_us=20 * SECOND_US)
+    shut_down(site)
+    site.run(40)
+    assert [status for status, _ in results(site, backup)] == [Status.FAILED, Status.SKIPPED]
+    assert events(site) == [("backup", "failure")]
+
+
+def test_the_retry_keeps_its_delay_after_a_quick_boot(site):
+    backup = start(site, retries=1, retry_delay_us=30 * SECOND_US)
+    shut_down(site)
+    boot(site)
+    assert len(site.starts) == 1
+    site.run(25)
+    assert results(site, backup) == [INTERRUPTED, SUCCEEDED]
+
+
+@pytest.mark.parametrize("sleeps", [True, False])
+@pytest.mark.parametrize("job_is_first", [False, True])
+def test_a_reboot_job_with_a_lock_is_killed_without_an_alert(sleeps, job_is_first):
+    site = home(sleeps=sleeps)
+    sensor = start(site, "sensor", "@reboot", lock="port")
+    if job_is_first:
+        site.worker.end(site.starts[-1].execution_id, None, 15)
+        site.run(1)
+    shut_down(site)
+    site.run(20)
+    assert (results(site, sensor), locks(site), events(site)) == ([(Status.KILLED, MACHINE_RESTARTED)], [], [])
+
+
+def test_a_job_that_reboots_its_machine_succeeds_only_after_the_boot(site):
+    patch = start(site, "patch", reboots=True)
+    shut_down(site)
+    site.run(20)
+    assert results(site, patch) == [(Status.RUNNING, "")]
+    boot(site)
+    assert results(site, patch) == [SUCCEEDED]
+
+
+def test_a_leader_that_shuts_down_records_its_own_runs():
+    site = home(voters=3)
+    leader = led(site.world)
+    backup = start(site, lock="nas", tags={"at": leader.tags["at"]})
+    shut_down(site, leader)
+    site.run(10)
+    assert (results(site, backup), locks(site)) == ([INTERRUPTED], [])
+
+
+def test_a_standalone_run_is_reported_and_retried_after_the_boot(site):
+    site.lasts = 1000
+    uid = site.add("snapshot", every(60), retries=1)
+    site.run_to(1, of=60)
+    site.lasts = 0.01
+    shut_down(site, code=0)
+    site.run(20)
+    boot(site)
+    assert results(site, uid) == [INTERRUPTED, SUCCEEDED]
+
+
+def test_before_protocol_7_the_run_is_reported_after_the_boot(monkeypatch):
+    monkeypatch.setattr("tests.simulation.standalone_scenes.formed_cluster", partial(formed_cluster, unasked=6))
+    site = home()
+    backup = start(site)
+    assert site.worker.agent.protocol == 6
+    shut_down(site, code=0)
+    site.run(5)
+    assert results(site, backup) == [(Status.RUNNING, "")]
+    boot(site)
+    assert results(site, backup) == [INTERRUPTED]
