@@ -93,7 +93,8 @@ _HISTORY = (
         Integer(1, HISTORY_RUNS_MAX),
         Group.METADATA,
         "Runs to keep",
-        "The maximum number of runs in the history.",
+        "The maximum number of runs in the history. If both limits have their default, the job also keeps its last 20 "
+        "failed runs within 30 days, and its last run at any age.",
     ),
     Field(
         "history.days",

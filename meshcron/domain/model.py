@@ -111,10 +111,17 @@ class Limits(Struct, frozen=True, omit_defaults=True):
 
 
 class History(Struct, frozen=True, omit_defaults=True):
-    """Retention of a job's history: at most `runs` records, none older than `days` days."""
+    """Retention of a job's history: at most `runs` records, none older than `days` days.
+
+    With the default of both, a job also keeps its newest FAILURES_KEPT failed runs within `days`, and its newest run.
+    """
 
     runs: int = 100
     days: int = 30
+
+
+FAILURES_KEPT = 20
+"""The catalog applies this limit, so a change needs a new protocol."""
 
 
 MONITOR = "monitor"

@@ -78,7 +78,8 @@ class JobStateRow(Struct, frozen=True, array_like=True):
     last_error_wall_us: int
     last_status: str
     recorded: int
-    """The number of finished executions stored. The leader prunes the history when this exceeds `history.runs`."""
+    """The number of finished executions stored, without the older ones that `DropHistory` keeps in addition. The leader
+    prunes the history when this exceeds `history.runs`."""
 
 
 class ExecutionRow(Struct, frozen=True):
@@ -183,7 +184,7 @@ class Drop(Struct, frozen=True):
     keys: tuple[str | int | tuple[int, int], ...]
 
 
-class DropHistory(Struct, frozen=True):
+class DropHistory(Struct, frozen=True, omit_defaults=True):
     """Delete old finished executions of one job. Unfinished executions are always kept.
 
     The newest `keep_newest` by index are kept, unless their timestamp is before `before_wall_us`. The timestamp is
@@ -192,7 +193,12 @@ class DropHistory(Struct, frozen=True):
 
     uid: int
     keep_newest: int
-    before_wall_us: int = 0
+    before_wall_us: int
+    keep_failed_runs: int = 0
+    """Also keep all executions of this many of the newest failed runs, unless a run failed before `before_wall_us`. A
+    run has failed if it has more failures than retries."""
+    keep_last_run: bool = False
+    """Also keep all executions of the newest run, at any age."""
 
 
 KeyedRow = (

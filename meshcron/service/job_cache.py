@@ -178,7 +178,7 @@ class JobCache:
         known = None if attrs.open_ids else self._runs.get(name, made_of)
         if known is not None:
             return known
-        found = runs_of(self.executions(attrs, 0), now_us)
+        found = runs_of(self.executions(attrs, 0), now_us, self.service.tables.complete_from(attrs.uid))
         if failing := self.last_runs.failing_machines(attrs):
             found = list(_unresolved_on(failing, found))
         return self._runs.put(name, made_of, self.checked(attrs, found))
@@ -215,8 +215,8 @@ class JobCache:
         return attrs.success_count + attrs.error_count > kept
 
     def begun(self, attrs: JobAttributes, now_us: int) -> list[RunSummary]:
-        """The runs of a job, except those that are only armed."""
-        return [run for run in self.runs(attrs, now_us) if run.has_begun]
+        """The last runs of a job without a gap, except those that are only armed."""
+        return [run for run in self.runs(attrs, now_us) if run.has_begun and not run.is_isolated]
 
     def ahead(self, job: Job, until_us: int) -> ComingTicks:
         """A job's schedule in words, with its ticks until `until_us`, but at most TICKS_MAX."""

@@ -40,8 +40,9 @@ def last_success(service: Service, attrs: JobAttributes, agent: str, run_id: str
     """The last success on a machine ("" = any) before the run that was due at `due_us`."""
     successes: dict[str, object] = {"uid": attrs.uid, "status": Status.SUCCESS}
     earlier = successes | {"until_wall_us": due_us} | ({"agent": agent} if agent else {})
+    complete_from = service.tables.complete_from(attrs.uid)
     for one in service.history(filters=earlier, limit=PAGE_ROWS):
-        if one.run_id != run_id:
+        if one.run_id != run_id and one.index >= complete_from:  # else later successes may have been pruned
             return LastSuccess(agent, one.finished_wall_us or one.until_wall_us, one.run_id)
     if not service.tables.has_pruned_successes(attrs.uid):
         return LastSuccess(agent, is_never=True)

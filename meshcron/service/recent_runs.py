@@ -48,12 +48,13 @@ async def _read(job_cache: JobCache, attrs: JobAttributes, since_us: int, now_us
     found: list[RunSummary] = []
     page: list[Execution] = []
     rest: list[Execution] = []
+    complete_from = job_cache.service.tables.complete_from(attrs.uid)
     async for offset in paced(range(0, READ_MAX, RUNS_MAX)):
         known = {one.id for one in page}  # new executions shift the offsets, so some are read twice
         page = job_cache.executions(attrs, offset)
         is_last = len(page) < RUNS_MAX or page[-1].scheduled_wall_us < since_us
         whole, rest = _whole([*rest, *(one for one in page if one.id not in known)], is_last=is_last)
-        found += (replace(run, parts=()) for run in runs_of(whole, now_us))
+        found += (replace(run, parts=()) for run in runs_of(whole, now_us, complete_from))
         if is_last:
             break
     return found

@@ -96,6 +96,8 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     """Oldest first."""
     resolved: bool = False
     """True if the run failed, but a later run succeeded or a user acknowledged the failure."""
+    is_isolated: bool = False
+    """True for an old failure that the history has kept, although the runs around it were pruned."""
     ticks: int = 1
     """More than one: a range of ticks that was skipped for one reason."""
     until_us: int = 0
@@ -158,11 +160,17 @@ class RunSummary(Struct, frozen=True, kw_only=True):
         return list(dict.fromkeys(part.agent for part in (parts if self.status == "waiting" else ran)))
 
 
-def runs_of(executions: Iterable[Execution], now_us: int) -> list[RunSummary]:
-    """Groups the executions of one job into runs. Input and result are newest first."""
+def runs_of(executions: Iterable[Execution], now_us: int, complete_from: int = 0) -> list[RunSummary]:
+    """Groups the executions of one job into runs. Input and result are newest first.
+
+    `complete_from`: the log index from which the history has no gap.
+    """
     runs, succeeded_since = [], False
     for _, group in groupby(_together(executions), key=lambda one: one.run_id):
-        run = run_of(group, now_us)
+        own = list(group)
+        run = run_of(own, now_us)
+        if all(one.index < complete_from and one.status.final for one in own):
+            run = replace(run, is_isolated=True)
         runs.append(replace(run, resolved=True) if succeeded_since and run.status in FAILURES else run)
         succeeded_since = succeeded_since or run.status == "success"
     return runs

@@ -61,6 +61,14 @@ SELECT max(success_count)
 - (SELECT count(*) FROM executions INDEXED BY executions_by_job WHERE uid = :uid AND status = 'success')
 FROM job_states WHERE uid = :uid;
 
+-- name: complete_from
+-- The index of the oldest of a job's `recorded` executions. Pruning leaves at least :least of them before it leaves a gap.
+SELECT (
+    SELECT idx FROM executions INDEXED BY executions_by_job WHERE uid = :uid AND status NOT IN ('armed', 'running')
+    ORDER BY idx DESC LIMIT 1
+    OFFSET max(:least, coalesce((SELECT recorded FROM job_states WHERE uid = :uid), 0)) - 1
+);
+
 -- name: listed_count
 -- The total row count for the two queries that page through a job's executions.
 SELECT count(*) FROM executions INDEXED BY executions_by_job WHERE uid = :uid

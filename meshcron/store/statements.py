@@ -14,7 +14,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import cache
 from pathlib import Path
 
+from msgspec.structs import astuple
+
 from meshcron.domain.model import OPEN_STATUSES
+from meshcron.domain.results import FAILURES
 from meshcron.formats.rows import DropHistory
 from meshcron.store.batch import Batch
 from meshcron.store.shapes import BY_TABLE, Shape, SqlValue
@@ -26,8 +29,10 @@ STANDALONE_TABLE = "CREATE TABLE IF NOT EXISTS standalone (key TEXT PRIMARY KEY,
 """The local table for standalone jobs. It is created with its first row, so other databases keep their schema."""
 
 _NAME = "-- name: "
-_DROP_COLUMNS = 3
+_DROP_COLUMNS = len(DropHistory.__struct_fields__)
 _OPEN = ", ".join(f"'{status.value}'" for status in sorted(OPEN_STATUSES))
+_FAILED = ", ".join(f"'{status}'" for status in sorted(FAILURES))
+_ENDED = "CASE finished_wall_us WHEN 0 THEN scheduled_wall_us ELSE finished_wall_us END"
 
 
 def schema() -> str:
@@ -81,8 +86,7 @@ def insert(connection: sqlite3.Connection, table: str, columns: int, rows: Seque
 
 
 def _drop_history(connection: sqlite3.Connection, drops: Iterable[DropHistory]) -> None:
-    rows = [(drop.uid, drop.keep_newest, drop.before_wall_us) for drop in drops]
-    for some in _cut(rows, _DROP_COLUMNS):
+    for some in _cut([astuple(drop) for drop in drops], _DROP_COLUMNS):
         connection.execute(_drop_history_sql(len(some)), _flat(some))
 
 
@@ -129,15 +133,37 @@ def _delete_sql(table: str, rows: int) -> str:
 
 @cache
 def _drop_history_sql(rows: int) -> str:
-    """Build the statement that deletes old executions.
+    """Build the statement that deletes old executions, for several `DropHistory` rows.
 
     They are ordered by log index and ID, so every replica deletes the same rows.
     """
-    return (
-        "DELETE FROM executions WHERE rowid IN (SELECT place FROM (SELECT executions.rowid AS place, "
-        "row_number() OVER (PARTITION BY uid ORDER BY idx DESC, id DESC) > past.column2 AS surplus, "
-        "CASE finished_wall_us WHEN 0 THEN scheduled_wall_us ELSE finished_wall_us END < past.column3 AS stale "
-        f"FROM (VALUES {_values(_DROP_COLUMNS, rows)}) AS past "
-        "CROSS JOIN executions INDEXED BY executions_by_job ON executions.uid = past.column1 "
-        f"WHERE status NOT IN ({_OPEN})) WHERE surplus OR stale)"
-    )
+    of_jobs = "FROM drops CROSS JOIN executions INDEXED BY executions_by_job ON executions.uid = drops.job"
+    return f"""
+        DELETE FROM executions WHERE rowid IN (
+            WITH drops (job, keep_newest, before_wall_us, keep_failed_runs, keep_last_run) AS (
+                VALUES {_values(_DROP_COLUMNS, rows)}
+            ), failed AS (
+                SELECT job, run_id, count(*) AS failures, max(idx) AS idx, keep_failed_runs {of_jobs}
+                WHERE keep_failed_runs AND status IN ({_FAILED})
+                GROUP BY job, run_id HAVING max({_ENDED}) >= before_wall_us
+            ), ranked AS (
+                SELECT job, run_id,
+                    row_number() OVER (PARTITION BY job ORDER BY idx DESC, run_id DESC) <= keep_failed_runs AS is_kept
+                FROM failed WHERE failures > (
+                    SELECT count(*) FROM executions INDEXED BY executions_by_run
+                    WHERE run_id = failed.run_id AND uid = failed.job
+                    AND trigger = 'retry' AND status NOT IN ({_OPEN}, 'skipped')
+                )
+            ), kept (run) AS (
+                SELECT job || ' ' || run_id FROM ranked WHERE is_kept
+                UNION ALL SELECT job || ' ' || coalesce((
+                    SELECT run_id FROM executions INDEXED BY executions_by_job
+                    WHERE uid = drops.job AND status NOT IN ({_OPEN}) ORDER BY idx DESC, id DESC LIMIT 1
+                ), '') FROM drops WHERE keep_last_run
+            )
+            SELECT place FROM (
+                SELECT executions.rowid AS place, job, run_id, {_ENDED} < before_wall_us AS stale,
+                    row_number() OVER (PARTITION BY uid ORDER BY idx DESC, id DESC) > keep_newest AS surplus
+                {of_jobs} WHERE status NOT IN ({_OPEN})
+            ) WHERE (surplus OR stale) AND job || ' ' || run_id NOT IN kept
+        )"""

@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
-from meshcron.domain.model import OPEN_STATUSES, Execution, Selection, Status
+from meshcron.domain.model import OPEN_STATUSES, Execution, History, Selection, Status
 from meshcron.formats.audit import Record, key_of
 from meshcron.formats.rows import BallotRow, Loaded, MarkRow
 from meshcron.store.log import read_log
@@ -111,6 +111,10 @@ class Tables:
     def has_pruned_successes(self, uid: int) -> bool:
         """Whether some of a job's successful executions have been pruned from its history."""
         return self._number("pruned_successes", uid=uid) > 0
+
+    def complete_from(self, uid: int) -> int:
+        """Return the log index from which a job's history has no gap. Older runs were kept because they failed."""
+        return self._number("complete_from", uid=uid, least=History().runs)
 
     def count_due(self, since_wall_us: int, until_wall_us: int) -> int:
         """Count the executions of all jobs that were due from `since_wall_us` (inclusive) to `until_wall_us`

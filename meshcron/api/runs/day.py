@@ -42,7 +42,7 @@ class JobDayJson(TypedDict):
     job: str
     marks: list[MarkJson]
     next: list[Time]
-    kept_from: NotRequired[Annotated[Time, about("The history has no older runs.")]]
+    kept_from: NotRequired[Annotated[Time, about("Of older runs, the history has at most some failures.")]]
 
 
 class DayHandler(Handler):

@@ -13,6 +13,7 @@ from meshcron.core.catalog.state.meta_rows import DECIDED
 from meshcron.core.catalog.stops import Stops
 from meshcron.core.catalog.ticks import jump_cursor
 from meshcron.domain.commands import JobResponse
+from meshcron.domain.model import FAILURES_KEPT, History
 from meshcron.errors import Conflict, InvalidRequest, UnknownJob
 from meshcron.formats import entries
 from meshcron.formats.pending import LateResult
@@ -111,7 +112,7 @@ class Jobs:
             raise Conflict("name", f"other jobs run after {state.job.name!r}: {names}", "delete or change them first")
         still_open = self._named_open(state)
         self._state.remove_job(state.uid)
-        self._context.rows += [DropHistory(state.uid, 0)]
+        self._context.rows += [DropHistory(state.uid, 0, 0)]
         self._stops.drop_pending_of(state, quietly=True)
         self._stops.stop_armed(state)
         self._context.health.deleted(state.uid)
@@ -150,5 +151,8 @@ class Jobs:
             state.last_success_wall_us = state.last_error_wall_us = 0
             state.last_status = ""
             self._context.health.cleared(state)
-        self._context.rows += [DropHistory(entry.uid, entry.keep_newest, entry.before_wall_us), state.state_row()]
+        drop = DropHistory(entry.uid, entry.keep_newest, entry.before_wall_us)
+        if self._state.protocol >= Change.KEPT_FAILURES and state.job.history == History() and not entry.clear:
+            drop = replace(drop, keep_failed_runs=FAILURES_KEPT, keep_last_run=True)
+        self._context.rows += [drop, state.state_row()]
         return JobResponse(self._state.view(state))

@@ -20,7 +20,7 @@ class JobDay(Struct, frozen=True):
     ticks: Sequence[int]
     usual_us: int
     kept_from_us: int = 0
-    """The due time of the oldest run that the history still has; 0 if no run of the window was pruned."""
+    """The due time from which the history has all runs; 0 if no run of the window was pruned."""
 
 
 def jobs_of_day(job_cache: JobCache, window: Window) -> tuple[list[JobAttributes], list[JobAttributes]]:
@@ -41,7 +41,7 @@ def jobs_of_day(job_cache: JobCache, window: Window) -> tuple[list[JobAttributes
 async def day_of(job_cache: JobCache, attrs: JobAttributes, window: Window, now_us: int) -> JobDay:
     """The runs and upcoming ticks of one job in a window."""
     runs = await runs_since(job_cache, attrs, window.from_us, now_us)
-    oldest_us = runs[-1].due_us if runs else 0
+    oldest_us = next((run.due_us for run in reversed(runs) if not run.is_isolated), 0)
     return JobDay(
         runs=within(runs, window, now_us),
         ticks=job_cache.coming(attrs, now_us, window.to_us),

@@ -51,6 +51,7 @@ class JobPage(Page):
         attributes = self._attributes(name)
         job, view = attributes.job, service.job(attributes.job.name)
         runs = job_cache.runs(attributes, times.now_us)
+        unbroken = [run for run in runs if not (run.is_isolated or run.until_us)]
         paused, usual, status = of_job(job), usual_us(runs), job_cache.statuses(times.now_us).of(attributes)
         problems = await problems_of(service, attributes, status, times.now_us)
         failed = problems.failure and problems.failure.run
@@ -69,7 +70,10 @@ class JobPage(Page):
             has_run=bool(attributes.success_count or attributes.error_count or status.problems),
             can_retry=failed and machines_to_retry(failed) and not service.run_goes_on(failed.run_id),
             usual=usual,
-            chart=charts.durations([run for run in runs if not run.until_us], usual, job.timeout_us, times),
+            chart=charts.durations(unbroken, usual, job.timeout_us, times),
+            counted=[run for run in unbroken if run.status not in {"waiting", "armed"}],
+            has_older_failures=any(run.is_isolated and run.status in FAILURES for run in runs),
+            lacks_run="missing_run" in self.query,
             chain=await self._graph(view, times),
             children=view.dependents,
             conditions=chain.CONDITIONS,

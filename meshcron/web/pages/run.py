@@ -11,10 +11,10 @@ from msgspec import Struct
 from meshcron.domain.commands import JobView
 from meshcron.domain.constants import OUTPUT_TAIL_BYTES
 from meshcron.domain.excerpts import error_at
-from meshcron.domain.model import Execution, Status, is_named_run
+from meshcron.domain.model import Execution, Status, is_named_run, uid_of_run
 from meshcron.domain.reasons import ROLLOUT_FAILED, reworded, waiting_text
 from meshcron.domain.results import FAILURES
-from meshcron.errors import Conflict, NoLeader
+from meshcron.errors import Conflict, NoLeader, UnknownExecution
 from meshcron.service.actions.runs import kill_run, run_job
 from meshcron.service.last_success import last_success
 from meshcron.service.reads.absences import absences
@@ -67,6 +67,16 @@ class RunPage(Page):
     HERE = "History"
 
     async def get(self, run_id: str) -> None:
+        """Shows the run. An alert outlives the record of its run, so the link of a pruned run leads to its job."""
+        try:
+            await self._show(run_id)
+        except UnknownExecution:
+            view = self.context.service.job_by_uid(uid_of_run(run_id))
+            if view is None or not view.job.listed:
+                raise
+            self.go(links.page_url("jobs", view.job.name, missing_run=1))
+
+    async def _show(self, run_id: str) -> None:
         """Shows the run, by default with the output of the execution that explains its status."""
         service, job_cache = self.context.service, self.job_cache
         advice = await saved_advice.shown(self, self.query.text("job") or "")

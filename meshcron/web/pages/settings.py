@@ -9,7 +9,7 @@ from typing import ClassVar
 
 from meshcron.domain.backups import BACKUP_AGE_US_MAX
 from meshcron.domain.constants import JOB_ROLE
-from meshcron.domain.model import History
+from meshcron.domain.model import FAILURES_KEPT, History
 from meshcron.errors import Conflict, InvalidRequest, NotFound
 from meshcron.service.admin.receivers import receiver_of
 from meshcron.service.admin.secrets import secret_of
@@ -214,6 +214,7 @@ class SettingsPage(Page):
             "created": None,
             "backup_age_us_max": BACKUP_AGE_US_MAX,
             "retention": History(),
+            "failures_kept": FAILURES_KEPT,
             "settings": self.context.settings,
             "members": members,
             "versions": {member.version for member in members if member.version},

@@ -111,6 +111,8 @@ class FakeCluster(FakeNotifications):
         self.views: dict[str, JobView] = {}
         self.rows: list[Execution] = []
         self.token_rows: dict[str, Token] = {}
+        self.gaps_before: dict[int, int] = {}
+        """By uid: the log index before which the history has gaps."""
         self.ping_hashes: dict[int, str] = {}
         """The hash of each monitor's secret, by its uid."""
         self.resources: dict[tuple[ResourceKind, str], Resource] = {}
@@ -336,6 +338,9 @@ class FakeCluster(FakeNotifications):
     def has_pruned_successes(self, uid: int) -> bool:
         kept = sum(row.uid == uid and row.status is Status.SUCCESS for row in self.rows)
         return any(view.uid == uid and view.success_count > kept for view in self.views.values())
+
+    def complete_from(self, uid: int) -> int:
+        return self.gaps_before.get(uid, 0)
 
     def count_due(self, since_wall_us: int, until_wall_us: int) -> int:
         return sum(since_wall_us <= row.scheduled_wall_us < until_wall_us for row in self.rows)

@@ -12,6 +12,7 @@ from meshcron.domain.model import Ending, Execution, Member, Token
 from meshcron.formats import rows
 from meshcron.formats.rows import BallotRow, Loaded, MarkRow
 from meshcron.store.shapes import BY_TABLE, SHAPES
+from tests.unit.store.pruning_model import pruned_by
 
 NODE = "a" * 32
 CLUSTER = "c" * 32
@@ -73,10 +74,8 @@ class Disk:
                     self.tables[shape.table][shape.key(row)] = row
 
     def _drop_history(self, row: rows.DropHistory) -> None:
-        final = [one for one in self.executions() if one.uid == row.uid and one.status.final]
-        for at, one in enumerate(reversed(final)):
-            if at >= row.keep_newest or (one.finished_wall_us or one.scheduled_wall_us) < row.before_wall_us:
-                del self.tables["executions"][one.id]
+        for one in pruned_by(row, self.executions()):
+            del self.tables["executions"][one.id]
 
     def executions(self) -> list[Execution]:
         """Every execution, oldest first."""

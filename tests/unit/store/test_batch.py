@@ -35,6 +35,7 @@ from meshcron.store.batch import fold
 from meshcron.store.log import LogBase, read_base, write_log
 from meshcron.store.shapes import BY_TABLE, SHAPES
 from meshcron.store.statements import STANDALONE_TABLE, schema, write_rows
+from tests.unit.store.pruning_model import pruned_by
 
 SMALL = st.integers(0, 3)
 TEXT = st.text(alphabet="ab\0é😀", max_size=3)
@@ -121,13 +122,6 @@ def one_by_one(rows: list[Row]) -> dict[str, dict[Any, Any]]:
     return {table: rows for table, rows in tables.items() if rows}
 
 
-def pruned_by(drop: DropHistory, executions: list[Execution]) -> list[Execution]:
-    final = [one for one in executions if one.uid == drop.uid and one.status.final]
-    newest = sorted(final, key=lambda one: (one.index, one.id), reverse=True)[: drop.keep_newest]
-    kept = [one for one in newest if (one.finished_wall_us or one.scheduled_wall_us) >= drop.before_wall_us]
-    return [one for one in final if one not in kept]
-
-
 def database() -> sqlite3.Connection:
     connection = sqlite3.connect(":memory:", isolation_level=None)
     connection.executescript(schema())
@@ -167,7 +161,13 @@ def test_writing_rows_in_batches_gives_the_same_database_as_writing_them_one_by_
 
 def test_database_writes_that_do_not_conflict_are_combined_into_one_batch() -> None:
     """A leader's usual writes and deletes do not conflict, so they can go to the database in one pass."""
-    rows: list[Row] = [MetaRow("k", "1"), Drop("meta", ("k",)), MetaRow("k", "2"), DropHistory(1, 3), DropHistory(2, 3)]
+    rows: list[Row] = [
+        MetaRow("k", "1"),
+        Drop("meta", ("k",)),
+        MetaRow("k", "2"),
+        DropHistory(1, 3, 0),
+        DropHistory(2, 3, 0),
+    ]
     assert len(list(fold(rows))) == 1
 
 
@@ -179,11 +179,11 @@ def test_pruning_the_history_of_a_job_is_not_batched_with_a_later_change_to_that
     could keep the wrong ones if a later change were in the same batch."""
     rows: dict[str, Row] = {
         "an execution of that job": build.execution(1),
-        "another drop of it": DropHistory(1, 2),
+        "another drop of it": DropHistory(1, 2, 0),
         "a drop by id": Drop("executions", ("x",)),
     }
-    assert len(list(fold([build.execution(2), DropHistory(1, 3), rows[after]]))) == 2
-    assert len(list(fold([build.execution(2), DropHistory(1, 3), build.execution(3, uid=2)]))) == 1
+    assert len(list(fold([build.execution(2), DropHistory(1, 3, 0), rows[after]]))) == 2
+    assert len(list(fold([build.execution(2), DropHistory(1, 3, 0), build.execution(3, uid=2)]))) == 1
 
 
 class Log:

@@ -72,7 +72,8 @@ def test_text_with_a_nul_is_kept_whole(connection: sqlite3.Connection, build: An
 
 def test_pruning_history_uses_the_index_by_job(connection: sqlite3.Connection) -> None:
     """Pruning one job must not scan a million rows of other jobs."""
-    plan = connection.execute(f"EXPLAIN QUERY PLAN {statements._drop_history_sql(2)}", (1, 3, 0, 2, 3, 0)).fetchall()
+    drops = (1, 3, 0, 0, False, 2, 3, 0, 20, True)
+    plan = connection.execute(f"EXPLAIN QUERY PLAN {statements._drop_history_sql(2)}", drops).fetchall()
     text = " | ".join(row[3] for row in plan)
     assert "SEARCH executions USING INDEX executions_by_job (uid=?)" in text
     assert "SCAN executions" not in text

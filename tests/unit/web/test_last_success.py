@@ -87,3 +87,15 @@ def test_a_notice_is_sent_even_if_its_execution_cannot_be_read(cluster, monkeypa
     text = mail(cluster)[1]
     assert text.startswith("backup failed on two.\n")
     assert "success" not in text
+
+
+def test_a_success_from_before_a_gap_in_the_history_is_not_called_the_last_one(cluster):
+    """The first run was kept because it failed on another machine. Later successes on `two` may have been pruned."""
+    cluster.add_job("backup")
+    run(cluster, "backup", "kept", one=FAILED, two=OK)
+    run(cluster, "backup", "pruned", one=OK, two=OK)
+    run(cluster, "backup", "last", one=OK, two=FAILED)
+    del cluster.rows[2:4]
+    cluster.gaps_before[cluster.rows[0].uid] = cluster.rows[2].index
+    notice, _ = mail(cluster)
+    assert (notice.last_success_wall_us, notice.never_succeeded) == (0, False)

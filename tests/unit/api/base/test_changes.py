@@ -110,7 +110,7 @@ def test_event_for_a_deleted_job_includes_its_name() -> None:
     def scenario(feed: ChangeFeed) -> None:
         uid = feed.cluster.views.pop("backup").uid
         feed.cluster.index += 1
-        feed.changes.written([DropHistory(uid, 0)])
+        feed.changes.written([DropHistory(uid, 0, 0)])
         feed.changes.turn()
         assert feed.listener.events == [("job", "backup", "backup")]
 

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from meshcron.domain.constants import SECOND_US
-from meshcron.domain.model import DEVICES_PER_TOKEN_MAX, Resource, Status, Token
+from meshcron.domain.model import DEVICES_PER_TOKEN_MAX, History, Resource, Status, Token
 from meshcron.domain.rotation import Rotation
 from meshcron.errors import Conflict, NotFound, UnknownJob
 from meshcron.formats import entries
@@ -224,6 +224,31 @@ def test_pruning_drops_records_that_finished_before_the_cutoff(book: Book) -> No
         book.end(book.launch(tick).opened[0], at=tick + 10)
     book.apply(entries.Prune(book.uid(), 100, before_wall_us=second(13)))
     assert [tick for tick, _, _ in book.records] == [3, 4, 5]
+
+
+@pytest.mark.parametrize(
+    ("protocol", "history", "by_count", "by_age"),
+    [
+        (7, History(), [*range(3, 23), 24], [24]),
+        (6, History(), [24], []),
+        (7, History(runs=101), [24], []),
+        (7, History(days=31), [24], []),
+    ],
+)
+def test_from_protocol_7_the_default_limits_spare_20_failures_and_the_last_run(
+    book: Book, protocol: int, history: History, by_count: list[int], by_age: list[int]
+) -> None:
+    """22 runs fail, and two succeed. The spared runs do not count toward the next pruning, and can be cleared."""
+    book.apply(entries.ProtocolVersion(protocol))
+    book.put(history=history)
+    for tick in range(1, 25):
+        book.end(book.launch(tick).opened[0], at=tick, success=tick > 22)
+    book.apply(entries.Prune(book.uid(), 1))
+    assert ([tick for tick, _, _ in book.records], book.state.jobs[book.uid()].recorded) == (by_count, 1)
+    book.apply(entries.Prune(book.uid(), 1, before_wall_us=second(99)))
+    assert [tick for tick, _, _ in book.records] == by_age
+    book.apply(entries.Prune(book.uid(), 0, clear=True))
+    assert book.records == []
 
 
 def test_clearing_the_history_also_resets_the_counters(book: Book) -> None:
