@@ -125,6 +125,15 @@ class PutToken(Struct, frozen=True, tag="put_token"):
     actor: str = ""
 
 
+class RenewDevice(Struct, frozen=True, tag="renew_device"):
+    """Postpone the expiry of a remembered device."""
+
+    id: str
+    expires_wall_us: int
+    actor: str = ""
+    """Always empty: a daily record of each device would fill the audit log."""
+
+
 class RevokeToken(Struct, frozen=True, tag="revoke_token"):
     id: str
     actor: str = ""
@@ -210,6 +219,7 @@ Command = (
     | SetPaused
     | ClearHistory
     | PutToken
+    | RenewDevice
     | RevokeToken
     | PutResource
     | DeleteResource

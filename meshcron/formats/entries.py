@@ -483,6 +483,13 @@ class TokenPut(AuditedEntry, frozen=True, tag="token_put", omit_defaults=True):
     once: Once | None = None
 
 
+class DeviceRenew(Struct, frozen=True, tag="device_renew"):
+    """Postpone the expiry of a device. Unlike `TokenPut`, it cannot bring back a revoked one. Since protocol 7."""
+
+    id: str
+    expires_wall_us: int
+
+
 class TokenRevoke(AuditedEntry, frozen=True, tag="token_revoke", omit_defaults=True):
     id: str
     call: str = ""
@@ -704,6 +711,7 @@ Entry = (
     | HoldersSilent
     | Prune
     | TokenPut
+    | DeviceRenew
     | TokenRevoke
     | ResourcePut
     | ResourceDelete

@@ -275,6 +275,7 @@ KINDS: dict[type[Struct], int] = {
     entries.JobsOverdue: Change.HEALTH,
     entries.ProblemsDerived: Change.HEALTH,
     entries.MachinesAsleep: Change.SLEEPING_RUNS,
+    entries.DeviceRenew: Change.RENEWED_DEVICES,
 }
 """Entry kinds added after the first protocol, each with the protocol that added it."""
 

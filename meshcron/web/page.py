@@ -9,6 +9,7 @@ from __future__ import annotations
 import hmac
 from collections import Counter
 from collections.abc import Awaitable, Mapping, Sequence
+from contextlib import suppress
 from http import HTTPStatus
 from types import MappingProxyType
 from typing import ClassVar, NamedTuple
@@ -16,8 +17,10 @@ from urllib.parse import parse_qsl
 
 from meshcron.api.access.auth import Need
 from meshcron.api.base.handler import Handler
+from meshcron.domain.commands import RenewDevice
 from meshcron.domain.constants import RANKS, Role
-from meshcron.errors import Forbidden, InvalidRequest, Unauthenticated
+from meshcron.domain.model import Token
+from meshcron.errors import Forbidden, InvalidRequest, MeshcronError, Unauthenticated
 from meshcron.service.cluster_views import ALIVE, FAILED, AgentView, MemberView
 from meshcron.service.forwarder import ForwardedResponse
 from meshcron.service.job_cache import JobCache
@@ -138,8 +141,30 @@ class Page(Handler):
             self.set_header(name, value)
 
     def prepare(self) -> Awaitable[None] | None:
-        """Responds with 204 if an open page asks for changes and there are none."""
+        """Extends the caller's device. Responds with 204 if an open page asks for changes and there are none."""
         forwarding = super().prepare()
+        if forwarding is None and (renewal := self._due_renewal()):
+            return self._renew_and_prepare(renewal)
+        return self._prepare_page(forwarding)
+
+    def _due_renewal(self) -> RenewDevice | None:
+        authenticator = self.context.authenticator
+        ticket = authenticator.tickets.read_session(self.session, self.context.wall_clock_us())
+        device = authenticator.session_token(self.session) if ticket and ticket.is_device else None
+        return self.context.tokens.claim_renewal(device, ticket.expires_wall_us) if ticket and device else None
+
+    async def _renew_and_prepare(self, renewal: RenewDevice) -> None:
+        """A follower requests a cheap page from the leader, which extends the device. A failure changes no page."""
+        forwarder = self.context.forwarder
+        with suppress(MeshcronError):
+            if forwarder and not self.auth_result.via and (to := forwarder.where()):
+                await forwarder.ask(to, "GET", links.page_url("remember"), self._forwarded_headers(), b"")
+            else:
+                await self.context.service.write(Token, renewal)
+        if loading := self._prepare_page(None):
+            await loading
+
+    def _prepare_page(self, forwarding: Awaitable[None] | None) -> Awaitable[None] | None:
         self.made_of = self._state()
         if forwarding is None and self.request.headers.get(STATE_HEADER) == self.made_of:
             self.set_status(HTTPStatus.NO_CONTENT)

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 from http.cookies import SimpleCookie
 from types import MappingProxyType
+from urllib.parse import urlencode
 
 from msgspec.structs import replace
 
@@ -12,12 +14,12 @@ from meshcron.api.access.proxy import scheme
 from meshcron.api.access.session import SESSION_US, Ticket
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Token
-from meshcron.errors import Unauthenticated
+from meshcron.errors import MeshcronError, Unauthenticated
 from meshcron.formats.protocol import Change
-from meshcron.service.admin.tokens import DEVICE_US, DeviceForm
+from meshcron.service.admin.tokens import DEVICE_MAX_US, DEVICE_US, DeviceForm, last_expiry_us
 from meshcron.service.forwarder import ForwardedResponse
 from meshcron.service.schema import fields
-from meshcron.web.page import Page
+from meshcron.web.page import FORM_KEY, Page
 from meshcron.web.widgets import links
 
 DEVICE_NAME_CHARS_MAX = 40
@@ -63,7 +65,7 @@ class SessionPage(Page):
             raise Unauthenticated("your session has expired; sign in again")
         wanted = DeviceForm(self._device_name(form), device_us(form), ticket.sign_in, is_guest=bool(ticket.role))
         device = await self.context.tokens.remember(self.caller, parent, wanted)
-        return Ticket(bytes.fromhex(device.sha256), device.expires_wall_us)
+        return Ticket(bytes.fromhex(device.sha256), last_expiry_us(device, parent))
 
     def _act_as(self, session: str) -> None:
         """Makes the owner of a session the caller. Raises Unauthenticated."""
@@ -101,16 +103,38 @@ class SessionPage(Page):
                 name, session, max_age=seconds, path=path, httponly=True, samesite="Lax", secure=self._uses_tls()
             )
 
-    def _enter(self, session: str, valid_us: int, url: str = links.HOME) -> None:
-        """Sets the cookie, and continues to the page that the user asked for, or else to `url`."""
+    async def _revoke_device(self) -> None:
+        """Revokes the device of this browser, if any. Without a leader, it stays in the list until it expires."""
+        authenticator, forwarder = self.context.authenticator, self.context.forwarder
+        ticket = authenticator.tickets.read_session(self.session, self.context.wall_clock_us())
+        if ticket is None or not ticket.is_device:
+            return
+        with suppress(MeshcronError):
+            if forwarder and not self.auth_result.via and (to := forwarder.where()):
+                body = urlencode({FORM_KEY: authenticator.tickets.form_key(self.session)}).encode()
+                if await forwarder.ask(to, "POST", links.page_url("logout"), self._forwarded_headers(), body):
+                    return
+            if device := self._session_token():
+                self._act_as(self.session)
+                await self.context.tokens.revoke(self.caller, device.id)
+
+    async def _enter(self, session: str, valid_us: int, url: str = links.HOME) -> None:
+        """Sets the cookie, and continues to the page that the user asked for, or else to `url`.
+
+        One browser is one device, so the device of the previous cookie is revoked.
+        """
+        tickets, now_us = self.context.authenticator.tickets, self.context.wall_clock_us()
+        old, new = tickets.read_session(self.session, now_us), tickets.read_session(session, now_us)
+        if old and new and old.token_digest != new.token_digest:
+            await self._revoke_device()
         self._set_session(session, valid_us // SECOND_US)
         wanted = self.query.text("next") or ""
         self.go(wanted if wanted.startswith((links.HOME, "/docs")) else url)
 
-    def _enter_as_device(self, device: Ticket, valid_us: int = DEVICE_US) -> None:
+    async def _enter_as_device(self, device: Ticket, valid_us: int = DEVICE_MAX_US) -> None:
         now_us = self.context.wall_clock_us()
         valid_us = min(valid_us, device.expires_wall_us - now_us)
-        self._enter(self.context.authenticator.tickets.device(device.token_sha256, now_us + valid_us), valid_us)
+        await self._enter(self.context.authenticator.tickets.device(device.token_sha256, now_us + valid_us), valid_us)
 
 
 def cookies_of(response: ForwardedResponse) -> SimpleCookie:

@@ -45,6 +45,7 @@ class Ticket(Struct, frozen=True, array_like=True):
     token_digest: bytes
     """The SHA-256 of the token. It is not sufficient to sign in."""
     expires_wall_us: int
+    """For a device, the limit of its renewals. It also ends with its token, which may expire earlier."""
     nonce: bytes = b""
     """Makes each link and each session unique."""
     role: Role | None = None

@@ -170,6 +170,8 @@ class Catalog:
                 return self._jobs.prune(entry)
             case entries.TokenPut():
                 return self._cluster.token_put(entry)
+            case entries.DeviceRenew():
+                return self._cluster.device_renew(entry)
             case entries.TokenRevoke():
                 return self._cluster.token_revoke(entry)
             case entries.ResourcePut():

@@ -154,6 +154,16 @@ class Cluster:
         oldest = siblings[: 1 - DEVICES_PER_TOKEN_MAX]
         self._context.drop_tokens(lambda one: one.id in oldest)
 
+    def device_renew(self, entry: entries.DeviceRenew) -> Token:
+        """Postpone the expiry of a device. Raises NotFound."""
+        device = self._state.token_map.get(entry.id)
+        if device is None or not device.parent:
+            raise NotFound("token", entry.id)
+        device = replace(device, expires_wall_us=max(device.expires_wall_us, entry.expires_wall_us))
+        self._state.token_map[device.id] = device
+        self._context.rows.append(TokenRow(device))
+        return device
+
     def _drop_devices(self) -> None:
         self._context.drop_tokens(lambda one: bool(one.parent))
 

@@ -118,6 +118,8 @@ class Proposals:
                 return [entries.ProblemsDerived(command.items, command.is_last)]
             case commands.ClearDeliveryError():  # a success for no message, which only an idle queue accepts
                 return [entries.NoticeOutcome(self._clock.cluster_us(now), (("", command.receiver, command.to, ""),))]
+            case commands.RenewDevice():
+                return [entries.DeviceRenew(command.id, command.expires_wall_us)]
             case commands.RevokeToken():
                 return [entries.TokenRevoke(command.id, call)]
             case _:

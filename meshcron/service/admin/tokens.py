@@ -7,16 +7,26 @@ from collections.abc import Callable
 
 from msgspec import UNSET, Struct
 
-from meshcron.domain.commands import PutToken, RevokeToken
-from meshcron.domain.constants import RANKS, SECOND_US, Role
+from meshcron.domain.commands import PutToken, RenewDevice, RevokeToken
+from meshcron.domain.constants import DAY_US, MINUTE_US, RANKS, Role
 from meshcron.domain.model import DEVICES_PER_TOKEN_MAX, Token
 from meshcron.errors import Conflict, InvalidRequest
+from meshcron.formats.protocol import Change
 from meshcron.service.admin.credentials import new_id, new_secret, token_hash
 from meshcron.service.caller import LOCAL, Caller
 from meshcron.service.service import Service
 
-DEVICE_US = 30 * 24 * 3600 * SECOND_US
-"""How long a remembered device stays signed in."""
+DEVICE_US = 30 * DAY_US
+"""How long a remembered device stays signed in without being used."""
+
+DEVICE_MAX_US = 365 * DAY_US
+"""How long use can keep a device signed in. Its cookie is set only once, and browsers keep none beyond 400 days."""
+
+RENEW_US = DAY_US
+"""Use extends a device at most this often, because that writes a log entry."""
+
+RENEW_RETRY_US = MINUTE_US
+"""The time between two attempts to extend a device. Each can delay a page while the leader is unreachable."""
 
 
 class TokenForm(Struct, frozen=True):
@@ -41,12 +51,22 @@ class DeviceForm(Struct, frozen=True):
     """True after a link with a role. Such a device never replaces another one."""
 
 
+def last_expiry_us(device: Token, parent: Token) -> int:
+    """Until when use can extend a new device. Its cookie carries this time. Only a device for 30 days is extended."""
+    if device.expires_wall_us - device.created_wall_us < DEVICE_US:
+        return device.expires_wall_us
+    limit_us = device.created_wall_us + DEVICE_MAX_US
+    return min(limit_us, parent.expires_wall_us or limit_us)
+
+
 class Tokens:
     def __init__(self, service: Service, wall_clock_us: Callable[[], int]) -> None:
         self._service = service
         self._wall_clock_us = wall_clock_us
         self._adding_device = asyncio.Lock()
         """Keeps two sign-ins from taking the last free place."""
+        self._renewals: dict[str, int] = {}
+        """The id of each device that this agent has recently tried to extend -> when."""
 
     async def create(self, caller: Caller, form: TokenForm, key: str = "") -> tuple[Token, str]:
         """Returns the new token and its secret. A repeated request gets the same token, but "" as the secret. Raises
@@ -91,6 +111,18 @@ class Tokens:
         if stored := self._by_id(device.id):
             return stored
         raise Conflict("token", "the device of this sign-in was revoked", "sign in again")
+
+    def claim_renewal(self, device: Token, limit_wall_us: int) -> RenewDevice | None:
+        """The command that extends a device in use, at most until `limit_wall_us`. None if it is not due, or if this
+        agent has just tried it. An older protocol is not raised for it, because that would end the way back."""
+        now_us = self._wall_clock_us()
+        if device.expires_wall_us >= limit_wall_us or device.expires_wall_us + RENEW_US > now_us + DEVICE_US:
+            return None
+        self._renewals = {id_: us for id_, us in self._renewals.items() if 0 <= now_us - us < RENEW_RETRY_US}
+        if device.id in self._renewals or self._service.cluster.agent_view().protocol < Change.RENEWED_DEVICES:
+            return None
+        self._renewals[device.id] = now_us
+        return RenewDevice(device.id, min(now_us + DEVICE_US, limit_wall_us))
 
     def check_room(self, parent: Token) -> None:
         """Raises Conflict if one more device would sign out the oldest device of `parent`."""

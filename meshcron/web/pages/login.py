@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Mapping
-from contextlib import suppress
 from http import HTTPStatus
 from typing import Annotated, Any, ClassVar, NotRequired, TypedDict
 from urllib.parse import urlencode
@@ -24,6 +23,7 @@ from meshcron.errors import (
     Unauthenticated,
 )
 from meshcron.service.admin.credentials import new_id, token_hash
+from meshcron.service.admin.tokens import DEVICE_MAX_US
 from meshcron.service.forwarder import ADDRESS_HEADER
 from meshcron.service.schema import fields
 from meshcron.service.schema.json_types import about, one_of
@@ -47,7 +47,7 @@ CLAIM_CHARS_MAX = 32
 """The page of a link has a random claim. With it, a second press of the button repeats the first instead of failing."""
 
 OFFER_US = 600 * SECOND_US
-"""How long after a sign-in the device can be remembered. Later, a copied cookie cannot be made to last 30 days."""
+"""How long after a sign-in the device can be remembered. Later, a copied cookie cannot be made into a device."""
 
 
 class TokenKeeper(Handler):
@@ -71,7 +71,7 @@ class Login(TokenKeeper, SessionPage):
 
     NEEDS: ClassVar = {"GET": "open", "POST": "open"}
 
-    def get(self) -> None:
+    async def get(self) -> None:
         """Shows the form, or follows `?link=`. A preview in a messenger must not use up a link with a role."""
         ticket = self._read_link()
         if not self.query.text("link") or (ticket and not ticket.role and self.request.method == "HEAD"):
@@ -82,7 +82,7 @@ class Login(TokenKeeper, SessionPage):
             self._offer_device(ticket)
         else:
             with self.context.authenticator.tickets.using(ticket):
-                self._start_session(ticket)
+                await self._start_session(ticket)
 
     def _read_link(self, claim: str = "") -> Ticket | None:
         link, node_id = self.query.text("link") or "", self.context.settings.node_id
@@ -92,13 +92,13 @@ class Login(TokenKeeper, SessionPage):
         now_us = self.context.wall_clock_us()
         return self.context.authenticator.tickets.session(link.token_sha256, now_us, link.role, link.nonce)
 
-    def _start_session(self, link: Ticket) -> None:
+    async def _start_session(self, link: Ticket) -> None:
         session = self._session_of(link)
         old, new = self._session_token(), self.context.authenticator.session_token(session)
         if old and new and (old.parent, old.role) == (new.sha256, new.role):
             self.go(links.HOME)  # already remembered
         else:
-            self._enter(session, SESSION_US, links.page_url("remember") if self._can_remember() else links.HOME)
+            await self._enter(session, SESSION_US, links.page_url("remember") if self._can_remember() else links.HOME)
 
     def _offer_device(self, link: Ticket) -> None:
         form = {"name": self._browser_name(), "claim": new_id()}
@@ -137,7 +137,8 @@ class Login(TokenKeeper, SessionPage):
         except MeshcronError as error:
             self._show_link(link, form, error)
         else:
-            self._enter_as_device(device, device_us(form))  # a leader of version 0.2.0 always stores 30 days
+            is_short = device_us(form) == SESSION_US  # a leader of version 0.2.0 always stores 30 days
+            await self._enter_as_device(device, SESSION_US if is_short else DEVICE_MAX_US)
 
     async def _remember_at_leader(self, session: str, form: Mapping[str, str]) -> Ticket | None:
         """Submits the leader's `/ui/remember`, because only this agent can check its links. None on the leader."""
@@ -184,14 +185,14 @@ class Login(TokenKeeper, SessionPage):
         elif not caller.may("viewer"):
             self._refuse(ONLY_FOR_WORKER, HTTPStatus.FORBIDDEN)
         elif not is_remembered:
-            self._enter(authenticator.tickets.session(token.sha256, self.context.wall_clock_us()), SESSION_US)
+            await self._enter(authenticator.tickets.session(token.sha256, self.context.wall_clock_us()), SESSION_US)
         elif not self._can_remember():
             self._refuse(CANNOT_REMEMBER, HTTPStatus.CONFLICT)
         else:
             await self._ask_leader()
             if not self._finished:
                 session = authenticator.tickets.session(token.sha256, self.context.wall_clock_us())
-                self._enter_as_device(await self._remember(session, {}))
+                await self._enter_as_device(await self._remember(session, {}))
 
     def _refuse(self, why: str, status: HTTPStatus = HTTPStatus.UNAUTHORIZED, *, is_remembered: bool = False) -> None:
         self.set_status(status)
@@ -220,13 +221,13 @@ class RememberPage(SessionPage):
         if self._new_session_token() is None:
             raise Forbidden("only a new sign-in with a token or a link can be remembered. Try: sign in again")
         try:
-            self._enter_as_device(await self._remember(self.session, form))
+            await self._enter_as_device(await self._remember(self.session, form))
         except InvalidRequest as error:
             self.set_status(HTTPStatus.BAD_REQUEST)
             self._show(form.get("name", ""), {"name": error})
 
     def _new_session_token(self) -> Token | None:
-        """The token behind the caller's recent sign-in. None for a device, so that it cannot renew itself."""
+        """The token behind the caller's recent sign-in. None for a device, so that it cannot outlive its limit."""
         now_us, token = self.context.wall_clock_us(), self._session_token()
         ticket = self.context.authenticator.tickets.read_session(self.session, now_us)
         if ticket is None or token is None or token.parent or token.id != self.caller.token_id:
@@ -245,18 +246,9 @@ class LogoutPage(SessionPage):
     LOCAL = True
 
     async def post(self) -> None:
-        """Deletes the session cookie, and revokes its device. Without a leader, the device stays in the list."""
+        """Deletes the session cookie, and revokes its device."""
         self.form()
-        authenticator = self.context.authenticator
-        ticket = authenticator.tickets.read_session(self.session, self.context.wall_clock_us())
-        if ticket and ticket.is_device:
-            with suppress(MeshcronError):
-                await self._ask_leader()
-                if self._finished:
-                    return
-                if device := self._session_token():
-                    self._act_as(self.session)
-                    await self.context.tokens.revoke(self.caller, device.id)
+        await self._revoke_device()
         self._set_session("", 0)
         self.go(links.page_url("login"))
 

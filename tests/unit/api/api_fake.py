@@ -37,6 +37,7 @@ from meshcron.domain.commands import (
     RecordPing,
     RemoveMember,
     RenameJob,
+    RenewDevice,
     RevokeToken,
     RunCounts,
     RunJob,
@@ -118,6 +119,8 @@ class FakeCluster(FakeNotifications):
         self.resources: dict[tuple[ResourceKind, str], Resource] = {}
         self.waits: dict[int, dict[str, str]] = {}
         """Why the runs of a job wait, by its uid and by run."""
+        self.protocol = 1
+        """The protocol that the cluster uses."""
         self.protocols: dict[str, int] = {}
         """The protocols of older members, by name."""
         self.lock_holders: dict[str, str] = {}
@@ -391,7 +394,7 @@ class FakeCluster(FakeNotifications):
             fingerprint="f1",
             term=3,
             generation=1,
-            protocol=1,
+            protocol=self.protocol,
             leader=self.leader,
             commit_index=self.index,
             applied_index=self.index,
@@ -514,6 +517,10 @@ class FakeCluster(FakeNotifications):
                 return self._clear(name)
             case PutToken(token=token):
                 return self._put_token(token)
+            case RenewDevice(id=token_id):
+                renewed = msgspec.structs.replace(self.token_rows[token_id], expires_wall_us=command.expires_wall_us)
+                self.token_rows[token_id] = renewed
+                return renewed
             case RevokeToken(id=token_id):
                 if token_id not in self.token_rows:
                     raise NotFound("token", token_id)

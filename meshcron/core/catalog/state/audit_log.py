@@ -68,8 +68,8 @@ def _what(command: commands.Command, state: State, wall_us: int) -> tuple[str, s
             return "job.clear_history", command.name, ""
         case commands.SetPingUrl():
             return "job.ping_url", command.name, ""
-        case commands.RecordPing() | commands.RecordProblems() | commands.ClearDeliveryError():  # have no user
-            return "", "", ""
+        case commands.RecordPing() | commands.RecordProblems() | commands.ClearDeliveryError() | commands.RenewDevice():
+            return "", "", ""  # these have no user
         case commands.SetPaused():
             seconds = round((command.until_wall_us - wall_us) / SECOND_US)
             detail = f"for {spaced(seconds * SECOND_US)}" if seconds > 0 else ""

@@ -108,6 +108,18 @@ def test_revoking_a_token_signs_out_the_browsers_that_used_it(book: Book) -> Non
     assert PROTOCOL_SCHEMA.needs(entries.TokenPut(kept)) == 5
 
 
+def test_a_renewal_only_postpones_the_expiry_of_a_device_that_still_exists(book: Book) -> None:
+    """A renewal may follow a revocation in the log, or come from a leader whose clock is behind."""
+    device, revoked = add_device(book, 1), add_device(book, 2)
+    book.apply(entries.TokenRevoke(revoked.id))
+    for id_ in (revoked.id, TOKEN.id):
+        assert isinstance(book.apply(entries.DeviceRenew(id_, second(500))).outcome, NotFound)
+    for expiry in (500, 400):
+        book.apply(entries.DeviceRenew(device.id, second(expiry)))
+    assert book.state.tokens() == [TOKEN, replace(device, expires_wall_us=second(500))]
+    assert PROTOCOL_SCHEMA.needs(entries.DeviceRenew(device.id, 0)) == 7
+
+
 def test_signing_in_a_browser_removes_the_oldest_and_the_expired_sign_ins_of_its_token(book: Book) -> None:
     """Only a limited number of browsers can be signed in with one token, so that sign-ins cannot fill the catalog."""
     devices = [add_device(book, number + 1) for number in range(DEVICES_PER_TOKEN_MAX + 2)]

@@ -2,24 +2,36 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 import pytest
 from msgspec.structs import replace
 
-from meshcron.api.access.session import ROLE_LINK_US, SESSION_US
-from meshcron.domain.commands import SetPaused
+from meshcron.api.access.session import ROLE_LINK_US, SESSION_US, Tickets
+from meshcron.domain.commands import RenewDevice, SetPaused
+from meshcron.domain.constants import DAY_US, HOUR_US
 from meshcron.domain.model import DEVICES_PER_TOKEN_MAX, Token
 from meshcron.errors import NoLeader, OutcomeUnknown
 from meshcron.formats.api_constants import UNIX_USER
-from meshcron.service.admin.tokens import DEVICE_US
+from meshcron.formats.protocol import PROTOCOL
+from meshcron.service.admin.tokens import DEVICE_MAX_US, DEVICE_US, RENEW_RETRY_US
 from meshcron.web.pages.login import OFFER_US
 from tests.unit.api.api_client import Client, HttpResponse
 from tests.unit.api.api_fake import NODE_ID, SECRETS, FakeCluster
+from tests.unit.web.conftest import SETTINGS as API_SETTINGS
 from tests.unit.web.conftest import Browser, Visit
 from tests.unit.web.pages.test_login import PAGE, link, signed_in
 from tests.unit.web.reading import page, words
 from tests.unit.web.test_proxy import ANNA, PROXY
 
 REMEMBER, SETTINGS = "/ui/remember", "/ui/settings"
+
+
+@pytest.fixture
+def cluster() -> FakeCluster:
+    made = FakeCluster()
+    made.protocol = PROTOCOL
+    return made
 
 
 def devices(cluster: FakeCluster) -> list[Token]:
@@ -35,17 +47,115 @@ def role_link(browser: Browser, role: object) -> HttpResponse:
     return Client(browser._client.port, SECRETS["editor"])("POST", "/v1/login-links", {"role": role})
 
 
-def test_a_remembered_device_stays_signed_in_for_30_days_on_every_agent(
+def test_an_unused_device_stays_signed_in_for_30_days_on_every_agent(
     browser: Browser, visit: Visit, cluster: FakeCluster
 ) -> None:
-    assert "Max-Age=2592000" in remember(browser).headers["Set-Cookie"]
-    other = visit(node_id="node-2")
+    other, unused = visit(node_id="node-2"), another_browser(browser)
+    remember(browser)
+    remember(unused)
     other.cookie = browser.cookie
     cluster.wall_us += DEVICE_US - 1
     assert signed_in(other)
     cluster.wall_us += 1
-    assert not signed_in(other)
+    assert not signed_in(unused)
+    cluster.wall_us += DEVICE_US
     assert "No devices." in words(page(visit().sign_in("admin"), SETTINGS))
+
+
+def renewals(cluster: FakeCluster) -> int:
+    return sum(isinstance(command, RenewDevice) for command, *_ in cluster.commands)
+
+
+@pytest.mark.parametrize(("token_days", "days"), [(0, 365), (500, 365), (100, 100), (30, 30)])
+def test_use_keeps_a_device_signed_in_until_its_token_expires_but_at_most_for_a_year(
+    browser: Browser, cluster: FakeCluster, token_days: int, days: int
+) -> None:
+    """The cookie is set once for all that time, which is below the 400 days that browsers allow."""
+    end_us, token_us = cluster.wall_us + days * DAY_US, token_days and cluster.wall_us + token_days * DAY_US
+    cluster.token_rows["id-admin"] = replace(cluster.token_rows["id-admin"], expires_wall_us=token_us)
+    assert f"Max-Age={days * 86400};" in remember(browser).headers["Set-Cookie"]
+    while cluster.wall_us < end_us - 1:
+        cluster.wall_us = min(cluster.wall_us + 29 * DAY_US, end_us - 1)
+        assert signed_in(browser)
+        assert devices(cluster)[0].expires_wall_us == min(cluster.wall_us + DEVICE_US, end_us)
+    cluster.wall_us += 1
+    assert not signed_in(browser)
+
+
+def test_a_device_that_is_used_all_day_is_extended_once_a_day(browser: Browser, cluster: FakeCluster) -> None:
+    remember(browser)
+    for _ in range(3 * 24):
+        cluster.wall_us += HOUR_US
+        assert signed_in(browser)
+    assert renewals(cluster) == 3
+
+
+def test_a_device_of_an_earlier_version_keeps_its_date(browser: Browser, cluster: FakeCluster) -> None:
+    """Such a version sets a cookie that expires with the device."""
+    remember(browser)
+    (device,) = devices(cluster)
+    old = Tickets(API_SETTINGS.session_key).device(device.sha256, device.expires_wall_us)
+    browser.cookie = f"{browser.cookie.partition('=')[0]}={old}"
+    cluster.wall_us += DEVICE_US - 1
+    assert (signed_in(browser), devices(cluster)) == (True, [device])
+    cluster.wall_us += 1
+    assert not signed_in(browser)
+
+
+def test_a_device_is_extended_only_after_the_cluster_has_raised_its_protocol(
+    browser: Browser, cluster: FakeCluster
+) -> None:
+    """Until then the owner can go back to the previous version, and a look at a page must not end that."""
+    cluster.protocol = 6
+    remember(browser)
+    cluster.wall_us += 2 * DAY_US
+    assert (signed_in(browser), renewals(cluster)) == (True, 0)
+    cluster.protocol = 7
+    assert (signed_in(browser), renewals(cluster)) == (True, 1)
+
+
+@pytest.mark.parametrize("error", [NoLeader("no leader"), OutcomeUnknown("not confirmed")])
+def test_a_failed_extension_breaks_no_page_and_is_repeated_after_a_minute(
+    browser: Browser, cluster: FakeCluster, error: Exception
+) -> None:
+    remember(browser)
+    before, cluster.fails = devices(cluster), error
+    cluster.wall_us += DAY_US
+    assert signed_in(browser)
+    cluster.fails = None
+    cluster.wall_us += RENEW_RETRY_US - 1
+    assert (signed_in(browser), devices(cluster)) == (True, before)
+    cluster.wall_us += 1
+    assert (signed_in(browser), devices(cluster)[0].expires_wall_us) == (True, cluster.wall_us + DEVICE_US)
+
+
+SIGN_INS: dict[str, tuple[Callable[[Browser], object], list[str]]] = {
+    "a link with a role": (lambda one: one.press(role_link(one, "viewer").json["path"], keep="long"), ["viewer"]),
+    "a remembered token": (lambda one: one.send("/ui/login", token=SECRETS["editor"], remember="on"), ["editor"]),
+    "a token": (lambda one: one.sign_in("editor"), []),
+    "a link": (lambda one: one.get(link(one)), []),
+}
+"""Each way to sign in, with the roles of the devices that it creates."""
+
+
+@pytest.mark.parametrize("how", SIGN_INS)
+def test_a_second_sign_in_of_a_browser_revokes_its_first_device_and_no_other(
+    browser: Browser, cluster: FakeCluster, how: str
+) -> None:
+    (sign_in, roles), neighbor, copy = SIGN_INS[how], another_browser(browser), another_browser(browser)
+    for one in (neighbor, browser):
+        one.press(role_link(browser, "operator").json["path"], keep="long")
+    copy.cookie = browser.cookie
+    sign_in(browser)
+    assert [signed_in(one) for one in (browser, neighbor, copy)] == [True, True, False]
+    assert [one.role for one in devices(cluster)] == ["operator", *roles]
+
+
+def test_a_refused_sign_in_leaves_the_device_signed_in(browser: Browser) -> None:
+    remember(browser)
+    assert browser.send("/ui/login", token="mc_wrong", remember="on").status == 401
+    assert browser.press(role_link(browser, "viewer").json["path"], name="x" * 41).status == 400
+    assert signed_in(browser)
 
 
 def test_a_remembered_device_has_the_same_expiry_and_role_as_its_token(browser: Browser, cluster: FakeCluster) -> None:
@@ -69,17 +179,19 @@ def another_browser(browser: Browser) -> Browser:
     return Browser(browser._client.port)
 
 
-@pytest.mark.parametrize(("keep", "valid_us"), [("short", SESSION_US), ("long", DEVICE_US)])
+@pytest.mark.parametrize(
+    ("keep", "valid_us", "cookie_us"), [("short", SESSION_US, SESSION_US), ("long", DEVICE_US, DEVICE_MAX_US)]
+)
 def test_a_browser_that_uses_a_login_link_gets_the_role_of_that_link(
-    browser: Browser, cluster: FakeCluster, keep: str, valid_us: int
+    browser: Browser, cluster: FakeCluster, keep: str, valid_us: int, cookie_us: int
 ) -> None:
     """A user opens a login link for the role `operator`, names the device, and chooses how long to stay signed in. The
-    browser has that role until the chosen time is over, and cannot extend it."""
+    browser has that role until the chosen time is over. Use extends only the 30 days."""
     created = role_link(browser, "operator").json
     assert (created["role"], created["valid_seconds"]) == ("operator", 600)
     cluster.wall_us += ROLE_LINK_US - 1
     response = browser.press(created["path"], name="phone", keep=keep)
-    assert (response.headers["Location"], f"Max-Age={valid_us // 10**6};" in response.headers["Set-Cookie"]) == (
+    assert (response.headers["Location"], f"Max-Age={cookie_us // 10**6};" in response.headers["Set-Cookie"]) == (
         "/ui/",
         True,
     )
@@ -90,7 +202,7 @@ def test_a_browser_that_uses_a_login_link_gets_the_role_of_that_link(
     cluster.wall_us += valid_us - 1
     assert (signed_in(browser), browser.get("/ui/new").status) == (True, 403)
     cluster.wall_us += 1
-    assert not signed_in(browser)
+    assert signed_in(browser) == (keep == "long")
 
 
 def test_a_link_preview_does_not_consume_a_login_link(browser: Browser, cluster: FakeCluster) -> None:
@@ -162,7 +274,7 @@ def test_a_login_link_stays_valid_after_a_temporary_cluster_error(
 ) -> None:
     """The user opens the link, but the cluster cannot register the device at that moment. Once the cluster has
     recovered, the same link works."""
-    path = role_link(browser, "viewer").json["path"]
+    cluster.protocol, path = 4, role_link(browser, "viewer").json["path"]
     shown, before = browser.get(path), getattr(cluster, attribute)
     setattr(cluster, attribute, value)
     refused = browser.press(path, shown)
@@ -277,6 +389,7 @@ def test_a_user_who_signs_in_through_a_proxy_gets_no_offer_to_remember_the_devic
 def test_a_cluster_on_an_older_protocol_does_not_offer_to_remember_devices(
     browser: Browser, cluster: FakeCluster
 ) -> None:
+    cluster.protocol = 4
     assert "Remember this device" in page(browser, "/ui/login")
     cluster.protocols = dict.fromkeys(cluster.names.values(), 4)
     assert "Remember this device" not in page(browser, "/ui/login")
