@@ -257,7 +257,7 @@ class Heartbeats:
         if not self._ledger.leads:
             self._leadership.end(turn)
         if self._known.is_replica:
-            self._descriptions.heard(beat.profile, run_us, turn)
+            self._descriptions.heard(beat.profile, run_us, self._leadership.protocol, turn)
             if beat.outage is not None and self._known.can_vote(sender):
                 self._outages.add(beat.outage, turn)
         restarted = before is None or before.profile.incarnation != beat.profile.incarnation

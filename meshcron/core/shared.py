@@ -45,11 +45,20 @@ class Shared(Struct, frozen=True, kw_only=True):
     known: KnownMembers
     """The member list with addresses, including this agent."""
     descriptions: Descriptions
-    """The tags and host attributes that each member last reported."""
+    """The tags, host attributes and version that each member last reported."""
     outages: Outages
     """The outage that was reported with `no_quorum`."""
     start_over: Callable[[str, Turn], None]
     """Makes this agent leave the cluster and restart as a new node, for the given reason."""
+
+    def reported_protocol(self, node_id: str) -> int:
+        """Return the highest protocol that a member supported when it last reported; 0 = unknown."""
+        if node_id == self.settings.node_id:
+            return self.settings.protocol_schema.protocol
+        beat, stored = self.ring.beat_of(node_id), self.descriptions.of(node_id)
+        if beat and not (stored and stored.is_refused):  # a refused join request is newer than the last heartbeat
+            return beat.profile.protocol
+        return stored.protocol if stored else 0
 
     def reported_digest(self, member: Member) -> int | None:
         """Return `Standalone.digest` of a member, as of its last heartbeat; None = unknown."""

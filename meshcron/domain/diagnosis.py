@@ -115,6 +115,8 @@ class MachineReport(Struct, frozen=True, kw_only=True):
     version: str = ""
     protocol: int = 0
     """The highest protocol version that it supports; 0 = unknown."""
+    refused: bool = False
+    """True if the cluster has refused it, because its version is too old."""
     addresses: tuple[str, ...] = ()
     clock_ahead_ms: int | None = None
     """How far the member's clock is ahead of the reporting agent's clock; None = the member is unreachable."""
@@ -145,6 +147,8 @@ class Diagnosis(Struct, frozen=True, kw_only=True):
     ledger: str = "embedded"
     etcd: EtcdHealth | None = None
     """None unless this agent connects to etcd."""
+    held_back: str = ""
+    """The warning about the machines that keep the cluster from completing an upgrade, or ""."""
 
 
 def best_state(states: Iterable[PortState]) -> PortState:

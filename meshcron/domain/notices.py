@@ -29,7 +29,7 @@ RECEIVER_EVENTS = JOB_EVENTS + MACHINE_EVENTS
 DEFAULT_EVENTS: tuple[EventType, ...] = ("failure", "recovery", "missed")
 """The default events of a receiver. Stored receivers omit this value, so it must not change."""
 
-NO_MACHINE_ALERTS = "it has no machine alerts, which need all machines to be online and to run this version of meshcron"
+NO_MACHINE_ALERTS = "it has no machine alerts, which need all machines to run this version of meshcron"
 """The warning shown when a new receiver could only be subscribed to job events."""
 
 OVERDUE = "overdue"

@@ -28,8 +28,10 @@ from meshcron.domain.diagnosis import TRY_DOCTOR, AgentWarning, EtcdHealth, Subj
 from meshcron.domain.model import Condition, Execution, Instant, Status, effective_tags
 from meshcron.domain.notices import Delivery, failing_receivers, is_sometimes_offline
 from meshcron.domain.standalone import LocalJob
+from meshcron.domain.versions import refused_warning
 from meshcron.formats.ledger_messages import generation_number
 from meshcron.formats.messages import Endpoint, MemberInfo, Profile
+from meshcron.runtime.version_warnings import held_back
 from meshcron.service.cluster_views import ALIVE, FAILED, LEAVING, AgentView, MemberView
 from meshcron.text.clocks import no_agreement, wrong_clock
 from meshcron.text.values import Address
@@ -196,7 +198,7 @@ class AgentStatus:
             paused=bool(state and state.paused),
             encrypted=True,
             started_wall_us=info.started_wall_us,
-            warnings=tuple(one.text for one in self.warnings()),
+            warnings=(*(one.text for one in self.warnings()), *self._version_warnings()),
             last_backup_wall_us=last_backup_us(state.resources) if state else 0,
             refused=self._refused(),
             ledger=agent.known.ledger,
@@ -221,6 +223,16 @@ class AgentStatus:
             yield "receivers", unreached(self._agent.state.deliveries())
             yield "jobs", self._calendars_running_out()
         yield "configuration", [self._name_conflict(), self._idle_warning(), self._still_a_worker()]
+
+    def _version_warnings(self) -> Iterator[str]:
+        """Yield the warnings about outdated machines. An older `doctor` could not read a new `Subject` for them."""
+        yield from (refused_warning(one.name) for one in self._agent.roster() if self._is_refused(one))
+        if warning := held_back(self._agent, self._now()):
+            yield warning
+
+    def _is_refused(self, member: MemberInfo) -> bool:
+        """A former replica does not update what it has stored about the members."""
+        return self._agent.shared.descriptions.is_refused(member.node_id) and self._agent.is_replica
 
     def _wrong_clocks(self) -> Iterator[str]:
         now, roster = self._now(), self._agent.roster()
@@ -320,7 +332,8 @@ class AgentStatus:
             ping_url=_url(profile, profile.ping_page) if profile else "",
             condition=condition(info.slots, info.started_wall_us) if own else beat.condition if beat else None,
             silent_us=0 if own else agent.ring.silent_us(member.node_id, now.boot_us) if beat else None,
-            protocol=profile.protocol if profile else 0,
+            protocol=agent.shared.reported_protocol(member.node_id),
+            is_refused=self._is_refused(member),
             gates=tuple((host, profile.endpoint.gate_port) for host in hosts_of(profile)) if profile else (),
         )
 

@@ -9,6 +9,7 @@ from msgspec import Struct
 from meshcron.domain.diagnosis import EtcdHealth
 from meshcron.domain.model import Condition, has_tags, without_counts
 from meshcron.domain.notices import is_sometimes_offline
+from meshcron.domain.versions import usable_protocol
 
 ALIVE = 1
 LEAVING = 2
@@ -45,7 +46,9 @@ class MemberView(Struct, frozen=True, kw_only=True):
     silent_us: int | None = None
     """The age of the member's last heartbeat. None = none has arrived since this agent started."""
     protocol: int = 0
-    """The highest protocol version that it supports; 0 = unknown."""
+    """The highest protocol version that it supported when it last reported; 0 = unknown."""
+    is_refused: bool = False
+    """True if the cluster has refused it, because that version is too old."""
     gates: tuple[tuple[str, int], ...] = ()
     """The addresses at which it accepts join requests, the preferred one first."""
     assigned_tags: dict[str, str] = {}
@@ -59,8 +62,8 @@ class MemberView(Struct, frozen=True, kw_only=True):
 
     @property
     def is_asleep(self) -> bool:
-        """Whether it is offline and has `sometimes_offline`. That is no warning."""
-        return self.status == FAILED and is_sometimes_offline(self.facts)
+        """Whether it is offline and has `sometimes_offline`, and was not refused. That is no warning."""
+        return self.status == FAILED and not self.is_refused and is_sometimes_offline(self.facts)
 
     @property
     def role(self) -> str:
@@ -74,13 +77,17 @@ def fitting(tags: Mapping[str, str] | None, members: Iterable[MemberView]) -> li
     return [one for one in members if one.status == ALIVE and has_tags(wanted, one.tags, one.facts)]
 
 
+def available_protocol(agent: AgentView, members: Iterable[MemberView]) -> int:
+    """The highest protocol that a request can use. Such a request may end the time for going back after an upgrade."""
+    return usable_protocol(agent.protocol, (one.protocol for one in members))
+
+
 def job_protocol(agent: AgentView, members: Iterable[MemberView]) -> int:
     """The protocol that the next job can use without causing an upgrade of the cluster.
 
     The first job raises the cluster to the protocol that all members support (core/leader/upgrades.py).
     """
-    supported = min((one.protocol if one.status == ALIVE else 0 for one in members), default=0)
-    return agent.protocol if agent.jobs else max(agent.protocol, supported)
+    return agent.protocol if agent.jobs else available_protocol(agent, members)
 
 
 class AgentView(Struct, frozen=True, kw_only=True):

@@ -17,6 +17,7 @@ from meshcron.domain.model import Token
 from meshcron.errors import MeshcronError, Unauthenticated
 from meshcron.formats.protocol import Change
 from meshcron.service.admin.tokens import DEVICE_MAX_US, DEVICE_US, DeviceForm, last_expiry_us
+from meshcron.service.cluster_views import available_protocol
 from meshcron.service.forwarder import ForwardedResponse
 from meshcron.service.schema import fields
 from meshcron.web.page import FORM_KEY, Page
@@ -44,8 +45,9 @@ class SessionPage(Page):
     def _can_remember(self) -> bool:
         """Whether the cluster can store a device now. The first device may raise the cluster's protocol."""
         cluster = self.context.service.cluster
-        agent, oldest = cluster.agent_view(), min((one.protocol for one in cluster.member_views()), default=0)
-        return self.context.settings.auth_on and bool(agent.leader) and max(agent.protocol, oldest) >= Change.DEVICES
+        agent = cluster.agent_view()
+        protocol = available_protocol(agent, cluster.member_views())
+        return self.context.settings.auth_on and bool(agent.leader) and protocol >= Change.DEVICES
 
     def _browser_name(self) -> str:
         user_agent = self.request.headers.get("User-Agent", "")

@@ -182,26 +182,6 @@ def test_an_agent_stops_at_a_log_entry_that_it_cannot_read(build: type[Agent], e
     at_end(world)
 
 
-def test_a_worker_that_missed_an_upgrade_cannot_rejoin_until_it_is_upgraded() -> None:
-    """A worker is offline while the rest of the cluster is upgraded. When it returns with the old version, it stops
-    itself or is refused. After its own upgrade, it rejoins."""
-    world = formed_cluster(6)
-    worker = world.add({"role": "worker"}, can_vote=False)
-    worker.start()
-    voters_are(world, 3)
-    worker.crash()
-    upgrade(world, *world.hosts[:3])
-    assert {host.agent.protocol for host in world.hosts[:3]} == {NEXT.protocol}
-    world.halts = {}
-    worker.start()
-    world.run_for(5)
-    assert "upgrade meshcron" in world.halts.get(worker.name, "") or world.alarms["refused"]
-    world.halts = None
-    install(worker, NextAgent)
-    world.run_for(5)
-    assert led(world).agent.ring.is_heard(worker.node_id, led(world).now().boot_us)
-
-
 def test_a_new_agent_of_an_old_build_cannot_join_an_upgraded_cluster() -> None:
     """The old agent raises an alarm and does not become a member. It joins once it is upgraded."""
     world = formed_cluster(7)
@@ -298,9 +278,7 @@ def test_a_request_that_needs_a_newer_protocol_names_the_outdated_agent() -> Non
 
 
 @pytest.mark.slow
-def test_an_offline_machine_is_reported_as_unreachable_and_not_as_outdated() -> None:
-    """A job that uses a new field is refused while one machine is offline, because that machine could return with an
-    older version. The error calls the machine unreachable, not outdated."""
+def test_an_offline_voter_that_has_reported_the_new_version_does_not_block_a_request() -> None:
     world = formed_cluster(14)
     for host in world.hosts:
         install(host, Newer)
@@ -309,12 +287,10 @@ def test_an_offline_machine_is_reported_as_unreachable_and_not_as_outdated() -> 
     off.crash()
     world.run_for(5)
     job = Job(name="backup", schedule="@daily", command="true", owner="web")
-    refused = ask(world, PutJob(job))
-    assert isinstance(refused, Conflict)
-    assert f"{off.name} cannot be reached (start {off.name}, or " in str(refused)
+    assert isinstance(ask(world, PutJob(job)), JobResponse)
     off.start()
     world.run_for(4)
-    assert isinstance(ask(world, PutJob(job)), JobResponse)
+    assert protocols(world) == {FIRST + 1}
     at_end(world)
 
 
@@ -370,14 +346,30 @@ def test_a_new_cluster_adopts_the_newest_protocol_with_its_first_job(on_etcd: bo
     at_end(world)
 
 
-def test_the_protocol_version_is_raised_once_a_new_member_has_sent_its_first_heartbeat() -> None:
+def test_a_new_member_counts_with_the_version_in_its_join_request() -> None:
     world = formed_cluster(15, hosts=1)
     leader, worker = world.hosts[0], world.add({}, can_vote=False)
     worker.start()
     assert world.run_until(lambda: leader.agent.state.member_of(worker.node_id) is not None, 20)
+    worker.crash()
+    put(world, "tick", description="Needs protocol 6")
     assert leader.agent.ring.beat_of(worker.node_id) is None
+    assert protocols(world) == {PROTOCOL_SCHEMA.unasked}
+
+
+def test_the_protocol_version_is_raised_once_a_new_member_has_sent_its_first_heartbeat() -> None:
+    """The leader has restarted since the join request, so the member's version is unknown at the first job."""
+    world = formed_cluster(15, hosts=1)
+    leader, worker = world.hosts[0], world.add({}, can_vote=False)
+    worker.start()
+    assert world.run_until(lambda: leader.agent.state.member_of(worker.node_id) is not None, 20)
+    worker.crash()
+    install(leader, Agent)
+    led(world, 20)
     put(world, "tick")
-    world.run_for(3)
+    assert protocols(world) == {FIRST}
+    worker.start()
+    world.run_for(5)
     assert protocols(world) == {PROTOCOL_SCHEMA.unasked}
 
 

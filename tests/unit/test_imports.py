@@ -177,7 +177,10 @@ WALLS: dict[str, str] = {
     "runtime.shutdown": "",
     "runtime.calendars": "core.schedule",
     "runtime.schedules": "runtime.calendars core.agent core.catalog core.due_ticks core.leader core.schedule",
-    "runtime.status": "core.agent core.catalog core.clocks core.leader core.members core.schedule",
+    "runtime.version_warnings": "core.agent",
+    "runtime.status": (
+        "core.agent core.catalog core.clocks core.leader core.members core.schedule runtime.version_warnings"
+    ),
     "runtime.credentials": "",
     "runtime.peers": (
         "core.agent core.effects core.events core.heartbeats core.leader core.members runtime.processes runtime.tasks "
@@ -192,7 +195,7 @@ WALLS: dict[str, str] = {
     ),
     "runtime.doctor": (
         "core.agent core.clocks core.members runtime.logs runtime.peers runtime.processes runtime.recovery "
-        "runtime.status"
+        "runtime.status runtime.version_warnings"
     ),
     "runtime.invitations": "core.agent core.joining core.members runtime.credentials runtime.recovery runtime.tasks",
 }

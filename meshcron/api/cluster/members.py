@@ -34,6 +34,7 @@ class MemberJson(TypedDict):
     id: str
     statusText: Annotated[str, one_of(*MEMBER_STATUS.values(), "unknown")]
     asleep: Annotated[bool, about("It is offline and has sometimes_offline, which is no warning.")]
+    refused: Annotated[bool, about("The cluster has refused it, because its version is too old.")]
     voter: bool
     leader: bool
     role: Annotated[str, one_of(*ROLES)]
@@ -165,6 +166,7 @@ def member_json(member: MemberView) -> MemberJson:
         "id": member.node_id,
         "statusText": MEMBER_STATUS.get(member.status, "unknown"),
         "asleep": member.is_asleep,
+        "refused": member.is_refused,
         "voter": member.voter,
         "leader": member.leader,
         "role": member.role,

@@ -9,11 +9,12 @@ from meshcron.cli.base import times
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.screen import listed
 from meshcron.cli.cluster.cluster import two_machines_warning
-from meshcron.cli.doctor.findings import Finding, counted, from_warnings, without_own_name
+from meshcron.cli.doctor.findings import Finding, counted, from_text, from_warnings, without_own_name
 from meshcron.cli.doctor.network import others
 from meshcron.domain.backups import BACKUP_AGE_US_MAX
 from meshcron.domain.diagnosis import Diagnosis, EtcdHealth, MachineReport
 from meshcron.domain.reasons import sleep_words
+from meshcron.domain.versions import refused_warning
 from meshcron.systemd import see_log
 from meshcron.text import durations
 from meshcron.text.clocks import wrong_clock
@@ -61,6 +62,13 @@ def check_versions(report: Diagnosis, installed: str | None) -> Iterator[Finding
         yield Finding("versions", "warning", message, "restart the agent")
     versions = "; ".join(f"{version} on {listed(who)}" for version, who in sorted(names.items()))
     protocols = {one.protocol for one in report.machines if one.version}  # an older agent reports 0 for all
+    refused = [one.name for one in report.machines if one.refused]
+    yield from (from_text("versions", "problem", refused_warning(name)) for name in refused)
+    if report.held_back:
+        found = from_text("versions", "warning", report.held_back)
+        yield found._replace(message=f"{found.message}. Versions: {versions}") if len(names) > 1 else found
+    if refused or report.held_back:
+        return
     if len(names) > 1 and len(protocols) == 1 and all(protocols):
         yield Finding("versions", "ok", f"the version numbers differ, but the protocol is the same: {versions}")
     elif len(names) > 1:
@@ -111,7 +119,7 @@ def check_quorum(report: Diagnosis, *, has_other_problem: bool) -> Iterator[Find
         return
     machines = report.machines
     absent = [one for one in machines if not one.online]
-    offline = [one.name for one in absent if one.voter or not one.sometimes_offline]
+    offline = [one.name for one in absent if one.voter or one.refused or not one.sometimes_offline]
     asleep = [one.name for one in absent if one.name not in offline]
     candidates = [one for one in machines if (one.can_vote if on_etcd else one.voter)]
     spare = sum(one.online for one in candidates) - (1 if on_etcd else len(candidates) // 2 + 1)
@@ -128,6 +136,8 @@ def check_quorum(report: Diagnosis, *, has_other_problem: bool) -> Iterator[Find
             else f". The loss of {'the leader' if on_etcd else 'another voter'} stops all but standalone jobs"
         )
         remedy = f"start {listed(offline)}, or remove a machine that is permanently lost: meshcron members rm NAME"
+        if all(one.refused for one in absent if one.name in offline):
+            remedy = 'follow the advice of the "versions" check'
         yield Finding("quorum", "warning", f"{state}; offline: {listed(offline)}{risk}", remedy)
     elif not on_etcd and (warning := two_machines_warning(len(machines), [one.name for one in candidates])):
         message, _, remedy = warning.partition("; ")

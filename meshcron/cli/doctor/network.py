@@ -84,6 +84,9 @@ def _outbound(member: MachineReport, *, announced: bool) -> Iterator[Finding]:
     responses = any(one.state in {"open", "wrong_key"} for one in member.outbound)
     is_running = announced or responses or member.leader or member.clock_ahead_ms is not None
     target = f"{member.name} ({listed(member.addresses)})" if member.addresses else member.name
+    if member.refused:
+        yield Finding("ports", "not_checked", f"connections to {member.name}: its version is too old for the cluster")
+        return
     if member.sometimes_offline and member.outbound and not is_running:
         yield Finding("ports", "not_checked", f"connections to {member.name}: offline (sometimes_offline is set)")
         return

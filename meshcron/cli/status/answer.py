@@ -41,12 +41,14 @@ def print_answer(
     screen: Screen, summary: Json | str, members: Sequence[Json], paused: Collection[str], *, is_paused: bool
 ) -> None:
     """Print the verdict, then the most urgent jobs. `paused` names machines, and `is_paused` is about the cluster."""
-    offline = [one["Name"] for one in members if MEMBER_STATUS.get(one["Status"]) == "failed" and not one.get("asleep")]
     asleep = [one["Name"] for one in members if one.get("asleep")]
+    refused = [one["Name"] for one in members if one.get("refused")]
+    offline = {one["Name"] for one in members if MEMBER_STATUS.get(one["Status"]) == "failed"} - {*asleep, *refused}
     sentences = (
         "All schedules are paused." if is_paused else "",
         summary if isinstance(summary, str) else _verdict(summary, is_paused=is_paused),
         f"{_are(offline)} offline." if offline else "",
+        f"{names(refused)} {'needs' if len(refused) == 1 else 'need'} an upgrade." if refused else "",
         f"{_are(paused)} paused." if paused and not is_paused else "",
         f"{sleep_words(asleep)}." if asleep else "",
     )

@@ -65,6 +65,7 @@ class Handshake:
         self._fencing = shared.runner.fencing
         self._standalone = shared.standalone
         self._known = shared.known
+        self._descriptions = shared.descriptions
         self._leadership = leadership
         self._merging = merging
         self._admission = Admission(
@@ -331,10 +332,13 @@ class Handshake:
             return "it is a voter of this cluster, but has lost its data; start with an empty data directory"
         if self._has_other_ledger(hello, member):
             return other_ledger(self._known.ledger)
-        protocol = self._leadership.protocol
-        if hello.cluster in ("", self._known.cluster) and profile.protocol < protocol:
-            why = f"the cluster speaks protocol {protocol}, this agent only {profile.protocol}"
-            return f"{why}; upgrade meshcron on its machine"
+        return self._too_old(hello)
+
+    def _too_old(self, hello: Hello) -> str:
+        """Return the reason for rejecting a join request for its version, or ""."""
+        ours, theirs = self._leadership.protocol, hello.profile.protocol
+        if hello.cluster in ("", self._known.cluster) and theirs < ours:
+            return f"the cluster speaks protocol {ours}, this agent only {theirs}; upgrade meshcron on its machine"
         return ""
 
     def _has_other_ledger(self, hello: Hello, member: MemberInfo | None) -> bool:
@@ -408,7 +412,9 @@ class Handshake:
         member = self._known.member(profile.node_id)
         theirs = self._claimed(hello)
         recovered = theirs == cluster and hello.generation > self._fencing.fence.generation
-        if not recovered and self._rejection_reason(hello, member):
+        if not recovered and (why := self._rejection_reason(hello, member)):
+            if member is not None and self._known.is_replica and why == self._too_old(hello):
+                self._descriptions.heard(profile, 0, self._leadership.protocol, turn)
             return  # the request was rejected
         if recovered or (member is not None and theirs not in ("", cluster)):
             # Verify the claim with a join request of our own: only responses are trusted, since a join port has the

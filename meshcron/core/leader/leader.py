@@ -293,6 +293,7 @@ class LeaderTerm:
 
     def admit(self, message: Admit, turn: Turn) -> None:
         if self.ready:
+            self.upgrades.admitting(message.profile)
             self._member_changes.admit(message, turn)
 
     # Results

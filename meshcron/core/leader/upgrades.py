@@ -11,25 +11,30 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from meshcron.core.ledger.interface import Ledger
-from meshcron.core.ledger.voters import log_holders
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
-from meshcron.domain.model import Instant
+from meshcron.domain import versions
+from meshcron.domain.model import Instant, Member
+from meshcron.domain.rotation import KIND as CLUSTER_KEY
 from meshcron.errors import Conflict
 from meshcron.formats import entries
 from meshcron.formats.entries import Entry
+from meshcron.formats.messages import Profile
 from meshcron.formats.protocol import Change
 
 
 class Upgrades:
-    """Decides when to raise the cluster's protocol version, based on the versions that the members support."""
+    """Decides when to raise the cluster's protocol version, based on the versions that the members last reported."""
 
     def __init__(self, shared: Shared) -> None:
+        self._shared = shared
         self._settings = shared.settings
         self._state = shared.state
         self._ledger: Ledger = shared.ledger
         self._ring = shared.ring
         self._descriptions = shared.descriptions
+        self._joining: dict[str, int] = {}
+        """The protocols in the join requests of this term, by node id."""
         self._is_new = False
         """True if the first job was stored while a member's version was unknown. The cluster then needs no trial."""
 
@@ -39,50 +44,31 @@ class Upgrades:
         Raises Conflict, which lists the machines to upgrade, if the cluster cannot use that protocol yet.
         """
         needed = max(self._settings.protocol_schema.needs(entry) for entry in wanted)
-        if self._has_parents(wanted) and not self._too_old(Change.PARENT_VARIABLES, now):
+        if _has_parents(wanted) and self._usable() >= Change.PARENT_VARIABLES:  # the job also works without them
             needed = max(needed, Change.PARENT_VARIABLES)
-        stores_receiver = any(
-            isinstance(one, entries.ResourcePut) and one.resource.kind == "receiver" for one in wanted
-        )
-        if stores_receiver and self._hears_all(now):
+        if _stores(wanted, "receiver"):
             needed = max(needed, min(self._supported(), Change.WHOLE_RUNS))  # that protocol notifies more accurately
         if not self._state.jobs and any(isinstance(entry, entries.JobPut) for entry in wanted):
             supported = self._supported()
-            self._is_new = not supported
+            self._is_new = not all(self._reported().values())
             if supported >= needed and supported > self._state.protocol:
                 upgrade = entries.ProtocolVersion(supported)  # an earlier job of the same batch may have proposed it
                 is_spare = needed <= self._state.protocol and upgrade in self._ledger.waiting_entries()
                 return list(wanted) if is_spare else [upgrade, *wanted]
         if needed <= self._state.protocol:
             return list(wanted)
-        too_old = self._too_old(needed, now)
-        if (older := _older_pause(wanted)) and (too_old or not self._hears_all(now)):
-            return self.prepare(older, now)
-        if names := ", ".join(name for name, heard in too_old.items() if heard):
-            why = f"this needs a newer version of meshcron on {names}"
-            raise Conflict("protocol", why, f"upgrade {names} and restart it; nothing was changed")
-        if names := ", ".join(too_old):
-            why = f"this needs a newer version of meshcron everywhere, and {names} cannot be reached"
-            gone = "if a machine is permanently gone: meshcron members rm NAME"
-            raise Conflict("protocol", why, f"start {names}, or {gone}; nothing was changed")
+        if needed > self._usable() and (too_old := self._too_old(needed, wanted, now)):
+            if older := _older_pause(wanted):
+                return self.prepare(older, now)
+            why = f"this needs a newer version of meshcron on {versions.described(too_old)}"
+            raise Conflict("protocol", why, f"{versions.remedy(too_old)}; nothing was changed")
         return [entries.ProtocolVersion(needed), *wanted]
 
-    def _hears_all(self, now: Instant) -> bool:
-        """Whether all members are online. An offline member may run an older version, and could not rejoin after an
-        upgrade."""
-        return all(self._ring.is_heard(node_id, now.boot_us) for node_id in self._others())
-
-    def _has_parents(self, wanted: Sequence[Entry]) -> bool:
-        """Whether the log entries `wanted` store a job with a parent that needs an upgrade for MESHCRON_PARENT*.
-
-        Such a job also works without these variables, so the protocol is upgraded only if all members support it.
-        """
-        if (
-            self._settings.protocol_schema.protocol < Change.PARENT_VARIABLES
-            or self._state.protocol >= Change.PARENT_VARIABLES
-        ):
-            return False
-        return any(isinstance(entry, entries.JobPut) and entry.job.parent_jobs for entry in wanted)
+    def admitting(self, profile: Profile) -> None:
+        """Note the version in a request to join. It counts until the new member's first heartbeat."""
+        others = self._others()
+        self._joining = {node_id: protocol for node_id, protocol in self._joining.items() if node_id in others}
+        self._joining[profile.node_id] = profile.protocol
 
     def watch(self, turn: Turn) -> None:
         """Raise the cluster to the highest protocol that every member has run for long enough.
@@ -96,7 +82,7 @@ class Upgrades:
         if not self._ledger.can_propose(now_us):
             return
         supported = self._supported()
-        if self._is_new and supported:
+        if self._is_new and all(self._reported().values()):
             self._is_new = False
         elif now_us - self._ring.started_boot_us >= self._settings.timing.agreed_us:
             supported = min([supported, *map(self._descriptions.tried_protocol, self._others())])
@@ -105,41 +91,46 @@ class Upgrades:
         if supported > protocol:
             self._ledger.propose(entries.ProtocolVersion(supported), turn)
 
-    def _others(self) -> list[str]:
-        """The node ids of the other members, including those whose admission is not applied yet."""
+    def _others(self) -> dict[str, Member]:
+        """The other members by node id, including those whose admission is not applied yet."""
         admitted = (one.member for one in self._ledger.waiting_entries() if isinstance(one, entries.MemberPut))
         members = (*self._state.members.values(), *admitted)
-        return [one.node_id for one in members if one.node_id != self._settings.node_id]
+        return {one.node_id: one for one in members if one.node_id != self._settings.node_id}
+
+    def _reported(self) -> dict[str, int]:
+        """The protocol that each other member last reported, by node id; 0 = unknown."""
+        return {one: self._shared.reported_protocol(one) or self._joining.get(one, 0) for one in self._others()}
+
+    def _usable(self) -> int:
+        own = self._settings.protocol_schema.protocol
+        return versions.usable_protocol(self._state.protocol, [own, *self._reported().values()])
 
     def _supported(self) -> int:
-        """Return the highest protocol that may be enabled automatically, and that each member supported when it was
-        last online. Returns 0 if a member's version is unknown."""
-        supported = self._settings.protocol_schema.unasked
-        for node_id in self._others():
-            beat = self._ring.beat_of(node_id)
-            reported = beat.profile if beat else self._descriptions.of(node_id)
-            supported = min(supported, reported.protocol if reported else 0)
-        return supported
+        """Return the highest usable protocol that may be enabled without a request."""
+        return min(self._usable(), self._settings.protocol_schema.unasked)
 
-    def _too_old(self, needed: int, now: Instant) -> dict[str, bool]:
-        """Return the members that block an upgrade to protocol `needed`, as a mapping from name to whether it is
-        online.
+    def _too_old(self, needed: int, wanted: Sequence[Entry], now: Instant) -> list[versions.Reported]:
+        """Return the members that block the protocol `needed`, by name.
 
-        These are online members with an older version, and offline replicas, whose version is unknown.
+        An offline machine may be stolen. So it does not block once its removal has begun, and no offline worker blocks
+        a rotation of the cluster key.
         """
-        members = sorted(self._state.members.values(), key=lambda member: member.name)
-        holders = log_holders(members, self._ledger.voters, self._ring.long_failed)
-        found: dict[str, bool] = {}
-        for member in members:
-            if member.node_id == self._settings.node_id:
-                continue
-            beat = self._ring.beat_of(member.node_id)
-            if beat is not None and self._ring.is_heard(member.node_id, now.boot_us):
-                if beat.profile.protocol < needed:
-                    found[member.name] = True
-            elif member.node_id in holders:
-                found[member.name] = False
+        reported, is_rotation = self._reported(), _stores(wanted, CLUSTER_KEY)
+        found = []
+        for member in sorted(self._others().values(), key=lambda member: member.name):
+            is_online = self._ring.is_heard(member.node_id, now.boot_us)
+            is_exempt = not is_online and (member.leaving or (is_rotation and not member.can_vote))
+            if reported[member.node_id] < needed and not is_exempt:
+                found.append(versions.Reported(member.name, reported[member.node_id], is_online))
         return found
+
+
+def _stores(wanted: Sequence[Entry], kind: str) -> bool:
+    return any(isinstance(one, entries.ResourcePut) and one.resource.kind == kind for one in wanted)
+
+
+def _has_parents(wanted: Sequence[Entry]) -> bool:
+    return any(isinstance(one, entries.JobPut) and one.job.parent_jobs for one in wanted)
 
 
 def _older_pause(wanted: Sequence[Entry]) -> list[Entry]:

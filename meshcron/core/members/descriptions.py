@@ -34,6 +34,8 @@ class Description(Struct, frozen=True, array_like=True):
     """The highest protocol that the member supports; 0 = unknown."""
     run_us: int = 0
     """How long this agent has seen the member online with that protocol, in total, while the cluster's was lower."""
+    is_refused: bool = False
+    """True if that protocol was lower than the cluster's when the member reported it."""
 
 
 _decoder: msgspec.json.Decoder[Description] = msgspec.json.Decoder(Description)
@@ -62,8 +64,16 @@ class Descriptions:
         known = self._known.get(node_id)
         return known.protocol if known and known.run_us >= self._trial_us else 0
 
-    def heard(self, profile: Profile, run_us: int, turn: Turn) -> None:
-        """Record a heartbeat. `run_us` is the time since the previous one that counts toward the member's trial."""
+    def is_refused(self, node_id: str) -> bool:
+        """Whether a member was too old for the cluster when it last reported."""
+        known = self._known.get(node_id)
+        return known is not None and known.is_refused
+
+    def heard(self, profile: Profile, run_us: int, cluster_protocol: int, turn: Turn) -> None:
+        """Record a heartbeat, or a join request that was refused for its version.
+
+        `run_us` is the time since the previous heartbeat that counts toward the member's trial.
+        """
         known = self._known.get(profile.node_id)
         total_us = known.run_us if known and known.protocol == profile.protocol else 0
         unsaved_us = self._unsaved_us.pop(profile.node_id, 0) + run_us
@@ -72,7 +82,9 @@ class Descriptions:
                 total_us += unsaved_us
             else:
                 self._unsaved_us[profile.node_id] = unsaved_us
-        reported = Description(profile.tags, profile.facts, profile.protocol, total_us)
+        reported = Description(
+            profile.tags, profile.facts, profile.protocol, total_us, profile.protocol < cluster_protocol
+        )
         if self._known.get(profile.node_id) != reported:
             self._known[profile.node_id] = reported
             turn.write(MetaRow(KEY + profile.node_id, _encoder.encode(reported).decode()))

@@ -19,6 +19,7 @@ from meshcron.formats.messages import Call, MemberInfo
 from meshcron.runtime.peers.mesh import Mesh, MeshSettings
 from meshcron.runtime.peers.rpc import PROBE, RpcResponse
 from meshcron.runtime.status import AgentStatus
+from meshcron.runtime.version_warnings import held_back
 from meshcron.service.cluster_views import FAILED
 
 MEMBERS_AT_ONCE = 20
@@ -62,6 +63,7 @@ class Reporter:
             machines=machines,
             ledger=view.ledger,
             etcd=view.etcd,
+            held_back=held_back(self._agent, self._now()),
         )
 
     async def answer(self, sender: str, _call: Call) -> RpcResponse:
@@ -96,6 +98,7 @@ class Reporter:
                 leader=one.leader,
                 version=one.version,
                 protocol=one.protocol,
+                refused=one.is_refused,
                 addresses=addresses[one.node_id],
                 clock_ahead_ms=one.clock_skew_ms if one.node_id in ahead_us else None,
                 clock_error_ms=wrong_ms.get(one.node_id, 0),

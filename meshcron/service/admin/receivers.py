@@ -20,12 +20,12 @@ from meshcron.formats.protocol import PROTOCOL_SCHEMA, Change
 from meshcron.service.admin.credentials import new_id
 from meshcron.service.admin.resources import Dependencies, Resources
 from meshcron.service.caller import Caller
-from meshcron.service.cluster_views import FAILED
+from meshcron.service.cluster_views import available_protocol
 from meshcron.service.forwarder import Forwarder
 from meshcron.service.keyring import LockedReceiver, resource_of
 from meshcron.text import receivers
 
-NOT_ENCRYPTED = "its credentials are stored unencrypted until every machine is online and runs this version of meshcron"
+NOT_ENCRYPTED = "its credentials are stored unencrypted until every machine runs this version of meshcron"
 
 TryReceiver = Callable[[Message, Receiver], Awaitable[Sequence[ReceiverTestResult]]]
 """Sends a test message from every agent that can become leader."""
@@ -56,11 +56,10 @@ class Receivers(Resources):
     async def put(self, caller: Caller, name: str, variants: Sequence[Receiver], key: str = "") -> Receiver:
         """Stores the first variant that all agents support, and returns its stored form."""
         name = self.valid_name(name)
-        protocol = self._service.cluster.agent_view().protocol
         for variant in variants[:-1]:
             needed = Change.CLOCK_EVENTS if "clock" in variant.on else Change.MACHINE_EVENTS
             try:
-                if protocol >= needed or self._all_speak(needed):
+                if self._all_speak(needed):
                     return await self._store(caller, name, variant, key)
             except Conflict as error:
                 if error.field != "protocol":
@@ -118,10 +117,11 @@ class Receivers(Resources):
         except Conflict as error:
             if error.field != "protocol" or not is_optional:
                 raise
-        return await put(receiver)  # a voter has just gone offline, so the protocol cannot be raised
+        return await put(receiver)  # an older agent has just joined, so the protocol cannot be raised
 
     def _all_speak(self, protocol: int) -> bool:
-        return all(one.status != FAILED and one.protocol >= protocol for one in self._service.cluster.member_views())
+        cluster = self._service.cluster
+        return available_protocol(cluster.agent_view(), cluster.member_views()) >= protocol
 
 
 def receiver_of(resource: Resource) -> Receiver:

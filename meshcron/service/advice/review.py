@@ -22,7 +22,7 @@ from meshcron.service.advice import (
     writes,
 )
 from meshcron.service.advice.remedies import Advice
-from meshcron.service.cluster_views import ALIVE, LEFT, MemberView, job_protocol
+from meshcron.service.cluster_views import ALIVE, LEFT, MemberView, available_protocol
 from meshcron.service.job_metadata import source_of
 from meshcron.service.schema import forms, http_jobs
 from meshcron.service.schema.bodies import JsonObject
@@ -87,15 +87,15 @@ class Review:
         is_listed = any(job.container in one.names for one in theirs)
         if trusts_offline and not is_listed and any(one.status != ALIVE for one in targets.values()):
             return []
-        return list(containers.flaws(job, theirs, self._listings, self._job_protocol))
+        return list(containers.flaws(job, theirs, self._listings, self._protocol))
 
     @cached_property
     def _members(self) -> list[MemberView]:
         return [one for one in self._service.cluster.member_views() if one.status != LEFT]
 
     @cached_property
-    def _job_protocol(self) -> int:
-        return job_protocol(self._service.cluster.agent_view(), self._members)
+    def _protocol(self) -> int:
+        return available_protocol(self._service.cluster.agent_view(), self._members)
 
     @cached_property
     def _receivers(self) -> dict[str, Receiver]:
@@ -153,7 +153,7 @@ class Review:
         """A job without tags and needs gets a warning only if all machines sleep, and so does this one."""
         cluster = self._service.cluster
         if (proposes_overdue or job.tags or job.needs or cluster.is_sometimes_offline()) and self._has_sleepers:
-            proposes_overdue = proposes_overdue and self._job_protocol >= Change.HEALTH
+            proposes_overdue = proposes_overdue and self._protocol >= Change.HEALTH
             schedules = self._service.schedules
             yield from deadlines.sleeping_machines(job, self._members, schedules, proposes_overdue=proposes_overdue)
 

@@ -28,7 +28,7 @@ def is_on_disk(lab: Lab) -> bool:
 def lab() -> Lab:
     """An agent that is on protocol 3, and has stored a receiver and the response to that request.
 
-    As in a cluster with an offline member, only an entry that needs protocol 4 raises the protocol.
+    Only an entry that needs protocol 4 raises the protocol.
     """
     lab = Lab(unasked=3).start()
     lab.ask(PutResource(resource(PLAIN)), "first")

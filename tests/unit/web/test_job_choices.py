@@ -120,7 +120,8 @@ def test_the_job_form_prefixes_a_container_name_with_its_compose_project(visit, 
 
 
 @pytest.mark.parametrize(
-    ("jobs", "other", "protocol"), [(0, {}, PROTOCOL), (1, {}, 1), (0, {"protocol": 5}, 5), (0, {"status": FAILED}, 1)]
+    ("jobs", "other", "protocol"),
+    [(0, {"status": FAILED}, PROTOCOL), (1, {}, 1), (0, {"protocol": 5}, 5), (0, {"protocol": 0}, 1)],
 )
 def test_the_job_form_offers_the_features_of_a_newer_protocol_only_in_a_cluster_without_jobs(
     cluster, jobs, other, protocol

@@ -221,13 +221,13 @@ def test_the_machine_alerts_option_has_no_effect_on_a_receiver_that_lists_its_ow
 
 
 @pytest.mark.parametrize("is_offline", [False, True])
-def test_a_new_receiver_gets_no_machine_alerts_while_a_member_is_outdated_or_offline(
+def test_a_new_receiver_gets_no_machine_alerts_while_a_member_is_outdated_or_of_unknown_version(
     admin: Client, cluster: FakeCluster, is_offline: bool
 ) -> None:
-    """An older release cannot read a receiver that subscribes to machine events, and an offline member may run such a
-    release. The receiver is therefore created with job events only."""
+    """An older release cannot read a receiver that subscribes to machine events, and a member that has not reported
+    may run one. The receiver is therefore created with job events only."""
     name, body = [*cluster.names.values()][-1], HOOK | {"machine_alerts": True}
-    cluster.failed, cluster.protocols = ({name}, {}) if is_offline else (set(), {name: 3})
+    cluster.failed, cluster.protocols = ({name}, {name: 0}) if is_offline else (set(), {name: 3})
     assert admin("POST", "/v1/notify", body).json["on"] == JOB_DEFAULT
     # Once all members are up to date, a PUT adds the machine events, but a repeated POST does not.
     cluster.failed, cluster.protocols = set(), {}

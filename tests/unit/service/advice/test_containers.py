@@ -46,6 +46,17 @@ def test_a_container_name_with_its_compose_project_is_not_suggested_while_agents
     assert found(machine("nas", SHOP), "db", protocol=5) == []
 
 
+@pytest.mark.parametrize(("reported", "remedies"), [(PROTOCOL, [f"{SET} shop/db"]), (5, []), (0, [])])
+def test_the_compose_project_is_suggested_before_the_protocol_rises_if_every_member_has_reported_it(reported, remedies):
+    async def containers(_):
+        return [machine("nas", SHOP)]
+
+    members = [replace(member("nas"), protocol=PROTOCOL), replace(member("pi", status=FAILED), protocol=reported)]
+    checked, dump = review(members, protocol=5, containers=containers), job(container="db")
+    asyncio.run(checked.list_containers([dump]))
+    assert [command(one) for one in checked.of_container(dump)] == remedies
+
+
 def test_machine_without_docker_or_podman_gets_advice():
     (flaw,) = found(MachineContainers("nas", error="neither docker nor podman is in the PATH"), "db")
     assert flaw.text == 'runs of "dump" will wait for container db (nas: neither docker nor podman is in the PATH)'

@@ -1,0 +1,74 @@
+"""Which protocol a cluster can use, and the messages about the machines that hold it back."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from msgspec import Struct
+
+NAMED_MAX = 10
+"""The maximum number of machines that a message names."""
+
+
+class Reported(Struct, frozen=True):
+    """A member, and the version that it last reported."""
+
+    name: str
+    protocol: int
+    """The highest protocol that it supports; 0 = unknown."""
+    is_online: bool
+
+
+def usable_protocol(current: int, reported: Iterable[int]) -> int:
+    """Return the highest protocol that a cluster at `current` can use without locking out a member.
+
+    `reported` has the protocol that each member last reported, online or not; 0 = unknown.
+    """
+    return max(current, min(reported, default=0))
+
+
+def described(machines: Sequence[Reported]) -> str:
+    """`db1, nas (offline), pi (offline, version unknown)`."""
+
+    def with_notes(one: Reported) -> str:
+        notes = ["offline"] * (not one.is_online) + ["version unknown"] * (not one.protocol)
+        return f"{one.name} ({', '.join(notes)})" if notes else one.name
+
+    return _listed([with_notes(one) for one in machines])
+
+
+def remedy(machines: Sequence[Reported]) -> str:
+    """What to do about machines that hold the protocol back."""
+    names = [one.name for one in machines]
+    offline = [one.name for one in machines if not one.is_online]
+    return f"start and upgrade {_listed(names)}, or {_removal(offline)}" if offline else _upgrade(names)
+
+
+def held_back_warning(machines: Sequence[Reported]) -> str:
+    """The warning about machines with an older or unknown version."""
+    return f"new features are unavailable until meshcron is upgraded on {described(machines)}. Try: {remedy(machines)}"
+
+
+def untried_warning(names: Sequence[str]) -> str:
+    """The warning about upgraded machines that went offline while they could still go back."""
+    why = f"the upgrade is incomplete until the new version has run for ten minutes on {_listed(names)}"
+    return f"{why}. Try: start {_listed(names)}, or {_removal(names)}"
+
+
+def refused_warning(name: str) -> str:
+    """The warning about a member that supports less than the cluster's protocol."""
+    why = f"the cluster has refused {name}, because its version of meshcron is too old"
+    return f"{why}. Try: {_upgrade([name])}, or {_removal([name])}"
+
+
+def _upgrade(names: Sequence[str]) -> str:
+    return f"upgrade {_listed(names)} and restart it"
+
+
+def _removal(names: Sequence[str]) -> str:
+    return f"remove a machine that is permanently gone: meshcron members rm {'NAME' if names[1:] else names[0]}"
+
+
+def _listed(texts: Sequence[str]) -> str:
+    more = len(texts) - NAMED_MAX
+    return ", ".join(texts[:NAMED_MAX]) + (f" and {more} more" if more > 0 else "")

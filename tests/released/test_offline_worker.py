@@ -1,0 +1,142 @@
+"""A server is upgraded while a worker of the same release is off. The worker is not locked out."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from meshcron.formats.protocol import UNASKED
+from tests.integration.agent.commands import cli
+from tests.integration.agent.real_agent import meshcron, wait_for
+from tests.integration.mesh.real_cluster import FORM_SECONDS, MeshAgent, RealCluster
+from tests.ledgers import EMBEDDED, ETCD
+from tests.released.releases import R_4B78B09E, R_47544F77, OldAgent, Release
+
+pytestmark = pytest.mark.slow
+
+WORKER = ("--voter", "never", "--sometimes-offline")
+
+HELD_BACK = "new features are unavailable until meshcron is upgraded on nas (offline)"
+REFUSED = "the cluster has refused nas, because its version of meshcron is too old"
+REMOVAL = "or remove a machine that is permanently gone: meshcron members rm nas"
+REMEDY = f"start and upgrade nas, {REMOVAL}"
+
+
+@pytest.fixture
+def ledger_kind() -> str:
+    return EMBEDDED
+
+
+@pytest.fixture
+def home(tmp_path: Path, release: Release, old_build: dict[str, str], ledger_kind: str) -> Iterator[RealCluster]:
+    """A server and a worker of the release have a job. The worker is stopped, and then the server is upgraded."""
+    with closing(RealCluster(tmp_path / "home", ["server", "nas"], ledger=ledger_kind)) as real:
+        server = OldAgent(real["server"].directory, real.key_file, old_build)
+        nas = OldAgent(real["nas"].directory, real.key_file, old_build, *WORKER)
+        server.etcd, real.agents = real.etcd, [server, nas]
+        real.start(voters=1)
+        server.add("backup", tags={"meshcron.host": "nas"})
+        wait_for(lambda: server.mesh["protocol"] == release.protocol, "the protocol of the release")
+        assert nas.stop() == 0
+        upgrade(real, "server")
+        wait_for(lambda: real["server"].leader_name, "a leader", FORM_SECONDS)
+        yield real
+
+
+def upgrade(home: RealCluster, name: str) -> None:
+    """Start the current build on the data of an agent. It raises the protocol after two seconds."""
+    old = home[name]
+    if old.running:
+        assert old.stop() == 0
+    new = MeshAgent(old.directory, home.key_file, *old.flags, etcd=home.etcd)
+    new.module = "tests.soon_raised"
+    home.agents[home.agents.index(old)] = new
+    new.start()
+
+
+def status(agent: MeshAgent) -> str:
+    done = meshcron("status", "--data-dir", agent.directory)
+    return done.stdout + done.stderr
+
+
+def version_warnings(agent: MeshAgent) -> list[str]:
+    """Another warning may concern the clusters of parallel tests."""
+    return [text for text in agent.mesh["warnings"] if "members rm" in text or "and restart it" in text]
+
+
+def complaints(agent: MeshAgent, *checks: str) -> list[tuple[str, ...]]:
+    """The warnings and problems that these checks of `doctor` find."""
+    findings = json.loads(meshcron("doctor", "--json", "--data-dir", agent.directory).stdout)["findings"]
+    return [
+        tuple(one.values()) for one in findings if one["check"] in checks and one["status"] in {"warning", "problem"}
+    ]
+
+
+def run_backup(home: RealCluster) -> None:
+    cli("run", "backup", "--wait", "--data-dir", home["server"].directory)
+
+
+@pytest.mark.parametrize("ledger_kind", [EMBEDDED, pytest.param(ETCD, marks=pytest.mark.named)])
+@pytest.mark.parametrize("release", [R_4B78B09E], indirect=True, ids=str)
+def test_a_new_field_is_refused_with_the_name_of_the_offline_worker_which_runs_its_jobs_when_it_returns(
+    home: RealCluster, release: Release
+) -> None:
+    server = home["server"]
+    describe = ("set", "backup", "--description", "Photos", "--data-dir", server.directory)
+    refusal = cli(*describe, code=2)
+    assert "this needs a newer version of meshcron on nas (offline)" in refusal
+    assert REMEDY in refusal
+
+    home.heal()
+    run_backup(home)
+    assert server.mesh["protocol"] == release.protocol
+
+    upgrade(home, "nas")
+    home.heal()
+    cli(*describe)
+    wait_for(lambda: server.mesh["protocol"] == UNASKED, "the newest protocol")
+    assert version_warnings(server) == []
+
+
+@pytest.mark.parametrize("release", [R_47544F77], indirect=True, ids=str)
+def test_status_and_doctor_name_a_worker_that_never_returns_until_it_is_removed(
+    home: RealCluster, release: Release
+) -> None:
+    """Meanwhile a token can be revoked, and the cluster key can be rotated."""
+    server = home["server"]
+    assert f"{HELD_BACK}. Try: {REMEDY}" in status(server)
+    assert complaints(server, "versions", "ports") == [("versions", "warning", HELD_BACK, REMEDY)]
+    cli("token", "add", "phone", "--data-dir", server.directory)
+    cli("token", "rm", "phone", "--data-dir", server.directory)
+    server.call("POST", "/v1/cluster-key/rotate", {"fingerprint": server.mesh["fingerprint"]})
+    assert server.mesh["protocol"] == release.protocol
+
+    cli("members", "rm", "nas", "--data-dir", server.directory)
+    wait_for(lambda: server.mesh["protocol"] == UNASKED, "the newest protocol", FORM_SECONDS)
+    assert version_warnings(server) == []
+
+
+@pytest.mark.parametrize("release", [R_47544F77], indirect=True, ids=str)
+def test_a_worker_that_goes_back_too_late_is_reported_as_refused_and_not_as_asleep(home: RealCluster) -> None:
+    server, old = home["server"], home["nas"]
+    upgrade(home, "nas")
+    wait_for(lambda: server.mesh["protocol"] == UNASKED, "the newest protocol", FORM_SECONDS)
+    assert home["nas"].stop() == 0
+    home.agents[1] = old
+    old.spawn()
+    wait_for(lambda: [one for one in server.members if one["refused"]], "the refusal", FORM_SECONDS)
+    shown = status(server)
+    assert ("nas needs an upgrade." in shown, REFUSED in shown, "asleep" in shown) == (True, True, False), shown
+    assert complaints(server, "versions", "ports") == [
+        ("versions", "problem", REFUSED, f"upgrade nas and restart it, {REMOVAL}")
+    ]
+
+    old.kill()
+    upgrade(home, "nas")
+    home.heal()
+    run_backup(home)
+    assert version_warnings(server) == []
