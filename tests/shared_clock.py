@@ -5,7 +5,8 @@ step nor a suspend. An agent holds a shared lock on that file, except while its 
 with an exclusive lock. So the clocks of all agents jump at the same instant, between two events.
 
 Nothing happens during a jump, so a test jumps only to the next event, and only while no order or notification is under
-way. Job processes keep the real clocks.
+way. After a jump, a follower knows no leader until its next message from it, and the lease of a leader with other
+voters has expired. Job processes keep the real clocks.
 """
 
 from __future__ import annotations

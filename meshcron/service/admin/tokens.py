@@ -119,7 +119,8 @@ class Tokens:
         if device.expires_wall_us >= limit_wall_us or device.expires_wall_us + RENEW_US > now_us + DEVICE_US:
             return None
         self._renewals = {id_: us for id_, us in self._renewals.items() if 0 <= now_us - us < RENEW_RETRY_US}
-        if device.id in self._renewals or self._service.cluster.agent_view().protocol < Change.RENEWED_DEVICES:
+        agent = self._service.cluster.agent_view()
+        if device.id in self._renewals or not agent.leader or agent.protocol < Change.RENEWED_DEVICES:
             return None
         self._renewals[device.id] = now_us
         return RenewDevice(device.id, min(now_us + DEVICE_US, limit_wall_us))

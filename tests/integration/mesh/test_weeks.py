@@ -28,6 +28,11 @@ def devices(agent: MeshAgent) -> list[str]:
     return [one["id"] for one in agent.call("GET", "/v1/tokens") if one.get("device")]
 
 
+def pass_days(clock: shared_clock.SharedClock, days: int, follower: MeshAgent) -> None:
+    clock.jump_to(clock.now() + days * DAY)
+    wait_for(lambda: follower.client("POST", "/v1/unpause").status == 200, "the follower reaches its leader again")
+
+
 @pytest.mark.slow
 def test_a_phone_at_a_follower_stays_signed_in_and_opens_an_old_failure_until_it_expires(tmp_path: Path) -> None:
     clock, cluster = shared_clock.SharedClock(tmp_path / "clock"), RealCluster(tmp_path, ["one", "two"])
@@ -56,11 +61,11 @@ def test_a_phone_at_a_follower_stays_signed_in_and_opens_an_old_failure_until_it
             leader.call("POST", "/v1/jobs/job/run")
         wait_for(lambda: histories_are(["failed"] + ["success"] * 100), "the pruned history", FORM_SECONDS)
 
-        clock.jump_to(clock.now() + 20 * DAY)
+        pass_days(clock, 20, follower)
         assert phone.get(f"/ui/runs/{failed}").status == 200
         assert "100 of the last 100 runs succeeded." in phone.get("/ui/jobs/job").body.decode()
 
-        clock.jump_to(clock.now() + 20 * DAY)
+        pass_days(clock, 20, follower)
         wait_for(lambda: histories_are(["success"]), "only the last run")
         assert phone.get(f"/ui/runs/{failed}").headers["Location"] == "/ui/jobs/job?missing_run=1"
         follower.call("DELETE", f"/v1/tokens/{devices(follower)[0]}")

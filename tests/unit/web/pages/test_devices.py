@@ -114,6 +114,15 @@ def test_a_device_is_extended_only_after_the_cluster_has_raised_its_protocol(
     assert (signed_in(browser), renewals(cluster)) == (True, 1)
 
 
+def test_a_device_is_extended_as_soon_as_the_cluster_has_a_leader_again(browser: Browser, cluster: FakeCluster) -> None:
+    remember(browser)
+    cluster.wall_us += DAY_US
+    leader, cluster.leader = cluster.leader, ""
+    assert (signed_in(browser), renewals(cluster)) == (True, 0)
+    cluster.leader = leader
+    assert (signed_in(browser), renewals(cluster)) == (True, 1)
+
+
 @pytest.mark.parametrize("error", [NoLeader("no leader"), OutcomeUnknown("not confirmed")])
 def test_a_failed_extension_breaks_no_page_and_is_repeated_after_a_minute(
     browser: Browser, cluster: FakeCluster, error: Exception
