@@ -66,3 +66,15 @@ def test_join_replaces_only_an_unused_cluster_and_needs_no_multicast(machines):
     second.boot()
     first.boot()
     wait_for(lambda: online(first) == online(second) == ["m1", "m2"], "both machines after the power cut", 90)
+
+
+def test_a_removed_machine_is_told_the_remedy_and_joins_again(machines):
+    first, second = machines.add_with_package(), machines.add_with_package()
+    first.run("/opt/meshcron/bin/meshcron install")
+    second.run(f"/opt/meshcron/bin/meshcron install --invite {first.run('meshcron invite').split()[-1]}")
+    first.run("meshcron members rm m2")
+    wait_for(lambda: len(first.json("meshcron members --json")) == 1, "the removal", 60)
+    assert "was removed from its cluster. To add it again" in second.attempt("meshcron install").stderr
+    joined = second.run(f"meshcron join {first.run('meshcron invite').split()[-1]} 2>&1")
+    assert "joins as a new member" in joined
+    assert joined.endswith("m2 is a member of the cluster, which has 2 machines.\n")
