@@ -25,6 +25,10 @@ NODE_FILE = "node.json"
 LOCK_FILE = "lock"
 """The file in the data directory that its agent locks."""
 
+ADOPT_FILE = "adopt"
+"""An operator creates this file to give the next start `--adopt-data-dir`, which a service or a container cannot easily
+get just once."""
+
 MOUNTS = Path("/proc/self/mountinfo")
 """The kernel's list of mounted file systems."""
 

@@ -4,6 +4,7 @@ that messages recommend with and without systemd."""
 from __future__ import annotations
 
 import os
+import shlex
 import socket
 import sys
 from pathlib import Path
@@ -73,6 +74,13 @@ def how_to_add(key: str, value: str) -> str:
     if not (waits_for_start() or is_replaced() or in_image()):
         return f"meshcron up --{key.replace('_', '-')} {value}"
     return f'"meshcron config set {key} {value}" (append its current values), then "{command("restart")}"'
+
+
+def how_to_adopt(marker: Path) -> str:
+    """The commands that start the agent on a copied or moved data directory, for use in messages."""
+    touch = "docker compose run --rm --entrypoint touch meshcron" if in_image() else "touch"
+    manual = "" if in_image() else " (without the service: `meshcron up --adopt-data-dir`)"
+    return f"run `{touch} {shlex.quote(str(marker.absolute()))}`, then `{command('restart')}`{manual}"
 
 
 def notify_started() -> None:

@@ -13,6 +13,7 @@ from meshcron import systemd
 from meshcron.config import Config
 from meshcron.daemon import etcd_wiring
 from meshcron.errors import DamagedStore
+from meshcron.files import ADOPT_FILE
 from meshcron.formats.protocol import PROTOCOL_SCHEMA
 from meshcron.formats.rows import Loaded
 from meshcron.net.keys import ClusterKey
@@ -66,8 +67,9 @@ async def open_database(config: Config, store: Store, key: ClusterKey | None) ->
     """Return the content of the database, or the reason to quarantine it. Raises StartRefused and OSError."""
     data_dir = Path(config.data_dir)
     interfaces = None if config.no_mdns else config.mdns_interface
+    adopt = config.adopt_data_dir or (data_dir / ADOPT_FILE).exists()
     try:
-        loaded = store.open(lambda: marker.create_identity(data_dir), adopt=config.adopt_data_dir)
+        loaded = store.open(lambda: marker.create_identity(data_dir), adopt=adopt)
     except DamagedStore as damage:
         return Rejoin(await _confirm_rejoin(config, store, damage, key, interfaces), is_damaged=True)
     PROTOCOL_SCHEMA.refuse_newer_disk(loaded)

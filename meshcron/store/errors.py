@@ -29,6 +29,8 @@ def what_of(error: DamagedStore) -> str:
 
 _FREE_SPACE = "free some space on its disk"
 _OTHER_DIRECTORY = "make it writable for this user, or choose another directory with --data-dir"
+OTHER_FILE_SYSTEM = "put the data directory directly on a local disk"
+_UNSUPPORTED = f"its file system cannot hold the database: {OTHER_FILE_SYSTEM}"
 
 _BY_ERRNO: Mapping[int, str] = MappingProxyType(
     {
@@ -40,6 +42,9 @@ _BY_ERRNO: Mapping[int, str] = MappingProxyType(
         errno.EACCES: _OTHER_DIRECTORY,
         errno.EPERM: _OTHER_DIRECTORY,
         errno.EROFS: REPAIR_DISK,
+        errno.ENOLCK: _UNSUPPORTED,
+        errno.ENOSYS: _UNSUPPORTED,
+        errno.EOPNOTSUPP: _UNSUPPORTED,
     }
 )
 _BY_SQLITE: Mapping[int, str] = MappingProxyType(

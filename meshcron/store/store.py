@@ -113,6 +113,7 @@ class Store:
         path = self.directory.path
         try:
             self.directory.lock()
+            self.directory.check_file_system()
             self.directory.refuse_unfinished_restore()
             self.identity = identity()
             with translated(path / DATABASE):

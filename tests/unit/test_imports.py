@@ -57,7 +57,7 @@ ROOMS: dict[str, set[str]] = {
     }
     | {"text.cron.cron_environment", "text.cron.crontab", "text.cron.crontab_schedules", "text.invisible"},
     "core": INNER | {"core"},
-    "store": INNER | {"store", "files"},
+    "store": INNER | {"store", "files", "systemd"},
     "net": INNER | {"net", "files", "listening", "text.values"},
     "runtime": INNER
     | {"runtime", "core", "store", "net", "service", "config", "files", "vault", "version"}

@@ -21,6 +21,7 @@ from meshcron.cli.machine.running_config import Running, Unknown
 from meshcron.config import FILE_KEYS, RELOADED, SHARE_KEYS, Key, Setting
 from meshcron.domain.constants import STAYS_A_WORKER
 from meshcron.errors import InvalidRequest, MeshcronError
+from meshcron.files import ADOPT_FILE, NODE_FILE
 
 State = Literal["in_use", "needs_reload", "needs_restart", "overridden", "not_running", "unknown"]
 
@@ -298,10 +299,10 @@ def _pair_hint(names: Sequence[str]) -> str:
 def _warning(row: Row) -> str:
     """A warning about a valid value with which the next start would not do what the user expects."""
     if row.key == "data_dir":
-        return (
-            f"data is not moved to {row.value}. To keep it, stop the agent, move the directory, "
-            "and start the agent once with --adopt-data-dir"
-        )
+        steps = systemd.how_to_adopt(Path(str(row.value), ADOPT_FILE))
+        if os.path.exists(Path(str(row.value), NODE_FILE)):  # noqa: PTH110 - never raises
+            return f"if you have copied or moved the data to {row.value}, {steps}"
+        return f"data is not moved to {row.value}. To keep it, stop the agent, copy the directory, {steps}"
     if FILE_KEYS[row.key].metavar == "FILE" and row.value and not os.path.isfile(str(row.value)):  # noqa: PTH113 - never raises
         return f"{row.value} is not a file. Create it before you restart the agent"
     return ""

@@ -50,6 +50,7 @@ def accept(config: Config, environment: Mapping[str, str], code: InvitationCode)
         _refuse_other_owner(data_dir)
         quarantine.finish(data_dir, quiet=True)
         store.directory.lock()
+        store.directory.check_file_system()
         loaded = store.open(new_identity) if (data_dir / DATABASE).exists() else None
         identity = store.directory.identity(new_identity)
         cluster = loaded.meta.get("cluster", loaded.mark.cluster) if loaded else ""

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from meshcron.core.agent import Agent
 from meshcron.domain.model import LedgerKind
 from meshcron.errors import StartRefused
-from meshcron.files import LOCAL_FILE, NODE_FILE
+from meshcron.files import ADOPT_FILE, LOCAL_FILE, NODE_FILE
 from meshcron.formats.rows import Loaded, MarkRow
 from meshcron.runtime.credentials import new_identity, write_private
 from meshcron.runtime.recovery.survivors import held
@@ -125,6 +125,6 @@ def mark_copy(data_dir: Path, agent: Agent) -> None:
 
 
 def drop(data_dir: Path) -> None:
-    """Delete the copy marker and the recovery marker, once they have been handled."""
-    for name in (COPY_FILE, RECOVERED_FILE):
+    """Delete the markers of a copy, an adoption and a recovery, once they have been handled."""
+    for name in (COPY_FILE, ADOPT_FILE, RECOVERED_FILE):
         (data_dir / name).unlink(missing_ok=True)

@@ -239,6 +239,7 @@ class Restore:
         except StartRefused as error:
             remedy = f'stop the agent ("{systemd.command("stop")}"), or choose another --data-dir'
             raise StartRefused(f"nothing was changed: {error}; {remedy}") from None
+        self._directory.check_file_system()
         if (
             self._as_new_cluster
             and (self._data_dir / DATABASE).exists()

@@ -1,4 +1,4 @@
-"""The data directory. It belongs to one agent, is locked by one process, and must not be copied or moved.
+"""The data directory. It belongs to one agent, is locked by one process, and is refused if it was copied or moved.
 
 `node.json` contains the agent's identity. An identity is never overwritten: if a copied directory gets a new one
 ("adoption"), the old file is kept. `node.json` also records whether the agent has ever completed a start. After that
@@ -7,19 +7,31 @@ start, a missing file counts as damage.
 
 from __future__ import annotations
 
+import errno
 import fcntl
+import mmap
 import os
 import zlib
 from collections.abc import Callable
+from contextlib import suppress
 from itertools import count
 from pathlib import Path
 
 import msgspec
 from msgspec import UNSET, Struct, UnsetType
 
-from meshcron.errors import StartRefused
-from meshcron.files import LOCK_FILE, MOUNTS, NODE_FILE, PRIVATE_DIRECTORY_MODE, PRIVATE_FILE_MODE, replace_whole
-from meshcron.store.errors import describe_error
+from meshcron import systemd
+from meshcron.errors import StartRefused, WrongConfiguration
+from meshcron.files import (
+    ADOPT_FILE,
+    LOCK_FILE,
+    MOUNTS,
+    NODE_FILE,
+    PRIVATE_DIRECTORY_MODE,
+    PRIVATE_FILE_MODE,
+    replace_whole,
+)
+from meshcron.store.errors import OTHER_FILE_SYSTEM, describe_error
 
 FORMAT = 1
 """The format version of node.json. A newer version is rejected."""
@@ -63,7 +75,7 @@ class DirectoryPlace(Struct, frozen=True, kw_only=True):
 
 
 class _NodeFile(Struct, frozen=True, kw_only=True):
-    """The content of node.json. `check` is a CRC of all fields except `started`, to detect a corrupted node ID."""
+    """The content of node.json. `check` is a CRC of the fields before it, to detect a corrupted node ID."""
 
     format: int = FORMAT
     identity: Identity
@@ -72,8 +84,10 @@ class _NodeFile(Struct, frozen=True, kw_only=True):
     started: bool | UnsetType = UNSET
     """True once a start has created all other files.
 
-    Excluded from `check`, so that older versions can read the file.
+    Excluded from `check`, like the next field, so that older versions can read the file.
     """
+    fuse_path: str | UnsetType = UNSET
+    """Where the directory is, if that is on a FUSE file system. Its inode may then change at any time."""
 
 
 class _Format(Struct):
@@ -105,6 +119,20 @@ class DataDirectory:
         except OSError as error:
             raise StartRefused(f"the data directory cannot be used: {describe_error(error, self.path)}") from error
 
+    def check_file_system(self) -> None:
+        """Raise StartRefused if SQLite cannot share memory through a file here. The directory must be locked."""
+        try:
+            mmap.mmap(self._lock, 1).close()
+        except OSError as error:
+            if error.errno != errno.ENODEV:
+                raise StartRefused(describe_error(error, self.path)) from error
+            kind = _mount_of(self.path)[0] or "unknown"
+            cache = ", or mount it with cache.files=auto-full" if kind == "fuse.mergerfs" else ""
+            raise WrongConfiguration(
+                f"{self.path}: its file system ({kind}) does not support shared memory mapping, which the database "
+                f"needs; {OTHER_FILE_SYSTEM}{cache}"
+            ) from None
+
     def identity(self, make: Callable[[], Identity]) -> Identity:
         """Return this agent's identity. At the first start, create it with `make` and save it durably.
 
@@ -113,12 +141,12 @@ class DataDirectory:
         kept = self._read()
         if kept is None:
             return self._write(make())
-        moved = self._moved(kept.place)
-        if moved:
-            raise StartRefused(
+        if moved := self._moved(kept):
+            steps = systemd.how_to_adopt(self.path / ADOPT_FILE)
+            raise WrongConfiguration(
                 f"{self.path} was copied or moved here: {moved}. Two agents with one identity break the cluster. If "
-                "the original is permanently gone, `meshcron up --adopt-data-dir` continues here with a new node "
-                "ID. If the whole cluster is gone, run `meshcron recover`."
+                f"the original is no longer used, continue here with a new node ID: {steps}. If the whole "
+                "cluster is gone, run `meshcron recover`."
             )
         return kept.identity
 
@@ -137,7 +165,7 @@ class DataDirectory:
         Raises StartRefused.
         """
         kept = self._read()
-        return kept is not None and bool(self._moved(kept.place) or (self.path / COPY_FILE).exists())
+        return kept is not None and bool(self._moved(kept) or (self.path / COPY_FILE).exists())
 
     def original_identity(self) -> Identity:
         """Return the identity in node.json without checking whether the directory was copied or moved.
@@ -178,8 +206,11 @@ class DataDirectory:
         From now on, a missing file counts as damage. Raises OSError, StartRefused.
         """
         kept = self._read()
-        if kept is not None and kept.started is not True:
-            self._replace(msgspec.structs.replace(kept, started=True))
+        if kept is None:
+            return
+        fuse_path = kept.fuse_path if self._moved(kept) else _fuse_path(self.path)
+        if (started := msgspec.structs.replace(kept, started=True, fuse_path=fuse_path)) != kept:
+            self._replace(started)
 
     def rename(self, identity: Identity) -> Identity:
         """Give the agent a new identity, because its directory was copied here or its database was salvaged.
@@ -240,7 +271,7 @@ class DataDirectory:
 
     def _write(self, identity: Identity) -> Identity:
         try:
-            self._replace(_NodeFile(identity=identity, place=self._place()))
+            self._replace(_NodeFile(identity=identity, place=self._place(), fuse_path=_fuse_path(self.path)))
         except OSError as error:
             raise StartRefused(f"{NODE_FILE} cannot be written: {describe_error(error, self.path)}") from error
         return identity
@@ -253,16 +284,37 @@ class DataDirectory:
         there = self.path.stat()
         return DirectoryPlace(machine_id=self._machine_id, st_dev=there.st_dev, st_ino=there.st_ino)
 
-    def _moved(self, kept: DirectoryPlace) -> str:
-        here = self._place()
+    def _moved(self, file: _NodeFile) -> str:
+        kept, here = file.place, self._place()
         if kept.machine_id and here.machine_id and kept.machine_id != here.machine_id:
             return f"it was created on the machine with machine-id {kept.machine_id}, but this is {here.machine_id}"
-        if kept.st_ino != here.st_ino:
+        if kept.st_ino != here.st_ino and (file.fuse_path is UNSET or file.fuse_path != _fuse_path(self.path)):
             return f"it was created as inode {kept.st_ino}, but is now inode {here.st_ino}"
         return ""
 
 
 _CORRUPT_HINT = "Nothing was changed. Restore it from a backup, or rename the directory and start with a new one."
+
+
+def _mount_of(path: Path) -> tuple[str, str]:
+    """The type of a path's file system, and the directory of it that is mounted. Both are "" if unknown."""
+    with suppress(OSError):
+        descriptor = os.open(path, os.O_PATH)
+        try:
+            number = Path(f"/proc/self/fdinfo/{descriptor}").read_bytes().partition(b"mnt_id:")[2].split()[:1]
+        finally:
+            os.close(descriptor)
+        for line in MOUNTS.read_bytes().split(b"\n"):
+            mount, _, source = line.partition(b" - ")  # proc(5): "id parent major:minor root ... - type source options"
+            if number and mount.split()[:1] == number:
+                return source.split()[0].decode(errors="replace"), mount.split()[3].decode(errors="replace")
+    return "", ""
+
+
+def _fuse_path(path: Path) -> str | UnsetType:
+    """Identify a directory on FUSE without its inode. In a container, only the mounted directory tells two apart."""
+    kind, root = _mount_of(path)
+    return f"{kind} {root} {str(path.resolve())!a}" if kind.partition(".")[0] in {"fuse", "fuseblk"} else UNSET
 
 
 def machine_id() -> str:
@@ -290,7 +342,8 @@ def _is_in_memory(file: Path) -> bool:
 
 
 def _check(file: _NodeFile) -> str:
-    return f"{zlib.crc32(msgspec.json.encode(msgspec.structs.replace(file, check='', started=UNSET))):08x}"
+    checked = msgspec.structs.replace(file, check="", started=UNSET, fuse_path=UNSET)
+    return f"{zlib.crc32(msgspec.json.encode(checked)):08x}"
 
 
 def _is_identity(identity: Identity) -> bool:

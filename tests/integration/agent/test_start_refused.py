@@ -288,3 +288,16 @@ def test_a_corrupt_identity_file_prevents_the_start(stopped: RealAgent) -> None:
         file.write_bytes(original)
         assert line.startswith(f"{file} is corrupt")
         assert "Restore it from a backup" in line
+
+
+def test_the_file_adopt_accepts_one_move_of_the_data_directory(stopped: RealAgent, tmp_path: Path) -> None:
+    copy, second = RealAgent(tmp_path / "copy"), RealAgent(tmp_path / "second")
+    shutil.copytree(stopped.directory, copy.directory)
+    (copy.directory / "adopt").touch()
+    copy.start()
+    try:
+        assert copy.jobs() == ["kept"]
+    finally:
+        copy.stop()
+    shutil.copytree(copy.directory, second.directory)
+    assert f"touch {second.directory}/adopt" in refused_unchanged(second)

@@ -191,3 +191,11 @@ def test_config_set_warns_that_a_worker_cannot_be_promoted(
     monkeypatch.setattr(running_config, "find", lambda _: agent)
     result = run("set", "voter", after)
     assert (result.exit_code, "a worker stays a worker" in result.stderr) == (0, before == "never")
+
+
+def test_config_set_names_the_steps_that_move_the_data_directory(file: Path, tmp_path: Path) -> None:
+    steps = f"run `touch {tmp_path}/ssd/adopt`, then `systemctl restart meshcron`"
+    assert f"To keep it, stop the agent, copy the directory, {steps}" in run("set", "data_dir", "ssd").stderr
+    file.unlink()
+    write(tmp_path / "ssd" / "node.json", "")
+    assert f"if you have copied or moved the data to {tmp_path}/ssd, {steps}" in run("set", "data_dir", "ssd").stderr

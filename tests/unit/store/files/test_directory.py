@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import errno
 import json
+import mmap
 import os
 import shutil
 import subprocess
@@ -14,7 +16,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from meshcron.errors import StartRefused
+from meshcron import systemd
+from meshcron.errors import StartRefused, WrongConfiguration
 from meshcron.store.files import directory
 from meshcron.store.files.directory import DataDirectory, DirectoryPlace, Identity
 
@@ -263,3 +266,71 @@ def test_adopting_a_data_directory_that_is_marked_as_a_copy_changes_its_identity
     assert data.identity(no_new_identity) == identity_factory("a")()
     assert data.adopt(identity_factory("b")) == identity_factory("b")()
     assert data.adopt(no_new_identity) == identity_factory("b")()
+
+
+def renumbered(data: DataDirectory) -> DataDirectory:
+    """Give a directory another inode at the same path."""
+    data.close()
+    shutil.copytree(data.path.rename(tempfile.mkdtemp(dir=data.path.parent)), data.path)
+    return DataDirectory(data.path, "machine-1")
+
+
+@pytest.mark.parametrize(
+    ("in_image", "steps"),
+    [
+        (False, "run `touch {}/adopt`, then `systemctl restart meshcron`"),
+        (True, "run `docker compose run --rm --entrypoint touch meshcron {}/adopt`, then `docker restart meshcron`."),
+    ],
+)
+def test_a_moved_directory_names_the_steps_and_prevents_a_restart_of_the_service(
+    data: DataDirectory, monkeypatch: pytest.MonkeyPatch, in_image: bool, steps: str
+) -> None:
+    monkeypatch.setattr(systemd, "in_image", lambda: in_image)
+    data.identity(identity_factory("a"))
+    with pytest.raises(WrongConfiguration) as raised:
+        renumbered(data).identity(no_new_identity)
+    assert steps.format(data.path) in str(raised.value)
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "is_copy"),
+    [
+        (("fuse.mergerfs", "/"), ("fuse.mergerfs", "/"), False),
+        (("fuseblk", "/"), ("fuseblk", "/"), False),
+        (("fuse.shfs", "/appdata/a"), ("fuse.shfs", "/appdata/b"), True),
+        (("ext4", "/"), ("fuse.mergerfs", "/"), True),
+        (("fuse.mergerfs", "/"), ("ext4", "/"), True),
+    ],
+)
+def test_a_new_inode_is_no_copy_at_the_same_place_on_fuse(
+    data: DataDirectory, monkeypatch: pytest.MonkeyPatch, before: tuple[str, str], after: tuple[str, str], is_copy: bool
+) -> None:
+    """An older version has created the directory, so the first start records the place. Reading a copy, as `recover`
+    does, must not make it the original."""
+    data.identity(identity_factory("a"))
+    monkeypatch.setattr(directory, "_mount_of", lambda _: before)
+    data.mark_started()
+    monkeypatch.setattr(directory, "_mount_of", lambda _: after)
+    again = renumbered(data)
+    again.mark_started()
+    elsewhere = DataDirectory(shutil.copytree(data.path, data.path.with_name("other")), "machine-1")
+    assert (again.is_copy(), elsewhere.is_copy(), DataDirectory(data.path, "machine-2").is_copy()) == (
+        is_copy,
+        True,
+        True,
+    )
+
+
+def test_a_file_system_without_shared_memory_mapping_is_named(
+    data: DataDirectory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """tests/integration/agent/test_mergerfs.py has a real one."""
+
+    def refuse(*_: int) -> None:
+        raise OSError(errno.ENODEV, "No such device")
+
+    data.check_file_system()
+    monkeypatch.setattr(mmap, "mmap", refuse)
+    data.path = Path("/proc")
+    with pytest.raises(WrongConfiguration, match=r"its file system \(proc\) does not support .* on a local disk$"):
+        data.check_file_system()
