@@ -96,7 +96,7 @@ def test_user_service_waits_for_its_data_volume(machines):
     machine.run("loginctl enable-linger alice")
     as_alice(f"""set -e
         mkdir -p .config/systemd/user && cd .config/systemd/user
-        meshcron up --print-unit | sed 's/multi-user/default/; /^StateDirectory/d' >meshcron.service
+        meshcron up --print-unit | sed 's/multi-user/default/; /^RequiresMountsFor/d' >meshcron.service
         systemctl --user enable --now meshcron
         {ADD_JOB}
     """)

@@ -20,7 +20,7 @@ def test_the_systemd_unit_of_each_earlier_release_is_upgraded_to_the_current_uni
 def test_the_fingerprint_of_the_current_unit_is_pinned():
     """This test fails when the systemd unit changes. If the old unit was released, add its fingerprint to
     `EARLIER_UNITS`. Otherwise `install` assumes that the user has edited it."""
-    assert unit.fingerprint(CURRENT) == "fe29bc2ea429bbc6"
+    assert unit.fingerprint(CURRENT) == "99d20cd5cab5c02a"
 
 
 @pytest.mark.parametrize(
