@@ -54,6 +54,15 @@ class Machine:
         """Connect the machine to the network ("up"), or disconnect it ("down"). It keeps running."""
         subprocess.run(["ip", "-n", self.machines.namespace, "link", "set", self.name, state], check=True)
 
+    def suspend(self):
+        """Disconnect the machine and stop its processes. Unlike in a real suspend, its monotonic clock continues."""
+        self.set_link("down")
+        self.machines.script("freeze", self.name, "1").check_returncode()
+
+    def resume(self):
+        self.machines.script("freeze", self.name, "0").check_returncode()
+        self.set_link("up")
+
     def destroy(self):
         """Power the machine off, and delete its disk."""
         self.power_off()
@@ -107,6 +116,7 @@ class Machines:
         if self._webhook:
             self._webhook.close()
         for machine in self.all:
+            self.script("freeze", machine.name, "0")
             print(f"---- journal of {machine.name}\n{machine.journal()[-8000:]}")  # pytest shows it after a failure
         self.script("remove")
 

@@ -6,6 +6,7 @@
 #   bridge                 create the network; the bridge has the address 10.77.0.254 in the namespace that this prints
 #   boot NAME LAYERS       boot mN with the address 10.77.0.N, on overlay layers separated by colons
 #   run NAME COMMAND...    run a command as root on a machine
+#   freeze NAME 1|0        stop all processes of a machine, or let them continue
 #   off NAME               cut the power; the disk remains
 #   remove                 delete all machines and the bridge
 # Each machine has its own disk, machine ID, boot ID, MAC address, processes, cgroup subtree and network. It boots again
@@ -112,6 +113,10 @@ run() {
     )
 }
 
+freeze() {
+    echo "$2" >"$cgroup/$1/cgroup.freeze"
+}
+
 off() {
     local pid
     if pid=$(systemd_pid "$1"); then kill -9 "$pid"; fi
@@ -132,6 +137,6 @@ remove() {
 }
 
 case $1 in
-    debian | bridge | boot | run | off | remove | power | init) "$@" ;;
+    debian | bridge | boot | run | freeze | off | remove | power | init) "$@" ;;
     *) echo "unknown command: $1" >&2 && exit 2 ;;
 esac
