@@ -46,14 +46,15 @@ class Service:
             self.run(f"mkdir -p ~/.config/systemd/user\n{RECIPE.replace('--now ', '') if server else RECIPE}")
         self.systemctl = f"systemctl --{manager}"
         if server:
-            self._join(server, "/etc/meshcron" if manager == "system" else "~/.config/meshcron")
+            self._join(server)
         else:
             self.run("meshcron add backup @manually -- backup && meshcron run backup")
         wait_for(self.log.exists, "the run", 60)
 
-    def _join(self, server, directory):
-        key = server.run("meshcron key show --secret").strip()
-        self.run(f"mkdir -p {directory}; umask 077; echo {key} >{directory}/cluster.key")
+    def _join(self, server):
+        key = server.run("meshcron key show --secret")
+        self.machine.run("install -D -m 600 /dev/stdin /etc/meshcron/cluster.key", stdin=key)
+        self.machine.run(f"chown -R {self.user} /etc/meshcron")
         self.run(f"meshcron config set sometimes_offline true && {self.systemctl} start meshcron")
         wait_for(lambda: len(online(server)) == 2, "the laptop", 60)
         server.run(f"meshcron add other @manually --on {server.name} --lock nas -- true")
