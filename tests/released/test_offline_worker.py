@@ -38,7 +38,9 @@ def home(tmp_path: Path, release: Release, old_build: dict[str, str], ledger_kin
         server = OldAgent(real["server"].directory, real.key_file, old_build)
         nas = OldAgent(real["nas"].directory, real.key_file, old_build, *WORKER)
         server.etcd, real.agents = real.etcd, [server, nas]
-        real.start(voters=1)
+        for old in real.agents:
+            old.spawn()  # `start` would not wait long enough for a busy machine to compile the sources
+        real.heal(1, FORM_SECONDS)
         server.add("backup", tags={"meshcron.host": "nas"})
         wait_for(lambda: server.mesh["protocol"] == release.protocol, "the protocol of the release")
         assert nas.stop() == 0
