@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from meshcron.core.agent import Agent
 from meshcron.core.clocks import AGREE_US, agreed_wall_us
+from meshcron.core.leader.wake.woken import Woken
 from meshcron.core.members.places import hosts_of
 from meshcron.core.members.ring import misses_heartbeats
 from meshcron.core.schedule.calendars import running_out
@@ -324,6 +325,7 @@ class AgentStatus:
             status=FAILED if failed and not own else LEAVING if member.leaving else ALIVE,
             voter=member.voter,
             can_vote=member.can_vote,
+            stays_on=Woken(agent.shared).why_stays_on(member.node_id, now) if agent.is_replica else "",
             leader=member.node_id == agent.leader,
             version=version() if own else beat.profile.version if beat else "",
             running=agent.runner.running if own else beat.running if beat else 0,

@@ -55,6 +55,8 @@ class MemberView(Struct, frozen=True, kw_only=True):
     """Those of `tags` that admins have assigned."""
     can_vote: bool = True
     """False for a worker, which can never become a voter or the leader."""
+    stays_on: str = ""
+    """Why it will not run its `when_idle` command; "" = it will, or has none."""
 
     def uptime_us(self, now_us: int) -> int:
         """How long its agent has run, even if its clock is wrong; 0 = unknown."""

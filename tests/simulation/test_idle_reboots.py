@@ -7,7 +7,7 @@ import pytest
 from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
 from tests.simulation.condition_scenes import fail_over, finish, records, start
-from tests.simulation.scenes import ask, at_end, led, put
+from tests.simulation.scenes import ask, at_end, led, put, standing
 from tests.simulation.wake_scenes import OFFICE, Lan, short_times
 
 pytestmark = pytest.mark.slow
@@ -37,6 +37,11 @@ def asleep(voters=1, *, on_etcd=False, down_s=12):
     return lan, lan.world, nas
 
 
+def why_stays_on(host):
+    """Return the reason that an agent shows for the NAS."""
+    return next(one.stays_on for one in standing(host).member_views() if one.name == "nas")
+
+
 @pytest.mark.parametrize(("event", "on_etcd"), [("", False), ("fail over", False), ("fail over", True)])
 def test_a_machine_that_a_job_has_woken_and_rebooted_sleeps_again_and_is_not_listed_as_woken(event, on_etcd):
     lan, world, _ = asleep(3 if event else 1, on_etcd=on_etcd)
@@ -60,6 +65,34 @@ def test_a_machine_sleeps_again_if_one_job_has_woken_it_and_others_have_rebooted
         finish(world, start(world, name, tags={"role": "nas"}, reboots=True))
     world.run_for(4 * IDLE_S)
     assert len(lan.idled) == 1
+
+
+def test_no_reason_to_stay_on_is_shown_from_the_wake_up_over_a_reboot_until_the_idle_command():
+    lan, world, _ = asleep()
+    put(world, "update", lan.at(3), reboots=True, **ON_NAS)
+    shown = set()
+    assert world.run_until(lambda: lan.idled or shown.add(why_stays_on(led(world))), 60)
+    world.run_for(2)
+    assert (shown, why_stays_on(led(world))) == ({""}, "its when_idle command has already run")
+
+
+@pytest.mark.parametrize("how", ["power button", "power cut", "meshcron wake"])
+def test_every_replica_shows_why_a_machine_stays_on_after_a_backup(how):
+    lan, world, nas = asleep(voters=3)
+    if how == "meshcron wake":
+        ask(world, commands.WakeMember("nas"))
+    elif how == "power cut":
+        finish(world, start(world, "first", **ON_NAS))
+        lan.power_off(nas, wakes_in=None, wait=10)
+    lan.asleep.pop(nas, None)
+    lan.power_on(nas)
+    world.run_for(3)
+    finish(world, start(world, **ON_NAS))
+    world.run_for(4 * IDLE_S)
+    why = '"meshcron wake" keeps it on' if how == "meshcron wake" else "it was not switched on by a job"
+    assert (lan.idled, [why_stays_on(host) for host in world.hosts[:3]]) == ([], [why] * 3)
+    lan.suspend(nas)
+    assert why_stays_on(led(world)) == ""
 
 
 @pytest.mark.parametrize("how", ["power button", "meshcron wake", "meshcron wake during the reboot"])

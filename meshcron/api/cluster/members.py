@@ -35,6 +35,7 @@ class MemberJson(TypedDict):
     statusText: Annotated[str, one_of(*MEMBER_STATUS.values(), "unknown")]
     asleep: Annotated[bool, about("It is offline and has sometimes_offline, which is no warning.")]
     refused: Annotated[bool, about("The cluster has refused it, because its version is too old.")]
+    stays_on: Annotated[str, about("Why it will not run its when_idle command. Empty if it will, or has none.")]
     voter: bool
     leader: bool
     role: Annotated[str, one_of(*ROLES)]
@@ -167,6 +168,7 @@ def member_json(member: MemberView) -> MemberJson:
         "statusText": MEMBER_STATUS.get(member.status, "unknown"),
         "asleep": member.is_asleep,
         "refused": member.is_refused,
+        "stays_on": member.stays_on,
         "voter": member.voter,
         "leader": member.leader,
         "role": member.role,

@@ -308,6 +308,9 @@ def _print_members(client: Client, screen: Screen, found: list[Member], layout: 
         ],
         layout,
     )
+    for member in found:
+        if member.get("stays_on"):
+            screen.note(f"{member['Name']} stays on when it is idle: {member['stays_on']}.")
     if len(found) == 1:
         screen.note('The cluster has one machine. Add another with "meshcron invite".')
     voters = [member["Name"] for member in found if member.get("voter")]

@@ -250,6 +250,13 @@ def test_a_sleeping_machine_causes_no_warning_but_an_offline_machine_does(admin,
     assert [path for path in PAGES if "asleep" in page(admin, path) or not warnings(admin, path)] == []
 
 
+def test_the_machine_pages_say_why_a_machine_stays_on_without_a_warning(admin, cluster, monkeypatch):
+    server, nas = cluster.member_views()
+    monkeypatch.setattr(cluster, "member_views", lambda: [server, replace(nas, stays_on="it is a voter")])
+    for path in ("/ui/machines", "/ui/machines/nas"):
+        assert (words(page(admin, path)).count("online stays on: it is a voter"), warnings(admin, path)) == (1, [])
+
+
 def test_the_status_of_a_job_names_every_sleeping_machine_that_its_runs_wait_for(admin, cluster, monkeypatch):
     """One run of a job is assigned to the sleeping NAS, and another run needs the sleeping laptop. The job's status
     says `waiting for laptop and nas to wake up`."""

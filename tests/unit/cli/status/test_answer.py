@@ -74,6 +74,14 @@ def test_a_sleeping_machine_is_not_reported_as_an_outage(cli, terminal, agent):
         assert [line.split()[1] for line in table.splitlines() if line.startswith(("nas", "web1"))] == states
 
 
+def test_members_says_why_a_machine_stays_on_without_changing_the_piped_table(cli, agent):
+    agent.members += [make_member("laptop"), make_member("nas")]
+    table = cli("members").stdout
+    agent.members[-1]["stays_on"] = "it is a voter"
+    result = cli("members")
+    assert (result.stdout, result.stderr) == (table, "nas stays on when it is idle: it is a voter.\n")
+
+
 def test_the_status_summary_mentions_pauses(cli, agent):
     agent.members[0]["Tags"] = {"role": "db"}
     agent.will_respond("GET", PATH, *[summary(2)] * 2)
