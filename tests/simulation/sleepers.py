@@ -1,6 +1,8 @@
-"""Suspends machines in the cluster seeds, and checks invariants 41 to 43."""
+"""Suspends and shuts down machines in the cluster seeds, and checks invariants 41 to 43."""
 
 from __future__ import annotations
+
+import random
 
 from meshcron.core import effects
 from meshcron.core.leader import losses
@@ -18,6 +20,9 @@ SLEEPS_US = (500_000, 2 * SECOND_US, 5 * SECOND_US, 9 * SECOND_US, 16 * SECOND_U
 SLEEP_CHANCE = 0.4
 KILL_CHANCE = 0.1
 """The chances, at each fault, that a machine falls asleep too, and that a user kills a run of a sleeping machine."""
+
+SHUTDOWN_CHANCE = 0.12
+"""The chance, at each fault, that a machine is shut down during a run. Other faults and the repair boot it again."""
 
 MOMENT_S = 1.5
 """How long a suspend is delayed to hit the chosen moment, such as during a run."""
@@ -90,6 +95,7 @@ class Sleepers:
     def __init__(self, world, rng, *, stretch=1):
         """Call this before the agents start. `stretch` multiplies the times, in a seed that does not scale them."""
         self._world, self._rng, self._stretch = world, rng, stretch
+        self._shutdowns, self._stopping = random.Random(f"{world.seed} shutdowns"), {}
         workers = [host for host in world.hosts if not host.can_vote]
         self._laptops = workers[: rng.choice((1, 2))]
         for host in world.hosts:
@@ -128,6 +134,17 @@ class Sleepers:
             world.ask(commands.StopRun(rng.choice(runs)) if runs else commands.RunJob(rng.choice(JOBS)))
         if rng.random() < SLEEP_CHANCE:
             self._suspend(rng.choice(self._laptops if rng.random() < 0.8 else world.hosts))
+        if self._shutdowns.random() < SHUTDOWN_CHANCE:
+            self._shut_down()
+
+    def _shut_down(self):
+        rng = self._shutdowns
+        running = (one for one in self._world.hosts if one.is_up and not one.paused_until_us and one.processes)
+        if hosts := [one for one in running if self._stopping.get(one) != one.incarnation]:
+            host = rng.choice(hosts)
+            self._stopping[host] = host.incarnation
+            self._world.happened["shut down during a run"] += 1
+            host.shut_down(cleanup_us=rng.choice((1000, 1000, SECOND_US)), code=rng.choice((None, 0)))
 
     def _suspend(self, host):
         world, rng = self._world, self._rng

@@ -49,6 +49,7 @@ CONTAINED = (
     "asleep during a run",
     "woken by a packet",
     "slept too long",
+    "shut down during a run",
 )
 """The situations that the seeds must cover, as counted in `Cluster.happened`."""
 
