@@ -203,10 +203,14 @@ def test_secrets_still_decrypt_after_an_upgrade(release: Release, tmp_path_facto
 def test_a_job_from_an_earlier_release_can_be_made_standalone(
     release: Release, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
-    """The job `secret` is made standalone after the upgrade, and still gets its secrets when its machine starts it."""
+    """The job `secret` is made standalone after the upgrade, and still gets its secrets when its machine starts it.
+
+    The sample's offline worker could not read such a job, so it has to be removed first.
+    """
     [recorded] = [one for one in release.responses["executions"] if one["job_name"] == "secret"]
     change = {"standalone": True, "schedule": "* * * * * *", "tags": {"meshcron.host": "one"}}
     with upgraded(release, tmp_path_factory.mktemp("standalone")) as agent:
+        assert agent.client("DELETE", "/v1/members/two").status == 202
         agent.call("PATCH", "/v1/jobs/secret", change)
 
         def succeeded() -> list[dict[str, Any]]:
