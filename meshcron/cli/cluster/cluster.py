@@ -24,6 +24,7 @@ from meshcron.cli.status.answer import UNKNOWN, print_answer, read_summary
 from meshcron.cli.status.standalone import Json, note_text, optional_list, pointing_to_local, print_local
 from meshcron.domain.diagnosis import EtcdHealth
 from meshcron.domain.model import DEFAULT_UMASK, has_tags, without_counts
+from meshcron.domain.versions import refused_warning
 from meshcron.formats.api_constants import MEMBER_STATUS
 from meshcron.text.clocks import offset, wrong_clock
 from meshcron.text.cron.cron_environment import UMASK, lacks_umask
@@ -309,6 +310,8 @@ def _print_members(client: Client, screen: Screen, found: list[Member], layout: 
         layout,
     )
     for member in found:
+        if member.get("refused"):
+            screen.note(refused_warning(member["Name"]))
         if member.get("stays_on"):
             screen.note(f"{member['Name']} stays on when it is idle: {member['stays_on']}.")
     if len(found) == 1:

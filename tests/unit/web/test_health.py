@@ -257,6 +257,14 @@ def test_the_machine_pages_say_why_a_machine_stays_on_without_a_warning(admin, c
         assert (words(page(admin, path)).count("online stays on: it is a voter"), warnings(admin, path)) == (1, [])
 
 
+def test_the_machine_pages_show_that_a_refused_machine_needs_an_upgrade(admin, cluster, monkeypatch):
+    cluster.failed = {"nas"}
+    server, nas = cluster.member_views()
+    monkeypatch.setattr(cluster, "member_views", lambda: [server, replace(nas, is_refused=True)])
+    for path in ("/ui/machines", "/ui/machines/nas"):
+        assert "offline needs an upgrade" in words(page(admin, path))
+
+
 def test_the_status_of_a_job_names_every_sleeping_machine_that_its_runs_wait_for(admin, cluster, monkeypatch):
     """One run of a job is assigned to the sleeping NAS, and another run needs the sleeping laptop. The job's status
     says `waiting for laptop and nas to wake up`."""

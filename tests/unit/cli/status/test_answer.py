@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from meshcron.domain.versions import refused_warning
 from tests.unit.cli.conftest import Reply, make_member, refused
 
 PATH = "/v1/stats/health"
@@ -80,6 +81,11 @@ def test_members_says_why_a_machine_stays_on_without_changing_the_piped_table(cl
     agent.members[-1]["stays_on"] = "it is a voter"
     result = cli("members")
     assert (result.stdout, result.stderr) == (table, "nas stays on when it is idle: it is a voter.\n")
+
+
+def test_members_names_a_machine_that_is_offline_because_its_version_was_refused(cli, agent):
+    agent.members += [make_member("laptop", Status=4), make_member("nas", Status=4, refused=True)]
+    assert cli("members").stderr == refused_warning("nas") + "\n"
 
 
 def test_the_status_summary_mentions_pauses(cli, agent):
