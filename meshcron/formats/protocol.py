@@ -150,7 +150,7 @@ class Change:
     """An agent that runs as root accepts jobs of root. Older agents need root in `run_as`."""
     OPEN_RUNS = 7
     """A run that does not end keeps its job overdue, and the alert is repeated until it is acknowledged. A kill clears
-    no problem, and time in which a job may not run adds no age."""
+    no problem, and time in which a job may not run adds no age. The catalog keeps when a run has slept."""
     STOPPED_PARENTS = 7
     """A round that a disabled or expired parent holds up counts as a time of the child. A parent that is not needed
     skips its children."""
@@ -159,7 +159,8 @@ class Change:
     REPLACED_ORDERS = 7
     """An order that a machine has slept through is not missed if a later run has succeeded on another machine."""
     SHUTDOWNS = 7
-    """A shutdown ends the run of a `@reboot` job as `killed`. A reboot does not wait for one that runs forever."""
+    """A shutdown ends the run of a `@reboot` job as `killed`. A reboot does not wait for one that runs forever.
+    Other runs are reported during the shutdown, and their retries wait for the boot."""
 
 
 class ProtocolSchema(Struct, frozen=True):
