@@ -10,6 +10,7 @@ from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Status
 from meshcron.domain.notices import SOMETIMES_OFFLINE
 from meshcron.domain.reasons import MACHINE_RESTARTED
+from meshcron.formats.messages import AGENT_WAS_AWAY
 from tests.simulation.scenes import formed_cluster, led, put, run_now
 from tests.simulation.standalone_scenes import WORKERS, Site, every
 
@@ -205,3 +206,18 @@ def test_before_protocol_7_the_run_is_reported_after_the_boot(monkeypatch):
     assert results(site, backup) == [(Status.RUNNING, "")]
     boot(site)
     assert results(site, backup) == [INTERRUPTED]
+
+
+@pytest.mark.parametrize("is_leader", [False, True])
+def test_a_run_that_no_other_machine_can_take_is_handed_back_only_once_and_starts_after_the_boot(is_leader):
+    site = home(sleeps=False)
+    host, tags = (site.voter, {"at": "0:1"}) if is_leader else (site.worker, {"role": "worker:1"})
+    start(site, tags=host.tags)
+    uid = put(site.world, "sync", every(30), tags=tags)
+    assert site.world.run_until(lambda: uid in {one.uid for one in led(site.world).agent.state.open.values()}, 35)
+    site.run(0.1)
+    shut_down(site, host, within=6, cleanup_us=2 * SECOND_US)
+    assert sum(one.uid == uid for one in site.world.latest_records.values()) <= 2
+    boot(site, host)
+    assert results(site, uid) == [(Status.SKIPPED, AGENT_WAS_AWAY), SUCCEEDED]
+    assert events(site) == [("backup", "failure")]

@@ -34,7 +34,8 @@ class HandBacks:
     def decide(self, items: Iterable[ResultItem], cluster_us: int) -> tuple[tuple[ResultItem, ...], tuple[Move, ...]]:
         """Return the results to record, and a move for each execution among them that was handed back in time.
 
-        If no other machine is left, the run goes back to its machine, and starts when that agent has restarted.
+        If no other machine is left, the run goes back to its machine, and starts when that agent has restarted. But a
+        machine that shuts down would hand it back again, so the run then waits like any other for an offline machine.
         """
         results: list[ResultItem] = []
         moves: list[Move] = []
@@ -43,7 +44,8 @@ class HandBacks:
             results.append(replace(item, reason=STOPPED) if execution and execution.stop else item)
             if execution and not execution.stop:
                 other = self._intents.least_busy(self._state.job_of(execution), self._others(execution))
-                moves.append(Move(execution.id, other.node_id if other else execution.node_id))
+                if other or not self._is_offline(execution.node_id):
+                    moves.append(Move(execution.id, other.node_id if other else execution.node_id))
         return tuple(results), tuple(moves)
 
     def _handed_back(self, item: ResultItem, cluster_us: int) -> Execution | None:
@@ -67,6 +69,9 @@ class HandBacks:
             is_available = not (one.failed or one.stopping or one.node_id == execution.node_id)
             if is_available and matches(tags, one) and not self._is_paused(one, execution):
                 yield one
+
+    def _is_offline(self, node_id: str) -> bool:
+        return any(one.node_id == node_id and one.failed for one in self._intents.candidates)
 
     def _is_paused(self, one: Candidate, execution: Execution) -> bool:
         return self._intents.quiet.of_machine(one, execution.scheduled_wall_us) is not None
