@@ -11,6 +11,8 @@ from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Job, Status
 from meshcron.errors import NoLeader
+from meshcron.formats.ledger_messages import Fence
+from meshcron.formats.messages import Standing
 from tests.simulation.cluster import Cluster
 from tests.simulation.scenes import (
     at_end,
@@ -65,9 +67,11 @@ def test_two_clusters_without_jobs_merge_into_one() -> None:
     at_end(world)
 
 
-def test_when_two_clusters_merge_their_workers_end_up_in_the_surviving_cluster() -> None:
+@pytest.mark.parametrize("got_empty_list", [False, True])
+def test_when_two_clusters_merge_their_workers_end_up_in_the_surviving_cluster(got_empty_list: bool) -> None:
     """Two clusters each have a voter and a worker. One cluster dissolves by a log entry, which its worker never sees,
-    because workers have no log. That worker still follows its voter into the other cluster."""
+    because workers have no log. That worker still follows its voter into the other cluster. An empty list of standalone
+    jobs, which a worker gets if it has brought some from an earlier cluster, does not change that."""
     world = Cluster(52)
     one, other = world.add(), world.add()
     workers = [world.add(can_vote=False) for _ in range(2)]
@@ -78,6 +82,10 @@ def test_when_two_clusters_merge_their_workers_end_up_in_the_surviving_cluster()
     clusters = {host.agent.cluster for host in world.hosts}
     assert len(clusters) == 2
     assert all(clusters)
+    for voter, worker in zip((one, other), workers, strict=True) if got_empty_list else ():
+        start_id = f"start{worker.number}.{worker.incarnation}"
+        empty = Standing(fence=Fence(0, 1), serial=1, start_id=start_id, wall_us=world.true_wall_us, listed=())
+        world.send(voter, worker.node_id, empty)
     world.heal()
     world.run_for(30)
     assert {host.agent.cluster for host in world.hosts} == {min(clusters)}

@@ -128,7 +128,8 @@ class Standalone:
         is_stale = message.fence < fencing.fence or (message.fence, message.serial) <= self._heard
         if is_stale or message.start_id != self._settings.start_id:
             return
-        fencing.obey(message.fence, turn)
+        if message.listed:  # a fence would mark the cluster as used, and keep this agent in it after its dissolution
+            fencing.obey(message.fence, turn)
         self._heard = message.fence, message.serial
         self._note_time(turn.now)
         grants = {(one.uid, fencing.cluster, one.grant) for one in message.listed}
