@@ -283,6 +283,8 @@ def _change(screen: Screen, target: Target, changes: Mapping[str, Any]) -> None:
             screen.warning(warning)
     if "voter" in names and (rows["voter"].in_use, rows["voter"].value) == ("never", "auto"):
         screen.warning(STAYS_A_WORKER)
+    elif "voter" in names and (rows["voter"].in_use, rows["voter"].value) == ("auto", "never"):
+        screen.warning("after the restart, this machine can vote again only if you remove it and install it again")
     pending = {name: rows[name].value for name in names if rows[name].state == "needs_restart"}
     if isinstance(agent, Running) and (warning := failover_warning(agent.directory, pending)):
         screen.warning(warning)

@@ -191,6 +191,7 @@ def test_config_set_warns_that_a_worker_cannot_be_promoted(
     monkeypatch.setattr(running_config, "find", lambda _: agent)
     result = run("set", "voter", after)
     assert (result.exit_code, "a worker stays a worker" in result.stderr) == (0, before == "never")
+    assert ("can vote again only if" in result.stderr) == (after == "never")
 
 
 def test_config_set_names_the_steps_that_move_the_data_directory(file: Path, tmp_path: Path) -> None:
