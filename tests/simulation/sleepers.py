@@ -145,6 +145,14 @@ class Sleepers:
             self._stopping[host] = host.incarnation
             self._world.happened["shut down during a run"] += 1
             host.shut_down(cleanup_us=rng.choice((1000, 1000, SECOND_US)), code=rng.choice((None, 0)))
+            self._boot_if_repaired(host)
+
+    def _boot_if_repaired(self, host):
+        """The repair starts the machines that are off. It misses one that is still shutting down."""
+        if host.incarnation == self._stopping[host]:
+            self._world.later(SECOND_US // 10, lambda: self._boot_if_repaired(host))
+        elif self._world.healed_us and not host.is_up:
+            host.start()
 
     def _suspend(self, host):
         world, rng = self._world, self._rng
