@@ -9,6 +9,7 @@ from meshcron.core.leader import pruning
 from meshcron.domain import commands
 from meshcron.domain.constants import INDEFINITE_US, SECOND_US
 from meshcron.domain.health import Problem
+from meshcron.domain.model import History
 from meshcron.domain.notices import NotifyRule
 from meshcron.runtime.notify.text import Formatter
 from tests.unit.core.catalog.health.overdue_lab import (
@@ -249,9 +250,9 @@ def test_overdue_detection_starts_at_the_upgrade_to_protocol_6():
 @pytest.mark.parametrize("outcome", ["missed", "failed"])
 def test_pruning_the_history_does_not_change_the_status_of_a_job(lab, outcome, monkeypatch):
     """A job that runs twice a year fails or misses a run. A month later the record of that run is pruned, and the job
-    still has the same status."""
+    still has the same status. With the default limits, the last run would be kept."""
     monkeypatch.setattr(pruning, "PRUNE_EVERY_US", 60 * SECOND_US)
-    lab.put("job", "0 1 8 15 1,7 *", **DEADLINE)
+    lab.put("job", "0 1 8 15 1,7 *", history=History(runs=50), **DEADLINE)
     if outcome == "missed":
         lab.crash(120)
     else:
