@@ -54,7 +54,8 @@ class Lan:
         """The job and its MESHCRON_WOKEN at each start of a command."""
         self.idled = []
         """The time and the host of each run of `when_idle`."""
-        ask(world, commands.WakeMember(led(world).name))  # raises the protocol
+        response = ask(world, commands.WakeMember(led(world).name))  # raises the protocol
+        assert isinstance(response, commands.WakeResponse), response
         world.run_for(1.5)
 
     @staticmethod

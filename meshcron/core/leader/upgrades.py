@@ -22,6 +22,9 @@ from meshcron.formats.entries import Entry
 from meshcron.formats.messages import Profile
 from meshcron.formats.protocol import Change
 
+JOINING_MAX = 1000
+"""For how many of the latest agents that asked to join the leader keeps the version."""
+
 
 class Upgrades:
     """Decides when to raise the cluster's protocol version, based on the versions that the members last reported."""
@@ -65,10 +68,13 @@ class Upgrades:
         return [entries.ProtocolVersion(needed), *wanted]
 
     def admitting(self, profile: Profile) -> None:
-        """Note the version in a request to join. It counts until the new member's first heartbeat."""
-        others = self._others()
-        self._joining = {node_id: protocol for node_id, protocol in self._joining.items() if node_id in others}
+        """Note the version in a request to join. It counts until the new member's first heartbeat.
+
+        Agents that join together are admitted one at a time, so a request is kept although its agent is no member yet.
+        """
         self._joining[profile.node_id] = profile.protocol
+        if len(self._joining) > JOINING_MAX:
+            del self._joining[next(iter(self._joining))]
 
     def watch(self, turn: Turn) -> None:
         """Raise the cluster to the highest protocol that every member has run for long enough.
