@@ -56,8 +56,8 @@ def test_a_job_is_reported_as_failed_if_a_run_fails_and_its_retry_is_lost(monkey
     """A run fails, and its machine then sleeps for so long that the retry is recorded as `lost`. The job's status must
     be `failed`, and a failure notification is sent."""
     monkeypatch.setitem(LONG_TIMES_US, "meshcron.core.leader.losses.SLEEP_MAX_US", 200 * SECOND_US)
-    # This `overdue_after` would tolerate a missed run. Without the lock, the retry would wait for it too.
-    options = {"retries": 1, "retry_delay_us": 6 * SECOND_US, "overdue_after_us": 500 * SECOND_US, "lock": "repo"}
+    # This `overdue_after` would tolerate a missed run.
+    options = {"retries": 1, "retry_delay_us": 6 * SECOND_US, "overdue_after_us": 500 * SECOND_US}
     with home_with(schedule="*/20 * * * * *", tags={"at": "nas"}, **options) as home:
         home.modes["backup", "nas"] = "fails"
         home.run_for(12)

@@ -25,7 +25,7 @@ from meshcron.formats.messages import ResultItem
 from meshcron.formats.protocol import Change
 
 SLEEP_MAX_US = DAY_US
-"""How long an open execution waits for a sleeping machine, and so keeps its lock. See `sleep_limit_us`."""
+"""How long an open execution waits for a sleeping machine, and so keeps its lock. See `_sleep_limit_us`."""
 
 REPEATS = 12
 """How often an overdue order is repeated within `Timing.lost_us`: every 5 seconds."""
@@ -156,7 +156,8 @@ class Losses:
         if timeout_us and cluster_us <= execution.due_cluster_us + timeout_us + GRACE_US + self._lost_us:
             return None
         is_asleep = silent_us > self._lost_us and not is_killed and self.waits_for_sleep(execution)
-        if is_asleep and cluster_us <= self._state.asleep.get(execution.node_id, cluster_us) + sleep_limit_us(job):
+        asleep_us = cluster_us - self._state.asleep.get(execution.node_id, cluster_us)
+        if is_asleep and asleep_us <= _sleep_limit_us(job, execution):
             return None
         return ResultItem(execution_id=execution.id, kind="lost", reason=SLEPT_TOO_LONG if is_asleep else AGENT_SILENT)
 
@@ -184,15 +185,15 @@ class Losses:
         return ResultItem(execution_id=reboot.id, kind="timeout", reason=not_returned(timeout_us))
 
 
-def sleep_limit_us(job: Job) -> int:
+def _sleep_limit_us(job: Job, execution: Execution) -> int:
     """Return how long an execution waits for its sleeping machine.
 
     If no other run waits for its lock or could do its work, giving it up gains nothing but an alert. The job's age
-    limit says when the user wants that.
+    limit says when the user wants that. A retry does not wait longer, because it holds back the alert of a failure.
     """
     is_bound = not moves_between_machines(job) and lowest_count(job.tags) <= 1
     may_wait = has_age_limit(job) and is_bound and not job.lock and job.on_lost != "rerun"
-    return max(SLEEP_MAX_US, job.overdue_after_us) if may_wait else SLEEP_MAX_US
+    return max(SLEEP_MAX_US, job.overdue_after_us) if may_wait and execution.attempt == 1 else SLEEP_MAX_US
 
 
 def _holds_up_others(job: Job) -> bool:
