@@ -16,7 +16,7 @@ VOTERS_MIN = 3
 """The smallest number of voters that survives the loss of one."""
 
 REPLICAS_MIN = 2
-"""The same on etcd, where each replica can lead."""
+"""The smallest number of replicas that survives the loss of one on etcd, where each replica can lead."""
 
 
 def failover_warning(data_dir: Path, pending: Mapping[str, object]) -> str:

@@ -181,7 +181,7 @@ class WaitingStore:
     def retry_after_boot(self, state: JobState, failed: Execution, due_us: int) -> None:
         """Make the retry of an attempt that a shutdown has ended wait for its machine, without the run's lock.
 
-        A machine with `sometimes_offline` gets the 24 hours for which the attempt would have stayed open.
+        A machine with `sometimes_offline` gets another 24 hours. The catalog applies this, so it is fixed.
         """
         retry = replace(self._next_attempt(failed), trigger="retry", due_cluster_us=due_us)
         excused_us = DAY_US if failed.node_id in self._state.sleepers() else 0
