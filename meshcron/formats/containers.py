@@ -22,6 +22,9 @@ LATE_LISTING_SECONDS = 90.0
 REQUEST_SECONDS = 25.0
 """How long a request to the API waits for a machine. The command line waits 30 seconds for the response."""
 
+STARTUP_SECONDS = 300
+"""How long a container gets to become healthy. Without systemd, Podman never runs the health check."""
+
 MACHINES_NAMED_MAX = 5
 
 
@@ -35,6 +38,8 @@ class MachineContainers(Struct, frozen=True):
     """Why the list may be incomplete."""
     unstoppable: dict[str, str] = {}
     """The containers in which the agent cannot stop processes, each with the reason. Empty before protocol 6."""
+    starting: frozenset[str] = frozenset()
+    """The containers that have just started, and whose health check has no result yet. Empty before protocol 7."""
 
 
 NO_RESPONSE = MachineContainers("", error="no response")
