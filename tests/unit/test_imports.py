@@ -37,6 +37,7 @@ ROOMS: dict[str, set[str]] = {
     "version": set(),
     "systemd": set(),
     "listening": set(),
+    "tls": set(),
     "vault": {"errors"},
     "domain": {"domain", "errors"},
     "formats": {"formats", "domain", "errors"},
@@ -60,7 +61,7 @@ ROOMS: dict[str, set[str]] = {
     "store": INNER | {"store", "files", "systemd"},
     "net": INNER | {"net", "files", "listening", "text.values"},
     "runtime": INNER
-    | {"runtime", "core", "store", "net", "service", "config", "files", "vault", "version"}
+    | {"runtime", "core", "store", "net", "service", "config", "files", "tls", "vault", "version"}
     | {"cache", "listening", "pacing", "systemd", "text.etcd_url", "text.receivers", "text.values"},
     "api": INNER
     | {"api", "service", "cache", "pacing", "files", "listening", "systemd", "vault"}
@@ -94,7 +95,7 @@ ROOMS: dict[str, set[str]] = {
     | {"config", "core.agent", "files", "net.keys", "runtime.driver", "runtime.etcd", "runtime.tasks"}
     | {"core.timing", "runtime.recovery.prefix", "store.database", "store.writer", "text.etcd_url", "vault"},
     "cli": INNER
-    | {"cli", "config", "config_loader", "files", "vault", "version", "core.schedule.schedule", "net.keys"}
+    | {"cli", "config", "config_loader", "files", "tls", "vault", "version", "core.schedule.schedule", "net.keys"}
     | {"listening", "runtime.absent_addresses", "runtime.containers.engine", "runtime.volume", "text.ofelia"}
     | {"daemon.etcd_wiring", "daemon.main", "daemon.offline", "runtime.doctor.survey", "runtime.invitations.newcomer"}
     | {
@@ -268,6 +269,12 @@ def test_each_layer_imports_only_inner_layers() -> None:
             if pure and top in IMPURE:
                 offenders.append(f"{inside} is pure and imports {name}")
     assert not offenders, "\n".join(offenders)
+
+
+def test_only_one_module_creates_the_context_of_a_tls_client() -> None:
+    """Python's default rules for certificates depend on its version."""
+    creators = {dotted(file) for file in FILES if "create_default_context" in file.read_text()}
+    assert creators == {"tls", "api.server"}
 
 
 def part(module: str) -> str:

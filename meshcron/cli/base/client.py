@@ -92,7 +92,9 @@ class TlsConnection(http.client.HTTPConnection):
         self.sock.settimeout(RESPONSE_SECONDS)
 
     def _context(self) -> ssl.SSLContext:
-        context = ssl.create_default_context()
+        from meshcron.tls import client_context  # noqa: PLC0415 - loads ssl
+
+        context = client_context()
         if self.tls_sha256:  # compared after the handshake, before anything is sent
             context.check_hostname = False
             context.verify_mode = ssl.CERT_NONE

@@ -5,9 +5,9 @@ from __future__ import annotations
 import http.client
 import json
 import re
-import urllib.request
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
+from urllib.request import urlopen
 
 import click
 
@@ -30,6 +30,7 @@ from meshcron.cli.jobs.jobs import LEFT, Job
 from meshcron.domain.model import has_tags, without_counts
 from meshcron.files import FileTooLarge, read_at_most
 from meshcron.text.dkron import as_child, converted
+from meshcron.tls import client_context
 
 DKRON = "dkron"
 """The source label of jobs imported from Dkron."""
@@ -129,7 +130,7 @@ def _dkron_jobs(source: str) -> list[dict[str, Any]]:
     if source.startswith(("http://", "https://")):
         url = source.rstrip("/") + ("" if re.search(r"/jobs/?$|/v1/jobs[/?]", source) else "/v1/jobs")
         try:
-            with urllib.request.urlopen(url, timeout=DOWNLOAD_SECONDS) as response:  # noqa: S310 - http, as checked
+            with urlopen(url, timeout=DOWNLOAD_SECONDS, context=client_context()) as response:  # noqa: S310 - only HTTP
                 text = read_at_most(response, FILE_BYTES_MAX).decode("utf-8", "replace")
         except FileTooLarge:
             raise too_large(url, FILE_BYTES_MAX, "a list of jobs") from None

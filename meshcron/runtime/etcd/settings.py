@@ -13,8 +13,8 @@ from msgspec import Struct
 
 from meshcron.files import SAVE_AS_UTF_8, FileTooLarge, read_file, saved_text
 from meshcron.runtime.etcd.errors import AuthFailed, EtcdError, TlsFailed
-from meshcron.runtime.notify import tls
 from meshcron.text.etcd_url import EtcdUrl
+from meshcron.tls import client_context
 
 FILE_BYTES_MAX = 1024 * 1024
 """Size limit of a credential file. The CA bundle of a Linux distribution has about 200 KiB."""
@@ -58,7 +58,7 @@ def _context(settings: EtcdSettings, ca: str, *_identity: str) -> ssl.SSLContext
     """Build a context, which takes up to 30 ms. The contents of the files are arguments to invalidate the cache."""
     try:
         # A file without any certificate must not select the system's CAs. Comments in a bundle may be non-ASCII.
-        context = tls.context(ca.encode("ascii", "ignore").decode() + "\n" if settings.ca else "")
+        context = client_context(ca=ca.encode("ascii", "ignore").decode() + "\n" if settings.ca else "")
     except ssl.SSLError:
         raise TlsFailed(f"ledger_ca: {settings.ca} contains no certificate; use etcd's CA in PEM format") from None
 

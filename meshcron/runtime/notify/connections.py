@@ -26,6 +26,7 @@ from meshcron.errors import InvalidRequest
 from meshcron.runtime.notify import Undelivered, tls
 from meshcron.text.receivers import check_web_url
 from meshcron.text.values import WEB_PORTS
+from meshcron.tls import client_context
 
 LOOKUP_SECONDS = 3.0
 """The timeout for resolving a name that the proxy connects to. A network with a proxy often has no public DNS."""
@@ -106,7 +107,7 @@ def _in_networks(url: SplitResult, no_proxy: str) -> bool:
 async def connect(url: SplitResult, proxy: SplitResult | None, resolver: CheckedResolver, ca: str) -> IOStream:
     """Open a connection to a URL's server, with TLS for https. Raises Undelivered, or one of FAILURES."""
     host, port = url.hostname or "", url.port or WEB_PORTS[url.scheme]
-    context = await asyncio.to_thread(tls.context, ca) if url.scheme == "https" else None
+    context = await asyncio.to_thread(client_context, ca=ca) if url.scheme == "https" else None
     if proxy is None:
         stream = await TCPClient(resolver).connect(host, port)
     else:

@@ -17,6 +17,7 @@ from meshcron.runtime.notify import Undelivered, is_permanent_smtp, tls
 from meshcron.runtime.notify.text import one_line
 from meshcron.text.receivers import MailServer, mail_server
 from meshcron.text.values import is_loopback
+from meshcron.tls import client_context
 
 GREETING_SECONDS = 15.0
 """The timeout for the connection and the greeting. Some servers delay the greeting to deter spam."""
@@ -102,7 +103,7 @@ def _connected(server: MailServer, receiver: Receiver) -> smtplib.SMTP:
     """
     is_optional = is_local(server) and not server.begins_with_tls
     is_required = bool(receiver.ca or (receiver.password and not is_optional))
-    context = tls.context(receiver.ca) if is_required else _unchecked()
+    context = client_context(ca=receiver.ca) if is_required else _unchecked()
     connection = _greeted(server, context)
     if server.begins_with_tls:
         return connection

@@ -10,6 +10,7 @@ import asyncio
 import importlib
 import json
 import smtplib
+import ssl
 import sys
 import time
 from contextlib import suppress
@@ -24,6 +25,7 @@ from meshcron.runtime.notify.redaction import quoted, secrets_of
 from meshcron.runtime.notify.services import SERVICES
 from meshcron.runtime.notify.text import RenderedMessage, size
 from meshcron.text.receivers import NO_APPRISE
+from meshcron.tls import VERIFY_FLAGS
 
 SECONDS_MAX = 30.0
 """The timeout for starting the process and sending the message."""
@@ -89,6 +91,7 @@ def _send(url: str, draft: Draft) -> _Result:
     if not sender.add(url):
         return _Result(UNKNOWN_URL)
     rendered, result = _fitting(draft, sender[0]), _Result()
+    _set_verify_flags()
     _watch_replies(result)
     with apprise.LogCapture(level=apprise.logging.WARNING, fmt="%(message)s") as warnings:
         if sender.notify(title=rendered.title, body=rendered.text, body_format="text", notify_type=draft.severity()):
@@ -117,6 +120,17 @@ def _fitting(draft: Draft, service: Any) -> RenderedMessage:
         bytes_max = bytes_max * 3 // 4
         rendered = draft.render(bytes_max)
     return rendered
+
+
+def _set_verify_flags() -> None:
+    """Make Apprise verify certificates like the other clients. It takes no TLS context, so this patches all of them."""
+    wrap_socket = ssl.SSLContext.wrap_socket
+
+    def with_flags(self: ssl.SSLContext, *args: Any, **options: Any) -> ssl.SSLSocket:
+        self.verify_flags = VERIFY_FLAGS
+        return wrap_socket(self, *args, **options)
+
+    ssl.SSLContext.wrap_socket = with_flags  # type: ignore[method-assign]
 
 
 def _watch_replies(result: _Result) -> None:

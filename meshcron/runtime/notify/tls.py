@@ -1,20 +1,8 @@
-"""Checks the certificate of a receiver's server."""
+"""Explains why the TLS handshake with a receiver's server failed."""
 
 from __future__ import annotations
 
 import ssl
-
-
-def context(ca: str) -> ssl.SSLContext:
-    """Create a TLS context that trusts the PEM certificates in `ca`, or the system's if it is empty.
-
-    Blocks while loading them.
-    """
-    made = ssl.create_default_context(cadata=ca or None)
-    if ca:
-        # A private CA often lacks the extensions that Python 3.13 requires, or is an intermediate CA.
-        made.verify_flags = made.verify_flags & ~ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
-    return made
 
 
 def explained(error: ssl.SSLError, server: str) -> str:

@@ -2,7 +2,7 @@
 
 It runs as a separate process, so that timeouts, kills, output and the at-most-once guarantee work as for any command.
 It reads the job's `executor_config` as JSON from standard input, because headers contain tokens and every user can read
-a process's arguments. It imports nothing from meshcron, so that it starts fast. service/schema/http_jobs.py has
+a process's arguments. Of meshcron it imports only tls.py, so that it starts fast. service/schema/http_jobs.py has
 validated the values.
 """
 
@@ -19,6 +19,11 @@ from contextlib import suppress
 from http.client import HTTPException, HTTPResponse, InvalidURL
 from urllib.parse import quote, unquote, urljoin, urlsplit
 from urllib.request import HTTPHandler, HTTPSHandler, OpenerDirector, ProxyHandler, Request, UnknownHandler
+
+if __name__ == "__main__":  # Python runs with -I -S, so only the standard library is in the path
+    sys.path.append(__file__.rsplit("/", 4)[0])
+
+from meshcron.tls import client_context
 
 SILENT_SECONDS = 30
 """The socket timeout for a job that has no timeout of its own."""
@@ -177,9 +182,7 @@ def request_of(method: str, url: str, headers: Mapping[str, str], body: bytes | 
 
 def opener_of(config: Mapping[str, str]) -> OpenerDirector:
     """Build the urllib opener. It honors `https_proxy` in the job's environment, and does not follow redirects."""
-    tls = ssl.create_default_context(cafile=filled(config.get("tlsRootCAsFile", "")) or None)
-    # Use the same rules on every Python. The strict mode of 3.13 rejects a CA created by plain `openssl req -x509`.
-    tls.verify_flags = tls.verify_flags & ~ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
+    tls = client_context(ca_file=filled(config.get("tlsRootCAsFile", "")))
     if config.get("tlsNoVerifyPeer", "").lower() in {"true", "1", "t"}:
         tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
     if certificate := config.get("tlsCertificateFile"):

@@ -79,9 +79,7 @@ def test_the_default_content_type_depends_on_the_body(send, monkeypatch, body, h
 
 
 @pytest.mark.slow
-def test_a_private_ca_without_the_key_usage_extension_is_accepted(tmp_path, monkeypatch):
-    """`openssl req -x509` creates a CA without this extension. Python 3.13 refuses such a CA by default, because it
-    sets `VERIFY_X509_STRICT` ("What's New In Python 3.13"). The test sets that flag on every Python version."""
+def test_a_private_ca_can_be_trusted_and_each_certificate_error_has_its_remedy(tmp_path, monkeypatch):
     new = "openssl req -x509 -newkey ed25519 -nodes"
     for arguments in (
         "-subj /CN=ca -keyout ca.key -out ca.pem",
@@ -89,14 +87,6 @@ def test_a_private_ca_without_the_key_usage_extension_is_accepted(tmp_path, monk
         "-subj /CN=site -keyout site.key -out site.pem -CA ca.pem -CAkey ca.key -addext subjectAltName=IP:127.0.0.1",
     ):
         subprocess.run(f"{new} {arguments}".split(), cwd=tmp_path, check=True, capture_output=True)
-    create = ssl.create_default_context
-
-    def strict(**arguments):
-        context = create(**arguments)
-        context.verify_flags |= ssl.VERIFY_X509_STRICT
-        return context
-
-    monkeypatch.setattr(ssl, "create_default_context", strict)
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(tmp_path / "site.pem", tmp_path / "site.key")
     with serving(tls) as server:
