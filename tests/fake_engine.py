@@ -5,6 +5,7 @@ The tests in `systemd/` use the real engines.
 """
 
 import json
+from datetime import UTC, datetime, timedelta
 
 SCRIPT = """#!/bin/sh
 if [ -e "$0.error" ]; then /bin/cat "$0.error" >&2; exit 1; fi
@@ -23,10 +24,16 @@ def compose_labels(project, service, *, one_off=False):
     return {f"com.docker.compose.{key}": value for key, value in labels.items()}
 
 
+def health(status, age_seconds=0, key="Health"):
+    """The `details` of a container with a health check."""
+    started = datetime.now(UTC) - timedelta(seconds=age_seconds)
+    return {"state": {"StartedAt": f"{started:%Y-%m-%dT%H:%M:%S.%f}123Z", key: {"Status": status, "Log": None}}}
+
+
 def fake_engine(program, containers, error="", details=None):
     """Write the program. `containers` has the labels by name. With `error`, each call fails with that message.
 
-    `details` has, by name, a container's `image`, `env` and the sources of its `mounts`.
+    `details` has, by name, a container's `image`, `env`, the sources of its `mounts`, and more keys of its `state`.
     """
     prefix = "/" if program.name == "docker" else ""
     inspected = [
@@ -41,6 +48,7 @@ def fake_engine(program, containers, error="", details=None):
     for name, one in zip(containers, inspected, strict=True):
         more = (details or {}).get(name, {})
         one["Config"] |= {"Image": more.get("image", "debian"), "Env": more.get("env")}
+        one["State"] |= more.get("state", {})
         one["Mounts"] = [{"Source": source} for source in more.get("mounts", ())]
     program.with_suffix(".ids").write_text("".join(f"{one['Id']}\n" for one in inspected))
     program.with_suffix(".json").write_text(json.dumps(inspected))

@@ -198,6 +198,8 @@ class Host:
         self.facts: dict[str, str] = {}
         self.containers: list[str] = []
         """The names of the machine's running containers."""
+        self.starting: frozenset[str] = frozenset()
+        """The containers whose health check has no result yet."""
         self.listing_us = 50_000
         """How long the container engine takes to list the containers."""
         self.listings = 0
@@ -753,7 +755,7 @@ class Host:
         if asked is not None and asked.is_up and not self.world.is_cut(self, asked):
             asked.listings += 1
             names = {name: [one for one in asked.containers if one == name] for name in asked.containers}
-            response = events.ContainersListed(node_id, MachineContainers(asked.name, names))
+            response = events.ContainersListed(node_id, MachineContainers(asked.name, names, starting=asked.starting))
             self.later(asked.listing_us, lambda: self.give(response))
             if asked.listing_us <= delay_us:
                 return

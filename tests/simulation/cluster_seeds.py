@@ -153,6 +153,13 @@ UNSCALED_US = {
         ),
         "a machine with sometimes_offline is woken without them, and test_wake.py has the scenarios",
     ),
+    **dict.fromkeys(
+        (
+            "meshcron.core.leader.waiting.containers.STARTUP_US",
+            "meshcron.core.leader.waiting.obstacles.START_MARGIN_US",
+        ),
+        "only test_containers.py has containers that are starting",
+    ),
     "meshcron.core.leader.waiting.obstacles.DRAIN_GRACE_US": "only combinations.py has jobs that reboot",
     "meshcron.core.leader.scheduling.monitors.EARLY_US": "an upper bound; half the time between two ticks is less",
     "meshcron.core.catalog.pauses.FAR_WALL_US": "means never",

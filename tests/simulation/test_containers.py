@@ -12,6 +12,7 @@ from tests.simulation.conditions import Conditions
 from tests.simulation.scenes import ask, led, put, run_now, runs_of
 
 ABSENT = "waiting for container db (not running on a, b)"
+STARTING = "waiting for container db (starting on a, not healthy yet)"
 DB = {"container": "db", "tags": {"role": "docker"}}
 
 
@@ -165,3 +166,105 @@ def test_a_run_keeps_its_place_in_the_lock_queue_while_containers_are_listed():
     world.run_for(20)
     started = [min(one.started_wall_us for one in runs_of(world, uid)) for uid in uids]
     assert 0 < started[0] < started[1] < started[2]
+
+
+def starting_container(voters=1):
+    """Return a cluster, and its worker a, whose container is not healthy yet. All checks pass."""
+    world, a = cluster(voters=voters, workers=("a",), role="docker")
+    a.containers, a.starting = ["db", "web"], frozenset({"db"})
+    world.conditions = Conditions(world, world.random)
+    world.conditions.passes = lambda _host: True
+    return world, a
+
+
+@pytest.mark.parametrize(
+    ("schedule", "on", "options"),
+    [
+        ("@manually", (), {}),
+        ("@manually", ("a",), {}),
+        ("@manually", (), {"only_if": "check"}),
+        ("@every 60s", (), {"catch_up": "skip"}),
+        ("@reboot", (), {}),
+    ],
+)
+def test_a_run_waits_for_a_starting_container_and_starts_seconds_after_it_is_healthy(schedule, on, options):
+    world, a = starting_container()
+    uid = put(world, "job", schedule, **DB | options)
+    if schedule == "@manually":
+        ask(world, commands.RunJob("job", on=on))
+    elif schedule == "@reboot":
+        a.reboot(SECOND_US)
+    assert world.run_until(lambda: records(world, uid) == [("armed", STARTING)], 70), records(world, uid)
+    world.run_for(20)
+    assert (records(world, uid), world.conditions.checks) == ([("armed", STARTING)], [])
+    a.starting = frozenset()
+    finish(world, uid, 4)
+    assert (ran_on(world, uid), records(world, uid), alerts(world)) == (["a"], [("success", "")], [])
+
+
+def test_a_starting_container_delays_no_other_job_and_keeps_no_lock():
+    world, _ = starting_container()
+    uids = [start(world, name, lock="disk", **DB | {"container": name}) for name in ("db", "web")]
+    world.run_for(2)
+    assert [records(world, uid) for uid in uids] == [[("armed", STARTING)], [("success", "")]]
+
+
+def test_a_retry_waits_for_a_container_that_has_restarted_even_with_a_new_leader():
+    world, a = starting_container(voters=3)
+    a.starting, world.conditions.fails = frozenset(), lambda _host: True
+    uid = start(world, retries=1, retry_delay_us=5 * SECOND_US, **DB)
+    a.starting = frozenset({"db"})
+    world.run_for(10)
+    fail_over(world)
+    assert records(world, uid)[1:] == [("armed", STARTING)]
+    a.starting, world.conditions.fails = frozenset(), lambda _host: False
+    finish(world, uid, 4)
+    assert [status for status, _ in records(world, uid)] == ["failed", "success"]
+
+
+@pytest.mark.parametrize("only_if", ["", "check"])
+@pytest.mark.parametrize(("deadline", "waits"), [(10, 0), (60, 30), (3600, 300)])
+def test_a_run_starts_after_five_minutes_or_before_its_deadline_if_its_container_keeps_starting(
+    deadline, waits, only_if
+):
+    """A container in a restart loop is always new, and never healthy."""
+    world, _ = starting_container()
+    uid = start(world, start_deadline_us=deadline * SECOND_US, only_if=only_if, **DB)
+    if waits:
+        world.run_for(waits - 1)
+        assert records(world, uid) == [("armed", STARTING)]
+    finish(world, uid, 4)
+    assert records(world, uid) == [("success", "")]
+
+
+@pytest.mark.parametrize(("stopped", "expected"), [(200, ("success", "")), (400, ("armed", STARTING))])
+def test_only_a_long_outage_gives_a_container_another_five_minutes(stopped, expected):
+    world, a = starting_container()
+    uid = start(world, **DB)
+    a.containers = []
+    world.run_for(stopped)
+    a.containers = ["db"]
+    world.run_for(110)
+    assert records(world, uid) == [expected]
+
+
+@pytest.mark.parametrize("at_boot", [["db"], []])
+def test_after_a_power_cut_a_backup_still_follows_the_dump_that_waits_for_its_container(at_boot):
+    """The agent may start before the container does."""
+    world, a = starting_container()
+    a.containers = at_boot
+    a.crash()
+    world.run_for(10)
+    dump = put(world, "dump", "@every 300s", **DB)
+    assert world.run_until(lambda: runs_of(world, dump), 301)
+    due = runs_of(world, dump)[0].scheduled_wall_us // SECOND_US + 120
+    backup = put(world, "backup", f"{due % 60} {due // 60 % 60} * * * *", tags=DB["tags"])
+    world.run_for(150)
+    a.start()
+    world.run_for(20)
+    a.containers = ["db"]
+    world.run_for(60)
+    assert (records(world, dump), ran_on(world, backup)) == ([("armed", STARTING)], [])
+    a.starting = frozenset()
+    finish(world, backup, 30)
+    assert [records(world, uid) for uid in (dump, backup)] == [[("success", "")]] * 2

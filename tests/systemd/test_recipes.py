@@ -1,5 +1,6 @@
 """Each recipe of docs/recipes.md works as it is written. Run with `-s` to see the traffic of the second site."""
 
+import json
 import os
 import re
 import shlex
@@ -76,6 +77,11 @@ class Database:
     """A machine with PostgreSQL in the container `db`. The container mounts the machine's /usr, so no registry is
     needed."""
 
+    OPTIONS = (
+        "-v /usr:/usr:ro -v /lib:/lib:ro -v /lib64:/lib64:ro "
+        "-e PATH=/usr/lib/postgresql/15/bin:/bin -e PGHOST=/tmp -e PGDATA=/tmp/data"
+    )
+
     def __init__(self, machines, engine):
         self.engine = engine
         self.inside = f"{engine} exec -i -u postgres db"
@@ -87,15 +93,26 @@ class Database:
         self.machine.run(f"engine={engine}\n{engines.IMPORT_IMAGES}")
         self.machine.run("grep ^postgres: /etc/passwd >>images/busybox/etc/passwd")
         self.machine.run(f"tar -c -C images/busybox . | {engine} import - localhost/postgres")
-        self.machine.run(f"systemctl stop postgresql 'postgresql@*' && {INSTALL}")
+        self.machine.run(f"systemctl mask --now postgresql postgresql@15-main && {INSTALL}")
         self.start_empty()
 
     def start_empty(self):
-        shared = " ".join(f"-v {path}:{path}:ro" for path in ("/usr", "/lib", "/lib64"))
-        variables = "-e PATH=/usr/lib/postgresql/15/bin:/bin -e PGHOST=/tmp -e PGDATA=/tmp/data"
         self.machine.attempt(f"{self.engine} rm -f db")
-        engines.start_container(self.machine, self.engine, "db", "localhost/postgres", options=f"{shared} {variables}")
+        engines.start_container(self.machine, self.engine, "db", "localhost/postgres", options=self.OPTIONS)
         self.machine.run(f"{self.inside} sh -c 'initdb --no-sync && pg_ctl -l /tmp/log -o \"-k/tmp -F\" start'")
+
+    def start_as_service(self, options):
+        """Replace the container with one that starts at boot. Its server starts only once /srv/gate/open exists."""
+        server = (
+            "until [ -e /gate/open ]; do sleep 0.2; done; "
+            "[ -d $PGDATA ] || initdb --no-sync; rm -f $PGDATA/postmaster.pid /tmp/.s.*; exec postgres -k /tmp -F"
+        )
+        self.machine.run(f"""set -e
+            mkdir /srv/gate && touch /srv/gate/open && {self.engine} rm -f db
+            {self.engine} run -d --name db --restart always -u postgres -v /srv/gate:/gate {options} \
+                {engines.RUN_OPTIONS[self.engine]} {self.OPTIONS} localhost/postgres sh -c '{server}'
+        """)
+        wait_for(lambda: not self.machine.attempt(f"{self.inside} pg_isready").returncode, "the database", 60)
 
     def sql(self, statements):
         return self.machine.run(f"{self.inside} psql -qAt -v ON_ERROR_STOP=1", stdin=statements)
@@ -141,6 +158,38 @@ def test_database_dump_that_fails_halfway_keeps_the_last_dump_restorable(databas
         database.start_empty()
         web1.run(command)
         assert database.sql(orders) == expected
+
+
+@pytest.mark.parametrize("has_health_check", [True, False])
+def test_dump_that_a_power_cut_has_delayed_waits_for_the_database(machines, has_health_check):
+    """With a health check, the job succeeds even without the recipe's `--only-if`."""
+    database = Database(machines, "docker")
+    web1 = database.machine
+    check = "--health-cmd 'pg_isready -h 127.0.0.1' --health-interval 1s --health-start-period 5m"
+    database.start_as_service(check if has_health_check else "")
+    database.sql("CREATE TABLE orders AS SELECT 'before the power cut' AS note")
+    web1.run(blocks("Dump a database")[0])
+    if has_health_check:
+        web1.run("meshcron set dump --clear only-if")
+    web1.run("rm /srv/gate/open /var/backups/db.sql.gz")
+    due = int(time.time()) + 15
+    web1.run(f"meshcron set dump --tz UTC --schedule '{time.strftime('%S %M %H * * *', time.gmtime(due))}'")
+    web1.power_off()
+    time.sleep(max(0, due + 15 - time.time()))
+    web1.boot()
+
+    def last():
+        found = json.loads(web1.attempt("sleep 0.5; meshcron history dump --json").stdout or "[]")
+        return found[0] if len(found) == 2 else {"status": "waiting", "reason": ""}
+
+    why = "(starting on web1, not healthy yet)" if has_health_check else "waiting for only_if ("
+    wait_for(lambda: why in (run := last())["reason"] or run["status"] == "failed", "the catch-up", 180)
+    assert last()["status"] == "waiting", web1.run("meshcron output dump")
+    print(web1.run("meshcron ls; meshcron history dump"))
+    web1.run("touch /srv/gate/open")
+    run = ended(web1, "dump")
+    assert (run["status"], run["trigger"]) == ("success", "catch_up")
+    assert "before the power cut" in web1.run("zcat /var/backups/db.sql.gz")
 
 
 def test_gigabyte_dump_streams_in_bounded_memory_and_survives_an_agent_restart(database):

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import shutil
 import subprocess
+import time
 from collections.abc import Iterable
+from datetime import datetime
 
 import msgspec
 
 from meshcron.domain.constants import PROJECT_SEPARATOR
+from meshcron.formats.containers import STARTUP_SECONDS
 
 ENGINES = ("podman", "docker")
 """Podman is first, because `docker` may be a script that calls it."""
@@ -36,6 +39,8 @@ class Container(msgspec.Struct, frozen=True):
     """Its variable TZ. The other variables are not kept, because they may be secrets."""
     mounts: tuple[str, ...] = ()
     """The source of each mount: a path on the engine's machine."""
+    is_starting: bool = False
+    """Whether it has just started, and its health check has no result yet."""
 
     @property
     def service(self) -> str:
@@ -60,9 +65,17 @@ class Listing(msgspec.Struct, frozen=True):
     """Why the list may be incomplete: a message for each engine that failed, or that none is installed."""
 
 
+class _Health(msgspec.Struct, rename="pascal"):
+    status: str = ""
+
+
 class _State(msgspec.Struct, rename="pascal"):
     status: str
     pid: int
+    started_at: str = ""
+    health: _Health | None = None
+    healthcheck: _Health | None = None
+    """The name of `health` in older versions of Podman."""
 
 
 class _Config(msgspec.Struct, rename="pascal"):
@@ -141,7 +154,22 @@ def _container(engine: str, one: _Inspected) -> Container:
     name, config = one.name.removeprefix("/"), one.config
     timezone = next((entry.removeprefix("TZ=") for entry in config.env or () if entry.startswith("TZ=")), "")
     mounts = tuple(mount.source for mount in one.mounts or ())
-    return Container(engine, one.id, name, one.state.pid, config.labels or {}, config.image, timezone, mounts)
+    labels, is_starting = config.labels or {}, _is_starting(one.state)
+    return Container(engine, one.id, name, one.state.pid, labels, config.image, timezone, mounts, is_starting)
+
+
+def _is_starting(state: _State) -> bool:
+    health = state.health or state.healthcheck
+    return health is not None and health.status == "starting" and _age_seconds(state) < STARTUP_SECONDS
+
+
+def _age_seconds(state: _State) -> float:
+    """How long a container has been running. The clock may have been corrected since, so the uptime limits the age."""
+    uptime = time.clock_gettime(time.CLOCK_BOOTTIME)
+    try:
+        return min(uptime, abs(time.time() - datetime.fromisoformat(state.started_at).timestamp()))
+    except ValueError:
+        return uptime
 
 
 def _call(*command: str) -> subprocess.CompletedProcess[str]:

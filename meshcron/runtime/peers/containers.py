@@ -81,7 +81,8 @@ class Inventory:
         member = self._agent.known.member(node_id)
         names = {name: [_text(one) for one in theirs] for name, theirs in found.names.items()}
         unstoppable = {_text(name): _text(why) for name, why in found.unstoppable.items()}
-        return MachineContainers(member.name if member else node_id, names, _text(found.error), unstoppable)
+        starting = frozenset(map(_text, found.starting))
+        return MachineContainers(member.name if member else node_id, names, _text(found.error), unstoppable, starting)
 
     async def _ask(self, node_id: str) -> MachineContainers:
         beat = self._agent.ring.beat_of(node_id)
@@ -102,7 +103,8 @@ def _list() -> MachineContainers:
     """List the containers of this machine. It blocks."""
     listing = engine.running()
     unstoppable = {one.name: why for one in listing.containers if (why := why_unreachable(one))}
-    return MachineContainers("", engine.names_of(listing), ", ".join(listing.errors), unstoppable)
+    starting = frozenset(one.name for one in listing.containers if one.is_starting)
+    return MachineContainers("", engine.names_of(listing), ", ".join(listing.errors), unstoppable, starting)
 
 
 def _text(text: str) -> str:

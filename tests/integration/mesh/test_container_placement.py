@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.fake_engine import compose_labels, fake_engine
+from tests.fake_engine import compose_labels, fake_engine, health
 from tests.integration.agent.commands import cli
 from tests.integration.agent.real_agent import wait_for
 from tests.integration.mesh.real_cluster import FORM_SECONDS, RealCluster
@@ -111,3 +111,16 @@ def test_doctor_suggests_the_full_compose_service_name_and_set_stores_it(voter):
     assert failure in cli("set", "bare", "--timeout", "1h", *data_dir)
     assert failure in cli("doctor", *data_dir, code=1)
     cli("rm", "bare", *data_dir)
+
+
+def test_a_run_waits_while_its_container_is_starting_but_add_accepts_the_container(voter):
+    """The container ends as `unhealthy`, which delays no run."""
+    program, containers = voter.directory.parent / "nas-bin/docker", {"shop-db-1": SERVICE, "web": {}}
+    fake_engine(program, containers, details={"shop-db-1": health("starting")})
+    assert "warning" not in add(voter, "early", "--container", "db").lower()
+    cli("run", "early", "--data-dir", voter.directory)
+    why = "waiting for container shop/db (starting on nas, not healthy yet)"
+    wait_for(lambda: [one["reason"] for one in voter.executions("early")] == [why], "the reason")
+    assert why in cli("history", "early", "--data-dir", voter.directory)
+    fake_engine(program, containers, details={"shop-db-1": health("unhealthy")})
+    wait_for(lambda: voter.executions("early")[0]["started_at"], "the start")

@@ -7,14 +7,17 @@ from collections.abc import Iterable, Sequence
 from meshcron.core.leader.placement.selector import Candidate
 from meshcron.core.leader.waiting.review_queue import ReviewQueue
 from meshcron.domain.constants import MINUTE_US, SECOND_US
-from meshcron.formats.containers import LATE_LISTING_SECONDS, MachineContainers, why_not_one
+from meshcron.formats.containers import LATE_LISTING_SECONDS, STARTUP_SECONDS, MachineContainers, why_not_one
 from meshcron.formats.pending import WaitingRun
 
 REPEAT_US = MINUTE_US
 """How often a machine lists its containers while a run waits."""
 
 FRESH_US = 2 * SECOND_US
-"""A run starts only if its machine has reported the container this recently."""
+"""A run starts only if its machine has reported the container this recently. While the container is starting, the
+machine is asked at this interval."""
+
+STARTUP_US = STARTUP_SECONDS * SECOND_US
 
 
 def _before_due_us(run: WaitingRun, now_us: int) -> int:
@@ -35,6 +38,8 @@ class ContainerSearch:
         self._unserved: dict[str, list[tuple[int, dict[str, int]]]] = {}
         """For each machine, the times of its recent errors and the runs that got them. Its listing may still arrive."""
         self._unsent: list[str] = []
+        self._startups: dict[str, tuple[int, int]] = {}
+        """For each run that has found its container starting, the first and the last cluster time at which it did."""
 
     def holder(self, name: str, machines: Iterable[Candidate]) -> Candidate | None:
         """Return the machine with the container, if the last listings have exactly one with this name."""
@@ -45,6 +50,31 @@ class ContainerSearch:
     def why_not(self, name: str, machines: Iterable[Candidate]) -> str:
         """Explain why there is no holder. All of the machines must have responded."""
         return why_not_one(name, (self._listings[one.node_id] for one in machines))
+
+    def why_not_ready(self, name: str, holder: Candidate) -> str:
+        """Explain why the holder's container is not ready; "" if it is, or if the job has no container."""
+        listing = self._listings.get(holder.node_id)
+        if listing is None or listing.starting.isdisjoint(listing.names.get(name, ())):
+            return ""
+        return f"starting on {listing.machine}, not healthy yet"
+
+    def startup_limit_us(self, run: WaitingRun, now_us: int) -> int:
+        """Note that a run's container is starting, and return the cluster time at which the run stops waiting for that.
+
+        A container in a restart loop is always new, so each run has its own limit. After a long outage it begins again.
+        """
+        first_us, last_us = self._startups.get(run.key, (now_us, now_us))
+        first_us = now_us if now_us - last_us > STARTUP_US else first_us
+        self._startups[run.key] = first_us, now_us
+        return first_us + STARTUP_US
+
+    def poll(self, run: WaitingRun, holder: Candidate, now_us: int) -> int:
+        """Ask a machine unless its listing is fresh. Returns the cluster time of the next request; 0 = it is now."""
+        return 0 if self._ask(run, [holder], now_us - FRESH_US) else self._listed_us[holder.node_id] + FRESH_US
+
+    def forget(self, key: str) -> None:
+        """Forget a run that waits no more."""
+        self._startups.pop(key, None)
 
     def refresh(self, run: WaitingRun, machines: Iterable[Candidate], now_us: int, *, is_missing: bool) -> bool:
         """Ask the machines whose listing has expired. Returns whether there are any.

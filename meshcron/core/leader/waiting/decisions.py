@@ -108,7 +108,7 @@ class Decisions:
     def _deadline(self, state: JobState, run: WaitingRun, obstacle: Obstacle | None, now: Instant) -> tuple[int, str]:
         """Return the cluster time at which a run stops waiting (0 = never), and the reason for skipping it then."""
         job, now_us = state.job, self._clock.cluster_us(now)
-        until_us = self._obstacles.due_us(run) + run.excused_at(now_us) + job.start_deadline_us
+        until_us = self._obstacles.deadline_us(job, run)
         if not run.has_machine:  # only a tick and the wait for a lock are limited
             if obstacle.reason.startswith(WAITING_FOR_LOCK) if obstacle else run.wants_lock and job.lock:
                 until_us = self._obstacles.locked_out_us(run) + job.start_deadline_us if run.is_retry else until_us

@@ -50,6 +50,9 @@ DRAIN_GRACE_US = 30 * SECOND_US
 """How long a machine stays drained while its reboot waits for the voters. They lag briefly after each entry, and a new
 leader has to observe them first."""
 
+START_MARGIN_US = 30 * SECOND_US
+"""How long before its deadline a run stops waiting for a healthy container. It still needs a listing and its check."""
+
 
 class Obstacle(NamedTuple):
     """What a run waits for."""
@@ -107,10 +110,15 @@ class Obstacles:
             self._not_before.pop(key, None)
             self._blocked_us.pop(key, None)
             self._locked_out_us.pop(key, None)
+            self.machines.containers.forget(key)
 
     def due_us(self, run: WaitingRun) -> int:
         """Return when a run was due, in cluster time. The clock may have been set back since a run was queued."""
         return run.due_cluster_us or min(run.scheduled_wall_us - self._clock.offset_us, self._now_us)
+
+    def deadline_us(self, job: Job, run: WaitingRun) -> int:
+        """Return the cluster time at which a run reaches the `start_deadline` of its job."""
+        return self.due_us(run) + run.excused_at(self._now_us) + job.start_deadline_us
 
     def locked_out_us(self, retry: WaitingRun) -> int:
         """Return since when a retry has waited for the lock that it released in a pause. A new leader starts again."""
@@ -124,7 +132,8 @@ class Obstacles:
             self._locked_out_us.pop(run.key, None)
             return Obstacle(run.reason if run.awaits_agent else WAITING_FOR_PAUSE)
         if run.has_machine and (missing := self._container(state, run, machine)):
-            self.order.hold(run, self._now_us, is_awaited=False)
+            is_awaited = run.trigger == "catch_up" and not self.quiet_time(state, run, machine, now)
+            self.order.hold(run, self._now_us, is_awaited=is_awaited)
             return missing
         if machine is None and run.has_machine:
             self.order.away(run)
@@ -133,7 +142,8 @@ class Obstacles:
             found = self._quiet(state, run, None, now) or self._overlap(state, run)
             return found or (None if self.only_catches_up(state, run, now) else self._lock(state, run))
         quiet = self._quiet(state, run, machine, now) or self._drain(state, run, machine.node_id)
-        if held := quiet or self._needed_machines(state.job, run, now) or self._delay(state.job, run, machine):
+        held = quiet or self._needed_machines(state.job, run, now) or self._delay(state.job, run, machine)
+        if held := held or self._startup(state.job, run, machine):
             self.order.hold(run, self._now_us, is_awaited=run.trigger == "catch_up" and not quiet)
             return held
         return (
@@ -163,6 +173,18 @@ class Obstacles:
             return Obstacle(run.reason)
         reason = f"{WAITING_FOR_CONTAINER}{name} ({search.why_not(name, machines)})"
         return Obstacle(reason, search.next_refresh_us(machines), is_absence=True)
+
+    def _startup(self, job: Job, run: WaitingRun, holder: Candidate) -> Obstacle | None:
+        """Wait for the first result of the container's health check, unless the job's own check has just passed."""
+        search, now_us = self.machines.containers, self._now_us
+        if not (why := search.why_not_ready(job.container, holder)) or run.has_passed(holder.node_id, now_us):
+            return None
+        limit_us = min(search.startup_limit_us(run, now_us), self.deadline_us(job, run) - START_MARGIN_US)
+        if now_us >= limit_us:
+            return None
+        if not (poll_us := search.poll(run, holder, now_us)):
+            return Obstacle(run.reason, limit_us)
+        return Obstacle(f"{WAITING_FOR_CONTAINER}{job.container} ({why})", min(poll_us, limit_us))
 
     def _last_listing(self, state: JobState, run: WaitingRun, holder: Candidate) -> Obstacle | None:
         """Wait until the machine confirms that it still has the container."""

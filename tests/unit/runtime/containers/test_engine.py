@@ -1,9 +1,11 @@
 """Listing the running containers of Docker and Podman, and matching them by name."""
 
+import time
+
 import pytest
 
 from meshcron.runtime.containers.engine import SERVICE_LABEL, Listing, matching, names_of, running
-from tests.fake_engine import compose_labels, fake_engine
+from tests.fake_engine import compose_labels, fake_engine, health
 
 
 @pytest.fixture
@@ -60,3 +62,33 @@ def test_a_compose_service_is_listed_with_and_without_the_name_of_its_project(pr
         "shop/db": ["shop-db-1"],
         "shop-db-1": ["shop-db-1"],
     }
+
+
+@pytest.mark.parametrize(
+    ("uptime_seconds", "expected"),
+    [
+        (86_400, ["new", "old-podman", "slightly-ahead"]),
+        (60, ["far-ahead", "new", "no-time", "old", "old-podman", "slightly-ahead"]),
+    ],
+)
+def test_a_container_is_starting_until_its_health_check_has_a_result_or_it_is_five_minutes_old(
+    programs, monkeypatch, uptime_seconds, expected
+):
+    """Just after a boot, no container is old. Its start time may come from a clock that has been corrected since."""
+    monkeypatch.setattr(time, "clock_gettime", lambda _clock: uptime_seconds)
+    details = {
+        "new": health("starting", 100),
+        "old-podman": health("starting", key="Healthcheck"),
+        "old": health("starting", 301),
+        "slightly-ahead": health("starting", -100),
+        "far-ahead": health("starting", -7200),
+        "no-time": {"state": {"Health": {"Status": "starting"}}},
+        "healthy": health("healthy"),
+        "unhealthy": health("unhealthy"),
+        "no-check-on-podman": health(""),
+        "no-check-on-docker": {},
+    }
+    fake_engine(programs / "docker", dict.fromkeys(details), details=details)
+    containers = running().containers
+    assert [one.name for one in containers] == sorted(details)
+    assert [one.name for one in containers if one.is_starting] == expected
