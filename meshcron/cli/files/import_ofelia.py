@@ -25,6 +25,9 @@ from meshcron.text.ofelia import KEYS, Labelled, job_body
 OFELIA = "ofelia"
 """The source label of jobs imported from Ofelia."""
 
+IDENTIFYING_FIELDS = ("schedule", "command", "run_as_user", "cwd", "env")
+"""With the container, these identify an imported job that was renamed."""
+
 
 @click.command()
 @click.option(
@@ -67,7 +70,8 @@ def ofelia(client: Client, screen: Screen, /, tz: str | None, dry_run: bool, yes
         print_enable_command(client, screen, [*known, *names], OFELIA)
     if len(known) + len(names) < len(setup.jobs):
         every = [_name(job) for job in setup.jobs]
-        raise not_imported(name for name in every if name not in {*known, *names} or every.count(name) > 1)
+        done = {*known.values(), *names}
+        raise not_imported(name for name in every if name not in done or every.count(name) > 1)
 
 
 def _setup(screen: Screen, listing: engine.Listing) -> Setup:
@@ -105,15 +109,17 @@ def _name(job: Labelled) -> str:
 
 def _candidates(
     client: Client, screen: Screen, setup: Setup, stored_names: Mapping[str, str], common: Job
-) -> tuple[list[FileJob], list[str]]:
-    """The jobs to add, and the names of those that an earlier import added. Warns of each other job."""
+) -> tuple[list[FileJob], dict[str, str]]:
+    """The jobs to add, and those of earlier imports as {current name: original name}. Warns of each other job."""
     taken = {job["name"] for job in client.get(url_path("export"))}
     earlier = {
-        job["name"]: job.get("container")
+        job["name"]: job
         for job in client.get(url_path("export"), {"source": OFELIA})
         if job.get("tags") == common["tags"]
     }
-    new, known = [], []
+    original_names = set(map(_name, setup.jobs))
+    new: list[FileJob] = []
+    known: dict[str, str] = {}
     for job in setup.jobs:
         name = _name(job)
         try:
@@ -121,9 +127,15 @@ def _candidates(
         except ValueError as error:
             screen.warning(f"{name}: skipped, because {error}")
             continue
-        if earlier.get(name) in {job.target, body["container"]}:
-            screen.note(f"{name}: already imported")
-            known.append(name)
+        in_container = {
+            key: one
+            for key, one in earlier.items()
+            if key not in known and one.get("container") in {job.target, body["container"]}
+        }
+        renamed = (key for key, one in in_container.items() if key not in original_names and _is_same(one, body))
+        if current := name if name in in_container else next(renamed, ""):
+            screen.note(f"{name}: already imported" + ("" if current == name else f" as {current}"))
+            known[current] = name
             continue
         if name in taken:
             screen.warning(f"{name}: {NAME_IN_USE}")
@@ -139,6 +151,11 @@ def _candidates(
         if ignored := sorted(job.values.keys() - KEYS):
             screen.warning(f"{name}: these labels are not imported: {', '.join(ignored)}")
     return new, known
+
+
+def _is_same(exported: Job, body: Job) -> bool:
+    """An export omits empty fields."""
+    return all((exported.get(field) or None) == (body[field] or None) for field in IDENTIFYING_FIELDS)
 
 
 def _add_command(body: Job, schedule: str) -> str:

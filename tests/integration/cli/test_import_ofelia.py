@@ -278,3 +278,39 @@ def test_changing_a_job_imported_from_ofelia_does_not_warn_that_it_comes_from_a_
     for command in (["enable", "db-dump"], ["disable", "db-dump"], ["rename", "db-dump", "dump"]):
         assert "comes from a file" not in cli(*command).output
     assert list(jobs(cli)) == ["dump"]
+
+
+def test_a_renamed_job_is_recognized_by_the_next_import(cli, containers):  # noqa: F811
+    containers({"db": labels(dump=DUMP)})
+    cli("import", "ofelia", "--yes")
+    cli("rename", "db-dump", "nightly")
+    output = cli("import", "ofelia", "--yes").output
+    assert "db-dump: already imported as nightly" in output
+    assert "then run: meshcron enable nightly\n" in output
+    assert list(jobs(cli)) == ["nightly"]
+
+    containers({"db": labels(dump=DUMP, bad=DUMP | {"environment": "=1"})})
+    assert "not imported: db-bad." in cli("import", "ofelia", "--yes", code=2).output
+
+
+@pytest.mark.parametrize(
+    "difference",
+    [{"schedule": "@weekly"}, {"command": "true"}, {"user": "app"}, {"environment": "A=1"}],
+    ids=lambda difference: next(iter(difference)),
+)
+def test_a_renamed_job_does_not_hide_a_different_new_job(cli, containers, difference):  # noqa: F811
+    containers({"db": labels(dump=DUMP)})
+    cli("import", "ofelia", "--yes")
+    cli("rename", "db-dump", "nightly")
+    containers({"db": labels(added=DUMP | difference, dump=DUMP)})
+    cli("import", "ofelia", "--yes")
+    assert sorted(jobs(cli)) == ["db-added", "nightly"]
+
+
+def test_an_imported_job_stands_for_only_one_job_of_one_container(cli, containers):  # noqa: F811
+    containers({"db": labels(dump=DUMP, kept=DUMP)})
+    cli("import", "ofelia", "--yes")
+    cli("rename", "db-dump", "nightly")
+    containers({"app": labels(other=DUMP), "db": labels(dump=DUMP, extra=DUMP, kept=DUMP)})
+    cli("import", "ofelia", "--yes")
+    assert sorted(jobs(cli)) == ["app-other", "db-extra", "db-kept", "nightly"]
