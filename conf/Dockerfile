@@ -25,6 +25,8 @@ RUN touch /opt/meshcron/container-image
 FROM python
 COPY --from=build /opt/meshcron /opt/meshcron
 RUN ln -s /opt/meshcron/bin/meshcron /usr/local/bin/ && install -d -m 700 /var/lib/meshcron /etc/meshcron
+# A job that writes a backup there must fail without a volume, because its file would be deleted with the container.
+RUN rm -rf /var/backups
 ENV LANG=C.UTF-8
 VOLUME /var/lib/meshcron /etc/meshcron
 EXPOSE 8946 8947 8948

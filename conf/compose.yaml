@@ -21,8 +21,8 @@ services:
       - meshcron-data:/var/lib/meshcron
       - meshcron-config:/etc/meshcron
       # - /var/run/docker.sock:/var/run/docker.sock
-      # Jobs and --pipe-to run inside this container. Mount the directories that they need:
-      # - /var/backups:/backups
+      # Jobs and --pipe-to run inside this container. Mount the directories that they need, at the same path:
+      # - /var/backups:/var/backups
       # - /srv:/srv:ro
 
 volumes:

@@ -32,6 +32,8 @@ get just once."""
 MOUNTS = Path("/proc/self/mountinfo")
 """The kernel's list of mounted file systems."""
 
+MEMORY_FILE_SYSTEMS = frozenset({"tmpfs", "ramfs"})
+
 SAVE_AS_UTF_8 = "save it as UTF-8"
 
 REPAIR_DISK = 'check "dmesg" for disk errors, then repair the file system or mount it read-write'

@@ -12,7 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from meshcron.config import DEFAULT_FILE
-from meshcron.files import NODE_FILE, replace_whole
+from meshcron.files import MEMORY_FILE_SYSTEMS, NODE_FILE, replace_whole
 from meshcron.runtime.processes.host.network_mounts import mount_types, unescaped
 
 FSTAB = Path("/etc/fstab")
@@ -58,6 +58,15 @@ def missing_volume(data_dir: Path) -> str:
 def nofail_mounts() -> list[str]:
     """The mount points in fstab with the option `nofail`. systemd does not order their unmount after services."""
     return [point for point, options in _fstab().items() if "nofail" in options]
+
+
+def is_on_volume(path: str) -> bool:
+    """Whether a path is on a mount other than the root, and not in memory. Only such files outlast a container."""
+    with suppress(OSError):
+        mounts = mount_types()
+        point = _mount_point(Path(path), mounts)
+        return point != "/" and mounts[point] not in MEMORY_FILE_SYSTEMS
+    return False
 
 
 def _describe(data_dir: Path, point: str, give_up: str) -> str:

@@ -1,5 +1,7 @@
 """conf/Dockerfile and conf/compose.yaml under Debian's Podman and dockerd, which run on the test machines."""
 
+import re
+import shutil
 import subprocess
 import sys
 
@@ -8,6 +10,7 @@ import pytest
 from tests.integration.agent.real_agent import wait_for
 from tests.systemd import base_image, engines, layers
 from tests.systemd.engines import STORAGE
+from tests.systemd.test_recipes import blocks
 
 pytestmark = [pytest.mark.systemd, pytest.mark.named]
 
@@ -21,7 +24,7 @@ MESHCRON = "podman exec meshcron meshcron"
 
 BUILD = "podman build --isolation chroot --layers=false --build-arg BASE=base -f conf/Dockerfile -t meshcron ."
 
-ENABLE_LINES = r"sed -Ei 's,# (pid:|cap_add:|- /var/),\1,; s,TZ: UTC,TZ: Asia/Tokyo,' /src/conf/compose.yaml"
+ENABLE_LINES = r"sed -Ei 's,# (pid:|cap_add:|- /),\1,; s,TZ: UTC,TZ: Asia/Tokyo,' /src/conf/compose.yaml"
 OVERRIDE = "services: {meshcron: {cap_drop: [MKNOD]}}"
 
 LABELS = {
@@ -77,9 +80,11 @@ def test_containerized_agent_joins_runs_jobs_and_keeps_its_identity(machines):
     assert {one["Name"]: one["id"] for one in host.json(f"{MESHCRON} members --json")} == members
 
 
-def start_with_docker(machines):
+def start_with_docker(machines, *more_layers):
     """A machine whose agent was started from conf/compose.yaml, with the lines for container jobs enabled."""
-    host = engines.add_machine(machines, "docker", engines.compose_layer(), podman_layer(), base_image.layer())
+    host = engines.add_machine(
+        machines, "docker", engines.compose_layer(), podman_layer(), base_image.layer(), *more_layers
+    )
     build_image(host)
     host.run("podman save meshcron | docker load && docker tag localhost/meshcron meshcron", timeout=600)
     host.run(f"{ENABLE_LINES} && cat >/src/conf/compose.override.yaml", OVERRIDE)
@@ -104,9 +109,66 @@ def test_containerized_agent_runs_and_stops_jobs_in_other_containers(machines):
     assert "docker restart meshcron" in host.run(f"{meshcron} config set run_as nobody 2>&1")
     assert "docker stop meshcron" in host.attempt(f"{meshcron} service stop").stderr
 
-    added = host.attempt(f"{meshcron} add dump @yearly --on m1 --timeout 1h -- 'docker exec db id -un >/backups/all'")
+    command = "docker exec db id -un >/var/backups/all"
+    added = host.attempt(f"{meshcron} add dump @yearly --on m1 --timeout 1h -- '{command}'")
     advised = added.stderr.partition("Try: meshcron ")[2].splitlines()[0]
     assert advised in host.attempt(f"{meshcron} doctor --json").stdout
-    assert "writes inside the agent's container" in host.run(f"{meshcron} {advised} 2>&1")
+    assert "warning" not in host.run(f"{meshcron} {advised} 2>&1")
     host.run(f"{meshcron} run dump --wait")
     assert host.run("cat /var/backups/all") == "app\n"
+
+
+def postgres_layer():
+    """Only the /usr of PostgreSQL, because its users and dpkg's files would conflict with those of the engine."""
+    whole = layers.with_packages("postgres", ("postgresql-15",))
+    return layers.cached(
+        "postgres-usr", whole.name, lambda root: shutil.copytree(whole / "usr", root / "usr", symlinks=True)
+    )
+
+
+def start_postgres(host):
+    """Start PostgreSQL in the container `db`, which takes the programs from the machine's /usr."""
+    host.run("echo postgres:x:1001:1001::/tmp:/bin/sh >>images/busybox/etc/passwd")
+    host.run("tar -c -C images/busybox . | docker import - postgres")
+    shared = " ".join(f"-v {path}:{path}:ro" for path in ("/usr", "/lib", "/lib64"))
+    variables = "-e PATH=/usr/lib/postgresql/15/bin:/bin -e PGHOST=/tmp -e PGDATA=/tmp/data"
+    engines.start_container(host, "docker", "db", "postgres", options=f"{shared} {variables}")
+    start = 'initdb --no-sync && pg_ctl -l /tmp/log -o "-k/tmp -h127.0.0.1 -F" start'
+    host.run(f"docker exec -u postgres db sh -c '{start} && psql -c \"CREATE TABLE orders AS SELECT 4711\"'")
+
+
+def test_dump_recipe_in_the_image_reaches_the_host_and_fails_without_the_volume(machines):
+    host = start_with_docker(machines, postgres_layer())
+    start_postgres(host)
+    recipe = f'exec 2>&1; meshcron() {{ docker exec meshcron meshcron "$@"; }}\n{blocks("Dump a database")[0]}'
+
+    def recreate():
+        host.run("cd /src/conf && docker compose up -d --force-recreate")
+        wait_for(lambda: host.attempt("docker exec meshcron meshcron show dump").returncode == 0, "the agent", 120)
+
+    assert "warning" not in host.run(recipe)
+    recreate()
+    dump = host.run("zcat /var/backups/db.sql.gz")
+    assert "\n4711\n" in dump
+    assert "database cluster dump complete" in dump
+
+    host.run("sed -i '\\,- /var/backups:,d' /src/conf/compose.yaml")
+    recreate()
+    host.run("docker exec meshcron meshcron rm dump")
+    failed = host.attempt(recipe)
+    assert failed.returncode != 0
+    assert "Not on a volume, and so deleted with that container: /var/backups/db.new" in failed.stdout
+    assert "cannot create /var/backups/db.new" in failed.stdout
+
+
+def test_the_setting_of_the_manual_helps_if_another_container_uses_port_8080(machines):
+    host = start_with_docker(machines)
+    host.run("cd /src/conf && docker compose down")
+    engines.start_container(host, "docker", "web")
+    host.run("docker exec web httpd -p 8080 && cd /src/conf && docker compose up -d")
+    wait_for(lambda: "cannot listen on 127.0.0.1:8080" in host.run("docker logs meshcron 2>&1"), "the error", 120)
+
+    [setting] = re.findall("`(MESHCRON_HTTP: .*?)`", (layers.CHECKOUT / "docs/containers.md").read_text())
+    host.run(f"cd /src/conf && sed -i '/TZ: /a\\      {setting}' compose.yaml && docker compose up -d")
+    wait_for(lambda: host.attempt("docker exec meshcron meshcron status").returncode == 0, "the agent", 120)
+    host.run("docker exec meshcron /opt/meshcron/bin/python -m meshcron.cli.health")

@@ -12,6 +12,7 @@ from meshcron.cli.base.failures import Failure
 from meshcron.cli.base.screen import Screen, listed, pairs, terminal_width
 from meshcron.cli.base.times import local_zone
 from meshcron.cli.jobs.jobs import EVERY_AGENT, Job, is_monitor, when_it_runs, where
+from meshcron.cli.jobs.shell_paths import data_paths
 from meshcron.cli.jobs.typed_schedule import parse_job, shows_local_time, spoken
 from meshcron.cli.status.standalone import note_text, notes_of
 from meshcron.cli.status.state import paused_job
@@ -148,9 +149,19 @@ def _warn_of_container(client: Client, screen: Screen, job: Job) -> None:
 
 
 def _warn_of_pipe_in_image(client: Client, screen: Screen, job: Job) -> None:
-    if without_counts(job["tags"]).get(HOST_TAG) == client.get(url_path(""))["agent"]["name"]:
+    """Warn unless the command names paths, and all are on volumes. Only the mounts of this container are known."""
+    from meshcron.runtime.volume import is_on_volume  # noqa: PLC0415 - slow to import
+
+    if without_counts(job["tags"]).get(HOST_TAG) != client.get(url_path(""))["agent"]["name"]:
+        return
+    problem = "--pipe-to writes inside the agent's container, not on the host"
+    paths = data_paths(job["pipe_to"], os.path.expanduser("~"))  # noqa: PTH111 - never raises
+    if not paths:
         lost = "Its files are deleted with that container, unless their directory is a volume in compose.yaml"
-        screen.warning(f"--pipe-to writes inside the agent's container, not on the host. {lost}")
+        screen.warning(f"{problem}. {lost}")
+    elif outside := [path for path in paths if not is_on_volume(path)]:
+        remedy = "Mount the directory in compose.yaml, at the same path as on the host"
+        screen.warning(f"{problem}. Not on a volume, and so deleted with that container: {listed(outside)}. {remedy}")
 
 
 def _warn_of_operators(screen: Screen, job: Job, command: Sequence[str]) -> None:

@@ -25,6 +25,7 @@ from meshcron.errors import StartRefused, WrongConfiguration
 from meshcron.files import (
     ADOPT_FILE,
     LOCK_FILE,
+    MEMORY_FILE_SYSTEMS,
     MOUNTS,
     NODE_FILE,
     PRIVATE_DIRECTORY_MODE,
@@ -49,7 +50,6 @@ BEFORE_FIRST_START = frozenset(
 and a cluster key that an operator put there."""
 
 MACHINE_ID = Path("/etc/machine-id")
-MEMORY_FILE_SYSTEMS = frozenset({"tmpfs", "ramfs"})
 _NODE_ID_DIGITS = 32
 _Z85_KEY_LENGTH = 40
 
