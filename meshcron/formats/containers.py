@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from msgspec import Struct
 
 from meshcron.domain.constants import PROJECT_SEPARATOR
+from meshcron.domain.field_types import LINE_CHARS_MAX
 from meshcron.formats.protocol import Change
 
 CONTAINER_NAME = re.compile(f"[A-Za-z0-9][A-Za-z0-9_.-]*({PROJECT_SEPARATOR}[A-Za-z0-9_.-]+)?")
@@ -40,6 +41,8 @@ class MachineContainers(Struct, frozen=True):
     """The containers in which the agent cannot stop processes, each with the reason. Empty before protocol 6."""
     starting: frozenset[str] = frozenset()
     """The containers that have just started, and whose health check has no result yet. Empty before protocol 7."""
+    compose_files: dict[str, str] = {}
+    """For each PROJECT/SERVICE, the path of the first Compose file in its labels. Empty before protocol 7."""
 
 
 NO_RESPONSE = MachineContainers("", error="no response")
@@ -90,6 +93,33 @@ def why_not_found(name: str, machines: Iterable[MachineContainers]) -> str:
     if any(name in one.names for one in machines) or len(failed) in {0, len(machines)}:
         return why_not_one(name, machines)
     return f"{why_not_one(name, (one for one in machines if not one.error))}; cannot check {why_not_one(name, failed)}"
+
+
+def why_waiting(name: str, machines: Iterable[MachineContainers]) -> str:
+    """The detail in the reason of a run that waits for its container."""
+    machines = list(machines)
+    why, others = why_not_one(name, machines), _listed(list(in_other_projects(name, machines)))
+    return f"{why}; if its project was renamed, use {others}" if others else why
+
+
+def in_other_projects(name: str, machines: Iterable[MachineContainers]) -> dict[str, str]:
+    """The names that PROJECT/SERVICE may have now if its project was renamed, each with its container.
+
+    A stopped project looks like a renamed one, so only the user can decide. A project with a running container still
+    has its name.
+    """
+    project, separator, service = name.partition(PROJECT_SEPARATOR)
+    machines = list(machines)
+    running = {known: theirs for one in machines for known, theirs in one.names.items()}
+    if not separator or any(known.startswith(project + separator) for known in running):
+        return {}
+    others = sorted(known for known in running if known.endswith(separator + service) and is_valid_name(known))
+    return {known: running[known][0] for known in others if running[known] and not why_not_one(known, machines)}
+
+
+def is_valid_name(name: str) -> bool:
+    """Whether a name from a listing can be a job's `container`."""
+    return len(name) <= LINE_CHARS_MAX and bool(CONTAINER_NAME.fullmatch(name))
 
 
 def _listed(items: list[str]) -> str:

@@ -28,6 +28,7 @@ async def shown(page: Page, name: str) -> list[tuple[str, str, str]]:
         return []
     review = Review(service, hints=True)
     await review.list_containers([view.job], BRIEF_WAIT_SECONDS)
+    await review.list_projects([view.job])
     found = _of_write(review, view.job) + review.of_container(view.job)
     return [(one.level, one.text, one.remedy_text(name, "form")) for one in found]
 

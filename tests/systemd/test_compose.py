@@ -1,6 +1,8 @@
-"""Container jobs on a machine with two Docker Compose projects that both have a service `db`."""
+"""Container jobs in Docker Compose projects: two that both have a service `db`, and one that is renamed."""
 
 import json
+import re
+import shlex
 
 import pytest
 
@@ -11,7 +13,7 @@ from tests.systemd.test_conditions import results
 pytestmark = [pytest.mark.systemd, pytest.mark.named]
 
 
-def deploy(machine, project, options="", **settings):
+def deploy(machine, project, options="", name=None, **settings):
     service = {
         "image": engines.BUSYBOX,
         "command": ["sleep", "86400"],
@@ -20,9 +22,8 @@ def deploy(machine, project, options="", **settings):
         "cap_drop": ["MKNOD"],
         "stop_signal": "SIGKILL",
     }
-    machine.run(
-        f"mkdir -p {project}; cat >{project}/compose.yaml", stdin=json.dumps({"services": {"db": service | settings}})
-    )
+    content = {"services": {"db": service | settings}} | ({"name": name} if name else {})
+    machine.run(f"mkdir -p {project}; cat >{project}/compose.yaml", stdin=json.dumps(content))
     machine.run(f"cd {project} && docker compose up --detach {options}")
 
 
@@ -53,6 +54,37 @@ def test_container_job_never_runs_in_a_same_named_service_of_another_compose_pro
     assert len(machine.run("docker ps --quiet").split()) == 2
     machine.run("meshcron run dump")
     reason = f"container shop/db (not running on {machine.name})"
-    wait_for(lambda: (machine.name, "waiting", f"waiting for {reason}") in results(machine, "dump"), "the wait", 30)
+    waiting = f"waiting for {reason[:-1]}; if its project was renamed, use blog/db)"
+    wait_for(lambda: (machine.name, "waiting", waiting) in results(machine, "dump"), "the wait", 30)
     assert reason in machine.attempt("meshcron doctor").stdout
     assert sorted(status for _, status, _ in results(machine, "dump")) == ["success"] * 4 + ["waiting"]
+
+
+def test_the_advice_names_the_project_of_a_compose_file_and_follows_its_new_name(machines):
+    machine = engines.add_machine(machines, "docker", engines.compose_layer())
+    machine.run(clusters.INSTALL)
+    directory = "/opt/immich-app"
+
+    def follow(output):
+        machine.run(re.search(r"meshcron set dump --container .*", output)[0])
+        return json.loads(machine.run("meshcron show dump --json"))["container"]
+
+    command = f"cd {directory} && docker compose exec -T db sh -c 'echo $DATA'"
+    added = machine.attempt(f"meshcron add dump @yearly --on {machine.name} --timeout 1h -- {shlex.quote(command)}")
+    assert "--container PROJECT/db" in added.stderr
+
+    deploy(machine, directory, name="immich", container_name="postgres")
+    assert "--container immich/db" in machine.attempt("meshcron doctor").stdout
+    assert follow(machine.attempt("meshcron set dump --timeout 2h").stderr) == "immich/db"
+    assert machine.run("meshcron run dump --wait").strip() == directory
+
+    machine.run(f"cd {directory} && docker compose down")
+    deploy(machine, directory, name="photos", container_name="postgres")
+    machine.run("meshcron run dump")
+    why = f"not running on {machine.name}; if its project was renamed, use photos/db"
+    waiting = (machine.name, "waiting", f"waiting for container immich/db ({why})")
+    wait_for(lambda: waiting in results(machine, "dump"), "the wait", 30)
+    doctor = machine.attempt("meshcron doctor").stdout
+    assert "photos/db is running as postgres" in doctor
+    assert follow(doctor) == "photos/db"
+    wait_for(lambda: [status for _, status, _ in results(machine, "dump")] == ["success"] * 2, "the waiting run", 90)

@@ -127,11 +127,13 @@ def write_response(handler: Handler, response: JobResponse, warnings: Sequence[s
     return job
 
 
-def advised_response(
+async def advised_response(
     handler: Handler, response: JobResponse, body: JsonObject, more: list[str], *, is_patch: bool
 ) -> JobJson:
     """The response to a write of a job's definition, with the advice on it and `more` warnings."""
     job, review = response.view.job, Review(handler.context.service, hints="hints" in handler.query)
+    if "hints" in handler.query:  # a user reads the advice, and the job is already stored
+        await review.list_projects([job])
     warnings, hints = [f"{key} {message}" for key, message in forms.unknown_keys(body).items()], list[str]()
     for one in review.of_write(job, body if is_patch else None):
         (hints if one.level == "hint" else warnings).append(one.message(job.name, "command"))
@@ -149,7 +151,7 @@ async def put(handler: Handler, body: JsonObject, name: str | None) -> JobJson:
     handler.set_header("Location", f"/v1/jobs/{quote(response.view.job.name)}")
     more += dropped_fields(body, stored.job, response.view.job) if stored else paused_cluster(service)
     more += await undelivered(service, [response.view.uid])
-    return advised_response(handler, response, body, more, is_patch=False)
+    return await advised_response(handler, response, body, more, is_patch=False)
 
 
 async def edit(

@@ -9,6 +9,7 @@ from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import PAGE, Parameter
 from meshcron.domain.model import Job
 from meshcron.pacing import paced
+from meshcron.service.advice.engine_exec import needs_project
 from meshcron.service.advice.remedies import Advice, Level, Style
 from meshcron.service.advice.review import Review
 from meshcron.service.schema import fields
@@ -32,9 +33,11 @@ def advice_json(job: Job, advice: Advice, style: Style) -> AdviceJson:
 class AdviceHandler(Handler):
     @operation(Section.JOBS, "viewer", "List likely mistakes in the enabled jobs", *PAGE)
     async def get(self) -> Listing[AdviceJson]:
-        review = Review(self.context.service, hints=False)
-        jobs = paced(_enabled(self))
-        return self.table([advice_json(job, one, "command") async for job in jobs for one in review.of_stored(job)])
+        review, jobs = Review(self.context.service, hints=False), _enabled(self)
+        if self.caller.may("editor"):  # a viewer may not list containers
+            await review.list_projects([job async for job in paced(jobs) if needs_project(job)])
+        found = [(job, one) async for job in paced(jobs) for one in review.of_stored(job)]
+        return self.table([advice_json(job, one, "command") for job, one in found])
 
 
 class ContainerAdviceHandler(Handler):

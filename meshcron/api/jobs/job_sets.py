@@ -103,6 +103,7 @@ class ApplyHandler(Handler):
         changed = (jobs.job(one.name) for one in jobs.changes if one.action != "same")
         checked = {job.name: job for job in changed if dry_run and not job.disabled}
         await review.list_containers(checked.values(), BRIEF_WAIT_SECONDS)
+        await review.list_projects(checked.values())
         async for change in paced(jobs.changes):
             job = jobs.job(change.name)
             found = review.of_write(job, {} if change.action == "same" else None, from_file=True)

@@ -127,7 +127,7 @@ class JobHandler(Handler):
         body, ignored = forms.with_valid_description(self.body(), None)
         result = await edit(self, fields.name(name, "name"), lambda job: forms.job_patch(body, job))
         behind = await undelivered(self.context.service, [result.view.uid])
-        return advised_response(self, result, body, ignored + behind, is_patch=True)
+        return await advised_response(self, result, body, ignored + behind, is_patch=True)
 
     @operation(Section.JOBS, "editor", "Delete a job and its history", *JOB_EDIT)
     async def delete(self, name: str) -> JobJson:

@@ -7,6 +7,7 @@ import subprocess
 import time
 from collections.abc import Iterable
 from datetime import datetime
+from pathlib import Path
 
 import msgspec
 
@@ -24,6 +25,8 @@ SERVICE_LABEL = "com.docker.compose.service"
 """The labels in which Docker Compose and podman-compose store the names of the project and the service."""
 
 ONE_OFF_LABEL = "com.docker.compose.oneoff"
+DIRECTORY_LABEL = "com.docker.compose.project.working_dir"
+FILES_LABEL = "com.docker.compose.project.config_files"
 
 
 class Container(msgspec.Struct, frozen=True):
@@ -52,6 +55,12 @@ class Container(msgspec.Struct, frozen=True):
         """PROJECT/SERVICE, or "" if it is not part of a Compose project."""
         project = self.labels.get(PROJECT_LABEL, "")
         return project + PROJECT_SEPARATOR + self.service if project and self.service else ""
+
+    @property
+    def compose_file(self) -> str:
+        """The path of the first file of its Compose project, or "". podman-compose stores the path as typed."""
+        file = Path(self.labels.get(FILES_LABEL, "").partition(",")[0])
+        return file.name and str(file if file.is_absolute() else Path(self.labels.get(DIRECTORY_LABEL, ""), file.name))
 
     @property
     def is_one_off(self) -> bool:

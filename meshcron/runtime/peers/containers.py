@@ -82,7 +82,14 @@ class Inventory:
         names = {name: [_text(one) for one in theirs] for name, theirs in found.names.items()}
         unstoppable = {_text(name): _text(why) for name, why in found.unstoppable.items()}
         starting = frozenset(map(_text, found.starting))
-        return MachineContainers(member.name if member else node_id, names, _text(found.error), unstoppable, starting)
+        return MachineContainers(
+            member.name if member else node_id,
+            names,
+            _text(found.error),
+            unstoppable,
+            starting,
+            compose_files=found.compose_files,
+        )
 
     async def _ask(self, node_id: str) -> MachineContainers:
         beat = self._agent.ring.beat_of(node_id)
@@ -104,7 +111,10 @@ def _list() -> MachineContainers:
     listing = engine.running()
     unstoppable = {one.name: why for one in listing.containers if (why := why_unreachable(one))}
     starting = frozenset(one.name for one in listing.containers if one.is_starting)
-    return MachineContainers("", engine.names_of(listing), ", ".join(listing.errors), unstoppable, starting)
+    files = {one.full_service: one.compose_file for one in listing.containers if one.full_service}
+    return MachineContainers(
+        "", engine.names_of(listing), ", ".join(listing.errors), unstoppable, starting, compose_files=files
+    )
 
 
 def _text(text: str) -> str:

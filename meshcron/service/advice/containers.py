@@ -2,11 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from meshcron.domain.constants import PROJECT_SEPARATOR
 from meshcron.domain.model import HOST_TAG, Job
-from meshcron.formats.containers import NO_RESPONSE, MachineContainers, stored_name, why_not_found, why_not_one
+from meshcron.formats.containers import (
+    NO_RESPONSE,
+    MachineContainers,
+    in_other_projects,
+    stored_name,
+    why_not_found,
+    why_not_one,
+)
 from meshcron.service.advice.remedies import HOST, Advice, Edit
 
 ROOT_ON_HOST = "run the agent as root in the PID namespace of the container's host"
@@ -55,19 +62,28 @@ def _waiting(job: Job, why: str, theirs: Listings, machines: Listings) -> Advice
     text = f'runs of "{job.name}" will wait for container {name} ({why})'
     remedy: list[str | Edit] = ["start the container, or", ANOTHER]
     if holders := [one for one in theirs if name in one.names]:
-        remedy = []
-        for choice in [one for one in _full_names(name, theirs) if not why_not_one(one, theirs)][:CHOICES_MAX]:
-            remedy += ["or", {"container": choice}]
-        remedy = remedy[1:] or [ANOTHER if len(holders) == 1 else {HOST: "NAME"}]
+        choices = [one for one in _full_names(name, theirs) if not why_not_one(one, theirs)][:CHOICES_MAX]
+        remedy = _one_of(choices) or [ANOTHER if len(holders) == 1 else {HOST: "NAME"}]
     elif any(one.error == NO_RESPONSE.error for one in theirs):
         text, remedy = f'"{job.name}" needs container {name}, which was not found in time ({why})', ["meshcron doctor"]
     elif elsewhere := [one.machine for one in machines if name in one.names]:
         text += f". {elsewhere[0]} has it, but does not match the job's tags"
         if len(elsewhere) == 1 and list(job.tags or ()) == [HOST_TAG]:
             remedy = [{HOST: elsewhere[0]}]
+    elif others := list(in_other_projects(name, theirs).items())[:CHOICES_MAX]:
+        text += ". " + ", ".join(f"{full} is running as {container}" for full, container in others)
+        remedy = ["start the container, or if its project was renamed,", *_one_of(full for full, _ in others)]
     elif all(one.error for one in theirs):
         remedy = ["make sure that the agent runs, and can use the docker or podman command"]
     return Advice("container", text, tuple(remedy))
+
+
+def _one_of(names: Iterable[str]) -> list[str | Edit]:
+    """The remedy that offers each of these containers."""
+    remedy: list[str | Edit] = []
+    for name in names:
+        remedy += ["or", {"container": name}]
+    return remedy[1:]
 
 
 def _full_names(service: str, machines: Listings) -> list[str]:

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import posixpath
 import re
 import shlex
 from collections.abc import Iterator
-from pathlib import PurePosixPath
 
+from meshcron.domain.constants import PROJECT_SEPARATOR
 from meshcron.domain.model import HOST_TAG, Job, Limits
+from meshcron.formats.containers import is_valid_name
 from meshcron.service.advice.commands import COMMAND_CHARS_MAX, NESTED_SHELL, PIPEFAIL_SHELL, SUDO, split_sudo
-from meshcron.service.advice.containers import needs_stop
+from meshcron.service.advice.containers import Listings, needs_stop
 from meshcron.service.advice.remedies import HOST, Advice, Edit
 
 BOTH_SIDES = (
@@ -22,6 +24,14 @@ OUTLINE: Edit = {
     "pipe_to": "cat >FILE.new && mv FILE.new FILE",
     "command": "COMMAND",
 }
+
+UNKNOWN_PROJECT = "PROJECT"
+"""The placeholder for a project that no machine has reported. The name of a real project is in lower case."""
+
+FIND_PROJECT = f"{UNKNOWN_PROJECT} is the name of the Compose project, which `docker compose ls` shows"
+
+COMPOSE_FILES = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
+"""The files that Compose looks for without the option --file."""
 
 ENGINE_EXEC = re.compile(
     rf"\s*(?:cd\s+(?P<directory>\S+)\s*&&\s*)?(?P<sudo>{SUDO})?(?:\S*/)?(?P<engine>docker|podman)"
@@ -48,8 +58,16 @@ class _NoEquivalent(Exception):
     """The job cannot be converted without a risk that it then does something else."""
 
 
-def unstoppable(job: Job) -> Iterator[Advice]:
-    """A warning if a job relies on stopping a command that it starts with `docker exec` or the like."""
+def needs_project(job: Job) -> bool:
+    """Whether the advice on a job needs the machines' listings, to name its Compose project."""
+    return any(one.text.endswith(FIND_PROJECT) for one in unstoppable(job))
+
+
+def unstoppable(job: Job, machines: Listings = ()) -> Iterator[Advice]:
+    """A warning if a job relies on stopping a command that it starts with `docker exec` or the like.
+
+    `machines` are the listings of the job's machines, if they were asked.
+    """
     if job.container or not needs_stop(job) or len(job.command) > COMMAND_CHARS_MAX:
         return
     sudo, command = split_sudo(job.command)
@@ -61,12 +79,15 @@ def unstoppable(job: Job) -> Iterator[Advice]:
     if sudo or found["sudo"]:
         text += f". A container job needs an agent that can use {found['engine']} without sudo"
     try:
-        yield Advice("command", text, (_as_container_job(job, found),))
+        edit = _as_container_job(job, found, machines)
     except _NoEquivalent:
         yield Advice("command", f"{text}. {BOTH_SIDES}", (OUTLINE,))
+        return
+    is_unknown = str(edit["container"]).startswith(UNKNOWN_PROJECT + PROJECT_SEPARATOR)
+    yield Advice("command", f"{text}. {FIND_PROJECT}" if is_unknown else text, (edit,))
 
 
-def _as_container_job(job: Job, found: re.Match[str]) -> Edit:
+def _as_container_job(job: Job, found: re.Match[str], machines: Listings) -> Edit:
     tokens = list(TOKEN.finditer(found.string.rstrip(), found.end()))
     end = next((index for index, token in enumerate(tokens) if not token["word"]), len(tokens))
     directory = found["directory"] or job.cwd
@@ -75,7 +96,7 @@ def _as_container_job(job: Job, found: re.Match[str]) -> Edit:
         raise _NoEquivalent
     edit, name, command = _container_side([token[0] for token in tokens[:end]])
     if found["compose"]:
-        name = f"{_project(found['options'], directory)}/{name}"
+        name = _project(found["options"], directory, name, machines) + PROJECT_SEPARATOR + name
     if job.cwd:
         edit.setdefault("cwd", None)
     if tokens[end:]:
@@ -116,17 +137,26 @@ def _container_side(typed: list[str]) -> tuple[Edit, str, list[str]]:
     return edit, words[0], words[1:]
 
 
-def _project(options: str, directory: str) -> str:
-    """The name of the Compose project: the given one, or else the default, which is that of its directory."""
+def _project(options: str, directory: str, service: str, machines: Listings) -> str:
+    """The name of the Compose project: the given one, or else the one whose running service has this Compose file.
+
+    The directory's name is only a default, which `name` in the file or a variable in `.env` overrides.
+    """
     words = options.replace("=", " ").split()
     given = dict(reversed(list(zip(words[::2], words[1::2], strict=False))))  # the first file counts
     if len(words) % 2 or given.keys() - {"-p", "--project-name", "-f", "--file"}:
         raise _NoEquivalent
-    file = PurePosixPath(directory, given.get("-f") or given.get("--file") or "compose.yaml")
-    name = given.get("-p") or given.get("--project-name") or file.parent.name.lower()
-    if not re.fullmatch(r"[a-z0-9][a-z0-9_-]*", name):
+    if name := given.get("-p") or given.get("--project-name"):
+        if not re.fullmatch(r"[a-z0-9][a-z0-9_-]*", name):
+            raise _NoEquivalent
+        return name
+    file = given.get("-f") or given.get("--file")
+    if not (directory or file):
         raise _NoEquivalent
-    return name
+    files = {posixpath.normpath(posixpath.join(directory, one)) for one in ([file] if file else COMPOSE_FILES)}
+    names = {name for one in machines for name, path in one.compose_files.items() if path in files}
+    found = [name for name in names if name.endswith(PROJECT_SEPARATOR + service) and is_valid_name(name)]
+    return found[0].partition(PROJECT_SEPARATOR)[0] if len(found) == 1 else UNKNOWN_PROJECT
 
 
 def _host_side(tokens: list[re.Match[str]]) -> str:

@@ -30,7 +30,7 @@ from meshcron.service.service import Service
 from meshcron.text import invisible
 
 BRIEF_WAIT_SECONDS = 3.0
-"""How long a page or a dry run waits for a machine to list its containers."""
+"""How long a page, a dry run or a typed command waits for a machine to list its containers."""
 
 SWITCHES = frozenset({"paused_until", "disabled"})
 """A patch of only these keys says nothing about the definition."""
@@ -74,6 +74,12 @@ class Review:
         if any(job.container for job in jobs):
             self._listings = await self._service.containers(seconds)
 
+    async def list_projects(self, jobs: Iterable[Job]) -> None:
+        """Asks the machines if the advice on one of the jobs names a Compose project. Call it before `of_write` or
+        `of_stored`, which otherwise use a placeholder."""
+        if not self._listings and any(map(engine_exec.needs_project, jobs)):
+            self._listings = await self._service.containers(BRIEF_WAIT_SECONDS)
+
     def of_container(self, job: Job, *, trusts_offline: bool = False) -> list[Advice]:
         """The advice on a job's container; none without `list_containers`.
 
@@ -81,13 +87,20 @@ class Review:
         """
         if not (job.container and self._listings):
             return []
-        wanted = without_counts(job.tags)
-        targets = {one.name: one for one in self._members if has_tags(wanted, one.tags, one.facts)}
-        theirs = [one for one in self._listings if one.machine in targets]
+        theirs = self._listings_of(job)
         is_listed = any(job.container in one.names for one in theirs)
-        if trusts_offline and not is_listed and any(one.status != ALIVE for one in targets.values()):
+        if trusts_offline and not is_listed and any(one.status != ALIVE for one in self._targets(job)):
             return []
         return list(containers.flaws(job, theirs, self._listings, self._protocol))
+
+    def _targets(self, job: Job) -> list[MemberView]:
+        wanted = without_counts(job.tags)
+        return [one for one in self._members if has_tags(wanted, one.tags, one.facts)]
+
+    def _listings_of(self, job: Job) -> list[MachineContainers]:
+        """The listings of the machines that have the job's tags."""
+        names = {one.name for one in self._targets(job)}
+        return [one for one in self._listings if one.machine in names]
 
     @cached_property
     def _members(self) -> list[MemberView]:
@@ -126,7 +139,8 @@ class Review:
         if job.env and isinstance(env := job.env if patch is None else patch.get("env"), dict):
             yield from crontab.variables(job, env)
         yield from crontab.escapes(job)
-        yield from (unstoppable := list(engine_exec.unstoppable(job)))
+        listings = self._listings_of(job) if self._listings and engine_exec.needs_project(job) else ()
+        yield from (unstoppable := list(engine_exec.unstoppable(job, listings)))
         is_converted = any(engine_exec.OUTLINE not in one.remedy for one in unstoppable)  # with a checked pipe
         if is_given("command", "executor_config") and not is_converted:
             yield from (*commands.not_a_program(job), *commands.hidden_failures(job), *commands.ineffective_lock(job))

@@ -2,7 +2,7 @@
 
 import pytest
 
-from meshcron.formats.containers import MachineContainers, stored_name, usable_names
+from meshcron.formats.containers import MachineContainers, stored_name, usable_names, why_waiting
 from meshcron.formats.protocol import PROTOCOL
 from meshcron.runtime.containers import engine
 from tests.fake_engine import compose_labels
@@ -70,3 +70,18 @@ def test_container_names_are_computed_in_linear_time():
 
     found = machine("nas", {f"p{n}-db-1": Labels(compose_labels(f"p{n}", "db")) for n in range(500)})
     assert (len(found.names), Labels.reads < 10 * 500) == (1001, True)
+
+
+@pytest.mark.parametrize(
+    ("name", "proposal"),
+    [
+        ("old/db", "; if its project was renamed, use shop/db"),
+        ("old/web", ""),  # shop/web has two containers
+        ("old/cache", ""),  # the name of its project is invalid
+        ("blog/db", ""),  # blog has a running container
+        ("old", ""),
+    ],
+)
+def test_the_waiting_reason_proposes_the_service_in_another_project_if_its_own_is_gone(name, proposal):
+    machines = [NAS, machine("pi", {"blog-app-1": compose_labels("blog", "app")})]
+    assert why_waiting(name, machines) == f"not running on nas, pi{proposal}"

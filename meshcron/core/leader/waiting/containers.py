@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from meshcron.core.leader.placement.selector import Candidate
 from meshcron.core.leader.waiting.review_queue import ReviewQueue
 from meshcron.domain.constants import MINUTE_US, SECOND_US
-from meshcron.formats.containers import LATE_LISTING_SECONDS, STARTUP_SECONDS, MachineContainers, why_not_one
+from meshcron.formats.containers import LATE_LISTING_SECONDS, STARTUP_SECONDS, MachineContainers, why_waiting
 from meshcron.formats.pending import WaitingRun
 
 REPEAT_US = MINUTE_US
@@ -49,7 +49,7 @@ class ContainerSearch:
 
     def why_not(self, name: str, machines: Iterable[Candidate]) -> str:
         """Explain why there is no holder. All of the machines must have responded."""
-        return why_not_one(name, (self._listings[one.node_id] for one in machines))
+        return why_waiting(name, (self._listings[one.node_id] for one in machines))
 
     def why_not_ready(self, name: str, holder: Candidate) -> str:
         """Explain why the holder's container is not ready; "" if it is, or if the job has no container."""

@@ -1,12 +1,14 @@
 """The advice that converts a `docker exec` command into a container job keeps each part in the container or on the
 host."""
 
+import asyncio
 import shlex
 import subprocess
 
 import pytest
 
-from meshcron.service.advice.engine_exec import BOTH_SIDES
+from meshcron.formats.containers import MachineContainers
+from meshcron.service.advice.engine_exec import BOTH_SIDES, FIND_PROJECT
 from tests.unit.service.advice.reviewed import command as remedy_of
 from tests.unit.service.advice.reviewed import job, member, review
 
@@ -47,9 +49,9 @@ def test_the_advice_for_docker_exec_moves_pipes_and_redirections_into_the_pipe_t
         ("docker exec db sh -c 'a >$B'", {}, """db -- "sh -c 'a >$B'" """),
         ("docker exec db a", {"limits": {"memory": 0, "processes": 0}}, "db -- a"),
         ("docker compose -p shop exec -T db a", {}, "shop/db -- a"),
-        ("docker-compose -f /srv/Shop/compose.yaml exec db a", {}, "shop/db -- a"),
-        ("docker compose exec db a", {"cwd": "/srv/shop"}, "shop/db --clear cwd -- a"),
-        ("cd /shop && docker compose exec db a >>log", {}, "shop/db --pipe-to 'cd /shop && cat >>log' -- a"),
+        ("docker-compose -f /srv/Shop/compose.yaml exec db a", {}, "PROJECT/db -- a"),
+        ("docker compose exec db a", {"cwd": "/srv/shop"}, "PROJECT/db --clear cwd -- a"),
+        ("cd /shop && docker compose exec db a >>log", {}, "PROJECT/db --pipe-to 'cd /shop && cat >>log' -- a"),
         ("podman exec db a | b", {"tags": {}}, "db --on MACHINE --pipe-to b -- a"),
     ],
 )
@@ -92,3 +94,37 @@ def test_the_command_suggested_for_a_redirection_keeps_the_old_file_until_the_ne
         process.stdin.write(b"x" * 2**20)  # more than a pipe holds, so the command is writing
         assert (tmp_path / "all.sql").read_text() == "good"
     assert {path.name: path.stat().st_size for path in tmp_path.iterdir()} == {"all.sql": 2**20}
+
+
+@pytest.mark.parametrize(
+    ("command", "name"),
+    [
+        ("cd /opt/immich-app && docker compose exec db a", "immich/db"),
+        ("cd /opt/immich-app/ && docker compose -f ./test.yaml exec db a", "test/db"),
+        ("docker compose -f /opt/immich-app/docker-compose.yml exec db a", "immich/db"),
+        ("cd /opt/immich-app && docker compose exec stopped a", "PROJECT/stopped"),
+        ("cd /opt/immich && docker compose exec db a", "PROJECT/db"),
+        ("cd /opt/twice && docker compose exec db a", "PROJECT/db"),
+        ("cd /opt/on-pi && docker compose exec db a", "PROJECT/db"),
+    ],
+)
+def test_the_compose_project_is_the_one_that_runs_from_the_file_on_the_machine_of_the_job(command, name):
+    files = {"immich/db": "/opt/immich-app/docker-compose.yml", "test/db": "/opt/immich-app/test.yaml"}
+    files |= dict.fromkeys(("a/db", "b/db"), "/opt/twice/compose.yaml")
+
+    async def containers(_):
+        other = MachineContainers("pi", compose_files={"blog/db": "/opt/on-pi/compose.yaml"})
+        return [MachineContainers("nas", compose_files=files), other]
+
+    checked = review([member("nas"), member("pi")], containers=containers)
+    dump = job(command=command, timeout="1h", tags={"meshcron.host": "nas"})
+    asyncio.run(checked.list_projects([dump]))
+    [only] = checked.of_write(dump)
+    assert remedy_of(only) == f"meshcron set dump --container {name} -- a"
+    assert only.text.endswith(FIND_PROJECT) == name.startswith("PROJECT/")
+
+
+@pytest.mark.parametrize("command", ["docker exec db a", "docker compose -p shop exec db a", "true"])
+def test_no_machine_is_asked_if_the_advice_needs_no_compose_project(command):
+    checked = review([member("nas")], containers=lambda _: pytest.fail("the machines were asked"))
+    asyncio.run(checked.list_projects([job(command=command, timeout="1h")]))
