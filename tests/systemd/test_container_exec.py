@@ -1,12 +1,11 @@
 """Jobs with `--container` under Debian's Podman and dockerd: their input and environment, and how they are stopped."""
 
-import shlex
-
 import pytest
 
 from tests.integration.agent.real_agent import wait_for
 from tests.systemd import engines
 from tests.systemd.clusters import INSTALL
+from tests.systemd.container_jobs import add, result, sleeping
 
 pytestmark = [pytest.mark.systemd, pytest.mark.named, pytest.mark.parametrize("engine", engines.ENGINES)]
 
@@ -32,26 +31,6 @@ def machine(machines, engine):
     engines.start_container(made, engine, "bare", engines.NO_SHELL)
     made.run(INSTALL)
     return made
-
-
-def sleeping(machine):
-    """The arguments of all `sleep` processes, except the first process of each container."""
-    lines = machine.run("ps -C sleep -o stat=,args=").splitlines()
-    return sorted(int(line.split()[-1]) for line in lines if line[0] != "Z" and not line.endswith("86400"))
-
-
-def add(machine, name, options, command, stdin=""):
-    machine.run(f"meshcron add {name} @manually {options} -- {shlex.quote(command)}", stdin)
-
-
-def result(machine, name):
-    """The status and the reason of the job's last execution, once it has ended."""
-
-    def last():
-        return machine.json(f"sleep 0.5; meshcron history {name} --json")[0]
-
-    wait_for(lambda: last()["status"] not in {"armed", "waiting", "running"}, f"the end of {name}", 60)
-    return last()["status"], last()["reason"]
 
 
 def test_timeout_kills_all_processes_of_a_container_job_and_no_others(machine, engine):

@@ -9,7 +9,7 @@ from meshcron.domain.job_fields import FIELDS
 from tests.integration.agent.real_agent import wait_for
 from tests.systemd import engines
 from tests.systemd.clusters import INSTALL
-from tests.systemd.test_container_exec import add, result, sleeping
+from tests.systemd.container_jobs import add, result, sleeping
 
 pytestmark = [pytest.mark.systemd, pytest.mark.named]
 

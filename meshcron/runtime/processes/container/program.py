@@ -30,6 +30,7 @@ from meshcron.runtime.processes.container.host_side import (
     HostSide,
 )
 from meshcron.runtime.processes.container.inside import Inside, namespace_of
+from meshcron.runtime.processes.host.syscalls import user_namespace_owner
 from meshcron.runtime.processes.host.table import ProcessStat, Table, has_exited, process_stat, signal_process
 from meshcron.runtime.processes.trampoline import JOB_SCRIPT_FD, SHELL
 
@@ -270,8 +271,11 @@ def _discard_until(host: HostSide, is_done: Callable[[], bool], seconds: float) 
 
 
 def why_unreachable(container: engine.Container) -> str:
-    """Why this process cannot see or signal the processes of a container, or ""."""
-    if os.geteuid() != 0:
+    """Why this process cannot see or signal the processes of a container, or "".
+
+    A user can signal all processes of the user's own rootless containers, whatever their UID (user_namespaces(7)).
+    """
+    if os.geteuid() not in {0, user_namespace_owner(container.pid)}:
         return "the agent does not run as root"
     with suppress(OSError):
         os.kill(container.pid, 0)

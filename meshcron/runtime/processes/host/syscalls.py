@@ -6,6 +6,7 @@ The builds of conda-forge and uv target an old glibc. A NAS may run Linux 3.10, 
 from __future__ import annotations
 
 import ctypes
+import fcntl
 import os
 import signal
 import tempfile
@@ -21,6 +22,7 @@ SHARED_MEMORY = "/dev/shm"  # noqa: S108 - only new files and directories with a
 (RemoveIPC)."""
 
 _MFD_CLOEXEC = 1
+_NS_GET_OWNER_UID = 0xB704
 _PR_SET_CHILD_SUBREAPER = 36
 _TFD_TIMER_ABSTIME = 1
 
@@ -53,6 +55,14 @@ def pidfd_send_signal(pidfd: int, number: int) -> None:
 def set_child_subreaper() -> None:
     """Make this process the parent of its orphaned descendants (prctl(2)). Raises OSError."""
     _checked(_libc.prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0))
+
+
+def user_namespace_owner(pid: int) -> int:
+    """The UID that has created the user namespace of a process. 0 if it is unknown, as before Linux 4.11."""
+    owner = ctypes.c_uint32()
+    with suppress(OSError), Path(f"/proc/{pid}/ns/user").open("rb") as namespace:
+        fcntl.ioctl(namespace, _NS_GET_OWNER_UID, owner)
+    return owner.value
 
 
 def memory_file(name: str) -> int:
