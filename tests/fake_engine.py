@@ -1,6 +1,6 @@
 """A stand-in for `docker ps` and `docker container inspect`, and their Podman equivalents. It rejects other calls.
 
-For `exec` it runs the shell script that a test has written to PROGRAM.exec.
+For `exec` and `system dial-stdio` it runs the shell scripts that a test has written to PROGRAM.exec and PROGRAM.api.
 The tests in `systemd/` use the real engines.
 """
 
@@ -13,6 +13,7 @@ case "$*" in
     "ps --quiet --no-trunc") /bin/cat "$0.ids" ;;
     "container inspect "?*) /bin/cat "$0.json" ;;
     "exec "?*) . "$0.exec" ;;
+    "system dial-stdio") . "$0.api" ;;
     *) echo "unknown command: $*" >&2; exit 125 ;;
 esac
 """

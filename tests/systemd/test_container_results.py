@@ -70,7 +70,7 @@ def test_run_is_lost_if_the_engine_connection_closes_before_the_command_ends(mac
     machine.run("d=/etc/systemd/system/meshcron.service.d; mkdir -p $d; cat >$d/proxy.conf", unit)
     machine.run("systemctl daemon-reload && systemctl restart meshcron")
     add(machine, "idle", "--container db", "sleep 12; exit 3")
-    add(machine, "piped", f"--container db {keep('piped')}", "echo half; sleep 12; exit 3")
+    add(machine, "piped", f"--container db {keep('piped')}", "echo half; sleep 1001")
     add(machine, "busy", f"--container db {keep('busy')}", "for i in 1 2 3 4 5 6; do sleep 1; echo $i; done")
     machine.run("meshcron run idle && meshcron run piped && meshcron run busy")
     assert [result(machine, name) for name in ("idle", "piped", "busy")] == [UNKNOWN, UNKNOWN, ("success", "")]

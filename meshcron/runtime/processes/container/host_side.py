@@ -24,6 +24,9 @@ CHUNK_BYTES = 1 << 20
 TAIL_BYTES_MAX = 16 << 20
 """Room for the output that is in transit when the container's command exits. With dockerd, that is about 1.5 MB."""
 
+HEAD_BYTES = 4096
+"""Room for an error message of the engine."""
+
 POLL_SECONDS = 0.1
 
 
@@ -42,6 +45,7 @@ class HostSide:
         self._reading, self._to_command = os.pipe()
         os.set_blocking(self._to_command, False)
         self._pending = bytearray()
+        self._head = b""
         self.has_left_input = False
         """True if the command has exited without reading everything."""
         home = request.env["HOME"]
@@ -76,7 +80,7 @@ class HostSide:
             sources = [self._from_client] if len(self._pending) < pending_bytes_max else []
             readable, writable, _ = select.select(sources, [self._to_command] if self._pending else [], [], seconds)
             if readable:
-                self._pending += os.read(self._from_client, CHUNK_BYTES)
+                self._pending += self._read(self._from_client)
             if writable:
                 with suppress(BlockingIOError):
                     del self._pending[: os.write(self._to_command, self._pending)]
@@ -84,8 +88,20 @@ class HostSide:
     def discard(self, seconds: float) -> None:
         """Read for a command that has exited, so that the engine's client does not block. Waits up to `seconds`."""
         readable = select.select([self._from_client, self._reading], [], [], seconds)[0]
-        if sum(len(os.read(source, CHUNK_BYTES)) for source in readable) or self._pending:
+        if sum(len(self._read(source)) for source in readable) or self._pending:
             self.has_left_input = True
+
+    def short_output(self) -> bytes:
+        """The client's whole output if it is shorter than HEAD_BYTES, or nothing. The client must have exited."""
+        if select.select([self._from_client], [], [], 0)[0]:
+            self._pending += self._read(self._from_client)
+        return self._head if len(self._head) < HEAD_BYTES else b""
+
+    def _read(self, source: int) -> bytes:
+        data = os.read(source, CHUNK_BYTES)
+        if source == self._from_client:
+            self._head += data[: HEAD_BYTES - len(self._head)]
+        return data
 
     def finish(self) -> None:
         """End the input, and wait for the command. The engine's client must have exited."""

@@ -52,6 +52,9 @@ KILLED = frozenset({128 + signal.SIGKILL, 128 + signal.SIGTERM, 255})
 CLIENT_ERRORS = frozenset({1, 125, 255})
 """The exit codes that the clients also use for their own errors."""
 
+START_ERRORS = frozenset({126, 127, 128})
+"""The exit codes of Docker for a command that its runtime cannot start, depending on the cause and the version."""
+
 
 class Request(msgspec.Struct, frozen=True):
     """The argument of the program. Every user can read it, so it has no variables."""
@@ -72,6 +75,7 @@ class _Refused(Exception):
 class _Execution:
     def __init__(self, request: Request, container: engine.Container) -> None:
         self._request = request
+        self._name = request.container
         self._container = container
         self._inside = Inside(Path(request.directory).name)
         self._got_term = False
@@ -92,6 +96,8 @@ class _Execution:
             code = code if code >= 0 else 128 - code
             if self._got_term:  # it need not come from the agent, and the command may have handled it
                 return self._fail("pipe_to was killed after a SIGTERM", code) if self._host else code
+            if self._host and self._shows_start_error(self._host, code):
+                return self._fail(f"the engine cannot start the command in {self._name} (see the output)", code)
             return self._host_result(self._host) if self._host and is_abandoned else self._result(code)
 
     def _begin(self) -> None:
@@ -119,7 +125,7 @@ class _Execution:
         return self._client.poll() is None
 
     def _stop(self, host: HostSide) -> None:
-        """End the container's command, whose output nobody reads."""
+        """End the container's command, whose output nobody reads. It would block, and keep its locks."""
 
         def is_over() -> bool:
             return self._client.poll() is not None and not self._inside.processes(Table.taken())
@@ -132,13 +138,31 @@ class _Execution:
             _discard_until(host, is_over, STOP_SECONDS)
             self._client.kill()
 
+    def _shows_start_error(self, host: HostSide, code: int) -> bool:
+        """Copy the error to the run's output if the command was never started. Returns whether there is one.
+
+        dockerd sends that error as standard output, in one line that ends with CRLF. Other output may be a secret.
+        """
+        if self._inside.command or code not in START_ERRORS:
+            return False
+        line, end, rest = host.short_output().partition(b"\r\n")
+        if not end or rest:
+            return False
+        sys.stderr.buffer.write(line + b"\n")
+        sys.stderr.flush()
+        return True
+
     def _result(self, code: int) -> int:
         """Return the run's exit code, once the client has exited with `code`."""
-        command, name = self._inside.command, self._request.container
+        command, name = self._inside.command, self._name
         if command and not has_exited(command.pid, command.start):
             why = f"the connection to the container engine ended before the command in {name}, so its result is unknown"
             self._inside = replace(self._inside, is_unknown=True)
-            return self._fail(why, code)
+            code = self._fail(why, code)
+            if self._host:
+                self._host.kill()
+                self._stop(self._host)
+            return code
         if code in self._request.success_codes and self._host is None:
             return code
         if code in self._request.success_codes and self._host and self._client.returncode >= 0:
