@@ -1,4 +1,4 @@
-"""A smoke test of the setup on three fresh machines. It is the only test in this directory that CI runs."""
+"""A smoke test of the setup on three fresh machines. CI runs it."""
 
 from concurrent.futures import ThreadPoolExecutor
 
