@@ -42,7 +42,7 @@ from meshcron.runtime.processes.secrets import (
     with_encoded_forms,
 )
 from meshcron.runtime.processes.trampoline import IN_CONTAINER, ON_HOST, SHELL, job_script, removing, shell_is_bash
-from meshcron.systemd import how_to_add
+from meshcron.systemd import how_to_add, in_image
 from meshcron.vault import Vault
 
 ROOT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -96,9 +96,13 @@ class User(Struct, frozen=True):
         return User(entry.pw_name, uid, os.getegid(), entry.pw_dir)
 
     def environment(self) -> dict[str, str]:
-        """Return the default environment variables of this user's jobs, as cron sets them."""
+        """Return the default environment variables of this user's jobs, as cron sets them.
+
+        In the image, TZ takes the place of a machine's /etc/localtime, so jobs get it too.
+        """
         path = ROOT_PATH if self.uid == 0 else USER_PATH
-        return {"HOME": self.home, "LOGNAME": self.name, "PATH": path, "SHELL": SHELL, "USER": self.name}
+        zone = {"TZ": os.environ["TZ"]} if "TZ" in os.environ and in_image() else {}
+        return {"HOME": self.home, "LOGNAME": self.name, "PATH": path, "SHELL": SHELL, "USER": self.name, **zone}
 
 
 class Tools(Struct, frozen=True):
