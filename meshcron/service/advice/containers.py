@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 
 from meshcron.domain.constants import PROJECT_SEPARATOR
+from meshcron.domain.container_signals import how_to_stop
 from meshcron.domain.model import HOST_TAG, Job
 from meshcron.formats.containers import (
     NO_RESPONSE,
@@ -15,8 +16,6 @@ from meshcron.formats.containers import (
     why_not_one,
 )
 from meshcron.service.advice.remedies import HOST, Advice, Edit
-
-ROOT_ON_HOST = "run the agent as root in the PID namespace of the container's host"
 
 CHOICES_MAX = 5
 """The most containers that a remedy proposes."""
@@ -42,10 +41,11 @@ def flaws(job: Job, theirs: Listings, machines: Listings, protocol: int) -> Iter
     (container,) = holder.names[name]
     if needs_stop(job) and (why := holder.unstoppable.get(container, "")):
         text = f'runs of "{job.name}" will fail: {holder.machine} cannot stop processes in {container}, because {why}'
-        remedy = f'{ROOT_ON_HOST}, or remove the timeout, the lock and the concurrency "replace"'
+        remedy = f'{how_to_stop(why)}, or remove the timeout, the lock and the concurrency "replace"'
         yield Advice("container", text, (remedy,), "problem")
     elif job.pipe_to and (why := holder.unstoppable.get(container, "")):
-        yield Advice("pipe_to", f'"{job.name}" can succeed with an incomplete output, because {why}', (ROOT_ON_HOST,))
+        text = f'"{job.name}" can succeed with an incomplete output, because {why}'
+        yield Advice("pipe_to", text, (how_to_stop(why),))
     full = stored_name(name, theirs, protocol)
     if name == container:
         if others := [one for one in _full_names(name, theirs) if holder.names.get(one) != [container]]:

@@ -11,7 +11,10 @@ import subprocess
 import pytest
 
 from meshcron.core.events import ProcessEnded, ProcessLost
+from meshcron.domain.container_signals import how_to_stop
+from meshcron.runtime.containers import engine
 from meshcron.runtime.processes.container import inside
+from meshcron.runtime.processes.container.program import why_unreachable
 from tests.fake_engine import fake_engine
 from tests.integration.runtime.job_processes import alive, written
 
@@ -142,6 +145,17 @@ def test_a_job_that_must_be_stoppable_runs_in_a_rootless_container_and_is_stoppe
         assert (ended.ending.exit_code, ended.unstopped, [alive(pid) for pid in pids]) == (143, "", [False, False])
 
     play(scenario)
+
+
+def test_the_advice_names_apparmor_if_the_container_is_visible_but_signals_are_denied(client, monkeypatch):
+    def deny(*_):
+        raise PermissionError
+
+    [container] = engine.running().containers
+    assert why_unreachable(container) == ""
+    with monkeypatch.context() as denied:
+        denied.setattr(os, "kill", deny)
+        assert "apparmor=unconfined" in how_to_stop(why_unreachable(container))
 
 
 CANNOT_START = "the engine cannot start the command in db (see the output)"

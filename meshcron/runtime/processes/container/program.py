@@ -20,6 +20,7 @@ import msgspec
 from msgspec.structs import replace
 
 from meshcron.domain.constants import GRACE_US, LEFT_RUNNING, SECOND_US
+from meshcron.domain.container_signals import NOT_ON_HOST, NOT_ROOT, SIGNALS_DENIED, how_to_stop
 from meshcron.runtime.containers import engine
 from meshcron.runtime.processes.container.host_pids import Docker, Podman
 from meshcron.runtime.processes.container.host_side import (
@@ -228,8 +229,7 @@ class _Execution:
         if obstacle and request.must_stop:
             raise _Refused(
                 f"a timeout, a lock and concurrency replace need an agent that can stop processes in {container.name}, "
-                f"but {obstacle} (run the agent as root, on the container's host or with "
-                '"pid: host" and SYS_PTRACE, or remove these options)'
+                f"but {obstacle} ({how_to_stop(obstacle)}, or remove these options)"
             )
         why = obstacle or "the agent has not found its process"
         self._inside = replace(self._inside, unstoppable=f"{LEFT_RUNNING} {container.name}: {why}")
@@ -300,14 +300,18 @@ def why_unreachable(container: engine.Container) -> str:
     A user can signal all processes of the user's own rootless containers, whatever their UID (user_namespaces(7)).
     """
     if os.geteuid() not in {0, user_namespace_owner(container.pid)}:
-        return "the agent does not run as root"
+        return NOT_ROOT
     with suppress(OSError):
-        os.kill(container.pid, 0)
         # In another PID namespace, the number belongs to an unrelated process.
         traces = b"".join(Path(f"/proc/{container.pid}/{name}").read_bytes() for name in ("cgroup", "mountinfo"))
-        if container.id.encode() in traces and namespace_of(container.pid) not in {"", namespace_of(os.getpid())}:
-            return ""
-    return "the agent is itself in a container, or the engine is on another machine"
+        if container.id.encode() in traces:
+            try:
+                os.kill(container.pid, 0)
+            except PermissionError:  # as from a container with Docker's AppArmor profile to a privileged one
+                return SIGNALS_DENIED
+            if namespace_of(container.pid) not in {"", namespace_of(os.getpid())}:
+                return ""
+    return NOT_ON_HOST
 
 
 def _container(name: str) -> engine.Container:
