@@ -43,6 +43,8 @@ class MachineContainers(Struct, frozen=True):
     """The containers that have just started, and whose health check has no result yet. Empty before protocol 7."""
     compose_files: dict[str, str] = {}
     """For each PROJECT/SERVICE, the path of the first Compose file in its labels. Empty before protocol 7."""
+    without_init: frozenset[str] = frozenset()
+    """The containers whose first process is PostgreSQL, if the agent can stop jobs in them. Empty before protocol 7."""
 
 
 NO_RESPONSE = MachineContainers("", error="no response")

@@ -192,6 +192,23 @@ def test_dump_that_a_power_cut_has_delayed_waits_for_the_database(machines, has_
     assert "before the power cut" in web1.run("zcat /var/backups/db.sql.gz")
 
 
+@pytest.mark.parametrize("option", ["", "--init"])
+def test_a_stopped_dump_crashes_the_server_only_without_init_and_add_warns_of_that(machines, option):
+    """The server is the container's command, as in the official image. Whether `pg_dump` outlives its parent is a
+    race, so the stopped command has a child that always does."""
+    database = Database(machines, "docker")
+    web1 = database.machine
+    database.start_as_service(option)
+    added = web1.run(f"exec 2>&1; {blocks('Dump a database')[0]}")
+    assert ("can crash PostgreSQL" in added, "--init" in web1.attempt("meshcron doctor").stdout) == (not option,) * 2
+
+    web1.run("meshcron set dump -- '(trap \"\" TERM; exec sleep 1001) & wait' && meshcron run dump")
+    wait_for(lambda: web1.attempt("pgrep -fx 'sleep 1001'").stdout, "the command", 30)
+    web1.run("meshcron kill dump")
+    assert ended(web1, "dump")["status"] == "killed"
+    assert ("terminated by signal" in web1.run("docker logs db 2>&1")) == (not option)
+
+
 def test_gigabyte_dump_streams_in_bounded_memory_and_survives_an_agent_restart(database):
     """A job pipes a database dump of a gigabyte through `gzip`, and the agent's memory barely grows. The agent restarts
     during a second run, and that dump is complete too."""

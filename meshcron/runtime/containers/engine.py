@@ -124,6 +124,18 @@ def running() -> Listing:
     return Listing(sorted(found.values(), key=lambda container: container.name), errors)
 
 
+def has_postgres_as_init(container: Container) -> bool:
+    """Whether PostgreSQL is a container's first process, and so inherits its orphans. The PID must be visible here.
+
+    If a signal ends such an orphan, the server takes that for a crash of its own, and disconnects all clients
+    (github.com/docker-library/postgres/issues/1349).
+    """
+    try:
+        return Path(f"/proc/{container.pid}/comm").read_bytes().strip() in {b"postgres", b"postmaster"}
+    except OSError:
+        return False
+
+
 def by_name(containers: Iterable[Container]) -> dict[str, list[Container]]:
     """The containers that each value of a job's `container` refers to. A container's own name hides a service."""
     names: dict[str, list[Container]] = {}

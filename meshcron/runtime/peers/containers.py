@@ -89,6 +89,7 @@ class Inventory:
             unstoppable,
             starting,
             compose_files=found.compose_files,
+            without_init=frozenset(map(_text, found.without_init)),
         )
 
     async def _ask(self, node_id: str) -> MachineContainers:
@@ -112,9 +113,10 @@ def _list() -> MachineContainers:
     unstoppable = {one.name: why for one in listing.containers if (why := why_unreachable(one))}
     starting = frozenset(one.name for one in listing.containers if one.is_starting)
     files = {one.full_service: one.compose_file for one in listing.containers if one.full_service}
-    return MachineContainers(
-        "", engine.names_of(listing), ", ".join(listing.errors), unstoppable, starting, compose_files=files
-    )
+    stoppable = (one for one in listing.containers if one.name not in unstoppable)
+    without_init = frozenset(one.name for one in stoppable if engine.has_postgres_as_init(one))
+    errors = ", ".join(listing.errors)
+    return MachineContainers("", engine.names_of(listing), errors, unstoppable, starting, files, without_init)
 
 
 def _text(text: str) -> str:

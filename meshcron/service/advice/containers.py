@@ -46,6 +46,9 @@ def flaws(job: Job, theirs: Listings, machines: Listings, protocol: int) -> Iter
     elif job.pipe_to and (why := holder.unstoppable.get(container, "")):
         text = f'"{job.name}" can succeed with an incomplete output, because {why}'
         yield Advice("pipe_to", text, (how_to_stop(why),))
+    if container in holder.without_init and (needs_stop(job) or job.pipe_to):
+        text = f'stopping a run of "{job.name}" can crash PostgreSQL, because it is the first process of {container}'
+        yield Advice("container", text, ('create the container again with --init, or with "init: true" in Compose',))
     full = stored_name(name, theirs, protocol)
     if name == container:
         if others := [one for one in _full_names(name, theirs) if holder.names.get(one) != [container]]:

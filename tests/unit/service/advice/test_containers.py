@@ -97,3 +97,11 @@ def test_piping_the_output_of_a_container_gets_a_warning_if_the_agent_cannot_see
         (text, False)
     ]
     assert found(listing, "blog/db", pipe_to="gzip") == []
+
+
+def test_a_job_that_may_be_stopped_gets_a_warning_if_postgresql_is_the_first_process_of_its_container():
+    listing = replace(machine("nas", SHOP | BLOG), without_init=frozenset({"shop-db-1"}))
+    text = 'stopping a run of "dump" can crash PostgreSQL, because it is the first process of shop-db-1'
+    for fields in ({"pipe_to": "gzip"}, {"timeout": "1h"}):
+        assert [flaw.text for flaw in found(listing, "shop/db", **fields)] == [text]
+    assert found(listing, "shop/db") == found(listing, "blog/db", pipe_to="gzip") == []
