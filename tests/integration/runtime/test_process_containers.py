@@ -280,3 +280,27 @@ def test_an_unknown_container_user_is_not_mistaken_for_a_failure_of_the_command(
         assert (await stage.run("false", container="db", run_as_user=user)).exit_code == code
 
     play(scenario)
+
+
+@pytest.mark.parametrize(
+    ("exec_", "user", "code", "why"),
+    [
+        ('case "$*" in */dev/null) exit 126;; *) exit 1;; esac', "app", 1, ""),
+        ("exit 1", "nobody", 126, "the engine cannot start a command in db as this user (see the output)"),
+        ("exit 1", "", 126, "the engine cannot start a command in db (see the output)"),
+        (': >"$0.ids"; exit 1', "", 126, "container db was stopped"),
+        (': >"$0.ids"; exit 137', "", 2, "container db was stopped"),
+    ],
+)
+def test_an_error_of_the_engine_fails_a_job_that_accepts_the_same_exit_code(
+    play: Play, client: Path, exec_: str, user: str, code: int, why: str
+) -> None:
+    """The agent gets warning codes as success codes."""
+    client.write_text(exec_)
+
+    async def scenario(stage: Stage) -> None:
+        stage.launch("true", container="db", run_as_user=user, success_exit_codes=(0, 1, 137))
+        ended = await stage.event(ProcessEnded)
+        assert (ended.ending.exit_code, ended.why) == (code, why)
+
+    play(scenario)

@@ -77,6 +77,7 @@ class _Execution:
     def __init__(self, request: Request, container: engine.Container) -> None:
         self._request = request
         self._name = request.container
+        self._user = [one for one in request.options if one.startswith("--user=")]
         self._container = container
         self._inside = Inside(Path(request.directory).name)
         self._got_term = False
@@ -164,20 +165,17 @@ class _Execution:
                 self._host.kill()
                 self._stop(self._host)
             return code
+        may_be_refused = command is None and code in CLIENT_ERRORS
+        if (code in KILLED or may_be_refused) and self._has_stopped(STOP_SECONDS if code in KILLED else 0):
+            return self._fail(f"container {name} was stopped", CANNOT_START if may_be_refused else code)
+        if may_be_refused and self._is_refused(code):
+            as_user = " as this user" if self._user else ""
+            return self._fail(f"the engine cannot start a command in {name}{as_user} (see the output)", CANNOT_START)
         if code in self._request.success_codes and self._host is None:
             return code
         if code in self._request.success_codes and self._host and self._client.returncode >= 0:
             self._host.finish()
             return self._host_result(self._host) or code
-        if self._host:
-            self._host.kill()
-        may_be_refused = command is None and code in CLIENT_ERRORS
-        if (code in KILLED or may_be_refused) and self._has_stopped(STOP_SECONDS if code in KILLED else 0):
-            return self._fail(f"container {name} was stopped", CANNOT_START if may_be_refused else code)
-        if may_be_refused and self._refuses_user(code):
-            return self._fail(
-                f"the engine cannot start a command in {name} as this user (see the output)", CANNOT_START
-            )
         return self._fail(f"exit code {code} in container {name}; pipe_to was killed", code) if self._host else code
 
     def _host_result(self, host: HostSide) -> int:
@@ -202,17 +200,20 @@ class _Execution:
                 return False
             time.sleep(STOP_SECONDS / 8)
 
-    def _refuses_user(self, code: int) -> bool:
-        """Whether the client exits with `code` for any command. For one that cannot be executed it would use 126."""
-        if not (user := [one for one in self._request.options if one.startswith("--user=")]):
+    def _is_refused(self, code: int) -> bool:
+        """Whether the client exits with `code` for any command. For one that cannot be executed it would use 126.
+
+        Without a user, that is tried only if the code would otherwise count as a success.
+        """
+        if not (self._user or code in self._request.success_codes):
             return False
-        probe = [self._container.engine, "exec", *user, self._container.id, os.devnull]
+        probe = [self._container.engine, "exec", *self._user, self._container.id, os.devnull]
         with suppress(OSError, subprocess.TimeoutExpired):
             done = subprocess.run(
                 probe, stdin=subprocess.DEVNULL, capture_output=True, timeout=engine.SECONDS_MAX, check=False
             )
             return done.returncode == code
-        return False
+        return code in self._request.success_codes
 
     def _obstacle(self, pids: Podman | Docker) -> str:
         """Why the command's processes cannot be signalled, or ""."""
