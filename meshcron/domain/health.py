@@ -62,6 +62,14 @@ class Overdue(Struct, frozen=True, array_like=True):
     """False while failures and missed runs explain it, because those have their own notifications."""
 
 
+class RunWarning(Struct, frozen=True, array_like=True):
+    """A success with a warning that no later run has followed with a clean success. Since protocol 7."""
+
+    exit_code: int
+    run_id: str
+    machine: str
+
+
 class Health(Struct, frozen=True, omit_defaults=True, kw_only=True):
     """The health of one job on one machine, or as a whole."""
 
@@ -104,6 +112,7 @@ class Health(Struct, frozen=True, omit_defaults=True, kw_only=True):
     """When the job was disabled. Only the record of the whole job has it."""
     disabled_tick_wall_us: int = 0
     """The first scheduled time that a parent job lost when it was last disabled; 0 = unknown."""
+    warning: RunWarning | None = None
 
     @property
     def is_reported(self) -> bool:

@@ -39,6 +39,7 @@ _NOTIFY = (
                     "long": "a run takes three times as long as usual, and at least a minute longer",
                     "success": "a run succeeded",
                     "output": "a run wrote output",
+                    "warning": "a run succeeded with one of the job's warning exit codes",
                 }
             ),
             strict=True,
@@ -791,6 +792,16 @@ FIELDS = (
         "--description TEXT",
         protocol=6,
     ),
+    Field(
+        "warning_exit_codes",
+        List(Integer(0, 255), strict=True),
+        Group.FAILURES,
+        "Warning exit codes",
+        "The exit codes that mean success with a warning, such as 24 of rsync.",
+        "--warning-code N",
+        protocol=7,
+        summary="Warning exit codes: {}",
+    ),
 )
 """The fields of a job. JSON and exported files list them in this order, so a new row goes at the end."""
 
@@ -800,7 +811,7 @@ ALL_FIELDS = {one.key: one for field in FIELDS for one in (field, *field.members
 MONITOR_KEYS = frozenset(
     "name displayname schedule timezone crontab_days executor grace timeout success_exit_codes owner owner_email "
     "notify disabled paused_until paused_by blackout skip weeks starts_at expires_at metadata history "
-    "schedule_seed description".split()
+    "schedule_seed description warning_exit_codes".split()
 )
 """The fields that apply to a monitor. All others must have their default."""
 

@@ -215,6 +215,7 @@ class Job(Struct, frozen=True, omit_defaults=True, kw_only=True):
     """0 = the default rule (health.py), INDEFINITE_US = never."""
     pipe_to: str = ""
     description: str = ""
+    warning_exit_codes: tuple[int, ...] = ()
 
     @property
     def seed(self) -> str:
@@ -317,6 +318,8 @@ class Spec(Struct, frozen=True, omit_defaults=True, kw_only=True):
     must_stop: bool = False
     """True if the command may start in its container only if the agent can stop it there."""
     pipe_to: str = ""
+    warning_exit_codes: tuple[int, ...] = ()
+    """Those of `success_exit_codes` that are a success with a warning."""
 
 
 class Barrier(Struct, frozen=True):
@@ -355,6 +358,15 @@ class Launch(Struct, frozen=True, kw_only=True):
     """True for a `@reboot` job, whose result depends on whether it got TERM."""
 
 
+class Usage(Struct, frozen=True, array_like=True):
+    """What the processes of an execution have used. Since protocol 7."""
+
+    cpu_us: int
+    """User and system time together."""
+    peak_memory_bytes: int = 0
+    """The peak resident size of the largest process; 0 = unknown."""
+
+
 class Ending(Struct, frozen=True, kw_only=True):
     """The exit status and output of a process. A ping or a reboot may have neither `exit_code` nor `signal`."""
 
@@ -368,6 +380,7 @@ class Ending(Struct, frozen=True, kw_only=True):
     """The total size of the output, before truncation."""
     output_truncated: bool
     """Whether the output file is smaller than what the process wrote."""
+    usage: Usage | UnsetType = UNSET
 
 
 LedgerKind = Literal["embedded", "etcd"]
@@ -481,6 +494,15 @@ class Execution(Struct, frozen=True, kw_only=True):
     """"leave" or "kill" after a request to stop it. The leader repeats the order until the agent responds."""
     run_failed: bool = False
     """Whether the run cannot succeed: it has finally failed on another machine, or this one is a gap."""
+    has_warning: bool | UnsetType = UNSET
+    """True for a success with one of the job's warning exit codes. Since protocol 7."""
+    usage: Usage | UnsetType = UNSET
+    """Since protocol 7. Without a value, both fields are omitted, so a record is encoded as in earlier protocols."""
+
+    @property
+    def warning_code(self) -> int | None:
+        """The exit code of a success with a warning; otherwise None."""
+        return self.exit_code if self.has_warning else None
 
     @property
     def is_gap(self) -> bool:

@@ -9,7 +9,7 @@ from typing import Literal, get_args
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-JobEvent = Literal["failure", "recovery", "missed", "late", "long", "success", "output"]
+JobEvent = Literal["failure", "recovery", "missed", "late", "long", "success", "output", "warning"]
 
 MachineEvent = Literal["machine_down", "machine_up", "no_quorum", "clock"]
 
@@ -131,7 +131,7 @@ class Notice(Struct, frozen=True, omit_defaults=True, kw_only=True):
     """One event concerning a job or a machine, to be included in a notification message.
 
     A daily summary starts with a notice without a job, whose `count` is the number of finished runs. One notice follows
-    for each job that failed or was skipped, with `status` and `count`.
+    for each job that failed, had a warning or was skipped, with `status` and `count`.
     """
 
     event: EventType = field(name="occasion")
@@ -177,6 +177,8 @@ class Notice(Struct, frozen=True, omit_defaults=True, kw_only=True):
     """True if a machine event concerns standalone jobs, which may still run. Since protocol 5."""
     paused_after: str = ""
     """In a failure notice, the failures that have paused the job: `3 failed runs in a row`. Since protocol 4."""
+    warning_code: int | None = None
+    """The exit code, if the notice is about a success with a warning. Since protocol 7."""
 
 
 class Outage(Struct, frozen=True, kw_only=True):

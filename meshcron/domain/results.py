@@ -70,6 +70,11 @@ def problem_of(final: Finished, classify: Callable[[str], Reason] = reason_of) -
     return ""
 
 
+def warning_words(exit_code: int | None) -> str:
+    """The words that follow those for a success, wherever a person sees one with a warning; "" for None."""
+    return "" if exit_code is None else f"with a warning (exit code {exit_code})"
+
+
 def is_shutdown(final: Finished) -> bool:
     """Whether a finished execution is that of a `@reboot` job, and ended with its machine. That is its normal end."""
     return final.status == "killed" and reason_of(final.reason) is Reason.MACHINE_RESTARTED

@@ -123,6 +123,8 @@ class ResultItem(Struct, frozen=True, kw_only=True, omit_defaults=True):
     started_wall_us: int = 0
     success: bool = False
     ending: Ending | None = None
+    has_warning: bool = False
+    """True if the exit code is one of the job's warning codes. It counts only for a success. Since protocol 7."""
 
 
 class Result(Struct, frozen=True, tag="result"):

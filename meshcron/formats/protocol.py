@@ -8,7 +8,7 @@ make its state diverge.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from functools import cache
 
@@ -16,12 +16,13 @@ from msgspec import MsgspecError, Struct, json, structs
 
 from meshcron.domain.constants import PROJECT_SEPARATOR, SCHEDULE_SEPARATOR
 from meshcron.domain.job_fields import FIELDS
-from meshcron.domain.model import Job, Token
+from meshcron.domain.model import Ending, Job, Token
 from meshcron.domain.notices import MACHINE_EVENTS, Receiver
 from meshcron.domain.rotation import KIND as CLUSTER_KEY
 from meshcron.errors import NewerProtocol
 from meshcron.formats import entries
 from meshcron.formats.entries import Entry, JobPut, ProtocolVersion
+from meshcron.formats.messages import ResultItem
 from meshcron.formats.rows import Loaded
 
 FIRST = 1
@@ -161,6 +162,10 @@ class Change:
     SHUTDOWNS = 7
     """A shutdown ends the run of a `@reboot` job as `killed`. A reboot does not wait for one that runs forever.
     Other runs are reported during the shutdown, and their retries wait for the boot."""
+    USAGE = 7
+    """A result has the CPU time and peak memory of its execution. Before, the leader drops them."""
+    WARNINGS = 7
+    """A success may have a warning. Older agents cannot read a job or a receiver with the event `warning`."""
 
 
 class ProtocolSchema(Struct, frozen=True):
@@ -198,6 +203,7 @@ class ProtocolSchema(Struct, frozen=True):
             fields = max(fields, self._fields_need(entry.job), Change.MONITORS if entry.job.is_monitor else FIRST)
             fields = max(fields, Change.SEVERAL_SCHEDULES if SCHEDULE_SEPARATOR in entry.job.schedule else FIRST)
             fields = max(fields, Change.COMPOSE_PROJECTS if PROJECT_SEPARATOR in entry.job.container else FIRST)
+            fields = max(fields, _events_need((entry.job.notify and entry.job.notify.on) or ()))
         if isinstance(entry, entries.TokenPut):
             fields = max(fields, self._fields_need(entry.token))
         if isinstance(entry, entries.ResourcePut) and entry.resource.kind == "backup":
@@ -205,9 +211,7 @@ class ProtocolSchema(Struct, frozen=True):
         if isinstance(entry, entries.ResourcePut) and entry.resource.kind == "receiver":
             with suppress(MsgspecError):
                 receiver = json.decode(entry.resource.body, type=Receiver)
-                events = (Change.MACHINE_EVENTS for event in receiver.on if event in MACHINE_EVENTS)
-                clock = Change.CLOCK_EVENTS if "clock" in receiver.on else FIRST
-                fields = max(fields, self._fields_need(receiver), clock, *events)
+                fields = max(fields, self._fields_need(receiver), _events_need(receiver.on))
         if _resource_kind(entry) == "invitation":
             fields = max(fields, self.kinds.get(entries.InvitationUse, FIRST))
         if _resource_kind(entry) == CLUSTER_KEY:
@@ -234,6 +238,11 @@ class ProtocolSchema(Struct, frozen=True):
         for row in loaded.log:
             if row.index > applied:
                 self.decode(row.body)
+
+
+def _events_need(events: Iterable[str]) -> int:
+    """The first protocol that has all of these event types."""
+    return max((EVENT_TYPES.get(event, FIRST) for event in events), default=FIRST)
 
 
 def _resource_kind(entry: Entry) -> str:
@@ -298,8 +307,16 @@ ENTRY_FIELDS: dict[type[Struct], dict[str, int]] = {
     entries.Results: {"moves": 4},
     entries.Skip: {"joins": 3, "late": Change.DECIDED_TIMES},
     entries.StopEntry: {"reason": 3},
+    Ending: {"usage": Change.USAGE},
+    ResultItem: {"has_warning": Change.WARNINGS},
 }
 """Entry fields added after the first protocol, each with the protocol that added it."""
+
+EVENT_TYPES: dict[str, int] = dict.fromkeys(MACHINE_EVENTS, Change.MACHINE_EVENTS) | {
+    "clock": Change.CLOCK_EVENTS,
+    "warning": Change.WARNINGS,
+}
+"""Event types that a receiver or a job can ask for only since a later protocol, each with that protocol."""
 
 RECEIVER_FIELDS: dict[str, int] = dict.fromkeys(("format", "headers", "ca", "sealed", "data_key"), 4)
 """Fields added to the body of a receiver, each with the protocol that added it."""

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from meshcron.domain.constants import HOUR_US, MINUTE_US, SECOND_US
 from meshcron.domain.excerpts import Excerpt, excerpt_of, last_line
-from meshcron.domain.model import Execution, Status
+from meshcron.domain.model import Execution, Status, Usage
 from meshcron.domain.reasons import MERGED, NO_REPORT, reworded
 from meshcron.domain.results import FAILURES, Attempt, decisive, worst
 
@@ -65,6 +65,8 @@ class Part(Struct, frozen=True, kw_only=True):
     awaits_agent: bool = False
     """True if the machine is offline. It starts the execution when it reconnects."""
     is_gap: bool = False
+    warning_code: int | None = None
+    usage: Usage | None = None
 
     @property
     def ended(self) -> str:
@@ -118,8 +120,14 @@ class RunSummary(Struct, frozen=True, kw_only=True):
 
     @property
     def decisive_part(self) -> Part:
-        """The execution that explains the run's status: the last one with the same status."""
-        return next((part for part in reversed(self.parts) if part.status == self.status), self.parts[-1])
+        """The execution that explains the run's status: the last one with the same status, or with a warning."""
+        alike = [part for part in reversed(self.parts) if part.status == self.status] or [self.parts[-1]]
+        return next((part for part in alike if part.warning_code is not None), alike[0])
+
+    @property
+    def warning_code(self) -> int | None:
+        """The exit code, if the run succeeded with a warning on any machine."""
+        return self.decisive_part.warning_code if self.status == "success" and self.parts else None
 
     @property
     def last_attempts(self) -> list[Part]:
@@ -317,6 +325,8 @@ def _part(one: Execution, now_us: int) -> Part:
         excerpt=excerpt,
         awaits_agent=one.awaits_agent,
         is_gap=one.is_gap,
+        warning_code=one.warning_code,
+        usage=one.usage or None,
     )
 
 

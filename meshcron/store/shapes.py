@@ -59,23 +59,35 @@ class Shape(Struct, frozen=True):
 
 def execution_values(execution: Execution) -> tuple[SqlValue, ...]:
     """Convert an execution into column values."""
-    values = list(astuple(execution))
+    values = list(astuple(execution)[: len(_COLUMN_FIELDS)])
     values[_STATUS] = execution.status.value  # a plain str, to skip sqlite3's adapter lookup
-    values[_ENV] = None if execution.env is None else msgspec.json.encode(execution.env).decode()
+    packed: object = execution.env
+    if execution.has_warning or execution.usage:
+        packed = [execution.env, {name: value for name in _PACKED if (value := getattr(execution, name))}]
+    values[_ENV] = None if packed is None else msgspec.json.encode(packed).decode()
     return tuple(values)
 
 
 def executions_from(found: Iterable[Sequence[Any]]) -> list[Execution]:
     """Convert column values into executions. Raises msgspec.ValidationError, msgspec.DecodeError."""
-    fields = Execution.__struct_fields__
-    named = [dict(zip(fields, values, strict=True)) for values in found]
+    named = [dict(zip(_COLUMN_FIELDS, values, strict=True)) for values in found]
     for one in named:
         if one["env"] is not None:
-            one["env"] = msgspec.json.decode(one["env"])
+            one["env"] = _env(one["env"])
+            if isinstance(one["env"], tuple):
+                one["env"], packed = one["env"]
+                one |= {name: packed[name] for name in _PACKED if name in packed}
     return msgspec.convert(named, list[Execution], strict=False)
 
 
-_EXECUTION_COLUMNS = tuple("idx" if name == "index" else name for name in Execution.__struct_fields__)
+_PACKED = ("has_warning", "usage")
+"""The last fields of an execution, which have no column. If one is set, the column `env` has the JSON array
+[variables, {field: value}] instead of the variables alone. Since protocol 7."""
+
+_env = msgspec.json.Decoder(dict[str, str] | tuple[dict[str, str] | None, dict[str, Any]]).decode
+
+_COLUMN_FIELDS = Execution.__struct_fields__[: -len(_PACKED)]
+_EXECUTION_COLUMNS = tuple("idx" if name == "index" else name for name in _COLUMN_FIELDS)
 _STATUS = _EXECUTION_COLUMNS.index("status")
 _ENV = _EXECUTION_COLUMNS.index("env")
 

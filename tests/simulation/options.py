@@ -65,7 +65,7 @@ WITHOUT_EFFECT = {
     "it describes the job": "displayname description owner metadata processors paused_by",
     "it only moves the ticks": "timezone crontab_days weeks schedule_seed",
     "only the process sees it": "run_as_user executor_config env cwd umask shell payload nice limits secrets pipe_to",
-    "it applies after a run": "owner_email notify history success_exit_codes",
+    "it applies after a run": "owner_email notify history success_exit_codes warning_exit_codes",
     "the API checks it": "parameters",
 }
 """All other fields, by the reason why they are left out."""

@@ -160,7 +160,7 @@ UNATTENDED = {
     "weeks skip": "'@weekly' --weeks 2 --starts-at 2020-01-06 --skip holidays",
 }
 
-REFUSED = "umask nice reboots on_parent grace standalone fail_on_output"
+REFUSED = "umask nice reboots on_parent grace standalone fail_on_output warning_exit_codes"
 
 
 @pytest.mark.parametrize("engine", engines.ENGINES)

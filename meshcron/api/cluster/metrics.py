@@ -30,6 +30,7 @@ JOB_FAMILIES = {
     "run_lateness_seconds": ("summary", "Start delay of runs without a retry."),
     "job_status": ("gauge", "1 for the current status of the job, as in the command line and the web UI."),
     "job_failed": ("gauge", "1 if the job is enabled and its last run on any one machine failed."),
+    "job_warning_exit_code": ("gauge", "The exit code, while the job's last success on a machine had a warning."),
     "job_last_success_timestamp_seconds": ("gauge", "Unix time of the job's last success; 0 means never."),
     "job_last_missed_timestamp_seconds": ("gauge", "Unix time of the job's last missed run."),
     "job_unreported_machines": ("gauge", "Machines that have not reported a standalone job within its start deadline."),
@@ -168,6 +169,8 @@ async def _add_jobs(metrics: Exposition, context: Context) -> None:
             metrics.add("job_status", 1, ",".join(starmap(label, labels.items())))
             has_failed = not attrs.job.disabled and any(one.status in FAILURES for one in status.problems)
             metrics.add("job_failed", int(has_failed), label("job_name", name))
+            if status.warning_code is not None and not attrs.job.disabled:
+                metrics.add("job_warning_exit_code", status.warning_code, label("job_name", name))
         for view in service.jobs([name]):
             _add_job(metrics, view, service.cluster.run_counts(view.uid))
             if view.job.standalone:

@@ -97,10 +97,11 @@ class JobsHandler(Handler):
             return {}
         job_cache, now_us = self.context.job_cache, self.context.wall_clock_us()
         runs = job_cache.begun(attrs, now_us)
-        recent: list[RecentRunJson] = [
-            {"run_id": run.run_id, "status": run.status, "duration_ms": run.took_us(now_us) // 1000}
-            for run in runs[:count]
-        ]
+        recent: list[RecentRunJson] = []
+        for run in runs[:count]:
+            recent.append({"run_id": run.run_id, "status": run.status, "duration_ms": run.took_us(now_us) // 1000})
+            if run.warning_code is not None:
+                recent[-1]["warning_exit_code"] = run.warning_code
         return {"words": job_cache.ahead(attrs.job, 0).words, "usual_ms": usual_us(runs) // 1000, "recent": recent}
 
 

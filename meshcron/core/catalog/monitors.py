@@ -177,8 +177,10 @@ def _reported(state: JobState, run: Execution, entry: entries.Pinged) -> ResultI
     code = entry.ping.exit_code
     if entry.ping.signal == "fail":
         return result_of(run, "failed", entry.wall_us, reason=FAIL_PING)
-    has_succeeded = code is None or code in state.job.success_exit_codes
-    return result_of(run, "ended" if has_succeeded else "failed", entry.wall_us, exit_code=code)
+    has_warning = code in state.job.warning_exit_codes
+    has_succeeded = code is None or code in state.job.success_exit_codes or has_warning
+    result = result_of(run, "ended" if has_succeeded else "failed", entry.wall_us, exit_code=code)
+    return replace(result, has_warning=has_warning)
 
 
 def _appended(output: str, more: str) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from meshcron.core.catalog.children import Children
@@ -302,6 +303,8 @@ def finished(execution: Execution, item: ResultItem) -> Execution | None:
         output_tail=item.ending.output_tail,
         output_bytes=item.ending.output_bytes,
         output_truncated=item.ending.output_truncated,
+        has_warning=(item.has_warning and status is Status.SUCCESS) or UNSET,
+        usage=item.ending.usage,
     )
 
 

@@ -299,7 +299,8 @@ class LeaderTerm:
     # Results
 
     def run_ack(self, sender: str, message: RunAck, turn: Turn) -> None:
-        self._reports.conclude(bounded(item) for item in self._dispatch.run_ack(sender, message, turn))
+        results = self._dispatch.run_ack(sender, message, turn)
+        self._reports.conclude(bounded(item, self._state.protocol) for item in results)
 
     def heard_again(self, node_id: str, turn: Turn, *, restarted: bool) -> None:
         """Resend outstanding run and stop requests to a member that is back online or has restarted."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from meshcron.core.catalog.state.state import State
@@ -17,15 +18,19 @@ from meshcron.core.ledger.interface import Log
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
 from meshcron.domain.constants import OUTPUT_TAIL_BYTES
-from meshcron.domain.model import Status
+from meshcron.domain.model import Status, Usage
 from meshcron.formats import entries
 from meshcron.formats.messages import Result, ResultItem, StartedItem, StartedReport
+from meshcron.formats.protocol import Change
 
 REASON_CHARS_MAX = 1000
 """The maximum length of a reported reason, so that it fits into an entry. Normal reasons are one sentence."""
 
 ID_CHARS_MAX = 64
 """The maximum length of a reported execution id. Valid ids have 32 characters."""
+
+USAGE_MAX = 2**53
+"""The maximum of a reported CPU time or memory size: the largest integer that every JSON client reads exactly."""
 
 MOVE_BYTES = 140
 """The maximum size of a move in an entry: an execution id and a node id."""
@@ -98,7 +103,7 @@ class Reports:
             return
         theirs = (item for item in message.items if may_report(self._state, sender, self._node_id, item))
         ahead_us = self._ahead_us(sender)
-        self._take(sender, (correct_skew(bounded(item), ahead_us) for item in theirs))
+        self._take(sender, (correct_skew(bounded(item, self._state.protocol), ahead_us) for item in theirs))
 
     def flush(self, turn: Turn) -> None:
         """Propose the buffered reports that are due, unless the log is being written to disk.
@@ -165,9 +170,18 @@ def correct_skew(item: ResultItem, ahead_us: int) -> ResultItem:
     return replace(item, started_wall_us=started_wall_us, ending=ending)
 
 
-def bounded(item: ResultItem) -> ResultItem:
-    """Truncate the output and the reason of a reported result to their maximum lengths."""
+def bounded(item: ResultItem, protocol: int) -> ResultItem:
+    """Truncate the output and the reason of a reported result, and drop what the cluster's protocol cannot store."""
     ending = item.ending
+    if item.has_warning and protocol < Change.WARNINGS:
+        item = replace(item, has_warning=False)
+    if ending is not None and ending.usage and (protocol < Change.USAGE or not _is_plausible(ending.usage)):
+        ending = replace(ending, usage=UNSET)
+        item = replace(item, ending=ending)
     if ending is not None and len(ending.output_tail) > OUTPUT_TAIL_BYTES:
         item = replace(item, ending=replace(ending, output_tail=ending.output_tail[-OUTPUT_TAIL_BYTES:]))
     return replace(item, reason=item.reason[:REASON_CHARS_MAX]) if len(item.reason) > REASON_CHARS_MAX else item
+
+
+def _is_plausible(usage: Usage) -> bool:
+    return 0 <= usage.cpu_us <= USAGE_MAX and 0 <= usage.peak_memory_bytes <= USAGE_MAX

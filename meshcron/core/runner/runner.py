@@ -466,7 +466,8 @@ class Runner:
         seen.started_wall_us = seen.started_wall_us or event.started_wall_us
         if event.ended_before_stop:
             seen.ending_as = ""
-        failure = why_failed(self._specs[seen.order.digest], event)
+        spec = self._specs[seen.order.digest]
+        failure = why_failed(spec, event)
         if seen.ending_as:
             reason = timed_out(seen.order.timeout_us) if seen.ending_as == "timeout" else ""
         else:
@@ -477,6 +478,7 @@ class Runner:
             reason="; ".join(filter(None, (reason, event.unstopped))),
             started_wall_us=seen.started_wall_us,
             success=not failure and not seen.ending_as,
+            has_warning=event.ending.exit_code in spec.warning_exit_codes,
             # A file's time is too coarse for a short run that ended without an agent.
             ending=replace(event.ending, finished_wall_us=max(event.ending.finished_wall_us, seen.started_wall_us)),
         )

@@ -43,7 +43,7 @@ def spec_of(job: Job, uid: int, revision: int, secrets: tuple[SealedSecret, ...]
         cwd=job.cwd,
         run_as_user=job.run_as_user,
         payload=_request(job) if job.executor == "http" else job.payload,
-        success_exit_codes=job.success_exit_codes,
+        success_exit_codes=job.success_exit_codes + job.warning_exit_codes,
         nice=job.nice,
         limits=limits_of(job),
         secrets=secrets,
@@ -53,6 +53,7 @@ def spec_of(job: Job, uid: int, revision: int, secrets: tuple[SealedSecret, ...]
         container=job.container,
         must_stop=bool(job.container and (job.timeout_us or job.lock or job.concurrency == "replace")),
         pipe_to=job.pipe_to,
+        warning_exit_codes=job.warning_exit_codes,
     )
 
 

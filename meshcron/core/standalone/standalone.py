@@ -15,6 +15,7 @@ from meshcron.core.standalone.scheduler import LeaderClock, LocalScheduler
 from meshcron.core.turn import Turn
 from meshcron.domain.constants import INDEFINITE_US, SECOND_US
 from meshcron.domain.model import Instant
+from meshcron.domain.results import warning_words
 from meshcron.domain.standalone import LastResult, LocalJob, PauseLocally
 from meshcron.errors import InvalidSchedule, NotFound
 from meshcron.formats.ledger_messages import Fence
@@ -240,7 +241,8 @@ class Standalone:
             return False
         ending = item.ending
         finished_us, code = (ending.finished_wall_us, ending.exit_code) if ending else (0, None)
-        hold.mark.last = LastResult(status_of(item).value, item.reason, start.tick_wall_us, finished_us, code)
+        reason = warning_words(code) if item.success and item.has_warning else item.reason
+        hold.mark.last = LastResult(status_of(item).value, reason, start.tick_wall_us, finished_us, code)
         self.backlog.add(hold, replace(start, kind="ended", result=item), turn)
         self._release_if_idle(hold, turn)
         if not hold.definition:

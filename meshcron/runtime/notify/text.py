@@ -19,6 +19,7 @@ from meshcron.domain.health import STILL_RUNNING, Obstacle, overdue_words
 from meshcron.domain.model import Status
 from meshcron.domain.notices import MACHINE_EVENTS, OVERDUE, READ_ONLY, EventType, Message, Notice, no_success
 from meshcron.domain.reasons import MERGED, NO_REPORT, Reason, reason_of, reworded
+from meshcron.domain.results import warning_words
 from meshcron.text.durations import short
 
 HEADLINES: Mapping[EventType, str] = MappingProxyType(
@@ -30,6 +31,7 @@ HEADLINES: Mapping[EventType, str] = MappingProxyType(
         "long": "{job} is taking longer than usual",
         "success": "{job} succeeded",
         "output": "{job} produced output",
+        "warning": "{job} succeeded",
         "digest": "{job} in the summary",
         "test": "Test",
         "machine_down": "{machine} is offline",
@@ -50,6 +52,7 @@ PLURAL_HEADLINES: Mapping[EventType, str] = MappingProxyType(
         "long": "jobs are taking longer than usual",
         "success": "jobs succeeded",
         "output": "jobs produced output",
+        "warning": "jobs succeeded with a warning",
         "digest": "lines of the summary",
         "test": "tests",
         "machine_down": "machines are offline",
@@ -173,16 +176,17 @@ class Formatter:
         return f"{page}/ui/runs/{quote(notice.run_id, safe='')}{execution}"
 
     def _summary(self, message: Message, zone: tzinfo) -> RenderedMessage:
-        """Format a summary: the number of runs, the jobs that need attention, and those that failed or were skipped."""
+        """Format a summary: the number of runs, the jobs that need attention, and those without a clean success."""
         whole, *jobs = message.notices
-        failed = [one for one in jobs if one.status != "skipped"]
+        failed = [one for one in jobs if one.status not in {"skipped", "success"}]
         skipped = [one for one in jobs if one.status == "skipped"]
+        warned = [one for one in jobs if one.status == "success"]
         runs = counted(whole.count, "run")
         lines = [f"{runs} from {stamp(whole.started_wall_us, zone)} to {stamp(whole.finished_wall_us, zone)}."]
         if count := message.attention_count:
             lines += ["", "Needs attention:", *(f"{INDENT}{one_line(one)}" for one in message.attention)]
             lines += [f"{INDENT}and {count - len(message.attention)} more"] * (count > len(message.attention))
-        for heading, some in (("Failed", failed), ("Skipped", skipped)):
+        for heading, some in (("Failed", failed), ("Skipped", skipped), ("Succeeded with a warning", warned)):
             if some:
                 lines += ["", f"{heading}:", *(f"{INDENT}{_counted_job(one)}" for one in some)]
         if whole.reason:
@@ -203,6 +207,8 @@ class Formatter:
         if count:
             attention = f"{counted(count, 'job')} {'needs' if count == 1 else 'need'} attention"
             summary = f"{summary}, {attention}" if failed or skipped else attention
+        if warned:
+            summary += f", {counted(len(warned), 'job')} with a warning"
         if whole.offline:
             summary += f", no report from {counted(len(whole.offline), 'machine')}"
         return RenderedMessage(f"Summary: {runs}, {summary}", "\n".join(lines) + "\n")
@@ -220,7 +226,7 @@ class Formatter:
             return
         if notice.reason:
             yield f"Reason: {one_line(reworded(notice.reason))}"
-        elif notice.exit_code:
+        elif notice.exit_code and notice.warning_code is None:
             yield f"Reason: exit code {notice.exit_code}"
         for name in map(one_line, notice.unknown_machines):
             yield f"No machine is named {name}."
@@ -383,7 +389,8 @@ def counted(count: int, noun: str) -> str:
 def _counted_job(notice: Notice) -> str:
     """Format a job's line in a summary, such as `backup, 3 times: exit code 1`."""
     times = f", {notice.count} times" if notice.count > 1 else ""
-    return one_line(f"{notice.job}{times}{f': {reworded(notice.reason)}' if notice.reason else ''}")
+    reason = reworded(notice.reason) if notice.warning_code is None else f"exit code {notice.warning_code}"
+    return one_line(f"{notice.job}{times}{f': {reason}' if reason else ''}")
 
 
 def headline(notice: Notice) -> str:
@@ -398,7 +405,8 @@ def headline(notice: Notice) -> str:
     if notice.event == "failure":
         summary = ENDED.get(notice.status, summary)
     where = f" on {notice.agent}" if notice.agent and notice.event != "recovery" else ""
-    return one_line(summary.replace("{job}", notice.job) + where + (" and is paused" if notice.paused_after else ""))
+    ending = "and is paused" if notice.paused_after else warning_words(notice.warning_code)
+    return one_line(f"{summary.replace('{job}', notice.job)}{where} {ending}")
 
 
 def size(text: str) -> int:

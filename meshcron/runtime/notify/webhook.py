@@ -166,6 +166,7 @@ def _notice(notice: Notice, url: str) -> dict[str, object]:
         "run_id": notice.run_id,
         "execution_id": notice.execution_id,
         "url": url,
+        **({} if notice.warning_code is None else {"warning_exit_code": notice.warning_code}),
         **({"paused": True} if notice.paused_after else {}),
         **(machine if notice.event in MACHINE_EVENTS else {}),
     }

@@ -122,3 +122,11 @@ def ineffective_lock(job: Job) -> Iterator[Advice]:
     if is_self_locking and job.concurrency != "forbid":
         text = f'each run of "{job.name}" has its own copy of the script, so a lock on $0 has no effect'
         yield Advice("command", text, ({"concurrency": "forbid"},))
+
+
+def general_warning_code(job: Job) -> Iterator[Advice]:
+    """A warning if the exit code 1 counts as a success with a warning."""
+    if 1 in job.warning_exit_codes:
+        text = "the warning code 1 can hide a failure, because sudo and many other programs fail with 1"
+        remedy = "use the program's own warning codes; for borg, set BORG_EXIT_CODES=modern"
+        yield Advice("warning_exit_codes", text, (remedy,))

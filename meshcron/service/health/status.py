@@ -16,7 +16,7 @@ from meshcron.domain.reasons import (
     reworded,
     sleep_words,
 )
-from meshcron.domain.results import FAILURES, worst
+from meshcron.domain.results import FAILURES, warning_words, worst
 from meshcron.service.cluster_views import MemberView
 from meshcron.service.health.holds import Hold, Holds
 from meshcron.service.health.parents import pause_by_parents
@@ -62,6 +62,8 @@ class JobStatus(Struct, frozen=True):
     """The run that is in the way of an overdue job, if that is known."""
     is_expected_wait: bool = False
     """True if it is `waiting` as a user asked, and has plenty of time left."""
+    warning_code: int | None = None
+    """The exit code, if the last success on one of its machines had a warning. That is no reason for `is_warning`."""
 
     @property
     def is_warning(self) -> bool:
@@ -114,7 +116,7 @@ class Statuses:
     def _is_plain(self, attrs: JobAttributes, records: Iterable[Health]) -> bool:
         """Whether a job's status follows from its last result and its machines alone. That is true of most jobs."""
         for one in records:
-            if one.problems or one.overdue:
+            if one.problems or one.overdue or one.warning:
                 return False
         job, uid, catalog = attrs.job, attrs.uid, self._catalog
         return not (
@@ -140,6 +142,11 @@ class Statuses:
         status, why = trouble[:2] if trouble else self._without_trouble(job, known, result, hold, is_running=is_running)
         if status == "new" and any(one.status is Status.RUNNING for one in self._holds.open(attrs)):
             why = ("The first run has not finished.",)
+        warnings = sorted((one.warning for one in records if one.warning), key=lambda one: one.machine)
+        code = warnings[0].exit_code if warnings else None
+        if status == "ok" and warnings:
+            where = names(one.machine for one in warnings if one.machine and one.exit_code == code)
+            why = (f"The last run succeeded {warning_words(code)}{f' on {where}' if where else ''}.",)
         if asleep and status in ("ok", "new", "skipped", "killed"):
             why = *why, f" {_sentence(hold.note if hold else sleep_words(asleep))}"
         return JobStatus(
@@ -157,6 +164,7 @@ class Statuses:
             ),
             blocking_run_id=known.run_id if known else "",
             is_expected_wait=status == "waiting" and hold is not None and hold.is_expected,
+            warning_code=code,
         )
 
     def _records(self, attrs: JobAttributes) -> Sequence[Health]:

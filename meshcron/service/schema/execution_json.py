@@ -41,6 +41,9 @@ class ExecutionJson(TypedDict):
     finished_at: Time
     lateness_ms: int
     duration_ms: int
+    warning_exit_code: NotRequired[Annotated[int, about("Set for a success with a warning.")]]
+    cpu_ms: NotRequired[Annotated[int, about("The CPU time of its processes, if it is known.")]]
+    peak_memory_bytes: NotRequired[Annotated[int, about("The peak memory of its largest process, if it is known.")]]
 
 
 class TickJson(TypedDict):
@@ -69,7 +72,7 @@ def execution_json(
     text = found.output_tail if output is None else output
     shown_output = text if output_limit is None else last_bytes(text, output_limit)
     started, finished = found.started_wall_us, found.finished_wall_us
-    return {
+    shown: ExecutionJson = {
         "id": found.public_id,
         "job_name": job_name,
         "started_at": instant_text(started),
@@ -92,6 +95,13 @@ def execution_json(
         "lateness_ms": (started - found.scheduled_wall_us) // 1000 if started else 0,
         "duration_ms": (finished - started) // 1000 if started and finished else 0,
     }
+    if found.warning_code is not None:
+        shown["warning_exit_code"] = found.warning_code
+    if found.usage:
+        shown["cpu_ms"] = found.usage.cpu_us // 1000
+        if found.usage.peak_memory_bytes:
+            shown["peak_memory_bytes"] = found.usage.peak_memory_bytes
+    return shown
 
 
 def _ended_without_process_us(found: Execution) -> int:

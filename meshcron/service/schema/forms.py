@@ -166,6 +166,10 @@ READ_ONLY = frozenset(
 
 NAME_THE_MACHINE = "name the machine with the tag meshcron.host (on the command line: --on NAME)"
 
+SHELL_START_ERRORS = frozenset({126, 127})
+ENGINE_START_ERRORS = SHELL_START_ERRORS | {125, 128}
+"""The exit codes with which a shell, and Docker or Podman, report that they cannot start a command."""
+
 UNKNOWN_KEYS_MAX = 10
 """The most unknown keys that a response warns about."""
 
@@ -398,6 +402,7 @@ def _whole_job(job: Job, name: str | None) -> Job:
         raise InvalidRequest("expires_at", "is not after starts_at", "or the job could never run")
     _check_conditions(job)
     _check_container(job)
+    _check_warning_codes(job)
     check_standalone(job)
     _check_size(job)
     return job
@@ -459,6 +464,23 @@ def _check_container(job: Job) -> None:
         if is_set:
             raise InvalidRequest(key, f"is not possible in a container: {why}", remedy)
     env_file(job.env or {})
+
+
+def _check_warning_codes(job: Job) -> None:
+    """Refuses the codes with which a warning could hide a failure."""
+    codes = set(job.warning_exit_codes)
+    shared = codes.intersection(job.success_exit_codes)
+    unstarted = codes & (ENGINE_START_ERRORS if job.container else SHELL_START_ERRORS)
+    refused = (
+        (job.executor == "http", "is not possible for an HTTP job", "use executor_config.expectCode"),
+        (job.pipe_to, "is not possible with pipe_to, which would keep an incomplete output", "remove one of the two"),
+        (job.reboots, "is not possible with reboots, where the boot is the result", "remove one of the two"),
+        (shared, f"has {min(shared, default=0)}, which is also a success code", "remove it from one of the two"),
+        (unstarted, f"has {min(unstarted, default=0)}, which means that the command did not start", "remove that code"),
+    )
+    for is_set, why, remedy in refused if codes else ():
+        if is_set:
+            raise InvalidRequest("warning_exit_codes", why, remedy)
 
 
 def _check_monitor(job: Job) -> None:

@@ -139,12 +139,14 @@ class JobHealthJson(TypedDict):
     note: Annotated[str, about("What keeps the job from running, in a few words.")]
     asleep: Annotated[Sequence[str], about("The job's machines that are offline and have sometimes_offline.")]
     overdue_since: NotRequired[Time]
+    warning_exit_code: NotRequired[Annotated[int, about("Set if the last success on a machine had a warning.")]]
 
 
 class RecentRunJson(TypedDict):
     run_id: str
     status: str
     duration_ms: int
+    warning_exit_code: NotRequired[int]
 
 
 class JobStateJson(TypedDict):

@@ -170,7 +170,7 @@ def _check_webhook(receiver: Receiver) -> None:
 
 def _check_ping(receiver: Receiver) -> None:
     receivers.check_web_url(receiver.to)
-    if "output" in receiver.on or receiver.digest:
+    if {"output", "warning"}.intersection(receiver.on) or receiver.digest:
         field = "digest" if receiver.digest else "on"
         raise InvalidRequest(
             field, "is not supported by a ping, which only reports success or failure", "success, failure, missed"

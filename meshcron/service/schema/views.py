@@ -119,6 +119,8 @@ def health(status: JobStatus) -> JobHealthJson:
         shown["reason_parts"] = parts
     if status.overdue_wall_us:
         shown["overdue_since"] = instant_text(status.overdue_wall_us)
+    if status.warning_code is not None:
+        shown["warning_exit_code"] = status.warning_code
     return shown
 
 

@@ -76,6 +76,8 @@ BAD_FIELDS: list[tuple[str, object]] = [
     *[("shell", bad) for bad in (1, "true", [])],
     *[("payload", bad) for bad in (1, [], "\x00")],
     *[("success_exit_codes", bad) for bad in (0, "0", [], {}, [0] * 257)],
+    *[("warning_exit_codes", bad) for bad in (24, "24", {}, [24] * 257, [0], [127])],
+    *[("warning_exit_codes.0", [bad]) for bad in (-1, 256, "24", True, None)],
     *[("success_exit_codes.0", [bad]) for bad in (-1, 256, "0", True, None)],
     *[("nice", bad) for bad in (-1, 20, "0", 0.5)],
     *[("limits", bad) for bad in (1, [], "1G")],

@@ -41,6 +41,7 @@ EVERY_FIELD: dict[str, Any] = {
     "shell": False,
     "payload": "a\n\n",
     "success_exit_codes": [3, 0],
+    "warning_exit_codes": [24, 100],
     "nice": 5,
     "limits": {"memory": "1GiB", "processes": 9},
     "history": {"runs": 5},

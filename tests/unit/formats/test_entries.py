@@ -28,11 +28,12 @@ from meshcron.domain.constants import OUTPUT_TAIL_BYTES
 from meshcron.domain.field_types import LINE_CHARS_MAX
 from meshcron.domain.health import Problem
 from meshcron.domain.invitations import Use
-from meshcron.domain.model import JOB_BYTES_MAX, RESOURCE_BYTES_MAX, Ending, Job, Member, Resource, Token
+from meshcron.domain.model import JOB_BYTES_MAX, RESOURCE_BYTES_MAX, Ending, Job, Member, Resource, Token, Usage
 from meshcron.domain.notices import NAMES_MAX, Outage
 from meshcron.formats import entries
 from meshcron.formats.entries import ENTRY_BYTES_MAX, Entry, Intent
 from meshcron.formats.messages import JobReports, Report, ResultItem, StartedItem
+from meshcron.formats.protocol import PROTOCOL
 from meshcron.formats.wake import RUNS_MAX, Wake
 from meshcron.net.codec import CLUSTER_LETTERS_MAX, INTEGER_MAX, MESSAGE_BYTES_MAX
 from meshcron.runtime import health_upgrade
@@ -114,6 +115,7 @@ TAIL = Ending(
     output_tail=WORST * 2 * OUTPUT_TAIL_BYTES,
     output_bytes=INTEGER_MAX,
     output_truncated=True,
+    usage=Usage(reports.USAGE_MAX, reports.USAGE_MAX),
 )
 RESULT = reports.bounded(
     ResultItem(
@@ -123,7 +125,9 @@ RESULT = reports.bounded(
         started_wall_us=INTEGER_MAX,
         success=True,
         ending=TAIL,
-    )
+        has_warning=True,
+    ),
+    PROTOCOL,
 )
 SHORT_RESULT = ResultItem(execution_id="", kind="lost")
 

@@ -6,7 +6,7 @@ import sqlite3
 
 import pytest
 
-from meshcron.domain.model import Execution, Status
+from meshcron.domain.model import Execution, Status, Usage
 from meshcron.formats.rows import ExecutionRow
 from meshcron.store.shapes import BY_TABLE, CATALOG, Shape, executions_from
 from meshcron.store.statements import STANDALONE_TABLE, schema
@@ -47,3 +47,22 @@ def test_an_execution_survives_a_round_trip_through_the_database() -> None:
     connection.close()
     assert found == execution
     assert type(found.status) is Status
+
+
+@pytest.mark.parametrize(
+    ("fields", "column"),
+    [
+        ({}, None),
+        ({"env": {"usage": "v"}}, '{"usage":"v"}'),
+        ({"usage": Usage(5, 6)}, '[null,{"usage":[5,6]}]'),
+        ({"env": {"K": "v"}, "has_warning": True}, '[{"K":"v"},{"has_warning":true}]'),
+    ],
+)
+def test_a_warning_and_the_usage_share_the_column_env_but_are_no_variables(fields: dict, column: str | None) -> None:
+    execution = Execution(
+        id="e", uid=1, run_id="r", index=2, revision=3, attempt=1, trigger="manual", scheduled_wall_us=5,
+        due_cluster_us=6, start_by_cluster_us=7, **fields,
+    )  # fmt: skip
+    shape = BY_TABLE["executions"]
+    values = shape.values(ExecutionRow(execution))
+    assert (values[shape.columns.index("env")], executions_from([values])) == (column, [execution])

@@ -6,7 +6,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from meshcron.core.tick_rules import REPEAT_US
-from meshcron.domain.health import RECENT_US, TIMES_MAX, UNREPORTED, Health, Problem, has_age_limit
+from meshcron.domain.health import RECENT_US, TIMES_MAX, UNREPORTED, Health, Problem, RunWarning, has_age_limit
 from meshcron.domain.model import Execution, Job, Status
 from meshcron.domain.reasons import SUPERSEDED, Reason, is_wait_for_pause, reason_of
 from meshcron.domain.results import is_shutdown, problem_of
@@ -55,6 +55,13 @@ def after_success(health: Health, final: Execution, now: Moment) -> Health | Non
     if ended_us < health.success_wall_us <= now.wall_us:  # a late result
         return None
     return _restarted(replace(health, success_wall_us=ended_us, age_cluster_us=ended_us - now.offset_us), ended_us, now)
+
+
+def with_warning(health: Health, success: Execution) -> Health:
+    """Return the record with the warning of a success. A clean success ends that of another run."""
+    if success.warning_code is not None:
+        return replace(health, warning=RunWarning(success.warning_code, success.run_id, success.agent))
+    return replace(health, warning=None) if health.warning and health.warning.run_id != success.run_id else health
 
 
 def with_duration(health: Health, took_us: int, now: Moment) -> Health:

@@ -69,6 +69,10 @@ class HealthRecords:
                 whole = replace(self._without_replaced(whole, final, is_late=is_late), result="")
         if problem and not is_outdated:
             health = outcomes.explained(outcomes.with_problem(health, problem), final)
+        if final.status is Status.SUCCESS and not is_outdated:
+            health = outcomes.with_warning(health, final)
+            if whole:
+                whole = replace(whole, warning=None)
         is_judged = bool(health.node_id) or not self._health.has_machines(job.uid)
         if final.status is Status.SUCCESS and is_judged:
             health = self._after_success(health, final)
@@ -145,7 +149,7 @@ class HealthRecords:
     def cleared(self, job: JobState) -> None:
         """Forget the results of a job whose history and counters a user has deleted. It stays overdue."""
         for health in self._health.of(job.uid):
-            self._put(replace(health, result="", problems=()))
+            self._put(replace(health, result="", problems=(), warning=None))
 
     # Scheduled times
 
@@ -284,7 +288,7 @@ class HealthRecords:
             )
         whole = replace(whole, age_cluster_us=max(whole.age_cluster_us, health.age_cluster_us))
         if not self._health.has_machines(job.uid):
-            whole = replace(whole, result=health.result or whole.result)
+            whole = replace(whole, result=health.result or whole.result, warning=health.warning or whole.warning)
             whole = outcomes.counting_from(whole, max(self._now.wall_us, job.cursor_wall_us), self._now)
         self._put(whole)
 

@@ -168,6 +168,8 @@ class Notifications:
                 took_us = max(0, final.finished_wall_us - final.started_wall_us)
                 track = replace(track, durations_us=(*track.durations_us, took_us)[-DURATIONS_MAX:])
             self._after_success(ended, result, track, self._by_execution(subscriptions), now_us)
+            if final.has_warning and any("warning" in one.on for one in subscriptions):  # besides those of a success
+                self._notify(ended, ["warning"], self._track(ended.job), self._by_execution(subscriptions), now_us)
         else:
             track, event_types = self._after_problem(ended, track, self._by_execution(subscriptions))
             self._notify(ended, event_types, track, self._by_execution(subscriptions), now_us)
@@ -251,7 +253,7 @@ class Notifications:
         now_us: int,
     ) -> None:
         """Report the success of a whole run: as a recovery if a problem was reported, otherwise as `event_types`."""
-        track = before.after_success(now_us)
+        track = before.after_success(now_us, has_warning=bool(ended.final.has_warning))
         self._keep(track)
         for one in subscriptions:
             has_missed = one.name in before.missed_receivers
@@ -305,6 +307,7 @@ class Notifications:
             last_success_wall_us=ended.last_success_wall_us,
             not_before_us=tick_us if tick_us > now_us else 0,
             paused_after=pausing_failures(ended.job.job) if event == "failure" else "",
+            warning_code=final.warning_code,
         )
 
     # Unfinished runs

@@ -35,7 +35,7 @@ QUEUES_MAX = 1000
 BATCH_US = MINUTE_US
 """After a message about a problem, further problems are held for this long and then sent in one message."""
 
-PROBLEM_EVENTS: frozenset[EventType] = frozenset({"failure", "missed", "late", "long"})
+PROBLEM_EVENTS: frozenset[EventType] = frozenset({"failure", "missed", "late", "long", "warning"})
 
 RETRY_US = 10 * SECOND_US
 """The delay before the first retry of a delivery. It doubles with each attempt."""

@@ -48,13 +48,15 @@ class RunResult(Struct, frozen=True, omit_defaults=True, kw_only=True):
             examples.pop(Status.LOST.value, None)
         if status is not Status.SKIPPED or is_missed:
             examples.setdefault(status.value, replace(final, env=None))
+        if final.has_warning:
+            examples[status.value] = replace(final, env=None)
         if has_gaps and status is Status.SKIPPED and final.is_gap and (is_missed or status.value not in examples):
             examples[status.value] = replace(final, env=None)
         return replace(self, examples=examples, lost=lost)
 
     def decisive(self, just_ended: Iterable[Execution], *, has_gaps: bool) -> Execution | None:
         """Return the execution that determines the run's result: one with the worst status, preferably from
-        `just_ended`.
+        `just_ended`. Among successes, one with a warning comes first.
 
         Returns None if the run was skipped on purpose.
         """
@@ -64,6 +66,8 @@ class RunResult(Struct, frozen=True, omit_defaults=True, kw_only=True):
         if has_gaps and result == Status.SUCCESS and skipped and skipped.is_gap:
             return skipped
         recent = [one for one in just_ended if one.status == result != Status.SKIPPED]
+        if self.examples[result].has_warning:
+            recent = [one for one in recent if one.has_warning]
         return recent[-1] if recent else self.examples[result]
 
 

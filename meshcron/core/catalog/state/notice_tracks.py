@@ -101,10 +101,14 @@ class Track(Struct, frozen=True, omit_defaults=True, kw_only=True):
         due_us, then = before.next_report(now_us) if before else (now_us, initial_backoff(now_us))
         return due_us, replace(self, repeats={**self.repeats, problem: then})
 
-    def after_success(self, now_us: int) -> Track:
-        """Return the job's notification state after a run has succeeded on all its machines."""
+    def after_success(self, now_us: int, *, has_warning: bool = False) -> Track:
+        """Return the job's notification state after a run has succeeded on all its machines.
+
+        Only a clean success shortens the backoff of warnings.
+        """
         recent = {kind: one for kind, one in self.repeats.items() if now_us < one.next_us + REPEAT_MAX_US}
-        repeats = {kind: one.after_success(now_us) for kind, one in recent.items()}
+        ongoing = "warning" if has_warning else ""
+        repeats = {kind: one if kind == ongoing else one.after_success(now_us) for kind, one in recent.items()}
         cleared = replace(self, failures=0, missed=0, missed_wall_us=0, failed_run="", repeats=repeats)
         return replace(cleared, is_told=False, missed_receivers=())
 

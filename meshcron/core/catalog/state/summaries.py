@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 import msgspec
 from msgspec import Struct
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from meshcron.domain.model import Execution, Status
 from meshcron.domain.notices import Notice
@@ -24,7 +24,7 @@ JOB_COUNT = "summary_job "
 
 
 class JobCount(Struct, frozen=True, array_like=True):
-    """The failed and skipped runs of one job, counted for one receiver's daily summary."""
+    """The runs of one job that failed, were skipped or had a warning, counted for one receiver's daily summary."""
 
     receiver: str
     uid: int
@@ -33,6 +33,13 @@ class JobCount(Struct, frozen=True, array_like=True):
     skipped: int = 0
     why_failed: str = ""
     why_skipped: str = ""
+    warned: int = 0
+    warning_code: int = 0
+    """The number of runs with a warning, and the exit code of the last. Since protocol 7."""
+
+    def encoded(self) -> str:
+        """The value of its row. Without a warning, it is that of earlier protocols."""
+        return _encode(self if self.warned else astuple(self)[:-2]).decode()
 
 
 class Summary(Struct, frozen=True, array_like=True):
@@ -74,14 +81,16 @@ class Summaries(Struct):
         if is_new:
             head = self.heads[receiver] = replace(head, runs=head.runs + counts.succeeded + counts.failed)
         rows: list[Row] = [MetaRow(f"{SUMMARY}{receiver}", _encode(head).decode())]
-        if counts.failed or counts.skipped:
+        if counts.failed or counts.skipped or final.has_warning:
             one = self.jobs.get((receiver, uid)) or JobCount(receiver, uid, job)
             if counts.skipped:
                 one = replace(one, skipped=one.skipped + counts.skipped, why_skipped=final.reason)
             if counts.failed:
                 one = replace(one, failed=one.failed + counts.failed, why_failed=final.reason or final.status.value)
+            if final.warning_code is not None:
+                one = replace(one, warned=one.warned + 1, warning_code=final.warning_code)
             self.jobs[receiver, uid] = one
-            rows.append(MetaRow(f"{JOB_COUNT}{receiver} {uid}", _encode(one).decode()))
+            rows.append(MetaRow(f"{JOB_COUNT}{receiver} {uid}", one.encoded()))
         return rows
 
     def close(self, receiver: str, wall_us: int) -> tuple[list[Notice], list[Row]]:
@@ -112,7 +121,7 @@ def _counts_of(final: Execution) -> Counts:
 
 
 def _notices(head: Summary, jobs: list[JobCount], wall_us: int) -> list[Notice]:
-    """Build the notices of a daily summary: the total, then failed jobs, then skipped jobs, highest counts first."""
+    """Build the notices of a daily summary: the total, then failures, skips and warnings, highest counts first."""
 
     def of(job: str, status: str, count: int, reason: str) -> Notice:
         return Notice(
@@ -130,5 +139,7 @@ def _notices(head: Summary, jobs: list[JobCount], wall_us: int) -> list[Notice]:
     skipped = sorted((one for one in jobs if one.skipped), key=lambda one: (-one.skipped, one.job, one.uid))
     notices = [of(one.job, "failed", one.failed, one.why_failed) for one in failed]
     notices += [of(one.job, "skipped", one.skipped, one.why_skipped) for one in skipped]
+    warned = sorted((one for one in jobs if one.warned), key=lambda one: (-one.warned, one.job, one.uid))
+    notices += [replace(of(one.job, "success", one.warned, ""), warning_code=one.warning_code) for one in warned]
     more = f"{len(notices) - JOBS_MAX} more jobs are not named" if len(notices) > JOBS_MAX else ""
     return [of("", "", head.runs, more), *notices[:JOBS_MAX]]

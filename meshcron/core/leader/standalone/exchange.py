@@ -132,7 +132,7 @@ class Exchange:
         if sum(len(one.reports) for one in message.items) > REPORTS_PER_MESSAGE:
             return
         held = [(one, holder) for one in message.items if (holder := self._holder(member, one))]
-        items = tuple(_after(one, holder.number) for one, holder in held if one.reports)
+        items = tuple(_after(one, holder.number, self._state.protocol) for one, holder in held if one.reports)
         if not items:
             return  # the machine drops them when it gets its list
         if all(not one.reports for one in items):
@@ -155,12 +155,12 @@ class Exchange:
         turn.after_writes(Send(sender, ReportAck(numbers, self._state.applied[0])))
 
 
-def _after(some: JobReports, number: int) -> JobReports:
+def _after(some: JobReports, number: int, protocol: int) -> JobReports:
     """Leave out the reports that are applied."""
-    return replace(some, reports=tuple(_bounded(one) for one in some.reports if one.number > number))
+    return replace(some, reports=tuple(_bounded(one, protocol) for one in some.reports if one.number > number))
 
 
-def _bounded(report: Report) -> Report:
+def _bounded(report: Report, protocol: int) -> Report:
     paused = report.paused and replace(report.paused, tag="", by=report.paused.by[:REASON_CHARS_MAX])
-    result = bounded(replace(report.result, execution_id="")) if report.result else None
+    result = bounded(replace(report.result, execution_id=""), protocol) if report.result else None
     return replace(report, reason=report.reason[:REASON_CHARS_MAX], paused=paused, result=result)

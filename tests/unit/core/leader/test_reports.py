@@ -10,8 +10,10 @@ from meshcron.core.leader.reports import ID_CHARS_MAX, REASON_CHARS_MAX, Reports
 from meshcron.core.leader.scheduling.hand_backs import HandBacks
 from meshcron.core.turn import Turn
 from meshcron.domain.constants import OUTPUT_TAIL_BYTES
+from meshcron.domain.model import Usage
 from meshcron.formats.entries import Results
 from meshcron.formats.messages import Result, ResultItem
+from meshcron.formats.protocol import PROTOCOL
 from tests.unit.core.disk import NODE, ending
 from tests.unit.core.lab import Lab
 
@@ -46,10 +48,10 @@ def test_only_the_leader_or_the_executing_agent_may_report_the_result_of_an_exec
 def test_the_leader_truncates_a_reported_result_only_if_it_is_too_large() -> None:
     """If the output is too long, its end is kept. If the failure reason is too long, its beginning is kept."""
     honest = ResultItem(execution_id="x", kind="failed", reason="no such user: bob", ending=ending())
-    assert bounded(honest) is honest
+    assert bounded(honest, PROTOCOL) is honest
     tail = "a" * OUTPUT_TAIL_BYTES + "end"
     long = replace(honest, reason="why " * 1000, ending=replace(ending(), output_tail=tail))
-    cut = bounded(long)
+    cut = bounded(long, PROTOCOL)
     assert cut.ending is not None
     assert cut.ending.output_tail == tail[3:]
     assert cut.reason == long.reason[:REASON_CHARS_MAX]
@@ -68,3 +70,13 @@ def test_the_leader_writes_all_results_from_one_agent_in_a_single_log_entry(lab:
     reports.flush(Turn(lab.now()))
     written = [one for one in agent.ledger.waiting_entries()[before:] if isinstance(one, Results)]
     assert [(one.sender, len(one.items)) for one in written] == [("a", 100), ("b", 100), ("c", 100)]
+
+
+@pytest.mark.parametrize(
+    ("usage", "protocol", "is_kept"),
+    [(Usage(5, 6), 7, True), (Usage(5, 6), 6, False), (Usage(-1), 7, False), (Usage(5, 2**63), 7, False)],
+)
+def test_the_leader_keeps_plausible_usage_from_protocol_7_on(usage: Usage, protocol: int, is_kept: bool) -> None:
+    plain = ResultItem(execution_id="x", kind="ended", ending=ending())
+    measured = replace(plain, ending=replace(ending(), usage=usage))
+    assert bounded(measured, protocol) == (measured if is_kept else plain)

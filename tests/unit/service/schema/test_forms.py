@@ -82,6 +82,7 @@ FULL_JOB = Job(
     shell=False,
     payload="héllo\n",
     success_exit_codes=(0, 3),
+    warning_exit_codes=(24,),
     nice=5,
     limits=Limits(memory_bytes=1024, processes=7),
     catch_up="all",

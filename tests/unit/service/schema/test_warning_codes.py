@@ -1,0 +1,61 @@
+"""`warning_exit_codes`: the combinations that are refused, and the protocol that it and its event need."""
+
+import msgspec
+import pytest
+
+from meshcron.core.runner.specs import check_of, spec_of
+from meshcron.domain.model import Resource
+from meshcron.domain.notices import Receiver
+from meshcron.errors import InvalidRequest
+from meshcron.formats import entries
+from meshcron.formats.protocol import PROTOCOL_SCHEMA
+from meshcron.service.advice.commands import general_warning_code
+from meshcron.service.schema import forms
+
+JOB = {"name": "sync", "schedule": "@daily", "command": "rsync", "warning_exit_codes": [24]}
+
+
+@pytest.mark.parametrize(
+    ("fields", "why"),
+    [
+        ({"executor": "http", "command": "", "executor_config": {"url": "http://db.example/"}}, "for an HTTP job"),
+        ({"container": "db", "pipe_to": "cat", "tags": {"meshcron.host": "nas"}}, "with pipe_to"),
+        ({"reboots": True}, "with reboots"),
+        ({"success_exit_codes": [0, 24]}, "has 24, which is also a success code"),
+        ({"warning_exit_codes": [24, 127]}, "has 127, which means that the command did not start"),
+        ({"warning_exit_codes": [125], "container": "db"}, "has 125, which means that the command did not start"),
+    ],
+)
+def test_a_warning_code_that_could_hide_a_failure_is_refused(fields, why):
+    with pytest.raises(InvalidRequest, match=f"warning_exit_codes.*{why}"):
+        forms.job_form(JOB | fields)
+
+
+@pytest.mark.parametrize(
+    "fields", [{"container": "db"}, {"fail_on_output": "ERROR"}, {"executor": "monitor", "command": ""}]
+)
+def test_other_options_accept_a_warning_code(fields):
+    assert forms.job_form(JOB | fields).warning_exit_codes == (24,)
+
+
+def test_the_agent_gets_the_codes_as_success_codes_but_not_for_the_check():
+    job = forms.job_form(JOB | {"only_if": "true"})
+    assert (spec_of(job, 1, 1).success_exit_codes, check_of(job, 1, 1).success_exit_codes) == ((0, 24), (0,))
+
+
+@pytest.mark.parametrize(("codes", "count"), [([1, 24], 1), ([24], 0)])
+def test_only_the_code_1_gets_advice(codes, count):
+    assert len(list(general_warning_code(forms.job_form(JOB | {"warning_exit_codes": codes})))) == count
+
+
+def test_the_field_and_the_event_need_protocol_7():
+    def put(**fields):
+        job = forms.job_form(JOB | fields)
+        return entries.JobPut(
+            job=job, seen_revision=0, seen_cursor_wall_us=0, wall_us=0, cursor_wall_us=0, next_wall_us=0
+        )
+
+    body = msgspec.json.encode(Receiver(kind="mail", to="ops@example.org", on=("warning",))).decode()
+    some = put(), put(warning_exit_codes=[], notify={"on": ["warning"]}), put(warning_exit_codes=[])
+    assert [PROTOCOL_SCHEMA.needs(one) for one in some] == [7, 7, 1]
+    assert PROTOCOL_SCHEMA.needs(entries.ResourcePut(Resource("receiver", "ops", body))) == 7
