@@ -108,6 +108,8 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     """When its first process started, or 0 if none did."""
     finished_us: int
     """When its last process ended, or 0 while one is running."""
+    warning_code: int | None = None
+    """The exit code, if the run succeeded with a warning on any machine."""
 
     def took_us(self, now_us: int) -> int:
         """From its first start to its last end, or to now. 0 unless `has_duration`."""
@@ -123,11 +125,6 @@ class RunSummary(Struct, frozen=True, kw_only=True):
         """The execution that explains the run's status: the last one with the same status, or with a warning."""
         alike = [part for part in reversed(self.parts) if part.status == self.status] or [self.parts[-1]]
         return next((part for part in alike if part.warning_code is not None), alike[0])
-
-    @property
-    def warning_code(self) -> int | None:
-        """The exit code, if the run succeeded with a warning on any machine."""
-        return self.decisive_part.warning_code if self.status == "success" and self.parts else None
 
     @property
     def last_attempts(self) -> list[Part]:
@@ -189,6 +186,7 @@ def run_of(executions: Iterable[Execution], now_us: int) -> RunSummary:
     found = sorted(executions, key=lambda one: (one.attempt, one.agent))
     parts, first = tuple(_part(one, now_us) for one in found), found[0]
     status = run_status(parts)
+    codes = [part.warning_code for part in parts if part.warning_code is not None]
     return RunSummary(
         run_id=first.run_id,
         due_us=first.scheduled_wall_us,
@@ -199,6 +197,7 @@ def run_of(executions: Iterable[Execution], now_us: int) -> RunSummary:
         until_us=first.until_wall_us if first.reason.startswith((MERGED, NO_REPORT)) else 0,
         started_us=min((part.started_us for part in parts if part.started_us), default=0),
         finished_us=0 if status in OPEN else max(part.finished_us for part in parts),
+        warning_code=codes[-1] if codes and status == "success" else None,
     )
 
 

@@ -38,7 +38,10 @@ GROUPS: Mapping[str, str] = MappingProxyType(
         "disabled": "Disabled",
     }
 )
-"""The label of each status, which is also a value of `/ui/jobs?status=`."""
+"""The label of each status."""
+
+FILTERS = MappingProxyType({**GROUPS, "with_warning": "With a warning"})
+"""The label of each value of `/ui/jobs?status=`. Jobs with a warning are also among those that are OK."""
 
 ALIASES = MappingProxyType({"late": "waiting"})
 """Older values of `/ui/jobs?status=`."""
@@ -50,7 +53,7 @@ SLICE = 100
 
 def counted(group: str) -> str:
     """The words after the number of jobs in a group: `failing`, `not reported`."""
-    return {"no_report": "not reported", "ok": "OK"}.get(group) or GROUPS[group].lower()
+    return {"no_report": "not reported", "ok": "OK"}.get(group) or FILTERS[group].lower()
 
 
 def in_slices(jobs: Sequence[JobAttributes]) -> AsyncIterator[Sequence[JobAttributes]]:
@@ -65,6 +68,8 @@ async def of_all(statuses: Statuses, jobs: Sequence[JobAttributes]) -> dict[int,
 
 def is_in(status: JobStatus, group: str) -> bool:
     """Whether a filter selects a job. A failing job that runs again is in both lists."""
+    if group == "with_warning":
+        return warning_code(status) is not None
     return status.status == group or (status.is_running and group == "running")
 
 
@@ -72,6 +77,7 @@ def count_groups(statuses: Collection[JobStatus]) -> Counter[str]:
     """How many jobs `is_in` finds for each group."""
     counts = Counter[str](one.status for one in statuses)
     counts["running"] = sum(one.is_running for one in statuses)
+    counts["with_warning"] = sum(one.status == "ok" for one in statuses if one.warning_code is not None)
     return counts
 
 
@@ -100,6 +106,11 @@ def state(status: JobStatus) -> str:
     return status.status
 
 
+def warning_code(status: JobStatus) -> int | None:
+    """The exit code of the warning to show. Only OK shows the last success."""
+    return status.warning_code if status.status == "ok" else None
+
+
 def mark(status: JobStatus) -> Markup:
     """The icon of a status."""
     return states.mark(state(status), resolved=not status.needs_attention)
@@ -107,7 +118,7 @@ def mark(status: JobStatus) -> Markup:
 
 def label(status: JobStatus) -> Markup:
     """The icon and the word of a status."""
-    return states.status(state(status), resolved=not status.needs_attention)
+    return states.status(state(status), resolved=not status.needs_attention, warning_code=warning_code(status))
 
 
 def note(status: JobStatus, times: Times) -> str:

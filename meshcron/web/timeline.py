@@ -62,6 +62,7 @@ class Row(NamedTuple):
     status: JobStatus
     runs: int
     failed: int
+    warned: int
     picture: Markup
     is_pruned: bool
     """Whether some runs of the range are no longer in the history."""
@@ -174,4 +175,5 @@ class Timeline:
             ),
         )
         failed = sum(run.status in FAILURES for run in found.runs)
-        return Row(name, status, len(found.runs), failed, Markup(picture), found.kept_from_us > 0)
+        warned = sum(run.warning_code is not None for run in found.runs)
+        return Row(name, status, len(found.runs), failed, warned, Markup(picture), found.kept_from_us > 0)

@@ -27,7 +27,7 @@ from meshcron.core.schedule import schedule as grammar
 from meshcron.core.schedule.job_schedule import job_schedule
 from meshcron.domain.acknowledgment import Acknowledgment
 from meshcron.domain.constants import DAY_US, HOUR_US, SECOND_US
-from meshcron.domain.health import Obstacle, Overdue
+from meshcron.domain.health import Obstacle, Overdue, RunWarning
 from meshcron.domain.model import (
     AWAITS_AGENT,
     Condition,
@@ -116,13 +116,18 @@ class DemoCluster(FakeCluster):
                     continue
                 fails = len(due) - 1 - at in plan.fails and plan.fails_on in {"", machine}
                 first = self._execution(plan, run_id, due_us, machine, random, fails=fails)
-                rows.append(first)
+                rows.append(self._warned(plan, first) if len(due) - 1 - at in plan.warns else first)
                 if fails and job.retries:
                     rows.append(self._execution(plan, run_id, due_us, machine, random, retry_of=first))
             self.rows += rows
             if rows and all(row.finished_wall_us for row in rows):
                 results = {row.agent: row.status for row in rows}.values()
                 self._ends[job.name].append((max(row.finished_wall_us for row in rows), {*results} == {Status.SUCCESS}))
+
+    def _warned(self, plan: Plan, row: Execution) -> Execution:
+        output, code = f"{row.output_tail}{plan.error}\n", plan.job.warning_exit_codes[0]
+        self.outputs[row.id] = output.encode()
+        return replace(row, has_warning=True, exit_code=code, output_tail=output, output_bytes=len(output))
 
     def _hang(self, row: Execution) -> None:
         """Adds a run that never ends, or one that is skipped because of it."""
@@ -243,6 +248,9 @@ class DemoCluster(FakeCluster):
         for attrs in service.all_job_attributes():
             health = health_from_history(service, LastRuns(service), attrs)
             overdue = Overdue(NOW_US - HOUR_US // 2, self.index, True) if attrs.uid in self.obstacles else None
+            for last in self.history(filters={"uid": attrs.uid}, offset=0, limit=1):
+                if last.warning_code is not None:
+                    health = replace(health, warning=RunWarning(last.warning_code, last.run_id, last.agent))
             self.health.put(replace(health, overdue=overdue, success_wall_us=attrs.last_success_wall_us))
         self.health.set_derived()
 

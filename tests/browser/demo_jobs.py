@@ -48,6 +48,8 @@ class Plan:
     """If set, the runs fail only on this machine."""
     hangs: int = 0
     """The run that never ends, counted back like `fails`; 0 = none. The later runs are skipped."""
+    warns: tuple[int, ...] = ()
+    """The runs that succeed with the job's first warning exit code, counted back like `fails`."""
 
 
 def job(name: str, schedule: str, on: str, command: str, source: str = "", **fields: Any) -> Job:
@@ -147,7 +149,13 @@ PLANS = (
     Plan(job("zfs-snapshot", "0 * * * *", STORAGE, "sanoid --cron", "system"), 4, "24 snapshots kept"),
     Plan(job("zfs-replicate", "10 */4 * * *", STORAGE, "syncoid -r tank pve1:rpool/tank", "backup"), 840),
     Plan(job("disk-space-check", "50 */6 * * *", "", "/opt/bin/df-check 90", "system", timezone=""), 0.04, "ok"),
-    Plan(job("gitea-mirror", "25 */2 * * *", "pve1", "gitea admin mirror-sync", "apps"), 48, "31 repositories"),
+    Plan(
+        job("gitea-mirror", "25 */2 * * *", "pve1", "rsync -a /srv/git nas:/tank", "apps", warning_exit_codes=(24,)),
+        48,
+        "sent 31,204,551 bytes",
+        error="rsync warning: some files vanished before they could be transferred (code 24)",
+        warns=(0, 4, 17),
+    ),
     Plan(
         job("certbot-renew", "17 0,12 * * *", ONE_VM, "certbot renew -q", "system", retry_delay_us=MINUTE_US),
         9,

@@ -52,6 +52,8 @@ def pages(cluster: DemoCluster) -> dict[str, str]:
         "job-chain": "/ui/jobs/restic-backup",
         "job-overdue": "/ui/jobs/mail-fetch",
         "job-asleep": "/ui/jobs/podcast-download",
+        "job-warning": "/ui/jobs/gitea-mirror",
+        "run-warning": last_run("gitea-mirror"),
         "run": last_run("apt-upgrade"),
         "run-chain": last_run("restic-backup"),
         "run-offline": last_run("transcode"),

@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from meshcron.domain.constants import DAY_US, HOUR_US, MINUTE_US
 from meshcron.domain.model import Execution, Status
-from meshcron.domain.results import FAILURES
+from meshcron.domain.results import FAILURES, warning_words
 from meshcron.errors import InvalidRequest
 from meshcron.pacing import paced
 from meshcron.service.job_cache import JobCache
@@ -113,7 +113,8 @@ class RunSearch:
             is_partial = bool(results - {"skipped"})
             whole = self._job_cache.whole_run(group, self._filter.machine) if is_partial else group
             run = self._job_cache.resolved(run_of(whole, self._now_us), name)
-            if (not results or run.status in results) and words in f"{name} {run.decisive_part.last_line}".casefold():
+            text = f"{name} {run.decisive_part.last_line} {warning_words(run.warning_code)}"
+            if (not results or run.status in results) and words in text.casefold():
                 listed.runs.append((name, run))
         listed.last_us = 0
         return listed

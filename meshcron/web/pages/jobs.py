@@ -23,7 +23,7 @@ from meshcron.service.reads.day import last_end_us
 from meshcron.service.sources import JobAttributes
 from meshcron.service.timeline import RunSummary, usual_us
 from meshcron.web import saved_advice
-from meshcron.web.job_status import ALIASES, GROUPS, RANKS, count_groups, is_in, of_all
+from meshcron.web.job_status import ALIASES, FILTERS, RANKS, count_groups, is_in, of_all
 from meshcron.web.page import Page, unknown_action
 from meshcron.web.widgets import charts, links, where
 from meshcron.web.widgets.markup import Markup
@@ -141,7 +141,7 @@ class JobsPage(Page):
             filters=[("", "All", len(matching))]
             + [
                 (key, label, counts[key])
-                for key, label in GROUPS.items()
+                for key, label in FILTERS.items()
                 if counts[key] or key in {*ALWAYS_OFFERED, asked["status"]}
             ],
             columns=COLUMNS,

@@ -39,6 +39,7 @@ EVENTS: Mapping[EventType, str] = MappingProxyType(
         "long": "long runs",
         "success": "successful runs",
         "output": "output",
+        "warning": "runs with a warning",
         "machine_down": "machine offline",
         "machine_up": "machine back online",
         "no_quorum": "no leader",

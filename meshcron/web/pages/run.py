@@ -13,7 +13,7 @@ from meshcron.domain.constants import OUTPUT_TAIL_BYTES
 from meshcron.domain.excerpts import error_at
 from meshcron.domain.model import Execution, Status, is_named_run, uid_of_run
 from meshcron.domain.reasons import ROLLOUT_FAILED, reworded, waiting_text
-from meshcron.domain.results import FAILURES
+from meshcron.domain.results import FAILURES, warning_words
 from meshcron.errors import Conflict, NoLeader, UnknownExecution
 from meshcron.service.actions.runs import kill_run, run_job
 from meshcron.service.last_success import last_success
@@ -193,7 +193,7 @@ class RunPage(Page):
         nodes = {name: chain.Node(tag("small", "no run"), links.job_url(name)) for name in found.jobs}
         for name, related in (await related_runs(service, found, executions)).items():
             run = self.job_cache.resolved(run_of(related, times.now_us), name)
-            state = states.status(states.of_run(run.status, run.parts, service.offline()), resolved=run.resolved)
+            state = states.run_status(run, service.offline())
             duration = tag("small", took(run.took_us(times.now_us))) if run.has_duration else ""
             nodes[name] = chain.Node(join(state, " ", duration), links.run_url(run.run_id))
         return chain.graph(found, nodes)
@@ -277,6 +277,7 @@ def _outcome(run: RunSummary, state: str, typical_us: int, times: Times) -> Mark
     has_failed = state in FAILURES
     return join(
         f"{ENDINGS.get(state, 'Failed')} ",
+        "" if run.warning_code is None else f"{warning_words(run.warning_code)} ",
         times.when(run.finished_us or run.started_us or run.due_us),
         f", after {duration}" if run.started_us and run.finished_us else "",
         f", with {part.ended}" if has_failed and part.ended else "",

@@ -11,7 +11,7 @@ from meshcron.service.timeline import RunSummary
 from meshcron.web.widgets.links import run_url
 from meshcron.web.widgets.markup import Markup, join, tag
 from meshcron.web.widgets.pictures import boxes, label, line, rect, svg
-from meshcron.web.widgets.states import WORDS, of_run, tone
+from meshcron.web.widgets.states import of_run, plain, tone
 from meshcron.web.widgets.text import Times, plural, span, took
 
 BARS = 30
@@ -56,7 +56,9 @@ def bars(runs: Sequence[RunSummary], now_us: int, offline: Mapping[str, MemberVi
         height = 2 if kind == "off" else 4 + 13 * run.took_us(now_us) / top
         found.append((kind, (ROW_BARS - 1 - at) * 100 / ROW_BARS, BARS_HEIGHT - height, 3.75, height))
     bad = sum(run.status in FAILURES for run in shown)
-    return svg("bars", BARS_HEIGHT, boxes(BARS_HEIGHT, found), f"{plural(len(shown), 'run')}, {bad} failed")
+    warned = sum(run.warning_code is not None for run in shown)
+    description = f"{plural(len(shown), 'run')}, {bad} failed{f', {warned} with a warning' if warned else ''}"
+    return svg("bars", BARS_HEIGHT, boxes(BARS_HEIGHT, found), description)
 
 
 def durations(runs: Sequence[RunSummary], usual_us: int, timeout_us: int, times: Times) -> Markup:
@@ -95,7 +97,7 @@ def durations(runs: Sequence[RunSummary], usual_us: int, timeout_us: int, times:
 
 def _ends(shown: Sequence[RunSummary], times: Times) -> list[Markup]:
     """The time labels of the first run and, if there is room, of the last run."""
-    first_us, last_us, y = shown[0].due_us, shown[-1].due_us, CHART_HEIGHT + 17
+    first_us, last_us, y = shown[0].due_us, shown[-1].due_us, CHART_HEIGHT + 19
     text = times.clock if times.date(first_us) == times.date(last_us) else times.date
     width = 100 * len(shown) / max(len(shown), BARS)
     return [
@@ -111,8 +113,10 @@ def _scale(us: int) -> str:
 
 def _bar(run: RunSummary, at: int, count: int, y: Callable[[float], float], times: Times) -> Markup:
     took_us = run.took_us(times.now_us)
-    text = f"{times.stamp(run.due_us)}: {WORDS.get(run.status, run.status)}, {span(took_us)}"
+    text = f"{times.stamp(run.due_us)}: {plain(run.status, run.warning_code)}, {span(took_us)}"
     width = 78 / max(count, BARS)
-    top = y(took_us) - 2
-    shape = rect(tone(run.status, resolved=run.resolved), 100 * at / max(count, BARS), top, width, CHART_HEIGHT - top)
+    x, top = 100 * at / max(count, BARS), y(took_us) - 2
+    shape = rect(tone(run.status, resolved=run.resolved), x, top, width, CHART_HEIGHT - top)
+    if run.warning_code is not None:
+        shape = join(shape, line("warned", x + width / 2, CHART_HEIGHT + 4, x + width / 2, CHART_HEIGHT + 4))
     return tag("a", join(tag("title", text), shape), href=run_url(run.run_id), tabindex=-1)

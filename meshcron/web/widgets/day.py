@@ -20,8 +20,8 @@ from meshcron.service.timeline import (
 from meshcron.web.widgets.links import run_url
 from meshcron.web.widgets.markup import Markup, join, tag
 from meshcron.web.widgets.pictures import boxes, label, line, number, rect, svg
-from meshcron.web.widgets.states import WORDS, tone
-from meshcron.web.widgets.text import Times, took
+from meshcron.web.widgets.states import plain, tone
+from meshcron.web.widgets.text import Times, plural, took
 
 ROW_HEIGHT = 18
 
@@ -101,14 +101,16 @@ def row(
     """
     window = window or hours_around(times.now_us)
     close_us = int((window.to_us - window.from_us) * CLOSE_PERCENT / 100)
-    found = marks(within(runs, window, times.now_us), times.now_us, close_us)
+    runs = within(runs, window, times.now_us)
+    found = marks(runs, times.now_us, close_us)
     successes = boxes(ROW_HEIGHT, _successes([mark for mark in found if not mark.run], window))
     others = [_mark(mark, window, times, stalled) for mark in found if mark.run]
     gone = line("gone", 0, ROW_HEIGHT / 2, window.at(kept_from_us), ROW_HEIGHT / 2) if kept_from_us else ""
     since = max(0.0, window.at(unreported_us))
     unknown = rect("stalled", since, ROW_HEIGHT / 2 - 5, window.at(times.now_us) - since, 10) if unreported_us else ""
     upcoming = _upcoming(bands(ticks, close_us), usual_us, window)
-    return svg("row", ROW_HEIGHT, [gone, unknown, successes, *others, *upcoming])
+    warnings = _warnings(runs, window, times, close_us)
+    return svg("row", ROW_HEIGHT, [gone, unknown, successes, *others, *warnings, *upcoming])
 
 
 def _scale(window: Window) -> Scale:
@@ -139,7 +141,8 @@ def _mark(mark: Mark, window: Window, times: Times, stalled: Container[str]) -> 
         return waited
     state = "offline" if run.run_id in stalled else run.status
     duration = f", {took(run.took_us(times.now_us))}" if run.has_duration else ""
-    title = f"{times.clock(run.due_us)} {run.decisive_part.why if run.until_us else WORDS.get(state, state)}{duration}"
+    result = run.decisive_part.why if run.until_us else plain(state, run.warning_code)
+    title = f"{times.clock(run.due_us)} {result}{duration}"
     kind = "stalled" if state == "offline" else tone(state, resolved=run.resolved)
     from_percent = max(0.0, window.at(mark.from_us))
     shape = rect(kind, from_percent, y - 5, window.at(mark.to_us) - from_percent, 10)
@@ -152,6 +155,22 @@ def _successes(found: Iterable[Mark], window: Window) -> Iterator[tuple[str, flo
         x = max(0.0, window.at(mark.from_us))
         top, height = (8.8, 0.4) if mark.runs >= BAND_RUNS_MIN else (6, 6)
         yield "ok", x, top, window.at(mark.to_us) - x, height
+
+
+def _warnings(runs: Sequence[RunSummary], window: Window, times: Times, close_us: int) -> Iterator[Markup]:
+    """Underlines the successes with a warning. Those that are close together share a line, which links to the last."""
+    groups: list[list[RunSummary]] = []
+    for run in (one for one in runs if one.warning_code is not None):
+        if not groups or groups[-1][-1].started_us - run.finished_us >= close_us:
+            groups.append([])
+        groups[-1].append(run)
+    for group in groups:
+        last, y = group[0], ROW_HEIGHT - 1
+        x, end = max(0.0, window.at(group[-1].started_us)), window.at(last.finished_us)
+        title = f"{times.clock(last.due_us)} {plain(last.status, last.warning_code)}, {took(last.took_us(0))}"
+        title += f"; {plural(len(group) - 1, 'earlier run')} with a warning" if group[1:] else ""
+        shapes = rect("hit", x, 0, end - x, ROW_HEIGHT), line("warned", x, y, end, y)
+        yield tag("a", tag("title", title), shapes, href=run_url(last.run_id), tabindex=-1)
 
 
 def _upcoming(spans: Iterable[tuple[int, int]], usual_us: int, window: Window) -> Iterator[Markup]:

@@ -9,10 +9,11 @@ from collections.abc import Iterable, Mapping
 from types import MappingProxyType
 
 from meshcron.domain.health import UNREPORTED
-from meshcron.domain.results import FAILURES
+from meshcron.domain.results import FAILURES, warning_words
+from meshcron.domain.standalone import LocalJob
 from meshcron.service.cluster_views import MemberView
 from meshcron.service.health.holds import awaited_machines
-from meshcron.service.timeline import Part
+from meshcron.service.timeline import Part, RunSummary
 from meshcron.web.widgets.markup import Markup, join, tag
 
 WORDS = MappingProxyType(
@@ -89,10 +90,30 @@ def mark(state: str, *, resolved: bool = False) -> Markup:
     return tag("svg", _SHAPES[kind], class_=f"mark {kind}", aria_hidden="true", **size)
 
 
-def status(state: str, *, resolved: bool = False, word: str = "") -> Markup:
-    """The icon and the word for a state. `word` replaces the usual one."""
+def status(state: str, *, resolved: bool = False, word: str = "", warning_code: int | None = None) -> Markup:
+    """The icon and the word for a state, and the warning of a success. `word` replaces the usual one."""
     word = word or WORDS.get(state, state)
-    return tag("span", join(mark(state, resolved=resolved), word), class_=f"status {tone(state, resolved=resolved)}")
+    shown = tag("span", join(mark(state, resolved=resolved), word), class_=f"status {tone(state, resolved=resolved)}")
+    warning = warning_words(warning_code)
+    return join(shown, " ", tag("small", warning, class_="warning")) if warning else shown
+
+
+def run_status(run: RunSummary, offline: Mapping[str, MemberView]) -> Markup:
+    """The `status` of a run. `offline` has the offline machines by their node ids."""
+    return status(of_run(run.status, run.parts, offline), resolved=run.resolved, warning_code=run.warning_code)
+
+
+def plain(state: str, warning_code: int | None) -> str:
+    """The words of `status` as text, for a tooltip or a screen reader."""
+    return f"{WORDS.get(state, state)} {warning_words(warning_code)}".rstrip()
+
+
+def local_status(job: LocalJob) -> Markup:
+    """The `status` of a standalone job on this machine."""
+    if job.running or not job.last:
+        return status("running" if job.running else "new")
+    code = job.last.exit_code
+    return status(job.last.status, warning_code=code if job.last.reason == warning_words(code) else None)
 
 
 def failure_words(state: str, *, is_monitor: bool) -> str:

@@ -46,6 +46,14 @@ def test_an_edit_neither_shows_nor_loses_credentials(admin: Browser, saved: list
     assert saved[1] == replace(saved[0], on=(*saved[0].on, "late"))
 
 
+def test_a_receiver_can_subscribe_to_warnings(admin: Browser, saved: list[Receiver]) -> None:
+    add(admin, HOOK)
+    assert 'name="on-warning"' in page(admin, EDIT)
+    admin.send(PATH, form_on=EDIT, do="change", receiver="r", **{"on-warning": "true"})
+    assert saved[1].on == (*saved[0].on, "warning")
+    assert "runs with a warning" in words(page(admin, "/ui/receivers/r"))
+
+
 def test_editing_a_receiver_can_replace_or_remove_its_credentials(admin: Browser, saved: list[Receiver]) -> None:
     add(admin, HOOK)
     typed = {"to": "https://example.org/new", "password": "new", "remove-headers": "true"}
