@@ -26,6 +26,7 @@ from meshcron.runtime.processes.host.disk import DataDisk
 from meshcron.runtime.processes.host.memory import Excess, Limited, MemoryWatch
 from meshcron.runtime.processes.host.reaper import Reaper
 from meshcron.runtime.processes.host.table import Table
+from meshcron.runtime.processes.host.usage import UsageMeter
 from meshcron.runtime.processes.kept_outputs import KeptOutputs
 from meshcron.runtime.processes.launch import Planner, RunAsPolicy, Tools, User
 from meshcron.runtime.processes.output import OUTPUT_BYTES_MIN, OutputFile
@@ -116,6 +117,7 @@ class Processes:
         self._waiting = WaitingProcesses(self._directories, emit, self._watch_within)
         self._running: dict[str, Process] = {}
         self._memory = MemoryWatch(self._limited, self._exceeded)
+        self._meter = UsageMeter()
         self._children: dict[int, Process] = {}
         self._table: Table | None = None
         self._reaper: Reaper
@@ -306,12 +308,11 @@ class Processes:
     def _exited(self, process: Process) -> None:
         """Handle the exit of a job's wrapper shell, and reap that shell if it is the agent's child."""
         if process.child:
-            try:
-                pid, process.waited = os.waitpid(process.pid, os.WNOHANG)
-            except ChildProcessError:  # already reaped elsewhere: use its status file
-                pid, process.waited = process.pid, None
-            if not pid:
-                return
+            with suppress(ChildProcessError):  # already reaped elsewhere: use its status file
+                pid, waited, used = os.wait4(process.pid, os.WNOHANG)
+                if not pid:
+                    return
+                process.waited, process.usage = waited, self._meter.usage(used)
         process.over = True
         self._let_go(process)
         if self._machine_stops and self._is_interrupted(process):

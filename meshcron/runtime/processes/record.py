@@ -10,9 +10,9 @@ from contextlib import suppress
 from pathlib import Path
 
 import structlog
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
-from meshcron.domain.model import Ending
+from meshcron.domain.model import Ending, Usage
 from meshcron.runtime.processes.container import inside
 from meshcron.runtime.processes.host.table import (
     ProcessCriteria,
@@ -75,6 +75,8 @@ class Process(Struct):
     """The signal from the agent that also kills the trampoline: KILL, or a TERM sent before the command started."""
     waited: int | None = None
     """The trampoline's wait status, once the agent has reaped it."""
+    usage: Usage | UnsetType = UNSET
+    """What the trampoline and the descendants that were waited for have used, once the agent has reaped it."""
     stopped: bool = False
     """True once TERM or KILL was sent. The execution then ends only when its whole session has exited."""
     over: bool = False
@@ -272,6 +274,8 @@ def ending_of(process: Process, directory: str, exit_wall_us: int, shell_reports
         exit_wall_us = Path(directory, "status").stat().st_mtime_ns // 1000
     process.keep_bounded()
     output = process.output
+    # A signal ends a parent before it has waited for its children. The command in a container is no descendant at all.
+    is_counted = not (process.stopped or status.got_term or how.signal or process.container_record)
     return Ending(
         exit_code=how.code,
         signal=how.signal,
@@ -280,6 +284,7 @@ def ending_of(process: Process, directory: str, exit_wall_us: int, shell_reports
         output_tail=_tail(output) or (status.messages if how.signal is None else ""),
         output_bytes=output.total_bytes,
         output_truncated=output.truncated,
+        usage=process.usage if is_counted else UNSET,
     )
 
 

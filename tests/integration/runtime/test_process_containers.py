@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec import UNSET
 
 from meshcron.core.events import ProcessEnded
 from meshcron.runtime.processes import processes
@@ -302,5 +303,15 @@ def test_an_error_of_the_engine_fails_a_job_that_accepts_the_same_exit_code(
         stage.launch("true", container="db", run_as_user=user, success_exit_codes=(0, 1, 137))
         ended = await stage.event(ProcessEnded)
         assert (ended.ending.exit_code, ended.why) == (code, why)
+
+    play(scenario)
+
+
+def test_a_container_job_does_not_report_the_usage_of_the_client(play: Play, client: Path) -> None:
+    client.write_text("exit 7")
+
+    async def scenario(stage: Stage) -> None:
+        ending = await stage.run("true", container="db")
+        assert (ending.exit_code, ending.usage) == (7, UNSET)
 
     play(scenario)
