@@ -9,6 +9,7 @@ import pytest
 
 from meshcron.store.database import read_only
 from tests.integration.agent.real_agent import wait_for
+from tests.integration.agent.usage import assert_measured, costly, run
 from tests.integration.mesh.real_cluster import MeshAgent, RealCluster, Watch, until_another_leads
 
 FORGOTTEN_SECONDS = 60.0
@@ -80,3 +81,25 @@ def test_a_follower_that_is_far_behind_catches_up_from_a_snapshot(directory: Pat
         watch.end()
     finally:
         cluster.close()
+
+
+@pytest.mark.named
+def test_a_new_member_gets_the_figures_and_the_warning_of_a_run_from_a_snapshot(directory: Path) -> None:
+    with closing(RealCluster(directory, ["one", "two"])) as cluster:
+        one, two = cluster.agents
+        one.module = two.module = "tests.integration.mesh.short_logs"
+        one.start()
+        wait_for(lambda: one.leader_name, "a cluster")
+        one.add("kept", costly() + "; exit 24", warning_exit_codes=[24])
+        kept = run(one, "kept")
+        assert_measured(kept)
+        result = last_entry(one)
+        wait_for(
+            lambda: one.add("filler", description=str(last_entry(one))) and first_entry(one) > result,
+            "a trimmed log",
+            FORGOTTEN_SECONDS,
+        )
+        cluster.heal(voters=1)
+        wait_for(lambda: first_entry(two) > result, "the snapshot is installed")
+        assert two.executions("kept") == [kept]
+        assert two.call("GET", "/v1/jobs/kept")["health"]["warning_exit_code"] == 24
