@@ -109,6 +109,14 @@ def test_a_timeout_is_no_warning_whatever_the_exit_code(site):
     assert [(one.status, one.exit_code, one.warning_code) for one in site.records(uid)] == [(Status.TIMEOUT, 24, None)]
 
 
+def test_fail_on_output_fails_a_run_with_a_warning_code(site):
+    site.world.conditions.output_problem = lambda: "the output has ERROR"
+    uid = put(site.world, "job", "@manually", tags=WORKERS, fail_on_output="ERROR", **WARNS)
+    run(site)
+    assert [(one.status, one.exit_code, one.warning_code) for one in site.records(uid)] == [(Status.FAILED, 24, None)]
+    assert [event for event, _ in sent(site, "ops")] == ["failure"]
+
+
 def test_a_monitor_accepts_a_warning_code(site):
     ask(site.world, commands.PutJob(Job(name="job", schedule="@daily", executor="monitor", **WARNS)))
     uid = ask(site.world, commands.SetPingUrl("job", "hash")).view.uid
