@@ -72,6 +72,11 @@ class UrgentJobJson(TypedDict):
     health: JobHealthJson
 
 
+class WarningCodeJson(TypedDict):
+    name: str
+    warning_exit_code: int
+
+
 class HealthStatsJson(TypedDict):
     total: int
     ok: Annotated[int, about("Jobs that are ok, or that run again after a success.")]
@@ -79,6 +84,8 @@ class HealthStatsJson(TypedDict):
     needs_attention: int
     warnings: Annotated[int, about("Jobs with health.warning. This includes those that need attention.")]
     urgent: Annotated[list[UrgentJobJson], about(f"The {URGENT_MAX} most urgent jobs with a warning.")]
+    ok_with_warning: Annotated[int, about("Those of the ok jobs that have health.warning_exit_code.")]
+    warning_exit_codes: Annotated[list[WarningCodeJson], about(f"The first {URGENT_MAX} of them.")]
 
 
 class HealthStatsHandler(Handler):
@@ -88,12 +95,15 @@ class HealthStatsHandler(Handler):
         await job_cache.load_results()
         statuses, counts = job_cache.statuses(self.context.wall_clock_us()), dict.fromkeys(WORDS, 0)
         warnings: list[tuple[str, JobStatus]] = []
+        codes: list[WarningCodeJson] = []
         async for batch in paced(batches((attrs, statuses.of(attrs)) for attrs in job_cache.jobs())):
             for attrs, one in batch:
                 is_ok = one.status == "running" and one.result == Status.SUCCESS and not one.problems
                 counts["ok" if is_ok else one.status] += 1
                 if one.is_warning:
                     warnings.append((attrs.job.name, one))
+                if one.warning_code is not None and (is_ok or one.status == "ok"):
+                    codes.append({"name": attrs.job.name, "warning_exit_code": one.warning_code})
         urgent = nsmallest(
             URGENT_MAX, warnings, lambda pair: (not pair[1].needs_attention, WORDS.index(pair[1].status))
         )
@@ -104,6 +114,8 @@ class HealthStatsHandler(Handler):
             "needs_attention": sum(one.needs_attention for _, one in warnings),
             "warnings": len(warnings),
             "urgent": [{"name": name, "health": views.health(one)} for name, one in urgent],
+            "ok_with_warning": len(codes),
+            "warning_exit_codes": codes[:URGENT_MAX],
         }
 
 

@@ -24,6 +24,7 @@ from meshcron.cli.jobs.job_options import (
     one_of,
     refuse_unquoted_pipe,
     settings,
+    with_options,
 )
 from meshcron.cli.jobs.jobs import LEFT, Job, find_job, is_monitor
 from meshcron.cli.jobs.request_options import (
@@ -220,7 +221,7 @@ def _put(client: Client, job: dict[str, Any], *, replace: bool, run_now: bool) -
     except ApiFailure as error:
         stored = find_job(client, job["name"]) if not replace and error.status in EXISTS_STATUSES else None
         if stored is None:  # something else is in the way, such as a machine with an older version
-            raise
+            raise with_options(error) from None
         raise _exists(stored, job) from None
 
 

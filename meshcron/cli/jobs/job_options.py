@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shlex
 from collections.abc import Callable, Mapping, Sequence
 from itertools import takewhile
@@ -11,7 +12,7 @@ from typing import Any
 import click
 
 from meshcron.cli.base.client import Client, url_path
-from meshcron.cli.base.failures import NO_AGENT, USAGE, Failure
+from meshcron.cli.base.failures import NO_AGENT, USAGE, ApiFailure, Failure
 from meshcron.cli.base.inputs import STDIN, read_input, too_large
 from meshcron.cli.base.long_help import SectionOption
 from meshcron.cli.base.options import on_machine, pair, require_protocol, secret_forms
@@ -22,7 +23,7 @@ from meshcron.cli.jobs.request_options import PREFIX, request_parsing
 from meshcron.cli.jobs.typed_schedule import has_informal_time, is_schedule, with_exact_time
 from meshcron.domain import field_types as types
 from meshcron.domain.field_types import Field, FieldType, Group
-from meshcron.domain.job_fields import FIELDS, REQUEST_FIELDS, default_text, in_group
+from meshcron.domain.job_fields import ALL_FIELDS, FIELDS, REQUEST_FIELDS, default_text, in_group
 from meshcron.domain.model import HOST_TAG, JOB_BYTES_MAX, OS_TAG, on_one_agent
 from meshcron.domain.notices import NotifyRule
 from meshcron.errors import MeshcronError
@@ -133,6 +134,15 @@ def check_agent_supports(client: Client, given: Mapping[str, Any]) -> None:
     for field in FIELDS:
         if given.get(field.key):
             require_protocol(client, field.flags[0] if field.flags else field.key, field.protocol)
+
+
+def with_options(error: ApiFailure) -> ApiFailure:
+    """A refusal of warning codes with options in place of its keys, which have other names. Others stay unchanged."""
+    if not error.reason.startswith("warning_exit_codes"):
+        return error
+    keys = r"(warning_exit_codes|pipe_to|reboots|executor_config\.expectCode)(\.\d+)?"
+    text = re.sub(keys, lambda key: ALL_FIELDS[key[1]].flags[0].partition("/")[0], str(error))
+    return ApiFailure(text, "", error.status, error.code)
 
 
 def complete_schedule(screen: Screen, job: dict[str, Any]) -> None:

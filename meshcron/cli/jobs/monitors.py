@@ -22,7 +22,7 @@ from meshcron.cli.base.options import (
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.jobs import jobs
 from meshcron.cli.jobs.add import EXISTS_STATUSES
-from meshcron.cli.jobs.job_options import complete_schedule, given_fields, option
+from meshcron.cli.jobs.job_options import complete_schedule, given_fields, option, with_options
 from meshcron.cli.jobs.jobs import Job, find_job, get_job, is_monitor
 from meshcron.cli.jobs.saved import grace, print_monitor
 from meshcron.cli.jobs.typed_schedule import day_rule, is_schedule, reject_informal, reject_unquoted
@@ -115,7 +115,7 @@ def _create(client: Client, job: Job) -> Job:
     except ApiFailure as error:
         existing = find_job(client, job["name"]) if error.status in EXISTS_STATUSES else None
         if existing is None:
-            raise
+            raise with_options(error) from None
         name = shlex.quote(job["name"])
         if not is_monitor(existing):
             raise Failure(f'a job named "{name}" already exists; choose another name', USAGE) from None

@@ -23,6 +23,7 @@ from meshcron.cli.jobs.job_options import (
     option,
     refuse_unquoted_pipe,
     settings,
+    with_options,
 )
 from meshcron.cli.jobs.jobs import Job, get_job, with_nearest
 from meshcron.cli.jobs.request_options import PREFIX, refuse_command, request_fields, take_request, without_request
@@ -128,7 +129,7 @@ def set_(
         response = client.call("PATCH", url_path("jobs", name), query=WITH_HINTS, body=changes)
     except ApiFailure as error:
         _explain_zone(client, name, changes, error)
-        raise with_nearest(client, name, error) from None
+        raise with_nearest(client, name, with_options(error)) from None
     screen.result(response.value)
     print_saved(screen, "Updated", response.value, response.headers.get(HOLDS_FROM, ""))
     warn(client, screen, response.value, changes, ctx.meta.get(COMMAND, ()))

@@ -18,7 +18,7 @@ from meshcron.cli.base.times import instant, read, short
 from meshcron.cli.jobs.jobs import Job, find_job, get_job, last_run, offline_machines, with_nearest
 from meshcron.cli.runs.ids import is_id_alone, job_of_open, named_run
 from meshcron.cli.status.standalone import notes_of, warn_of_notes
-from meshcron.cli.status.state import SKIPPED
+from meshcron.cli.status.state import SKIPPED, with_warning
 from meshcron.domain import results
 from meshcron.domain.constants import LEFT_RUNNING
 from meshcron.domain.excerpts import excerpt_of
@@ -123,6 +123,7 @@ def _pruned(screen: Screen, job: Job) -> str:
     result = job.get("last_run", job).get("status", "")
     if not (job.get("success_count") or job.get("error_count") or result == "killed"):
         return ""
+    result = with_warning(result, job.get("health", {})) if result == "success" else result
     known = ", ".join(one for one in (result, last_run(screen, job)) if one not in {"", EMPTY, SKIPPED})
     return f"its last run{f' ({known})' if known else ''} was pruned from the history"
 
@@ -181,6 +182,8 @@ def _duration(screen: Screen, execution: Execution) -> str:
 
 def _reason(execution: Execution) -> str:
     """The reason of an execution, with the error line of a failure or the number of ticks skipped together."""
+    if terminal_width() and "warning_exit_code" in execution:
+        return with_warning("succeeded", execution)
     count = 1 if _is_merged(execution) else int(execution.get("count", 1))
     ticks = {0: " (many ticks)", 1: ""}.get(count, f" ({count} ticks)")
     error = excerpt_of(execution.get("output", "")).error if execution["status"] in results.FAILURES else ""
@@ -249,7 +252,8 @@ def _lost_before_start(execution: Execution) -> bool:
 def _of_run(client: Client, screen: Screen, newest: Execution, *, follow: bool) -> str:
     """The id of the execution to show for a run on several agents.
 
-    Prefers a failed execution, or a running one if the output is followed. A line on stderr names its agent.
+    Prefers a failed execution, or a running one if the output is followed, then one with a warning. A line on stderr
+    names its agent.
     """
     try:
         run: list[Execution] = client.get(url_path("runs", newest["run_id"]), {"output_size_limit": 0})
@@ -259,9 +263,12 @@ def _of_run(client: Client, screen: Screen, newest: Execution, *, follow: bool) 
     if len(started) < 2:
         return str(newest["id"])
     wanted = OPEN if follow else PROBLEMS
-    chosen = next((each for each in started if each["status"] in wanted), newest)
-    others = ", ".join(f"{each['node_name']} {each['status']}" for each in started if each["id"] != chosen["id"])
-    state = f"{chosen['node_name']} ({chosen['status']})"
+    fallback = next((each for each in started if "warning_exit_code" in each), newest)
+    chosen = next((each for each in started if each["status"] in wanted), fallback)
+    others = ", ".join(
+        with_warning(f"{each['node_name']} {each['status']}", each) for each in started if each["id"] != chosen["id"]
+    )
+    state = f"{chosen['node_name']} ({with_warning(chosen['status'], chosen)})"
     screen.note(f"Output of {state}; other machines: {others}. Try: meshcron history {newest['job_name']}")
     return str(chosen["id"])
 

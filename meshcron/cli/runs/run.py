@@ -15,7 +15,7 @@ from meshcron.cli.base.times import read
 from meshcron.cli.jobs.jobs import Job, with_nearest
 from meshcron.cli.runs.executions import OPEN, Execution, is_asleep, last_attempts
 from meshcron.cli.runs.terminal import Cleaner
-from meshcron.cli.status.state import SKIPPED
+from meshcron.cli.status.state import SKIPPED, with_warning
 from meshcron.domain.constants import REBOOT_TIMEOUT_US, SECOND_US
 from meshcron.domain.reasons import (
     NOT_NEEDED,
@@ -272,6 +272,8 @@ class _Printer:
         status = execution["status"]
         if status == "success" and self._reboots:
             self._screen.note(f"{execution['node_name']}: rebooted")
+        if "warning_exit_code" in execution:
+            self._screen.note(with_warning(f"{execution['node_name'] or self._job}: succeeded", execution))
         if status != "success":
             where = execution["node_name"] or "no machine"
             reason = f" ({reason_text(execution['reason'])})" if execution["reason"] else ""

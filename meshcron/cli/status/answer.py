@@ -12,7 +12,7 @@ from meshcron.cli.base.failures import ApiFailure, Failure
 from meshcron.cli.base.screen import COLORS, Screen, clean, terminal_width
 from meshcron.cli.base.tables import GAP, INDENT, READABLE_WIDTH, wrap
 from meshcron.cli.status.standalone import Json
-from meshcron.cli.status.state import reason
+from meshcron.cli.status.state import reason, with_warning
 from meshcron.domain.reasons import names, sleep_words
 from meshcron.formats.api_constants import MEMBER_STATUS
 
@@ -47,6 +47,7 @@ def print_answer(
     sentences = (
         "All schedules are paused." if is_paused else "",
         summary if isinstance(summary, str) else _verdict(summary, is_paused=is_paused),
+        "" if isinstance(summary, str) else _successes_with_warning(summary),
         f"{_are(offline)} offline." if offline else "",
         f"{names(refused)} {'needs' if len(refused) == 1 else 'need'} an upgrade." if refused else "",
         f"{_are(paused)} paused." if paused and not is_paused else "",
@@ -55,7 +56,7 @@ def print_answer(
     for line in _wrapped(" ".join(filter(None, sentences)), 0):
         click.echo(click.style(line, bold=True))
     if not isinstance(summary, str):
-        _print_urgent(screen, summary)
+        _print_jobs(screen, summary)
     if terminal_width():
         screen.line("")
 
@@ -77,6 +78,11 @@ def _verdict(summary: Json, *, is_paused: bool) -> str:
     return f"{lead} ({', '.join(filter(None, counts))})."
 
 
+def _successes_with_warning(summary: Json) -> str:
+    count = summary.get("ok_with_warning")  # older agents omit it
+    return f"{count:,} {'job' if count == 1 else 'jobs'} succeeded with a warning." if count else ""
+
+
 def _share(count: int, total: int) -> str:
     return "The only job" if total == 1 else f"{count:,} of {total:,} jobs"
 
@@ -85,16 +91,16 @@ def _are(machines: Collection[str]) -> str:
     return f"{names(machines)} {'is' if len(machines) == 1 else 'are'}"
 
 
-def _print_urgent(screen: Screen, summary: Json) -> None:
+def _print_jobs(screen: Screen, summary: Json) -> None:
     """Each line begins with a status, so that a script never takes a job for one of the fields that follow."""
-    jobs = summary["urgent"]
-    longest = max((len(job["health"]["status"]) for job in jobs), default=0)
+    lines = [(job["health"]["status"], f"{job['name']}: {reason(screen, job['health'])}") for job in summary["urgent"]]
+    lines += [("ok", with_warning(f"{job['name']}: succeeded", job)) for job in summary.get("warning_exit_codes", ())]
+    longest = max((len(status) for status, _ in lines), default=0)
     indent = INDENT + " " * longest + GAP
-    for job in jobs:
-        status = job["health"]["status"]
-        text = f"\n{indent}".join(_wrapped(f"{job['name']}: {reason(screen, job['health'])}", len(indent)))
+    for status, line in lines:
+        text = f"\n{indent}".join(_wrapped(line, len(indent)))
         click.echo(INDENT + click.style(status.ljust(longest), fg=COLORS.get(status)) + GAP + text)
-    if more := summary["warnings"] - len(jobs):
+    if more := summary["warnings"] + summary.get("ok_with_warning", 0) - len(lines):
         screen.line(f"{INDENT}and {more:,} more. Try: meshcron ls")
 
 

@@ -14,7 +14,7 @@ from meshcron.cli.base.screen import Screen, listed, reason_text, terminal_width
 from meshcron.cli.status.standalone import Json, first_note, hides_result
 from meshcron.domain.constants import PAUSED_BY_FAILURES
 from meshcron.domain.reasons import sleep_words, waiting_text
-from meshcron.domain.results import FAILURES
+from meshcron.domain.results import FAILURES, warning_words
 from meshcron.formats.api_constants import UNTRIGGERED
 from meshcron.text.times import LAST
 
@@ -63,6 +63,11 @@ def reason(screen: Screen, health: Json) -> str:
     )
 
 
+def with_warning(words: str, shown: Json) -> str:
+    """The words for a success, followed by the warning of an execution or of a job's health, if it has one."""
+    return f"{words} {warning_words(shown.get('warning_exit_code'))}".rstrip()
+
+
 def _for_terminal(screen: Screen, job: Json) -> Iterable[str]:
     health, paused = job["health"], paused_job(screen, job)
     status, note = health["status"], health["note"]
@@ -72,7 +77,7 @@ def _for_terminal(screen: Screen, job: Json) -> Iterable[str]:
         note = waiting_text(note)
     if (standalone_note := first_note(screen, job)) and not _is_only_asleep(job):
         note = standalone_note if hides_result(job) else ", ".join(filter(None, (note, standalone_note)))
-    words = {"ok": "success", "new": "", SKIPPED: _skipped(job) or SKIPPED, "paused": paused}
+    words = {"ok": with_warning("success", health), "new": "", SKIPPED: _skipped(job) or SKIPPED, "paused": paused}
     if status in {WAITING, "no_report", "unrunnable"} and note:
         yield note
     else:

@@ -170,10 +170,12 @@ def _check_webhook(receiver: Receiver) -> None:
 
 def _check_ping(receiver: Receiver) -> None:
     receivers.check_web_url(receiver.to)
-    if {"output", "warning"}.intersection(receiver.on) or receiver.digest:
-        field = "digest" if receiver.digest else "on"
+    why = "is not supported by a ping, which only reports success or failure"
+    if receiver.digest:
+        raise InvalidRequest("digest", why, "use another kind of receiver")
+    if events := sorted({"output", "warning"}.intersection(receiver.on)):
         raise InvalidRequest(
-            field, "is not supported by a ping, which only reports success or failure", "success, failure, missed"
+            "on", f'"{events[0]}" {why}', "use success, failure or missed, or another kind of receiver"
         )
 
 

@@ -66,7 +66,8 @@ def test_the_health_summary_counts_jobs_by_state_and_lists_failed_jobs_first(
     assert [one["name"] for one in found.pop("urgent")] == ["z-failed", *(f"nowhere{n}" for n in range(URGENT_MAX - 1))]
     # A job that is running after a success counts as OK.
     others = {"failed": 1, "unrunnable": URGENT_MAX, "running": 1}
-    assert found == {"total": 14, "ok": 2, "others": others, "needs_attention": 1, "warnings": 11}
+    counts = {"total": 14, "ok": 2, "others": others, "needs_attention": 1, "warnings": 11}
+    assert found == counts | {"ok_with_warning": 0, "warning_exit_codes": []}
 
 
 def test_cluster_without_jobs_has_no_next_run(admin: Client) -> None:
