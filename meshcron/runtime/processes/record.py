@@ -42,6 +42,9 @@ TERM_CHECKS_MAX = 100
 They add up to 2 s; the usual wait is a millisecond.
 """
 
+TIMEOUT_EXIT_CODE = 124
+"""The exit code of timeout(1) after it has signalled its command."""
+
 _log = structlog.get_logger(__name__)
 
 
@@ -275,7 +278,7 @@ def ending_of(process: Process, directory: str, exit_wall_us: int, shell_reports
     process.keep_bounded()
     output = process.output
     # A signal ends a parent before it has waited for its children. The command in a container is no descendant at all.
-    is_counted = not (process.stopped or status.got_term or how.signal or process.container_record)
+    is_signalled = process.stopped or status.got_term or how.signal or how.code == TIMEOUT_EXIT_CODE
     return Ending(
         exit_code=how.code,
         signal=how.signal,
@@ -284,7 +287,7 @@ def ending_of(process: Process, directory: str, exit_wall_us: int, shell_reports
         output_tail=_tail(output) or (status.messages if how.signal is None else ""),
         output_bytes=output.total_bytes,
         output_truncated=output.truncated,
-        usage=process.usage if is_counted else UNSET,
+        usage=UNSET if is_signalled or process.container_record else process.usage,
     )
 
 
