@@ -121,6 +121,17 @@ class RunSummary(Struct, frozen=True, kw_only=True):
         return bool(self.started_us and (self.finished_us or self.status in OPEN))
 
     @property
+    def usage(self) -> Usage | None:
+        """The total CPU time and the highest peak memory of all machines and attempts, which its duration also spans.
+
+        None until it has ended, or if an execution that started has no figures: a partial sum would mislead.
+        """
+        known = [part.usage for part in self.parts if part.usage]
+        if not (known and self.finished_us) or any(part.started_us and not part.usage for part in self.parts):
+            return None
+        return Usage(sum(one.cpu_us for one in known), max(one.peak_memory_bytes for one in known))
+
+    @property
     def decisive_part(self) -> Part:
         """The execution that explains the run's status: the last one with the same status, or with a warning."""
         alike = [part for part in reversed(self.parts) if part.status == self.status] or [self.parts[-1]]

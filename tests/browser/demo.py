@@ -36,6 +36,7 @@ from meshcron.domain.model import (
     Resource,
     Status,
     StoredSecret,
+    Usage,
     has_tags,
     lowest_count,
     without_counts,
@@ -116,6 +117,8 @@ class DemoCluster(FakeCluster):
                     continue
                 fails = len(due) - 1 - at in plan.fails and plan.fails_on in {"", machine}
                 first = self._execution(plan, run_id, due_us, machine, random, fails=fails)
+                if plan.memory_mib and first.finished_wall_us and len(due) - 1 - at not in plan.unmeasured:
+                    first = replace(first, usage=_usage(plan, first))
                 rows.append(self._warned(plan, first) if len(due) - 1 - at in plan.warns else first)
                 if fails and job.retries:
                     rows.append(self._execution(plan, run_id, due_us, machine, random, retry_of=first))
@@ -322,6 +325,12 @@ class DemoCluster(FakeCluster):
 
     def coming_of(self, job: Job, count: int) -> tuple[int, ...]:
         return tuple(grammar.next_n(job_schedule(job, CREATED_US), max(self.wall_us, job.paused_until), count))
+
+
+def _usage(plan: Plan, row: Execution) -> Usage:
+    random = Random(row.id)
+    cpu_us = (row.finished_wall_us - row.started_wall_us) * random.uniform(0.3, 0.4)
+    return Usage(int(cpu_us), int(plan.memory_mib * 2**20 * random.uniform(0.8, 1.2)))
 
 
 def _facts(machine: str) -> dict[str, str]:

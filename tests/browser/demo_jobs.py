@@ -50,6 +50,10 @@ class Plan:
     """The run that never ends, counted back like `fails`; 0 = none. The later runs are skipped."""
     warns: tuple[int, ...] = ()
     """The runs that succeed with the job's first warning exit code, counted back like `fails`."""
+    memory_mib: int = 0
+    """The usual peak memory; 0 = its runs have no figures."""
+    unmeasured: tuple[int, ...] = ()
+    """The runs that have no figures, counted back like `fails`."""
 
 
 def job(name: str, schedule: str, on: str, command: str, source: str = "", **fields: Any) -> Job:
@@ -114,6 +118,7 @@ PLANS = (
         error="E: Could not get lock /var/lib/dpkg/lock-frontend. It is held by process 2114 (apt)",
         exit_code=100,
         fails_on="pve2",
+        memory_mib=140,
     ),
     Plan(
         job("speedtest", "7 */3 * * *", "pi", "speedtest --csv >> /var/log/speed.csv", timeout_us=2 * MINUTE_US),
@@ -155,6 +160,8 @@ PLANS = (
         "sent 31,204,551 bytes",
         error="rsync warning: some files vanished before they could be transferred (code 24)",
         warns=(0, 4, 17),
+        memory_mib=310,
+        unmeasured=(7, 8),
     ),
     Plan(
         job("certbot-renew", "17 0,12 * * *", ONE_VM, "certbot renew -q", "system", retry_delay_us=MINUTE_US),

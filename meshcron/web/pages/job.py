@@ -71,6 +71,7 @@ class JobPage(Page):
             can_retry=failed and machines_to_retry(failed) and not service.run_goes_on(failed.run_id),
             usual=usual,
             chart=charts.durations(unbroken, usual, job.timeout_us, times),
+            usage_charts=charts.usage(unbroken, times),
             counted=[run for run in unbroken if run.status not in {"waiting", "armed"}],
             has_older_failures=any(run.is_isolated and run.status in FAILURES for run in runs),
             lacks_run="missing_run" in self.query,

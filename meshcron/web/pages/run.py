@@ -277,9 +277,9 @@ def _outcome(run: RunSummary, state: str, typical_us: int, times: Times) -> Mark
     has_failed = state in FAILURES
     return join(
         f"{ENDINGS.get(state, 'Failed')} ",
-        "" if run.warning_code is None else f"{warning_words(run.warning_code)} ",
         times.when(run.finished_us or run.started_us or run.due_us),
         f", after {duration}" if run.started_us and run.finished_us else "",
+        "" if run.warning_code is None else f", {warning_words(run.warning_code)}",
         f", with {part.ended}" if has_failed and part.ended else "",
         f": {part.why}." if has_failed and part.why else ".",
     )

@@ -67,12 +67,12 @@ def test_a_status_other_than_ok_does_not_show_the_warning_of_the_last_success(ad
     assert listed(admin, "/ui/jobs?status=with_warning") == []
 
 
-@pytest.mark.parametrize(("other", "outcome"), [(Status.SUCCESS, f"Succeeded {WARNING} "), (Status.FAILED, "Failed ")])
+@pytest.mark.parametrize(("other", "outcome"), [(Status.SUCCESS, f"s, {WARNING}."), (Status.FAILED, "s.")])
 def test_a_warning_on_one_machine_marks_the_run_unless_it_failed_on_another(admin, cluster, other, outcome):
     warn(cluster, scheduled_wall_us=NOW_US)
     cluster.add_execution("backup", other, run_id="warned", agent="two", node_id="node-2", scheduled_wall_us=NOW_US)
     shown = page(admin, "/ui/runs/warned")
-    assert text(shown.partition('<p class="lead">')[2]).startswith(outcome)
+    assert text(shown.partition('<p class="lead">')[2].partition("</p>")[0]).endswith(outcome)
     assert words(shown).count(f"OK {WARNING}") == 1
     assert (WARNING in words(page(admin, "/ui/history?all=1"))) == (other is Status.SUCCESS)
 
