@@ -44,7 +44,7 @@ def _place_of(wanted: RunSummary, runs: Iterable[RunSummary]) -> int | None:
 
 
 async def _read(job_cache: JobCache, attrs: JobAttributes, since_us: int, now_us: int) -> list[RunSummary]:
-    """The runs of a job, without their parts."""
+    """The runs of a job, without their parts. A record of several ticks keeps its part, which has the reason."""
     found: list[RunSummary] = []
     page: list[Execution] = []
     rest: list[Execution] = []
@@ -54,7 +54,7 @@ async def _read(job_cache: JobCache, attrs: JobAttributes, since_us: int, now_us
         page = job_cache.executions(attrs, offset)
         is_last = len(page) < RUNS_MAX or page[-1].scheduled_wall_us < since_us
         whole, rest = _whole([*rest, *(one for one in page if one.id not in known)], is_last=is_last)
-        found += (replace(run, parts=()) for run in runs_of(whole, now_us, complete_from))
+        found += (run if run.until_us else replace(run, parts=()) for run in runs_of(whole, now_us, complete_from))
         if is_last:
             break
     return found

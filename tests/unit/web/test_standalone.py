@@ -8,7 +8,9 @@ import pytest
 from meshcron.domain.constants import HOUR_US, MINUTE_US
 from meshcron.domain.model import Status
 from meshcron.domain.pauses import Paused
+from meshcron.domain.reasons import MERGED
 from meshcron.domain.standalone import Counts, LastResult, LocalJob
+from meshcron.service.job_cache import RUNS_MAX
 from tests.unit.api.api_fake import NOW_US
 from tests.unit.api.samples import run
 from tests.unit.web.job_form import HIDDEN
@@ -111,3 +113,10 @@ def test_a_disconnected_machine_shows_its_own_standalone_runs(admin, cluster):
     assert ("Only standalone jobs can start." in overview, "backup failed 5 min ago" in overview) == (True, True)
     assert "Only standalone jobs start." in page(admin, "/ui/machines")
     assert "This job still runs" in page(admin, "/ui/jobs/backup")
+
+
+def test_the_timeline_shows_a_merged_record_behind_many_newer_runs(admin, cluster):
+    cluster.add_execution("backup", run_id="merged", reason=MERGED, count=5, until_wall_us=NOW_US + MINUTE_US)
+    for _ in range(2 * RUNS_MAX):
+        cluster.add_execution("backup")
+    assert 'href="/ui/runs/merged"' in page(admin, "/ui/?range=24h")
