@@ -15,6 +15,8 @@ from collections import Counter
 from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from functools import cache
+from itertools import compress
 from tempfile import NamedTemporaryFile
 from urllib.parse import urlsplit
 
@@ -28,6 +30,14 @@ from meshcron.cli.root import root
 from meshcron.web.widgets.states import WORDS
 from tests.integration.agent.alert_rules import check_alerts, scrape
 from tests.integration.agent.real_agent import ROOT, wait_for
+from tests.integration.mesh import prompt_summary
+from tests.integration.mesh.agreement_warnings import (
+    CODE,
+    Warnings,
+    summary_receiver,
+    wrong_summary,
+    wrong_warning_notices,
+)
 from tests.integration.mesh.real_cluster import RealCluster, three_voters
 from tests.integration.notify.loopback import Hook
 from tests.programs import needs as needs_program
@@ -39,6 +49,9 @@ JOBS = 12
 MACHINES = ("one", "two", "three")
 PAUSED = "three"
 """This machine is paused while the scheduled runs of a round are due. It still takes part in manual runs."""
+
+FIXED = {"job12": [("two",), (), MACHINES]}
+"""A job that succeeds with any seed, and its machines with a warning in each round."""
 
 WORST_FIRST = ("failed", "timeout", "killed", "success", "skipped")
 FAILED = {"failed", "timeout"}
@@ -53,6 +66,8 @@ class Run:
     job: str
     attempts: dict[str, list[str]]
     retries: int
+    warned: tuple[str, ...] = ()
+    """The machines whose last attempt is a success with a warning."""
     id: str = ""
 
     @property
@@ -62,6 +77,10 @@ class Run:
     @property
     def result(self):
         return min(self.final.values(), key=WORST_FIRST.index)
+
+    @property
+    def has_warning(self):
+        return self.result == "success" and bool(self.warned)
 
     @property
     def executions(self):
@@ -81,7 +100,10 @@ def planned(job, rng, earlier):
     A kill or a skip leaves an earlier failure in place. The plan has none after a failure, so that the last run decides
     the status. MONITORED has those cases.
     """
-    failing = {machine for run in earlier[-JOBS:] if run.job == job for machine in run.machines(*FAILED)}
+    own = [run for run in earlier if run.job == job]
+    if job in FIXED:
+        return Run(job, {machine: ["success"] for machine in MACHINES}, 0, FIXED[job][len(own)])
+    failing = {machine for run in own[-1:] for machine in run.machines(*FAILED)}
     retries = rng.randrange(2)
     choices = ["success"] * rng.choice([1, 2, 8]) + ["failed", rng.choice(["timeout", "killed"])]
     attempts = {machine: [rng.choice(choices)] for machine in MACHINES}
@@ -93,14 +115,20 @@ def planned(job, rng, earlier):
             attempts[machine][-1] = "success"
     if rng.random() < 0.2 and PAUSED not in failing:
         attempts[PAUSED] = ["skipped"]
-    return Run(job, attempts, retries)
+    warns = random.Random(f"{SEED} {job} {len(own)}").choices([True, False], [1, 3], k=len(MACHINES))
+    warned = tuple(one for one in compress(MACHINES, warns) if attempts[one][-1] == "success")
+    return Run(job, attempts, retries, warned)
 
 
 def start(cluster, run, rng):
     """Configure and start a planned run. Random delays vary the order in which the machines finish."""
     hang = "exec sleep 120"
     scripts = {"success": "exit 0", "failed": "exit 3", "timeout": hang, "killed": hang, "skipped": "exit 9"}
-    cases = [f"{m}-{n}) sleep {rng.choice([0, 0.2, 0.4])}; {scripts[status]};;" for m, n, status in run.executions]
+    scripts["warning"] = f"exit {CODE}"
+    ends = [(m, n, "warning" if status == "success" and m in run.warned else status) for m, n, status in run.executions]
+    cases = [
+        f"{m}-{n}) sleep {0 if run.job in FIXED else rng.choice([0, 0.2, 0.4])}; {scripts[end]};;" for m, n, end in ends
+    ]
     due = datetime.now(UTC) + timedelta(seconds=5)
     job = {
         "command": f"case $MESHCRON_AGENT-$MESHCRON_ATTEMPT in {' '.join(cases)} esac",
@@ -151,8 +179,10 @@ class Report:
         self.browser.send("/ui/login", token=agent.token)
 
     def differences(self):
+        self.browser.get = cache(self.browser.get)  # several checks read the same page
         checks = (self.ls, self.history, self.api, self.stats, self.metrics, self.overview, self.jobs_page)
         checks += (self.job_pages, self.run_pages, self.history_page, self.machines_page, self.machine_pages)
+        checks += Warnings(self).checks()
         return [
             f"{check.__name__} {what}: shows {shown}, expected {expected}"
             for check in checks
@@ -323,13 +353,18 @@ def failed_machines(html):
     return sorted(MACHINES if "all 3" in sentence else re.findall(rf"\b({'|'.join(MACHINES)})\b", sentence))
 
 
-def add_job(agent, hook, job):
+def add_job(agent, hook, job, *more):
     """Add a job with its own receivers, because a shared receiver would get the notifications in batches, a minute
-    apart."""
-    for kind in ("webhook", "ping"):
-        receiver = {"name": f"{kind}-{job}", "kind": kind, "to": f"{hook.url}/{kind}/{job}", "every_job": False}
-        agent.call("POST", "/v1/notify", receiver)
-    agent.add(job, notify={"to": [f"webhook-{job}", f"ping-{job}"]})
+    apart. `more` names further receivers."""
+    kinds = {
+        "webhook": {"kind": "webhook"},
+        "ping": {"kind": "ping"},
+        "warning": {"kind": "webhook", "on": ["warning"]},
+    }
+    for name, fields in kinds.items():
+        receiver = {"name": f"{name}-{job}", "to": f"{hook.url}/{name}/{job}", "every_job": False}
+        agent.call("POST", "/v1/notify", receiver | fields)
+    agent.add(job, notify={"to": [f"{name}-{job}" for name in kinds] + list(more)}, warning_exit_codes=[CODE])
 
 
 def wrong_pings(hook, runs):
@@ -375,14 +410,16 @@ def wrong_notices(hook, runs):
 
 @pytest.mark.slow
 def test_all_interfaces_agree_on_the_results_of_runs(tmp_path, ledger):
-    """Jobs run with results that the test has chosen at random. The command line, API, metrics, web pages and
-    notifications must all show those results."""
+    """Jobs run with results that the test has chosen at random. The command line, API, metrics, web pages,
+    notifications and daily summary must all show those results."""
     rng, runs, wrong = random.Random(SEED), [], []
-    jobs = [f"job{number:02}" for number in range(JOBS)]
-    with Hook() as hook, three_voters(tmp_path, "--notify-local", "127.0.0.1", ledger=ledger) as cluster:
+    jobs = [f"job{number:02}" for number in range(JOBS)] + list(FIXED)
+    flags, module = ("--notify-local", "127.0.0.1"), prompt_summary.__name__
+    with Hook() as hook, three_voters(tmp_path, *flags, module=module, ledger=ledger) as cluster:
         leader = cluster.leader
+        leader.call("POST", "/v1/notify", summary_receiver(hook))
         for job in jobs:
-            add_job(leader, hook, job)
+            add_job(leader, hook, job, "summary")
         # Each of the three rounds queries another agent.
         for number, agent in enumerate(cluster.agents, 1):
             new = [planned(job, rng, runs) for job in jobs]
@@ -390,6 +427,8 @@ def test_all_interfaces_agree_on_the_results_of_runs(tmp_path, ledger):
             runs += new
             wrong += [f"round {number}, {line}" for line in Report(agent, runs).differences()]
             wrong += [*wrong_pings(hook, runs), *wrong_notices(hook, runs)]
+            wrong += wrong_warning_notices(hook, runs, WAIT_SECONDS)
+        wrong += wrong_summary(leader, hook, runs, WAIT_SECONDS)
     assert not wrong, "\n".join([f"seed {SEED}", *wrong, *map(str, runs)])
 
 
