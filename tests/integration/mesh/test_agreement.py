@@ -97,8 +97,8 @@ def planned(job, rng, earlier):
     """Plan a random run. It has timeouts or kills but not both, because on a busy machine the timeout could come before
     the kill.
 
-    A kill or a skip leaves an earlier failure in place. The plan has none after a failure, so that the last run decides
-    the status. MONITORED has those cases.
+    A kill or a skip leaves an earlier failure in place. The plan has none after a failure, and no skip after a kill, so
+    that the last run decides the status. MONITORED has those cases.
     """
     own = [run for run in earlier if run.job == job]
     if job in FIXED:
@@ -113,7 +113,7 @@ def planned(job, rng, earlier):
     for machine in failing:
         if attempts[machine][-1] == "killed":
             attempts[machine][-1] = "success"
-    if rng.random() < 0.2 and PAUSED not in failing:
+    if rng.random() < 0.2 and all(run.final[PAUSED] in {"success", "skipped"} for run in own[-1:]):
         attempts[PAUSED] = ["skipped"]
     warns = random.Random(f"{SEED} {job} {len(own)}").choices([True, False], [1, 3], k=len(MACHINES))
     warned = tuple(one for one in compress(MACHINES, warns) if attempts[one][-1] == "success")
