@@ -60,3 +60,6 @@ STAYS_A_WORKER = (
     'machine, then "meshcron uninstall" and "meshcron install" on this one'
 )
 """The cluster cannot tell whether a worker has the cluster key, which a voter needs. A join proves that."""
+
+STOPPED_EXIT_CODES = frozenset({124, *range(129, 160)})
+"""The exit codes with which timeout(1) and a shell report that a signal has ended a command."""

@@ -12,6 +12,7 @@ from pathlib import Path
 import structlog
 from msgspec import UNSET, Struct, UnsetType
 
+from meshcron.domain.constants import STOPPED_EXIT_CODES
 from meshcron.domain.model import Ending, Usage
 from meshcron.runtime.processes.container import inside
 from meshcron.runtime.processes.host.table import (
@@ -41,9 +42,6 @@ TERM_CHECKS_MAX = 100
 
 They add up to 2 s; the usual wait is a millisecond.
 """
-
-TIMEOUT_EXIT_CODE = 124
-"""The exit code of timeout(1) after it has signalled its command."""
 
 _log = structlog.get_logger(__name__)
 
@@ -278,7 +276,7 @@ def ending_of(process: Process, directory: str, exit_wall_us: int, shell_reports
     process.keep_bounded()
     output = process.output
     # A signal ends a parent before it has waited for its children. The command in a container is no descendant at all.
-    is_signalled = process.stopped or status.got_term or how.signal or how.code == TIMEOUT_EXIT_CODE
+    is_signalled = process.stopped or status.got_term or how.signal or how.code in STOPPED_EXIT_CODES
     return Ending(
         exit_code=how.code,
         signal=how.signal,

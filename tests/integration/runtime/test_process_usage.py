@@ -48,6 +48,7 @@ def test_memory_is_not_reported_if_the_peak_of_the_agent_is_unknown(monkeypatch,
     [
         ("true", True),
         ("exit 3", True),
+        ("timeout -s KILL 0.05 sleep 60; exit $?", False),
         ("timeout 0.05 sh -c 'sleep 60; true'", False),
         ("sleep 1 & kill -KILL $$", False),
         ("sleep 1 & kill -KILL 0", False),
