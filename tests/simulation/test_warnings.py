@@ -89,6 +89,16 @@ def test_a_later_clean_success_of_the_same_run_on_another_machine_hides_no_warni
     assert sent(site, "plain") == [("success", f"job succeeded on {site.worker.name} with a warning (exit code 24)")]
 
 
+def test_the_reason_names_the_warning_of_each_machine(site):
+    site.fails = lambda host: 3 if host is site.worker else 24
+    uid = put(site.world, "job", "@manually", warning_exit_codes=(3, 24))
+    run(site)
+    assert status_of(site, uid).reason() == (
+        f"The last run succeeded with a warning (exit code 24) on {site.voter.name}, "
+        f"and with a warning (exit code 3) on {site.worker.name}."
+    )
+
+
 @pytest.mark.slow
 def test_a_warning_at_every_run_is_repeated_with_the_backoff_of_a_failure(site):
     """The alerts come after 0, 1, 5, 21 and 85 minutes. A success would cap the delay at 15 minutes."""

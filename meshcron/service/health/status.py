@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from meshcron.domain.health import UNREPORTED, Health, Problem, overdue_words, problems_of
+from meshcron.domain.health import UNREPORTED, Health, Problem, RunWarning, overdue_words, problems_of
 from meshcron.domain.model import Job, Status
 from meshcron.domain.pauses import of_job, pausing_failures, time_words
 from meshcron.domain.reasons import (
@@ -143,10 +143,8 @@ class Statuses:
         if status == "new" and any(one.status is Status.RUNNING for one in self._holds.open(attrs)):
             why = ("The first run has not finished.",)
         warnings = sorted((one.warning for one in records if one.warning), key=lambda one: one.machine)
-        code = warnings[0].exit_code if warnings else None
         if status == "ok" and warnings:
-            where = names(one.machine for one in warnings if one.machine and one.exit_code == code)
-            why = (f"The last run succeeded {warning_words(code)}{f' on {where}' if where else ''}.",)
+            why = (f"The last run succeeded {', and '.join(_warning_clauses(warnings))}.",)
         if asleep and status in ("ok", "new", "skipped", "killed"):
             why = *why, f" {_sentence(hold.note if hold else sleep_words(asleep))}"
         return JobStatus(
@@ -164,7 +162,7 @@ class Statuses:
             ),
             blocking_run_id=known.run_id if known else "",
             is_expected_wait=status == "waiting" and hold is not None and hold.is_expected,
-            warning_code=code,
+            warning_code=warnings[0].exit_code if warnings else None,
         )
 
     def _records(self, attrs: JobAttributes) -> Sequence[Health]:
@@ -250,6 +248,13 @@ def _result(attrs: JobAttributes, records: Sequence[Health]) -> str:
     if found in FAILURES:  # the problems decide whether it still counts
         return Status.SUCCESS.value if attrs.last_success_wall_us else Status.SKIPPED.value
     return found
+
+
+def _warning_clauses(warnings: Sequence[RunWarning]) -> Iterable[str]:
+    """For each exit code, the words for its warning and its machines."""
+    for code in dict.fromkeys(one.exit_code for one in warnings):
+        where = names(one.machine for one in warnings if one.machine and one.exit_code == code)
+        yield f"{warning_words(code)}{f' on {where}' if where else ''}"
 
 
 def _newest_first(problem: Problem) -> tuple[int, int, str]:
