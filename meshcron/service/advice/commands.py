@@ -6,6 +6,7 @@ import re
 import shlex
 from collections.abc import Iterator
 
+from meshcron.domain.constants import STOPPED_EXIT_CODES
 from meshcron.domain.model import Job
 from meshcron.service.advice.remedies import Advice
 
@@ -24,6 +25,11 @@ SUDO = (
     r"""|command-timeout|other-user))\s+(?:'[^']*'|"[^"]*"|\S+)|-\S+|\w+=(?:'[^']*'|"[^"]*"|\S*))\s+)*)"""
 )
 """A pattern for `sudo` with its options and variables, up to the command that it runs."""
+
+BACKUP_THEN_MORE = re.compile(
+    r"(?<![\w.-])(rsync(?=\s+[^\s&])|(?:restic|borg)(?=\s(?:[^;&|\n]*\s)?(?:backup|create)\s))[^;&|\n]*&&"
+)
+"""A backup whose exit code decides whether the next command runs."""
 
 SHELL_SCRIPT = re.compile(r"#!.*\b(?:ba|da|a|k|z)?sh\b")
 NESTED_SHELL = re.compile(r"(?:\S*/)?(?:ba|da)?sh -\w*c '([^']*)'\s*")
@@ -124,9 +130,18 @@ def ineffective_lock(job: Job) -> Iterator[Advice]:
         yield Advice("command", text, ({"concurrency": "forbid"},))
 
 
-def general_warning_code(job: Job) -> Iterator[Advice]:
-    """A warning if the exit code 1 counts as a success with a warning."""
-    if 1 in job.warning_exit_codes:
+def misleading_warning_codes(job: Job) -> Iterator[Advice]:
+    """Warnings for warning codes that can hide a failure, or that stand beside success codes without 0."""
+    key, codes = "warning_exit_codes", job.warning_exit_codes
+    if not codes:
+        return
+    if 1 in codes:
         text = "the warning code 1 can hide a failure, because sudo and many other programs fail with 1"
-        remedy = "use the program's own warning codes; for borg, set BORG_EXIT_CODES=modern"
-        yield Advice("warning_exit_codes", text, (remedy,))
+        yield Advice(key, text, ("use the program's own warning codes; for borg, set BORG_EXIT_CODES=modern",))
+    if stopped := [code for code in codes if code in STOPPED_EXIT_CODES]:
+        yield Advice(key, f"the warning code {stopped[0]} usually means that a timeout or a signal ended the command")
+    if 0 not in job.success_exit_codes + codes:
+        yield Advice(key, "the exit code 0 is a failure, because the success codes do not include it")
+    if found := BACKUP_THEN_MORE.search(NOT_COMMANDS.sub("", job.command[:COMMAND_CHARS_MAX])):
+        text = f"after a warning of {found[1]}, the run succeeds without the commands after &&"
+        yield Advice(key, text, ("move them to a child job",))

@@ -150,7 +150,8 @@ class Review:
             yield from events.lost_alerts(job, self._receivers)
         if job.pipe_to and is_given("pipe_to", "env", "secrets", "parameters"):
             yield from commands.pipe_mistakes(job)
-        yield from commands.general_warning_code(job) if is_given("warning_exit_codes") else ()
+        has_new_codes = is_given("warning_exit_codes", "success_exit_codes", "command", "executor_config")
+        yield from commands.misleading_warning_codes(job) if has_new_codes else ()
         if job.parent_jobs and is_given("parent_jobs", "parent_job"):
             yield from machines.child_on_all(job, self._members)
         yield from deadlines.blacked_out(job, self._service.schedules)

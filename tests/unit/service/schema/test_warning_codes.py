@@ -9,7 +9,7 @@ from meshcron.domain.notices import Receiver
 from meshcron.errors import InvalidRequest
 from meshcron.formats import entries
 from meshcron.formats.protocol import PROTOCOL_SCHEMA
-from meshcron.service.advice.commands import general_warning_code
+from meshcron.service.advice.commands import misleading_warning_codes
 from meshcron.service.schema import forms
 
 JOB = {"name": "sync", "schedule": "@daily", "command": "rsync", "warning_exit_codes": [24]}
@@ -43,9 +43,22 @@ def test_the_agent_gets_the_codes_as_success_codes_but_not_for_the_check():
     assert (spec_of(job, 1, 1).success_exit_codes, check_of(job, 1, 1).success_exit_codes) == ((0, 24), (0,))
 
 
-@pytest.mark.parametrize(("codes", "count"), [([1, 24], 1), ([24], 0)])
-def test_only_the_code_1_gets_advice(codes, count):
-    assert len(list(general_warning_code(forms.job_form(JOB | {"warning_exit_codes": codes})))) == count
+@pytest.mark.parametrize(
+    ("fields", "text"),
+    [
+        ({"warning_exit_codes": [1, 24]}, "the warning code 1 can hide a failure"),
+        ({"warning_exit_codes": [137]}, "the warning code 137 usually means"),
+        ({"success_exit_codes": [2]}, "the exit code 0 is a failure"),
+        ({"command": "/usr/bin/rsync -a /a /b && touch /done"}, "after a warning of rsync"),
+        ({"command": "restic unlock && restic -r /r backup /a && restic forget"}, "after a warning of restic"),
+        ({"command": "cd /srv/rsync && rsync -a . /b"}, ""),
+        ({"command": "restic unlock && restic backup /a; code=$?"}, ""),
+        ({"command": "rsync -a /a /b && touch /done", "warning_exit_codes": []}, ""),
+    ],
+)
+def test_warning_codes_that_can_mislead_get_advice(fields, text):
+    found = [one.text[: len(text)] for one in misleading_warning_codes(forms.job_form(JOB | fields))]
+    assert found == ([text] if text else [])
 
 
 def test_the_field_and_the_event_need_protocol_7():
