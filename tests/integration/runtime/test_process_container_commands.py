@@ -34,7 +34,7 @@ keys=$(printf %s "${3#*=}" | tr -d , | base64)
 shift 4
 nsenter --target "$(cat first)" --user --mount --preserve-credentials --wd=. setsid "$@" &
 command=$!
-until [ "$(ps -o sid= -p $command)" -eq $command ]; do sleep 0.01; done
+until [ "$(cut -d' ' -f6 /proc/$command/stat)" = $command ]; do sleep 0.01; done
 printf '{"DetachKeys": "%s", "Pid": %d}' "$keys" $command >instance.new && mv instance.new instance
 """
 """The beginning of `docker exec`. It starts the command, whose PID is then in $command."""
