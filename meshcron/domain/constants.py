@@ -63,3 +63,7 @@ STAYS_A_WORKER = (
 
 STOPPED_EXIT_CODES = frozenset({124, *range(129, 160)})
 """The exit codes with which timeout(1) and a shell report that a signal has ended a command."""
+
+SHELL_START_ERRORS = frozenset({126, 127})
+ENGINE_START_ERRORS = SHELL_START_ERRORS | {125, 128}
+"""The exit codes with which a shell, and Docker or Podman, report that they cannot start a command."""

@@ -13,7 +13,7 @@ from typing import Any
 
 import msgspec
 
-from meshcron.domain.constants import JOB_ROLE, RANKS, ROLES
+from meshcron.domain.constants import ENGINE_START_ERRORS, JOB_ROLE, RANKS, ROLES, SHELL_START_ERRORS
 from meshcron.domain.field_types import Map, Object, Time
 from meshcron.domain.job_fields import BLANK_JOB, FIELDS, MONITOR_KEYS, default_of, keys_of
 from meshcron.domain.model import HOST_TAG, JOB_BYTES_MAX, Job, Limits, lowest_count
@@ -165,10 +165,6 @@ READ_ONLY = frozenset(
 """Keys of a response that a client may send back, and that are then ignored."""
 
 NAME_THE_MACHINE = "name the machine with the tag meshcron.host (on the command line: --on NAME)"
-
-SHELL_START_ERRORS = frozenset({126, 127})
-ENGINE_START_ERRORS = SHELL_START_ERRORS | {125, 128}
-"""The exit codes with which a shell, and Docker or Podman, report that they cannot start a command."""
 
 UNKNOWN_KEYS_MAX = 10
 """The most unknown keys that a response warns about."""

@@ -19,7 +19,7 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from meshcron.domain.constants import GRACE_US, LEFT_RUNNING, SECOND_US
+from meshcron.domain.constants import ENGINE_START_ERRORS, GRACE_US, LEFT_RUNNING, SECOND_US
 from meshcron.domain.container_signals import NOT_ON_HOST, NOT_ROOT, SIGNALS_DENIED, how_to_stop
 from meshcron.runtime.containers import engine
 from meshcron.runtime.processes.container.host_pids import Docker, Podman
@@ -52,9 +52,6 @@ KILLED = frozenset({128 + signal.SIGKILL, 128 + signal.SIGTERM, 255})
 
 CLIENT_ERRORS = frozenset({1, 125, 255})
 """The exit codes that the clients also use for their own errors."""
-
-START_ERRORS = frozenset({126, 127, 128})
-"""The exit codes of Docker for a command that its runtime cannot start, depending on the cause and the version."""
 
 
 class Request(msgspec.Struct, frozen=True):
@@ -145,7 +142,7 @@ class _Execution:
 
         dockerd sends that error as standard output, in one line that ends with CRLF. Other output may be a secret.
         """
-        if self._inside.command or code not in START_ERRORS:
+        if self._inside.command or code not in ENGINE_START_ERRORS:
             return False
         line, end, rest = host.short_output().partition(b"\r\n")
         if not end or rest:
