@@ -87,7 +87,7 @@ class Heartbeats:
         self._broadcast = (0, 0)
         """The last (membership index, `Places.changes`) that this agent broadcast as the leader. Both are needed,
         because a joining agent's address is known before it is a member."""
-        self._told: tuple[int, tuple[MemberInfo, ...]] | None = None
+        self._sent_roster: tuple[int, tuple[MemberInfo, ...]] | None = None
         """The membership index and the member list at this agent's last heartbeat. The leader broadcasts what has
         changed since. A new leader assumes that its predecessor has broadcast everything before."""
         self._awaited: dict[str, int] = {}
@@ -162,7 +162,7 @@ class Heartbeats:
         turn.at_once(Publish(HEARTBEATS, pulse or beat))
         if self._leadership.leading:
             self._broadcast_addresses(turn)
-        self._told = self._known.roster_index, self._known.roster()
+        self._sent_roster = self._known.roster_index, self._known.roster()
 
     def _pulse_for(self, beat: Heartbeat) -> Pulse | None:
         """Return the Pulse that turns this agent's last heartbeat into `beat`, or None if more has changed."""
@@ -214,14 +214,14 @@ class Heartbeats:
         self._broadcast = known
         news = self._known.our_news(self._fence())
         is_large = self._known.is_large
-        told_index, told = self._told or (0, ())
-        change = change_since(told, news) if is_large else None
+        sent_index, sent = self._sent_roster or (0, ())
+        change = change_since(sent, news) if is_large else None
         for one in news.members:
             if one.node_id == self._settings.node_id or (is_large and one.endpoint is None):
                 continue
             if change is None or not self._reads_changes(one.node_id):
                 turn.at_once(Send(one.node_id, news))
-            elif change.members or change.roster_index != told_index:
+            elif change.members or change.roster_index != sent_index:
                 turn.at_once(Send(one.node_id, change))
 
     def _reads_changes(self, node_id: str) -> bool:

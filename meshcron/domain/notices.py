@@ -240,7 +240,7 @@ class Delivery(Struct, frozen=True, kw_only=True):
     receiver: str
     to: str = ""
     """The address that overrides the receiver's own, as in `Message.to`."""
-    said: str = ""
+    error: str = ""
     """The delivery error; "" = the message was delivered."""
     at_wall_us: int
     next_wall_us: int = 0
@@ -253,13 +253,13 @@ class Delivery(Struct, frozen=True, kw_only=True):
 
 def failing_receivers(deliveries: Iterable[Delivery]) -> dict[str, Delivery]:
     """The receivers that did not accept their last notification, each with a failed delivery."""
-    return {one.receiver: one for one in deliveries if one.said}
+    return {one.receiver: one for one in deliveries if one.error}
 
 
 class ReceiverTestResult(Struct, frozen=True, kw_only=True):
     """The result of sending a test notification from one agent."""
 
     agent: str
-    said: str
+    error: str = field(name="said")
     """The delivery error; "" = the message was delivered."""
     took_ms: int = 0

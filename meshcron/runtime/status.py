@@ -123,7 +123,7 @@ def unreached(deliveries: Iterable[Delivery]) -> Iterator[str]:
     for name, one in failing_receivers(deliveries).items():
         is_over = one.given_up and not one.waiting
         what = f"the last notification to {name!r} failed" if is_over else f"cannot deliver notifications to {name!r}"
-        yield f"{what}: {one.said}. Try: meshcron notify test {name}"
+        yield f"{what}: {one.error}. Try: meshcron notify test {name}"
 
 
 class Disk(Protocol):

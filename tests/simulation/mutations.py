@@ -26,7 +26,7 @@ def mutate(patch: pytest.MonkeyPatch, where: type, method: str, old: str, new: s
     """Replace `old` with `new` in the source of a method. `old` must occur exactly once."""
     function = getattr(where, method)
     source = textwrap.dedent(inspect.getsource(function))
-    assert source.count(old) == 1, f"{where.__name__}.{method} no longer reads {old!r}: write this mutation anew"
+    assert source.count(old) == 1, f"{where.__name__}.{method} no longer reads {old!r}: rewrite this mutation"
     made: dict[str, object] = {}
     text = "from __future__ import annotations\n" + source.replace(old, new)
     exec(compile(text, f"<{method} without its rule>", "exec"), function.__globals__, made)

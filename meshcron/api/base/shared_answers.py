@@ -25,9 +25,9 @@ class SharedAnswers:
         self._results: SharedResults[str, Any] = SharedResults(RESULTS_MAX, monotonic, lambda _: MAX_AGE_SECONDS)
         self._turnstile = Turnstile()
 
-    async def get(self, key: str, compute: Callable[[], Awaitable[Value]], *, anew: bool) -> Value:
-        """The result of `compute`. Without `anew` it may be up to a second old. It is never older than the last event
-        that was sent, so a client that was notified of a change sees the change."""
-        result: Value = await self._results.get(key, self._changes.turns, compute, refresh=anew)
+    async def get(self, key: str, compute: Callable[[], Awaitable[Value]], *, refresh: bool) -> Value:
+        """The result of `compute`. Without `refresh` it may be up to a second old. It is never older than the last
+        event that was sent, so a client that was notified of a change sees the change."""
+        result: Value = await self._results.get(key, self._changes.turns, compute, refresh=refresh)
         await self._turnstile.wait()  # each caller then renders a page
         return result

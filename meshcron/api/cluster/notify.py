@@ -138,10 +138,10 @@ class ReceiverTestHandler(Handler):
     async def post(self, name: str) -> Trials:
         results = await self.context.receivers.test(name, recipients(self.optional_body().get("to", "")))
         return {
-            "status": _outcome(any(one.said for one in results)),
+            "status": _outcome(any(one.error for one in results)),
             "ms": max((one.took_ms for one in results), default=0),
             "agents": [
-                {"agent": one.agent, "status": _outcome(one.said), "error": one.said, "ms": one.took_ms}
+                {"agent": one.agent, "status": _outcome(one.error), "error": one.error, "ms": one.took_ms}
                 for one in results
             ],
         }
@@ -171,7 +171,7 @@ def _receiver_json(
         "header_names": [header for header, _ in receiver.headers],
         "waiting": sum(one.waiting for one in own),
         "given_up": sum(one.given_up for one in own),
-        "last": {"at": instant_text(last.at_wall_us), "status": _outcome(last.said), "error": last.said}
+        "last": {"at": instant_text(last.at_wall_us), "status": _outcome(last.error), "error": last.error}
         if last
         else None,
     }

@@ -207,7 +207,7 @@ class _Printer:
         self._reboots = bool(job.get("reboots"))
         self._reported = (WAITING_FOR_LOCK,) if job.get("wait_reason", "").startswith("lock ") else ()
         """The reasons that `run` has reported in more detail."""
-        self._told: dict[str, str] = {}
+        self._last_printed: dict[str, str] = {}
         self._raw = raw
         self._cleaner = Cleaner(raw=raw)
         self._offsets: dict[str, int] = {}
@@ -264,8 +264,8 @@ class _Printer:
             text = "asleep; the run continues when the machine wakes up"
         elif status == "waiting" and reason not in UNDECIDED and not reason.startswith(self._reported):
             text = waiting_text(reason_text(reason))
-        if text and self._told.get(execution["id"]) != text:
-            self._told[execution["id"]] = text
+        if text and self._last_printed.get(execution["id"]) != text:
+            self._last_printed[execution["id"]] = text
             self._screen.note(f"{execution['node_name'] or self._job}: {text}")
 
     def _report_result(self, execution: Execution) -> None:

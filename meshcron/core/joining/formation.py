@@ -138,8 +138,8 @@ class Formation:
 
         The wait ends when a --join address responds, or when another agent without a cluster is discovered.
         """
-        is_told = any(one.joined for one in self._addresses.values())
-        return is_told and not self.join_answered and not self._forming and not self._remembers()
+        has_join_address = any(one.joined for one in self._addresses.values())
+        return has_join_address and not self.join_answered and not self._forming and not self._remembers()
 
     def _ready_boot_us(self) -> int:
         look_us = REJOIN_SEARCH_US if self._remembers() else SEARCH_US

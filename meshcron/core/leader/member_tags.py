@@ -41,12 +41,12 @@ class TagRecorder:
         items: list[Described] = []
         size = 0
         for one in candidates:
-            said = Described(one.number, one.tags, one.facts)
-            if not one.is_heard or self._state.described.get(one.number) == said:
+            described = Described(one.number, one.tags, one.facts)
+            if not one.is_heard or self._state.described.get(one.number) == described:
                 continue
-            bytes_ = json_bytes(said)
+            bytes_ = json_bytes(described)
             if bytes_ <= DESCRIBED_BYTES_MAX and size + bytes_ <= ENTRY_ITEMS_BYTES:
-                items.append(said)
+                items.append(described)
                 size += bytes_
         return entries.MemberTags(tuple(items)) if items else None
 

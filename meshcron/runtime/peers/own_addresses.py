@@ -36,7 +36,7 @@ class OwnAddresses:
         bound = () if bind in {IPV4, EVERYWHERE} else (bind,)
         self._ipv4_only = bind == IPV4
         self._wanted = tuple(mdns_interfaces) or bound
-        self._told = (advertise,) if advertise else bound
+        self._configured = (advertise,) if advertise else bound
         self._notices = AddressMonitor()
         self._stale = False
         self._found: list[OwnAddress] = []
@@ -50,7 +50,7 @@ class OwnAddresses:
     @property
     def hosts(self) -> tuple[str, ...]:
         """The addresses at which other agents can connect to this one, the most likely first."""
-        return self._told or tuple(self.announced[:ADDRESSES_MAX]) or (LOOPBACK,)
+        return self._configured or tuple(self.announced[:ADDRESSES_MAX]) or (LOOPBACK,)
 
     async def watch(self, moved: Callable[[], None], announcer: Announcer | None) -> None:
         """Keep watching the addresses: call `moved` when `hosts` changes, and move mDNS to the new addresses."""

@@ -60,15 +60,15 @@ class ReceiverTests:
         if voter.node_id == self._node_id:
             return await self._test_here(voter.name, theirs, receiver)
         if voter.node_id in self._agent.ring.failed:
-            return ReceiverTestResult(agent=voter.name, said="this machine is offline")
+            return ReceiverTestResult(agent=voter.name, error="this machine is offline")
         try:
             response = await self._calls.ask(
                 voter.node_id, TEST_RECEIVER, "", {}, msgspec.json.encode((theirs, receiver))
             )
         except (NoLeader, OutcomeUnknown):
-            return ReceiverTestResult(agent=voter.name, said="this machine did not respond")
+            return ReceiverTestResult(agent=voter.name, error="this machine did not respond")
         if response is None or response.status != HTTPStatus.OK:
-            return ReceiverTestResult(agent=voter.name, said="this machine could not run the test")
+            return ReceiverTestResult(agent=voter.name, error="this machine could not run the test")
         return _answer.decode(response.body)
 
     async def _test_here(self, name: str, message: Message, receiver: Receiver) -> ReceiverTestResult:
@@ -82,10 +82,10 @@ class ReceiverTests:
         took_ms = round(1000 * (loop.time() - began))
         if not error and self._agent.leading:
             await self._clear_error(message.receiver, message.to)
-        return ReceiverTestResult(agent=name, said=error, took_ms=took_ms)
+        return ReceiverTestResult(agent=name, error=error, took_ms=took_ms)
 
     async def _clear_error(self, receiver: str, to: str) -> None:
         """End the warnings about an abandoned message. The next real notification may be months away."""
-        if any(one.said and (one.receiver, one.to) == (receiver, to) for one in self._agent.state.deliveries()):
+        if any(one.error and (one.receiver, one.to) == (receiver, to) for one in self._agent.state.deliveries()):
             with suppress(MeshcronError):  # the test has succeeded anyway
                 await self._service.write(type(None), ClearDeliveryError(receiver, to))

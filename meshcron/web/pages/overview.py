@@ -114,7 +114,7 @@ class OverviewPage(Page):
         summary = await self.context.shared.get(
             f"overview {asked} {expanded}",
             lambda: self._summary(asked, expanded=expanded),
-            anew=STATE_HEADER not in self.request.headers,
+            refresh=STATE_HEADER not in self.request.headers,
         )
         self.made_of = summary.state
         service = self.context.service

@@ -312,11 +312,11 @@ def test_an_execution_that_is_stopped_or_not_yet_due_is_not_shown_as_waiting_for
 
 def test_an_unreachable_receiver_causes_a_warning() -> None:
     """A receiver with several addresses gets one warning. A receiver whose last delivery succeeded gets none."""
-    failed = Delivery(receiver="ops", said="it is down", at_wall_us=1)
+    failed = Delivery(receiver="ops", error="it is down", at_wall_us=1)
     good = Delivery(receiver="chat", at_wall_us=1)
     expected_warning = "cannot deliver notifications to 'ops': it is down. Try: meshcron notify test ops"
     assert list(unreached([good, failed, failed])) == [expected_warning]
-    refused = Delivery(receiver="ops", said="400", at_wall_us=1, given_up=1)
+    refused = Delivery(receiver="ops", error="400", at_wall_us=1, given_up=1)
     assert list(unreached([refused])) == ["the last notification to 'ops' failed: 400. Try: meshcron notify test ops"]
 
 

@@ -194,14 +194,14 @@ class Notifications:
             if "missed" in event_types and self._recovers_from_missed:
                 track = self._after_missed_alert(track, subscriptions)
             elif final.status is Status.LOST and not self._recovers_from_missed:  # it may turn out to have run
-                track = replace(track, is_told=True)
+                track = replace(track, is_notified=True)
         elif problem == "failure":
             is_new_run = final.run_id != track.failed_run
             failures = track.failures + 1 if is_new_run else track.failures
             track = replace(track, failures=failures, missed=0, missed_wall_us=0, failed_run=final.run_id)
             if failures >= _failures_needed(job.job):
                 event_types.append("failure")
-                track = replace(track, is_told=True)
+                track = replace(track, is_notified=True)
         if final.output_bytes:
             event_types.append("output")
         return track, event_types
@@ -213,7 +213,7 @@ class Notifications:
     def _after_missed_alert(self, track: Track, subscriptions: Iterable[Subscription]) -> Track:
         """Record who gets a recovery for a `missed` notice. Before protocol 7, all receivers do."""
         if not self._recovers_from_missed:
-            return replace(track, is_told=True)
+            return replace(track, is_notified=True)
         notified = {one.name for one in subscriptions if "missed" in one.on}
         return replace(track, missed_receivers=tuple(sorted(notified.union(track.missed_receivers))))
 
@@ -257,7 +257,7 @@ class Notifications:
         self._keep(track)
         for one in subscriptions:
             has_missed = one.name in before.missed_receivers
-            if "recovery" in one.on and (before.is_told or has_missed):
+            if "recovery" in one.on and (before.is_notified or has_missed):
                 due_us = max(now_us, track.held_us("failure"), track.held_us("missed") if has_missed else 0)
                 self._add(one, self._notice(ended, "recovery", track, now_us), due_us)
             else:

@@ -58,8 +58,9 @@ def _what(command: commands.Command, state: State, wall_us: int) -> tuple[str, s
         case commands.RenameJob():
             return "job.rename", command.new_name, f"from {command.name}"
         case commands.RunJob():
-            said = {"on": command.on, "with": command.env or ()}
-            return "job.run", command.name, " ".join(f"{word} {', '.join(some)}" for word, some in said.items() if some)
+            options = {"on": command.on, "with": command.env or ()}
+            detail = " ".join(f"{name} {', '.join(values)}" for name, values in options.items() if values)
+            return "job.run", command.name, detail
         case commands.StopRun():
             parts = [state.open[id_] for id_ in state.run_open.get(command.run_id, ())] or state.waiting.values()
             uid = next((one.uid for one in parts if one.run_id == command.run_id), 0)

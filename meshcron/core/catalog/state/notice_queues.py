@@ -96,7 +96,7 @@ class Head(Struct, frozen=True, omit_defaults=True, kw_only=True):
     """The earliest time of the next attempt."""
     calm_us: int = 0
     """Until this time, notices about problems are held for batching (BATCH_US)."""
-    said: str = ""
+    error: str = msgspec.field(default="", name="said")
     """The error of the last attempt; empty if the attempt succeeded."""
     given_up: int = 0
     """The number of notices abandoned since the last successful delivery."""
@@ -157,7 +157,7 @@ class Queue(Struct):
         return Delivery(
             receiver=head.receiver,
             to=head.to,
-            said=head.said,
+            error=head.error,
             at_wall_us=head.tried_us + offset_us,
             next_wall_us=head.next_us + offset_us if head.message and not head.is_trying else 0,
             waiting=len(self.waiting),
@@ -313,14 +313,14 @@ class NoticeQueues(Struct):
         tried = replace(head, is_trying=True, tries=head.tries + 1, tried_us=now_us, next_us=now_us + pause_us)
         return self._put(queue, tried)
 
-    def end_attempt(self, message: str, address: Address, now_us: int, said: str) -> list[Row]:
+    def end_attempt(self, message: str, address: Address, now_us: int, error: str) -> list[Row]:
         """Record the result of a delivery attempt. The message is removed if it was delivered or has failed for a
         day."""
         queue = self.queues.get(address)
         if queue is None or queue.head.message != message:
             return []
-        head = replace(queue.head, is_trying=False, said=said[:ERROR_CHARS_MAX])
-        if said and now_us - head.first_us < GIVE_UP_US:
+        head = replace(queue.head, is_trying=False, error=error[:ERROR_CHARS_MAX])
+        if error and now_us - head.first_us < GIVE_UP_US:
             return self._put(queue, head)
         over = list(queue.waiting.values())[: head.taken]
         lost = len(over) + head.taken_omitted
@@ -329,8 +329,8 @@ class NoticeQueues(Struct):
             message="",
             taken=0,
             taken_omitted=0,
-            next_us=head.next_us if said else 0,
-            given_up=head.given_up + lost if said else 0,
+            next_us=head.next_us if error else 0,
+            given_up=head.given_up + lost if error else 0,
         )
         return self._drop(queue, over) + self._put(queue, head)
 

@@ -69,7 +69,7 @@ class Track(Struct, frozen=True, omit_defaults=True, kw_only=True):
     """The scheduled time of the last run that `missed` counts. Since protocol 5."""
     failed_run: str = ""
     """The id of the last run that failed on any machine."""
-    is_told: bool = False
+    is_notified: bool = msgspec.field(default=False, name="is_told")
     """True if a failure was reported, so the next success is reported as a recovery."""
     missed_receivers: tuple[str, ...] = ()
     """The receivers that were notified of `missed` since the last success, and so get a recovery. Since protocol 7."""
@@ -110,7 +110,7 @@ class Track(Struct, frozen=True, omit_defaults=True, kw_only=True):
         ongoing = "warning" if has_warning else ""
         repeats = {kind: one if kind == ongoing else one.after_success(now_us) for kind, one in recent.items()}
         cleared = replace(self, failures=0, missed=0, missed_wall_us=0, failed_run="", repeats=repeats)
-        return replace(cleared, is_told=False, missed_receivers=())
+        return replace(cleared, is_notified=False, missed_receivers=())
 
     def held_us(self, problem: EventType) -> int:
         """Return the time until which the notice of a problem is delayed by backoff, or 0 if none is delayed.

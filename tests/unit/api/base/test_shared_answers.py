@@ -31,8 +31,8 @@ class CountingCache:
             raise NoLeader("nobody leads")
         return self.lookups
 
-    async def ask(self, question: str = "what", *, anew: bool = False) -> int:
-        return await self.answers.get(question, self.lookup, anew=anew)
+    async def ask(self, question: str = "what", *, refresh: bool = False) -> int:
+        return await self.answers.get(question, self.lookup, refresh=refresh)
 
 
 def test_requests_for_the_same_data_within_one_second_share_one_lookup() -> None:
@@ -57,7 +57,7 @@ def test_a_request_for_fresh_data_bypasses_the_cache_and_updates_it() -> None:
 
     async def scenario() -> None:
         cache = CountingCache()
-        assert [await cache.ask(), await cache.ask(anew=True), await cache.ask()] == [1, 2, 2]
+        assert [await cache.ask(), await cache.ask(refresh=True), await cache.ask()] == [1, 2, 2]
 
     asyncio.run(scenario())
 
@@ -117,7 +117,7 @@ def test_two_overlapping_lookups_that_fail_both_raise_their_own_error() -> None:
     async def scenario() -> None:
         cache = CountingCache()
         cache.fails = True
-        found = await asyncio.gather(cache.ask(), cache.ask(anew=True), return_exceptions=True)
+        found = await asyncio.gather(cache.ask(), cache.ask(refresh=True), return_exceptions=True)
         assert [type(error) for error in found] == [NoLeader] * 2
 
     asyncio.run(scenario())

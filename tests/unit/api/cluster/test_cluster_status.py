@@ -90,7 +90,7 @@ def test_etcd_health_appears_in_the_status_page_and_the_metrics(admin: Client, c
 def test_metrics_show_a_receiver_as_failing_until_it_works_or_is_removed(admin: Client, cluster: FakeCluster) -> None:
     admin("POST", "/v1/notify", {"name": "chat", "to": "https://hooks.example.org/a"})
     for error in ("connection refused", ""):
-        cluster.delivered = [Delivery(receiver="chat", said=error, at_wall_us=1)]
+        cluster.delivered = [Delivery(receiver="chat", error=error, at_wall_us=1)]
         assert metrics(admin)["meshcron_receiver_failing", "chat"] == bool(error)
     admin("DELETE", "/v1/notify/chat")
     assert ("meshcron_receiver_failing", "chat") not in metrics(admin)

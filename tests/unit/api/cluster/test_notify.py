@@ -43,7 +43,7 @@ def test_receiver_can_be_added_listed_and_removed(admin: Client, viewer: Client,
     }
     assert admin("POST", "/v1/notify", HOOK).status == 201  # the same request again
     assert admin("POST", "/v1/notify", {**HOOK, "password": "other"}).error["field"] == "name"
-    failure = Delivery(receiver="chat", said="it is down", at_wall_us=NOW_US, waiting=2)
+    failure = Delivery(receiver="chat", error="it is down", at_wall_us=NOW_US, waiting=2)
     cluster.delivered = [failure, Delivery(receiver="chat", to="ann@example.org", at_wall_us=NOW_US + 1)]
     [listed] = viewer("GET", "/v1/notify").json
     assert listed["last"] == {"at": "2030-01-01T00:00:00Z", "status": "failed", "error": "it is down"}
@@ -130,8 +130,8 @@ def test_invalid_receiver_is_rejected_with_field_and_hint(
 def test_testing_a_receiver_reports_a_delivery_result_for_each_agent(admin: Client, cluster: FakeCluster) -> None:
     """Each agent may be behind a different firewall."""
     cluster.receiver_tests = [
-        ReceiverTestResult(agent="one", said="", took_ms=84),
-        ReceiverTestResult(agent="two", said="it is down", took_ms=3),
+        ReceiverTestResult(agent="one", error="", took_ms=84),
+        ReceiverTestResult(agent="two", error="it is down", took_ms=3),
     ]
     admin("POST", "/v1/notify", {"name": "owner", "kind": "mail"})
     assert admin("POST", "/v1/notify/owner/test").error["field"] == "to"

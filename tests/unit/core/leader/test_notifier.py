@@ -110,13 +110,13 @@ def test_delivery_to_an_unreachable_receiver_is_retried_for_a_day(lab: Lab) -> N
     assert len({one.id for _, one in lab.notified if one.receiver == "ops"}) == 1
     assert len(lab.notified) == 7
     deliveries = {one.receiver: one for one in lab.agent.state.deliveries()}
-    assert (deliveries["ops"].said, deliveries["ops"].given_up, deliveries["ops"].waiting) == ("it is down", 1, 0)
-    assert (deliveries["chat"].said, deliveries["chat"].given_up) == ("", 0)
+    assert (deliveries["ops"].error, deliveries["ops"].given_up, deliveries["ops"].waiting) == ("it is down", 1, 0)
+    assert (deliveries["chat"].error, deliveries["chat"].given_up) == ("", 0)
     lab.receives = lambda message: ""
     lab.crash(seconds_down=60 * MINUTE)
     fail(lab, "backup")
     assert lab.notified[-1][1].receiver == "ops"
-    assert not any(one.given_up or one.said for one in lab.agent.state.deliveries())
+    assert not any(one.given_up or one.error for one in lab.agent.state.deliveries())
 
 
 @pytest.mark.parametrize("minutes_down", [0, 11])
@@ -135,7 +135,7 @@ def test_a_permanently_rejected_notification_does_not_delay_the_next_one(lab: La
         while len(lab.notified) == before:
             lab.advance(30)
     (delivery,) = lab.agent.state.deliveries()
-    assert (delivery.said, delivery.given_up, delivery.waiting) == ("400 too long", 1, 0)
+    assert (delivery.error, delivery.given_up, delivery.waiting) == ("400 too long", 1, 0)
     lab.receives = lambda message: ""
     fail(lab, "other")
     lab.advance(2 * MINUTE)

@@ -59,7 +59,7 @@ def test_each_voter_sends_a_test_notification_with_its_own_id() -> None:
     """A receiver may drop a message whose id it has already seen."""
     others = Others()
     found = virtual_time.run(others.receiver_tests(MESSAGE, RECEIVER))
-    assert [(one.agent, one.said) for one in found] == [
+    assert [(one.agent, one.error) for one in found] == [
         ("down", "this machine is offline"),
         ("one", ""),
         ("three", "this machine did not respond"),
@@ -80,7 +80,7 @@ def test_a_test_notification_to_a_silent_receiver_times_out(monkeypatch: pytest.
         return await others.receiver_tests(MESSAGE, RECEIVER)
 
     monkeypatch.setattr(receiver_tests, "SECONDS_MAX", 0.01)
-    found = {one.agent: one.said for one in virtual_time.run(scenario(Others()))}
+    found = {one.agent: one.error for one in virtual_time.run(scenario(Others()))}
     assert found["one"] == found["two"] == "the delivery timed out after 0.01 s"
 
 

@@ -32,7 +32,7 @@ def test_a_receiver_is_added_listed_and_removed(admin: Browser, cluster: FakeClu
     events = "failures, recoveries, missed runs, machine offline, machine back online, no leader, wrong clock"
     assert f"chat https://example.org/... {events} none yet Send test Edit Remove" in text
     assert "hunter2" not in text
-    cluster.delivered = [Delivery(receiver="chat", said="it is down", at_wall_us=NOW_US - 180 * 10**6)]
+    cluster.delivered = [Delivery(receiver="chat", error="it is down", at_wall_us=NOW_US - 180 * 10**6)]
     assert "failed 3 min ago it is down" in words(page(admin, PATH))
     assert "Remove the receiver chat?" in words(admin.send(PATH, do="ask-forget", receiver="chat").body.decode())
     assert admin.send(PATH, do="forget", receiver="chat").headers["Location"] == PATH
@@ -65,8 +65,8 @@ def test_sending_a_test_notification_shows_the_result_from_each_agent(admin: Bro
     # A receiver that mails job owners needs an explicit address for the test.
     assert "has no address: it sends mail" in words(admin.send(path, form_on=PATH, to="").body.decode())
     cluster.receiver_tests = [
-        ReceiverTestResult(agent="one", said="", took_ms=84),
-        ReceiverTestResult(agent="two", said="<it> is down"),
+        ReceiverTestResult(agent="one", error="", took_ms=84),
+        ReceiverTestResult(agent="two", error="<it> is down"),
     ]
     text = words(page(admin, admin.send(path, form_on=PATH, to="me@example.org").headers["Location"]))
     assert "one delivered 84 ms two failed &lt;it&gt; is down 0 ms" in text
@@ -83,7 +83,7 @@ def test_a_reload_does_not_send_the_test_notification_again(admin: Browser, clus
     keeps only the newest results."""
     path = "/ui/receivers/ops"
     admin.send(PATH, do="tell", receiver="ops", to="ops@example.org")
-    cluster.receiver_tests = [ReceiverTestResult(agent="one", said="", took_ms=84)]
+    cluster.receiver_tests = [ReceiverTestResult(agent="one", error="", took_ms=84)]
     response = admin.send(path)
     assert response.status == 303
     first = response.headers["Location"]

@@ -182,7 +182,7 @@ def test_the_timeline_shows_only_15_jobs_until_the_user_expands_it(admin, cluste
 def test_the_overview_warns_while_a_receiver_fails(admin, cluster):
     ran(cluster, "good", HOUR_US)
     for error in ("connection refused", ""):
-        cluster.delivered = [Delivery(receiver="chat", said=error, at_wall_us=NOW_US)]
+        cluster.delivered = [Delivery(receiver="chat", error=error, at_wall_us=NOW_US)]
         shown = text(page(admin, "/ui/"))
         found = ["There are warnings." in shown, "notification to chat was not delivered" in shown]
         assert found == [bool(error)] * 2
