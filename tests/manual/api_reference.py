@@ -13,16 +13,16 @@ MARK = "<!-- The rest of this page is generated: scripts/manual -->\n"
 
 
 def reference() -> str:
-    """One table, grouped by section."""
-    rows: dict[Section, list[str]] = {section: [] for section in Section}
+    """One table, grouped by section. Routes with the same role and description share a row."""
+    rows: dict[Section, dict[str, list[str]]] = {section: {} for section in Section}
     for path, handler in (*api.ROUTES, *web.ROUTES):
         for method, one in handler.OPERATIONS.items():
             role = "none" if one.role == "open" else f"`{one.role}`"
             role += " or a job token" if one.job_tokens else ""
-            rows[one.section].append(f"| `{method} {path}` | {role} | {one.summary} |")
+            rows[one.section].setdefault(f"{role} | {one.summary}", []).append(f"`{method} {path}`")
     lines = ["", "| route | role | description |", "|---|---|---|"]
     for section, found in rows.items():
-        lines += [f"| **{section}** | | |", *found]
+        lines += [f"| **{section}** | | |", *(f"| {', '.join(routes)} | {rest} |" for rest, routes in found.items())]
     return "\n".join(lines) + "\n"
 
 
