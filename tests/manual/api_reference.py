@@ -18,7 +18,7 @@ def reference() -> str:
     for path, handler in (*api.ROUTES, *web.ROUTES):
         for method, one in handler.OPERATIONS.items():
             role = "none" if one.role == "open" else f"`{one.role}`"
-            role += " or a job token" if one.job_tokens else ""
+            role += " or `job`" if one.job_tokens else ""
             rows[one.section].setdefault(f"{role} | {one.summary}", []).append(f"`{method} {path}`")
     lines = ["", "| route | role | description |", "|---|---|---|"]
     for section, found in rows.items():
