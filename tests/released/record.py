@@ -1,4 +1,4 @@
-"""Writes the samples of this checkout's version to a directory. It needs root, and takes about two minutes:
+"""Writes the samples of this checkout's version to a directory. It needs root, and takes about three minutes:
 
 unshare --net .venv/bin/python -m tests.released.record DIRECTORY
 """
@@ -24,7 +24,7 @@ from uuid import UUID
 
 from meshcron import systemd
 from meshcron.cli.machine.boot import control, supervisor
-from meshcron.domain.constants import HOUR_US
+from meshcron.domain.constants import DAY_US, HOUR_US
 from meshcron.domain.health import Problem
 from meshcron.formats import entries
 from meshcron.formats.entries import Entry
@@ -35,10 +35,13 @@ from meshcron.runtime.processes.container.inside import Inside
 from meshcron.runtime.processes.host import boot
 from meshcron.runtime.processes.host.table import ProcessStat
 from meshcron.runtime.recovery import marker
+from meshcron.store.files import directory
 from meshcron.version import RELEASE
-from tests.fake_engine import compose_labels, fake_engine
+from tests.fake_engine import compose_labels, fake_engine, health
 from tests.integration.agent.real_agent import ROOT, RealAgent, meshcron, wait_for
-from tests.released.sample import FLAGS, SECRET, SLEPT_SECONDS, VOLUME, effects, load, served_certificate
+from tests.released.releases import LAST_RELEASE
+from tests.released.sample import FLAGS, SECRET, SLEPT_SECONDS, VOLUME, effects, load, on_pool, served_certificate
+from tests.released.scenes import SCENES
 from tests.released.upgraded import claim
 from tests.simulation.combinations import log_at_protocol, whole_log
 from tests.simulation.health_seeds import run_health_seed
@@ -61,10 +64,21 @@ PRINTS_SECRET: dict[str, Any] = {
     "command": 'printf %s "$PASSWORD" | sha256sum',
     "secrets": {"PASSWORD": "variable"},
 }
+WARNS: dict[str, Any] = {"warning_exit_codes": [24]}
+LARGE_PROCESS = "dd if=/dev/zero of=/dev/null bs=256M count=1 status=none"
+"""An agent records a peak memory only if it exceeds its own."""
 
 JOBS: dict[str, dict[str, Any]] = {
     "secret": ON_ONE | PRINTS_SECRET,
-    "local": ON_TWO | PRINTS_SECRET | {"schedule": "* * * * * *", "skip": ["holidays"], "start_deadline": "3s"},
+    "local": ON_TWO
+    | PRINTS_SECRET
+    | WARNS
+    | {
+        "command": PRINTS_SECRET["command"] + "; exit 24",
+        "schedule": "* * * * * *",
+        "skip": ["holidays"],
+        "start_deadline": "3s",
+    },
     "held": ON_TWO | {"schedule": "@yearly"},
     "twice": ON_ONE | {"schedule": "0 6 1 1 *; 30 18 1 7 *", "timezone": "UTC"},
     "unneeded": ON_ONE | {"only_if": "false", "otherwise": "skip"},
@@ -74,9 +88,14 @@ JOBS: dict[str, dict[str, Any]] = {
     "retried": ON_ONE | {"command": "exit 4", "retries": 1, "retry_delay": "1h"},
     "child": ON_ONE | {"parent_jobs": ["secret", "twice"], "overdue_after": "never"},
     "nap": ON_THREE | {"start_deadline": "1h"},
+    "sensor": ON_THREE | {"schedule": "@reboot", "command": 'sleep "${NAP:-0}"'},
+    "partial": ON_ONE | WARNS | {"command": f"{LARGE_PROCESS}; exit 24", "notify": {"on": ["warning"]}},
+    "after-unneeded": ON_ONE | {"parent_jobs": ["unneeded"]},
+    "starting": ON_ONE | {"container": "shop/cache"},
+    "renamed": ON_ONE | {"container": "store/files", "start_deadline": "8760h"},
 }
 
-STATUSES = {"broken": "failed", "retried": "waiting", "stale": "overdue", "secret": "ok"}
+STATUSES = {"broken": "failed", "retried": "waiting", "stale": "overdue", "secret": "ok", "partial": "ok"}
 """The status that the scenario gives some jobs."""
 
 
@@ -89,10 +108,12 @@ def record(target: Path, work: Path) -> None:
         RealAgent(sample / name, "--key-file", key, *flags, log=work / f"{name}.log", before=before.get(name, ()))
         for name, flags in FLAGS.items()
     ]
+    worker = "--key-file", key, "--name", "four", "--voter", "never", "--join", "127.0.0.1:8946"
+    outdated = RealAgent(work / "outdated", *worker)
     try:
-        responses = _live(*agents, _release_build(work), target / f"backup-{RELEASE}.bin")
+        responses = _live(*agents, outdated, _release_build(work), target / f"backup-{RELEASE}.bin")
     finally:
-        for agent in agents:
+        for agent in (*agents, outdated):
             if agent.running:
                 agent.kill()
     for agent in agents:  # nothing may name this machine or its paths
@@ -107,7 +128,10 @@ def record(target: Path, work: Path) -> None:
     (target / f"responses-{RELEASE}.json").write_text(json.dumps(responses, indent=1) + "\n")
 
     real = [entries.decode(row.body) for row in load(sample / "data").log]
-    logs = {"agents": [*real, *_clock_faults(real), _removal(real)], "upgrade": _upgrade(), "home": _home()}
+    logs = {"agents": [*real, _renewal(real), *_clock_faults(real), _removal(real)]}
+    with patch("meshcron.core.ledger.log.KEPT_ENTRIES", 100_000):
+        logs |= {scene.__name__: scene() for scene in SCENES}
+        logs |= {"upgrade": _upgrade(), "home": whole_log(run_health_seed(HEALTH_SEED).leader())}
     logs |= {f"seed {one}": log_at_protocol(one, PROTOCOL) for one in SEEDS}
     steps = {
         name: [(entries.encode(entry).decode(), rows) for entry, rows in zip(log, effects(log)[1], strict=True)]
@@ -117,17 +141,20 @@ def record(target: Path, work: Path) -> None:
 
 
 def _release_build(work: Path) -> dict[str, str]:
-    """The environment of an agent that has the plain version, and a fake Docker with one container."""
+    """The environment of an agent that has the plain version, and a fake Docker with two containers."""
     shutil.copytree(ROOT / "meshcron", work / "meshcron")
     (work / "meshcron" / "VERSION").write_text(RELEASE)
-    fake_engine(work / "docker", {"shop-files-1": compose_labels("shop", "files")})
+    containers = {f"shop-{service}-1": compose_labels("shop", service) for service in ("files", "cache")}
+    fake_engine(work / "docker", containers, details={"shop-cache-1": health("starting")})
     (work / "docker.exec").write_text("echo files")
     return {"PYTHONPATH": str(work), "PYTHONSAFEPATH": "1", "PATH": f"{work}:/usr/bin:/bin"}
 
 
-def _live(one: RealAgent, two: RealAgent, three: RealAgent, build: dict[str, str], backup: Path) -> dict[str, Any]:
-    """Runs the recorded scenario: `two` is offline for a while and returns, and `three` falls asleep. Then the voter is
-    killed, and `two` continues alone. Returns the API responses."""
+def _live(
+    one: RealAgent, two: RealAgent, three: RealAgent, four: RealAgent, build: dict[str, str], backup: Path
+) -> dict[str, Any]:
+    """Runs the recorded scenario: `two` is offline for a while and returns, `three` falls asleep, and `four` goes back
+    to the last release. Then the voter is killed, and `two` continues alone. Returns the API responses."""
 
     def statuses(name: str) -> list[str]:
         return [execution["status"] for execution in one.executions(name)]
@@ -141,6 +168,8 @@ def _live(one: RealAgent, two: RealAgent, three: RealAgent, build: dict[str, str
     for name, status in (("secret", "success"), ("unneeded", "skipped"), ("dump", "waiting"), ("piped", "success")):
         one.call("POST", f"/v1/jobs/{name}/run")
         wait_for(lambda name=name, status=status: statuses(name) == [status], name)
+    _wait_for_containers(one)
+    _outlive_a_failure(one)
     wait_for(lambda: "success" in statuses("local"), "a standalone run")
     two.kill()
     wait_for(lambda: one.call("GET", "/v1/notify")[0]["waiting"], "the notification about the silent worker", 60)
@@ -149,6 +178,7 @@ def _live(one: RealAgent, two: RealAgent, three: RealAgent, build: dict[str, str
     before = statuses("local").count("success")
     wait_for(lambda: statuses("local").count("success") > before + 2, "more standalone runs")
     _fall_asleep(one, three)
+    _go_back(one, four, build)
     _cause_problems(one)
     one.call("POST", "/v1/pause", {"tag": "meshcron.host=one", "drain": True})
 
@@ -168,12 +198,39 @@ def _live(one: RealAgent, two: RealAgent, three: RealAgent, build: dict[str, str
     return responses | {"restart_at": f"{datetime.now(UTC) + timedelta(seconds=2):%Y-%m-%dT%H:%M:%SZ}"}
 
 
+def _wait_for_containers(one: RealAgent) -> None:
+    for name, words in (("starting", "not healthy yet"), ("renamed", "if its project was renamed")):
+        one.call("POST", f"/v1/jobs/{name}/run")
+        wait_for(lambda name=name, words=words: any(words in run["reason"] for run in one.executions(name)), name)
+
+
+def _outlive_a_failure(one: RealAgent) -> None:
+    """A job with the default `history` fails once, and then succeeds until its history is pruned."""
+    one.add("pruned", 'exit "${CODE:-0}"', **ON_ONE)
+    one.client("POST", "/v1/jobs/pruned/run?wait=20", {"env": {"CODE": "1"}})
+    for _ in range(110):
+        one.call("POST", "/v1/jobs/pruned/run?wait=20")
+    wait_for(lambda: len(one.executions("pruned")) == 101, "the pruning")
+
+
+def _go_back(one: RealAgent, four: RealAgent, build: dict[str, str]) -> None:
+    """`four` joins, and returns with the last release, which the cluster refuses."""
+    four.start(**build)
+    wait_for(lambda: "four" in {member["Name"] for member in one.call("GET", "/v1/members")}, "the join")
+    time.sleep(1)  # until it is on the disk
+    four.kill()
+    four.start(**LAST_RELEASE.unpack_sources(four.directory.with_name("last-release")))
+    wait_for(lambda: any(member["refused"] for member in one.call("GET", "/v1/members")), "the refusal", 60)
+    four.kill()
+
+
 def _fall_asleep(one: RealAgent, three: RealAgent) -> None:
-    """Kill `three` during two runs. The standalone job of one of them was deleted, so only its mark remains."""
+    """Kill `three` during three runs. The standalone job of one of them was deleted, so only its mark remains."""
     one.add("deleted", schedule="* * * * * *", standalone=True, concurrency="forbid", **ON_THREE)
     one.call("POST", "/v1/jobs/nap/run")
+    one.call("POST", "/v1/jobs/sensor/run", {"env": {"NAP": "600"}})
     try:
-        for name in ("nap", "deleted"):
+        for name in ("nap", "sensor", "deleted"):
             wait_for(lambda name=name: "running" in {run["status"] for run in one.executions(name)}, name)
         one.call("DELETE", "/v1/jobs/deleted")
         wait_for(lambda: not three.call("GET", "/v1/local/jobs"), "the deletion")
@@ -190,6 +247,7 @@ def _fall_asleep(one: RealAgent, three: RealAgent) -> None:
 
 def _cause_problems(one: RealAgent) -> None:
     one.add("stale", overdue_after="1s", **ON_ONE)
+    one.call("POST", "/v1/jobs/partial/run?wait=20", {"env": {"TARGET": "nas"}})
     for name in ("broken", "retried"):
         one.call("POST", f"/v1/jobs/{name}/run")
     wait_for(lambda: {name: found["status"] for name, found in _health(one).items()} == STATUSES, "statuses", 60)
@@ -216,6 +274,9 @@ def _configure(one: RealAgent) -> None:
     one.call("PUT", "/v1/calendars/holidays", {"text": "2020-12-25"})
     on = ["missed", "machine_down", "clock"]
     one.call("POST", "/v1/notify", {"name": "hook", "to": "http://127.0.0.1:9/", "on": on})
+    one.call(
+        "POST", "/v1/notify", {"name": "summary", "to": "http://127.0.0.1:9/", "on": ["warning"], "digest": "07:00"}
+    )
     for name, fields in JOBS.items():
         one.add(name, history={"days": 3650, "runs": 100}, **fields)
 
@@ -225,6 +286,12 @@ def _remember_device(one: RealAgent) -> str:
     browser, token = Browser(one.client.port), (one.directory / "admin.token").read_text().strip()
     assert browser.send("/ui/login", token=token, remember="on").status == 303
     return browser.cookie
+
+
+def _renewal(log: list[Entry]) -> Entry:
+    """An entry that continues the agents' log: the remembered device is used a day later."""
+    [device] = (token for token in effects(log)[0].token_map.values() if token.parent)
+    return entries.DeviceRenew(device.id, device.expires_wall_us + DAY_US)
 
 
 def _clock_faults(log: list[Entry]) -> Iterator[Entry]:
@@ -259,13 +326,8 @@ def _upgrade() -> list[Entry]:
     ]
 
 
-def _home() -> list[Entry]:
-    with patch("meshcron.core.ledger.log.KEPT_ENTRIES", 100_000):
-        return whole_log(run_health_seed(HEALTH_SEED).leader())
-
-
 def _write_small_files(sample: Path) -> None:
-    """Write the files that need a container, a boot task, a volume or a recovery, with the product's functions."""
+    """Let the product write the files that need a container, a boot task, a volume, FUSE or a recovery."""
     execution = sample / "execution"
     execution.mkdir()
     command, child = ProcessStat(200, "S", 100, 200, 5000), ProcessStat(201, "S", 200, 200, 5001)
@@ -282,6 +344,11 @@ def _write_small_files(sample: Path) -> None:
     volumes, mounts = sample / "root" / volume.record_file().relative_to("/"), {"/": "ext4", str(VOLUME): "ext4"}
     with patch.object(volume, "record_file", lambda: volumes), patch.object(volume, "mount_types", lambda: mounts):
         volume.record_volume(VOLUME / "meshcron", "another node")
+    identity = directory.DataDirectory(sample / "worker", "").original_identity()
+    nowhere = directory.DirectoryPlace(machine_id="", st_dev=0, st_ino=0)
+    (sample / "pool").mkdir()
+    with on_pool(), patch.object(directory.DataDirectory, "_place", lambda _: nowhere):
+        directory.DataDirectory(sample / "pool", "").identity(lambda: identity)
 
 
 def main() -> None:

@@ -7,12 +7,13 @@ import json
 import lzma
 import sqlite3
 import ssl
-from collections.abc import Iterable, Sequence
-from contextlib import closing
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import closing, contextmanager
 from dataclasses import replace
 from functools import cache
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import msgspec
 from msgspec import Struct
@@ -24,6 +25,7 @@ from meshcron.core.ledger.interface import Committed
 from meshcron.formats.entries import Entry
 from meshcron.formats.protocol import PROTOCOL_SCHEMA
 from meshcron.formats.rows import Loaded, PendingRow
+from meshcron.store.files import directory
 from meshcron.store.tables import Tables
 from tests.released.releases import R_AF03D821, RELEASED, Release
 
@@ -120,9 +122,24 @@ def load(data_dir: Path) -> Loaded:
 def effects(log: Iterable[Entry]) -> tuple[State, list[list[str]]]:
     """Apply a log. Returns the final state, and the rows of each entry as JSON."""
     state = State()
+    return state, list(replay(log, state))
+
+
+def replay(log: Iterable[Entry], state: State) -> Iterator[list[str]]:
+    """Apply one entry at a time, and yield its rows as JSON."""
     catalog = Catalog(state)
-    rows = [catalog.apply(Committed(index, 1, index, entry))[1] for index, entry in enumerate(log, 1)]
-    return state, [sorted(msgspec.json.encode(row).decode() for row in some) for some in rows]
+    for index, entry in enumerate(log, 1):
+        rows = catalog.apply(Committed(index, 1, index, entry))[1]
+        yield sorted(msgspec.json.encode(row).decode() for row in rows)
+
+
+@contextmanager
+def on_pool() -> Iterator[None]:
+    """Make every data directory appear as `meshcron` in a mergerfs pool that is mounted at VOLUME."""
+    with patch.object(directory, "_mount_of", lambda _: ("fuse.mergerfs", "/")):
+        place = directory._fuse_path(VOLUME / "meshcron")
+    with patch.object(directory, "_fuse_path", lambda _: place):
+        yield
 
 
 def served_certificate() -> str:

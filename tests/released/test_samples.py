@@ -23,7 +23,7 @@ from meshcron.runtime.recovery import marker
 from tests.integration.agent.real_agent import wait_for
 from tests.netns.network import enter
 from tests.released.sample import FLAGS, SECRET_OUTPUT, decoded, effects, load, logs_of, sample_of, served_certificate
-from tests.released.upgraded import known_part, stopped_agents, upgraded
+from tests.released.upgraded import device_status, known_part, stopped_agents, upgraded
 
 HOLD_LOCK = """
 import os, sys
@@ -36,7 +36,7 @@ sys.stdin.read()
 """A program that imitates the release's supervisor: it locks the state file, and writes its own process ID into it."""
 
 
-@pytest.fixture(scope="module", params=[sample_of("0.2.0", 5), sample_of("0.3.0", 6)], ids=str)
+@pytest.fixture(scope="module", params=[sample_of("0.2.0", 5), sample_of("0.3.0", 6), sample_of("0.4.0", 7)], ids=str)
 def sample(request):
     return request.param
 
@@ -97,13 +97,6 @@ def test_the_service_files_that_a_release_wrote_on_a_machine_without_systemd_are
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
         holder.stdout.readline()
         assert control.state() == control.State(supervisor=holder.pid, agent=101)
-
-
-def device_status(voter, sample):
-    """Returns the HTTP status of a page requested with the cookie of the browser that the release remembered."""
-    browser = voter.client
-    browser.token = None
-    return browser("GET", "/ui/jobs", headers={"Cookie": sample.responses["cookie"]}).status
 
 
 def assert_data_is_kept(voter, sample, *responses):

@@ -125,6 +125,13 @@ def assert_health_is_kept(agent: UpgradedAgent, *names: str) -> None:
     assert known_part({name: agent.call("GET", f"/v1/jobs/{name}")["health"] for name in names}, expected) == expected
 
 
+def device_status(voter: UpgradedAgent, sample: Release) -> int:
+    """The HTTP status of a page requested with the cookie of the browser that the release remembered."""
+    browser = voter.client
+    browser.token = None
+    return browser("GET", "/ui/jobs", headers={"Cookie": sample.responses["cookie"]}).status
+
+
 def known_part(current: Any, recorded: Any) -> Any:
     """`current` without the keys that `recorded` lacks, because later builds may add fields to a response."""
     if isinstance(current, dict) and isinstance(recorded, dict) and recorded:

@@ -1,0 +1,123 @@
+"""Simulated scenarios for `record.py`. Their logs have what the random seeds rarely produce."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.notices import SOMETIMES_OFFLINE
+from meshcron.formats.protocol import PROTOCOL, Change
+from tests.simulation import wake_scenes
+from tests.simulation.combinations import whole_log
+from tests.simulation.condition_scenes import finish
+from tests.simulation.health_scenes import home_with
+from tests.simulation.scenes import led, put, run_now
+from tests.simulation.standalone_scenes import WORKERS, Site
+from tests.unit.core.catalog.health.overdue_lab import DEADLINE, MINUTELY, edit, end_runs, kill, with_receivers
+from tests.unit.core.lab import Lab
+
+
+def shutdown():
+    """A laptop shuts down during a `@reboot` job that also runs on the server, and during a job with a retry."""
+    site = Site()
+    site.worker.crash()
+    site.worker.facts = {SOMETIMES_OFFLINE: "true"}
+    site.worker.start()
+    site.worker.boot_start = site.worker.starts_taken
+    site.add_receiver()
+    site.run(3)
+    put(site.world, "sensor", "@reboot")
+    put(site.world, "backup", "@manually", tags=WORKERS, lock="nas", retries=1)
+    put(site.world, "child", "@manually", parent_jobs=("sensor",))
+    site.lasts = 20
+    for name in ("sensor", "backup"):
+        run_now(site.world, name)
+    site.run(1)
+    site.lasts = 0.01
+    site.worker.shut_down()
+    site.run(30)
+    site.worker.start()
+    site.run(8)
+    return whole_log(led(site.world))
+
+
+def woken_reboot():
+    """A job wakes a machine, and reboots it."""
+    with wake_scenes.short_times():
+        lan = wake_scenes.Lan(idle_after=4, sleeps=True, nas=wake_scenes.OFFICE)
+        world, [nas] = lan.world, lan.workers
+
+        def reboot(host, _execution):
+            world.later(2000, lambda: host.reboot(None))
+            world.later(12 * SECOND_US, lambda: lan.power_on(host))
+
+        world.conditions.reboot = reboot
+        lan.suspend(nas)
+        uid = put(world, "update", lan.at(3), reboots=True, wake=True, tags={"role": "nas"})
+        assert world.run_until(lambda: lan.woken, 15)
+        finish(world, uid)
+        world.run_for(16)
+        return whole_log(led(world))
+
+
+def replaced_order():
+    """A machine falls asleep with an order, and the next run succeeds on another machine."""
+    with home_with(tags={"sleeps": "yes:1"}, schedule="*/20 * * * * *") as home:
+        home.run_for(19 - int(home.now) % 20)
+        [armed] = led(home.world).agent.state.open.values()
+        home.leave(armed.agent, "suspends", 30)
+        home.run_for(38)
+        return whole_log(led(home.world))
+
+
+def open_runs():
+    """A run is open at the upgrade to protocol 7. Then a child job hangs, the leader sleeps, and a user kills it."""
+    lab = with_receivers(Lab(unasked=Change.OPEN_RUNS - 1).start())
+    lab.put("job", MINUTELY, **DEADLINE)
+    end_runs(lab, 1)
+    lab.advance_to(121)
+    lasting = set(lab.running)
+    lab.schema = replace(lab.schema, unasked=PROTOCOL)
+    lab.crash()
+    for minute in range(3, 24):
+        if minute == 20:
+            lab.put("child", "@manually", parent_jobs=("job",), concurrency="forbid", **DEADLINE)
+        lab.advance_to(60 * minute + 1)
+        for one in sorted(lab.running - lasting):
+            lab.end(one)
+        lasting |= lab.running
+    lab.suspend(20)
+    lab.advance(35)
+    for one in sorted(lab.running):
+        kill(lab, one)
+    return whole_log(lab)
+
+
+def stopped_parent():
+    """A child job becomes overdue, because one of its parents is disabled. Then that parent is enabled again."""
+    lab = with_receivers(Lab().start())
+    for name in ("job", "other"):
+        lab.put(name, MINUTELY, **DEADLINE)
+    lab.put("child", "@manually", parent_jobs=("job", "other"), **DEADLINE)
+    edit(lab, disabled=True)
+    end_runs(lab, 1, 2, 3)
+    edit(lab, disabled=False)
+    end_runs(lab, 4)
+    lab.advance(1)
+    lab.end_all()
+    return whole_log(lab)
+
+
+def no_free_slot():
+    """A run is missed, because another one has the only slot. The next run is a recovery."""
+    lab = with_receivers(Lab(slots=1).start())
+    lab.put("hog", "@manually")
+    lab.run("hog")
+    lab.put("job", MINUTELY, **DEADLINE)
+    lab.advance_to(100)
+    lab.end_all()
+    end_runs(lab, 2)
+    return whole_log(lab)
+
+
+SCENES = (shutdown, woken_reboot, replaced_order, open_runs, stopped_parent, no_free_slot)
