@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.core.agent import Agent
-from meshcron.core.catalog.entry_context import EntryContext
+from meshcron.core.catalog.entry_context import EntryContext, Origin
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.domain.model import Execution
 from tests.simulation.cluster import Cluster, Host
@@ -25,8 +25,8 @@ def miscounts(world: Cluster, host: Host) -> Iterator[None]:
     """Make one host add one too many whenever it updates a job's success counter."""
     right = EntryContext.finish
 
-    def wrong(context: EntryContext, state: JobState, final: Execution, **how: bool) -> None:
-        right(context, state, final, **how)
+    def wrong(context: EntryContext, state: JobState, final: Execution, origin: Origin) -> None:
+        right(context, state, final, origin)
         state.success_count += host.is_up and context.state is host.agent.state
 
     world.differ = True

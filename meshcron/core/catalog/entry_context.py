@@ -4,6 +4,7 @@ changes."""
 from __future__ import annotations
 
 from collections.abc import Callable
+from enum import Enum, auto
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -53,6 +54,35 @@ class Applied(Struct):
     """True if the notification queues have changed."""
 
 
+class Origin(Enum):
+    """Where a final outcome comes from."""
+
+    RESULT = auto()
+    """The result of an execution, or a ping."""
+    MUTED_RESULT = auto()
+    """A result of a muted monitor. Nothing follows from it but the counters and the health record."""
+    LATE_RESULT = auto()
+    """The real result of an execution that was recorded as lost."""
+    OLD_RESULT = auto()
+    """A result that the machine of a standalone job has reported so late that it no longer describes the job."""
+    RECORD = auto()
+    """A record that no execution has reported: a skip, or a range of runs."""
+    OLD_RECORD = auto()
+    """A range of runs of a standalone job that are lost or were merged. It no longer describes the job."""
+
+    @property
+    def is_result(self) -> bool:
+        return self not in (Origin.RECORD, Origin.OLD_RECORD)
+
+    @property
+    def is_delayed_result(self) -> bool:
+        return self in (Origin.LATE_RESULT, Origin.OLD_RESULT)
+
+    @property
+    def is_old(self) -> bool:
+        return self in (Origin.OLD_RESULT, Origin.OLD_RECORD)
+
+
 class Ended(Struct, frozen=True):
     """An execution that has finished or was skipped, and will not be retried."""
 
@@ -89,6 +119,16 @@ def waiting_execution(state: State, run: WaitingRun) -> Execution:
         reason=run.reason,
         env=run.env,
     )
+
+
+def _count_before_protocol_6(state: JobState, final: Execution, origin: Origin) -> None:
+    """Update a job's counters as the protocols without health records do. Their rows must never change."""
+    if origin.is_delayed_result:
+        counters.count_delayed(state, final)
+    elif origin.is_result:
+        counters.count_result(state, final)
+    elif final.trigger == "retry":
+        counters.count_given_up(state)
 
 
 class EntryContext:
@@ -246,56 +286,58 @@ class EntryContext:
         record = self.with_gap(state, record)
         self.rows.append(ExecutionRow(record))
         self.applied.closed.append(record)
-        self.finish(state, record)
+        self.finish(state, record, Origin.RECORD)
         if run and run.is_retry and (late := self.state.late.get(run.subject_id)):
             self.add_pending(replace(late, is_counted=True))  # its real result may still correct the count
 
-    def finish(
-        self,
-        state: JobState,
-        final: Execution,
-        *,
-        is_result: bool = False,
-        is_late: bool = False,
-        is_old: bool = False,
-        is_muted: bool = False,
-    ) -> None:
+    def finish(self, state: JobState, final: Execution, origin: Origin) -> None:
         """Apply a final outcome: one that no retry follows. Every run ends here, whatever has ended it.
 
         This updates the job's counters and its health record. Notifications, child jobs, rollouts and metrics follow
         from `ended`, which leaves out the runs of a muted monitor. The caller stores the record and the job's row.
-        `is_result` is false for a record that no execution has reported: a skip, or a range of runs.
         """
-        if not is_result and (merged := merged_counts(final.reason)):
+        if not origin.is_result and (merged := merged_counts(final.reason)):
             counters.count_merged(state, merged, final.until_wall_us)
-        last_success_wall_us, failure = state.last_success_wall_us, None
-        has_health, is_unstarted = self.state.has_health, final.status is Status.SKIPPED or not is_result
-        if has_health and final.trigger == "retry" and problem_of(final) == "missed":  # lost, without a known start
-            before = self.state.health.attempt_before(final)
-            is_unstarted |= before is not None and problem_of(before) == "failure"
-        if final.trigger == "retry" and is_unstarted and (has_health or not is_result):
-            failure = self._given_up(state, final)
-        elif is_result and (is_late or is_old):
-            counters.count_delayed(state, final)
-        elif is_result or (has_health and final.status is Status.LOST):
-            counters.count_result(state, final)
-        had_problem = has_health and self.health.ended(state, failure or final, is_late=is_late)
-        if has_health:
+        last_success_wall_us, is_late = state.last_success_wall_us, origin is Origin.LATE_RESULT
+        if self.state.has_health:
+            failure = self._count(state, final, origin)
+            had_problem = self.health.ended(state, failure or final, is_late=is_late)
             self.applied.touched.add(state.uid)
-        if not is_muted:
-            self.ended.append(Ended(state, final, last_success_wall_us, is_late, is_old, failure, had_problem))
+        else:
+            _count_before_protocol_6(state, final, origin)
+            failure, had_problem = None, False
+        if origin is not Origin.MUTED_RESULT:
+            self.ended.append(Ended(state, final, last_success_wall_us, is_late, origin.is_old, failure, had_problem))
 
-    def _given_up(self, state: JobState, retry: Execution) -> Execution | None:
-        """Count the failed attempt before a retry that will not start. From protocol 6 on, return that attempt."""
-        if not self.state.has_health:
-            counters.count_given_up(state)
-            return None
+    def _count(self, state: JobState, final: Execution, origin: Origin) -> Execution | None:
+        """Update the job's counters. If `final` is a retry that was given up, count and return the failed attempt."""
+        if self._is_given_up(final, origin):
+            failure = self._failure_before(final)
+            counters.count_result(state, failure)
+            return failure
+        if origin.is_delayed_result:
+            counters.count_delayed(state, final)
+        elif origin.is_result or final.status is Status.LOST:
+            counters.count_result(state, final)
+        return None
+
+    def _is_given_up(self, final: Execution, origin: Origin) -> bool:
+        """Whether this is a retry that has not started, so that the attempt before it is the result of the run."""
+        if final.trigger != "retry":
+            return False
+        if final.status is Status.SKIPPED or not origin.is_result:
+            return True
+        if problem_of(final) != "missed":
+            return False
+        before = self.state.health.attempt_before(final)  # the retry is lost, without a known start
+        return before is not None and problem_of(before) == "failure"
+
+    def _failure_before(self, retry: Execution) -> Execution:
+        """Return the failed attempt before a retry that was given up. Its reason says why no retry has followed."""
         unknown = replace(retry, status=Status.FAILED, reason="", finished_wall_us=self.now.wall_us)
         failed = self.state.health.attempt_before(retry) or unknown  # it may have failed before the upgrade
         reason = "; ".join(filter(None, (failed.reason, NO_RETRY + reworded(retry.reason))))
-        failed = replace(failed, reason=reason, node_id=retry.node_id or failed.node_id)
-        counters.count_result(state, failed)
-        return failed
+        return replace(failed, reason=reason, node_id=retry.node_id or failed.node_id)
 
     def record_pending(self, state: JobState, run: WaitingRun, reason: str, status: Status = Status.SKIPPED) -> None:
         """Store the final record of a waiting run that will never start, on the machine where it would have run."""
@@ -305,7 +347,7 @@ class EntryContext:
             final = self.with_gap(state, final)
             state.recorded += 1
             self.applied.closed.append(final)
-            self.finish(state, final)
+            self.finish(state, final, Origin.RECORD)
             self.rows += [ExecutionRow(final), state.state_row()]
             return
         self.record_skip(state, at, at, 1, reason, run.run_id, run.trigger, run.attempt, status, run.node_id, run)

@@ -8,7 +8,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from meshcron.core.catalog.children import Children
-from meshcron.core.catalog.entry_context import DecideAgain, EntryContext
+from meshcron.core.catalog.entry_context import DecideAgain, EntryContext, Origin
 from meshcron.core.catalog.outcomes import Outcomes
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.monitors import MonitorState
@@ -125,7 +125,7 @@ class Monitors:
         state.recorded += 1
         self._context.applied.closed.append(final)
         self._context.applied.touched.add(state.uid)
-        self._context.finish(state, final, is_result=True)
+        self._context.finish(state, final, Origin.RESULT)
         self._children.run_ended(state, final, entry.cluster_us)
         self._context.rows += [ExecutionRow(final), state.state_row()]
         return None

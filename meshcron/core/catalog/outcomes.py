@@ -8,7 +8,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from meshcron.core.catalog.children import Children
-from meshcron.core.catalog.entry_context import EntryContext
+from meshcron.core.catalog.entry_context import EntryContext, Origin
 from meshcron.core.catalog.health.open_runs import note_sleep
 from meshcron.core.catalog.jobs import Jobs
 from meshcron.core.catalog.state.job_state import JobState
@@ -126,12 +126,12 @@ class Outcomes:
             must_end = final.reason == SLEPT_TOO_LONG and (again or self._excludes_others(state, final))
             self._late.expect(replace(final, stop="kill") if must_end else final, counted=not again)
         if protocol >= Change.MUTED_MONITORS and is_muted(state.job, final.finished_wall_us):
-            self._context.finish(state, final, is_result=True, is_muted=True)
+            self._context.finish(state, final, Origin.MUTED_RESULT)
         elif is_old:
-            self._context.finish(state, final, is_result=True, is_old=True)
+            self._context.finish(state, final, Origin.OLD_RESULT)
         elif not again:
             if ended is not None:
-                self._context.finish(state, ended, is_result=True)
+                self._context.finish(state, ended, Origin.RESULT)
             elif not self._state.has_health:
                 state.last_status = final.status.value
             self._children.run_ended(state, final, cluster_us)
@@ -233,11 +233,11 @@ class LostExecutions:
         if rerun is not None and (final.status is Status.SUCCESS or is_shutdown(final)):
             self._context.drop_pending(rerun)
             self._context.applied.touched.add(state.uid)
-            self._context.finish(state, final, is_result=True, is_late=True)
+            self._context.finish(state, final, Origin.LATE_RESULT)
             self._children.run_ended(state, final, cluster_us)
         elif late.is_counted:
             state.error_count = max(0, state.error_count - 1)
-            self._context.finish(state, final, is_result=True, is_late=True)
+            self._context.finish(state, final, Origin.LATE_RESULT)
             if ended is None and self._state.has_health:
                 self._context.health.repeated(state, final)
         states[state.uid] = state

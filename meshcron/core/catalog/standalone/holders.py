@@ -9,7 +9,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from meshcron.core.catalog.entry_context import EntryContext
+from meshcron.core.catalog.entry_context import EntryContext, Origin
 from meshcron.core.catalog.members import NAME_TAKEN
 from meshcron.core.catalog.notify.notifications import Notifications
 from meshcron.core.catalog.state.job_state import JobState
@@ -188,7 +188,7 @@ class Holders:
         job = self._state.jobs[holder.uid]
         job.recorded += 1
         self._context.applied.closed.append(record)
-        self._context.finish(job, record, is_old=status is not Status.SKIPPED)
+        self._context.finish(job, record, Origin.RECORD if status is Status.SKIPPED else Origin.OLD_RECORD)
         self._context.rows += [ExecutionRow(record), job.state_row()]
         return record
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from meshcron.core.catalog.children import Children
-from meshcron.core.catalog.entry_context import EntryContext
+from meshcron.core.catalog.entry_context import EntryContext, Origin
 from meshcron.core.catalog.outcomes import Outcomes
 from meshcron.core.catalog.standalone.holders import Holders
 from meshcron.core.catalog.state.job_state import JobState
@@ -136,7 +136,7 @@ class LocalRuns:
             holder, skip.index, skip.from_wall_us, last, skip.count, Status.SKIPPED, skip.reason
         )
         self._context.rows.append(ExecutionRow(record))
-        self._context.finish(job, replace(record, count=count))
+        self._context.finish(job, replace(record, count=count), Origin.RECORD)
         return replace(holder, skip=skip)
 
     def _merged(self, holder: Holder, report: Report, counts: Counts) -> Holder:
