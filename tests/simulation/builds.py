@@ -9,7 +9,7 @@ from meshcron.core.settings import Settings
 from meshcron.formats import entries
 from meshcron.formats.protocol import FIRST, ProtocolSchema
 from meshcron.formats.rows import Loaded
-from tests.simulation.cluster import Host
+from tests.simulation.host import Host
 
 
 def install(host: Host, build: type[Agent]) -> None:

@@ -24,11 +24,12 @@ from meshcron.domain.model import Resource
 from meshcron.domain.notices import Receiver
 from meshcron.formats.protocol import UNASKED
 from tests.simulation.clock_rules import check_jobs_continue, follows_the_clocks
-from tests.simulation.cluster import Cluster, NetworkFaults, applied_on, seeded_rng
+from tests.simulation.cluster import Cluster, NetworkFaults, seeded_rng
 from tests.simulation.etcd_faults import EtcdFaults
 from tests.simulation.faults import JUMP_CHANCE, POLICIES, ROLES, Faults, some_jobs
 from tests.simulation.invariants import check_all, is_rollout_stalled, waiting_for_failed_machines
 from tests.simulation.local_starts import is_reported
+from tests.simulation.log_checks import applied_on
 from tests.simulation.networks import Networks
 from tests.simulation.sleepers import Sleepers
 

@@ -228,7 +228,7 @@ def run_combination_seed(seed, **how):
         day.promises.check_results(leader)
         day.world.local.check_healed(leader)
         invariants.check_once_a_tick(leader)
-        invariants.check_recorded(leader.disk, day.world.pruned)
+        invariants.check_recorded(leader.disk, day.world.execution_checks.pruned)
         invariants.check_replay(leader)
     return day.world
 

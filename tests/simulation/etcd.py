@@ -22,7 +22,8 @@ from meshcron.formats.etcd_values import RECOVERING, Head, LeaderRecord
 from meshcron.formats.rows import Loaded, LogRow
 
 if TYPE_CHECKING:
-    from tests.simulation.cluster import Cluster, Host
+    from tests.simulation.cluster import Cluster
+    from tests.simulation.host import Host
 
 REQUEST_BYTES_MAX = 3 * 512 * 1024
 OPERATIONS_MAX = 128

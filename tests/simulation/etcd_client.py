@@ -19,7 +19,7 @@ from meshcron.formats.rows import LogRow
 from tests.simulation.etcd import Etcd, RejectedError, SnapshotChunk, Value, chunk_key, log_key
 
 if TYPE_CHECKING:
-    from tests.simulation.cluster import Host
+    from tests.simulation.host import Host
 
 ATTEMPT_US = SECOND_US // 2
 """How long the client waits before it repeats a call at the next member of etcd."""

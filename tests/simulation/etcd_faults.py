@@ -13,9 +13,11 @@ from meshcron.domain.constants import SECOND_US
 from meshcron.formats import entries
 from meshcron.formats.etcd_values import MOVED, RECOVERING, Head
 from meshcron.formats.ledger_messages import next_generation
-from tests.simulation.cluster import Cluster, Host, applied_on
+from tests.simulation.cluster import Cluster
 from tests.simulation.etcd import Conditions, Etcd, Keys
 from tests.simulation.faults import Faults
+from tests.simulation.host import Host
+from tests.simulation.log_checks import applied_on
 from tests.simulation.world import Disk
 
 CLOSED_S = 25
@@ -97,7 +99,7 @@ class EtcdFaults(Faults):
     def _all_hear(self, host: Host, besides: Host) -> bool:
         """A machine whose address has just changed still counts as heard, but its next heartbeats do not arrive."""
         others = [one for one in self.world.hosts if one.is_up and one not in (host, besides)]
-        return super()._all_hear(host, besides) and all(one.reaches(host) for one in others)
+        return super()._all_hear(host, besides) and all(one.connections.reaches(host) for one in others)
 
     def wipe_all(self, _host: Host) -> None:
         """Replace the disks of all replicas at once, and sometimes those of the workers too."""

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from tests.simulation.cluster import Cluster, Host
+from tests.simulation.cluster import Cluster
+from tests.simulation.host import Host
 from tests.simulation.scenes import voters_are
 
 

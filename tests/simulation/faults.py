@@ -14,7 +14,8 @@ from meshcron.domain import commands
 from meshcron.domain.constants import HOUR_US, MINUTE_US, SECOND_US
 from meshcron.domain.model import Concurrency, History, Job
 from meshcron.errors import Conflict
-from tests.simulation.cluster import Cluster, Host, NetworkFaults, seeded_rng
+from tests.simulation.cluster import Cluster, NetworkFaults, seeded_rng
+from tests.simulation.host import Host
 from tests.simulation.networks import Networks
 from tests.simulation.sleepers import Sleepers
 
@@ -268,7 +269,7 @@ class Faults:
             and all(
                 one.agent.cluster == host.agent.cluster and one.agent.is_heard(host.node_id, one.now()) for one in live
             )
-            and all(one.reaches(host) for one in live)
+            and all(one.connections.reaches(host) for one in live)
         )
 
     def _lose(self, host: Host) -> None:

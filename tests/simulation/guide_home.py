@@ -26,10 +26,12 @@ from meshcron.domain.notices import (
     SendResult,
 )
 from meshcron.formats.wake import MAC_TAG
-from tests.simulation.cluster import BOOT_US, DELIVERY_US, SHORT, Cluster
+from tests.simulation.cluster import SHORT, Cluster
 from tests.simulation.cluster_seeds import LONG_TIMES_US
 from tests.simulation.conditions import Conditions
 from tests.simulation.health_home import status_of
+from tests.simulation.host import BOOT_US
+from tests.simulation.performer import DELIVERY_US
 from tests.simulation.scenes import add_receiver, ask, led, voters_are
 
 SCALE = 120
@@ -251,9 +253,9 @@ class GuideHome:
         process.stalled_s = process.stalled_s + 1 if is_stalled else 0
         process.worked_s += not is_stalled
         if process.stalled_s > CONNECTION_TIMEOUT_S or (is_backup and self.is_disk_full and not is_stalled):
-            host.end(execution_id, 1, None)
+            host.launcher.end(execution_id, 1, None)
         elif process.worked_s >= WORK_S[process.job]:
-            host.end(execution_id, 0, None)
+            host.launcher.end(execution_id, 0, None)
             if process.job == "update":
                 self.world.later(100_000, lambda: self.reboot(host))
 

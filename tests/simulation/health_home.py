@@ -16,11 +16,12 @@ from meshcron.domain.notices import DEFAULT_EVENTS, MACHINE_EVENTS, SOMETIMES_OF
 from meshcron.formats.rows import DropHistory
 from meshcron.runtime.schedules import Schedules
 from meshcron.service.health.status import Statuses
-from tests.simulation.cluster import BOOT_US, Cluster, seeded_rng
+from tests.simulation.cluster import Cluster, seeded_rng
 from tests.simulation.cluster_seeds import SCALED, formed
 from tests.simulation.conditions import Conditions
 from tests.simulation.health_invariants import Verdicts
 from tests.simulation.health_operator import Operator
+from tests.simulation.host import BOOT_US
 from tests.simulation.real_work import (
     ARMED_S,
     NEW_LEADER_S,

@@ -1,5 +1,5 @@
-"""The invariants that are checked at the end of a seed, numbered as in meshcron/core/DESIGN.md. cluster.py checks the
-others during the simulation."""
+"""The invariants that are checked at the end of a seed, numbered as in meshcron/core/DESIGN.md. The files
+`*_checks.py` check the others during the simulation."""
 
 from __future__ import annotations
 
@@ -17,8 +17,10 @@ from meshcron.domain import commands
 from meshcron.domain.model import Status
 from meshcron.domain.reasons import WAITING_FOR_PAUSE
 from meshcron.formats import entries
-from tests.simulation.cluster import Cluster, Host, differing_fields
+from tests.simulation.cluster import Cluster
+from tests.simulation.host import Host
 from tests.simulation.local_starts import is_of_a_holder
+from tests.simulation.log_checks import differing_fields
 from tests.simulation.world import Disk, unaccounted_ticks
 
 
@@ -33,7 +35,7 @@ def check_all(world: Cluster, leader: Host, settled_us: int, steady: Iterable[st
         assert not wrong, f"P2: job {state.job.name} has ticks without exactly one record: {wrong[:5]}"
         check_targets(world, leader, uid)
     check_once_a_tick(leader)
-    check_recorded(leader.disk, world.pruned)
+    check_recorded(leader.disk, world.execution_checks.pruned)
     check_ends(world, leader)
     check_acknowledged(world, leader)
     check_batches(world)
@@ -135,8 +137,8 @@ def check_ends(world: Cluster, leader: Host) -> None:
 def check_acknowledged(world: Cluster, leader: Host) -> None:
     """14: every acknowledged write is in the state, except jobs that may have been deleted."""
     if not isinstance(world.answers.get(world.pausing, KeyError()), Exception):
-        world.check_pause_and_removals(leader, world.pausing, world.leavers)
-    for (name, uid), revision in world.acknowledged.items():
+        world.write_checks.check_pause_and_removals(leader, world.pausing, world.write_checks.leavers)
+    for (name, uid), revision in world.write_checks.acknowledged.items():
         if name not in world.deletable:
             state = leader.agent.state.jobs.get(uid)
             assert state is not None, f"14: job {name} was written and is gone"

@@ -154,9 +154,9 @@ class LocalStarts:
         assert is_granted, f"8: {host.name} starts {order.run_id} and is no committed holder"
         self._decided[id_] = host, hold.definition, world.now_us
         world.intended.add(id_)
-        world.ordered[id_] = len(world.ordered)
+        world.execution_checks.ordered[id_] = len(world.execution_checks.ordered)
         if hold.state.job.concurrency == "forbid":
-            world.alone.add(id_)
+            world.execution_checks.alone.add(id_)
         world.latest_records[id_] = Execution(
             id=id_,
             uid=order.uid,
@@ -266,7 +266,7 @@ class LocalStarts:
             elif reason_of(one.reason) is Reason.NO_MATCHING_AGENT:
                 unmatched[one.uid].append(one)
         for host in (one for one in world.hosts if one.is_up and state.member_of(one.node_id)):
-            for uid in sorted(self.uids & state.jobs.keys() - world.pruned):
+            for uid in sorted(self.uids & state.jobs.keys() - world.execution_checks.pruned):
                 self._check_counted(host, uid, records[uid, host.node_id])
                 self._check_covered(host, state.jobs[uid], records[uid, host.node_id], unmatched[uid])
             listed = state.holders.on(state.member_of(host.node_id).number)

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from tests.simulation.cluster import Cluster, Host, seeded_rng
+from tests.simulation.cluster import Cluster, seeded_rng
+from tests.simulation.host import Host
 from tests.simulation.network import LAN, Card, containers
 
 SEVERAL_CARDS_CHANCE = 0.4

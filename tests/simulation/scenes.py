@@ -16,8 +16,10 @@ from meshcron.domain.notices import MACHINE_EVENTS, Receiver
 from meshcron.formats.protocol import UNASKED
 from meshcron.formats.rows import SeenRow
 from meshcron.runtime.status import AgentInfo, AgentStatus
-from tests.simulation.cluster import Cluster, Host, differing_fields
+from tests.simulation.cluster import Cluster
+from tests.simulation.host import Host
 from tests.simulation.invariants import check_recorded, check_rosters
+from tests.simulation.log_checks import differing_fields
 from tests.simulation.world import unaccounted_ticks
 
 START_BY_S = 125.0
@@ -133,7 +135,7 @@ def at_end(world: Cluster, *, restart: bool = True) -> None:
             if theirs.applied == state.applied:
                 other = differing_fields(theirs, state)
                 assert not other, f"5: {other} of {host.name} differ"
-    check_recorded(leader.disk, world.pruned)
+    check_recorded(leader.disk, world.execution_checks.pruned)
     world.local.check_healed(leader)
 
 

@@ -61,8 +61,9 @@ class SleepRules:
             self._started_us[execution.id] = world.now_us - host.sleep.total_us
         if execution.id not in self._ordered_us or not _is_given_up(execution):
             return
-        lock = world.locks.get(execution.id)
-        others = [one.run_id for one in running if one.run_id != execution.run_id and world.locks.get(one.id) == lock]
+        locks = world.execution_checks.locks
+        lock = locks.get(execution.id)
+        others = [one.run_id for one in running if one.run_id != execution.run_id and locks.get(one.id) == lock]
         assert not (lock and others), f"41: {execution.run_id} starts while {others[0]} holds the lock {lock}"
         raise AssertionError(f"42: {execution.run_id} starts on {host.name}, although the leader has given it up")
 

@@ -17,7 +17,7 @@ from meshcron.domain.model import Execution, Status
 from meshcron.domain.notices import Receiver
 from meshcron.domain.pauses import Paused
 from meshcron.domain.standalone import PauseLocally, merged_counts
-from tests.simulation.cluster import Host
+from tests.simulation.host import Host
 from tests.simulation.scenes import add_receiver, ask, formed_cluster, led, put, runs_of
 
 EVERY_SECOND = "* * * * * *"

@@ -26,7 +26,8 @@ from meshcron.core.timing import MS, SLOW
 if TYPE_CHECKING:
     import random
 
-    from tests.simulation.cluster import Cluster, Host
+    from tests.simulation.cluster import Cluster
+    from tests.simulation.host import Host
 
 RETRANSMIT_US = (50 * MS, 200 * MS)
 """The range of the retransmission timeout: from what the agent asks of the kernel to the kernel's default."""

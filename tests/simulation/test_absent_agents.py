@@ -12,7 +12,8 @@ from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Status
 from meshcron.formats import messages
 from meshcron.formats.protocol import UNASKED
-from tests.simulation.cluster import SHORT, Cluster, Host
+from tests.simulation.cluster import SHORT, Cluster
+from tests.simulation.host import Host
 from tests.simulation.scenes import (
     armed_at,
     at_end,
@@ -173,7 +174,7 @@ def test_the_on_lost_rerun_setting_does_not_repeat_failed_or_skipped_runs() -> N
     for attempt in (1, 2):
         assert world.run_until(lambda attempt=attempt: len(world.starts) == attempt, 3)  # type: ignore[misc]
         (running,) = (host for host in world.hosts if host.processes)
-        running.end(next(iter(running.processes)), 1, None)
+        running.launcher.end(next(iter(running.processes)), 1, None)
     world.run_for(3)
     assert [one.status for one in runs_of(world, uid)] == [Status.FAILED] * 2
     world.hold = lambda _source, _to, message: isinstance(message, messages.Run)

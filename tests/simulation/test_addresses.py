@@ -7,7 +7,8 @@ from msgspec.structs import replace
 
 from meshcron.core.effects import Effect, Publish, Send
 from meshcron.formats import messages
-from tests.simulation.cluster import Cluster, Host
+from tests.simulation.cluster import Cluster
+from tests.simulation.host import Host
 from tests.simulation.network import LAN, Card, containers
 
 NEW_LEADER_S = 0.6
@@ -221,7 +222,7 @@ def send_in_first_release_format(host: Host, effect: Effect) -> bool:
     converted = replace(effect, message=as_in_the_first_release(effect.message))
     if converted == effect:
         return False
-    host.do(converted)
+    host.performer.do(converted)
     return True
 
 

@@ -7,7 +7,8 @@ import pytest
 from meshcron.domain import commands
 from meshcron.domain.model import Member, Status
 from meshcron.errors import InvalidRequest, NotFound
-from tests.simulation.cluster import Cluster, Host
+from tests.simulation.cluster import Cluster
+from tests.simulation.host import Host
 from tests.simulation.scenes import ask, follower, formed_cluster, led, put, run_now, runs_of, standing, voters_are
 
 pytestmark = pytest.mark.slow

@@ -11,7 +11,8 @@ from meshcron.core.timing import LAN, Timing
 from meshcron.domain.constants import HOUR_US, SECOND_US
 from meshcron.domain.model import Execution, Status
 from meshcron.formats import messages
-from tests.simulation.cluster import SHORT, Cluster, Host
+from tests.simulation.cluster import SHORT, Cluster
+from tests.simulation.host import Host
 from tests.simulation.scenes import armed_at, at_end, changed, formed_cluster, led, put, runs_of, voters_are
 
 HOUR_S = 3600

@@ -11,7 +11,8 @@ from meshcron.errors import Conflict, NotLeader, UnknownJob
 from meshcron.formats.ledger_messages import Append, Appended
 from meshcron.formats.messages import Message
 from meshcron.formats.rows import LogRow
-from tests.simulation.cluster import Cluster, Host
+from tests.simulation.cluster import Cluster
+from tests.simulation.host import Host
 from tests.simulation.scenes import at_end, formed_cluster, led, put, runs_of
 
 both_ledgers = pytest.mark.parametrize("on_etcd", [False, True], ids=["embedded", "etcd"])

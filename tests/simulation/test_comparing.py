@@ -13,7 +13,8 @@ from meshcron.core.agent import Agent
 from meshcron.core.catalog.entry_context import EntryContext, Origin
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.domain.model import Execution
-from tests.simulation.cluster import Cluster, Host
+from tests.simulation.cluster import Cluster
+from tests.simulation.host import Host
 from tests.simulation.scenes import START_BY_S, at_end, changed, follower, formed_cluster, led, put, voters_are
 
 NOTICED_S = 70.0

@@ -10,7 +10,8 @@ from meshcron.core import effects
 from meshcron.core.agent import Agent
 from meshcron.formats import messages
 from tests.simulation.builds import Older, install
-from tests.simulation.cluster import Cluster, Host
+from tests.simulation.cluster import Cluster
+from tests.simulation.host import Host
 from tests.simulation.scenes import formed_cluster, led, voters_are
 
 SECONDS = 8
@@ -22,7 +23,7 @@ class MessageCounter:
     def __init__(self, world: Cluster) -> None:
         self.heartbeats: Counter[str] = Counter()
         self.join_requests = 0
-        publish, send_join_request = world.publish, world.send_join_request
+        publish, send_join_request = world.transport.publish, world.transport.send_join_request
 
         def published(source: Host, topic: str, message: messages.Message) -> None:
             self.heartbeats[source.name] += isinstance(message, messages.AnyHeartbeat)
@@ -32,7 +33,7 @@ class MessageCounter:
             self.join_requests += 1
             send_join_request(source, effect)
 
-        world.publish, world.send_join_request = published, count_join_request  # type: ignore[method-assign]
+        world.transport.publish, world.transport.send_join_request = published, count_join_request  # type: ignore[method-assign]
 
 
 def heartbeat_rates(counter: MessageCounter, hosts: list[Host]) -> set[int]:
@@ -65,7 +66,7 @@ def test_a_new_member_of_a_large_cluster_starts_at_the_low_heartbeat_rate() -> N
     new = world.add()
     world.hold = lambda _source, target, _message: target is new
     new.start()
-    assert world.run_until(lambda: len(new.known) == 13, 5)
+    assert world.run_until(lambda: len(new.connections.known) == 13, 5)
     counter = MessageCounter(world)
     world.run_for(SECONDS)
     assert heartbeat_rates(counter, [new]) == {1}
@@ -133,7 +134,9 @@ def crowd(seed: int, count: int, pause_s: float, voters: int, expect: int = 0) -
         host.expect = expect
         host.start()
         world.run_for(pause_s)
-    assert world.run_until(lambda: all(len(host.known) == count for host in world.hosts), 20), world.describe()
+    assert world.run_until(lambda: all(len(host.connections.known) == count for host in world.hosts), 20), (
+        world.describe()
+    )
     world.run_for(2)
     return world, counter
 
@@ -178,9 +181,11 @@ def test_two_large_clusters_merge_when_a_partition_ends() -> None:
     world.split(hosts[:10], hosts[10:])
     for host in hosts:
         host.start()
-    assert world.run_until(lambda: all(len(host.known) == 10 for host in hosts), 20)
+    assert world.run_until(lambda: all(len(host.connections.known) == 10 for host in hosts), 20)
     world.heal()
-    assert world.run_until(lambda: all(host.is_up and len(host.known) == 20 for host in hosts), 20), world.describe()
+    assert world.run_until(lambda: all(host.is_up and len(host.connections.known) == 20 for host in hosts), 20), (
+        world.describe()
+    )
 
 
 @pytest.mark.slow
@@ -192,22 +197,24 @@ def test_workers_follow_their_voter_when_their_cluster_merges_into_another() -> 
     world.split(hosts[:16], hosts[16:])
     for host in hosts:
         host.start()
-    assert world.run_until(lambda: all(len(host.known) == 16 for host in hosts), 20)
+    assert world.run_until(lambda: all(len(host.connections.known) == 16 for host in hosts), 20)
     world.heal()
-    assert world.run_until(lambda: any(len(host.known) > 16 for host in hosts), 30)
-    assert world.run_until(lambda: all(host.is_up and len(host.known) == 32 for host in hosts), 15), world.describe()
+    assert world.run_until(lambda: any(len(host.connections.known) > 16 for host in hosts), 30)
+    assert world.run_until(lambda: all(host.is_up and len(host.connections.known) == 32 for host in hosts), 15), (
+        world.describe()
+    )
 
 
 def test_a_lagging_member_does_not_tell_a_new_member_that_it_was_removed() -> None:
     world = formed_cluster(98, 3)
     lagging = world.add()
     lagging.start()
-    assert world.run_until(lambda: len(lagging.known) == 4, 5)
+    assert world.run_until(lambda: len(lagging.connections.known) == 4, 5)
     world.run_for(1)
     world.hold = lambda _source, target, _message: target is lagging
     world.tap = lambda host, effect: host is lagging and isinstance(effect, effects.SendJoinRequest)
     new = world.add()
     new.start()
     world.run_for(3)
-    assert (len(new.known), len(lagging.known)) == (5, 4)
+    assert (len(new.connections.known), len(lagging.connections.known)) == (5, 4)
     assert not world.alarms["refused"]

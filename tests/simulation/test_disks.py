@@ -10,8 +10,9 @@ from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Status
 from meshcron.formats import ledger_messages
-from tests.simulation.cluster import Cluster, Host
+from tests.simulation.cluster import Cluster
 from tests.simulation.cluster_seeds import run_and_check_seed
+from tests.simulation.host import Host
 from tests.simulation.scenes import (
     START_BY_S,
     at_end,
@@ -183,7 +184,7 @@ def test_a_follower_keeps_its_newer_log_entries_when_a_delayed_snapshot_arrives(
     world.release()
     world.run_for(0.02)
     assert world.answers["pause-True"] is True
-    world.send_snapshot(leader, effects.SendSnapshot(follows.node_id, leader.agent.ledger.term))
+    world.transport.send_snapshot(leader, effects.SendSnapshot(follows.node_id, leader.agent.ledger.term))
     world.hung = both[1:]
     world.release()
     world.run_for(0.0015)

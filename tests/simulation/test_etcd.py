@@ -17,12 +17,14 @@ from meshcron.domain.model import Job, Status
 from meshcron.errors import OutcomeUnknown
 from meshcron.formats import ledger_messages
 from meshcron.formats.etcd_values import RESTORED, Head
-from tests.simulation.cluster import Cluster, Host, applied_on
+from tests.simulation.cluster import Cluster
 from tests.simulation.etcd import Conditions, Keys
 from tests.simulation.etcd_client import RECORDS_KEPT
 from tests.simulation.etcd_faults import CLOSED_S, etcd_of, run_recover, stop_replicas
 from tests.simulation.etcd_scenes import members_become, on_etcd, wipe
+from tests.simulation.host import Host
 from tests.simulation.invariants import check_once_a_tick
+from tests.simulation.log_checks import applied_on
 from tests.simulation.scenes import at_end, changed, follower, led, put, runs_of, voters_are
 
 pytestmark = pytest.mark.slow

@@ -16,8 +16,9 @@ from meshcron.domain.model import FORGET_AFTER_TAG, Member, Resource, Status, To
 from meshcron.formats.messages import REMOVED, other_ledger
 from meshcron.runtime.notify.text import _machine_lines
 from tests.checker import horizon_seconds
-from tests.simulation.cluster import Cluster, Host
+from tests.simulation.cluster import Cluster
 from tests.simulation.etcd_scenes import members, members_become, on_etcd, wipe
+from tests.simulation.host import Host
 from tests.simulation.invariants import check_once_a_tick
 from tests.simulation.scenes import (
     OPS,
@@ -328,7 +329,7 @@ def test_an_agent_configured_for_etcd_neither_joins_nor_duplicates_a_cluster_wit
     def as_older_agents_read_it(host: Host, effect: effects.Effect) -> bool:
         if host is other and isinstance(effect, effects.SendJoinRequest):
             hello = replace(effect.hello, profile=replace(effect.hello.profile, ledger="embedded"))
-            world.send_join_request(host, replace(effect, hello=hello))
+            world.transport.send_join_request(host, replace(effect, hello=hello))
             return True
         return False
 

@@ -10,9 +10,10 @@ from meshcron.core.ledger.etcd.writer import RENEWALS_PER_LEASE
 from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Job, Status
-from tests.simulation.cluster import Cluster, Host
+from tests.simulation.cluster import Cluster
 from tests.simulation.etcd_faults import etcd_of
 from tests.simulation.etcd_scenes import on_etcd
+from tests.simulation.host import Host
 from tests.simulation.scenes import STOPPED_SECONDS, formed_cluster, led, put, runs_of
 
 KILLED_SECONDS = 0.2

@@ -9,7 +9,8 @@ from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Status
 from meshcron.formats import messages
 from meshcron.runtime.status import FAILED
-from tests.simulation.cluster import Cluster, Host
+from tests.simulation.cluster import Cluster
+from tests.simulation.host import Host
 from tests.simulation.scenes import (
     at_end,
     changed,

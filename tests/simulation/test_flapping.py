@@ -38,7 +38,7 @@ def flap(seed: int, cut_seconds: float) -> None:
         world.run_for(UP_SECONDS)
     at_end(world)
     terms = range(before + 1, max(host.agent.ledger.term for host in world.hosts) + 1)
-    winners = [world.leaders.get((cluster, generation, term)) for term in terms]
+    winners = [world.log_checks.leaders.get((cluster, generation, term)) for term in terms]
     assert None not in winners, f"an election was disrupted: a term has no leader with seed {seed}"
     assert len(terms) <= TERMS_MAX, f"an election was disrupted: {len(terms)} new terms with seed {seed}"
     assert set(winners[:-1]) <= {old.node_id}, f"an election was disrupted: its winner was deposed with seed {seed}"

@@ -85,7 +85,7 @@ def test_when_two_clusters_merge_their_workers_end_up_in_the_surviving_cluster(g
     for voter, worker in zip((one, other), workers, strict=True) if got_empty_list else ():
         start_id = f"start{worker.number}.{worker.incarnation}"
         empty = Standing(fence=Fence(0, 1), serial=1, start_id=start_id, wall_us=world.true_wall_us, listed=())
-        world.send(voter, worker.node_id, empty)
+        world.transport.send(voter, worker.node_id, empty)
     world.heal()
     world.run_for(30)
     assert {host.agent.cluster for host in world.hosts} == {min(clusters)}

@@ -7,7 +7,7 @@ import pytest
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Status
 from meshcron.domain.reasons import MISSED, NO_FREE_SLOT
-from tests.simulation.cluster import Host
+from tests.simulation.host import Host
 from tests.simulation.standalone_scenes import Site, every, is_gapless
 
 HANGS_S = 40

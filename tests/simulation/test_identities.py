@@ -12,7 +12,8 @@ from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Job, Status
 from meshcron.formats import ledger_messages, messages
-from tests.simulation.cluster import Cluster, Host
+from tests.simulation.cluster import Cluster
+from tests.simulation.host import Host
 from tests.simulation.scenes import (
     armed_at,
     at_end,

@@ -29,7 +29,7 @@ def idle(seed, hosts=3):
 def sent(world, seconds):
     """Count the messages of the next seconds by kind. A published message counts once."""
     counts = Counter()
-    send, publish = world.send, world.publish
+    send, publish = world.transport.send, world.transport.publish
 
     def counting(deliver):
         def count(source, to, message):
@@ -38,9 +38,9 @@ def sent(world, seconds):
 
         return count
 
-    world.send, world.publish = counting(send), counting(publish)
+    world.transport.send, world.transport.publish = counting(send), counting(publish)
     world.run_for(seconds)
-    world.send, world.publish = send, publish
+    world.transport.send, world.transport.publish = send, publish
     return counts
 
 

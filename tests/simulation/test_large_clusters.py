@@ -6,7 +6,8 @@ import pytest
 
 from meshcron.core import effects
 from meshcron.runtime.status import ALIVE
-from tests.simulation.cluster import Cluster, Host
+from tests.simulation.cluster import Cluster
+from tests.simulation.host import Host
 from tests.simulation.scenes import (
     at_end,
     formed_cluster,

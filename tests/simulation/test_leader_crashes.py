@@ -6,7 +6,7 @@ from meshcron.core import effects
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Status, execution_id
 from meshcron.formats import entries, ledger_messages, messages
-from tests.simulation.cluster import Host
+from tests.simulation.host import Host
 from tests.simulation.scenes import (
     FAIL_OVER_US,
     at_end,

@@ -11,7 +11,7 @@ from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Job
 from meshcron.errors import NoLeader
 from meshcron.formats import ledger_messages, messages
-from tests.simulation.cluster import Host
+from tests.simulation.host import Host
 from tests.simulation.scenes import (
     STOPPED_SECONDS,
     at_end,

@@ -11,7 +11,8 @@ from meshcron.domain.constants import SECOND_US
 from meshcron.domain.notices import MACHINE_EVENTS, QUORUM_RESTORED, SOMETIMES_OFFLINE, Receiver, SendResult
 from meshcron.formats.messages import AnyHeartbeat
 from meshcron.runtime.status import AgentStatus
-from tests.simulation.cluster import Cluster, Host
+from tests.simulation.cluster import Cluster
+from tests.simulation.host import Host
 from tests.simulation.scenes import (
     OPS,
     add_receiver,
@@ -272,7 +273,7 @@ def test_only_one_surviving_machine_sends_the_alert_that_the_majority_is_lost() 
     machine fails too, the last one does not repeat the alert."""
     world = watched(5)
     power_off(*world.hosts[:3])
-    with changed("tests.simulation.cluster.DELIVERY_US", 3 * SECOND_US):
+    with changed("tests.simulation.performer.DELIVERY_US", 3 * SECOND_US):
         assert alerts(world, 3 * DOWN_AFTER_S) == ["no_quorum host3"]
     power_off(world.hosts[3])
     assert alerts(world) == []

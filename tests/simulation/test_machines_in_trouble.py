@@ -13,7 +13,8 @@ from meshcron.core.turn import Turn
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Status
 from meshcron.formats.entries import ProtocolVersion
-from tests.simulation.cluster import Cluster, Host
+from tests.simulation.cluster import Cluster
+from tests.simulation.host import Host
 from tests.simulation.network import LAN, Card
 from tests.simulation.scenes import at_end, follower, formed_cluster, led, put, runs_of, voters_are
 

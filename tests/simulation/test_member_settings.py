@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from meshcron.formats import entries
-from tests.simulation.cluster import Cluster, Host
+from tests.simulation.cluster import Cluster
+from tests.simulation.host import Host
 from tests.simulation.scenes import (
     at_end,
     checked_rosters,

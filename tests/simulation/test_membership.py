@@ -16,7 +16,8 @@ from meshcron.domain.rotation import Rotation
 from meshcron.errors import RefusedByMembers
 from meshcron.formats import entries, ledger_messages, messages
 from meshcron.runtime.peers.forwarding import MeshForwarder
-from tests.simulation.cluster import Cluster, Host
+from tests.simulation.cluster import Cluster
+from tests.simulation.host import Host
 from tests.simulation.scenes import (
     _all_members,
     ask,
@@ -260,7 +261,7 @@ def test_an_agent_that_a_cluster_refuses_does_not_form_its_own_cluster() -> None
     other, gate = world.add(), led(world).endpoint
     other.name, node_id = follower(world).name, other.node_id
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(world, "announce", lambda host: None)
+        patch.setattr(world.transport, "announce", lambda host: None)
         other.start()
     other.give(Found(gate.host, gate.gate_port, "", joined=True))
     world.run_for(20)

@@ -15,7 +15,9 @@ from meshcron.domain.model import Resource
 from meshcron.domain.notices import Receiver
 from meshcron.formats import entries
 from meshcron.formats.rows import LogRow, MetaRow
-from tests.simulation.cluster import DELIVERY_US, Cluster, Host
+from tests.simulation.cluster import Cluster
+from tests.simulation.host import Host
+from tests.simulation.performer import DELIVERY_US
 from tests.simulation.scenes import ask, at_end, formed_cluster, led, put, run_now
 
 Moment = Callable[[effects.Effect], bool]
@@ -37,7 +39,7 @@ def fail_one_run(world: Cluster) -> None:
     run_now(world, "backup")
     assert world.run_until(lambda: any(host.processes for host in world.hosts), 10)
     host = next(host for host in world.hosts if host.processes)
-    host.end(next(iter(host.processes)), 1, None)
+    host.launcher.end(next(iter(host.processes)), 1, None)
 
 
 def writes_a_notice(effect: effects.Effect) -> bool:

@@ -16,7 +16,8 @@ from meshcron.errors import Conflict
 from meshcron.formats.protocol import PROTOCOL_SCHEMA, UNASKED
 from meshcron.formats.rows import Loaded
 from tests.simulation.builds import install
-from tests.simulation.cluster import SHORT, Cluster, Host
+from tests.simulation.cluster import SHORT, Cluster
+from tests.simulation.host import Host
 from tests.simulation.scenes import ask, led, put, standing, voters_are
 
 TRIAL_SECONDS = 30

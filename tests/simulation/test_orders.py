@@ -13,7 +13,8 @@ from meshcron.domain import commands
 from meshcron.domain.constants import OUTPUT_TAIL_BYTES, SECOND_US
 from meshcron.domain.model import Status
 from meshcron.formats import messages
-from tests.simulation.cluster import SHORT, Cluster, Host, NetworkFaults
+from tests.simulation.cluster import SHORT, Cluster, NetworkFaults
+from tests.simulation.host import Host
 from tests.simulation.scenes import (
     ask,
     at_end,

@@ -17,7 +17,8 @@ from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Job, Status, Token
 from meshcron.errors import Conflict, UnknownJob
 from meshcron.formats import entries, messages
-from tests.simulation.cluster import Cluster, Host
+from tests.simulation.cluster import Cluster
+from tests.simulation.host import Host
 from tests.simulation.invariants import check_bounds, check_replay, check_same_everywhere
 from tests.simulation.scenes import (
     ask,
@@ -388,7 +389,7 @@ def with_three_pending_retries(world: Cluster) -> tuple[int, str]:
     world.run_for(1)
     for host in world.hosts:
         (execution_id,) = host.processes
-        host.end(execution_id, 1, None)
+        host.launcher.end(execution_id, 1, None)
     world.run_for(1)
     return uid, run
 

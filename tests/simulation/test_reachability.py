@@ -61,13 +61,13 @@ def test_a_machine_whose_mesh_port_the_leader_cannot_reach_is_not_ready():
     """The leader receives the worker's heartbeats. The leader's own heartbeats report that it has no connection for
     sending orders to the worker."""
     world, worker = with_worker(3)
-    publish = world.publish
+    publish = world.transport.publish
 
     def with_unreached(source, topic, message):
         is_beat = isinstance(message, AnyHeartbeat)
         publish(source, topic, replace(message, unreached=(worker.node_id,)) if is_beat else message)
 
-    world.publish = with_unreached
+    world.transport.publish = with_unreached
     world.run_for(8)
     assert (
         f"cannot connect to this machine on TCP port {worker.endpoint.mesh_port};" in standing(worker).why_not_ready()
@@ -100,7 +100,7 @@ def test_a_worker_is_not_ready_while_a_firewall_blocks_its_heartbeat_port():
     """A firewall blocks the port on which a worker publishes its heartbeats. The worker falls back to sending some
     heartbeats directly to the leader. It must still report that it is not ready."""
     world, worker = with_worker(6)
-    publish = world.publish
+    publish = world.transport.publish
 
     def through_firewall(source, topic, message):
         if not isinstance(message, AnyHeartbeat):
@@ -108,7 +108,7 @@ def test_a_worker_is_not_ready_while_a_firewall_blocks_its_heartbeat_port():
         elif source is not worker:
             publish(source, topic, replace(message, unsubscribed=(worker.node_id,)))
 
-    world.publish = through_firewall
+    world.transport.publish = through_firewall
     world.run_for(8)
     assert None not in reasons(world, worker, 10)
 

@@ -8,7 +8,8 @@ from meshcron.core import effects
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Status
 from meshcron.formats import ledger_messages, messages
-from tests.simulation.cluster import Cluster, Host
+from tests.simulation.cluster import Cluster
+from tests.simulation.host import Host
 from tests.simulation.scenes import (
     at_end,
     follower,

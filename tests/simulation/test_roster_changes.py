@@ -12,7 +12,8 @@ from meshcron.core.effects import Effect, Send, SendJoinRequest
 from meshcron.domain import commands
 from meshcron.formats.messages import RosterChange, RosterNews
 from tests.simulation.builds import Older, install
-from tests.simulation.cluster import Cluster, Host
+from tests.simulation.cluster import Cluster
+from tests.simulation.host import Host
 from tests.simulation.many_members import SETTLE_SECONDS, Crowd, costs
 from tests.simulation.network import LAN, Card
 from tests.simulation.scenes import ask, formed_cluster, led

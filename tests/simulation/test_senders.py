@@ -31,7 +31,8 @@ from meshcron.formats.messages import Endpoint, MeshMessage, Profile
 from meshcron.formats.protocol import PROTOCOL
 from meshcron.net import codec
 from tests.fits import assert_fits
-from tests.simulation.cluster import Cluster, Host
+from tests.simulation.cluster import Cluster
+from tests.simulation.host import Host
 from tests.simulation.scenes import ask, at_end, formed_cluster, led, put, run_now
 
 Sender = Literal["stranger", "removed", "worker", "usurper", "learner", "voter", "old_leader", "leader"]

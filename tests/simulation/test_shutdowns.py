@@ -160,7 +160,7 @@ def test_a_reboot_job_with_a_lock_is_killed_without_an_alert(sleeps, job_is_firs
     site = home(sleeps=sleeps)
     sensor = start(site, "sensor", "@reboot", lock="port")
     if job_is_first:
-        site.worker.end(site.starts[-1].execution_id, None, 15)
+        site.worker.launcher.end(site.starts[-1].execution_id, None, 15)
         site.run(1)
     shut_down(site)
     site.run(20)

@@ -8,7 +8,8 @@ from meshcron.core.standalone.backlog import BYTES_MAX, REPORT, REPORTS_MAX
 from meshcron.core.standalone.definitions import KEPT_MAX
 from meshcron.domain.constants import OUTPUT_TAIL_BYTES
 from meshcron.domain.reasons import MERGED
-from tests.simulation.cluster import Host, NetworkFaults
+from tests.simulation.cluster import NetworkFaults
+from tests.simulation.host import Host
 from tests.simulation.scenes import at_end, changed, led
 from tests.simulation.standalone_scenes import Site, every, is_gapless
 

@@ -16,7 +16,7 @@ from meshcron.domain.reasons import ALREADY_RUN
 from meshcron.domain.standalone import Counts
 from meshcron.errors import Conflict, InvalidRequest
 from meshcron.formats.messages import JobReports, LocalReports, Report, ResultItem, Standing
-from tests.simulation.cluster import Host
+from tests.simulation.host import Host
 from tests.simulation.scenes import ask, at_end, changed, led, put, run_now
 from tests.simulation.standalone_scenes import EVERY_SECOND, WORKERS, Site, every, is_gapless
 

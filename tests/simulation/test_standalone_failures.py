@@ -12,7 +12,7 @@ from meshcron.domain.model import History, Status
 from meshcron.domain.reasons import MERGED, OVERLAP, WAS_LOST
 from meshcron.errors import Conflict
 from meshcron.formats import messages
-from tests.simulation.cluster import Host
+from tests.simulation.host import Host
 from tests.simulation.scenes import led, recover, run_now
 from tests.simulation.standalone_scenes import Site, every, is_gapless
 

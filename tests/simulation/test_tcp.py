@@ -8,7 +8,8 @@ import pytest
 
 from meshcron.core.timing import LAN, SLOW, Timing
 from meshcron.formats import ledger_messages
-from tests.simulation.cluster import Cluster, Host, NetworkFaults
+from tests.simulation.cluster import Cluster, NetworkFaults
+from tests.simulation.host import Host
 from tests.simulation.scenes import follower, formed_cluster, led
 
 

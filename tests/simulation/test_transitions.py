@@ -28,7 +28,8 @@ from tests.simulation import test_monitors as monitors
 from tests.simulation import test_orders as orders
 from tests.simulation import test_recovery as recovery
 from tests.simulation import test_start_barriers as barriers
-from tests.simulation.cluster import Cluster, Host
+from tests.simulation.cluster import Cluster
+from tests.simulation.host import Host
 from tests.simulation.watching import Change, watched
 
 NEVER: dict[str, dict[Change, str]] = {
@@ -60,8 +61,8 @@ def run_and_end(world: Cluster, where: Host, uids: dict[str, int]) -> None:
     runs = {name: scenes.run_now(world, name) for name in uids}
     world.run_for(0.05)
     ids = {process.run: id_ for id_, process in where.processes.items()}
-    where.end(ids[runs["ends"]], 0, None)
-    where.end(ids[runs["fails"]], 1, None)
+    where.launcher.end(ids[runs["ends"]], 0, None)
+    where.launcher.end(ids[runs["fails"]], 1, None)
     scenes.ask(world, commands.StopRun(runs["is killed"]))
     world.run_for(2)
     assert not where.processes
@@ -128,7 +129,7 @@ def a_crash_between_start_and_pid_scenario() -> None:
     def crash(host: Host, effect: effects.Effect) -> bool:
         if host is where and isinstance(effect, effects.StartProcess):
             world.tap = None
-            host.do(effect)
+            host.performer.do(effect)
             host.crash()
             return True
         return False

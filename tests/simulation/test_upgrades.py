@@ -21,7 +21,8 @@ from meshcron.formats.protocol import FIRST, PROTOCOL_SCHEMA, ProtocolSchema, pr
 from meshcron.formats.rows import Loaded
 from tests.next_build import NEXT, TOO_OLD, NextAgent
 from tests.simulation.builds import Older, install
-from tests.simulation.cluster import SHORT, Cluster, Host
+from tests.simulation.cluster import SHORT, Cluster
+from tests.simulation.host import Host
 from tests.simulation.scenes import ask, at_end, follower, formed_cluster, led, put, voters_are
 
 FAIL_OVER_US = 1_500_000

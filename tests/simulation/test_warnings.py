@@ -113,8 +113,8 @@ def test_a_timeout_is_no_warning_whatever_the_exit_code(site):
     uid = put(site.world, "job", "@manually", tags=WORKERS, timeout_us=1_000_000, **WARNS)
     run_now(site.world, "job")
     assert site.world.run_until(lambda: site.worker.processes, 5)
-    end = site.worker.end
-    site.worker.end = lambda execution_id, *_: end(execution_id, 24, None)  # the command handles TERM
+    end = site.worker.launcher.end
+    site.worker.launcher.end = lambda execution_id, *_: end(execution_id, 24, None)  # the command handles TERM
     site.run(5)
     assert [(one.status, one.exit_code, one.warning_code) for one in site.records(uid)] == [(Status.TIMEOUT, 24, None)]
 
