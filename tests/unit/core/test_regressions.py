@@ -244,10 +244,11 @@ def test_stored_copies_of_old_job_settings_are_deleted_when_no_run_needs_them() 
         lab.put(schedule="@manually", command=str(n))
         lab.run()
         lab.end_all()
+    assert len(lab.disk.tables["specs"]) == 20
     lab.put(schedule="@manually")
     lab.ask(commands.DeleteJob("job"))
     lab.advance(4000)
-    assert len(lab.disk.tables["specs"]) < 20
+    assert lab.disk.tables["specs"] == {}
 
 
 def test_manual_runs_do_not_grow_the_queue_of_the_scheduler() -> None:
