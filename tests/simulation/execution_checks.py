@@ -90,6 +90,7 @@ class ExecutionChecks:
                     for execution in found:
                         self._check_move(agent, execution, dropped)
                         self._check_record(agent, execution)
+                        self._world.local.recorded(index, execution)
                 dropped, first = [], at
 
     def _check_move(self, agent: Agent, execution: Execution, dropped: list[str]) -> None:

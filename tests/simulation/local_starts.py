@@ -84,6 +84,8 @@ class LocalStarts:
         """The jobs that are or were standalone. Their ticks have a record for each machine."""
         self._granted = set()
         """The uid, the node id and the grant of each committed holder."""
+        self._unmatched = defaultdict(list)
+        """By the id of a record of ticks that no machine matched: the log index and the last tick of each version."""
         self._timings = defaultdict(set)
         self._machines = defaultdict(Machine)
         self._ahead_us = 0
@@ -99,6 +101,11 @@ class LocalStarts:
             self._timings[uid].add(state.jobs[uid].job.timing)
         for holders in state.holders.by_job.values():
             self._granted.update((one.uid, one.node_id, one.grant) for one in holders.values() if one.grant)
+
+    def recorded(self, index, record):
+        """Note a record that the entry `index` has written or extended."""
+        if record.until_wall_us and reason_of(record.reason) is Reason.NO_MATCHING_AGENT:
+            self._unmatched[record.id].append((index, record.until_wall_us))
 
     # What happens to a machine
 
@@ -263,7 +270,7 @@ class LocalStarts:
         for one in leader.disk.history.values():
             if one.is_local:
                 records[one.uid, one.node_id].append(one)
-            elif reason_of(one.reason) is Reason.NO_MATCHING_AGENT:
+            elif one.id in self._unmatched:
                 unmatched[one.uid].append(one)
         for host in (one for one in world.hosts if one.is_up and state.member_of(one.node_id)):
             for uid in sorted(self.uids & state.jobs.keys() - world.execution_checks.pruned):
@@ -292,12 +299,18 @@ class LocalStarts:
 
         A leader whose clock is ahead may have skipped some as `unmatched` before the machine got the job.
         """
-        grants = sum(one[:2] == (job.uid, host.node_id) for one in self._granted)
-        if self._machines[host].is_turned or len(self._timings[job.uid]) > 1 or grants != 1 or not records:
+        grants = [one[2] for one in self._granted if one[:2] == (job.uid, host.node_id)]
+        if self._machines[host].is_turned or len(self._timings[job.uid]) > 1 or len(grants) != 1 or not records:
             return
         singles = Counter(one.scheduled_wall_us for one in records if one.count == 1 and not merged_counts(one.reason))
         assert max(singles.values(), default=1) == 1, f"10: a tick of {job.job.name} has two records on {host.name}"
-        ranges = [(one.scheduled_wall_us, one.until_wall_us) for one in (*records, *unmatched) if one.until_wall_us]
+        ranges = [(one.scheduled_wall_us, one.until_wall_us) for one in records if one.until_wall_us]
+        ranges += [
+            (one.scheduled_wall_us, until_wall_us)
+            for one in unmatched
+            for index, until_wall_us in self._unmatched[one.id]
+            if index < grants[0]  # until a recovery, a grant is the index of its entry
+        ]
         started = {
             tick for (uid, tick), some in self._starts.items() if uid == job.uid for one in some if one.host is host
         }
