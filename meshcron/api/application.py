@@ -29,7 +29,7 @@ from tornado.httputil import (
 )
 from tornado.web import Application, HTTPError, OutputTransform, RequestHandler
 
-from meshcron.api.access.auth import Authenticator
+from meshcron.api.access.auth import Authenticator, Credentials
 from meshcron.api.access.origin import check_media_type, check_origin, check_signed_in
 from meshcron.api.access.proxy import scheme
 from meshcron.api.access.settings import HEADER_BYTES_MAX
@@ -179,7 +179,7 @@ class RequestGuard(HTTPMessageDelegate):
             if context.authenticator.proxies.sent(request.remote_ip or ""):
                 request.protocol = scheme(request.headers) or request.protocol
             check_origin(request, context.settings)
-            caller, is_valid = None, None
+            caller, credentials = None, None
             if need is not None and need != "open" and can_verify:
                 authorization, session = request.headers.get("Authorization"), _session(request, context.authenticator)
                 if authorization is None:
@@ -188,12 +188,12 @@ class RequestGuard(HTTPMessageDelegate):
                         check_signed_in(request)
                 if caller is None:
                     caller = context.authenticator.admit(authorization, request.remote_ip or "", via, session)
-                    is_valid = partial(context.authenticator.still_admits, authorization, via, session)
+                    credentials = Credentials(authorization, via, session)
             if _has_body(request.headers) and not handler.TAKES_FORMS:
                 check_media_type(request.headers, auth_on=context.settings.auth_on)
         except MeshcronError as error:
             return AuthResult(error=error, via=via)
-        return AuthResult(caller=caller, via=via, is_verified=can_verify, is_valid=is_valid)
+        return AuthResult(caller=caller, via=via, is_verified=can_verify, credentials=credentials)
 
     def _early_error(
         self, request: HTTPServerRequest, headers: HTTPHeaders, auth_result: AuthResult

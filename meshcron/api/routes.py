@@ -13,6 +13,7 @@ from tornado.web import HTTPError
 from meshcron import errors
 from meshcron.api.access.auth import Authenticator
 from meshcron.api.access.ping_limits import PingLimits
+from meshcron.api.access.revocations import Revocations
 from meshcron.api.access.settings import ApiSettings
 from meshcron.api.application import NO_HEADERS, Api
 from meshcron.api.base.changes import Changes
@@ -252,10 +253,12 @@ def make_app(
         wall_clock_us=wall_clock_us,
         name_checks={"name": fields.name, "variable": fields.variable},
     )
+    authenticator = Authenticator(settings, service.catalog.token_by_hash, wall_clock_us, monotonic)
     context = Context(
         service=service,
         settings=settings,
-        authenticator=Authenticator(settings, service.catalog.token_by_hash, wall_clock_us, monotonic),
+        authenticator=authenticator,
+        revocations=Revocations(authenticator.still_admits),
         refusal=error_response,
         ping_limits=PingLimits(monotonic),
         wall_clock_us=wall_clock_us,

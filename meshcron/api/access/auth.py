@@ -8,7 +8,7 @@ import hmac
 from collections import deque
 from collections.abc import Callable
 from ipaddress import IPv6Address, ip_address, ip_network
-from typing import Literal
+from typing import Literal, NamedTuple
 
 from msgspec import UNSET
 from msgspec.structs import replace
@@ -43,6 +43,14 @@ SECRET_CHARS_MAX = 512
 
 IPV6_SITE_BITS = 64
 """An IPv6 host owns its whole /64, so that is what counts as one address."""
+
+
+class Credentials(NamedTuple):
+    """What a request was authenticated with. The fields are the arguments of `Authenticator.admit`."""
+
+    authorization: str | None
+    via: str
+    session: str
 
 
 class Throttle:
@@ -122,8 +130,9 @@ class Authenticator:
         self._throttle.right(address, digest)
         return _holder(token, via[:8] or remote_ip)
 
-    def still_admits(self, authorization: str | None, via: str, session: str) -> bool:
+    def still_admits(self, credentials: Credentials) -> bool:
         """Whether credentials that `admit` has accepted are still valid. The throttle does not count this."""
+        authorization, via, session = credentials
         if not self._settings.auth_on and not via:
             return True
         if authorization is None:

@@ -8,6 +8,7 @@ from msgspec import Struct, field
 
 from meshcron.api.access.auth import Authenticator
 from meshcron.api.access.ping_limits import PingLimits
+from meshcron.api.access.revocations import Revocations
 from meshcron.api.access.settings import ApiSettings
 from meshcron.api.base.changes import Changes
 from meshcron.api.base.job_list import JobLists
@@ -51,6 +52,7 @@ class Context(Struct, frozen=True, kw_only=True):
     service: Service
     settings: ApiSettings
     authenticator: Authenticator
+    revocations: Revocations
     ping_limits: PingLimits
     refusal: Callable[[BaseException, Mapping[str, str]], ErrorResponse]
     """Converts an error and the request headers to a response (routes.py)."""

@@ -6,7 +6,7 @@ import asyncio
 import hashlib
 import logging
 import re
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Iterable, Mapping, Sequence
 from http import HTTPStatus
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, ClassVar, cast
@@ -18,7 +18,7 @@ from tornado.http1connection import HTTP1Connection
 from tornado.iostream import StreamClosedError
 from tornado.web import HTTPError, RequestHandler
 
-from meshcron.api.access.auth import Need
+from meshcron.api.access.auth import Credentials, Need
 from meshcron.api.base.local import LocalConnection
 from meshcron.api.base.operation import Item, Listing, Operation
 from meshcron.api.base.parameters import KEY_CHARS_MAX
@@ -39,9 +39,6 @@ log = logging.getLogger("meshcron.api")
 
 LIST_SLICE = 200
 """The items of a table that are sent in one iteration of the event loop. Encoding them takes about 2 ms."""
-
-RECHECK_SECONDS = 2.0
-"""How often the token or session of a response that streams or waits is checked again."""
 
 FORWARDED_HEADERS = (
     "Authorization",
@@ -76,8 +73,8 @@ class AuthResult(Struct, frozen=True):
     """The node ID of the agent that forwarded the request; "" for a direct request."""
     is_verified: bool = True
     """False: this agent does not know the cluster's tokens, so another agent must check the token."""
-    is_valid: Callable[[], bool] | None = None
-    """Checks the caller's token or session again. None if the caller needed neither."""
+    credentials: Credentials | None = None
+    """The caller's token or session. None if the caller needed neither."""
 
 
 class Handler(RequestHandler):
@@ -115,7 +112,6 @@ class Handler(RequestHandler):
         self.context = context
         self.auth_result = auth_result
         self._disconnected: asyncio.Event | None = None
-        self._recheck: asyncio.TimerHandle | None = None
 
     def set_default_headers(self) -> None:
         """Sets the headers of every response. Tornado calls this again for an error."""
@@ -214,8 +210,7 @@ class Handler(RequestHandler):
 
     def on_finish(self) -> None:
         """Stops checking the caller."""
-        if self._recheck is not None:
-            self._recheck.cancel()
+        self.context.revocations.forget(self._abort)
 
     def log_exception(
         self, _typ: type[BaseException] | None, value: BaseException | None, _tb: TracebackType | None
@@ -232,6 +227,7 @@ class Handler(RequestHandler):
             super().send_error(status_code, **kwargs)
             return
         self._finished = True
+        self.on_finish()
         connection = self.request.connection
         assert isinstance(connection, HTTP1Connection | LocalConnection)  # see Api.start_request
         connection.close()
@@ -388,17 +384,13 @@ class Handler(RequestHandler):
 
     def _watch_caller(self) -> None:
         """Makes sure that the response does not outlive the caller's token or session."""
-        if self._recheck is None and self.auth_result.is_valid:
-            self._recheck = asyncio.get_running_loop().call_later(RECHECK_SECONDS, self._check_caller)
+        if self.auth_result.credentials and not self._finished:
+            self.context.revocations.watch(self._abort, self.auth_result.credentials)
 
-    def _check_caller(self) -> None:
+    def _abort(self) -> None:
         """Closes the connection of a revoked caller. Ending the response would make it look complete."""
-        self._recheck, connection = None, self.request.connection
-        if self._finished or not self.auth_result.is_valid:
-            return
-        if self.auth_result.is_valid():
-            self._watch_caller()
-        elif isinstance(connection, HTTP1Connection):
+        connection = self.request.connection
+        if isinstance(connection, HTTP1Connection):
             connection.stream.close()
         elif isinstance(connection, LocalConnection):
             connection.close()

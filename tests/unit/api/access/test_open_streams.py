@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import http.client
+import threading
 from collections.abc import Iterator
+from itertools import product
 
 import pytest
 from msgspec.structs import replace
 
+from meshcron.api.access import revocations
 from meshcron.api.access.session import SESSION_US, Tickets
 from meshcron.api.base import handler
 from meshcron.domain.model import Status
@@ -26,7 +29,7 @@ def settings():
 
 @pytest.fixture(autouse=True)
 def frequent_checks(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(handler, "RECHECK_SECONDS", 0.002)
+    monkeypatch.setattr(revocations, "RECHECK_SECONDS", 0.002)
 
 
 @pytest.fixture
@@ -45,31 +48,42 @@ def running(cluster: FakeCluster) -> tuple[str, str]:
 
 
 @pytest.mark.parametrize("stream", ["bytes", "output events", "events"])
-@pytest.mark.parametrize("ending", ["revoked", "expired", "replaced", "device revoked", "session expired"])
+@pytest.mark.parametrize(
+    ("credential", "ending"),
+    [
+        *product(["token", "session", "device"], ["token revoked", "token expired", "token replaced"]),
+        *product(["session", "device"], ["cookie expired"]),
+        *product(["device"], ["device revoked", "device expired"]),
+    ],
+)
 def test_stream_is_aborted_when_its_credential_becomes_invalid(
-    cluster: FakeCluster, connection, stream: str, ending: str
+    cluster: FakeCluster, connection, stream: str, credential: str, ending: str
 ) -> None:
     """A client is reading a job's output or the event stream when its token or session is revoked or expires. If the
     stream ended normally, a partial output would look complete."""
     _, path = running(cluster)
-    cluster.add_token("t", "secret", "viewer", expires_wall_us=NOW_US + 2 * SESSION_US)
+    cluster.add_token("t", "secret", "viewer")
     token, tickets = cluster.token_rows["id-t"], Tickets(KEY)
     device = cluster.token_rows["phone"] = replace(token, id="phone", sha256="ab" * 32, parent=token.sha256)
     cookie = {
-        "device revoked": tickets.device(device.sha256, NOW_US + SESSION_US),
-        "session expired": tickets.session(token.sha256, NOW_US),
+        "device": tickets.device(device.sha256, NOW_US + SESSION_US),
+        "session": tickets.session(token.sha256, NOW_US),
     }
-    headers = {"Cookie": f"{tickets.cookie}={cookie[ending]}"} if ending in cookie else BEARER
+    headers = {"Cookie": f"{tickets.cookie}={cookie[credential]}"} if credential in cookie else BEARER
     connection.request("GET", "/v1/events" if stream == "events" else path, None, headers | EVENTS_OF[stream])
     response = connection.getresponse()
     assert (response.status, bool(response.read1())) == (200, True)
 
-    if ending == "replaced":  # a new local token has the id of the revoked one
-        cluster.token_rows["id-t"] = replace(token, sha256="cd" * 32)
-    elif ending.endswith("revoked"):
-        del cluster.token_rows["phone" if ending in cookie else "id-t"]
+    row = device if ending.startswith("device") else token
+    if ending == "cookie expired":
+        cluster.wall_us += SESSION_US
+    elif ending.endswith("expired"):
+        cluster.token_rows[row.id] = replace(row, expires_wall_us=NOW_US + 1)
+        cluster.wall_us += 1
+    elif ending.endswith("replaced"):  # a new local token has the id of the revoked one
+        cluster.token_rows[row.id] = replace(row, sha256="cd" * 32)
     else:
-        cluster.wall_us += SESSION_US if ending in cookie else 2 * SESSION_US
+        del cluster.token_rows[row.id]
     with pytest.raises(http.client.IncompleteRead):
         response.read()
 
@@ -90,6 +104,32 @@ def test_revoking_another_token_leaves_a_stream_open(cluster: FakeCluster, conne
     cluster.outputs[execution_id] += b"two\n"
     cluster.end(execution_id)
     assert response.read() == b"one\ntwo\n"
+
+
+@pytest.mark.parametrize("ending", ["completed", "job deleted", "disconnected"])
+def test_a_stream_that_has_ended_is_no_longer_watched(cluster: FakeCluster, connection, monkeypatch, ending) -> None:
+    """Otherwise the agent would keep its handler in memory for as long as the token is valid."""
+    execution_id, path = running(cluster)
+    cluster.add_token("t", "secret", "viewer")
+    forgotten, forget = threading.Event(), revocations.Revocations.forget
+
+    def forget_and_report(self, abort) -> None:
+        forget(self, abort)
+        if not self._open:
+            forgotten.set()
+
+    monkeypatch.setattr(revocations.Revocations, "forget", forget_and_report)
+    connection.request("GET", path, None, BEARER)
+    response = connection.getresponse()
+    assert (response.read1(), forgotten.is_set()) == (b"one\n", False)
+    if ending == "completed":
+        cluster.end(execution_id)
+    elif ending == "job deleted":
+        del cluster.views["a"]
+        cluster.rows.clear()
+    else:
+        connection.close()
+    assert forgotten.wait(20)
 
 
 def test_request_waiting_for_a_run_is_disconnected_when_its_token_is_revoked(
