@@ -13,20 +13,23 @@ import shlex
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import disk
+import followers
 import http_get
 import http_post
 import idle
 import instant
 import lateness
+import page
 from agents import Agent, Cluster, environment, wait_until
 from bare_http import bare_tornado
 from bench import Bench
 from block_device import why_not
-from burst import post
+from burst import RUN_SECONDS, post
 from failed import Failed
 from goals import TWO_MACHINES
 from load import CONNECTIONS, LoadSpec, generate
@@ -47,6 +50,15 @@ ahead, so neither build has work while the other starts its jobs."""
 
 TICK = "import tick_cost as t; print(t.cost_together(1000, {0}) if {0} > 1 else t.cost_alone(1000))"
 """Prints the cost of a tick. Each build runs its own `tick_cost.py`, because that imports the core."""
+
+FILL = "import pathlib, sys, stored_jobs; stored_jobs.fill(pathlib.Path(sys.argv[1]), {0}, {1})"
+"""Stores the jobs of the Overview. Each build runs its own `stored_jobs.py`, because that imports the store."""
+
+STORED_RUNS = 20
+"""The executions of each stored job. The 200 of `page.py` take minutes to write."""
+
+PAGES = 5
+"""The number of requests for the Overview in one turn."""
 
 
 def used_us(cluster: Cluster) -> float:
@@ -243,6 +255,74 @@ def ticks(builds: Builds) -> Iterator[Row]:
     yield builds.row("a tick in the core, CPU us", [tick_us(builds) for _ in range(builds.long_turns)])
 
 
+def streams(builds: Builds) -> Iterator[Row]:
+    """Compare the CPU time with idle event streams. Both agents are measured during the same time windows."""
+
+    def turn() -> Pair:
+        before, began = [used_us(one) for one in clusters], time.perf_counter()
+        time.sleep(followers.KEEP_ALIVE_SECONDS)
+        seconds = time.perf_counter() - began
+        return [(used_us(one) - used) / 1e3 / seconds for one, used in zip(clusters, before, strict=True)]
+
+    with builds.running("events") as clusters:
+        old, new = (one.leader_agent for one in clusters)
+        with followers.following(old), followers.following(new):
+            time.sleep(followers.SETTLE_SECONDS)
+            pairs = [turn() for _ in range(builds.long_turns)]
+    yield builds.row(f"{followers.CLIENTS:,} idle event streams, CPU ms a second", pairs, builds.goals.events)
+
+
+def overviews(builds: Builds) -> Iterator[Row]:
+    """Compare a repeated Overview with both sources of a job's status: the history, and the health records.
+
+    Jobs that were written to the disk leave the cluster at its first protocol, which has no health records.
+    """
+    with builds.running("page") as clusters:
+        directories = [one.leader_agent.directory for one in clusters]
+    with ThreadPoolExecutor(len(directories)) as threads:
+        list(threads.map(fill_for_page, builds.both, directories))
+    with builds.running("page") as clusters:
+        yield from repeated_overview(builds, clusters, "stored jobs")
+    with builds.running("page-posted") as clusters, ThreadPoolExecutor(len(clusters)) as threads:
+        list(threads.map(post_and_run, (one.leader_agent for one in clusters)))
+        yield from repeated_overview(builds, clusters, "posted jobs")
+
+
+def repeated_overview(builds: Builds, clusters: Sequence[Cluster], jobs: str) -> Iterator[Row]:
+    """A request without `X-Page-State` never gets the result of an earlier one."""
+
+    def turn(side: int, _: int) -> tuple[float, float]:
+        agent, before = clusters[side].leader_agent, used_us(clusters[side])
+        took = quantile((page.seconds_of(agent, page.PAGE) for _ in range(PAGES)), 0.5)
+        return took * 1e3, (used_us(clusters[side]) - before) / 1e3 / PAGES
+
+    if not all(f"{page.JOBS:,} jobs".encode() in one.leader_agent.read(page.PAGE) for one in clusters):
+        raise Failed(f"the Overview does not show {page.JOBS:,} jobs")
+    time.sleep(SETTLE_SECONDS)
+    pairs = in_turns(turn, builds.turns)
+    times, costs = ([[one[at] for one in pair] for pair in pairs] for at in (0, 1))
+    yield builds.row(f"a repeated Overview of {page.JOBS:,} {jobs}, ms", times, builds.goals.page)
+    yield builds.row("- CPU ms", costs)
+
+
+def post_and_run(agent: Agent) -> None:
+    """Post the jobs of the Overview, and run each once. They are next due in 12 hours."""
+    hour = (time.gmtime().tm_hour + 12) % 24
+    job = {"name": "posted-@N@", "schedule": f"0 0 {hour} * * *", "timezone": "UTC", "command": "true"}
+    generate(LoadSpec(agent.port, agent.token, "POST", "/v1/jobs?runoncreate=true", json.dumps(job), count=page.JOBS))
+    wait_until("the records of all runs", agent.settled, RUN_SECONDS, poll_seconds=1)
+    if (succeeded := len(list(agent.history("status=success")))) != page.JOBS:
+        raise Failed(f"{succeeded:,} of {page.JOBS:,} jobs succeeded")
+
+
+def fill_for_page(bench: Bench, directory: Path) -> None:
+    """Write the jobs of the Overview and their executions into the data directory of a stopped agent."""
+    command = [sys.executable, "-c", FILL.format(page.JOBS, STORED_RUNS), str(directory)]
+    variables = environment(bench.bytecode, bench.source)
+    if subprocess.run(command, cwd=bench.source / "tests/bench", env=variables, check=False).returncode:
+        raise Failed("stored_jobs.py failed")
+
+
 FIGURES: dict[str, Callable[[Builds], Iterator[Row]]] = {
     "lateness": starts,
     "post": posts,
@@ -253,8 +333,10 @@ FIGURES: dict[str, Callable[[Builds], Iterator[Row]]] = {
     "disk": writing,
     "get": gets,
     "tick": ticks,
+    "events": streams,
+    "page": overviews,
 }
-ALONE = frozenset({"ls", "starting"})
+ALONE = frozenset({"ls", "starting", "events", "page"})
 """The figures that are measured only with one agent."""
 
 

@@ -6,7 +6,7 @@ import resource
 import socket
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 
 from agents import Agent
 from bench import Bench
@@ -17,8 +17,10 @@ from table import Figure
 CLIENTS = 1000
 """The most clients that an agent accepts."""
 
-WATCH_SECONDS = 45.0
-"""The duration of a measurement. Every client receives a keep-alive comment each 15 s."""
+KEEP_ALIVE_SECONDS = 15.0
+"""How often every client receives a keep-alive comment. A measurement lasts a multiple of this time."""
+
+WATCH_SECONDS = 3 * KEEP_ALIVE_SECONDS
 
 SETTLE_SECONDS = 3.0
 RESPONSE_SECONDS = 30.0
@@ -38,6 +40,31 @@ def follow(agent: Agent) -> socket.socket:
     return client
 
 
+@contextmanager
+def following(agent: Agent) -> Iterator[None]:
+    """Keep CLIENTS streams open. Raises Failed unless each has received a keep-alive and is still open at the end."""
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
+    with ExitStack() as streams:
+        clients = [streams.enter_context(follow(agent)) for _ in range(CLIENTS)]
+        yield
+        alive = sum(map(is_alive, clients))
+    if alive < CLIENTS:
+        raise Failed(f"only {alive} of {CLIENTS} streams received a keep-alive and stayed open")
+
+
+def is_alive(client: socket.socket) -> bool:
+    """Whether a stream has received a keep-alive, and the agent has not closed it."""
+    client.setblocking(False)
+    received = b""
+    try:
+        while chunk := client.recv(4096):
+            received += chunk
+    except OSError as error:
+        return isinstance(error, BlockingIOError) and COMMENT in received
+    return False
+
+
 def share(agent: Agent) -> float:
     """The share of one processor that all threads of the agent use together."""
     time.sleep(SETTLE_SECONDS)
@@ -48,16 +75,11 @@ def share(agent: Agent) -> float:
 
 def measure(bench: Bench) -> Iterator[Figure]:
     """Measure the same agent first without clients, and then with them."""
-    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
-    with bench.running("followers") as cluster, ExitStack() as streams:
+    with bench.running("followers") as cluster:
         agent = cluster.leader_agent
         alone = share(agent)
-        clients = [streams.enter_context(follow(agent)) for _ in range(CLIENTS)]
-        followed = share(agent)
-        heard = sum(COMMENT in client.recv(4096) for client in clients)
-    if heard < CLIENTS:
-        raise Failed(f"only {heard} of {CLIENTS} clients heard anything")
+        with following(agent):
+            followed = share(agent)
     yield Figure(
         f"{CLIENTS:,} clients on /v1/events, nothing happens",
         f"{followed:.1%} of a processor",
