@@ -11,6 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.api.access import revocations
+from meshcron.api.access.auth import Authenticator
 from meshcron.api.access.session import SESSION_US, Tickets
 from meshcron.api.base import handler
 from meshcron.domain.model import Status
@@ -52,12 +53,12 @@ def running(cluster: FakeCluster) -> tuple[str, str]:
     ("credential", "ending"),
     [
         *product(["token", "session", "device"], ["token revoked", "token expired", "token replaced"]),
-        *product(["session", "device"], ["cookie expired"]),
+        *product(["session", "device"], ["cookie expired", "key rotated"]),
         *product(["device"], ["device revoked", "device expired"]),
     ],
 )
 def test_stream_is_aborted_when_its_credential_becomes_invalid(
-    cluster: FakeCluster, connection, stream: str, credential: str, ending: str
+    cluster: FakeCluster, connection, monkeypatch, stream: str, credential: str, ending: str
 ) -> None:
     """A client is reading a job's output or the event stream when its token or session is revoked or expires. If the
     stream ended normally, a partial output would look complete."""
@@ -70,12 +71,16 @@ def test_stream_is_aborted_when_its_credential_becomes_invalid(
         "session": tickets.session(token.sha256, NOW_US),
     }
     headers = {"Cookie": f"{tickets.cookie}={cookie[credential]}"} if credential in cookie else BEARER
+    authenticators, admit = [], Authenticator.admit
+    monkeypatch.setattr(Authenticator, "admit", lambda self, *given: authenticators.append(self) or admit(self, *given))
     connection.request("GET", "/v1/events" if stream == "events" else path, None, headers | EVENTS_OF[stream])
     response = connection.getresponse()
     assert (response.status, bool(response.read1())) == (200, True)
 
     row = device if ending.startswith("device") else token
-    if ending == "cookie expired":
+    if ending == "key rotated":  # as in daemon/keys.py
+        authenticators[0].tickets = Tickets(b"n" * 32)
+    elif ending == "cookie expired":
         cluster.wall_us += SESSION_US
     elif ending.endswith("expired"):
         cluster.token_rows[row.id] = replace(row, expires_wall_us=NOW_US + 1)
