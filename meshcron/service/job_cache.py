@@ -211,8 +211,7 @@ class JobCache:
 
     def lacks_some(self, attrs: JobAttributes) -> bool:
         """Whether older executions of a job have been pruned."""
-        _, kept = self.service.executions(attrs.job.name, newest_first=True, limit=1)
-        return attrs.success_count + attrs.error_count > kept
+        return attrs.success_count + attrs.error_count > self.service.tables.execution_count(attrs.uid)
 
     def begun(self, attrs: JobAttributes, now_us: int) -> list[RunSummary]:
         """The last runs of a job without a gap, except those that are only armed."""

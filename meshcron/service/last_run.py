@@ -48,6 +48,8 @@ class LastRuns:
 
         Each machine of a standalone job has its own runs. The job fails until all of them have recovered.
         """
+        if not attrs.error_count:
+            return LastRun(attrs.last_status)
         if failing := self.failing_machines(attrs):
             status, holders = worst(failing.values()), self._service.catalog.holders.of(attrs.uid)
             agents = sorted(name for name in failing if failing[name] == status)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
+from operator import attrgetter
 from types import MappingProxyType
 
 from meshcron.domain.health import UNREPORTED
@@ -62,7 +63,7 @@ def in_slices(jobs: Sequence[JobAttributes]) -> AsyncIterator[Sequence[JobAttrib
 
 
 async def of_all(statuses: Statuses, jobs: Sequence[JobAttributes]) -> dict[int, JobStatus]:
-    """The status of each job, by its uid."""
+    """The status of each job by its uid, in the order of `jobs`."""
     return {one.uid: statuses.of(one) async for some in in_slices(jobs) for one in some}
 
 
@@ -75,8 +76,8 @@ def is_in(status: JobStatus, group: str) -> bool:
 
 def count_groups(statuses: Collection[JobStatus]) -> Counter[str]:
     """How many jobs `is_in` finds for each group."""
-    counts = Counter[str](one.status for one in statuses)
-    counts["running"] = sum(one.is_running for one in statuses)
+    counts = Counter[str](map(attrgetter("status"), statuses))
+    counts["running"] = sum(map(attrgetter("is_running"), statuses))
     counts["with_warning"] = sum(one.status == "ok" for one in statuses if one.warning_code is not None)
     return counts
 

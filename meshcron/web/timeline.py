@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from bisect import insort
 from collections.abc import Collection, Mapping, Sequence
 from math import inf
 from statistics import median_low
@@ -130,16 +131,18 @@ class Timeline:
         If there are too many, recovered jobs are preferred, then jobs with fewer runs: a nightly backup is more
         informative than a job that runs every minute.
         """
+        preferred = {self._service.catalog.uids.get(name) for name in recovered}
         ranked: list[tuple[int, bool, int, int]] = []
-        at = 0
+        statuses, places = self._statuses, enumerate(distances)
         async for some in in_slices(jobs):
-            for one in some:
-                rank = RANKS[self._statuses[one.uid].status]
-                section = rank if rank < OK_RANK else OK_RANK + (distances[at] > past_us)
+            for one, (at, distance) in zip(some, places, strict=False):
+                rank = RANKS[statuses[one.uid].status]
+                section = rank if rank < OK_RANK else OK_RANK + (distance > past_us)
                 runs = one.success_count + one.error_count
-                ranked.append((section, one.job.name not in recovered, runs.bit_length() or NO_RUNS, at))
-                at += 1
-            ranked = sorted(ranked)[:count]
+                key = section, one.uid not in preferred, runs.bit_length() or NO_RUNS, at
+                if at < count or key < ranked[-1]:
+                    insort(ranked, key)
+                    del ranked[count:]
         return [jobs[at] for _, at in sorted((section, at) for section, _, _, at in ranked)]
 
     def _fitting_range(self, distances: Collection[float]) -> str:

@@ -26,10 +26,10 @@ def statuses_of(service: Service, last_runs: LastRuns, now_us: int) -> Statuses:
 
 def health_from_history(service: Service, last_runs: LastRuns, attrs: JobAttributes) -> Health:
     """The record of a job as a whole. It reads the disk only for a job that has ever failed or missed a run."""
-    last, problems = last_runs.of(attrs), list[Problem]()
+    last = last_runs.of(attrs)
+    problems: list[Problem] = []  # `list[Problem]()` takes ten times as long, and this runs for every job
     if last.status in FAILURES:
-        for machine in last.agents or ("",):
-            problems.append(_failure(service, attrs, last.status, machine))
+        problems += (_failure(service, attrs, last.status, machine) for machine in last.agents or ("",))
     if missed := last_runs.missed.of(attrs):
         problems += (
             Problem(
@@ -42,7 +42,7 @@ def health_from_history(service: Service, last_runs: LastRuns, attrs: JobAttribu
             )
             for machine in missed.agents or ("",)
         )
-    result = attrs.last_status if attrs.last_status == Status.SKIPPED else last.status
+    result = attrs.last_status if attrs.last_status == "skipped" else last.status
     return Health(uid=attrs.uid, result=result, problems=tuple(problems))
 
 

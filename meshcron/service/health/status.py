@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from msgspec import Struct
@@ -105,21 +105,22 @@ class Statuses:
         self._plain: dict[object, JobStatus] = {}
 
     def of(self, attrs: JobAttributes) -> JobStatus:
-        """The status of a job."""
-        job, records = attrs.job, self._records(attrs)
-        result = _result(attrs, records)
-        if not self._is_plain(attrs, records):
-            return self._status(attrs, records, result)
-        key = result, job.executor, job.container, job.on_parent, job.needs, tuple(job.tags.items()) if job.tags else ()
-        return self._plain.get(key) or self._plain.setdefault(key, self._status(attrs, records, result))
+        """The status of a job.
 
-    def _is_plain(self, attrs: JobAttributes, records: Iterable[Health]) -> bool:
-        """Whether a job's status follows from its last result and its machines alone. That is true of most jobs."""
+        That of most jobs follows from their last result and their machines alone, so such jobs share one status. The
+        Overview calls this for every job, so the usual path makes few calls.
+        """
+        job, uid, catalog = attrs.job, attrs.uid, self._catalog
+        records: Collection[Health] = ()
+        if self._from_history:
+            records = (self._from_history(attrs),)
+        elif job.listed and (by_machine := catalog.health.by_job.get(uid)):
+            records = by_machine.values()
+        result = _result(attrs, records)
         for one in records:
             if one.problems or one.overdue or one.warning:
-                return False
-        job, uid, catalog = attrs.job, attrs.uid, self._catalog
-        return not (
+                return self._status(attrs, records, result)
+        if (
             attrs.open_ids
             or job.disabled
             or job.paused_until
@@ -127,9 +128,12 @@ class Statuses:
             or uid in catalog.holders.by_job
             or (job.parent_jobs and pause_by_parents(catalog, attrs, self._now_us))
             or (job.blackout and self._holds.is_blacked_out(job))
-        )
+        ):
+            return self._status(attrs, records, result)
+        key = result, job.executor, job.container, job.on_parent, job.needs, tuple(job.tags.items()) if job.tags else ()
+        return self._plain.get(key) or self._plain.setdefault(key, self._status(attrs, records, result))
 
-    def _status(self, attrs: JobAttributes, records: Sequence[Health], result: str) -> JobStatus:
+    def _status(self, attrs: JobAttributes, records: Collection[Health], result: str) -> JobStatus:
         job, hold, asleep = attrs.job, self._holds.of(attrs), self._holds.asleep_machines(attrs.job)
         is_running = any(
             one.status is Status.RUNNING and one.node_id not in self._holds.offline for one in self._holds.open(attrs)
@@ -165,15 +169,10 @@ class Statuses:
             warning_code=warnings[0].exit_code if warnings else None,
         )
 
-    def _records(self, attrs: JobAttributes) -> Sequence[Health]:
-        if self._from_history or not attrs.job.listed:
-            return [self._from_history(attrs)] if self._from_history else []
-        return list(self._catalog.health.by_job.get(attrs.uid, {}).values())
-
     # Problems
 
     def _trouble(
-        self, attrs: JobAttributes, records: Sequence[Health], problems: Sequence[Problem], *, is_acknowledged: bool
+        self, attrs: JobAttributes, records: Collection[Health], problems: Sequence[Problem], *, is_acknowledged: bool
     ) -> _Verdict | None:
         """The status and its reason, if the job has problems. With `is_acknowledged`, acknowledged ones count too."""
         whole = any(problems_of(attrs.job, one) for one in records if not one.node_id)
@@ -239,12 +238,17 @@ class Statuses:
         return status, (why,)
 
 
-def _result(attrs: JobAttributes, records: Sequence[Health]) -> str:
-    """The last result of a job, apart from its problems."""
-    if any(one.result == Status.SKIPPED for one in records):
-        return Status.SKIPPED.value
-    results = [one.result for one in records if one.node_id and one.result] or [one.result for one in records]
-    found = "killed" if "killed" in results else max(results, default="") or attrs.last_status
+def _result(attrs: JobAttributes, records: Collection[Health]) -> str:
+    """The last result of a job, apart from its problems. That of its machines comes before that of the whole job."""
+    as_a_whole = on_machines = ""
+    for one in records:
+        if (result := one.result) == "skipped":
+            return "skipped"
+        if not one.node_id:
+            as_a_whole = result
+        elif on_machines != "killed" and (result == "killed" or result > on_machines):
+            on_machines = result
+    found = on_machines or as_a_whole or attrs.last_status
     if found in FAILURES:  # the problems decide whether it still counts
         return Status.SUCCESS.value if attrs.last_success_wall_us else Status.SKIPPED.value
     return found

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from itertools import islice
+from operator import attrgetter
 from typing import NamedTuple
 
 from meshcron.domain.model import Job
@@ -29,7 +30,7 @@ async def next_ticks(
 ) -> list[Tick]:
     """The next ticks of all wanted jobs until `until_us`, in order. Computes only the jobs that are due first."""
     due = [attrs for attrs in job_cache.jobs() if now_us < (attrs.next_wall_us or 0) < until_us]
-    due.sort(key=lambda attrs: attrs.next_wall_us or 0)
+    due.sort(key=attrgetter("next_wall_us"))
     found: list[Tick] = []
     async for attrs in paced(due):
         if len(found) >= most and (attrs.next_wall_us or 0) >= found[-1].at_us:

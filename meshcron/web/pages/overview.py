@@ -167,7 +167,8 @@ class OverviewPage(Page):
         urgent = [attributes for attributes, _ in job_cache.needing_attention()]
         by_uid = await of_all(job_cache.statuses(now_us), jobs)
         attention = await self._attention(urgent, by_uid, now_us)
-        blocked = await self._blocked(jobs, by_uid, now_us)
+        warned = [one for one, status in zip(jobs, by_uid.values(), strict=True) if status.is_warning]
+        blocked = await self._blocked(warned, by_uid, now_us)
         upcoming, hides_frequent = await _upcoming(job_cache, now_us)
         recovered = await self._recovered(by_uid, now_us)
         timeline = Timeline(job_cache, times, by_uid, await stalled_runs(service))
@@ -175,7 +176,7 @@ class OverviewPage(Page):
             state=state,
             job_count=len(jobs),
             counts=count_groups(by_uid.values()),
-            warnings=Counter(one.status for one in by_uid.values() if one.is_warning),
+            warnings=Counter(by_uid[one.uid].status for one in warned),
             attention=attention,
             blocked=blocked,
             recovered=sorted(recovered),
@@ -197,11 +198,11 @@ class OverviewPage(Page):
         return found
 
     async def _blocked(
-        self, jobs: Sequence[JobAttributes], statuses: Mapping[int, JobStatus], now_us: int
+        self, warned: Sequence[JobAttributes], statuses: Mapping[int, JobStatus], now_us: int
     ) -> dict[str, list[Blocked]]:
         found: dict[str, list[Blocked]] = {}
-        async for chunk in in_slices(jobs):
-            for one in (one for one in chunk if statuses[one.uid].is_warning):
+        async for chunk in in_slices(warned):
+            for one in chunk:
                 status = statuses[one.uid]
                 if not status.needs_attention and len(some := found.setdefault(status.status, [])) < LISTED_MAX:
                     some.append(Blocked(one.job, status, self._wait_reason(one, now_us)))
