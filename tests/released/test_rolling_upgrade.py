@@ -22,7 +22,7 @@ SLEEPERS = ("nas", "laptop")
 def home(tmp_path: Path, release: Release, old_build: dict[str, str]) -> Iterator[RealCluster]:
     """Three agents of the release. The NAS founds the cluster, although it has `sometimes_offline`, like the laptop.
 
-    In af03d821 all three vote. In later releases only the server does.
+    In af03d821 all three vote. In later releases only one does: first the NAS, then the server.
     """
     with closing(RealCluster(tmp_path / "home", ["server", *SLEEPERS])) as real:
         real.agents = [
@@ -62,6 +62,9 @@ def test_48_a_rolling_upgrade_of_a_home_cluster_loses_no_run(
     is restarting. Afterwards the server is the only voter, and runs jobs while the other two are off."""
     watch, server = Watch(home, "upgrade"), "server"
     watch.begin()
+    for job in ("single", "everywhere"):  # by default, ticks are merged if the only voter needs over 10 s to restart
+        home.leader.call("PATCH", f"/v1/jobs/{job}-upgrade", {"catch_up": "all"})
+    watch.wait_for_more(2)
     assert home.leader.mesh["protocol"] == release.protocol
     for name in order:
         upgrade(home, watch, name)
