@@ -20,7 +20,7 @@ from meshcron.version import RELEASE
 ROOT = Path(__file__).parents[2]
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 SOURCES = {str(file.relative_to(ROOT)): file.read_text() for file in sorted((ROOT / "meshcron").rglob("*.py"))}
-SHELL = sorted([*(ROOT / "scripts").iterdir(), ROOT / ".ci" / "run", ROOT / ".ci" / "newest-python"])
+SHELL = sorted([*(ROOT / "scripts").iterdir(), *(ROOT / ".ci" / name for name in ("run", "newest-python", "packages"))])
 
 REQUIRED_FAULTS = frozenset({*range(1, 22), 22, 24, 25, 26, 28, *range(35, 41), 45, 48, 50})
 """The faults that need a test, by their numbers in tests/README.md."""

@@ -17,7 +17,7 @@ from tests.integration.agent.real_agent import RealAgent, environment
 from tests.netns.network import why_not
 
 CRON = Path("/usr/local/lib/debian-cron")
-"""The files of Debian's package cron. .ci/run unpacks it here, because installing it would start the daemon."""
+"""The files of Debian's package cron. .ci/packages unpacks it here, because installing it would start the daemon."""
 
 MOUNT = """set -e
 mount --bind "$0/spool" /var/spool; mount --bind "$0/run" /run; mount --bind "$0/etc" /etc
