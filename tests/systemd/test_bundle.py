@@ -133,7 +133,7 @@ def test_bundle_installs_under_a_prefix_on_a_read_only_system(debian):
 
     make_newer(debian)
     assert "Installed meshcron 9.0" in debian.run("'my bundle/meshcron' install && rm -r 'my bundle'")
-    debian.run("systemctl disable --now meshcron; rm -r /etc/meshcron /etc/systemd/system/meshcron.* /var/lib/meshcron")
+    debian.run("systemctl disable --now meshcron; rm -r /etc/meshcron /etc/systemd/system/meshcron.*")
     debian.power_off()
     debian.boot()
     debian.run(f"{read_only} && {link} && {meshcron} install && {meshcron} run kept --wait")
