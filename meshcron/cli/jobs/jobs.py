@@ -355,7 +355,7 @@ def _switch(client: Client, screen: Screen, names: tuple[str, ...], disabled: bo
             screen.line(f'Enabled job "{name}", but it is {paused}. Try: meshcron resume {name}')
         else:
             screen.line(f'Enabled job "{name}". Next run: {screen.when(job["next"])}')
-    if jobs:
+    if jobs or not names:
         screen.result(jobs[0] if len(names) == 1 else jobs)
     _raise_missing(client, missing)
 

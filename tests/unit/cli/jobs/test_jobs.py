@@ -295,6 +295,11 @@ def test_disable_all_prints_the_command_that_undoes_it(cli: Any, agent: Any) -> 
     assert not any(job["disabled"] for job in agent.jobs.values())
 
 
+def test_enable_all_prints_an_empty_json_list_if_no_job_is_disabled(cli: Any, agent: Any) -> None:
+    with_jobs(agent, "a")
+    assert json.loads(cli("enable", "--all", "--json").stdout) == []
+
+
 @pytest.mark.parametrize("args", [["disable"], ["enable"], ["disable", "a", "--all"]])
 def test_enable_and_disable_need_either_job_names_or_all(cli: Any, agent: Any, args: list[str]) -> None:
     """An empty list of names, as from an unset shell variable, must not mean all jobs."""
