@@ -20,7 +20,14 @@ def old_glibc(monkeypatch):
     """Remove what the builds of conda-forge and uv lack."""
     for module, name in ((os, "pidfd_open"), (os, "memfd_create"), (os, "MFD_CLOEXEC"), (signal, "pidfd_send_signal")):
         monkeypatch.delattr(module, name, raising=False)
-    monkeypatch.delattr(os, "posix_spawn")  # it exists, but refuses setsid
+    posix_spawn = os.posix_spawn
+
+    def without_setsid(*arguments, setsid=False, **options):
+        if setsid:
+            raise NotImplementedError("posix_spawn: setsid unavailable on this platform")
+        return posix_spawn(*arguments, **options)
+
+    monkeypatch.setattr(os, "posix_spawn", without_setsid)
 
 
 @pytest.mark.parametrize("refused", ["", "pidfd_open", "pidfd_send_signal"])

@@ -243,13 +243,13 @@ def test_cancelling_a_forwarded_request_stops_its_handler(both: DualAccess, clus
             ask_inside(both.api, "GET", f"{OUTPUT}?follow=true", ADMIN, b"", most=BYTES_MAX)
         )
         await wait_for_output_reads(cluster, 2)
+        handlers = asyncio.all_tasks() - before - {request_task}
         request_task.cancel()
         with pytest.raises(asyncio.CancelledError):
             await request_task
-        left = asyncio.all_tasks() - before
-        await asyncio.wait(left, timeout=20) if left else None
-        return left, {one for one in left if not one.done()}
+        await asyncio.wait(handlers, timeout=20) if handlers else None
+        return handlers, asyncio.all_tasks() - before
 
-    left, unfinished = both.run(given_up())
-    assert left, "nobody followed it"
+    handlers, unfinished = both.run(given_up())
+    assert handlers, "nobody followed it"
     assert not unfinished

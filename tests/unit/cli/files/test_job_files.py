@@ -101,7 +101,7 @@ def test_yaml_does_not_convert_times_versions_or_yes() -> None:
         ("f.yaml", "jobs:\n- schedule: '@daily'\n", "f.yaml:2: a job has no name"),
         ("f.yaml", "version: 1\njobs: []\n", "f.yaml:1: 'version' is not allowed next to jobs"),
         ("f.yaml", "just a text\n", "f.yaml:1: this is not a job"),
-        ("f.json", '{"name": "a",\n}', "f.json:2: is not JSON"),
+        ("f.json", '{"name": "a",\n"command": "x",}', "f.json:2: is not JSON"),
         ("f.json", '{"name": "a", "name": "b"}', "f.json: the key 'name' appears twice"),
         ("f.yaml", "name: a\ncommand: ! grep x\n", "f.yaml:2: an unquoted value cannot begin with '!'"),
         ("f.yaml", "name: ä\ncommand: \x07\n", "f.yaml:2: .*Remove the invisible character"),
