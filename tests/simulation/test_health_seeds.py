@@ -28,6 +28,10 @@ CONTAINED = (
 )
 """The situations and the expected statuses that the seeds must cover."""
 
+ETCD_EVERY = 3
+"""One seed in this many runs on etcd. It is coprime to `ALONE_EVERY` and `QUIET_EVERY`, so that each kind of home runs
+on both ledgers."""
+
 
 @pytest.mark.parametrize("seed", with_health(range(FIRST, FIRST + SEEDS)))
 def test_job_status_and_alerts_match_what_really_ran(seed):
@@ -40,10 +44,10 @@ def test_the_random_simulations_of_job_status_cover_every_required_situation():
     """`CONTAINED` lists the situations that must be tested, such as a hung run or a removed machine. Each must occur in
     at least one simulation."""
     happened = Counter()
-    # Every second seed runs on etcd.
     for at, seed in enumerate(with_health(range(400))):
-        with replayed(seed, f"scripts/seeds {'--ledger etcd ' * (at % 2)}1 {seed}"):
-            happened += run_health_seed(seed, on_etcd=at % 2 == 1).happened
+        on_etcd = at % ETCD_EVERY == 1
+        with replayed(seed, f"scripts/seeds {'--ledger etcd ' * on_etcd}1 {seed}"):
+            happened += run_health_seed(seed, on_etcd=on_etcd).happened
         if all(happened[what] for what in CONTAINED):
             break
     assert [what for what in CONTAINED if not happened[what]] == []
