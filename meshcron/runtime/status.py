@@ -40,6 +40,8 @@ from meshcron.version import version
 
 _PAGE = re.compile(r"(?P<scheme>https?)://(?P<host>[\w.-]*|\[[0-9a-f:.]+\]):(?P<port>[0-9]{1,5})", re.ASCII)
 
+_NO_RUNS = RunCounts()
+
 CLOCKS_NAMED_MAX = 5
 """The maximum number of warnings about wrong clocks. `doctor` lists all."""
 
@@ -447,8 +449,8 @@ class AgentStatus:
         )
 
     def run_counts(self, uid: int) -> RunCounts:
-        """Return the counts of a job's run results since this agent started."""
-        return self._agent.run_counts.get(uid) or RunCounts()
+        """Return the counts of a job's run results since this agent started. The caller must not change them."""
+        return self._agent.run_counts.get(uid) or _NO_RUNS
 
     def has_definitions(self, node_id: str) -> bool | None:
         """Whether a member has stored its current standalone jobs. None if this agent cannot tell: in a large cluster,
