@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
-from operator import attrgetter
 from types import MappingProxyType
 
 from meshcron.domain.health import UNREPORTED
@@ -49,6 +48,9 @@ ALIASES = MappingProxyType({"late": "waiting"})
 
 RANKS: Mapping[str, int] = MappingProxyType({word: rank for rank, word in enumerate(WORDS)})
 
+URGENT = frozenset(WORDS[: RANKS["ok"]])
+"""The statuses that rank before OK. Every job with `is_warning` has one of them."""
+
 SLICE = 100
 
 
@@ -67,6 +69,11 @@ async def of_all(statuses: Statuses, jobs: Sequence[JobAttributes]) -> dict[int,
     return {one.uid: statuses.of(one) async for some in in_slices(jobs) for one in some}
 
 
+def urgent_jobs(jobs: Sequence[JobAttributes], statuses: Mapping[int, JobStatus]) -> list[JobAttributes]:
+    """The jobs with an urgent status. `statuses` is the result of `of_all` for these jobs."""
+    return [one for one, status in zip(jobs, statuses.values(), strict=True) if status.status in URGENT]
+
+
 def is_in(status: JobStatus, group: str) -> bool:
     """Whether a filter selects a job. A failing job that runs again is in both lists."""
     if group == "with_warning":
@@ -76,15 +83,15 @@ def is_in(status: JobStatus, group: str) -> bool:
 
 def count_groups(statuses: Collection[JobStatus]) -> Counter[str]:
     """How many jobs `is_in` finds for each group."""
-    counts = Counter[str](map(attrgetter("status"), statuses))
-    counts["running"] = sum(map(attrgetter("is_running"), statuses))
+    counts = Counter[str]([one.status for one in statuses])
+    counts["running"] = sum(1 for one in statuses if one.is_running)
     counts["with_warning"] = sum(one.status == "ok" for one in statuses if one.warning_code is not None)
     return counts
 
 
-async def stalled_runs(service: Service) -> set[str]:
-    """The runs that are running only on offline machines, so their state is unknown."""
-    offline, stalled, live = service.offline(), set[str](), set[str]()
+async def stalled_runs(service: Service, offline: Collection[str]) -> set[str]:
+    """The runs that are running only on the machines with the node IDs `offline`, so their state is unknown."""
+    stalled, live = set[str](), set[str]()
     async for one in paced(list(service.open_executions()) if offline else ()):
         if one.status is Status.RUNNING:
             (stalled if one.node_id in offline else live).add(one.run_id)

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from bisect import insort
 from collections.abc import Collection, Mapping, Sequence
-from math import inf
-from statistics import median_low
+from itertools import groupby
 from types import MappingProxyType
 from typing import NamedTuple
 
@@ -14,10 +12,10 @@ from meshcron.domain.results import FAILURES
 from meshcron.pacing import paced
 from meshcron.service.health.status import JobStatus
 from meshcron.service.job_cache import JobCache
-from meshcron.service.reads.day import day_of, last_end_us
+from meshcron.service.reads.day import day_of
 from meshcron.service.sources import JobAttributes
 from meshcron.service.timeline import Window
-from meshcron.web.job_status import RANKS, in_slices
+from meshcron.web.job_status import RANKS, in_slices, urgent_jobs
 from meshcron.web.page import part
 from meshcron.web.widgets import day
 from meshcron.web.widgets.markup import Markup
@@ -47,8 +45,6 @@ PAST_TO_FUTURE = 4
 ROWS = 15
 EXPANDED_ROWS = 60
 
-OK_RANK = RANKS["ok"]
-
 NO_RUNS = 64
 """Ranks a job that has not run yet behind all that have."""
 
@@ -70,7 +66,7 @@ class Row(NamedTuple):
 
 
 class Timeline:
-    """The timeline at one moment. `statuses` has each job's status by its uid; `stalled` has the stalled runs."""
+    """The timeline at one moment. `statuses` is the result of `of_all` for its jobs; `stalled` has stalled runs."""
 
     def __init__(
         self, job_cache: JobCache, times: Times, statuses: Mapping[int, JobStatus], stalled: Collection[str]
@@ -82,14 +78,9 @@ class Timeline:
         self, jobs: Sequence[JobAttributes], asked: str, recovered: Collection[str], *, expanded: bool
     ) -> Markup:
         """`asked`: a key of RANGES, or "" for the range that fits the data. `recovered` has names of jobs."""
-        now_us = self._times.now_us
-        distances: list[float] = []
-        async for some in in_slices(jobs):
-            distances += self._distances_us(some)
-        shown = asked or self._fitting_range(distances)
-        past_us = RANGES[shown].past_us
-        window = Window(now_us - past_us, now_us + past_us // PAST_TO_FUTURE)
-        chosen = await self._choose(jobs, distances, past_us, recovered, EXPANDED_ROWS if expanded else ROWS)
+        shown, in_range = (asked, await self._in_range(jobs, asked)) if asked else await self._fitting_range(jobs)
+        window = self._window(shown)
+        chosen = await self._choose(jobs, in_range, recovered, EXPANDED_ROWS if expanded else ROWS)
         return part(
             "timeline.html",
             self._times,
@@ -109,52 +100,74 @@ class Timeline:
         """A job may be deleted while the timeline yields to the event loop."""
         return self._service.catalog.named(attributes.job.name) is not None
 
-    def _distances_us(self, jobs: Sequence[JobAttributes]) -> list[float]:
-        """For each job, the shortest range that shows a past, current or upcoming run of it."""
-        now_us, distances = self._times.now_us, list[float]()
-        for one in jobs:
-            behind_us = 0 if one.open_ids else now_us - last_end_us(one)
-            ahead_us = ((one.next_wall_us or inf) - now_us) * PAST_TO_FUTURE
-            distances.append(behind_us if behind_us < ahead_us else ahead_us)  # noqa: FURB136 - three times as fast
-        return distances
+    def _window(self, range_key: str) -> Window:
+        now_us, past_us = self._times.now_us, RANGES[range_key].past_us
+        return Window(now_us - past_us, now_us + past_us // PAST_TO_FUTURE)
+
+    async def _in_range(self, jobs: Sequence[JobAttributes], range_key: str) -> list[JobAttributes]:
+        """The jobs that have a past, current or upcoming run in a range."""
+        window = self._window(range_key)
+        from_us, to_us = window.from_us, window.to_us
+        return [
+            one
+            async for some in in_slices(jobs)
+            for one in some
+            if one.last_success_wall_us >= from_us
+            or one.last_error_wall_us >= from_us
+            or 0 < (one.next_wall_us or 0) <= to_us
+            or one.open_ids
+        ]
+
+    async def _fitting_range(self, jobs: Sequence[JobAttributes]) -> tuple[str, list[JobAttributes]]:
+        """The shortest range that shows at least half of the week's jobs, and the jobs that it shows.
+
+        Below 24 hours it must hold all history.
+        """
+        fitting, *shorter = reversed(RANGES)
+        in_range = in_week = await self._in_range(jobs, fitting)
+        for key in shorter:
+            older = {"until_wall_us": self._window(key).from_us}
+            if RANGES[key].past_us < DAY_US and self._service.history(filters=older, limit=1):
+                break
+            fewer = await self._in_range(in_range, key)
+            if 2 * len(fewer) < len(in_week):
+                break
+            fitting, in_range = key, fewer
+        return fitting, in_range
 
     async def _choose(
-        self,
-        jobs: Sequence[JobAttributes],
-        distances: Sequence[float],
-        past_us: int,
-        recovered: Collection[str],
-        count: int,
+        self, jobs: Sequence[JobAttributes], in_range: Sequence[JobAttributes], recovered: Collection[str], count: int
     ) -> list[JobAttributes]:
-        """The jobs to show, in three sections: those that need a look, others in the range, and the rest.
+        """The jobs to show, in sections: those of each urgent status, others in the range, and the rest."""
 
-        If there are too many, recovered jobs are preferred, then jobs with fewer runs: a nightly backup is more
-        informative than a job that runs every minute.
+        def rank(one: JobAttributes) -> int:
+            return RANKS[self._statuses[one.uid].status]
+
+        urgent = sorted(urgent_jobs(jobs, self._statuses), key=rank)
+        chosen: list[JobAttributes] = []
+        for section in (*(list(alike) for _, alike in groupby(urgent, rank)), in_range, jobs):
+            if room := count - len(chosen):
+                taken = {one.uid for one in chosen}
+                others = [one for one in section if one.uid not in taken] if taken else section
+                chosen += await self._most_informative(others, recovered, room)
+        return chosen
+
+    async def _most_informative(
+        self, jobs: Sequence[JobAttributes], recovered: Collection[str], count: int
+    ) -> list[JobAttributes]:
+        """At most `count` of the jobs, in their order.
+
+        Recovered jobs are preferred, then jobs with fewer runs: a nightly backup is more informative than a job that
+        runs every minute.
         """
         preferred = {self._service.catalog.uids.get(name) for name in recovered}
-        ranked: list[tuple[int, bool, int, int]] = []
-        statuses, places = self._statuses, enumerate(distances)
-        async for some in in_slices(jobs):
-            for one, (at, distance) in zip(some, places, strict=False):
-                rank = RANKS[statuses[one.uid].status]
-                section = rank if rank < OK_RANK else OK_RANK + (distance > past_us)
-                runs = one.success_count + one.error_count
-                key = section, one.uid not in preferred, runs.bit_length() or NO_RUNS, at
-                if at < count or key < ranked[-1]:
-                    insort(ranked, key)
-                    del ranked[count:]
-        return [jobs[at] for _, at in sorted((section, at) for section, _, _, at in ranked)]
-
-    def _fitting_range(self, distances: Collection[float]) -> str:
-        """The shortest range that shows at least half of the week's jobs. Below 24 hours it must hold all history."""
-        now_us, week_us = self._times.now_us, RANGES["7d"].past_us
-        needed_us = median_low([one for one in distances if one <= week_us] or [0])
-
-        def fits(past_us: int) -> bool:
-            older = {"until_wall_us": now_us - past_us}
-            return needed_us <= past_us and (past_us >= DAY_US or not self._service.history(filters=older, limit=1))
-
-        return next(key for key, one in RANGES.items() if fits(one.past_us))
+        ranks = [
+            ((one.success_count + one.error_count).bit_length() or NO_RUNS) + (0 if one.uid in preferred else NO_RUNS)
+            async for some in in_slices(jobs)
+            for one in some
+        ]
+        best = sorted(range(len(jobs)), key=ranks.__getitem__)[:count]
+        return [jobs[at] for at in sorted(best)]
 
     async def _row(self, attributes: JobAttributes, window: Window) -> Row:
         name, times, cache = attributes.job.name, self._times, self._job_cache.pictures

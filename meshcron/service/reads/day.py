@@ -52,8 +52,7 @@ async def day_of(job_cache: JobCache, attrs: JobAttributes, window: Window, now_
 
 def last_end_us(attrs: JobAttributes) -> int:
     """When the last execution of a job ended; 0 = never."""
-    success_us, error_us = attrs.last_success_wall_us, attrs.last_error_wall_us
-    return success_us if success_us > error_us else error_us  # noqa: FURB136 - three times as fast
+    return max(attrs.last_success_wall_us, attrs.last_error_wall_us)
 
 
 def _is_of_day(attrs: JobAttributes, window: Window) -> bool:

@@ -26,7 +26,7 @@ from meshcron.service.job_cache import JobCache
 from meshcron.service.reads.upcoming import Tick, next_ticks
 from meshcron.service.sources import JobAttributes
 from meshcron.service.timeline import run_of, usual_us
-from meshcron.web.job_status import count_groups, in_slices, of_all, stalled_runs
+from meshcron.web.job_status import count_groups, in_slices, of_all, stalled_runs, urgent_jobs
 from meshcron.web.page import STATE_HEADER, Page, unknown_action
 from meshcron.web.problems import Problems, problems_of
 from meshcron.web.timeline import RANGES, Timeline
@@ -164,14 +164,14 @@ class OverviewPage(Page):
         running = [one for one in service.open_executions() if one.status is Status.RUNNING]
         running.sort(key=lambda one: (one.node_id not in offline, one.started_wall_us))
         shown = [self._running(one, one.node_id in offline, now_us) for one in running[:LISTED_MAX]]
-        urgent = [attributes for attributes, _ in job_cache.needing_attention()]
+        troubled = [attributes for attributes, _ in job_cache.needing_attention()]
         by_uid = await of_all(job_cache.statuses(now_us), jobs)
-        attention = await self._attention(urgent, by_uid, now_us)
-        warned = [one for one, status in zip(jobs, by_uid.values(), strict=True) if status.is_warning]
+        attention = await self._attention(troubled, by_uid, now_us)
+        warned = [one for one in urgent_jobs(jobs, by_uid) if by_uid[one.uid].is_warning]
         blocked = await self._blocked(warned, by_uid, now_us)
         upcoming, hides_frequent = await _upcoming(job_cache, now_us)
         recovered = await self._recovered(by_uid, now_us)
-        timeline = Timeline(job_cache, times, by_uid, await stalled_runs(service))
+        timeline = Timeline(job_cache, times, by_uid, await stalled_runs(service, offline))
         return JobsSummary(
             state=state,
             job_count=len(jobs),

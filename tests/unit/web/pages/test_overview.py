@@ -159,6 +159,13 @@ def test_the_default_timeline_range_fits_the_age_of_the_runs(admin, cluster, age
     assert re.findall(r'aria-current="true">(.*?)<', timeline(admin)) == [shown]
 
 
+@pytest.mark.parametrize(("older", "shown"), [(2, "24 hours"), (3, "7 days")])
+def test_the_default_timeline_range_shows_at_least_half_of_the_jobs_of_the_week(admin, cluster, older, shown):
+    for number, age_us in enumerate([20 * HOUR_US] * 2 + [3 * DAY_US] * older + [9 * DAY_US] * 4):
+        ran(cluster, f"job-{number}", age_us)
+    assert re.findall(r'aria-current="true">(.*?)<', timeline(admin)) == [shown]
+
+
 def test_each_timeline_range_shows_only_the_runs_within_it(admin, cluster):
     ran(cluster, "backup", 8 * DAY_US, 6 * DAY_US, 23 * HOUR_US, 5 * HOUR_US, 50 * MINUTE_US)
     shown = [re.search(r"(\d+) runs?,", timeline(admin, f"?range={key}"))[1] for key in ("1h", "6h", "24h", "7d")]
@@ -177,6 +184,15 @@ def test_the_timeline_shows_only_15_jobs_until_the_user_expands_it(admin, cluste
     jobs = [f"job-{number:02}" for number in range(20)]
     assert re.findall(r'href="/ui/jobs/([\w-]+)', timeline(admin)) == ["zfs", *jobs[:14]]
     assert re.findall(r'href="/ui/jobs/([\w-]+)', timeline(admin, "?rows=all")) == ["zfs", *jobs, "an-old-job"]
+
+
+def test_a_full_timeline_prefers_recovered_jobs_and_then_jobs_with_fewer_runs(admin, cluster, monkeypatch):
+    monkeypatch.setattr("meshcron.web.timeline.ROWS", 2)
+    ran(cluster, "recovered", 2 * HOUR_US, status=Status.FAILED)
+    for name, successes in {"frequent": 1000, "nightly": 7, "recovered": 5000}.items():
+        ran(cluster, name, HOUR_US)
+        cluster.views[name] = replace(cluster.views[name], success_count=successes)
+    assert re.findall(r'href="/ui/jobs/([\w-]+)', timeline(admin)) == ["nightly", "recovered"]
 
 
 def test_the_overview_warns_while_a_receiver_fails(admin, cluster):
