@@ -111,6 +111,7 @@ class Exchange:
 
     def _fits(self, definition: Definition, turn: Turn) -> bool:
         if json_bytes(definition) <= DEFINITION_BYTES_MAX:
+            self._oversized.discard(definition.uid)
             return True
         if definition.uid not in self._oversized:
             self._oversized.add(definition.uid)
