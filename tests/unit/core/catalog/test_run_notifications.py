@@ -287,3 +287,19 @@ def test_a_disabled_monitor_sends_no_notifications_in_protocol_5_and_later(
     position = {"revision": job.revision, "epoch": job.epoch, "cursor_wall_us": 0, "next_wall_us": 0}
     book.apply(entries.Pinged(uid=job.uid, cluster_us=at, wall_us=at, ping=Ping("fail"), **position))
     assert sent(book) == pings
+
+
+@pytest.mark.parametrize(("next_code", "events"), [(None, ["success"]), (1, [])])
+def test_a_late_success_from_before_the_first_receiver_is_notified_unless_a_later_run_has_failed(
+    next_code: int | None, events: list[str]
+) -> None:
+    book = Book()
+    book.apply(entries.ProtocolVersion(4))
+    book.put()
+    (lost,) = book.launch(1).opened
+    end(book, lost, "lost")
+    if next_code:
+        run(book, 60, next_code)
+    add(book, "check", kind="ping", on=("success", "failure"))
+    book.end(lost, at=55)
+    assert [event for event, _ in sent(book)] == events

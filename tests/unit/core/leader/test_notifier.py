@@ -9,6 +9,7 @@ from meshcron.domain.constants import MINUTE_US, SECOND_US
 from meshcron.domain.model import Job, Resource
 from meshcron.domain.notices import Message, NotifyRule, SendResult
 from meshcron.errors import Conflict, InvalidRequest
+from meshcron.formats import entries
 from tests.unit.core.disk import second
 from tests.unit.core.lab import Lab
 from tests.unit.core.samples import receiver
@@ -373,3 +374,36 @@ def test_a_job_that_no_machine_can_run_is_reported_once(lab: Lab) -> None:
     lab.put("gpu", "*/2 * * * *", tags={"role": "GPU"})
     lab.advance(6 * MINUTE)
     assert send_attempts(lab)[1:] == [(10 * MINUTE, [("missed", "gpu", 5)])]
+
+
+def test_all_receivers_are_notified_even_if_more_are_due_than_fit_into_one_entry(
+    lab: Lab, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """No receiver responds, so the later ones cannot depend on the results of the first."""
+    monkeypatch.setattr("meshcron.core.leader.notifier.ADDRESSES_MAX", 2)
+    for name in "abcd":
+        receiver(lab, name)
+    lab.put("backup", NEVER)
+    lab.receives = lambda message: None
+    fail(lab, "backup")
+    lab.advance(1)
+    assert sorted(one.receiver for _, one in lab.notified) == ["a", "b", "c", "d", "ops"]
+    logged = (entries.decode(row.body) for row in lab.disk.log.values())
+    assert [len(one.items) for one in logged if isinstance(one, entries.NoticeTry)] == [2, 2, 1]
+
+
+def test_a_receiver_that_is_deleted_just_before_a_delivery_is_notified_at_once_when_it_is_added_again(lab: Lab) -> None:
+    """The deletion is not yet applied when the leader proposes the delivery, which then must not count as running."""
+    lab.put("backup", NEVER)
+    lab.receives = lambda message: "it is down"
+    fail(lab, "backup")
+    lab.advance(9.9)
+    lab.disk_answers = False
+    lab.ask(DeleteResource("receiver", "ops"))
+    lab.advance(0.2)
+    lab.disk_answers = True
+    lab.sync()
+    receiver(lab)
+    lab.put("report", NEVER)
+    fail(lab, "report")
+    assert send_attempts(lab) == [(2, [("failure", "backup", 1)]), (12, [("failure", "report", 1)])]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
@@ -447,3 +448,12 @@ def test_a_run_request_for_a_deleted_job_does_not_start_a_new_job_with_the_same_
     lab.ask(commands.DeleteJob("job"))
     put(lab)
     assert isinstance(lab.ask(commands.RunJob("job", uid=uid)), UnknownJob)
+
+
+def test_a_cluster_with_an_older_member_is_paused_without_the_name_of_the_user(lab: Lab) -> None:
+    """The name needs protocol 3. Only a pause with an end or a tag is refused."""
+    lab.hear(Admit(replace(profile("older", "b" * 32), protocol=2)))
+    assert isinstance(lab.ask(commands.SetPaused(True, by="anna", until_wall_us=second(60))), Conflict)
+    assert not lab.agent.state.paused
+    assert not isinstance(lab.ask(commands.SetPaused(True, by="anna")), MeshcronError)
+    assert (lab.agent.state.paused, lab.agent.state.protocol) == (True, 1)

@@ -13,7 +13,7 @@ from meshcron.domain.constants import OUTPUT_TAIL_BYTES
 from meshcron.domain.model import Usage
 from meshcron.formats.entries import Results
 from meshcron.formats.messages import Result, ResultItem
-from meshcron.formats.protocol import PROTOCOL
+from meshcron.formats.protocol import PROTOCOL, Change
 from tests.unit.core.disk import NODE, ending
 from tests.unit.core.lab import Lab
 
@@ -80,3 +80,10 @@ def test_the_leader_keeps_plausible_usage_from_protocol_7_on(usage: Usage, proto
     plain = ResultItem(execution_id="x", kind="ended", ending=ending())
     measured = replace(plain, ending=replace(ending(), usage=usage))
     assert bounded(measured, protocol) == (measured if is_kept else plain)
+
+
+@pytest.mark.parametrize(("protocol", "is_kept"), [(Change.WARNINGS, True), (Change.WARNINGS - 1, False)])
+def test_the_leader_drops_a_warning_that_the_protocol_cannot_store(protocol: int, is_kept: bool) -> None:
+    plain = ResultItem(execution_id="x", kind="ended", success=True, ending=ending())
+    warned = replace(plain, has_warning=True)
+    assert bounded(warned, protocol) == (warned if is_kept else plain)

@@ -12,6 +12,7 @@ from meshcron.core.effects import Alarm, Send
 from meshcron.core.ledger.election_timeout import idle_timeout_for
 from meshcron.core.ledger.follower import Follower
 from meshcron.core.ledger.log import KEPT_ENTRIES
+from meshcron.core.ledger.raft.election import Election
 from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.ledger.replication import IN_FLIGHT_MAX, OFFLINE_BEATS, Replication
 from meshcron.core.ledger.second_copy import LEARNER_TIMEOUT_US
@@ -23,7 +24,7 @@ from meshcron.domain.model import Instant, Job
 from meshcron.errors import NoLeader
 from meshcron.formats import entries
 from meshcron.formats.entries import CHAIN_START, chain
-from meshcron.formats.ledger_messages import Append, Appended, Forgotten, TakeOver
+from meshcron.formats.ledger_messages import Append, Appended, Forgotten, TakeOver, VoteReply
 from meshcron.formats.protocol import PROTOCOL_SCHEMA
 from meshcron.formats.rows import BallotRow, LogRow, MemberRow, MetaRow
 from tests.fits import assert_fits
@@ -562,6 +563,37 @@ def test_a_follower_accepts_a_report_of_its_lost_entries_only_from_the_current_l
     raft.become("follower")
     raft.leader = "b"
     assert Follower(raft).has_forgotten(sender, message) is is_accepted
+
+
+# ---- terms
+
+
+def effects_of(turn: Turn) -> tuple[list[object], list[str]]:
+    """Return the rows that a turn writes, and the codes of its alarms."""
+    rows = list(turn.rows)
+    return rows, [one.code for one in turn.close(0)[1] if isinstance(one, Alarm)]
+
+
+def test_a_leader_steps_down_when_a_follower_responds_with_a_higher_term() -> None:
+    leader, turn = leading_voter()
+    leader.appended("b", replace(ack(ok=False, match=0, sent_us=SECOND_US), term=2), turn)
+    assert (leader._raft.role, effects_of(turn)) == ("follower", ([BallotRow(2, "")], []))
+
+
+def test_a_candidate_gives_up_when_a_voter_responds_with_a_higher_term() -> None:
+    leader, turn = leading_voter()
+    raft = leader._raft
+    raft.become("follower")
+    raft.become("candidate")
+    Election(raft, lambda _: 0, lambda: 0).vote_reply("b", VoteReply(term=2, granted=False), turn)
+    assert (raft.role, effects_of(turn)) == ("follower", ([BallotRow(2, "")], []))
+
+
+def test_a_leader_raises_an_alarm_about_another_leader_of_its_term_and_does_not_follow_it() -> None:
+    leader, turn = leading_voter()
+    message = sent(leader, 2 * SECOND_US)[0]
+    assert not Follower(leader._raft).append("b", message, turn)
+    assert (leader._raft.role, effects_of(turn)) == ("leader", ([], ["two_leaders"]))
 
 
 # ---- two machines

@@ -11,6 +11,7 @@ from meshcron.core.runner.early_starts import LEAD_US, WAITING_MAX
 from meshcron.core.runner.specs import spec_digest
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Ending, Limits
+from meshcron.domain.reasons import NO_EXIT_STATUS
 from meshcron.formats.messages import AGENT_WAS_AWAY, StopAck
 from tests.unit.core.hand import SPEC, Hand, order
 
@@ -138,3 +139,13 @@ def test_the_recorded_end_time_of_an_execution_is_never_before_its_start_time() 
     )
     report(hand, events.ProcessEnded("x", ending))
     assert hand.runner._seen["x"].result.ending.finished_wall_us == 10_000_000
+
+
+def test_a_process_that_is_reported_as_canceled_after_its_start_is_lost_and_not_started_again() -> None:
+    hand = waiting("x")
+    hand.advance_to(10)
+    hand.started()
+    report(hand, events.ProcessCancelled("x"))
+    assert hand.outcomes == [("x", "lost", NO_EXIT_STATUS)]
+    hand.advance_to(20)
+    assert hand.starts == ["x"]

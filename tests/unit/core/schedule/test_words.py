@@ -15,6 +15,8 @@ from meshcron.core.schedule.words import cron_words
     [
         ("30 2 * * *", "At 02:30"),
         ("5 30 2 * * *", "At 02:30:05"),
+        ("15 0 * * * *", "At 15 seconds past the hour"),
+        ("1 30 * * * *", "At 30 minutes and 1 second past the hour"),
         ("*/5 * * * *", "Every 5 minutes"),
         ("*/10 * * * * *", "Every 10 seconds"),
         ("0 9 * * MON-FRI", "At 09:00, Monday through Friday"),

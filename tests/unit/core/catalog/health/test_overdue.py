@@ -11,6 +11,7 @@ from meshcron.domain.constants import INDEFINITE_US, SECOND_US
 from meshcron.domain.health import Problem
 from meshcron.domain.model import History
 from meshcron.domain.notices import NotifyRule
+from meshcron.formats import entries
 from meshcron.runtime.notify.text import Formatter
 from tests.unit.core.catalog.health.overdue_lab import (
     DEADLINE,
@@ -145,6 +146,15 @@ def test_a_blackout_of_every_other_tick_does_not_hide_a_hung_run(lab):
     lab.advance_to(265)
     assert status_of(lab).status == "running"
     lab.advance_to(275)
+    assert status_of(lab).status == "overdue"
+
+
+def test_the_times_of_several_past_blackouts_do_not_count(lab):
+    """After the success at second 60, the times that count are seconds 180 and 300."""
+    hang(lab, blackout=("08:02-08:03", "08:04-08:05"), start_deadline_us=100 * SECOND_US)
+    lab.advance_to(405)
+    assert status_of(lab).status == "running"
+    lab.advance_to(415)
     assert status_of(lab).status == "overdue"
 
 
@@ -390,3 +400,15 @@ def test_the_time_while_a_job_is_disabled_adds_no_age(lab, disabled_at, overdue_
     assert not status_of(lab).overdue_wall_us
     lab.advance(4)
     assert status_of(lab).status == "overdue"
+
+
+def test_every_job_is_reported_even_if_more_are_overdue_than_fit_into_one_entry(lab, monkeypatch):
+    monkeypatch.setattr("meshcron.core.leader.scheduling.overdue.ITEMS_MAX", 2)
+    names = list("abcde")
+    for name in names:
+        lab.put(name, "@manually", overdue_after_us=60 * SECOND_US)
+    lab.advance_to(200)
+    notices = [one for _, message in lab.notified if message.receiver == "hook" for one in message.notices]
+    assert sorted((one.job, one.status) for one in notices) == [(name, "overdue") for name in names]
+    logged = (entries.decode(row.body) for row in lab.disk.log.values())
+    assert [len(one.items) for one in logged if isinstance(one, entries.JobsOverdue) and one.items] == [2, 2, 1]

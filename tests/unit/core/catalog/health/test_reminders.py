@@ -107,3 +107,20 @@ def test_the_age_starts_again_when_a_run_starts_after_an_acknowledgment(lab):
     assert status_of(lab).status == "running"
     lab.advance_to(820)
     assert (status_of(lab).status, events(lab)) == ("overdue", ["overdue", "overdue"])
+
+
+def test_the_age_starts_again_only_when_the_oldest_run_of_an_acknowledged_job_ends(lab):
+    """The acknowledgment covers the run that hangs. The end of a later run beside it causes no new alert."""
+    lab.put("job", "@manually", overdue_after_us=60 * SECOND_US)
+    lab.run()
+    [oldest] = lab.running
+    lab.advance_to(100)
+    acknowledge(lab)
+    lab.run()
+    [later] = lab.running - {oldest}
+    kill(lab, later)
+    lab.advance_to(300)
+    assert events(lab) == ["overdue"]
+    kill(lab, oldest)
+    lab.advance_to(400)
+    assert events(lab) == ["overdue", "overdue"]

@@ -10,6 +10,7 @@ from meshcron.domain.model import AWAITS_AGENT, Trigger, execution_id
 from meshcron.formats import entries
 from meshcron.formats.messages import AGENT_WAS_AWAY
 from meshcron.formats.pending import WaitingRun
+from meshcron.formats.protocol import PROTOCOL
 from tests.unit.core.book import Book
 from tests.unit.core.disk import CLUSTER, member, second
 
@@ -114,6 +115,16 @@ def test_a_job_that_catches_up_all_missed_runs_keeps_only_a_limited_number_waiti
     for tick in range(1, 6):
         miss(book, tick)
     assert sorted(row.scheduled_wall_us for row in waiting(book)) == [second(3), second(4), second(5)]
+
+
+def test_the_number_of_manual_runs_that_wait_for_one_machine_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A manual run replaces no earlier one, so the run beyond the limit is skipped."""
+    monkeypatch.setattr(store, "TICKS_MAX", 2)
+    book = opened(PROTOCOL, concurrency="allow", only_if="true")
+    for tick in (1, 2, 3):
+        book.launch(tick, trigger="manual", moves=False, run_id=f"{book.uid()}-m{tick}")
+    assert sorted(row.scheduled_wall_us for row in waiting(book)) == [second(1), second(2)]
+    assert sorted(book.records)[2:] == [(3, "skipped", "gave up waiting to start: too many runs are waiting")]
 
 
 def test_the_total_number_of_waiting_runs_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:

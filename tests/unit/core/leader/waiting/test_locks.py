@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from meshcron.core.catalog.state.lock_queue import WAITING_MAX
+from meshcron.core.leader.placement.intents import NO_MATCH
 from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
 from meshcron.errors import Conflict
@@ -226,3 +227,17 @@ def test_adding_a_job_with_a_lock_raises_the_protocol_version_of_the_cluster() -
     assert lab.agent.state.protocol == 1
     lab.put("locked", lock="db")
     assert lab.agent.state.protocol == 3
+
+
+@pytest.mark.parametrize(("role", "result"), [("web", ("running", "")), ("db", ("skipped", NO_MATCH))])
+def test_a_waiting_reboot_run_is_skipped_if_its_job_is_moved_to_other_machines(role: str, result: object) -> None:
+    lab = Lab().start()
+    lab.put("holder", "@manually", lock="disk")
+    lab.put(schedule="@reboot", lock="disk", tags={"role": "web"})
+    lab.run("holder")
+    lab.crash(1).advance(5)
+    assert lab.only().status == "armed"
+    lab.put(schedule="@reboot", lock="disk", tags={"role": role}, command="edited")
+    lab.end_all()
+    lab.advance(5)
+    assert lab.records()[0][1:] == result
