@@ -15,7 +15,7 @@ from meshcron.service.job_cache import JobCache
 from meshcron.service.reads.day import day_of
 from meshcron.service.sources import JobAttributes
 from meshcron.service.timeline import Window
-from meshcron.web.job_status import RANKS, in_slices, urgent_jobs
+from meshcron.web.job_status import RANKS, in_slices
 from meshcron.web.page import part
 from meshcron.web.widgets import day
 from meshcron.web.widgets.markup import Markup
@@ -66,7 +66,7 @@ class Row(NamedTuple):
 
 
 class Timeline:
-    """The timeline at one moment. `statuses` is the result of `of_all` for its jobs; `stalled` has stalled runs."""
+    """The timeline at one moment. `statuses` has each job's status by its uid; `stalled` has the stalled runs."""
 
     def __init__(
         self, job_cache: JobCache, times: Times, statuses: Mapping[int, JobStatus], stalled: Collection[str]
@@ -75,12 +75,22 @@ class Timeline:
         self._statuses, self._stalled = statuses, stalled
 
     async def render(
-        self, jobs: Sequence[JobAttributes], asked: str, recovered: Collection[str], *, expanded: bool
+        self,
+        jobs: Sequence[JobAttributes],
+        urgent: Sequence[JobAttributes],
+        asked: str,
+        recovered: Collection[str],
+        *,
+        expanded: bool,
     ) -> Markup:
-        """`asked`: a key of RANGES, or "" for the range that fits the data. `recovered` has names of jobs."""
+        """`asked`: a key of RANGES, or "" for the range that fits the data. `recovered` has names of jobs.
+
+        The rows are in sections: the `urgent` jobs by status, others in the range, and the rest.
+        """
         shown, in_range = (asked, await self._in_range(jobs, asked)) if asked else await self._fitting_range(jobs)
         window = self._window(shown)
-        chosen = await self._choose(jobs, in_range, recovered, EXPANDED_ROWS if expanded else ROWS)
+        by_status = (list(alike) for _, alike in groupby(sorted(urgent, key=self._rank), self._rank))
+        chosen = await self._choose([*by_status, in_range, jobs], recovered, EXPANDED_ROWS if expanded else ROWS)
         return part(
             "timeline.html",
             self._times,
@@ -99,6 +109,9 @@ class Timeline:
     def _exists(self, attributes: JobAttributes) -> bool:
         """A job may be deleted while the timeline yields to the event loop."""
         return self._service.catalog.named(attributes.job.name) is not None
+
+    def _rank(self, attributes: JobAttributes) -> int:
+        return RANKS[self._statuses[attributes.uid].status]
 
     def _window(self, range_key: str) -> Window:
         now_us, past_us = self._times.now_us, RANGES[range_key].past_us
@@ -136,16 +149,11 @@ class Timeline:
         return fitting, in_range
 
     async def _choose(
-        self, jobs: Sequence[JobAttributes], in_range: Sequence[JobAttributes], recovered: Collection[str], count: int
+        self, sections: Sequence[Sequence[JobAttributes]], recovered: Collection[str], count: int
     ) -> list[JobAttributes]:
-        """The jobs to show, in sections: those of each urgent status, others in the range, and the rest."""
-
-        def rank(one: JobAttributes) -> int:
-            return RANKS[self._statuses[one.uid].status]
-
-        urgent = sorted(urgent_jobs(jobs, self._statuses), key=rank)
+        """Fills `count` rows from one section after the other. A job that is in several sections gets one row."""
         chosen: list[JobAttributes] = []
-        for section in (*(list(alike) for _, alike in groupby(urgent, rank)), in_range, jobs):
+        for section in sections:
             if room := count - len(chosen):
                 taken = {one.uid for one in chosen}
                 others = [one for one in section if one.uid not in taken] if taken else section

@@ -83,6 +83,8 @@ class Holds:
         self._matching: dict[frozenset[tuple[str, str]], tuple[set[str], set[str]]] = {}
         self._pauses = {tag: one for tag, one in catalog.paused_parts.items() if one.covers(now_us)}
         self._paused = {one.name: pause for one in members if (pause := self._pause_of_machine(one))}
+        self.has_unavailable_machines = bool(self.offline or self._paused)
+        """If no machine is offline or paused, only `tags` and `needs` make a job's holds depend on its machines."""
 
     def of(self, attrs: JobAttributes) -> Hold | None:
         """The most urgent thing that keeps a job from running. A sleeping machine matters only if nothing else does."""

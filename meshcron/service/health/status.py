@@ -116,10 +116,13 @@ class Statuses:
             records = (self._from_history(attrs),)
         elif job.listed and (by_machine := catalog.health.by_job.get(uid)):
             records = by_machine.values()
-        result = _result(attrs, records)
+        result = ""
         for one in records:
             if one.problems or one.overdue or one.warning:
-                return self._status(attrs, records, result)
+                return self._status(attrs, records, _result(attrs, records))
+            result = one.result
+        if len(records) > 1 or not result or result in FAILURES:  # otherwise the only record has the result
+            result = _result(attrs, records)
         if (
             attrs.open_ids
             or job.disabled
@@ -130,7 +133,10 @@ class Statuses:
             or (job.blackout and self._holds.is_blacked_out(job))
         ):
             return self._status(attrs, records, result)
-        key = result, job.executor, job.container, job.on_parent, job.needs, tuple(job.tags.items()) if job.tags else ()
+        key: object = result
+        if job.tags or job.needs or self._holds.has_unavailable_machines:
+            tags = tuple(job.tags.items()) if job.tags else ()
+            key = result, job.executor, job.container, job.on_parent, job.needs, tags
         return self._plain.get(key) or self._plain.setdefault(key, self._status(attrs, records, result))
 
     def _status(self, attrs: JobAttributes, records: Collection[Health], result: str) -> JobStatus:

@@ -167,7 +167,8 @@ class OverviewPage(Page):
         troubled = [attributes for attributes, _ in job_cache.needing_attention()]
         by_uid = await of_all(job_cache.statuses(now_us), jobs)
         attention = await self._attention(troubled, by_uid, now_us)
-        warned = [one for one in urgent_jobs(jobs, by_uid) if by_uid[one.uid].is_warning]
+        urgent = urgent_jobs(jobs, by_uid)
+        warned = [one for one in urgent if by_uid[one.uid].is_warning]
         blocked = await self._blocked(warned, by_uid, now_us)
         upcoming, hides_frequent = await _upcoming(job_cache, now_us)
         recovered = await self._recovered(by_uid, now_us)
@@ -184,7 +185,7 @@ class OverviewPage(Page):
             running_count=len(running),
             upcoming=upcoming,
             hides_frequent=hides_frequent,
-            timeline=await timeline.render(jobs, asked, recovered, expanded=expanded) if jobs else Markup(""),
+            timeline=await timeline.render(jobs, urgent, asked, recovered, expanded=expanded) if jobs else Markup(""),
         )
 
     async def _attention(
