@@ -144,21 +144,6 @@ class JobCache:
             return bool(attrs.error_count or attrs.last_status in FAILURES or self.missed_runs.of(attrs))
         return any(one.problems or one.overdue for one in health.by_job.get(attrs.uid, {}).values())
 
-    def state(self, attrs: JobAttributes) -> str:
-        """The state of a job in a word (web/widgets/states.py)."""
-        if self.service.job_status(attrs) == "running":
-            return "running"
-        if attrs.job.disabled:
-            return "disabled"
-        return self.result(attrs) or "new"
-
-    def result(self, attrs: JobAttributes) -> str:
-        """The result of a job's last run; "" before the first. A later skip shows unless that run failed."""
-        if not attrs.error_count:
-            return attrs.last_status
-        status = self.last_runs.of(attrs).status
-        return attrs.last_status if attrs.last_status == "skipped" and status not in FAILURES else status
-
     async def load_results(self) -> None:
         """Loads what the statuses need from the history before protocol 6, without blocking the event loop."""
         jobs, last_runs, missed_runs = self.service.all_job_attributes(), self.last_runs, self.missed_runs
