@@ -28,7 +28,7 @@ def disk(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Disk]:
     try:
         yield Disk(tmp_path)
     finally:
-        subprocess.run(["umount", tmp_path], check=True)
+        subprocess.run(["umount", "--lazy", tmp_path], check=True)  # a job's process may outlive its agent
 
 
 @pytest.fixture

@@ -228,7 +228,8 @@ def small_disks(directories: list[Path]) -> Iterator[dict[str, Disk]]:
     finally:
         for directory in directories:
             if directory.is_mount():
-                subprocess.run(["umount", directory], check=True)
+                # The processes of jobs outlive a killed agent, and have their output files open.
+                subprocess.run(["umount", "--lazy", directory], check=True)
 
 
 def write_until_agent_exits(agent: MeshAgent, leader: MeshAgent) -> None:
