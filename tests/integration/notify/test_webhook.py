@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.notices import Receiver
-from tests.integration.notify.loopback import Hook
+from tests.integration.notify.loopback import Hook, certified
 from tests.integration.notify.messages import FAILED, attempt, send
 from tests.ports import free_port
 
@@ -127,6 +127,14 @@ def test_a_webhook_follows_up_to_three_redirects() -> None:
         last = 5
         assert send(to(hook.url)) == f"{hook.url.removeprefix('http://')} redirects more than 3 times"
         assert len(hook.requests) == 4
+
+
+def test_a_webhook_does_not_follow_a_redirect_from_https_to_http(tmp_path) -> None:
+    tls, certificate = certified(tmp_path)
+    with Hook() as plain, Hook(lambda received: (308, {"Location": plain.url}, b""), tls=tls) as hook:
+        error = send(to(hook.url, ca=certificate.read_text()))
+    assert error.endswith("redirects to http, which would send the message unencrypted")
+    assert plain.requests == []
 
 
 def test_webhook_errors_name_their_cause_without_revealing_secrets() -> None:

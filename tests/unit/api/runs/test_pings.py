@@ -18,7 +18,10 @@ from meshcron.api.base.ping_body import INFLATED_BYTES_MAX, NOT_INFLATED
 from meshcron.domain.commands import Ping, RecordPing
 from meshcron.errors import NoLeader, OutcomeUnknown
 from meshcron.formats.api_constants import ping_example
+from meshcron.service.forwarder import ForwardedResponse
 from tests.unit.api.api_client import Client
+from tests.unit.api.conftest import SETTINGS
+from tests.unit.api.test_unjudged import Leader
 
 UNKNOWN_PING_PATH = "/ping/5bf66975-d4c7-4bf5-bcc8-b8d8a82ea278"
 
@@ -306,3 +309,20 @@ def test_the_shared_page_is_the_last_choice_for_a_ping_url(admin, cluster, monke
     cluster.failed = {"agent2"}
     made = admin("POST", "/v1/monitors/router/url").json
     assert made["urls"] == [base + made["path"] for base in ("http://10.0.0.1:8080", "https://10.0.0.1:8443")]
+
+
+@pytest.mark.parametrize(("from_leader", "status"), [(200, 200), (404, 404), (409, 409), (429, 429), (500, 503)])
+def test_a_follower_confirms_a_ping_only_if_the_leader_has_stored_it(start, cluster, path, from_leader, status):
+    """The sender of a ping has no token, so the leader's headers are not passed on."""
+
+    async def ask(*_):
+        body = b'{"error": {"code": "conflict", "message": "no", "field": "", "hint": ""}, "message": "no"}'
+        return ForwardedResponse(from_leader, {"Retry-After": "7", "X-Leader": "nas"}, body)
+
+    leader = Leader()
+    leader.ask = ask
+    response = Client(start(SETTINGS, leader))("GET", path)
+    assert response.status == status
+    assert "X-Leader" not in response.headers
+    assert (response.headers.get("Retry-After") == "7") == (status == 429)
+    assert pings(cluster) == []

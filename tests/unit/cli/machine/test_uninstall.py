@@ -1,12 +1,14 @@
-"""What `uninstall` reports, and what `--purge` does with the program."""
+"""When `uninstall` refuses, what it reports, and what `--purge` does with the program."""
 
 import sys
 from types import SimpleNamespace
 
 import pytest
 
+from meshcron.cli.base.failures import Failure
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.machine import layout, uninstall
+from meshcron.files import LOCAL_FILE
 from tests.unit.cli.conftest import make_job, make_member
 
 
@@ -37,3 +39,19 @@ def test_uninstall_names_the_jobs_that_depend_on_this_machine(monkeypatch, capsy
     client = SimpleNamespace(get=lambda path, **_: responses[path])
     assert uninstall._withdraw(client, Screen(as_json=False, utc=True, now_us=0))
     assert capsys.readouterr().err.startswith("warning: these jobs cannot run without nas: scrub. Change")
+
+
+@pytest.mark.parametrize(("is_running", "message"), [(False, "is stopped"), (True, "is not ready")])
+def test_uninstall_refuses_while_the_agent_cannot_leave_its_cluster(tmp_path, monkeypatch, is_running, message):
+    """Otherwise the other machines would keep counting on this one's vote."""
+    (tmp_path / LOCAL_FILE).touch()
+    monkeypatch.setattr(uninstall.service, "running", lambda: is_running)
+    monkeypatch.setattr(uninstall.service, "client", object)
+    monkeypatch.setattr(uninstall, "why_not_ready", lambda _: "no leader")
+    with pytest.raises(Failure, match=f"the agent {message}, so it cannot leave its cluster.*--force"):
+        uninstall._client(tmp_path)
+
+
+def test_uninstall_needs_no_cluster_if_the_agent_has_never_run(tmp_path, monkeypatch):
+    monkeypatch.setattr(uninstall.service, "running", lambda: False)
+    assert uninstall._client(tmp_path) is None
