@@ -85,6 +85,13 @@ def test_an_old_leader_takes_results_with_a_usage_also_after_their_machine_has_g
     assert run(leader, "plain")["status"] == "success"
     assert figures(finished(new, "plain")) == {}
     cli("set", "plain", "--warning-code", 24, "--data-dir", new.directory, code=2)
+    for agent in cluster.agents:
+        monitor = ("router", "@daily", "--warning-code", 24, "--data-dir", agent.directory)
+        assert "upgrade veteran" in cli("monitor", "add", *monitor, code=2)
+    jobs = [{"name": "router", "schedule": "@daily", "executor": "monitor"}]
+    jobs += [{"name": "sync", "schedule": "@daily", "command": "true", "warning_exit_codes": [24]}]
+    assert new.client("POST", "/v1/apply", {"jobs": jobs}).status == 409
+    assert leader.jobs() == ["plain"]
 
     ticks = Ticks(leader, tmp_path / "ticks")
     ticks.begin(standalone=True, **ON_NEW)

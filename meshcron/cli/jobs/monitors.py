@@ -22,7 +22,7 @@ from meshcron.cli.base.options import (
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.jobs import jobs
 from meshcron.cli.jobs.add import EXISTS_STATUSES
-from meshcron.cli.jobs.job_options import complete_schedule, given_fields, option, with_options
+from meshcron.cli.jobs.job_options import check_agent_supports, complete_schedule, given_fields, option, with_options
 from meshcron.cli.jobs.jobs import Job, find_job, get_job, is_monitor
 from meshcron.cli.jobs.saved import grace, print_monitor
 from meshcron.cli.jobs.typed_schedule import day_rule, is_schedule, reject_informal, reject_unquoted
@@ -110,6 +110,7 @@ def _list(client: Client, query: dict[str, str]) -> list[dict[str, Any]]:
 
 def _create(client: Client, job: Job) -> Job:
     _list(client, {"_end": "1"})  # an older agent would only complain of an unknown executor
+    check_agent_supports(client, job)
     try:
         stored: Job = client.call("POST", url_path("jobs"), body=job, headers={"If-None-Match": "*"}).value
     except ApiFailure as error:

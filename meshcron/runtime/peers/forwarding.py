@@ -87,10 +87,11 @@ def _fields_in_use(uri: str, body: bytes) -> set[str]:
     if uri.startswith("/v1/apply") and isinstance(given, dict):
         given = given.get("jobs")
     objects = [one for one in (given if isinstance(given, list) else [given]) if isinstance(one, dict)]
-    if any(one.get("executor") == MONITOR for one in objects):
-        return {"grace"}  # every monitor has a grace time, even if the request leaves it at its default
     # Every version supports the executor `shell`.
-    return {name for one in objects for name, value in one.items() if value and (name, value) != ("executor", "shell")}
+    used = {name for one in objects for name, value in one.items() if value and (name, value) != ("executor", "shell")}
+    if any(one.get("executor") == MONITOR for one in objects):
+        used.add("grace")  # every monitor has a grace time, even if the request leaves it at its default
+    return used
 
 
 class MeshForwarder:
