@@ -62,7 +62,7 @@ def refused_warning(name: str) -> str:
 
 
 def _upgrade(names: Sequence[str]) -> str:
-    return f"upgrade {_listed(names)} and restart it"
+    return f"upgrade {_listed(names)} and restart {'them' if names[1:] else 'it'}"
 
 
 def _removal(names: Sequence[str]) -> str:
