@@ -94,7 +94,7 @@ def test_old_ticks_are_skipped_or_caught_up_after_a_long_outage(agent: RealAgent
 
 def both_ended(executions: list[dict[str, Any]]) -> list[dict[str, Any]]:
     """The executions if there are exactly two and both have ended, else an empty list."""
-    open_ = any(one["status"] in {"armed", "running"} for one in executions)
+    open_ = any(one["status"] in {"waiting", "armed", "running"} for one in executions)
     return executions if len(executions) == 2 and not open_ else []
 
 
