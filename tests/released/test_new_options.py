@@ -39,6 +39,8 @@ def sample(kind, default):
             return "7m"
         case types.Choice(labels):
             return next(value for value in labels if value != default)
+        case types.List(types.Integer(_, most)):
+            return [most]  # the exit code 0 is a success by default
         case types.List(item):
             return [sample(item, None)]
         case types.String(form):

@@ -139,12 +139,17 @@ def test_the_record_of_the_volume_of_a_data_directory_is_readable(unpacked, monk
 
 
 def assert_new_data_is_kept(voter, *names):
-    """Assert that the new job fields, and the health of these jobs, are as recorded."""
+    """Assert that the new job fields, and the health of these jobs, are as recorded.
+
+    The machine `one` is paused. Unlike the release, the current build shows that in the health of its jobs.
+    """
     jobs = {job["name"]: job for job in voter.call("GET", "/v1/jobs")}
     assert jobs["broken"]["description"] == "Fails on purpose.\nGrüße!"
     assert (jobs["dump"]["container"], jobs["dump"]["pipe_to"]) == ("shop/db", "gzip >/backup/db.gz")
     assert (jobs["stale"]["overdue_after"], jobs["child"]["overdue_after"]) == ("1s", "never")
-    recorded = {name: SAMPLE.responses["health"][name] for name in names}
+    note = {"note": "one is paused"}
+    changed = {"broken": note, "stale": note, "secret": note | {"status": "paused", "reason": "one is paused."}}
+    recorded = {name: SAMPLE.responses["health"][name] | changed.get(name, {}) for name in names}
     assert known_part({name: jobs[name]["health"] for name in names}, recorded) == recorded
 
 
