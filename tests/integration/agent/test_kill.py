@@ -86,7 +86,7 @@ def test_old_ticks_are_skipped_or_caught_up_after_a_long_outage(agent: RealAgent
     ranges = [one for one in agent.executions("tick") if one["status"] == "skipped"]
     (skipped,) = [one for one in ranges if seconds_of(one["scheduled_at"]) not in too_old]
     first = seconds_of(skipped["scheduled_at"])
-    assert skipped["reason"] == "missed: nobody could run it in time"
+    assert skipped["reason"] == "missed: a later tick makes up for it"
     assert killed < first < first + skipped["count"] - 1 <= back + 1 - RECENT_SECONDS
     assert list(states.values()).count("lost") <= 5
     assert {states[tick] for tick in states if not first <= tick < first + skipped["count"]} <= {"success", "lost"}
