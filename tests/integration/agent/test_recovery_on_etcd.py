@@ -44,6 +44,9 @@ class Site:
         for job in jobs:
             agent.add(job)
             agent.call("POST", f"/v1/jobs/{job}/run?wait=20")
+        # The history that the agent has just read from etcd may not be in its database yet. A write waits for that.
+        agent.add("barrier")
+        agent.call("DELETE", "/v1/jobs/barrier")
         records = {job: agent.executions(job) for job in agent.jobs()}
         assert agent.stop() == 0
         return records

@@ -226,10 +226,11 @@ def test_18_the_cluster_recovers_after_all_agents_are_killed_at_once(cluster: Re
         watch.away(agent)
         assert agent.process is not None
         agent.process.send_signal(signal.SIGKILL)
-    for agent in cluster.agents:
-        agent.kill()
-        agent.spawn()
-    cluster.heal()
+    with watch.without_a_majority():  # after a slow restart, the first ticks are too old to run
+        for agent in cluster.agents:
+            agent.kill()
+            agent.spawn()
+        cluster.heal()
     for agent, old in zip(cluster.agents, before, strict=True):
         watch.back(agent)
         assert agent.record["node_id"] == old["node_id"]
