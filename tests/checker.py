@@ -100,11 +100,12 @@ class Down(NamedTuple):
 
 
 class Job(NamedTuple):
-    """A job with a tick each second, which allows overlap."""
+    """A job with ticks at a fixed interval, which allows overlap."""
 
     name: str
     targets: frozenset[str] | int
     """The agents that each tick must reach, or how many of them."""
+    interval_seconds: int = 1
 
 
 @dataclass
@@ -162,7 +163,7 @@ def check(
     recorded = _by_tick(each for record in records if record.job == job.name for each in _of_each(job, record))
     begun = _by_tick(start for start in starts if start.job == job.name)
     first_us = min([*recorded, *begun], default=until_us)
-    for tick_us in range(first_us, until_us, SECOND_US):
+    for tick_us in range(first_us, until_us, job.interval_seconds * SECOND_US):
         found.ticks += 1
         _check_targets(job, tick_us, recorded[tick_us], found)
         _match(tick_us, begun[tick_us], recorded[tick_us], down, stalled, found)
@@ -265,13 +266,13 @@ def read_starts(file: Path) -> list[Start]:
     return starts
 
 
-def read_records(executions: Iterable[Mapping[str, Any]]) -> list[Record]:
+def read_records(executions: Iterable[Mapping[str, Any]], interval_seconds: int = 1) -> list[Record]:
     """Convert the API's executions to records. A range of missed ticks becomes one record per tick."""
     records = []
     for one in executions:
         first_us = microseconds(one["scheduled_at"])
         for number in range(max(1, one["count"])):
-            tick_us = first_us + number * SECOND_US
+            tick_us = first_us + number * interval_seconds * SECOND_US
             name, attempt = one["node_name"], one["attempt"]
             records.append(Record(one["job_name"], tick_us, name, attempt, one["status"], one["reason"]))
     return records
@@ -292,7 +293,7 @@ def settled(
     deadline = time.monotonic() + seconds
     while True:
         last = time.monotonic() >= deadline
-        records = [record for job in jobs for record in read_records(executions(job.name))]
+        records = [record for job in jobs for record in read_records(executions(job.name), job.interval_seconds)]
         open_ = (one for one in records if one.tick_us < until_us and one.status in OPEN)
         if last or all(any(each.leaves_open(one) for each in down) for one in open_):
             return records

@@ -59,6 +59,12 @@ def test_the_checker_accepts_only_ticks_recorded_as_missed_during_an_outage_of_t
     assert (len(found.missing), len(found.excused)) == (missing, 1 - missing)
 
 
+def test_the_checker_expects_ticks_at_the_interval_of_the_job() -> None:
+    job = ONE._replace(interval_seconds=2)
+    assert line(job, starts("a")[::2], records("a")[::2]) == "missing 0 doubled 0 late>200ms 0"
+    assert line(job, starts("a")[:1], records("a")[:1]) == "missing 1 doubled 0 late>200ms 0"
+
+
 def test_the_checker_reports_a_run_that_started_but_has_no_record() -> None:
     assert line(ONE, starts("a"), records("a")[1:]) == "missing 1 doubled 1 late>200ms 0"
 

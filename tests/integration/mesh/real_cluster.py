@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import signal
 import subprocess
@@ -251,16 +252,23 @@ class Watch:
     all agents, and `single` on one agent with role=web. Their runs may overlap."""
 
     def __init__(
-        self, cluster: RealCluster, label: str, *, everywhere: bool = True, on_last: bool = False, then: str = ""
+        self,
+        cluster: RealCluster,
+        label: str,
+        *,
+        everywhere: bool = True,
+        everywhere_seconds: int = 1,
+        on_last: bool = False,
+        then: str = "",
     ) -> None:
         """`on_last` adds a job on the last agent, which has role=db. `then` is shell code that each run executes after
-        it has logged its start."""
+        it has logged its start. `everywhere_seconds` is the interval of the job on all agents, and must divide 60."""
         self._cluster = cluster
         self._then = then
         self.file = cluster.directory / f"starts-{label}"
         self._tags = {Job(f"single-{label}", 1): {"role": "web:1"}}
         if everywhere:
-            self._tags[Job(f"everywhere-{label}", frozenset(cluster.names))] = {}
+            self._tags[Job(f"everywhere-{label}", frozenset(cluster.names), everywhere_seconds)] = {}
         if on_last:
             self._tags[Job(f"last-{label}", frozenset(cluster.names[-1:]))] = {"role": "db"}
         self._jobs = list(self._tags)
@@ -277,7 +285,7 @@ class Watch:
             self._cluster.leader.add(
                 job.name,
                 COMMAND.format(file=self.file) + self._then,
-                "* * * * * *",
+                f"*/{job.interval_seconds} * * * * *",
                 tags=self._tags[job],
                 concurrency="allow",
                 history={"runs": RUNS_MAX, "days": 1},
@@ -285,8 +293,8 @@ class Watch:
         self.wait_for_more(2)
 
     def wait_for_more(self, seconds: int) -> None:
-        """Wait until each job has started `seconds` more ticks, on any agent."""
-        wanted = {job.name: self._count(job) + seconds for job in self._jobs}
+        """Wait until each job has started the ticks of `seconds` more seconds, on any agent."""
+        wanted = {job.name: self._count(job) + math.ceil(seconds / job.interval_seconds) for job in self._jobs}
         wait_for(lambda: all(self._count(job) >= wanted[job.name] for job in self._jobs), "more starts", seconds + 30.0)
 
     def _count(self, job: Job) -> int:
