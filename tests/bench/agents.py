@@ -194,6 +194,10 @@ class Cluster:
     def others(self, than: Agent) -> list[Agent]:
         return [agent for agent in self.agents if agent is not than]
 
+    def term(self) -> int:
+        """The current term according to `leader_agent`. Each election raises it."""
+        return int(self.leader_agent.call("GET", "/v1/")["mesh"]["term"])
+
     def wait_until_formed(self) -> None:
         """Wait until the agents form one cluster, and set `leader_agent`. All must be voters, except in a cluster of
         two, which has one voter."""

@@ -21,7 +21,6 @@ from functools import partial
 import agents
 import failover
 import http_post
-import lateness
 import sustained
 from agents import Cluster
 from bench import Bench
@@ -57,9 +56,6 @@ at a busy moment."""
 
 KEPT_UP_SHARE = 0.95
 """If both clusters run this share of the due runs, the load was too low to find their limits."""
-
-LEAD_SECONDS = 5
-"""The time to create the jobs of a turn."""
 
 
 @dataclass(frozen=True)
@@ -158,13 +154,9 @@ def one_turn(bench: Bench, side: Side, starts: Starts, jobs: int) -> tuple[float
     The runs are counted after the backlog has drained, because an overloaded agent responds late and with old counts.
     """
     side.cluster.wait_until_formed()
-    agent, begin = side.cluster.leader_agent, int(time.time()) + LEAD_SECONDS
-    job = {"name": "run-@N@", "schedule": "* * * * * *", "command": starts.command, "history": sustained.HISTORY}
-    job |= {"starts_at": lateness.text(begin), "expires_at": lateness.text(begin + DUE_SECONDS)}
+    agent = side.cluster.leader_agent
     before = sustained.recorded(agent)
-    generate(LoadSpec(agent.port, agent.token, "POST", "/v1/jobs", json.dumps(bench.job(job)), count=jobs))
-    if time.time() > begin:
-        raise Failed(f"creating {jobs} jobs took more than {LEAD_SECONDS} s")
+    begin = sustained.create_jobs(bench, agent, starts.command, jobs, DUE_SECONDS)
     cpu_ms = side.cpu_ms()
     sleep_until(begin + DUE_SECONDS)
     while time.time() < (last_start := starts.path.stat().st_mtime) + DRAINED_SECONDS:
@@ -174,10 +166,6 @@ def one_turn(bench: Bench, side: Side, starts: Starts, jobs: int) -> tuple[float
     count = sustained.recorded(side.cluster.leader_agent) - before
     agents.wait_until("the removal of the jobs", partial(remove_run_jobs, side), REMOVE_SECONDS)
     return count / max(DUE_SECONDS, last_start - begin), cpu_ms / max(1, count)
-
-
-def term(side: Side) -> int:
-    return int(side.cluster.leader_agent.call("GET", "/v1/")["mesh"]["term"])
 
 
 def remove_run_jobs(side: Side) -> bool:
@@ -198,11 +186,11 @@ def sustained_runs(bench: Bench, sides: Sequence[Side]) -> Iterator[Row]:
     limit = trampoline_rate(bench.directory / "limit", sustained.LIMIT_RUNS, command)
     jobs = max(JOBS_MIN, round(limit * bench.goals.sustained_load))
     starts = [Starts(bench.directory / f"{side.name}-sustained.txt") for side in sides]
-    terms = [term(side) for side in sides]
+    terms = [side.cluster.term() for side in sides]
     turns = [
         [one_turn(bench, side, file, jobs) for side, file in zip(sides, starts, strict=True)] for _ in range(RUN_TURNS)
     ]
-    elections = [term(side) - before for side, before in zip(sides, terms, strict=True)]
+    elections = [side.cluster.term() - before for side, before in zip(sides, terms, strict=True)]
     rates, costs = ([statistics.mean(turn[at][figure] for turn in turns) for at in range(2)] for figure in range(2))
     doubled = [file.doubled() for file in starts]
     name, goal = f"sustained recorded runs, {jobs} due a second", f">= {ETCD_SUSTAINED_SHARE:.2f}"

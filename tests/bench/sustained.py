@@ -7,9 +7,11 @@ import statistics
 import time
 from collections.abc import Iterator
 
+import lateness
 from agents import Agent
 from bench import Bench
 from counting import StartLog
+from failed import Failed
 from load import LoadSpec, generate
 from machine import cpu_ns
 from table import Figure, per_second
@@ -18,6 +20,9 @@ from trampolines import IN_FLIGHT, trampoline_rate
 WARM_UP_SECONDS = 5.0
 WATCH_SECONDS = 20.0
 LIMIT_RUNS = 1500
+
+LEAD_SECONDS = 10
+"""The time to create the jobs. It includes the 3 s before their first runs, in which the agents already arm them."""
 
 HISTORY = {"runs": 1}
 """A short history, so that the measurement includes pruning: a job's records are pruned eleven at a time."""
@@ -29,18 +34,34 @@ def recorded(agent: Agent) -> int:
     return sum(job["success_count"] + job["error_count"] for job in jobs)
 
 
-def sustained(bench: Bench, start_log: StartLog, jobs: int) -> tuple[float, float]:
-    """Recorded runs a second, and milliseconds of the agent's processor time for each."""
-    job = bench.job({"name": "run-@N@", "schedule": "* * * * * *", "command": start_log.command, "history": HISTORY})
+def create_jobs(bench: Bench, agent: Agent, command: str, count: int, seconds: int | None = None) -> int:
+    """Create jobs that are due each second, for `seconds` if given, and return their first due time. Raises Failed.
+
+    No job is due before all are stored, because the overload can cause an election, during which a POST fails.
+    """
+    begin = int(time.time()) + LEAD_SECONDS
+    job = {"name": "run-@N@", "schedule": "* * * * * *", "command": command, "history": HISTORY}
+    job["starts_at"] = lateness.text(begin)
+    if seconds:
+        job["expires_at"] = lateness.text(begin + seconds)
+    generate(LoadSpec(agent.port, agent.token, "POST", "/v1/jobs", json.dumps(bench.job(job)), count=count))
+    if time.time() > begin:
+        raise Failed(f"creating {count} jobs took more than {LEAD_SECONDS} s")
+    return begin
+
+
+def sustained(bench: Bench, start_log: StartLog, jobs: int) -> tuple[float, float, int]:
+    """Recorded runs a second, milliseconds of the first leader's CPU time for each, and the number of elections."""
     with bench.running("sustained") as cluster:
-        agent = cluster.leader_agent
-        generate(LoadSpec(agent.port, agent.token, "POST", "/v1/jobs", json.dumps(job), count=jobs))
-        time.sleep(WARM_UP_SECONDS)
+        agent, term = cluster.leader_agent, cluster.term()
+        begin = create_jobs(bench, agent, start_log.command, jobs)
+        time.sleep(begin + WARM_UP_SECONDS - time.time())
         before, began, used = recorded(agent), time.perf_counter(), cpu_ns(agent.pid)
         time.sleep(WATCH_SECONDS)
         count, used = recorded(agent) - before, cpu_ns(agent.pid) - used
         took = time.perf_counter() - began
-    return count / took, used / 1e6 / max(1, count)
+        elections = cluster.term() - term
+    return count / took, used / 1e6 / max(1, count), elections
 
 
 def measure(bench: Bench) -> Iterator[Figure]:
@@ -48,12 +69,12 @@ def measure(bench: Bench) -> Iterator[Figure]:
     limit_log = StartLog(bench.directory / "sustained-limit.txt")
     limits = [trampoline_rate(bench.directory / "sustained-limit-1", LIMIT_RUNS, limit_log.command)]
     start_log = StartLog(bench.directory / "sustained.txt")
-    rate, cpu_ms = sustained(bench, start_log, round(limits[0] * bench.goals.sustained_load))
+    rate, cpu_ms, elections = sustained(bench, start_log, round(limits[0] * bench.goals.sustained_load))
     limits.append(trampoline_rate(bench.directory / "sustained-limit-2", LIMIT_RUNS, limit_log.command))
     limit, doubled = statistics.mean(limits), start_log.doubled()
     yield Figure(
         "sustained recorded runs",
-        f"{per_second(rate)} = {rate / limit:.0%}, {doubled} doubled, {cpu_ms:.2f} ms CPU each",
+        f"{per_second(rate)} = {rate / limit:.0%}, {doubled} doubled, {cpu_ms:.2f} ms CPU each, {elections} elections",
         "none doubled",
         f"trampolines at {IN_FLIGHT} in flight {per_second(limit)}",
         not doubled,
