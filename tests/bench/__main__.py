@@ -107,7 +107,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--plot", type=Path, metavar="FILE", help="only plot the ring in virtual time as an SVG")
     parser.add_argument("--against", metavar="COMMIT", help="compare with another commit, in alternating turns")
     parser.add_argument("--turns", type=int, metavar="N", help=f"with --against: the turns of each build ({TURNS})")
-    parser.add_argument("--ledgers", action="store_true", help="compare the embedded log with etcd (under 4 minutes)")
+    parser.add_argument("--ledgers", action="store_true", help="compare the embedded log with etcd (about 6 minutes)")
     parser.add_argument("--keep", action="store_true", help="leave the folder with data directories and logs")
     chosen = parser.parse_intermixed_args()
     chosen.column = chosen.column or ("all" if chosen.against else "one")
