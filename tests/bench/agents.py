@@ -159,6 +159,10 @@ class Agent:
         except OSError as error:
             raise Failed(f"{method} {path}: {error}") from error
 
+    def leader_and_term(self) -> tuple[object, int]:
+        mesh = self.call("GET", "/v1/")["mesh"]
+        return mesh["leader"], mesh["term"]
+
     def settled(self) -> bool:
         """Whether every execution has its final record, also on disk. The disk is one commit behind the core."""
         if self.call("GET", "/v1/")["mesh"]["open_executions"]:
@@ -196,7 +200,7 @@ class Cluster:
 
     def term(self) -> int:
         """The current term according to `leader_agent`. Each election raises it."""
-        return int(self.leader_agent.call("GET", "/v1/")["mesh"]["term"])
+        return self.leader_agent.leader_and_term()[1]
 
     def wait_until_formed(self) -> None:
         """Wait until the agents form one cluster, and set `leader_agent`. All must be voters, except in a cluster of

@@ -12,7 +12,6 @@ from contextlib import contextmanager
 import agents
 from agents import Cluster, wait_until
 from bench import Bench
-from instant import leader_and_term
 from machine import cpu_ns
 from table import Figure
 
@@ -74,16 +73,16 @@ def measure(bench: Bench) -> Iterator[Figure]:
         print(f"{AGENTS} agents formed after {time.perf_counter() - began:.0f} s", file=sys.stderr)
         time.sleep(SETTLE_SECONDS)
         idle = processors(cluster, IDLE_SECONDS)
-        leader, term = leader_and_term(cluster.leader_agent)
+        leader, term = cluster.leader_agent.leader_and_term()
         with busy_machine():
             time.sleep(BUSY_SECONDS)
-            after = leader_and_term(cluster.leader_agent)
+            after = cluster.leader_agent.leader_and_term()
     finally:
         cluster.stop()
     yield Figure(
         f"{AGENTS} agents, idle", f"{idle:.2f} processors", f"<= {PROCESSORS:g} together", met=idle <= PROCESSORS
     )
-    terms = int(str(after[1])) - int(str(term))
+    terms = after[1] - term
     yield Figure(
         f"{AGENTS} agents on a busy machine",
         f"{terms} elections in {BUSY_SECONDS:g} s",

@@ -24,11 +24,6 @@ RUN_SECONDS = 60.0
 RECORDED_SECONDS = 2.5
 
 
-def leader_and_term(agent: Agent) -> tuple[object, object]:
-    mesh = agent.call("GET", "/v1/")["mesh"]
-    return mesh["leader"], mesh["term"]
-
-
 def all_recorded(bench: Bench, agent: Agent) -> tuple[float, bool, bool]:
     """Run the jobs once. Returns the seconds from the due time until all are recorded, whether the same agent still
     leads in the same term, and whether each job has one record, a success."""
@@ -38,12 +33,12 @@ def all_recorded(bench: Bench, agent: Agent) -> tuple[float, bool, bool]:
     post(agent, job | {"name": f"instant-{due}-@N@", "schedule": f"@at {text(due)}"}, JOBS)
     if time.time() > due - ARMED_SECONDS:
         raise Failed("posting the jobs took until they were due")
-    before = leader_and_term(agent)
+    before = agent.leader_and_term()
     time.sleep(max(0, due - time.time()) + 0.5)
     wait_until("their records", agent.settled, RUN_SECONDS)
     took = time.time() - due
     found = [one["status"] for one in agent.history(f"since={text(due)}")]
-    return took, leader_and_term(agent) == before, found == ["success"] * JOBS
+    return took, agent.leader_and_term() == before, found == ["success"] * JOBS
 
 
 def measure(bench: Bench) -> Iterator[Figure]:

@@ -61,7 +61,9 @@ def sustained(bench: Bench, start_log: StartLog, jobs: int) -> tuple[float, floa
         count, used = recorded(agent) - before, cpu_ns(agent.pid) - used
         took = time.perf_counter() - began
         elections = cluster.term() - term
-    return count / took, used / 1e6 / max(1, count), elections
+    if not count:
+        raise Failed(f"no run was recorded in {took:.0f} s")
+    return count / took, used / 1e6 / count, elections
 
 
 def measure(bench: Bench) -> Iterator[Figure]:
