@@ -28,7 +28,7 @@ from meshcron.formats.rows import Loaded
 FIRST = 1
 """The protocol of a cluster before its first `ProtocolVersion` entry."""
 
-PROTOCOL = 7
+PROTOCOL = 8
 """The highest protocol that this build supports."""
 
 REMEDY = "upgrade meshcron on this machine; nothing was changed here"
@@ -324,8 +324,8 @@ RECEIVER_FIELDS: dict[str, int] = dict.fromkeys(("format", "headers", "ca", "sea
 TOKEN_FIELDS: dict[str, int] = {"jobs": Change.JOB_TOKENS, "parent": Change.DEVICES}
 """Fields added to a token, each with the protocol that added it. The API uses the same names."""
 
-UNASKED = 7
-"""Protocols 3 to 7 change what the catalog computes from existing entries, such as catch-up runs and notifications."""
+UNASKED = 8
+"""Protocols 3 to 8 change what the catalog computes from existing entries, such as catch-up runs and notifications."""
 
 PROTOCOL_SCHEMA = ProtocolSchema(
     PROTOCOL,
