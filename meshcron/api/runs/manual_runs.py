@@ -51,10 +51,6 @@ Command: Any = optional(
 )
 
 
-class RunOnInput(runs.RunInput):
-    agents: list[str]
-
-
 class RunOnHandler(Handler):
     """`POST /v1/jobs/{name}/run-on`: runs a job on the machines that the body names.
 
@@ -68,7 +64,7 @@ class RunOnHandler(Handler):
         "Run a job on the named machines",
         *runs.RUN_PARAMETERS,
         IF_MATCH,
-        body=RunOnInput,
+        body=runs.RunOnInput,
         job_tokens=True,
     )
     async def post(self, name: str) -> JobJson:

@@ -49,6 +49,11 @@ class RunInput(TypedDict, total=False):
     env: Annotated[Texts, about("Additional environment variables for this run.")]
 
 
+# Keep it beside its base: on Python 3.14, msgspec resolves inherited annotations in the module of the subclass.
+class RunOnInput(RunInput):
+    agents: list[str]
+
+
 class RunJson(TypedDict):
     run_id: str
     executions: Annotated[Sequence[str], about("The IDs of its open executions.")]

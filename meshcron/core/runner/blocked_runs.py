@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import heapq
 from collections import OrderedDict
-from itertools import count
 
 from meshcron.core.runner.slots import Slots
 
@@ -14,7 +13,7 @@ class BlockedRuns:
 
     def __init__(self, slots: Slots) -> None:
         self._slots = slots
-        self._positions = count()
+        self._next_position = 0
         self._uids: OrderedDict[str, int] = OrderedDict()
         """The job of each execution."""
         self._by_job: dict[int, OrderedDict[str, int]] = {}
@@ -30,7 +29,8 @@ class BlockedRuns:
 
     def add(self, execution_id: str, uid: int) -> None:
         self._uids[execution_id] = uid
-        self._by_job.setdefault(uid, OrderedDict())[execution_id] = next(self._positions)
+        self._by_job.setdefault(uid, OrderedDict())[execution_id] = self._next_position
+        self._next_position += 1
 
     def remove(self, execution_id: str) -> None:
         uid = self._uids.pop(execution_id)

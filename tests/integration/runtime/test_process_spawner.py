@@ -13,6 +13,7 @@ import pytest
 
 from meshcron.domain.model import Launch, Limits
 from meshcron.runtime.processes import starts as process_spawner
+from meshcron.runtime.processes.host import syscalls
 from meshcron.runtime.processes.host.table import process_stat
 from meshcron.runtime.processes.launch import Plan, Planner, RunAsPolicy, Tools, User
 from meshcron.runtime.processes.output import OutputFile
@@ -77,7 +78,7 @@ def test_the_spawner_reports_the_correct_pid_and_start_time_of_each_process(tmp_
         stat = process_stat(outcome.pid)
         assert stat is not None
         assert (stat.start, stat.session, outcome.wall_us) == (outcome.start, outcome.pid, 42)
-        signal.pidfd_send_signal(outcome.pidfd, signal.SIGKILL)
+        syscalls.pidfd_send_signal(outcome.pidfd, signal.SIGKILL)
         os.killpg(outcome.pid, signal.SIGKILL)
         os.waitpid(outcome.pid, 0)
         os.close(outcome.pidfd)
