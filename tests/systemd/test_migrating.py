@@ -13,6 +13,7 @@ from tests.systemd.test_recipes import statuses
 pytestmark = [pytest.mark.systemd, pytest.mark.named]
 
 PAGE = (ROOT / "docs/migrating.md").read_text()
+SERVICE = "/etc/systemd/system/restic.service"
 
 
 def example(job):
@@ -42,6 +43,49 @@ def test_job_that_starts_a_systemd_service_gets_the_result_of_the_service(machin
             done = web1.attempt(f"{reload}; meshcron run restic --wait")
             assert bool(done.returncode) == bool(code), done
     assert statuses(web1, "restic").count("success") == 2
+
+
+def with_converted_timer(machines, service):
+    web1 = named(machines, "web1", layers.with_packages("user-bus", ("dbus-user-session",)))
+    install(web1, SERVICE, service)
+    install(web1, "/etc/systemd/system/restic.timer", "[Timer]\nOnCalendar=yearly\n[Install]\nWantedBy=timers.target\n")
+    web1.run(f"{INSTALL} && systemctl enable --now restic.timer")
+    web1.run(f"{example('restic')} && systemctl disable --now restic.timer")
+    return web1
+
+
+@pytest.mark.parametrize(("kind", "status"), [("simple", "success"), ("oneshot", "failed")])
+def test_only_a_oneshot_service_fails_the_run_that_a_shutdown_interrupts(machines, kind, status):
+    """A unit that is slow to stop makes systemd stop the service before the agent."""
+    web1 = with_converted_timer(machines, f"[Service]\nType={kind}\nExecStart=sh -c '>/root/started; exec sleep 600'\n")
+    web1.run("systemd-run -p After=multi-user.target -p ExecStop='sleep 3' sleep 600 && meshcron run restic")
+    wait_for((web1.disk / "root/started").exists, "the run", 60)
+    web1.run(f"{SOON} systemctl poweroff")
+    wait_for(lambda: "is off" in machines.script("run", web1.name, "true").stderr, "the power-off", 120)
+    web1.boot()
+    wait_for(lambda: not web1.attempt("meshcron history restic").returncode, "the agent", 60)
+    wait_for(lambda: "running" not in statuses(web1, "restic"), "the result", 60)
+    assert statuses(web1, "restic") == [status]
+
+
+def test_the_settings_of_a_service_have_the_documented_effects(machines):
+    service = "[Service]\nType=oneshot\nExecStart=sh -c 'sleep 2; >/root/done'\n"
+    web1 = with_converted_timer(machines, service)
+    checks = {
+        "success": "meshcron run restic --wait",
+        "work": "rm /root/done",
+        "timer": "systemctl is-active restic.timer",
+    }
+    for setting, expected in {
+        "RuntimeMaxSec=100ms": ["success", "work"],
+        "ExecStartPre=sleep 600\nTimeoutStartSec=100ms": [],
+        "[Unit]\nConditionPathExists=/missing": ["success"],
+        "[Unit]\nAssertPathExists=/missing": [],
+        "[Unit]\nWants=restic.timer": ["success", "work", "timer"],
+    }.items():
+        install(web1, SERVICE, f"{service}{setting}\n")
+        web1.run("systemctl daemon-reload && systemctl reset-failed")
+        assert [name for name, check in checks.items() if not web1.attempt(check).returncode] == expected, setting
 
 
 @pytest.mark.parametrize("interruption", ["shutdown", "power cut"])
