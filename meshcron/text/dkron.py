@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import shlex
+from contextlib import suppress
 from typing import Any
+
+from meshcron.text.dkron_command import split
 
 
 def converted(job: dict[str, Any]) -> dict[str, Any]:
@@ -20,3 +24,25 @@ def converted(job: dict[str, Any]) -> dict[str, Any]:
 def as_child(job: dict[str, Any]) -> dict[str, Any]:
     """Clear the schedule of a job that has a parent. Dkron ignores that schedule, while meshcron would obey both."""
     return job | {"schedule": ""}
+
+
+def with_dkrons_arguments(job: dict[str, Any]) -> tuple[dict[str, Any], list[str]]:
+    """Return a converted job with the command that Dkron really ran, and a warning if that is not the written one."""
+    config = job["executor_config"] if isinstance(job.get("executor_config"), dict) else {}
+    if job.get("command") and config.get("command"):  # only meshcron lists both
+        return job, []
+    command = job.get("command") or config.get("command")
+    shell = job.get("shell") if config.get("shell") in (None, "") else config["shell"]
+    if not isinstance(command, str) or str(shell).lower() not in {"false", "f", "0"}:
+        return job, []
+    arguments, dropped = split(command)
+    if not arguments:
+        return job, ["Dkron cannot run this command without a shell, so it never ran. Correct it before you enable it"]
+    with suppress(ValueError):
+        if shlex.split(command) == arguments:
+            return job, []
+    ran = {"command": shlex.join(arguments)}
+    cause = f'ignores "{dropped}"' if dropped else "has its own rules for backslashes and substitutions"
+    remedy = f"To run it as written: meshcron set JOB --shell -- {shlex.quote(command)}"
+    warning = f'without a shell, Dkron {cause}, so the command is imported as "{ran["command"]}". {remedy}'
+    return job | (ran if job.get("command") else {"executor_config": config | ran}), [warning]

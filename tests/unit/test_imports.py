@@ -51,6 +51,7 @@ ROOMS: dict[str, set[str]] = {
         "pacing",
         "files",
         "vault",
+        "text.dkron_command",
         "text.receivers",
         "systemd",
         "text.wake_warning",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from typing import Annotated, TypedDict
+from urllib.parse import quote
 
 import msgspec
 from msgspec import Meta
@@ -11,10 +12,12 @@ from tornado.httputil import HTTPFile, HTTPInputError, parse_multipart_form_data
 
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import JSON, Section, operation
+from meshcron.api.base.parameters import Parameter
 from meshcron.errors import InvalidRequest, TooLarge
 from meshcron.files import SAVE_AS_UTF_8, saved_text
 from meshcron.pacing import paced
 from meshcron.service.actions.job_sets import JobSet, restore_jobs
+from meshcron.service.advice.operators import LITERAL_OPERATOR, has_literal_operator
 from meshcron.service.schema.bodies import JsonObject, parse_object, printable
 from meshcron.service.schema.job_schema import JobInput
 from meshcron.service.schema.json_types import about
@@ -24,6 +27,13 @@ from meshcron.text import dkron
 JOBS_MAX = 1000
 """The most jobs in one file. The largest allowed body holds about 800 as `GET /v1/jobs` shows them."""
 
+NAMES_SHOWN_MAX = 10
+"""The most jobs that the warning names, because the size of a header is limited."""
+
+WARNING = Parameter(
+    "X-Meshcron-Warning", Annotated[str, about("Names the jobs that have a shell operator but no shell.")], "response"
+)
+"""A header, because clients expect exactly one entry for each job in the body."""
 
 HOW = "save the response of GET /v1/jobs, and send it with curl -F file=@backup.json"
 EXPORTS = "for files from meshcron export, use meshcron apply"
@@ -41,12 +51,16 @@ class RestoreHandler(Handler):
         Section.JOB_SETS,
         "editor",
         "Restore jobs from a saved list",
+        WARNING,
         body={"multipart/form-data": BackupJson, JSON: list[JobInput]},
     )
     async def post(self) -> Restored:
         """Responds as Dkron does: with a JSON string that holds a JSON array."""
         jobs = await self._checked(_items(_file(self.request.body)))
         await restore_jobs(self.context.service, self.caller, jobs)
+        if names := [quote(one.name) async for one in paced(jobs.changes) if has_literal_operator(jobs.job(one.name))]:
+            more = f" and {len(names) - NAMES_SHOWN_MAX} more" if len(names) > NAMES_SHOWN_MAX else ""
+            self.set_header(WARNING.name, f"{', '.join(names[:NAMES_SHOWN_MAX])}{more}: {LITERAL_OPERATOR}")
         return encode([f"success create {one.name}" for one in jobs.changes]).decode()
 
     async def _checked(self, items: Sequence[msgspec.Raw]) -> JobSet:

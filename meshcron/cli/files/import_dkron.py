@@ -29,7 +29,7 @@ from meshcron.cli.files.job_files import FILE_BYTES_MAX, FileJob, decoded
 from meshcron.cli.jobs.jobs import LEFT, Job
 from meshcron.domain.model import has_tags, without_counts
 from meshcron.files import FileTooLarge, read_at_most
-from meshcron.text.dkron import as_child, converted
+from meshcron.text.dkron import as_child, converted, with_dkrons_arguments
 from meshcron.tls import client_context
 
 DKRON = "dkron"
@@ -67,12 +67,18 @@ def dkron(client: Client, screen: Screen, /, source: str, tz: str | None, dry_ru
     existing = {job["name"] for job in client.get(url_path("export"))}
     imported = {job["name"] for job in client.get(url_path("export"), {"source": DKRON})}
     bodies = {job["name"]: _from_dkron(job, zone) for job in found if job["name"] not in existing}
+    command_warnings: dict[str, list[str]] = {}
+    for name, body in bodies.items():
+        bodies[name], command_warnings[name] = with_dkrons_arguments(body)
     conflicts = {job["name"] for job in found} & (existing - imported)
     for name in sorted(conflicts):
         screen.warning(f"{name}: {NAME_IN_USE}")
     ordered = [FileJob(source, bodies[name], "", {}) for name in parents_first(bodies)]
     jobs, plan = importable(client, screen, ordered, conflicts, DKRON)
     screen.result(plan, lambda: show(screen, plan))
+    for change in plan:
+        for warning in command_warnings[change["name"]]:
+            screen.warning(f"{change['name']}: {warning}")
     _warn_of_differences(client, screen, [job.body for job in jobs], plan)
     if not dry_run:
         store(client, jobs, plan, DKRON)
@@ -96,6 +102,11 @@ def _warn_of_differences(client: Client, screen: Screen, bodies: Sequence[Job], 
         screen.note(
             "Unlike Dkron, meshcron catches up on a missed run, if it is at most 1 hour late (--start-deadline). "
             "To skip it: meshcron set JOB --catch-up skip"
+        )
+    if any(body.get("executor") != "http" for body in bodies):
+        screen.note(
+            "Commands run with the umask 077, so other users cannot read the files that they create. "
+            "For Dkron's usual umask: meshcron set JOB --umask 022"
         )
 
 

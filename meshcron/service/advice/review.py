@@ -19,6 +19,7 @@ from meshcron.service.advice import (
     events,
     machines,
     monitors,
+    operators,
     writes,
 )
 from meshcron.service.advice.remedies import Advice
@@ -146,6 +147,7 @@ class Review:
             yield from (*commands.not_a_program(job), *commands.hidden_failures(job), *commands.ineffective_lock(job))
         if is_given("command", "executor_config", "schedule", "overdue_after"):
             yield from crontab.keep_alive(job)
+        yield from operators.literal_operator(job) if is_given("command", "executor_config", "shell") else ()
         if job.notify and is_given("notify", "owner_email"):
             yield from events.lost_alerts(job, self._receivers)
         if job.pipe_to and is_given("pipe_to", "env", "secrets", "parameters"):

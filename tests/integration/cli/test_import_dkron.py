@@ -146,4 +146,31 @@ def test_a_file_with_a_single_job_instead_of_a_list_is_imported(cluster: Cluster
 
 def test_a_job_in_the_early_dkron_format_without_an_executor_is_imported(cluster: Cluster) -> None:
     cluster.import_([{"name": "a", "schedule": "@every 1h", "command": "a; b", "shell": False}])
-    assert [(each["command"], each["shell"]) for each in cluster.jobs().values()] == [("a; b", False)]
+    assert [(each["command"], each["shell"]) for each in cluster.jobs().values()] == [("a", False)]
+
+
+def test_the_import_drops_what_dkron_ignored_and_prints_how_to_restore_it(cluster: Cluster) -> None:
+    written = "rm -f old && ls keep"
+    jobs = [job("a", executor_config={"command": written})]
+    [warning] = [line for line in cluster.import_(jobs, "--dry-run").splitlines() if line.startswith("warning")]
+    assert warning.startswith('warning: a: without a shell, Dkron ignores "&& ls keep"')
+    cluster.import_(jobs)
+    assert [(each["command"], each["shell"]) for each in cluster.jobs().values()] == [("rm -f old", False)]
+    cluster.run(*shlex.split(warning.partition("as written: meshcron ")[2].replace("JOB", "a")))
+    assert "warning" not in cluster.import_(jobs)
+    assert [(each["command"], each.get("shell", True)) for each in cluster.jobs().values()] == [(written, True)]
+
+
+def test_the_import_keeps_commands_that_dkron_ran_as_written(cluster: Cluster) -> None:
+    configs = [
+        {"command": "rm -f old && ls keep", "shell": "true"},
+        {"command": 'sh  -c "a && b"'},
+        {"command": r"find $HOME -name *.tmp -exec ls {} \;", "shell": "false"},
+    ]
+    assert "warning" not in cluster.import_([job(f"job{at}", executor_config=one) for at, one in enumerate(configs)])
+    assert [each["command"] for each in cluster.jobs().values()] == [one["command"] for one in configs]
+
+
+def test_the_plan_proposes_a_umask_only_for_commands(cluster: Cluster) -> None:
+    assert "umask" not in cluster.import_(job("a", executor="http", executor_config=REQUEST), "--dry-run")
+    assert "meshcron set JOB --umask 022" in cluster.import_(job("a"), "--dry-run")

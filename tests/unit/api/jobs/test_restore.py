@@ -115,3 +115,17 @@ def test_a_child_job_restored_from_a_dkron_backup_loses_its_schedule(admin: Clie
     child = GOOD | {"parent_job": "good"}
     restore(admin, [GOOD, child | {"name": "theirs"}, child | {"name": "ours", "parent_jobs": ["good"]}])
     assert [cluster.views[name].job.schedule for name in ("theirs", "ours")] == ["@manually", "@daily"]
+
+
+@pytest.mark.parametrize(
+    ("names", "warned"), [("", ""), ("a", "a"), ("abcdefhijklm", "a, b, c, d, e, f, h, i, j, k and 2 more")]
+)
+def test_restore_keeps_an_operator_without_a_shell_and_warns_in_a_header(
+    admin: Client, cluster: FakeCluster, names: str, warned: str
+) -> None:
+    config = {"command": "rm -f old && ls keep"}
+    jobs = [GOOD | config, *({"name": name, "schedule": "@daily", "executor_config": config} for name in names)]
+    response = restore(admin, jobs)
+    assert json.loads(response.json) == [f"success create {name}" for name in ("good", *names)]
+    assert {view.job.command for view in cluster.views.values()} == {config["command"]}
+    assert response.headers.get("X-Meshcron-Warning", "").partition(": without a shell")[0] == warned

@@ -1,0 +1,49 @@
+"""Splits the command of a job without a shell as Dkron does, with the results of go-shellwords 1.0.12."""
+
+from __future__ import annotations
+
+from string import digits
+from typing import NamedTuple
+
+OPERATORS = ";&|<>"
+SPACES = " \t\r\n"
+
+GROUP_ENDS = {"`": "`", "(": ")", ")": ")"}
+"""The first and the last character of a substitution. In Dkron, a stray `)` also begins one."""
+
+
+class Split(NamedTuple):
+    """What Dkron makes of a command."""
+
+    arguments: list[str]
+    """Empty if Dkron runs nothing, as for an unclosed quote or an unquoted `(`."""
+    dropped: str
+    """The text from the first unquoted operator on, which Dkron ignores."""
+
+
+def split(command: str) -> Split:
+    """Unlike in a shell, a backslash escapes any character in double quotes, and a substitution is literal text."""
+    arguments: list[str] = []
+    argument, start, is_valid = "", 0, True
+    quote = group = ""  # the characters that end the open quotation and the open substitution
+    chars = enumerate(command + " ")
+    for at, char in chars:
+        if char == "\\" and quote != "'":
+            argument += next(chars)[1]
+        elif char in (quote or "'\"") and group != ")":
+            quote = "" if quote else char
+        elif quote:
+            argument += char
+        elif group or char not in SPACES + OPERATORS:
+            if char == "(" and group != "`" and (group or not argument.endswith("$")):
+                is_valid = False
+            group = "" if char == group else group or GROUP_ENDS.get(char, "")
+            argument += char
+        else:
+            is_descriptor = char == ">" and argument.startswith(tuple(digits))  # as in 2>&1, but also in 7days>log
+            if at > start and not is_descriptor:
+                arguments.append(argument)
+            if char in OPERATORS or at == len(command):
+                return Split(arguments if is_valid else [], command[start if is_descriptor else at :])
+            argument, start = "", at + 1
+    return Split([], "")
