@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 import errno
+import hashlib
 import os
 import pwd
 import re
@@ -34,7 +35,7 @@ from meshcron.runtime.processes.host.network_mounts import NetworkMounts
 from meshcron.runtime.processes.host.table import ENV_MARK, threads_of
 from meshcron.runtime.processes.secrets import (
     NONE,
-    SCRIPT_SUFFIX,
+    SCRIPT_PREFIX,
     Opened,
     directory_of,
     files_root,
@@ -350,11 +351,12 @@ class Planner:
         """Return the path of the temporary file for a job whose command is a `#!` script.
 
         The file is created and deleted together with the job's secret files. The interpreter gets the path as an
-        argument, so a noexec mount is no obstacle. It has the job's name, so that a script that looks for a second copy
-        of itself does not find the scripts of other jobs.
+        argument, so a noexec mount is no obstacle. Its name is the same in all runs of a job, and differs between jobs,
+        so a script can look for a second copy of itself. It has only a hash of the job's name: otherwise,
+        `pgrep -f restic` in a job named restic-backup would find the job itself.
         """
-        name = launch.env.get("MESHCRON_JOB") or "job"
-        return f"{directory_of(self._files_root, launch.execution_id)}/{name}{SCRIPT_SUFFIX}"
+        digest = hashlib.sha256(launch.env.get("MESHCRON_JOB", "").encode()).hexdigest()[:8]
+        return f"{directory_of(self._files_root, launch.execution_id)}/{SCRIPT_PREFIX}{digest}"
 
     def _program(self, name: str, path: str, directory: str) -> str:
         """Return the full path of the program `name`, for a job that runs without a shell. Raises InvalidRequest.

@@ -26,8 +26,8 @@ RUN = "/run/meshcron-jobs"
 It is not systemd's RuntimeDirectory, which is deleted when the agent stops.
 """
 
-SCRIPT_SUFFIX = ".script"
-"""The end of the file name of a command that is a script. The name of a secret never contains a dot."""
+SCRIPT_PREFIX = "job-"
+"""The start of the file name of a command that is a script. The name of a secret never contains a hyphen."""
 
 LINE_BYTES_MIN = 8
 """Each line of a secret that is at least this long is also masked on its own, because programs print values line by
@@ -126,7 +126,7 @@ def write_files(files: Mapping[str, bytes], uid: int, gid: int | None) -> None:
         directory.parent.chmod(0o711)  # regardless of the umask, job users must reach their directories
     directory.mkdir(0o700)  # fails if the path already exists, even as a link
     for path, content in files.items():
-        mode = 0o700 if path.endswith(SCRIPT_SUFFIX) else 0o600  # a script may run itself
+        mode = 0o700 if Path(path).name.startswith(SCRIPT_PREFIX) else 0o600  # a script may run itself
         descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC, mode)
         with os.fdopen(descriptor, "wb") as file:
             file.write(content)

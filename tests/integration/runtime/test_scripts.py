@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import re
+import shutil
 import sys
 from pathlib import Path
 from uuid import uuid4
@@ -52,7 +54,7 @@ def test_a_script_job_runs_as_another_user_and_its_file_is_deleted_after_the_run
 
     found = []
     play(scenario, RunAsPolicy(("nobody",)))
-    assert (found[0], Path(found[1]).name, Path(found[1]).parent.exists()) == ("nobody", "job.script", False)
+    assert (found[0], Path(found[1]).name, Path(found[1]).parent.exists()) == ("nobody", "job-e3b0c442", False)
 
 
 @pytest.mark.parametrize(
@@ -61,5 +63,28 @@ def test_a_script_job_runs_as_another_user_and_its_file_is_deleted_after_the_run
 def test_a_script_with_a_missing_interpreter_is_refused_with_a_reason(play, script, why):
     async def scenario(stage):
         assert why in await stage.refused(script, uuid4().hex)
+
+    play(scenario)
+
+
+@pytest.mark.skipif(not shutil.which("pgrep"), reason="needs pgrep")
+def test_a_script_that_searches_for_a_part_of_its_job_name_does_not_find_itself(play):
+    program = f"restic{uuid4().hex}"
+
+    async def scenario(stage):
+        script = f"#!/bin/sh\npgrep -f {program} && exit 0\necho saved\n"
+        assert await stage.output(script, uuid4().hex, env={"MESHCRON_JOB": f"{program}-backup"}) == "saved\n"
+
+    play(scenario)
+
+
+def test_the_file_name_of_a_script_is_the_same_in_each_run_and_differs_between_jobs(play):
+    async def scenario(stage):
+        first, second, other = [
+            await stage.output('#!/bin/sh\nbasename "$0"', uuid4().hex, env={"MESHCRON_JOB": job})
+            for job in ("backup", "backup", "grüße")
+        ]
+        assert first == second != other
+        assert re.fullmatch(r"job-[0-9a-f]{8}\n", other)
 
     play(scenario)
