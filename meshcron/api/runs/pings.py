@@ -54,14 +54,15 @@ _RID = re.compile(r"[0-9A-Za-z_-]{0,64}")
 EXIT_CODES = range(-(2**31), 2**32)
 """The exit codes of Windows have 32 bits, and are printed with or without a sign."""
 
-HTTP_SUCCESSES = range(200, 300)
+HTTP_SUCCESSES = range(200, 209)
+"""The successes of HTTP that are in use. Higher numbers are exit codes: ssh and PHP fail with 255."""
 
 QUERY = tuple(
     Parameter(name, Annotated[str, about(text)])
     for name, text in {
         "rid": "An id, such as a UUID, that the pings of one run share.",
         "series": "The same as rid.",
-        "status": "A signal, such as up or down, or an exit code. 2xx means success. An unknown word means failure.",
+        "status": "A signal, such as up or down, or an exit code. 200 to 208 are successes. An unknown word fails.",
         "state": "The same as status.",
         "status_code": "The same as status.",
         "msg": "Text for the output of the run.",
@@ -182,7 +183,7 @@ def _in_path(signal: str) -> Ping:
 
 
 def _in_query(signal: str) -> Ping:
-    """An unknown word is a failure. A 2xx code is the status of HTTP here, and no exit code."""
+    """An unknown word is a failure. One of HTTP_SUCCESSES is an HTTP status here, and no exit code."""
     ping = _ping_of(signal) or Ping("fail")
     return Ping("end") if ping.exit_code in HTTP_SUCCESSES else ping
 
