@@ -15,6 +15,7 @@ from msgspec import UNSET, Struct, UnsetType
 from meshcron.domain.constants import STOPPED_EXIT_CODES
 from meshcron.domain.model import Ending, Usage
 from meshcron.runtime.processes.container import inside
+from meshcron.runtime.processes.host.kill import kill_together
 from meshcron.runtime.processes.host.table import (
     ProcessCriteria,
     ProcessStat,
@@ -123,8 +124,11 @@ class Process(Struct):
         found: frozenset[ProcessStat] = frozenset()
         with suppress(OSError):  # out of descriptors; KILL is repeated
             found = self.inside().processes(table) if table else found
-        for stat in found:
-            signal_process(stat, number)
+        if number == signal.SIGKILL:
+            kill_together(found)  # or `dump | gzip` could still exit with 0
+        else:
+            for stat in found:
+                signal_process(stat, number)
         return bool(found)
 
     def signal(self, number: int, table: Table | None) -> None:
@@ -141,6 +145,8 @@ class Process(Struct):
         if number == signal.SIGKILL or not table or not table.job(self.pid):
             self.fatal = number
         is_over = self.over or self.has_exited_unnoticed()
+        if number == signal.SIGKILL and self.container_record:
+            kill_together(self.known)  # a `pipe_to` command is in a process group of its own
         if not is_over:
             with suppress(ProcessLookupError, PermissionError):  # already gone, or a setuid program
                 os.killpg(self.pid, number)

@@ -7,6 +7,7 @@ import os
 import shutil
 import signal
 import subprocess
+import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -16,9 +17,12 @@ from msgspec import UNSET
 
 from meshcron.core.events import ProcessEnded
 from meshcron.runtime.processes import processes
+from meshcron.runtime.processes.container.host_side import HostCommand, HostSide
 from meshcron.runtime.processes.container.inside import Inside, namespace_of
-from meshcron.runtime.processes.host.table import process_stat
+from meshcron.runtime.processes.host import syscalls
+from meshcron.runtime.processes.host.table import Table, arguments_of, process_stat
 from tests.fake_engine import fake_engine
+from tests.integration.agent.real_agent import wait_for
 from tests.integration.runtime.job_processes import alive, barrier, written
 
 Play = Callable[..., None]
@@ -233,6 +237,68 @@ def test_killing_a_run_does_not_let_its_pipe_to_command_finish_with_partial_outp
         assert not (tmp_path / "kept").exists()
 
     play(scenario)
+
+
+def pause_after_each_signal(monkeypatch, root):
+    """Let the descendants of process `root` do all that they can between two signals, as on a busy machine."""
+    family = Table.taken().with_descendants([process_stat(root)])
+
+    def slowed(send):
+        def send_and_pause(*arguments):
+            send(*arguments)
+            idle_checks = 0
+            while idle_checks < 3:
+                time.sleep(0.01)
+                is_busy = any(one.state in "RD" for one in Table.taken().with_descendants(family))
+                idle_checks = 0 if is_busy else idle_checks + 1
+
+        return send_and_pause
+
+    for module, name in ((syscalls, "pidfd_send_signal"), (os, "kill"), (os, "killpg")):
+        monkeypatch.setattr(module, name, slowed(getattr(module, name)))
+    return family
+
+
+@pytest.mark.parametrize("form", ["{}", "trap '' HUP; {}", "cat | (trap '' HUP; {})"])
+def test_pipe_to_does_not_see_the_end_of_its_input_in_the_worst_order_of_kills(
+    play, client, tmp_path, monkeypatch, form
+):
+    """The guard of the command gets no processor time, and is found first. The command is found last. A stopped
+    command that ignores HUP would continue if its parent were killed before it."""
+    client.write_text(f"echo half; exec {SLEEP} 600")
+    pipe_to = form.format(f"read -r _; echo $$ >{tmp_path}/host; {KEEP.format(tmp_path)}")
+
+    async def scenario(stage):
+        started = await stage.started("true", container="db", pipe_to=pipe_to)
+        [host] = await written(stage, tmp_path / "host")
+        family = pause_after_each_signal(monkeypatch, started.pid)
+        [guard] = [one.pid for one in family if str(host).encode() in arguments_of(one.pid)]
+
+        class GuardFirst(frozenset):
+            def __iter__(self):
+                return iter(sorted(super().__iter__(), key=lambda one: (one.pid != guard, one.start, one.pid)))
+
+        find = Table.family
+        monkeypatch.setattr(Table, "family", lambda *arguments: GuardFirst(find(*arguments)))
+        with Path(f"/proc/{guard}/fd/0").open("wb"):  # noqa: ASYNC230 - the guard waits as long as this is open
+            stage.processes.signal("a", force=True)
+        await stage.until(lambda: not any(alive(one.pid) for one in family))
+        assert not (tmp_path / "kept").exists()
+
+    play(scenario)
+
+
+def test_a_part_of_pipe_to_in_another_process_group_does_not_see_the_end_of_its_input(tmp_path, monkeypatch):
+    """`timeout` moves its command to a new process group."""
+    command = f"cat | timeout 600 sh -c 'touch ready; {KEEP.format(tmp_path)}'"
+    host = HostSide(HostCommand(command, {"HOME": str(tmp_path), "PATH": os.defpath}, 0o077))
+    try:
+        wait_for((tmp_path / "ready").exists, "the command")
+        family = pause_after_each_signal(monkeypatch, host._process.pid)
+    finally:
+        host.close()
+    wait_for(lambda: not any(alive(one.pid) for one in family), "the end of the command")
+    assert not (tmp_path / "kept").exists()
 
 
 def test_a_run_fails_if_another_program_terminates_its_pipe_to_command(

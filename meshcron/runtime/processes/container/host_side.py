@@ -14,7 +14,8 @@ from contextlib import suppress
 
 import msgspec
 
-from meshcron.runtime.processes.host.table import Table, process_stat, signal_process
+from meshcron.runtime.processes.host.kill import kill_together
+from meshcron.runtime.processes.host.table import process_stat
 from meshcron.runtime.processes.trampoline import SHELL
 
 _GUARD = 'trap "" HUP INT TERM; read -r _ || kill -s KILL -- "-$0"'
@@ -120,13 +121,10 @@ class HostSide:
         """Kill the command and its descendants. With TERM, the last part of a pipeline could still store its input."""
         if self._is_complete:
             return
-        found = frozenset(filter(None, [process_stat(self._process.pid)] if self._process.returncode is None else []))
-        with suppress(OSError):
-            found = Table.taken().with_descendants(set(found))
+        if self._process.returncode is None and (command := process_stat(self._process.pid)):
+            kill_together([command])
         with suppress(OSError):
             os.killpg(self._process.pid, signal.SIGKILL)
-        for stat in found:
-            signal_process(stat, signal.SIGKILL)
 
     def close(self) -> None:
         """Kill the command unless it has finished, and only then the guard."""
