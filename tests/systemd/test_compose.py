@@ -86,5 +86,6 @@ def test_the_advice_names_the_project_of_a_compose_file_and_follows_its_new_name
     wait_for(lambda: waiting in results(machine, "dump"), "the wait", 30)
     doctor = machine.attempt("meshcron doctor").stdout
     assert "photos/db is running as postgres" in doctor
-    assert follow(doctor) == "photos/db"
+    assert "--container photos/db" not in doctor
+    machine.run("meshcron set dump --container photos/db")
     wait_for(lambda: [status for _, status, _ in results(machine, "dump")] == ["success"] * 2, "the waiting run", 90)

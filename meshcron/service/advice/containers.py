@@ -75,7 +75,8 @@ def _waiting(job: Job, why: str, theirs: Listings, machines: Listings) -> Advice
             remedy = [{HOST: elsewhere[0]}]
     elif others := list(in_other_projects(name, theirs).items())[:CHOICES_MAX]:
         text += ". " + ", ".join(f"{full} is running as {container}" for full, container in others)
-        remedy = ["start the container, or if its project was renamed,", *_one_of(full for full, _ in others)]
+        # No command: the candidate may be the database of an unrelated project.
+        remedy = ["start the container. Change the job's container only if its project was renamed"]
     elif all(one.error for one in theirs):
         remedy = ["make sure that the agent runs, and can use the docker or podman command"]
     return Advice("container", text, tuple(remedy))

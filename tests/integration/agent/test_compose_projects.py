@@ -35,6 +35,7 @@ def test_a_run_waits_for_its_renamed_project_and_proposes_the_running_container(
     agent.call("POST", "/v1/jobs", {"name": "old", "schedule": "@yearly", "command": "true", "container": "shop/db"})
     doctor = cli("doctor", *options)
     assert "immich/db is running as postgres" in doctor
-    assert "if its project was renamed, meshcron set old --container immich/db" in doctor
+    assert "only if its project was renamed" in doctor
+    assert "meshcron set old" not in doctor
     cli("run", "old", *options)
     wait_for(lambda: "; if its project was renamed, use immich/db)" in cli("history", "old", *options), "the reason")

@@ -30,7 +30,7 @@ def found(listing, name, protocol=PROTOCOL, **fields):
         ({"db": compose_labels("shop", "db")}, "db", []),
         (SHOP, "db", [f"{SET} shop/db"]),
         (SHOP | BLOG, "db", [f"{SET} blog/db or {SET} shop/db"]),
-        (BLOG, "shop/db", [f"start the container, or if its project was renamed, {SET} blog/db"]),
+        (BLOG, "shop/db", ["start the container. Change the job's container only if its project was renamed"]),
         (BLOG, "shop/web", [f"start the container, or {SET} NAME"]),
         (SHOP | {"shop-db-2": compose_labels("shop", "db")}, "shop/db", [f"{SET} NAME"]),
         (BLOG | {"db": {}}, "db", [f"rename container db, then {SET} NAME"]),
