@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import errno
 import os
+import shlex
+import stat
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -41,6 +43,8 @@ REPAIR_DISK = 'check "dmesg" for disk errors, then repair the file system or mou
 
 PRIVATE_FILE_MODE = 0o600
 PRIVATE_DIRECTORY_MODE = 0o700
+
+EXPOSED = "every user of this machine can read the keys in the data directory, and so run commands on all machines"
 
 
 class FileTooLarge(Exception):
@@ -175,3 +179,18 @@ def replace_whole(
             os.fchown(stream.fileno(), *owner)
         if mode is not None:
             os.fchmod(stream.fileno(), mode)
+
+
+def exposure_remedy(data_dir: Path) -> str:
+    """What to do if every user can read the keys in the data directory, or "".
+
+    The agent makes the directory private at each start, but file systems such as ntfs-3g ignore that without an error.
+    NODE_FILE stands for all keys and tokens, because it is the only one that always exists.
+    """
+    try:
+        file = (data_dir / NODE_FILE).resolve()
+        is_exposed = file.stat().st_mode & stat.S_IROTH and all(p.stat().st_mode & stat.S_IXOTH for p in file.parents)
+    except OSError:
+        return ""
+    command = f"chmod 700 {shlex.quote(str(data_dir))}"
+    return f'if "{command}" has no effect, move it to a disk with Unix permissions, such as ext4' if is_exposed else ""

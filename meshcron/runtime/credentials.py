@@ -17,7 +17,7 @@ import structlog
 
 from meshcron.domain.model import Token
 from meshcron.errors import StartRefused
-from meshcron.files import LOCAL_FILE, NODE_FILE, rename_durably, write_new
+from meshcron.files import EXPOSED, LOCAL_FILE, NODE_FILE, exposure_remedy, rename_durably, write_new
 from meshcron.net.keys import FILE_NAME, SYSTEM_FILE, VARIABLE, ClusterKey, FoundKey, new_curve_pair, read_key
 from meshcron.store.files.directory import Identity
 
@@ -88,7 +88,8 @@ def keep_key(found: FoundKey, data_dir: Path, *, save: bool = True) -> None:
     """Save a key from MESHCRON_KEY, so that the next start works without the variable. Raises OSError.
 
     If a different key is already saved, it is kept, and a warning says which key is used. Another warning is logged if
-    the key file is world-readable. Without `save`, there are only the warnings: on etcd, a saved key is never used.
+    the key file or the data directory is world-readable. Without `save`, there are only the warnings: on etcd, a saved
+    key is never used.
     """
     file = data_dir / FILE_NAME
     if _all_can_read(found, data_dir):
@@ -96,6 +97,8 @@ def keep_key(found: FoundKey, data_dir: Path, *, save: bool = True) -> None:
             "every user of this machine can read the cluster key, and so run commands on all machines",
             remedy=f"chmod 600 {shlex.quote(found.source)}",
         )
+    if remedy := exposure_remedy(data_dir):
+        log.warning(EXPOSED, remedy=remedy)
     if file.exists():
         if not _holds(file, found.key):
             log.warning(
@@ -110,7 +113,7 @@ def keep_key(found: FoundKey, data_dir: Path, *, save: bool = True) -> None:
 def _all_can_read(found: FoundKey, data_dir: Path) -> bool:
     """Whether every user of this machine can read the key file.
 
-    Always False for a file in the data directory, because that directory is private.
+    Always False for a file in the data directory, which `exposure_remedy` checks.
     """
     file = Path(found.source)
     return found.source != VARIABLE and file.parent != data_dir and bool(file.stat().st_mode & stat.S_IROTH)

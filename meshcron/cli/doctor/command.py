@@ -118,6 +118,7 @@ class Examination:
         if self._is_local:
             yield self._configuration
             yield machine.check_disk(self._record.directory)
+            yield from machine.check_permissions(self._record.directory)
             if self._is_service:
                 yield from machine.check_shutdown_order()
         elif report:

@@ -15,7 +15,7 @@ from meshcron.cli.doctor.findings import Finding, from_text
 from meshcron.cli.machine import service
 from meshcron.config import Config
 from meshcron.errors import MeshcronError, StartRefused
-from meshcron.files import LOCAL_FILE
+from meshcron.files import EXPOSED, LOCAL_FILE, exposure_remedy
 from meshcron.net.keys import VARIABLE, ClusterKey, find_key
 from meshcron.runtime.absent_addresses import absent_addresses
 from meshcron.runtime.doctor.survey import disk_warning, port_conflicts
@@ -93,6 +93,12 @@ def read_key(settings: Config | None, record: AgentRecord) -> tuple[ClusterKey |
             "key", "problem", message, "restart the agent if the file is correct; otherwise fix the file"
         )
     return found.key, None
+
+
+def check_permissions(data_dir: Path) -> Iterator[Finding]:
+    """Warn if the disk of the data directory does not keep the keys private."""
+    if remedy := exposure_remedy(data_dir):
+        yield Finding("key", "warning", EXPOSED, remedy)
 
 
 def check_disk(data_dir: Path) -> Finding:

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import hashlib
+import tempfile
 from pathlib import Path
 
 import pytest
 from structlog.testing import capture_logs
 
+from meshcron.cli.doctor.machine import check_permissions
 from meshcron.errors import StartRefused
 from meshcron.net.keys import ClusterKey, FoundKey, read_key
 from meshcron.runtime.credentials import (
@@ -139,6 +141,31 @@ def test_a_world_readable_key_file_causes_a_warning(tmp_path: Path) -> None:
             keep_key(FoundKey(key, str(file)), directory)
         (directory / "cluster.key").unlink(missing_ok=True)
         assert [one["remedy"] for one in lines] == [f"chmod 600 '{file}'"] * warned
+
+
+@pytest.mark.parametrize(
+    ("disk_mode", "directory_mode", "file_mode", "is_exposed"),
+    [
+        (0o777, 0o777, 0o777, True),  # the default of ntfs-3g
+        (0o755, 0o755, 0o755, True),
+        (0o750, 0o777, 0o777, False),  # mounted below a private directory
+        (0o755, 0o700, 0o644, False),
+        (0o755, 0o755, 0o600, False),
+    ],
+)
+def test_the_agent_and_doctor_warn_of_a_world_readable_data_directory(disk_mode, directory_mode, file_mode, is_exposed):
+    with tempfile.TemporaryDirectory(dir="/tmp") as disk:  # tmp_path is below a private directory
+        directory = Path(disk, "data")
+        directory.mkdir()
+        (directory / "node.json").touch()
+        (directory / "node.json").chmod(file_mode)
+        directory.chmod(directory_mode)
+        directory.parent.chmod(disk_mode)
+        with capture_logs() as lines:
+            keep_key(FoundKey(new_key(), "MESHCRON_KEY"), directory)
+        findings = list(check_permissions(directory))
+    remedy = f'if "chmod 700 {directory}" has no effect, move it to a disk with Unix permissions, such as ext4'
+    assert [one["remedy"] for one in lines] == [one.remedy for one in findings] == [remedy] * is_exposed
 
 
 def test_a_key_from_the_environment_never_overwrites_the_saved_cluster_key(tmp_path: Path) -> None:
