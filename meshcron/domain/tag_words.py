@@ -25,3 +25,11 @@ def single_machine(tags: Mapping[str, str]) -> str:
     rest = [f"{key}={value}" for key, value in sorted(tags.items()) if key != ON_TAG and (key, value) != ONE_TAG]
     machine = tags.get(ON_TAG, "").removesuffix(":1") or ("any one" if ONE_TAG in tags.items() else "")
     return f"{machine} with {', '.join(rest)}" if machine and rest else machine
+
+
+NO_NEGATION = 'a tag cannot exclude machines, because "!" is an ordinary character'
+
+
+def is_negated(key: str, value: str) -> bool:
+    """Whether a tag was written like `role!=db`, `!role=db` or `role=!db`."""
+    return key.endswith("!") or key.startswith("!") or value.startswith("!")

@@ -16,6 +16,7 @@ from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import USAGE, ApiFailure, Failure
 from meshcron.cli.base.local import ConnectionOptions, find, find_again, local_agent
 from meshcron.cli.base.screen import Screen, clean, warn
+from meshcron.domain.tag_words import NO_NEGATION, is_negated
 from meshcron.errors import MeshcronError
 
 OLDEST_KNOWN_PROTOCOL = 3
@@ -101,6 +102,26 @@ def pair(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) ->
         if not equals or not key:
             raise click.BadParameter(f'"{value}" is not K=V', ctx, param)
         found[key] = content
+    return found
+
+
+def job_tags(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) -> dict[str, str]:
+    """Click callback: like `pair`, with a warning for each tag that a later one replaces."""
+    found = pair(ctx, param, values)
+    for tag in () if ctx.resilient_parsing else dict.fromkeys(values):
+        key, _, value = tag.partition("=")
+        if value != found[key]:
+            cause = f"--tag {tag} is ignored, because only the last value of a key counts: {key}={found[key]}"
+            warn(f"{cause}; to select both, use a tag that they have in common")
+    return found
+
+
+def selecting_tags(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) -> dict[str, str]:
+    """Click callback: like `job_tags`, with a warning for `role!=db`. For a saved job, the agent gives that warning."""
+    found = job_tags(ctx, param, values)
+    for key, value in found.items():
+        if is_negated(key, value) and not ctx.resilient_parsing:
+            warn(f"--tag {key}={value}: {NO_NEGATION}; use a tag that the other machines have in common")
     return found
 
 

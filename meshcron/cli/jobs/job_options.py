@@ -15,7 +15,7 @@ from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NO_AGENT, USAGE, ApiFailure, Failure
 from meshcron.cli.base.inputs import STDIN, read_input, too_large
 from meshcron.cli.base.long_help import SectionOption
-from meshcron.cli.base.options import on_machine, pair, require_protocol, secret_forms
+from meshcron.cli.base.options import job_tags, on_machine, pair, require_protocol, secret_forms
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.base.times import instant, local_zone
 from meshcron.cli.jobs.jobs import WITHOUT_ZONE
@@ -67,7 +67,7 @@ def _parsing(kind: FieldType) -> dict[str, Any]:
         case types.List(item):
             return _parsing(item) | {"multiple": True}
         case types.Map(of):
-            return {"multiple": True, "callback": secret_forms if of == "secrets" else pair}
+            return {"multiple": True, "callback": {"secrets": secret_forms, "tags": job_tags}.get(of, pair)}
         case types.Object(struct) if struct is NotifyRule:
             return {"multiple": True, "callback": _notify_rule}
         case _:

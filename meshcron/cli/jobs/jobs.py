@@ -12,7 +12,15 @@ import click
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NOT_FOUND, ApiFailure, Failure, nearest
-from meshcron.cli.base.options import WIDE, filled, job_names, pair, require_protocol, with_client, with_screen
+from meshcron.cli.base.options import (
+    WIDE,
+    filled,
+    job_names,
+    require_protocol,
+    selecting_tags,
+    with_client,
+    with_screen,
+)
 from meshcron.cli.base.screen import Screen, pairs, terminal_width
 from meshcron.cli.base.tables import EMPTY, Layout
 from meshcron.cli.base.times import read
@@ -48,7 +56,7 @@ FIRST_JOB = "No jobs yet. Try: meshcron add hello '@every 10s' -- echo hello"
 @click.command()
 @click.argument("text", required=False)
 @click.option(
-    "--tag", "tags", metavar="K=V", multiple=True, callback=pair, help="Only jobs with this tag (repeatable)."
+    "--tag", "tags", metavar="K=V", multiple=True, callback=selecting_tags, help="Only jobs with this tag (repeatable)."
 )
 @click.option(
     "--status",

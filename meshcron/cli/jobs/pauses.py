@@ -13,7 +13,15 @@ import click
 from meshcron.cli.base import times
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import INTERRUPTED, JOB_FAILED, NOT_FOUND, USAGE, ApiFailure, Failure, unknown_machine
-from meshcron.cli.base.options import filled, job_names, on_as_typed, on_machine, pair, with_client, with_screen
+from meshcron.cli.base.options import (
+    filled,
+    job_names,
+    on_as_typed,
+    on_machine,
+    selecting_tags,
+    with_client,
+    with_screen,
+)
 from meshcron.cli.base.screen import Screen, terminal_width
 from meshcron.cli.status.standalone import pointing_to_local
 from meshcron.cli.status.state import pause_end
@@ -31,7 +39,9 @@ POLL_SECONDS = 0.5
 NO_PAUSE = "No active pause for"
 
 NAMES = click.argument("names", metavar="[JOB]...", nargs=-1, callback=filled, shell_complete=job_names)
-TAGS = click.option("--tag", "tags", metavar="K=V", multiple=True, callback=pair, help="Only machines with this tag.")
+TAGS = click.option(
+    "--tag", "tags", metavar="K=V", multiple=True, callback=selecting_tags, help="Only machines with this tag."
+)
 ON = on_machine("Only this machine.")
 LOCAL = click.option("--local", is_flag=True, help="Only the standalone jobs of this machine. Needs no cluster.")
 

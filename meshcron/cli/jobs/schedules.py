@@ -25,6 +25,7 @@ from meshcron.cli.jobs.typed_schedule import (
     zone_matters,
 )
 from meshcron.core.schedule.schedule import EverySchedule, Schedule, check_fires, next_n, parse
+from meshcron.domain.year_field import year_warning
 
 OWN_TIMES = ("weeks", "jitter", "blackout", "skip", "paused_until")
 """The keys that make a job run at other times than its schedule says."""
@@ -167,6 +168,8 @@ def _parsed(screen: Screen, text: str, timezone: str, name: str = "") -> Schedul
     text = with_exact_time(screen, text, timezone)
     schedule = parse(text, timezone=timezone, name=name, anchor_us=screen.now_us, crontab_days=True)
     check_fires(schedule, screen.now_us)
+    if warning := year_warning(text):
+        screen.warning(warning)
     return schedule
 
 

@@ -196,7 +196,8 @@ def split_line(text: str) -> tuple[str, str] | None:
         args = text.split(maxsplit=count)
         schedule = " ".join(args[:count])
         if len(args) > count and is_schedule(schedule):
-            return schedule, args[count]
+            is_field = FIELD.fullmatch(args[count].split()[0].replace("?", "*"))  # such as a year
+            return None if is_field else (schedule, args[count])
     return None
 
 

@@ -9,7 +9,16 @@ import click
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import INTERRUPTED, USAGE, ApiFailure, Failure
-from meshcron.cli.base.options import ON, RAW, needs_newer_leader, pair, secret_forms, with_client, with_screen
+from meshcron.cli.base.options import (
+    ON,
+    RAW,
+    needs_newer_leader,
+    pair,
+    secret_forms,
+    selecting_tags,
+    with_client,
+    with_screen,
+)
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.jobs.job_options import check_agent_supports, command_line
 from meshcron.cli.runs.executions import kill_lines
@@ -21,7 +30,12 @@ PLACES = "--tag role=web, --on web2, or --all"
 @click.command("exec")
 @click.argument("command", nargs=-1, type=click.UNPROCESSED)
 @click.option(
-    "--tag", "tags", metavar="K=V[:N]", multiple=True, callback=pair, help="Run on machines with this tag (repeatable)."
+    "--tag",
+    "tags",
+    metavar="K=V[:N]",
+    multiple=True,
+    callback=selecting_tags,
+    help="Run on machines with this tag (repeatable).",
 )
 @ON
 @click.option("--all", "everywhere", is_flag=True, help="Run on all machines.")

@@ -16,6 +16,7 @@ from functools import lru_cache
 from hashlib import blake2b
 from typing import NoReturn
 
+from meshcron.domain.year_field import WITHOUT_YEAR, ends_with_year
 from meshcron.errors import InvalidSchedule
 
 # The maximum length of the months that have fewer than 31 days.
@@ -243,6 +244,8 @@ def read_fields(text: str, column: int = 1, *, name: str = "") -> CronFields:
     except InvalidSchedule:
         if command := next(filter(is_command, words[5:7]), None):
             command.refuse(f"{command.shown!r} is not part of a schedule", COMMAND_HINT)
+        if ends_with_year([word.text for word in words]):
+            words[5].refuse("a field for the year is not supported", WITHOUT_YEAR)
         raise
 
 
