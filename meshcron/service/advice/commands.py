@@ -6,7 +6,6 @@ import re
 import shlex
 from collections.abc import Iterator
 
-from meshcron.domain.constants import STOPPED_EXIT_CODES
 from meshcron.domain.model import Job
 from meshcron.service.advice.remedies import Advice
 
@@ -26,11 +25,6 @@ SUDO = (
 )
 """A pattern for `sudo` with its options and variables, up to the command that it runs."""
 
-BACKUP_THEN_MORE = re.compile(
-    r"(?<![\w.-])(rsync(?=\s+[^\s&])|(?:restic|borg)(?=\s(?:[^;&|\n]*\s)?(?:backup|create)\s))[^;&|\n]*&&"
-)
-"""A backup whose exit code decides whether the next command runs."""
-
 SHELL_SCRIPT = re.compile(r"#!.*\b(?:ba|da|a|k|z)?sh\b")
 NESTED_SHELL = re.compile(r"(?:\S*/)?(?:ba|da)?sh -\w*c '([^']*)'\s*")
 PIPEFAIL_SHELL = re.compile(r"(?:\S*/)?bash -\w*o pipefail -c '([^']*)'\s*")
@@ -44,7 +38,7 @@ EARLY_READER = re.compile(r"\s*(?:head\b|grep\s+-\w*[qm])")
 """Commands that close their input early. With pipefail, the writer's SIGPIPE would fail a good run."""
 
 SERVICE_START = re.compile(rf"(?:{SUDO})?(?:\S*/)?systemctl\s(?:.*\s)?start(?=\s)")
-NO_WORK_TO_AWAIT = re.compile(r"--wait\b|--no-block\b|\sstop\s|\.(?:timer|target|mount|socket|path)\b")
+NO_WORK_TO_AWAIT = re.compile(r"--no-block\b|\sstop\s|\.(?:timer|target|mount|socket|path)\b")
 
 SELF_LOCK = re.compile(r"""(?:\bflock(?:\s+-\S+(?:\s+\d+)?)*\s+|\bexec\s+\S*<\s*)"?\$\{?(?:0|BASH_SOURCE)""")
 
@@ -70,9 +64,18 @@ def hidden_failures(job: Job) -> Iterator[Advice]:
     if "|" in command and (not command.startswith("#!") or SHELL_SCRIPT.match(command)):
         yield from _unchecked_pipe(job)
     if (start := SERVICE_START.match(command)) and not NO_WORK_TO_AWAIT.search(command):
-        problem = f'unless the service has Type=oneshot, "{job.name}" succeeds as soon as the service has started'
-        waiting = f"{start[0]} --wait{command[start.end() :]}"
-        yield Advice("command", f"{problem}; add --wait to get its result", ({"command": waiting},))
+        yield _service_type(job, start)
+
+
+def _service_type(job: Job, start: re.Match[str]) -> Advice:
+    """With --wait it is only a hint, because the unit is not known here, and may be correct."""
+    succeeds = f'unless the service has Type=oneshot, "{job.name}" succeeds'
+    if re.search(r"--wait\b", job.command):
+        return Advice("command", f"{succeeds} even if a shutdown interrupts it; check its unit", level="hint")
+    remedy = "set Type=oneshot in its unit, because with --wait alone, a run that a shutdown interrupts can succeed"
+    waiting = f"{start[0]} --wait{job.command[start.end() :]}"
+    text = f"{succeeds} as soon as the service has started; {remedy}. Then add --wait"
+    return Advice("command", text, ({"command": waiting},))
 
 
 def _unchecked_pipe(job: Job) -> Iterator[Advice]:
@@ -128,20 +131,3 @@ def ineffective_lock(job: Job) -> Iterator[Advice]:
     if is_self_locking and job.concurrency != "forbid":
         text = f'each run of "{job.name}" has its own copy of the script, so a lock on $0 has no effect'
         yield Advice("command", text, ({"concurrency": "forbid"},))
-
-
-def misleading_warning_codes(job: Job) -> Iterator[Advice]:
-    """Warnings for warning codes that can hide a failure, or that stand beside success codes without 0."""
-    key, codes = "warning_exit_codes", job.warning_exit_codes
-    if not codes:
-        return
-    if 1 in codes:
-        text = "the warning code 1 can hide a failure, because sudo and many other programs fail with 1"
-        yield Advice(key, text, ("use the program's own warning codes; for borg, set BORG_EXIT_CODES=modern",))
-    if stopped := [code for code in codes if code in STOPPED_EXIT_CODES]:
-        yield Advice(key, f"the warning code {stopped[0]} usually means that a timeout or a signal ended the command")
-    if 0 not in job.success_exit_codes + codes:
-        yield Advice(key, "the exit code 0 is a failure, because the success codes do not include it")
-    if found := BACKUP_THEN_MORE.search(NOT_COMMANDS.sub("", job.command[:COMMAND_CHARS_MAX])):
-        text = f"after a warning of {found[1]}, the run succeeds without the commands after &&"
-        yield Advice(key, text, ("move them to a child job",))

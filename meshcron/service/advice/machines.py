@@ -9,7 +9,7 @@ from difflib import get_close_matches
 from meshcron import systemd
 from meshcron.domain.model import Job, has_tags, tag_and_count, without_counts
 from meshcron.domain.notices import is_sometimes_offline
-from meshcron.domain.tag_words import machine_of
+from meshcron.domain.tag_words import NO_NEGATION, is_negated, machine_of
 from meshcron.formats.run_as import accepts_user
 from meshcron.service.advice.remedies import HOST, Advice, Edit
 from meshcron.service.cluster_views import MemberView
@@ -39,6 +39,10 @@ def unmatched_tags(job: Job, members: Sequence[MemberView]) -> Iterator[Advice]:
     pairs = [f"{key}={value}" for key, value in wanted.items()]
     missing = [one for one in pairs if one not in there]
     text = f"no agent has {_tags(missing) or f'all of {_tags(pairs)}'}, so the job will not run; "
+    if negated := [key for key, value in wanted.items() if is_negated(key, value) and f"{key}={value}" in missing]:
+        replacement: Edit = {**{f"tags.{key}": None for key in negated}, "tags.KEY": "VALUE"}
+        yield Advice("tags", text + NO_NEGATION, ("give the other machines a common tag, then", replacement))
+        return
     if any(map(machine_of, missing)):
         text += f"the machines are {listed(sorted(one.name for one in members))}"
     else:

@@ -20,6 +20,8 @@ from meshcron.service.advice import (
     machines,
     monitors,
     operators,
+    triggers,
+    warning_codes,
     writes,
 )
 from meshcron.service.advice.remedies import Advice
@@ -153,9 +155,11 @@ class Review:
         if job.pipe_to and is_given("pipe_to", "env", "secrets", "parameters"):
             yield from commands.pipe_mistakes(job)
         has_new_codes = is_given("warning_exit_codes", "success_exit_codes", "command", "executor_config")
-        yield from commands.misleading_warning_codes(job) if has_new_codes else ()
+        yield from warning_codes.misleading_warning_codes(job) if has_new_codes else ()
         if job.parent_jobs and is_given("parent_jobs", "parent_job"):
             yield from machines.child_on_all(job, self._members)
+            yield from triggers.scheduled_child(job, is_schedule_given=is_given("schedule"))
+        yield from triggers.year_field(job) if is_given("schedule") else ()
         yield from deadlines.blacked_out(job, self._service.schedules)
         if job.overdue_after_us:
             yield from _about(

@@ -86,8 +86,19 @@ def test_following_the_advice_to_use_pipefail_makes_a_failing_pipeline_fail():
     ],
 )
 def test_systemctl_start_without_wait_gets_advice(command, remedy):
-    found = [remedy_of(one) for one in hidden_failures(job(command=command))]
+    found = [remedy_of(one) for one in hidden_failures(job(command=command)) if one.level == "warning"]
     assert found == [f"meshcron set dump -- '{remedy}'"] * bool(remedy)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "levels"),
+    [("backup", ["warning"]), ("--wait backup", ["hint"]), ("--no-block nginx", []), ("--wait a.target", [])],
+)
+def test_systemctl_start_is_advised_to_use_a_oneshot_service_because_of_shutdowns(arguments, levels):
+    found = hidden_failures(job(command=f"systemctl start {arguments}"))
+    assert [(one.level, "Type=oneshot" in one.text, "shutdown" in one.text) for one in found] == [
+        (level, True, True) for level in levels
+    ]
 
 
 @pytest.mark.parametrize(

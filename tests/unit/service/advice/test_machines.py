@@ -116,3 +116,11 @@ def test_unknown_machine_name_gets_a_warning_that_lists_the_machines():
     text = "no agent has the name servr, so the job will not run; the machines are nas, server"
     found = messages([member("server"), member("nas")], tags={HOST_TAG: "servr"})
     assert found == [f"{text}. Try: meshcron set dump --on server"]
+
+
+@pytest.mark.parametrize(("key", "value"), [("role!", "db"), ("!role", "db"), ("role", "!db")])
+def test_a_negated_tag_is_not_corrected_to_its_opposite(key, value):
+    [found] = messages([member("db1", tags={"role": "db"})], tags={key: value})
+    assert found.startswith(f"no agent has {key}={value}, so the job will not run; a tag cannot exclude machines")
+    assert found.endswith("--tag KEY=VALUE")
+    assert messages([member("db1", tags={key: value})], tags={key: value}) == []

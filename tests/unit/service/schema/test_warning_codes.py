@@ -9,7 +9,7 @@ from meshcron.domain.notices import Receiver
 from meshcron.errors import InvalidRequest
 from meshcron.formats import entries
 from meshcron.formats.protocol import PROTOCOL_SCHEMA
-from meshcron.service.advice.commands import misleading_warning_codes
+from meshcron.service.advice.warning_codes import misleading_warning_codes
 from meshcron.service.schema import forms
 
 JOB = {"name": "sync", "schedule": "@daily", "command": "rsync", "warning_exit_codes": [24]}
