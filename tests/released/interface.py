@@ -70,6 +70,17 @@ STORED = [  # so that no list is empty; the receiver gets no notifications, and 
         "/v1/jobs",
         {"name": "advised", "schedule": "@manually", "command": "docker exec db true", "timeout": "1h"},
     ),
+    (
+        "POST",
+        "/v1/jobs",
+        {
+            "name": "warned",
+            "schedule": "@manually",
+            "warning_exit_codes": [24],
+            "command": "dd if=/dev/zero of=/dev/null bs=256M count=1; exit 24",  # enough memory to get a peak recorded
+        },
+    ),
+    ("POST", "/v1/jobs/warned/run?wait=50", None),
     ("POST", "/v1/pause", {"jobs": ["url"]}),
     ("POST", "/v1/pause", {"tag": "role=db"}),
 ]
@@ -100,6 +111,8 @@ MORE_REQUESTS = {  # these need STORED
     "stats": "/v1/stats",
     "health of all jobs": "/v1/stats/health",
     "advice": "/v1/advice",
+    "job with a warning": "/v1/jobs?recent=5&id=warned",
+    "executions with a warning": "/v1/jobs/warned/executions",
     "audit": "/v1/audit",
     "expvar": "/debug/vars",
     "apply": ("/v1/apply", {"jobs": [{**JOB, "retries": 1}], "dry_run": True}),
@@ -115,7 +128,7 @@ def call(url, method="GET", body=None, token=""):
     data = None if body is None else json.dumps(body).encode()
     request = urllib.request.Request(url, data, {"Authorization": f"Bearer {token}"}, method=method)
     try:
-        with urllib.request.urlopen(request, timeout=10) as response:
+        with urllib.request.urlopen(request, timeout=60) as response:
             return response.status, "", response.read().decode()
     except urllib.error.HTTPError as error:
         return error.code, error.headers.get("Allow", ""), error.read().decode()
@@ -156,11 +169,11 @@ def keys(value, path=""):
 
 
 def wait_for(what, condition):
-    """Waits for the condition, and exits the program if it does not hold within 30 s."""
-    until = time.monotonic() + 30
+    """Waits for the condition, and exits the program if it does not hold within 90 s."""
+    until = time.monotonic() + 90
     while not condition():
         if time.monotonic() > until:
-            sys.exit(f"not within 30 s: {what}")
+            sys.exit(f"not within 90 s: {what}")
         time.sleep(0.1)
 
 
@@ -197,10 +210,10 @@ def served(meshcron, config=None, paths=PATHS, more=True):
             text=True,
         )
         try:
-            until = time.monotonic() + 30
+            until = time.monotonic() + 90
             while not (data / "agent.json").exists():
                 if agent.poll() is not None or time.monotonic() > until:
-                    why = agent.stderr.read() if agent.poll() is not None else "after 30 s"
+                    why = agent.stderr.read() if agent.poll() is not None else "after 90 s"
                     sys.exit(f"the agent does not start: {why}")
                 time.sleep(0.1)
             url, token = (

@@ -29,7 +29,7 @@ class Release:
     restart_at: str
     """A time shortly after the agent that wrote the data directory was killed."""
     needs_namespace: bool = False
-    """Whether the data names receivers outside this machine."""
+    """Whether the data names receivers, which a test must not contact."""
 
     def __str__(self) -> str:
         return self.commit
@@ -113,7 +113,16 @@ R_47544F77 = Release(
 )
 """Version 0.3.0."""
 
-RELEASES = (R_480D0A9, R_8034C91, R_AF03D821, R_4B78B09E, R_47544F77)
+R_CC49A8D4 = Release(
+    commit="cc49a8d4",
+    protocol=7,
+    catalog_modules=R_AF03D821.catalog_modules,
+    restart_at="2026-12-31T07:50:25Z",
+    needs_namespace=True,
+)
+"""Version 0.4.0."""
+
+RELEASES = (R_480D0A9, R_8034C91, R_AF03D821, R_4B78B09E, R_47544F77, R_CC49A8D4)
 
 LAST_RELEASE = RELEASES[-1]
 

@@ -16,6 +16,7 @@ from tests.released.releases import (
     R_8034C91,
     R_47544F77,
     R_AF03D821,
+    R_CC49A8D4,
     OldAgent,
     Release,
     releases_since,
@@ -72,6 +73,9 @@ def test_a_backup_from_an_earlier_release_can_be_restored(release: Release, tmp_
             assert agent.client_with("revoked.token")("GET", "/v1/jobs").status == 401
         if release == R_47544F77:
             assert_health_is_kept(agent, "broken", "known", "stale", "yearly")
+        if release == R_CC49A8D4:
+            assert_health_is_kept(agent, "partial", "upload", "nightly")
+            assert [one["status"] for one in agent.executions("often")] == ["failed"] + ["success"] * 100
         if release == R_4B78B09E:
             assert {job["name"] for job in agent.call("GET", "/v1/standalone")} == {"snapshot", "held", "prune"}
             agent.call("POST", "/v1/unpause", {"tag": "meshcron.host=one"})

@@ -20,7 +20,16 @@ from meshcron.formats.protocol import UNASKED, Change
 from meshcron.runtime import volume
 from tests.integration.agent.real_agent import wait_for
 from tests.netns.network import enter
-from tests.released.releases import R_4B78B09E, R_8034C91, R_47544F77, R_AF03D821, RELEASES, Release, releases_since
+from tests.released.releases import (
+    R_4B78B09E,
+    R_8034C91,
+    R_47544F77,
+    R_AF03D821,
+    R_CC49A8D4,
+    RELEASES,
+    Release,
+    releases_since,
+)
 from tests.released.sample import FLAGS, served_certificate
 from tests.released.upgraded import UpgradedAgent, assert_health_is_kept, known_part, stopped_agents, upgraded
 from tests.unit.api.api_client import Client
@@ -29,6 +38,7 @@ only_8034c91 = pytest.mark.parametrize("release", [R_8034C91], indirect=True, id
 only_af03d821 = pytest.mark.parametrize("release", [R_AF03D821], indirect=True, ids=str)
 only_4b78b09e = pytest.mark.parametrize("release", [R_4B78B09E], indirect=True, ids=str)
 only_47544f77 = pytest.mark.parametrize("release", [R_47544F77], indirect=True, ids=str)
+only_cc49a8d4 = pytest.mark.parametrize("release", [R_CC49A8D4], indirect=True, ids=str)
 since_8034c91 = pytest.mark.parametrize("release", releases_since(R_8034C91), indirect=True, ids=str)
 before_health = pytest.mark.parametrize(
     "release", [one for one in RELEASES if one.protocol < Change.HEALTH], indirect=True, ids=str
@@ -39,6 +49,9 @@ NAS_FLAGS = [
     *("--name", "nas", "--join", "127.0.0.1:8946", "--sometimes-offline"),
 ]
 """The options of the sleeping machine in the data of 47544f77."""
+
+LAPTOP_FLAGS = ["laptop" if flag == "three" else flag for flag in FLAGS["sleeper"]]
+"""The options of the machine that was shut down in the data of cc49a8d4."""
 
 
 @pytest.fixture(scope="module")
@@ -56,6 +69,24 @@ def output_of(agent: UpgradedAgent, execution: dict[str, Any]) -> str:
 
 def statuses_of(agent: UpgradedAgent, name: str) -> list[str]:
     return [one["status"] for one in agent.executions(name)]
+
+
+def results_of(agent: UpgradedAgent, name: str) -> list[tuple[str, str]]:
+    return [(one["status"], one["output"]) for one in agent.executions(name)]
+
+
+def permissions(client: Client, **headers: str) -> tuple[int, int]:
+    """The HTTP statuses of a request that reads jobs, and of one that starts a job."""
+    # The job `nowhere` does not exist, so a client that may start jobs gets 404 instead of 403.
+    read, run = client("GET", "/v1/jobs", headers=headers), client("POST", "/v1/jobs/nowhere/run", headers=headers)
+    return read.status, run.status
+
+
+def device_permissions(agent: UpgradedAgent, name: str) -> tuple[int, int]:
+    """The permissions of a browser that sends a cookie of the archive."""
+    browser = agent.client
+    browser.token = None
+    return permissions(browser, Cookie=(agent.unpacked / f"{name}.cookie").read_text().strip(), Origin=agent.url)
 
 
 def assert_shared_page_keeps_its_certificate(voter: UpgradedAgent) -> None:
@@ -78,9 +109,11 @@ def test_executions_keep_their_records_and_outputs_after_an_upgrade(agent: Upgra
 def assert_history_is_kept(agent: UpgradedAgent, release: Release) -> None:
     """Assert that the times, exit codes, reasons and complete outputs of the recorded executions are unchanged."""
     recorded = release.responses["executions"]
+    with ThreadPoolExecutor(8) as pool:  # each request for the output of an offline machine waits for a timeout
+        outputs = list(pool.map(partial(output_of, agent), recorded))
     found = [
-        agent.call("GET", f"/v1/executions/{quote(one['job_name'])}/{one['id']}") | {"output": output_of(agent, one)}
-        for one in recorded
+        agent.call("GET", f"/v1/executions/{quote(one['job_name'])}/{one['id']}") | {"output": output}
+        for one, output in zip(recorded, outputs, strict=True)
     ]
     assert known_part(found, recorded) == recorded
 
@@ -166,7 +199,7 @@ def test_the_job_export_is_unchanged_after_an_upgrade(agent: UpgradedAgent, rele
 def test_the_audit_log_is_kept_after_an_upgrade(agent: UpgradedAgent) -> None:
     """All audit entries keep their actor, their time, and their old and new values."""
     recorded = json.loads((agent.unpacked / "audit.json").read_bytes())
-    assert known_part(agent.call("GET", "/v1/audit"), recorded) == recorded
+    assert known_part(agent.call("GET", "/v1/audit?count=1000"), recorded) == recorded
 
 
 @only_8034c91
@@ -347,16 +380,7 @@ def test_a_receiver_keeps_its_waiting_notifications_after_an_upgrade(agent: Upgr
 @only_47544f77
 def test_devices_and_tokens_keep_their_roles_after_an_upgrade(agent: UpgradedAgent) -> None:
     """One device is an operator, one a viewer, and one was revoked. So was one of the two tokens."""
-    browser = agent.client
-    browser.token = None
-
-    def permissions(client: Client, **headers: str) -> tuple[int, int]:
-        # The job `nowhere` does not exist, so a client that may start jobs gets 404 instead of 403.
-        read, run = client("GET", "/v1/jobs", headers=headers), client("POST", "/v1/jobs/nowhere/run", headers=headers)
-        return read.status, run.status
-
-    cookies = [(agent.unpacked / f"{name}.cookie").read_text().strip() for name in ("device", "guest", "revoked")]
-    devices = [permissions(browser, Cookie=cookie, Origin=agent.url) for cookie in cookies]
+    devices = [device_permissions(agent, name) for name in ("device", "guest", "revoked")]
     assert devices == [(200, 404), (200, 403), (401, 401)]
     tokens = [permissions(agent.client_with(f"{name}.token")) for name in ("reader", "revoked")]
     assert tokens == [(200, 403), (401, 401)]
@@ -376,10 +400,7 @@ def test_the_unfinished_runs_of_0_3_0_continue_after_an_upgrade(tmp_path: Path) 
     """The second parent completes a round, a container starts, and a sleeping machine returns without its process,
     which releases a lock. Each starts the run that was waiting for it. The cluster reaches the newest protocol."""
     with stopped_agents(R_47544F77, tmp_path, "data", "sleeper") as (voter, nas):
-
-        def results(name: str) -> list[tuple[str, str]]:
-            return [(one["status"], one["output"]) for one in voter.executions(name)]
-
+        results = partial(results_of, voter)
         with (tmp_path / "bin/containers").open("a") as containers:
             containers.write("shop-db-1 shop db\n")
         voter.module = nas.module = "tests.soon_raised"
@@ -400,4 +421,90 @@ def test_the_unfinished_runs_of_0_3_0_continue_after_an_upgrade(tmp_path: Path) 
         wait_for(lambda: voter.call("GET", "/v1/")["mesh"]["protocol"] == UNASKED, "the newest protocol", 60)
         assert_health_is_kept(voter, "broken", "known", "stale", "yearly")
         assert_history_is_kept(voter, R_47544F77)
+        assert list(tmp_path.glob("*/set-aside*")) == []
+
+
+@only_cc49a8d4
+def test_jobs_keep_their_warnings_and_the_causes_of_being_overdue_after_an_upgrade(agent: UpgradedAgent) -> None:
+    """`partial` has a warning, `upload` a disabled parent, `report` a parent that was not needed, and `nightly` a
+    missed run. `hung` has an open run, whose description changes because its machine is offline now."""
+    assert_health_is_kept(agent, "partial", "upload", "report", "nightly", "often")
+    hung = agent.call("GET", "/v1/jobs/hung")["health"]
+    assert (hung["status"], hung["overdue_since"]) == ("overdue", "2026-12-31T07:49:28.960077Z")
+
+
+@only_cc49a8d4
+def test_a_failure_that_outlived_pruning_is_kept_after_an_upgrade(agent: UpgradedAgent) -> None:
+    assert statuses_of(agent, "often") == ["failed"] + ["success"] * 100
+
+
+@only_cc49a8d4
+def test_the_runs_of_offline_machines_and_of_a_missing_container_stay_open_after_an_upgrade(
+    agent: UpgradedAgent,
+) -> None:
+    """One run waits for a container, two are open on an offline worker, and a retry waits for its machine's boot."""
+    history = json.loads((agent.unpacked / "history.json").read_bytes())
+    # `dump` may start: the stand-in for docker has the real clock, so its container seems too old to be starting.
+    others = [one for one in history if one["job_name"] not in {"slow", "dump"}]
+    recorded = [one for one in others if one["status"] in {"waiting", "running"}]
+    for one in recorded:
+        del one["reason"]  # its text may change at any time
+    assert [one["job_name"] for one in recorded] == ["moved", "nap", "hung", "sync"]
+    found = [agent.call("GET", f"/v1/executions/{one['job_name']}/{one['id']}") for one in recorded]
+    assert known_part(found, recorded) == recorded
+
+
+@only_cc49a8d4
+def test_an_extended_device_stays_signed_in_and_the_device_that_it_replaced_does_not(agent: UpgradedAgent) -> None:
+    assert [device_permissions(agent, name) for name in ("device", "revoked")] == [(200, 404), (401, 401)]
+
+
+@pytest.mark.slow
+def test_a_run_that_0_4_0_missed_causes_a_recovery_for_the_receiver_that_was_notified(tmp_path: Path) -> None:
+    """Both receivers subscribe to `recovery`, but only `hook` to `missed`. Four notifications were waiting for
+    `hook`, and the interrupted run of `slow` adds one for each receiver."""
+    with upgraded(R_CC49A8D4, tmp_path) as agent:
+
+        def waiting() -> dict[str, int]:
+            return {one["name"]: one["waiting"] for one in agent.call("GET", "/v1/notify")}
+
+        wait_for(lambda: statuses_of(agent, "slow") != ["running"], "the end of slow")
+        assert waiting() == {"hook": 5, "summary": 1}
+        agent.call("POST", "/v1/jobs/nightly/run")
+        wait_for(lambda: statuses_of(agent, "nightly") == ["skipped", "success"], "the success")
+        assert waiting() == {"hook": 6, "summary": 1}
+
+
+@pytest.mark.slow
+def test_the_unfinished_runs_of_0_4_0_continue_after_an_upgrade(tmp_path: Path) -> None:
+    """A worker reports a standalone run, a laptop boots after its shutdown, and two containers become ready. The
+    cluster reaches the newest protocol once the machine that it has refused is removed."""
+    with stopped_agents(R_CC49A8D4, tmp_path, "data", "worker", "laptop") as (voter, worker, laptop):
+        results, statuses = partial(results_of, voter), partial(statuses_of, voter)
+        voter.module = worker.module = laptop.module = "tests.soon_raised"
+        worker.start(*FLAGS["worker"], "--sometimes-offline")
+        recorded = json.loads((tmp_path / "local.json").read_bytes())
+        assert known_part(worker.call("GET", "/v1/local/jobs"), recorded) == recorded
+
+        (tmp_path / "bin/containers").write_text("shop-db-1 shop db healthy\nstore-db-1 store db healthy\n")
+        voter.start(*FLAGS["data"])
+        wait_for(lambda: voter.client("GET", "/ready").status == 200, "a ready voter")
+        assert_shared_page_keeps_its_certificate(voter)
+        wait_for(lambda: results("snapshot") == [("success", "files vanished\n")], "the standalone run", 60)
+        assert [(one["warning_exit_code"], one["cpu_ms"]) for one in voter.executions("snapshot")] == [(24, 2)]
+        wait_for(lambda: {statuses("hung")[0], *statuses("nap")} <= {"failed", "lost"}, "the end of the open runs")
+
+        assert (statuses("sensor"), statuses("sync")) == (["killed"], ["failed", "waiting"])
+        laptop.start(*LAPTOP_FLAGS)
+        wait_for(lambda: results("sync") == [("failed", ""), ("success", "synced\n")], "the retry", 60)
+        wait_for(lambda: statuses("sensor") == ["killed", "success"], "the run at the boot")
+        wait_for(lambda: results("dump") == [("success", "rows of shop-db-1\n")], "the healthy container", 90)
+        wait_for(lambda: results("moved") == [("success", "rows of store-db-1\n")], "the new container", 90)
+
+        assert [one["Name"] for one in voter.call("GET", "/v1/members") if one["refused"]] == ["old"]
+        assert voter.call("GET", "/v1/")["mesh"]["protocol"] == R_CC49A8D4.protocol
+        assert voter.client("DELETE", "/v1/members/old").status == 202
+        wait_for(lambda: voter.call("GET", "/v1/")["mesh"]["protocol"] == UNASKED, "the newest protocol", 60)
+        assert_health_is_kept(voter, "partial", "upload", "report", "nightly", "often")
+        assert_history_is_kept(voter, R_CC49A8D4)
         assert list(tmp_path.glob("*/set-aside*")) == []

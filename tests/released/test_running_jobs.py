@@ -1,4 +1,4 @@
-"""Jobs that an agent of the last release has started end with their output and exit code under the current build."""
+"""Jobs that an agent of a release has started end with their output and exit code under the current build."""
 
 from __future__ import annotations
 
@@ -13,9 +13,10 @@ from typing import Any
 import pytest
 
 from tests.integration.agent.real_agent import RealAgent, until_there, wait_for
-from tests.released.releases import LAST_RELEASE
+from tests.released.releases import LAST_RELEASE, R_47544F77
 
-pytestmark = [pytest.mark.slow, pytest.mark.parametrize("release", [LAST_RELEASE], indirect=True, ids=str)]
+# 0.3.0 cuts a long output differently from later releases.
+pytestmark = [pytest.mark.slow, pytest.mark.parametrize("release", [R_47544F77, LAST_RELEASE], indirect=True, ids=str)]
 
 OUTPUT_MAX = 64 * 1024
 
@@ -104,7 +105,7 @@ def wait_for_the_end(agent: RealAgent, *names: str) -> None:
     wait_for(lambda: all(execution(agent, name)["status"] != "running" for name in names), f"the end of {names}")
 
 
-def test_a_job_of_the_last_release_ends_with_its_output_and_exit_code_after_the_upgrade(
+def test_a_job_of_a_release_ends_with_its_output_and_exit_code_after_the_upgrade(
     agent: RealAgent, gates: Path, old_build: dict[str, str]
 ) -> None:
     """The release starts the jobs, and cuts the long outputs. One job ends before the agent stops, and one while no

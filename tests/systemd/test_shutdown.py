@@ -7,7 +7,7 @@ import shlex
 import pytest
 
 from tests.integration.agent.real_agent import ROOT, wait_for
-from tests.released.releases import RELEASES
+from tests.released.releases import R_47544F77
 from tests.systemd import layers
 from tests.systemd.clusters import INSTALL, online
 
@@ -161,7 +161,7 @@ def test_with_an_older_unit_or_agent_the_run_fails_after_the_boot(machines, serv
     """An older agent has no handler for the unit's signal. The test removes it from this one."""
     laptop = Service(machines, "system", server)
     if older == "unit":
-        laptop.machine.run("cat >/etc/systemd/system/meshcron.service", stdin=RELEASES[-1].unit)
+        laptop.machine.run("cat >/etc/systemd/system/meshcron.service", stdin=R_47544F77.unit)
     else:
         laptop.run(f"sed -i '/listen_for_machine/d' /{layers.SITE_PACKAGES}/meshcron/daemon/main.py")
     laptop.run("systemctl daemon-reload && systemctl restart meshcron")
