@@ -394,7 +394,8 @@ class Agent:
 
     def _stop(self, event: events.Stopping, turn: Turn) -> None:
         if event.with_machine:
-            self.runner.shut_down(turn, reports=self.protocol >= Change.SHUTDOWNS and len(self.roster()) > 1)
+            has_other_voter = any(one.voter and one.node_id != self._settings.node_id for one in self.roster())
+            self.runner.shut_down(turn, reports=self.protocol >= Change.SHUTDOWNS and has_other_voter)
         self.runner.hand_back_all(turn)
         if self.leadership.term is not None:
             self.leadership.term.candidate_changed(turn)

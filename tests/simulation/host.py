@@ -308,16 +308,23 @@ class Host:
         """Power the machine off as systemd does with conf/meshcron.service. `start` boots it once `is_up` is false.
 
         Its processes get TERM, and end after `cleanup_us` with the exit code `code`; None = by the signal. Those that
-        need more than STOP_TIMEOUT_US leave no exit status.
+        need more than STOP_TIMEOUT_US leave no exit status. An agent that does not report exits without waiting for
+        them (`Driver.hand_back`), and the rest of their cleanup then takes no time.
         """
 
+        def end(execution_id: str) -> None:
+            self.launcher.end(execution_id, code, 15 if code is None else None)
+
         def power_off() -> None:
+            if cleanup_us <= STOP_TIMEOUT_US:
+                for execution_id in sorted(self.launcher.interrupted.intersection(self.processes)):
+                    end(execution_id)
             self.crash()
             self.processes.clear()
             self.boot_start = self.starts_taken + 1
 
         def wait_for_jobs(until_us: int) -> None:
-            if self.processes and self.world.now_us < until_us:
+            if self.agent.only_reports and self.processes and self.world.now_us < until_us:
                 self.later(10_000, lambda: wait_for_jobs(until_us))
             else:
                 self.later(10_000, lambda: wait_for_leader(self.world.now_us + int(HAND_BACK_SECONDS * SECOND_US)))
@@ -330,7 +337,7 @@ class Host:
 
         def terminate(execution_id: str) -> None:
             self.launcher.interrupted.add(execution_id)
-            self.later(cleanup_us, lambda: self.launcher.end(execution_id, code, 15 if code is None else None))
+            self.later(cleanup_us, lambda: end(execution_id))
 
         self.later(0, lambda: wait_for_jobs(self.world.now_us + STOP_TIMEOUT_US))
         self.give(events.Stopping(with_machine=True))

@@ -210,8 +210,9 @@ def test_before_protocol_7_the_run_is_reported_after_the_boot(monkeypatch):
 
 @pytest.mark.parametrize("is_leader", [False, True])
 def test_a_run_that_no_other_machine_can_take_is_handed_back_only_once_and_starts_after_the_boot(is_leader):
-    site = home(sleeps=False)
-    host, tags = (site.voter, {"at": "0:1"}) if is_leader else (site.worker, {"role": "worker:1"})
+    site = home(sleeps=False, voters=3 if is_leader else 1)
+    host = led(site.world) if is_leader else site.worker
+    tags = {"at": f"{host.tags['at']}:1"}
     start(site, tags=host.tags)
     uid = put(site.world, "sync", every(30), tags=tags)
     assert site.world.run_until(lambda: uid in {one.uid for one in led(site.world).agent.state.open.values()}, 35)
@@ -221,3 +222,19 @@ def test_a_run_that_no_other_machine_can_take_is_handed_back_only_once_and_start
     boot(site, host)
     assert results(site, uid) == [(Status.SKIPPED, AGENT_WAS_AWAY), SUCCEEDED]
     assert events(site) == [("backup", "failure")]
+
+
+@pytest.mark.parametrize("workers", [0, 1])
+def test_the_runs_that_wait_when_the_only_voter_shuts_down_start_after_its_boot(workers):
+    site = Site(workers=workers)
+    site.fails = lambda _host: True
+    retried = start(site, "sync", lasts=0.01, tags=SERVER, retries=1, retry_delay_us=6 * SECOND_US)
+    site.fails = lambda _host: False
+    backup = start(site, lock="nas", tags=SERVER)
+    queued = [start(site, name, lock="nas", tags=SERVER) for name in ("prune", "check")]
+    shut_down(site, site.voter, cleanup_us=4 * SECOND_US, within=7)
+    site.run(300)
+    boot(site, site.voter)
+    site.run(10)
+    assert [results(site, uid) for uid in (backup, *queued)] == [[INTERRUPTED], [SUCCEEDED], [SUCCEEDED]]
+    assert [status for status, _ in results(site, retried)] == [Status.FAILED, Status.SUCCESS]
