@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Container, Iterable, Mapping
 
 from msgspec.structs import replace
 
@@ -130,7 +130,7 @@ class IntentBuilder:
         scheduled = trigger in ("schedule", "catch_up")
         paused = {} if trigger == "manual" else self._paused(tick_wall_us if scheduled else self._clock.wall_us(now))
         if selected is None and attempt > 1 and not named and not state.job.container:
-            selected = self._for_retry(state, run_id, node_id)
+            selected = self._for_rerun(state, pending_key, paused) or self._for_retry(state, run_id, node_id)
         elif selected is None:
             selected = self._named(node_id) if named else self._selected(state, trigger, node_id, paused)
         targets, down = selected
@@ -237,19 +237,38 @@ class IntentBuilder:
             return [Candidate(member.number, {}, {}, failed=node_id in self.failed, node_id=node_id)]
         return found
 
+    def _for_rerun(self, state: JobState, pending_key: str, paused: Container[int]) -> Selected | None:
+        """Select another machine for the rerun of a lost execution whose machine has failed; None = it does not move.
+
+        The run of a `@reboot` job belongs to the machine that booted.
+        """
+        run = self._state.waiting.get(pending_key)
+        late = self._state.late.get(run.subject_id) if run else None
+        if late is None or self._state.ends_at_shutdown(late.lost):
+            return None
+        has_failed = any(one.failed for one in self._alone(late.lost.node_id))
+        return self._other(state, late.run_id, late.lost.node_id, paused) if has_failed else None
+
     def _for_retry(self, state: JobState, run_id: str, node_id: str) -> Selected:
         """Select the machine for a retry: normally the one that ran the previous attempt.
 
         The least busy of the other matching machines is preferred if the job has `retry_on: other`, or if the previous
-        machine has left the cluster or no longer matches the job's tags. Another target of the same run is never
-        chosen, because it would run twice.
+        machine has left the cluster or no longer matches the job's tags.
         """
         same = [] if self.is_unmatched(state.job, node_id) else self._alone(node_id)
+        stays = same and state.job.retry_on == "same"
+        return (None if stays else self._other(state, run_id, node_id)) or select(None, same, self._load)
+
+    def _other(self, state: JobState, run_id: str, node_id: str, excluded: Container[int] = ()) -> Selected | None:
+        """Select the least busy online machine to replace `node_id` in a run; None if the job has no such choice.
+
+        Another target of the same run is never chosen, because it would run twice.
+        """
         count = lowest_count(state.job.tags)
         may_move = count == 1 or (count > 1 and self._state.has_one_waiting_model)
-        if not may_move or (same and state.job.retry_on == "same"):
-            return select(None, same, self._load)
+        if not may_move:
+            return None
         taken = {node_id, *self._state.machines_of(run_id)}
-        others = [one for one in self.candidates if one.node_id not in taken and not one.failed]
+        others = [one for one in self.candidates if not (one.node_id in taken or one.failed or one.number in excluded)]
         selected = select(state.job.tags, others, self._cost(state), at_most=1)
-        return selected if selected.targets or not same else select(None, same, self._load)
+        return selected if selected.targets else None
