@@ -142,3 +142,43 @@ def test_the_only_machine_reports_no_missed_run_whenever_it_wakes_up(seconds, st
         home.leave("server", "suspends", seconds + 20)
         home.run_for(seconds + 30)
         assert (status(home), home.verdicts.events("ops", "backup")) == ("ok", [])
+
+
+def suspend_during_a_run(home, mode):
+    """Suspend the server for 180 s, a few seconds after a run has started."""
+    home.run_for(30)
+    home.modes["backup", "server"] = mode
+    while not home.works["backup"].on("server", ""):
+        home.run_for(1)
+    home.run_for(2)
+    home.leave("server", "suspends", 180)
+    home.run_for(180)
+
+
+EXCLUSIVE = {"schedule": "*/30 * * * * *", "start_deadline_us": 30 * SECOND_US, "concurrency": "forbid"}
+
+
+@pytest.mark.parametrize("standalone", [False, True])
+def test_a_run_that_was_suspended_with_the_leader_gets_time_to_finish(standalone):
+    with home_with(is_alone=True, standalone=standalone, **EXCLUSIVE) as home:
+        suspend_during_a_run(home, "long once")
+        home.run_for(60)
+        assert (status(home), home.verdicts.events("ops", "backup")) == ("ok", [])
+
+
+@pytest.mark.parametrize("awake", [[50], [20] * 6], ids=["one suspend", "many suspends"])
+def test_a_run_that_hangs_is_overdue_although_the_leader_suspends(awake):
+    with home_with(is_alone=True, **EXCLUSIVE) as home:
+        suspend_during_a_run(home, "hangs")
+        home.run_for(awake[0])
+        for seconds in awake[1:]:
+            home.leave("server", "suspends", 20)
+            home.run_for(20 + seconds)
+        assert status(home) == "overdue"
+
+
+def test_a_suspend_of_the_leader_does_not_extend_an_age_limit():
+    with home_with(is_alone=True, overdue_after_us=100 * SECOND_US, **EXCLUSIVE) as home:
+        suspend_during_a_run(home, "long once")
+        home.run_for(15)
+        assert status(home) == "overdue"

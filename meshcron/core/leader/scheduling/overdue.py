@@ -19,7 +19,7 @@ from meshcron.core.leader.scheduling.hung_runs import HungRuns
 from meshcron.core.shared import Shared
 from meshcron.domain.constants import DAY_US, INDEFINITE_US, MINUTE_US, SECOND_US
 from meshcron.domain.health import TIMES_MAX, Health, grace_us, has_age_limit, is_alert_acknowledged, problems_of
-from meshcron.domain.model import Instant, Job
+from meshcron.domain.model import Execution, Instant, Job
 from meshcron.domain.reasons import WAITING_FOR_EARLIER
 from meshcron.formats import entries
 from meshcron.formats.entries import Finding, HungRun, OverdueJob, Reminder
@@ -226,13 +226,18 @@ class OverdueWatch:
         return due_us, unexplained_us > wall_us
 
     def _catching_up_since(self, job: JobState, health: Health) -> int:
-        """Return when the run began that is the job's first chance after a time without a leader; 0 = none."""
+        """Return when the job got its first chance after a time without a leader; 0 = it has no such run."""
         ordered = map(self._state.open.__getitem__, job.open_ids)
         waiting = (one for one in self._state.waiting_for(job.uid) if one.reason == WAITING_FOR_EARLIER)
-        node_ids = {one.node_id for one in ordered if one.due_cluster_us >= self._absent_cluster_us}
+        node_ids = {one.node_id for one in ordered if self._is_first_chance(one)}
         node_ids.update(one.node_id for one in waiting)
         is_new = health.node_id in node_ids if health.node_id else bool(node_ids)
         return self._led_cluster_us + self._clock.offset_us if is_new else 0
+
+    def _is_first_chance(self, execution: Execution) -> bool:
+        """Whether an execution catches up after the leader's absence, or was suspended with the leader."""
+        sleep = self._state.health.run(execution.id).sleep if execution.node_id == self._node_id else None
+        return (sleep[1] if sleep else execution.due_cluster_us) >= self._absent_cluster_us
 
 
 def _unless_expired(job: Job, wall_us: int) -> int:
