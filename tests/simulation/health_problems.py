@@ -223,6 +223,8 @@ def standstill(work, now):
         return "paused"
     if not work.parents:
         return ""
+    if any(one.machines and one.machines <= paused and not overlaps(one.stopped, now, now) for one in work.parents):
+        return "paused"
     if any(overlaps(one.paused, now, now) for one in work.parents) or all(one.enabled == inf for one in work.parents):
         return "paused"
     return "skipped" if _was_not_needed(work, now) else ""

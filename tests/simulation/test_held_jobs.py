@@ -153,3 +153,22 @@ def test_a_wait_for_an_offline_machine_is_a_warning_at_once(site):
     run_now(site.world, "job")
     site.run(1)
     assert wait_of(site, uid) == ("waiting", True)
+
+
+def test_the_descendants_of_a_job_are_paused_while_all_of_its_machines_are(site):
+    def child(name, parent, schedule="@manually"):
+        return put(site.world, name, schedule, tags={"at": "0"}, parent_jobs=(parent,))
+
+    for name, tags in {"dump": on(site.worker), "each": WORKERS, "one": {"role": "worker:1"}}.items():
+        put(site.world, name, every(4), tags=tags)
+    others = [child("after-each", "each"), child("after-one", "one"), child("scheduled", "dump", every(4))]
+    descendants = [child("upload", "dump"), child("verify", "upload")]
+    site.run(4)
+    site.run_to(1, of=4)
+    pause(site, site.worker)
+    site.run(8)
+    assert words(site, *others) == ["ok"] * 3
+    found = [(one.status, one.reason()) for one in statuses(site, *others, *descendants)]
+    assert found[3:] == [("paused", f"Paused because {site.worker.name} is paused.")] * 2
+    site.do(commands.SetPaused(False, tag=f"{HOST_TAG}={site.worker.name}"))
+    assert words(site, *descendants) == ["ok"] * 2

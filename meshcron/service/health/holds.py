@@ -94,10 +94,17 @@ class Holds:
             found += (*self._of_waiting(attrs), *self._of_machines(attrs), *self._of_pauses(job))
             if job.blackout and self.is_blacked_out(job):
                 found.append(Hold("unrunnable", BLACKED_OUT))
-            if job.parent_jobs and (note := pause_by_parents(self._catalog, attrs, self._now_us)):
+            if job.parent_jobs and (note := self.pause_by_parents(attrs)):
                 found.append(Hold("paused", note))
         hold = min(found, key=_urgency, default=None)
         return self._wait_for({name for one in found for name in one.sleepers}) if hold and hold.sleepers else hold
+
+    def pause_by_parents(self, attrs: JobAttributes) -> str:
+        """Why the parents of a job do not trigger it; "" if they can."""
+        return pause_by_parents(self._catalog, attrs, self._now_us, self._paused_machines)
+
+    def _paused_machines(self, job: Job) -> str:
+        return next((one.note for one in self._of_machine_pauses(job) if one.status), "") if self._paused else ""
 
     def notes_of(self, uid: int) -> Sequence[Note]:
         return self._notes(uid) if uid in self._catalog.holders.by_job else ()
@@ -186,9 +193,12 @@ class Holds:
             yield self._wait_for(awaited)
 
     def _of_pauses(self, job: Job) -> Iterable[Hold]:
-        """The pause of a needed machine stops a job only if it drains that machine (`pause --wait`)."""
         if self._catalog.paused and ("" in self._pauses or "" not in self._catalog.paused_parts):
             yield Hold("paused", "the cluster is paused", pause=self._pauses.get("", Paused()))
+        yield from self._of_machine_pauses(job)
+
+    def _of_machine_pauses(self, job: Job) -> Iterable[Hold]:
+        """The pause of a needed machine stops a job only if it drains that machine (`pause --wait`)."""
         if not self._paused or job.is_monitor:
             return
         for name in job.needs:

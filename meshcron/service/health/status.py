@@ -19,7 +19,6 @@ from meshcron.domain.reasons import (
 from meshcron.domain.results import FAILURES, warning_words, worst
 from meshcron.service.cluster_views import MemberView
 from meshcron.service.health.holds import Hold, Holds
-from meshcron.service.health.parents import pause_by_parents
 from meshcron.service.health.words import Word
 from meshcron.service.seen import covers
 from meshcron.service.sources import CatalogSource, JobAttributes
@@ -129,7 +128,7 @@ class Statuses:
             or job.paused_until
             or uid in catalog.pending
             or uid in catalog.holders.by_job
-            or (job.parent_jobs and pause_by_parents(catalog, attrs, self._now_us))
+            or (job.parent_jobs and self._holds.pause_by_parents(attrs))
             or (job.blackout and self._holds.is_blacked_out(job))
         ):
             return self._status(attrs, records, result)
