@@ -61,6 +61,9 @@ class WaitingRun(Struct, frozen=True, kw_only=True):
     """Since when a reboot has waited for the runs that use its machine, and held back new ones; 0 = it does not."""
     follows_container: bool = False
     """True if it starts on the matching machine that has the job's container. `node_id` is then only a placeholder."""
+    boot_waits_us: dict[str, int] | None = None
+    """For a child run that has no machines yet: how long it may wait for each machine whose shutdown has ended its
+    parent, by node id. Since protocol 8."""
 
     @property
     def has_machine(self) -> bool:
@@ -208,6 +211,8 @@ class Progress(Struct, frozen=True, kw_only=True):
     """The outcome that the child jobs have got."""
     has_shutdown: bool = False
     """True if a shutdown has ended it on a machine, so it is no success. Since protocol 7."""
+    interrupted: tuple[str, ...] = ()
+    """The machines on which its last attempt has failed because of a shutdown. Since protocol 8."""
 
     @property
     def key(self) -> str:

@@ -30,11 +30,12 @@ _DETAILS: dict[str, Any] = {
     "is_unneeded": False,
     "draining_us": 0,
     "follows_container": False,
+    "boot_waits_us": None,
 }
-"""The array in `env` of a run with a record, with the values that may be left out."""
+"""The array in `env` of a run with a record or with `boot_waits_us`, with the values that may be left out."""
 
-_DETAILS_LENGTHS = (4, 6, len(_DETAILS))
-"""How many of them the protocols 3, 4 and 5 have."""
+_DETAILS_LENGTHS = (4, 6, 13, len(_DETAILS))
+"""How many of them the protocols 3, 4, 5 and 8 have."""
 
 _PROGRESS_KEYS = ("uid", "active_us", "last", "has_failed", "node_ids")
 """What protocol 4 always writes. Later fields are written only if they are set."""
@@ -65,7 +66,7 @@ def row_of(value: Pending) -> PendingRow:
 
 
 def _details(run: WaitingRun) -> str:
-    if not run.reason:
+    if not run.reason and not run.boot_waits_us:
         return json.dumps(run.env) if run.env else ""
     values, defaults = [getattr(run, name) for name in _DETAILS], list(_DETAILS.values())
     return json.dumps(next(values[:length] for length in _DETAILS_LENGTHS if values[length:] == defaults[length:]))

@@ -167,6 +167,9 @@ class Change:
     WARNINGS = 7
     """A success may have a warning. Older agents cannot read a job or a receiver with the event `warning`."""
 
+    CHILDREN_AFTER_BOOT = 8
+    """A child job waits for a machine whose shutdown has ended its parent, as long as the parent's retry would."""
+
 
 class ProtocolSchema(Struct, frozen=True):
     """The protocols, entry kinds and fields that one build of the agent knows."""

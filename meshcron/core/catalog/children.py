@@ -12,7 +12,7 @@ from meshcron.core.catalog.rounds import Rounds, renamed_join
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.stopped_parents import loses_round, next_run_us
 from meshcron.domain.model import Execution, Job, Status, is_manual_run, lowest_count
-from meshcron.domain.reasons import MISSED, PARENT_FAILED, PARENT_NOT_NEEDED, Reason, reason_of
+from meshcron.domain.reasons import MACHINE_RESTARTED, MISSED, PARENT_FAILED, PARENT_NOT_NEEDED, Reason, reason_of
 from meshcron.domain.results import FAILURES, is_shutdown, problem_of
 from meshcron.formats.pending import Progress, WaitingRun
 from meshcron.formats.protocol import Change
@@ -79,6 +79,9 @@ class Children:
             progress = replace(progress, has_failed=True)
         if not has_run:
             return progress
+        is_interrupted = final.status is Status.FAILED and final.reason == MACHINE_RESTARTED
+        if is_interrupted and self._state.protocol >= Change.CHILDREN_AFTER_BOOT:
+            progress = replace(progress, interrupted=(*progress.interrupted, final.node_id))
         if any(child.job.on_parent for child in self._children(state)):
             progress = replace(progress, node_ids=(*progress.node_ids, final.node_id))
         return _with_last(progress, final)
@@ -309,6 +312,7 @@ class Children:
         run_id = self._run_id(child, final.run_id, "p" if node_ids else "c")
         has_variables = self._state.protocol >= Change.PARENT_VARIABLES
         self._context.rows += self._state.wakes.inherit(final.run_id, run_id)
+        waits_us = {one: parent.job.start_deadline_us + self._state.boot_grace_us(one) for one in run.interrupted}
         waiting = WaitingRun(
             key=f"child|{run_id}",
             kind="child",
@@ -319,6 +323,7 @@ class Children:
             due_cluster_us=run.active_us,
             node_id=node_ids,
             env=_parent_env(parent.job, final, failed=run.is_failure) if has_variables else None,
+            boot_waits_us=waits_us or None,
         )
         self._context.add_pending(waiting)
 

@@ -9,7 +9,7 @@ from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.lock_queue import may_queue
 from meshcron.core.catalog.state.meta_rows import DECIDED, json_text
 from meshcron.core.catalog.waiting.drains import drained, hold_reason, reboot_waits_for
-from meshcron.core.catalog.waiting.store import WaitingStore
+from meshcron.core.catalog.waiting.store import WaitingStore, boot_extension_us
 from meshcron.domain.commands import JobResponse
 from meshcron.domain.model import CATCH_UP_TRIGGERS, Execution, Status, execution_id, manual_run_id, tick_run_id
 from meshcron.domain.reasons import IN_USE, WAITING_FOR_LOCK, WAITING_FOR_PREVIOUS, Reason, reason_of
@@ -140,7 +140,9 @@ class Ticks:
                 env=item.env,
             )
             if is_held or member.node_id in closed:
-                self._away.hold(state, execution)
+                # Only a job that wakes its machines has offline targets.
+                excused_us = boot_extension_us(state.job, pending, member.node_id) if state.job.wake else 0
+                self._away.hold(state, execution, excused_us=excused_us)
                 continue
             self._context.open(execution)
             has_started = True
@@ -217,8 +219,8 @@ class Ticks:
         if entry.pending_key and entry.pending_key not in self._state.waiting:
             raise DecideAgain("the waiting run is already resolved")
         due_cluster_us = self._wanted_since(entry)
-        if entry.pending_key:
-            self._context.drop_pending(self._state.waiting[entry.pending_key])
+        if before := self._state.waiting.get(entry.pending_key):
+            self._context.drop_pending(before)
         run_id = entry.run_id or (
             tick_run_id(entry.uid, entry.epoch, entry.tick_wall_us)
             if scheduled
@@ -236,6 +238,7 @@ class Ticks:
             node_id=entry.node_id,
             env=entry.env or None,
             reason=reason if self._state.has_one_waiting_model else "",
+            boot_waits_us=before.boot_waits_us if before else None,
         )
         self._away.store(run)
         self._move(state, entry.tick_wall_us, entry.next_wall_us)

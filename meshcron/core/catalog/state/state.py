@@ -36,7 +36,7 @@ from meshcron.core.catalog.state.summaries import Summaries
 from meshcron.core.catalog.state.wakes import Wakes
 from meshcron.core.tick_rules import Decided
 from meshcron.domain.commands import JobView
-from meshcron.domain.constants import INDEFINITE_US
+from meshcron.domain.constants import DAY_US, INDEFINITE_US
 from meshcron.domain.model import (
     Execution,
     Job,
@@ -402,6 +402,13 @@ class State(PendingIndex):
         described = self.described.values() if self.protocol >= Change.SLEEPING_RUNS else ()
         numbers = (one.number for one in described if is_sometimes_offline(one.facts))
         return {self.members[number].node_id for number in numbers if number in self.members}
+
+    def boot_grace_us(self, node_id: str) -> int:
+        """Return how long beyond `start_deadline` a run that a shutdown has ended waits for the boot.
+
+        A machine with `sometimes_offline` gets 24 hours. The catalog applies this, so it is fixed.
+        """
+        return DAY_US if node_id in self.sleepers() else 0
 
     def may_sleep(self, execution: Execution) -> bool:
         """Whether an open execution would wait for its sleeping machine. A check is repeated instead, and a reboot has

@@ -10,7 +10,7 @@ from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.state import State
 from meshcron.core.catalog.state.wait_texts import uses_text
 from meshcron.core.catalog.waiting.drains import in_use_by
-from meshcron.domain.constants import DAY_US, SECOND_US
+from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import (
     AWAITS_AGENT,
     CATCH_UP_TRIGGERS,
@@ -83,6 +83,12 @@ def may_move(state: JobState, run: WaitingRun) -> bool:
     A reboot never does, because the leader decides by the run's machine whether the cluster can spare it.
     """
     return is_unbound(state, run) and run.catches_up and not state.job.reboots
+
+
+def boot_extension_us(job: Job, run: WaitingRun | None, node_id: str) -> int:
+    """Return by how much a child's deadline moves on a machine whose shutdown has ended its parent."""
+    wait_us = run.boot_waits_us.get(node_id, 0) if run and run.boot_waits_us else 0
+    return max(0, wait_us - job.start_deadline_us)
 
 
 def never_started(item: ResultItem) -> bool:
@@ -170,7 +176,8 @@ class WaitingStore:
         )
         has_others = len(item.targets) + len(item.down) > 1
         is_awaited = has_others and state.job.has_conditions and self._state.has_one_waiting_model
-        self.put(state, self._waiting_run(execution, f"waiting for {member.name}" if is_awaited else AWAITS_AGENT))
+        run = self._waiting_run(execution, f"waiting for {member.name}" if is_awaited else AWAITS_AGENT)
+        self.put(state, replace(run, excused_us=boot_extension_us(state.job, before, member.node_id)))
 
     def hold(self, state: JobState, execution: Execution, *, not_before_us: int = 0, excused_us: int = 0) -> None:
         """Make an execution on an online machine wait, until the leader finds nothing in its way."""
@@ -179,13 +186,9 @@ class WaitingStore:
         self.put(state, replace(run, kind="turn") if state.job.is_rollout else run)
 
     def retry_after_boot(self, state: JobState, failed: Execution, due_us: int) -> None:
-        """Make the retry of an attempt that a shutdown has ended wait for its machine, without the run's lock.
-
-        A machine with `sometimes_offline` gets another 24 hours. The catalog applies this, so it is fixed.
-        """
+        """Make the retry of an attempt that a shutdown has ended wait for its machine, without the run's lock."""
         retry = replace(self._next_attempt(failed), trigger="retry", due_cluster_us=due_us)
-        excused_us = DAY_US if failed.node_id in self._state.sleepers() else 0
-        self.hold(state, retry, not_before_us=due_us, excused_us=excused_us)
+        self.hold(state, retry, not_before_us=due_us, excused_us=self._state.boot_grace_us(failed.node_id))
 
     def _waiting_run(self, execution: Execution, reason: str) -> WaitingRun:
         due_us = self._counts_from(execution)
