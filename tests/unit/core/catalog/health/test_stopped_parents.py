@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from meshcron.domain import commands
 from meshcron.domain.constants import INDEFINITE_US
-from meshcron.formats.protocol import Change
+from meshcron.formats.protocol import PROTOCOL, Change
 from meshcron.service.health.status import Statuses
 from tests.unit.core.catalog.health.overdue_lab import DEADLINE, MINUTELY, events, status_of, with_receivers
 from tests.unit.core.lab import Lab, second
@@ -128,7 +128,7 @@ def test_manual_runs_of_the_other_parent_are_no_rounds(lab):
 
 def test_rounds_count_only_from_the_upgrade_on(lab, monkeypatch):
     with monkeypatch.context() as before:
-        before.setattr(Change, "STOPPED_PARENTS", Change.STOPPED_PARENTS + 1)
+        before.setattr(Change, "STOPPED_PARENTS", PROTOCOL + 1)
         family(lab)
         edit(lab, "photos", disabled=True)
         work_until(lab, 250)
