@@ -29,6 +29,9 @@ jobs:
       - run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/packages --named
       - run: scripts/test-named
+        env:
+          # N agents need N * N ARP entries. Linux allows 1,024 by default, and a container cannot raise that limit.
+          MESHCRON_AGENTS: "30"
       - uses: actions/upload-artifact@v4
         if: failure()
         with:
