@@ -1,7 +1,6 @@
 """Every TLS client accepts a CA from plain `openssl req -x509`, which has no key usage extension.
 
-Python 3.13 rejects such a CA by default. On older versions, the tests enable that default. `.ci/newest-python` also
-runs them, except for Apprise, and without the fixtures of conftest.py.
+Python 3.13 rejects such a CA by default. On older versions, the tests enable that default.
 """
 
 import asyncio
