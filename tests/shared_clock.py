@@ -6,7 +6,8 @@ with an exclusive lock. So the clocks of all agents jump at the same instant, be
 
 Nothing happens during a jump, so a test jumps only to the next event, and only while no order or notification is under
 way. After a jump, a follower knows no leader until its next message from it, and the lease of a leader with other
-voters has expired. Job processes keep the real clocks.
+voters has expired. Job processes keep the real clocks. If an agent restarts and adopts a process, the timeout of that
+process leaves out the earlier jumps.
 """
 
 from __future__ import annotations
@@ -26,8 +27,10 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from meshcron.core.events import ProcessStarted
 from meshcron.core.leader.scheduling.overdue import OverdueWatch
 from meshcron.core.members.ring import Ring
+from meshcron.core.runner.runner import Runner
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Instant
 from meshcron.formats.messages import Heartbeat
@@ -157,6 +160,14 @@ class AgentClocks:
         timer, start_ticks = syscalls.microsecond_timer, starts._start_ticks
         override(syscalls, "microsecond_timer", lambda boot_us: timer(boot_us - self.offset_ns // 1000))
         override(starts, "_start_ticks", lambda pid, *ns: start_ticks(pid, *(one - self.offset_ns for one in ns)))
+
+        def start_shifted_timeout(runner: Runner, seen: Any, order: Any, event: ProcessStarted, now: Instant) -> None:
+            """Only the timeout gets the agent's time. The stored start identifies the process, and must match /proc."""
+            shifted = replace(event, process_start=event.process_start + self.offset_ns // starts.TICK_NS)
+            start_timeout(runner, seen, order, shifted, now)
+
+        start_timeout = Runner._start_timeout
+        override(Runner, "_start_timeout", start_shifted_timeout)
 
     def _hide_the_stall(self) -> None:
         """An agent that has handled no event for long concludes that it was frozen, and gives the others more time.
