@@ -255,7 +255,6 @@ class DemoCluster(FakeCluster):
                 if last.warning_code is not None:
                     health = replace(health, warning=RunWarning(last.warning_code, last.run_id, last.agent))
             self.health.put(replace(health, overdue=overdue, success_wall_us=attrs.last_success_wall_us))
-        self.health.set_derived()
 
     def _add_settings(self) -> None:
         with ThreadPoolExecutor(1) as thread:  # Playwright runs an event loop in this thread

@@ -53,9 +53,9 @@ def test_container_and_parent_choices_in_the_job_form_stay_in_sync_with_the_yaml
     where, yaml = phone.get_by_role("combobox", name="Where"), phone.get_by_role("textbox", name="YAML")
     where.select_option(label="Find containers…")
     expect(phone.locator("#about-where")).to_contain_text("Found 1 container.")
-    where.select_option(label="Container db on agent1")
+    where.select_option(label="Container shop/db on agent1")
     phone.get_by_role("checkbox", name="restic-backup").check()
-    expect(yaml).to_have_value(re.compile(r"- restic-backup\n.*container: db", re.DOTALL))
+    expect(yaml).to_have_value(re.compile(r"- restic-backup\n.*container: shop/db", re.DOTALL))
     yaml.fill(yaml.input_value().replace("- restic-backup", "- apt-upgrade"))
     expect(phone.get_by_role("checkbox", name="apt-upgrade")).to_be_checked()
     phone.get_by_role("checkbox", name="transcode").check()
@@ -64,7 +64,7 @@ def test_container_and_parent_choices_in_the_job_form_stay_in_sync_with_the_yaml
     job = cluster.views["a"].job
     assert (job.parent_jobs, job.container, job.tags) == (
         ("apt-upgrade", "transcode"),
-        "db",
+        "shop/db",
         {"meshcron.host": "agent1"},
     )
 

@@ -19,8 +19,11 @@ import msgspec
 from meshcron.api.access.settings import ApiSettings, allowed_hosts
 from meshcron.api.routes import make_app
 from meshcron.api.server import serve
+from meshcron.core.catalog.entry_context import Origin
+from meshcron.core.catalog.health.records import HealthRecords
 from meshcron.core.catalog.state.health import HealthStates
 from meshcron.core.catalog.state.holders import HolderStates
+from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.schedule.blacked_out import is_blacked_out
 from meshcron.core.schedule.job_schedule import job_schedule
 from meshcron.domain.commands import (
@@ -64,17 +67,17 @@ from meshcron.domain.model import (
     Trigger,
 )
 from meshcron.domain.pauses import Paused
-from meshcron.domain.results import FAILURES
 from meshcron.domain.standalone import Holder, LocalJob, PauseLocally
 from meshcron.errors import Conflict, InvalidSchedule, NoLeader, NotFound, PreconditionFailed, UnknownJob
 from meshcron.formats.containers import MachineContainers
 from meshcron.formats.pending import WaitingRun
-from meshcron.formats.protocol import PROTOCOL
+from meshcron.formats.protocol import PROTOCOL, Change
 from meshcron.runtime.calendars.reader import CalendarReader
 from meshcron.service.admin.credentials import token_hash
 from meshcron.service.cluster_views import AgentView, MemberView
 from meshcron.service.service import Service
 from meshcron.service.sources import Explained, OutputChunk
+from tests.unit.api.fake_entry import log_entry
 from tests.unit.api.fake_notifications import FakeNotifications
 
 NOW_US = 1_893_456_000 * SECOND_US
@@ -103,7 +106,10 @@ class AgentInfo:
 
 
 class FakeCluster(FakeNotifications):
-    """Jobs, executions and tokens in memory. Runs end at once, with the job's command as output."""
+    """Jobs, executions and tokens in memory. Runs end at once, with the job's command as output.
+
+    The catalog's own code updates the counters and the health records of a job when one of its executions ends.
+    """
 
     def __init__(self) -> None:
         super().__init__()
@@ -119,14 +125,12 @@ class FakeCluster(FakeNotifications):
         self.resources: dict[tuple[ResourceKind, str], Resource] = {}
         self.waits: dict[int, dict[str, str]] = {}
         """Why the runs of a job wait, by its uid and by run."""
-        self.protocol = 1
-        """The protocol that the cluster uses."""
+        self._protocol = PROTOCOL
         self.protocols: dict[str, int] = {}
-        """The protocols of older members, by name."""
+        """The protocols of older members, by name. A cluster with such members has an older `protocol` too."""
         self.lock_holders: dict[str, str] = {}
         self.holders = HolderStates()
-        self.health = HealthStates()
-        """Until a test sets `is_derived`, statuses come from the history, as before protocol 6."""
+        self.health = HealthStates(is_derived=True)
         self.obstacles: dict[int, Obstacle] = {}
         self.received: dict[str, bool | None] = {}
         """Whether a member has its standalone jobs, by name. The default is True."""
@@ -177,6 +181,17 @@ class FakeCluster(FakeNotifications):
 
     # ---- Test setup ----
 
+    @property
+    def protocol(self) -> int:
+        """The protocol that the cluster uses. Before 6, there are no health records: statuses come from the history."""
+        return self._protocol
+
+    @protocol.setter
+    def protocol(self, protocol: int) -> None:
+        self._protocol = protocol
+        if protocol < Change.HEALTH:
+            self.health = HealthStates()
+
     def add_token(self, name: str, secret: str, role: Role, **more: Any) -> Token:
         token = Token(id=f"id-{name}", name=name, role=role, sha256=token_hash(secret), created_wall_us=NOW_US, **more)
         self.token_rows[token.id] = token
@@ -197,7 +212,10 @@ class FakeCluster(FakeNotifications):
         uid, times = self.views[name].uid, {"scheduled_wall_us": due_us, "due_cluster_us": due_us}
         self.waiting[run_id] = WaitingRun(key=run_id, kind=kind, uid=uid, run_id=run_id, trigger="manual", **times)
 
-    def add_execution(self, name: str, status: Status = Status.SUCCESS, **more: Any) -> Execution:
+    def add_execution(
+        self, name: str, status: Status = Status.SUCCESS, *, is_retried: bool = False, **more: Any
+    ) -> Execution:
+        """Add an execution. If another attempt follows it (`is_retried`), it is not the result of its run."""
         view = self.views[name]
         self.index += 1
         started = NOW_US + self.index * SECOND_US
@@ -223,14 +241,21 @@ class FakeCluster(FakeNotifications):
         }
         row = Execution(**(values | more))
         self.rows.append(row)
+        if status.final:
+            self._finish(name, row, is_retried=is_retried)
         return row
 
-    def note_end(self, name: str, status: str, wall_us: int) -> None:
-        """Record in the catalog how the last run of a job ended."""
-        ended = {"last_success_wall_us" if status == "success" else "last_error_wall_us": wall_us}
-        if status in FAILURES:
-            ended["error_count"] = self.views[name].error_count or 1
-        self.views[name] = msgspec.structs.replace(self.views[name], last_status=status, **ended)
+    def _finish(self, name: str, row: Execution, *, is_retried: bool = False) -> None:
+        with log_entry(self, name, max(row.finished_wall_us, row.scheduled_wall_us)) as (context, job):
+            if not is_retried:
+                context.finish(job, row, Origin.RECORD if row.status is Status.SKIPPED else Origin.RESULT)
+            elif context.state.has_health:
+                context.health.retried(row)
+
+    def _update_health(self, name: str, update: Callable[[HealthRecords, JobState], None]) -> None:
+        with log_entry(self, name) as (context, job):
+            if context.state.has_health:
+                update(context.health, job)
 
     def end(self, execution_id: str, status: Status = Status.SUCCESS) -> None:
         for at, row in enumerate(self.rows):
@@ -238,6 +263,9 @@ class FakeCluster(FakeNotifications):
                 self.rows[at] = msgspec.structs.replace(
                     row, status=status, finished_wall_us=row.started_wall_us + SECOND_US
                 )
+                if status.final and (name := self.job_name(row.uid)):
+                    self.index += 1
+                    self._finish(name, self.rows[at])
         self.ended.add(execution_id)
 
     # ---- Catalog ----
@@ -566,6 +594,7 @@ class FakeCluster(FakeNotifications):
         open_ids = self._open_ids(view.uid)
         self.rows = [row for row in self.rows if row.uid != view.uid or not row.status.final]
         self.index += 1
+        self._update_health(command.name, lambda records, job: records.deleted(job.uid))
         return JobResponse(view=self.views.pop(command.name), open_executions=open_ids)
 
     def _stop(self, command: StopRun) -> StopResponse:
@@ -581,7 +610,11 @@ class FakeCluster(FakeNotifications):
     def _clear(self, name: str) -> JobResponse:
         view = self._view(name)
         self.rows = [row for row in self.rows if row.uid != view.uid or not row.status.final]
-        self.views[name] = msgspec.structs.replace(view, success_count=0, error_count=0)
+        self.views[name] = msgspec.structs.replace(
+            view, success_count=0, error_count=0, last_success_wall_us=0, last_error_wall_us=0, last_status=""
+        )
+        self.index += 1
+        self._update_health(name, HealthRecords.cleared)
         return JobResponse(view=self.views[name])
 
     def _put_token(self, token: Token) -> Token:
@@ -617,6 +650,7 @@ class FakeCluster(FakeNotifications):
             open_runs=0,
         )
         self.views[job.name] = view
+        self._update_health(job.name, lambda records, state: records.edited(state, before.job if before else None))
         return view
 
     def _open_ids(self, uid: int) -> tuple[str, ...]:
@@ -625,12 +659,7 @@ class FakeCluster(FakeNotifications):
     def _run(self, name: str, command: RunJob) -> str:
         status = Status.SUCCESS if self.runs_end else Status.RUNNING
         trigger: Trigger = "manual"
-        row = self.add_execution(name, status, trigger=trigger, env=command.env)
-        view = self.views[name]
-        self.views[name] = msgspec.structs.replace(
-            view, success_count=view.success_count + self.runs_end, last_status="success" if self.runs_end else ""
-        )
-        return row.run_id
+        return self.add_execution(name, status, trigger=trigger, env=command.env).run_id
 
     # ---- Output ----
 
@@ -662,7 +691,7 @@ class FakeCluster(FakeNotifications):
         )
 
     async def containers(self, seconds: float) -> Sequence[MachineContainers]:
-        return [MachineContainers("agent1", {"db": ["shop-db-1"], "shop-db-1": ["shop-db-1"]})]
+        return [MachineContainers("agent1", {name: ["shop-db-1"] for name in ("db", "shop/db", "shop-db-1")})]
 
     def no_leader(self) -> None:
         """Simulate a cluster that has lost its leader."""

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-import msgspec
-
 from meshcron.domain.model import Status
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import FakeCluster
@@ -84,18 +82,6 @@ AGENTS = {"one": "node-1", "two": "node-2", "six": "node-3"}
 
 
 def run(cluster: FakeCluster, name: str, run_id: str, **outcomes: Status) -> None:
-    """Add a run of a job with one execution for each agent, in the order in which they ended, and update the job's
-    counters."""
+    """Add a run of a job with one execution for each agent, in the order in which they ended."""
     for agent, status in outcomes.items():
-        ended = cluster.add_execution(name, status, run_id=run_id, agent=agent, node_id=AGENTS[agent])
-        view = cluster.views[name]
-        if status is Status.SUCCESS:
-            counted = {
-                "success_count": view.success_count + 1,
-                "last_success_wall_us": ended.finished_wall_us,
-            }
-        elif status.final:
-            counted = {"error_count": view.error_count + 1, "last_error_wall_us": ended.finished_wall_us}
-        else:
-            continue
-        cluster.views[name] = msgspec.structs.replace(view, last_status=str(status), **counted)
+        cluster.add_execution(name, status, run_id=run_id, agent=agent, node_id=AGENTS[agent])

@@ -304,6 +304,7 @@ def test_standalone_import_does_not_convert_a_job_that_was_imported_earlier(admi
 def test_import_recommends_standalone_jobs_only_if_several_machines_all_support_them(
     admin: Client, cluster: FakeCluster, changes: dict[str, object], protocols: list[int], is_recommended: bool
 ) -> None:
+    cluster.protocol = 1
     cluster.protocols = {f"agent{number}": protocol for number, protocol in enumerate(protocols, 1)}
     cluster.names = {f"node-{number}": name for number, name in enumerate(cluster.protocols, 1)}
     plan = admin("POST", "/v1/import?dry_run=true", {"crontab": MIXED, "user": "root", "agent": "agent1"} | changes)

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
 from meshcron.domain.constants import HOUR_US, MINUTE_US, SECOND_US
 from meshcron.domain.model import Status
@@ -28,9 +27,6 @@ def minutely(cluster: FakeCluster) -> None:
 def run(cluster: FakeCluster, due_us: int, status: Status = Status.SUCCESS, **more: Any) -> None:
     times = {"scheduled_wall_us": due_us, "started_wall_us": due_us, "finished_wall_us": due_us + SECOND_US}
     cluster.add_execution("minutely", status, **times, **more)
-    cluster.note_end("minutely", str(status), due_us + SECOND_US)
-    view = cluster.views["minutely"]
-    cluster.views["minutely"] = replace(view, success_count=view.success_count + 1)
 
 
 def marks(admin: Client) -> list[tuple[str, str, int]]:

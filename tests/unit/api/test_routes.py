@@ -118,7 +118,7 @@ def path_of(route: str, cluster: FakeCluster) -> str:
     execution = cluster.add_execution("a", Status.RUNNING)
     cluster.outputs[execution.id] = b"so far"
     if route.endswith("/seen"):
-        cluster.note_end("a", "failed", cluster.add_execution("a", Status.FAILED).finished_wall_us)
+        cluster.add_execution("a", Status.FAILED)
     cluster.resources["receiver", "a"] = Resource("receiver", "a", '{"kind":"mail","to":"a@example.org"}')
     cluster.resources.setdefault(("secret", "a"), Resource("secret", "a", "{}"))
     token = cluster.token_rows.get("id-spare") or cluster.add_token("spare", "spare", "viewer")

@@ -6,20 +6,20 @@ import pytest
 
 from meshcron.domain.acknowledgment import SEEN
 from meshcron.domain.model import Status
+from meshcron.formats.protocol import PROTOCOL
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import SECRETS, FakeCluster
 
 
 def fail(cluster: FakeCluster, name: str = "backup") -> str:
     """Add a failed run of the job, and return its id."""
-    one = cluster.add_execution(name, Status.FAILED)
-    cluster.note_end(name, "failed", one.finished_wall_us)
-    return one.run_id
+    return cluster.add_execution(name, Status.FAILED).run_id
 
 
-@pytest.fixture(autouse=True)
-def failed(cluster: FakeCluster) -> str:
+@pytest.fixture(autouse=True, params=[PROTOCOL, 5], ids=["health records", "protocol 5"])
+def failed(cluster: FakeCluster, request: pytest.FixtureRequest) -> str:
     """Add a job whose last run failed, and return the id of that run."""
+    cluster.protocol = request.param
     cluster.add_job("backup", metadata={"ticket": "7"})
     return fail(cluster)
 
@@ -59,7 +59,7 @@ def test_acknowledging_an_outdated_failure_gets_409(admin: Client, cluster: Fake
 
 
 def test_acknowledging_a_job_without_a_failure_gets_409(admin: Client, cluster: FakeCluster) -> None:
-    cluster.note_end("backup", "success", cluster.add_execution("backup").finished_wall_us)
+    cluster.add_execution("backup")
     assert admin("POST", "/v1/jobs/backup/seen").status == 409
     assert admin("POST", "/v1/jobs/none/seen").status == 404
 

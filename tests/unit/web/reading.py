@@ -29,7 +29,6 @@ def fail(cluster: FakeCluster, name: str, **more: object) -> str:
     found = cluster.add_execution(
         name, Status.FAILED, exit_code=1, output_tail="copying\nno space left\n", output_bytes=22, **more
     )
-    cluster.note_end(name, "failed", found.finished_wall_us)
     return found.run_id
 
 

@@ -37,7 +37,6 @@ def home(cluster, monkeypatch):
 
     cluster.nas_facts = {SOMETIMES_OFFLINE: "true"}
     monkeypatch.setattr(cluster, "member_views", member_views)
-    cluster.health.set_derived()
     cluster.add_job("backup", tags={"meshcron.host": "nas"})
     run(cluster, "backup", "r1", two=Status.SUCCESS)
     cluster.wall_us = cluster.rows[-1].finished_wall_us + 2 * HOUR_US
@@ -184,10 +183,11 @@ def test_a_failure_without_a_known_time_has_no_date(admin, cluster):
 
 
 def test_the_failed_attempt_is_shown_if_its_retry_never_started(admin, cluster):
-    failed = on_nas(cluster, Status.FAILED, reason="exit code 3", exit_code=3, output_tail="error: disk full\n")
+    failed = on_nas(
+        cluster, Status.FAILED, is_retried=True, reason="exit code 3", exit_code=3, output_tail="error: disk full\n"
+    )
     on_nas(cluster, Status.SKIPPED, attempt=2, trigger="retry", reason="gave up waiting for pi", started_wall_us=0)
     reason = f"exit code 3; {NO_RETRY}gave up waiting for pi"
-    record(cluster, problem(cluster, "failed", run_id="r2", execution_id=failed.id, reason=reason))
     for path in ("/ui/", JOB):
         html = page(admin, path)
         assert f"{reason} error: disk full" in words(html)
@@ -372,6 +372,6 @@ def test_a_job_with_a_lost_run_is_shown_as_recovered_only_after_a_success(admin,
     [health] = cluster.health.of(view.uid)
     cluster.health.put(replace(health, problems=(replace(health.problems[0], kind="missed"),)))
     assert "Recovered" not in page(admin, "/ui/")
-    cluster.note_end("backup", "success", cluster.wall_us)
+    cluster.add_execution("backup", node_id="node-2", agent="nas", finished_wall_us=cluster.wall_us)
     record(cluster)
     assert "Recovered" in page(admin, "/ui/")

@@ -86,7 +86,7 @@ def test_the_job_form_lists_containers_only_when_the_user_asks(visit, cluster):
             raise NoLeader("asked again")
         return responses.pop()
 
-    cluster.containers = containers
+    cluster.containers, cluster.protocol = containers, 5  # later protocols offer no service without its project
     admin, job = visit().sign_in("editor"), cluster.add_job("a").job
     form = fields(admin.post(EDIT, **fields(page(admin, EDIT)), do="check").body.decode())
     assert len(responses) == 1
@@ -126,6 +126,7 @@ def test_the_job_form_prefixes_a_container_name_with_its_compose_project(visit, 
 def test_the_job_form_offers_the_features_of_a_newer_protocol_only_in_a_cluster_without_jobs(
     cluster, jobs, other, protocol
 ):
+    cluster.protocol = 1
     member = cluster.member_views()[0]
     assert job_protocol(replace(cluster.agent_view(), jobs=jobs), [member, replace(member, **other)]) == protocol
 

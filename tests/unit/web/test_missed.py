@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from meshcron.domain.constants import HOUR_US, MINUTE_US
 from meshcron.domain.model import Status
+from meshcron.formats.protocol import PROTOCOL
 from meshcron.service.cluster_views import FAILED
 from meshcron.web.widgets.text import Times
 from tests.unit.api.samples import run
@@ -15,8 +16,9 @@ from tests.unit.web.reading import last_cell, page, words
 DEADLINE = "agent down for longer than start_deadline (30 s)"
 
 
-@pytest.fixture(autouse=True)
-def backup(cluster):
+@pytest.fixture(autouse=True, params=[PROTOCOL, 5], ids=["health records", "protocol 5"])
+def backup(cluster, request):
+    cluster.protocol = request.param
     cluster.add_job("backup")
     run(cluster, "backup", "r1", one=Status.SUCCESS)
 
@@ -124,7 +126,7 @@ def test_an_acknowledgment_lasts_until_the_next_missed_run(admin, cluster):
     miss(cluster, "r3")
     assert acknowledge(admin, "r2") == 409
     assert shown(admin) == (False, False, 0, 1)
-    run(cluster, "backup", "r4", one=Status.SUCCESS)
+    succeed(cluster, "backup", "nas", 30)
     assert shown(admin) == (None, False, 0, 0)
 
 

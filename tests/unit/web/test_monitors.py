@@ -41,7 +41,6 @@ def test_an_editor_creates_a_ping_url_and_is_warned_before_replacing_it(admin, v
 def test_no_page_offers_to_run_a_monitor_or_places_it_on_a_machine(admin, cluster):
     cluster.add_job("router", executor="monitor", command="")
     run = cluster.add_execution("router", Status.FAILED, trigger="ping", node_id="", agent="", output_tail=EVIL)
-    cluster.note_end("router", "failed", run.finished_wall_us)
     for path in ("/ui", "/ui/jobs/router", f"/ui/runs/{run.run_id}"):
         html = page(admin, path)
         assert ("router" in html, 'value="run"' in html, "&lt;script" in html, EVIL in html) == (

@@ -120,8 +120,7 @@ def test_pages_that_refresh_in_the_same_second_share_cached_content(visit: Visit
     """An admin's page refreshes, and its content is cached. A job is added, and a viewer's page refreshes in the same
     second. The viewer gets the cached content, which lacks the new job."""
     cluster.add_job("backup")
-    found = cluster.add_execution("backup", Status.FAILED)
-    cluster.note_end("backup", "failed", found.finished_wall_us)
+    cluster.add_execution("backup", Status.FAILED)
     admin = visit().sign_in("admin")
     viewer = Browser(admin._client.port).sign_in("viewer")
     before = cluster.index

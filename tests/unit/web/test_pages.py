@@ -76,7 +76,6 @@ def test_html_in_job_fields_and_output_is_escaped(admin: Browser, cluster: FakeC
         "evil", Status.FAILED, output_tail=EVIL, output_bytes=len(EVIL), agent=EVIL, reason=EVIL
     )
     cluster.outputs[run.id] = EVIL.encode()
-    cluster.note_end("evil", "failed", run.finished_wall_us)
     html = page(admin, path.format(run=run.run_id))
     assert "&lt;script&gt;alert" in html
     assert "<script>" not in html

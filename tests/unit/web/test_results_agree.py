@@ -76,6 +76,7 @@ def test_the_machines_page_does_not_flag_a_failure_whose_retry_succeeded(admin, 
     cluster.add_job("backup", retries=1)
     for run_id, statuses in {"retried": "failed success", "broken": "failed", "r3": "success", "r4": "success"}.items():
         for attempt, status in enumerate(statuses.split(), 1):
-            cluster.add_execution("backup", Status(status), run_id=run_id, attempt=attempt)
+            is_retried = attempt < len(statuses.split())
+            cluster.add_execution("backup", Status(status), run_id=run_id, attempt=attempt, is_retried=is_retried)
         cluster.wall_us += HOUR_US // 10
     assert re.findall(r"/ui/runs/(\w+)", page(admin, "/ui/agents")) == ["broken"]

@@ -10,6 +10,7 @@ from meshcron.domain.model import Status
 from meshcron.domain.pauses import Paused
 from meshcron.domain.reasons import MERGED
 from meshcron.domain.standalone import Counts, LastResult, LocalJob
+from meshcron.formats.protocol import PROTOCOL
 from meshcron.service.job_cache import RUNS_MAX
 from tests.unit.api.api_fake import NOW_US
 from tests.unit.api.samples import run
@@ -56,11 +57,14 @@ def test_a_standalone_job_that_was_paused_on_its_own_machine_is_shown_as_paused(
     assert last_cell(admin, "?status=paused").startswith("paused paused on two")
 
 
-def test_a_success_on_one_machine_does_not_hide_a_failure_on_another(admin, cluster):
+@pytest.mark.parametrize("protocol", [PROTOCOL, 5])
+def test_a_success_on_one_machine_does_not_hide_a_failure_on_another(admin, cluster, protocol):
+    cluster.protocol = protocol
     run(cluster, "backup", "r1", two=Status.FAILED)
     run(cluster, "backup", "r2", one=Status.FAILED)
     run(cluster, "backup", "r3", one=Status.SUCCESS)
     cluster.add_holder("backup", "two", failure="failed")
+    assert admin.get("/v1/jobs/backup").json["last_run"]["agents"] == ["two"]
     assert last_cell(admin, "?status=failed").startswith("failed")
     assert "backup failed 1 h ago on two" in words(page(admin, "/ui/"))
     assert "The last run failed 1 h ago on two" in words(page(admin, "/ui/jobs/backup"))

@@ -7,7 +7,6 @@ import re
 import pytest
 
 from meshcron.domain.constants import HOUR_US, MINUTE_US
-from meshcron.domain.health import Health, RunWarning
 from meshcron.domain.model import Status
 from meshcron.domain.results import warning_words
 from meshcron.domain.standalone import LastResult, LocalJob
@@ -26,10 +25,7 @@ def _backup(cluster):
 
 
 def warn(cluster, **more):
-    ended = cluster.add_execution("backup", run_id="warned", **WARNED, **more)
-    cluster.note_end("backup", "success", ended.finished_wall_us)
-    cluster.health.put(Health(uid=ended.uid, result="success", warning=RunWarning(24, "warned", ended.agent)))
-    cluster.health.set_derived()
+    cluster.add_execution("backup", run_id="warned", **WARNED, **more)
 
 
 def tooltips(admin, path="/ui/?range=24h"):

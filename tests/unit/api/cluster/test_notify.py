@@ -227,6 +227,7 @@ def test_a_new_receiver_gets_no_machine_alerts_while_a_member_is_outdated_or_of_
     """An older release cannot read a receiver that subscribes to machine events, and a member that has not reported
     may run one. The receiver is therefore created with job events only."""
     name, body = [*cluster.names.values()][-1], HOOK | {"machine_alerts": True}
+    cluster.protocol = 1
     cluster.failed, cluster.protocols = ({name}, {name: 0}) if is_offline else (set(), {name: 3})
     assert admin("POST", "/v1/notify", body).json["on"] == JOB_DEFAULT
     # Once all members are up to date, a PUT adds the machine events, but a repeated POST does not.
@@ -238,6 +239,7 @@ def test_a_new_receiver_gets_no_machine_alerts_while_a_member_is_outdated_or_of_
 def test_new_receiver_is_not_subscribed_to_clock_alerts_while_a_member_has_protocol_4(
     admin: Client, cluster: FakeCluster
 ) -> None:
+    cluster.protocol = 1
     cluster.protocols = {[*cluster.names.values()][-1]: 4}
     assert admin("POST", "/v1/notify", HOOK | {"machine_alerts": True}).json["on"] == FULL_DEFAULT[:-1]
 

@@ -69,6 +69,7 @@ def test_credentials_stay_unencrypted_while_a_machine_is_older_even_if_it_is_off
     name = [*cluster.names.values()][-1]
     if is_offline:
         cluster.failed = {name}
+    cluster.protocol = 1
     cluster.protocols[name] = 3
     [warning] = admin("PUT", "/v1/notify/ops", HOOK).json["warnings"]
     assert "stored unencrypted until every machine" in warning
@@ -89,11 +90,14 @@ def test_a_receiver_encrypted_during_a_key_rotation_can_be_decrypted_with_the_ne
     """A user runs `key rotate`, but the agents still use the old cluster key until they restart. In between, a receiver
     is encrypted for the first time. After the restart, the agents can still decrypt it."""
     # During `key rotate`, the agents are too old to encrypt receivers. They are upgraded afterwards.
+    cluster.protocol = 1
     cluster.protocols = dict.fromkeys(cluster.names.values(), 3)
     admin("PUT", "/v1/notify/ops", HOOK)
     admin("POST", "/v1/secrets-key", {"key": base64.b64encode(NEW_KEY).decode()})
+    assert TOKEN in repr(cluster.resources)
     cluster.protocols = {}
     admin("PUT", "/v1/notify/ops", HOOK)
+    assert TOKEN not in repr(cluster.resources)
     assert used(with_new_key(start), cluster).to == HOOK["to"]
 
 

@@ -25,7 +25,6 @@ def morning(cluster: FakeCluster) -> None:
         cluster.add_job(name)
         add_finished(cluster, name, 10, Status.FAILED)
     add_finished(cluster, "mended", 20, Status.SUCCESS)
-    cluster.note_end("mended", "success", NOW_US + 21 * MINUTE_US)
     add_finished(cluster, "broken", 40, Status.LOST)
     add_finished(cluster, "broken", 50, Status.SKIPPED)
     add_finished(cluster, "broken", 59, Status.KILLED)

@@ -24,7 +24,6 @@ def add_run(cluster: FakeCluster, name: str, hour: float, status: Status = Statu
     one = cluster.add_execution(
         name, status, scheduled_wall_us=at_us, started_wall_us=at_us, finished_wall_us=at_us + SECOND_US
     )
-    cluster.note_end(name, str(status), one.finished_wall_us)
     return one.run_id
 
 

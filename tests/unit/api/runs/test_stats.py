@@ -37,7 +37,6 @@ def test_the_stats_endpoint_counts_jobs_members_and_the_runs_since_local_midnigh
     for hour in (-6, -5):
         at_us = NOW_US + hour * HOUR_US
         cluster.add_execution("a", Status.FAILED, scheduled_wall_us=at_us, finished_wall_us=at_us + SECOND_US)
-        cluster.note_end("a", "failed", at_us + SECOND_US)
     cluster.add_execution("b", Status.RUNNING, scheduled_wall_us=NOW_US)
     assert admin("GET", "/v1/stats?days=1").json == {
         "jobs": {"total": 3, "disabled": 1, "failed": 1, "missed": 0, "needs_attention": 1},
@@ -59,7 +58,7 @@ def test_the_health_summary_counts_jobs_by_state_and_lists_failed_jobs_first(
     for number in range(URGENT_MAX):
         cluster.add_job(f"nowhere{number}", tags={"role": "none"})
     for name, status in (("again", "success"), ("ok", "success"), ("z-failed", "failed")):
-        cluster.note_end(name, status, NOW_US)
+        cluster.add_execution(name, Status(status))
     for name in ("again", "first"):
         cluster.views[name] = replace(cluster.views[name], open_runs=(cluster.add_execution(name, Status.RUNNING).id,))
     found = admin("GET", "/v1/stats/health").json
@@ -91,7 +90,6 @@ def test_stats_include_daily_counts_in_the_format_of_dkron(admin: Client, cluste
     for hour, status in ended.items():
         at_us = NOW_US + hour * HOUR_US
         cluster.add_execution("a", status, scheduled_wall_us=at_us, finished_wall_us=at_us + SECOND_US)
-    cluster.note_end("a", "success", NOW_US + SECOND_US)
     # Source: ExecutionStat in dkron/execution_stats.go and GetExecutionStats in dkron/store.go of dkron-io/dkron.
     assert admin("GET", "/v1/stats?days=3").json["stats"] == [
         {"date": "2029-12-30T00:00:00Z", "success_count": 1, "failed_count": 2},

@@ -15,7 +15,6 @@ from tests.unit.api.api_fake import NOW_US, FakeCluster
 
 def summary(*overdue_jobs):
     cluster = FakeCluster()
-    cluster.health.is_derived = True
     body = msgspec.json.encode(Receiver(kind="webhook", to="http://localhost/")).decode()
     cluster.resources["receiver", "ops"] = Resource("receiver", "ops", body)
     for name, fields in overdue_jobs:

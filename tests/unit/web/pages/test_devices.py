@@ -13,7 +13,6 @@ from meshcron.domain.constants import DAY_US, HOUR_US
 from meshcron.domain.model import DEVICES_PER_TOKEN_MAX, Token
 from meshcron.errors import NoLeader, OutcomeUnknown
 from meshcron.formats.api_constants import UNIX_USER
-from meshcron.formats.protocol import PROTOCOL
 from meshcron.service.admin.tokens import DEVICE_MAX_US, DEVICE_US, RENEW_RETRY_US
 from meshcron.web.pages.login import OFFER_US
 from tests.unit.api.api_client import Client, HttpResponse
@@ -25,13 +24,6 @@ from tests.unit.web.reading import page, words
 from tests.unit.web.test_proxy import ANNA, PROXY
 
 REMEMBER, SETTINGS = "/ui/remember", "/ui/settings"
-
-
-@pytest.fixture
-def cluster() -> FakeCluster:
-    made = FakeCluster()
-    made.protocol = PROTOCOL
-    return made
 
 
 def devices(cluster: FakeCluster) -> list[Token]:

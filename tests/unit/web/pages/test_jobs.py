@@ -24,7 +24,6 @@ def three_jobs(cluster):
     cluster.words = "At 02:30"
     for name, started_us, took_us in (("a", NOW_US - HOUR_US, 90 * SECOND_US), ("b", NOW_US - MINUTE_US, 20_000)):
         cluster.add_execution(name, started_wall_us=started_us, finished_wall_us=started_us + took_us)
-        cluster.note_end(name, "success", started_us + took_us)
 
 
 @pytest.mark.usefixtures("three_jobs")

@@ -124,7 +124,9 @@ def test_a_machine_shows_its_jobs_runs_and_tags(admin, cluster):
     cluster.add_execution("everywhere", Status.FAILED, run_id="r1", agent="agent2", node_id="node-2", exit_code=11)
     cluster.wall_us += HOUR_US
     first, second = (words(page(admin, f"/ui/machines/{name}")) for name in ("agent1", "agent2"))
-    assert ("everywhere OK" in first, "failed" in first, "pinned" in first) == (True, False, False)
+    # The last run on agent1 has succeeded. Only the status of the whole job shows the failure on agent2.
+    assert ("everywhere OK" in first, first.count("failed"), "pinned" in first) == (True, 1, False)
+    assert "OK 58 min ago failed" in first
     assert ("everywhere failed exit 11" in second, "pinned" in second, "other" in second) == (True, True, False)
     assert "Tags role= web configuration meshcron.os= linux built-in" in second
     assert 'href="http://10.0.0.2:8080/ui/"' in page(admin, "/ui/machines/agent2")

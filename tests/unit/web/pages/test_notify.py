@@ -40,6 +40,7 @@ def test_a_receiver_is_added_listed_and_removed(admin: Browser, cluster: FakeClu
 
 
 def test_the_web_ui_warns_that_a_receiver_gets_no_alerts_about_machines(admin: Browser, cluster: FakeCluster) -> None:
+    cluster.protocol = 1
     cluster.protocols = dict.fromkeys(cluster.names.values(), 3)
     created = admin.send(PATH, do="tell", receiver="ops", to="ops@example.org")
     shown = words(page(admin, created.headers["Location"]))

@@ -38,7 +38,6 @@ def ran(cluster, name, *ages_us, status=Status.SUCCESS):
         at_us = NOW_US - age_us
         times = {"scheduled_wall_us": at_us, "started_wall_us": at_us, "finished_wall_us": at_us + SECOND_US}
         cluster.add_execution(name, status, **times)
-        cluster.note_end(name, str(status), at_us + SECOND_US)
 
 
 def test_each_job_count_on_the_overview_links_to_a_list_of_exactly_those_jobs(admin, cluster):

@@ -101,8 +101,8 @@ def test_the_retry_button_runs_the_job_only_on_machines_whose_last_attempt_faile
     cluster.add_job("a")
     manual = {"trigger": "manual", "env": {"DRY_RUN": "hidden value"}}
     for machine, status in {"agent1": "failed", "agent2": "timeout", "agent3": "success", "agent4": "lost"}.items():
-        on(cluster, machine, status, **manual)
-    cluster.note_end("a", "lost", on(cluster, "agent1", "success", attempt=2).started_wall_us)
+        on(cluster, machine, status, is_retried=machine == "agent1", **manual)
+    on(cluster, "agent1", "success", attempt=2)
     for path in ("/ui/runs/r", "/ui/jobs/a"):
         assert ("Retry failed machines" in page(admin, path), "hidden value" in page(admin, path)) == (True, False)
     assert admin.send("/ui/runs/r", do="retry").status == admin.send("/ui/runs/r", do="run").status == 303

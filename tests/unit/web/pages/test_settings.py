@@ -90,6 +90,7 @@ def test_an_unknown_agent_version_is_not_reported_as_a_mismatch(admin: Browser, 
     cluster.versions = {"agent2": "0.2.0"}
     shown = words(page(admin, PATH))
     assert ("support the same protocol" in shown, "unavailable" in shown) == (True, False)
+    cluster.protocol = 1
     cluster.versions, cluster.protocols = {}, {"agent2": 3}
     assert "new features are unavailable" in words(page(admin, PATH))
 

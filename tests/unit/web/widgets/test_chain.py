@@ -49,7 +49,6 @@ def ran(cluster, run_id, due, end, status="success", after=""):
     times = {"scheduled_wall_us": due_us, "started_wall_us": due_us, "finished_wall_us": end_us}
     trigger = "parent" if after else "manual"
     cluster.add_execution(run_id[0], Status(status), run_id=run_id, trigger=trigger, env=env, **times)
-    cluster.note_end(run_id[0], status, end_us)
 
 
 def boxes(browser, path):
