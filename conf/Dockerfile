@@ -13,11 +13,11 @@ RUN apt-get update && apt-get install -y --no-install-recommends python3-venv
 COPY LICENSE README.md pyproject.toml setup.py /src/
 COPY conf /src/conf
 COPY meshcron /src/meshcron
+COPY scripts /src/scripts
 # EXTRAS=notify includes Apprise.
 ARG EXTRAS=
 RUN python3 -m venv /opt/meshcron \
     && /opt/meshcron/bin/pip install --no-cache-dir --constraint /src/conf/constraints.txt "/src${EXTRAS:+[$EXTRAS]}"
-COPY scripts/licences /src/scripts/
 RUN /src/scripts/licences /opt/meshcron >/opt/meshcron/THIRD-PARTY-NOTICES && cp /src/LICENSE /opt/meshcron/
 # With this file, messages advise a new image instead of pip, and docker instead of systemctl.
 RUN touch /opt/meshcron/container-image

@@ -5,6 +5,7 @@ Usage, as root: python -m tests.systemd.artifacts DIRECTORY VERSION
 
 import contextlib
 import io
+import re
 import shutil
 import signal
 import subprocess
@@ -16,22 +17,37 @@ from tests.systemd import layers
 from tests.systemd.machines import Machines
 
 INSTALLATIONS = {
-    "meshcron-{version}-py3-none-any.whl": "python3 -m venv /opt/wheel && /opt/wheel/bin/pip install {file}"
-    " && /opt/wheel/bin/meshcron install",
-    "meshcron-{version}.tar.gz": "tar xzf {file} && meshcron-*/scripts/install",
-    "meshcron_{version}_amd64.deb": "DEBIAN_FRONTEND=noninteractive apt-get --yes install {file}",
-    "meshcron-{version}-amd64.tar.gz": "tar xzf {file} && meshcron-*/meshcron install",
+    "meshcron-{version}-py3-none-any.whl": (
+        "python3 -m venv /opt/wheel && /opt/wheel/bin/pip install {file} && /opt/wheel/bin/meshcron install",
+        "/opt/wheel",
+    ),
+    "meshcron-{version}.tar.gz": ("tar xzf {file} && meshcron-*/scripts/install", "/opt/meshcron"),
+    "meshcron_{version}_amd64.deb": ("DEBIAN_FRONTEND=noninteractive apt-get --yes install {file}", "/opt/meshcron"),
+    "meshcron-{version}-amd64.tar.gz": ("tar xzf {file} && meshcron-*/meshcron install", "/usr/local/meshcron/current"),
 }
-"""The command that installs each artifact. A machine has no checkout, and pip finds only the pinned dependencies."""
+"""The command that installs each artifact, and the directory of the program. A machine has no checkout, and pip finds
+only the pinned dependencies."""
 
 
 def wait_until(machine, condition):
     machine.run(f"until {condition}; do [ $SECONDS -lt 90 ] || exit 1; sleep 1; done")
 
 
-def check(machine, install, version):
+def check_scripts(machine, program="/opt/meshcron"):
+    """Check that exactly the scripts of docs/scripts.md are installed, that every user may execute them, and that they
+    reach the agent."""
+    scripts = f"{program}/share/meshcron/scripts"
+    documented = re.findall(r"^\| `([a-z-]+)[ `]", (layers.CHECKOUT / "docs/scripts.md").read_text(), re.MULTILINE)
+    installed = machine.run(f"cd {scripts} && stat -c '%n %U %a' *").splitlines()
+    assert set(installed) == {f"{name} root 755" for name in documented}, f"{scripts} contains {installed}"
+    machine.run(f"{scripts}/smoke-test")
+    page = machine.run(f"{scripts}/api GET /ui")
+    assert "<html" in page, f"the web UI responded with {page!r}"
+
+
+def check(machine, install, program, version):
     """Install an artifact. Check that the service has the release's version, starts a job on schedule, and serves the
-    API and the web UI."""
+    API and the web UI to the installed scripts."""
     machine.run("ip link delete eth0")  # leaves only loopback
     machine.run(f"{install} && rm -rf meshcron-*", timeout=600)
     wait_until(machine, "meshcron status")
@@ -42,26 +58,23 @@ def check(machine, install, version):
     run = machine.json("meshcron history scheduled --status success --json")[0]["id"]
     output = machine.run(f"meshcron output scheduled {run}")
     assert output == "42\n", f"the job printed {output!r}"
-    machine.run("/scripts/smoke-test")
-    page = machine.run("/scripts/api GET /ui")
-    assert "<html" in page, f"the web UI responded with {page!r}"
+    check_scripts(machine, program)
 
 
 def main(directory, version):
     with tempfile.TemporaryDirectory() as temporary:
         work = Path(temporary)
         shutil.copytree(directory, work / "layer/artifacts")
-        shutil.copytree(layers.CHECKOUT / "scripts", work / "layer/scripts")
         disk = [work / "layer", layers.wheels(), layers.debian()]
-        for pattern, install in INSTALLATIONS.items():
+        for pattern, (install, program) in INSTALLATIONS.items():
             name = pattern.format(version=version)
             journal = io.StringIO()
             try:
                 with contextlib.redirect_stdout(journal), Machines(work, disk, []) as machines:
-                    check(machines.add(), install.format(file=f"/artifacts/{name}"), version)
+                    check(machines.add(), install.format(file=f"/artifacts/{name}"), program, version)
             except (AssertionError, subprocess.TimeoutExpired) as error:
                 sys.exit(f"{journal.getvalue()}\n{name} failed its check: {error}")
-            print(f"{name}: installed, and ran a scheduled job", flush=True)
+            print(f"{name}: installed, and ran a scheduled job and the API scripts", flush=True)
 
 
 if __name__ == "__main__":

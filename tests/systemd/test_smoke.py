@@ -30,3 +30,4 @@ def test_three_fresh_machines_get_a_nightly_job_and_an_alert_in_seven_commands(m
     assert first.json("meshcron show backup --json")["next"].endswith("T02:30:00Z")
     for machine in first, *others:
         assert machine.json("meshcron status --json")["mesh"]["members"] == 3
+    assert [job["name"] for job in first.json("/opt/meshcron/share/meshcron/scripts/job-list")] == ["backup"]

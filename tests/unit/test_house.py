@@ -20,7 +20,8 @@ from meshcron.version import RELEASE
 ROOT = Path(__file__).parents[2]
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 SOURCES = {str(file.relative_to(ROOT)): file.read_text() for file in sorted((ROOT / "meshcron").rglob("*.py"))}
-SHELL = sorted([*(ROOT / "scripts").iterdir(), *(ROOT / ".ci" / name for name in ("run", "newest-python", "packages"))])
+SCRIPTS = [path for path in (ROOT / "scripts").iterdir() if path.name != "README.md"]
+SHELL = sorted([*SCRIPTS, *(ROOT / ".ci" / name for name in ("run", "newest-python", "packages"))])
 
 REQUIRED_FAULTS = frozenset({*range(1, 22), 22, 24, 25, 26, 28, *range(35, 41), 45, 48, 50})
 """The faults that need a test, by their numbers in tests/README.md."""
@@ -130,6 +131,11 @@ def test_every_shell_script_uses_bash_in_strict_mode(script: Path) -> None:
     assert text.startswith("#!/usr/bin/env bash\n")
     assert "\nset -euo pipefail\n" in text
     subprocess.run(["bash", "-n", script], check=True)
+
+
+def test_the_readme_of_the_scripts_lists_each_script_once() -> None:
+    listed = re.findall(r"\[`([a-z-]+)`\]\(\1\)", (ROOT / "scripts/README.md").read_text())
+    assert sorted(listed) == sorted(path.name for path in SCRIPTS)
 
 
 def test_scripts_and_variables_in_the_readme_exist() -> None:

@@ -10,6 +10,7 @@ PAGES = [
     *ROOT.glob("*.md"),
     *(ROOT / "docs").glob("*.md"),
     *(ROOT / "meshcron").rglob("*.md"),
+    ROOT / "scripts" / "README.md",
     ROOT / "tests" / "README.md",
 ]
 LINK = re.compile(r"\]\((?!\w+:)([^)\s#]*)#?([^)\s]*)\)")

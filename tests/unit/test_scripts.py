@@ -505,7 +505,7 @@ def test_scripts_that_start_agents_refuse_invalid_arguments(argv: list[str]) -> 
     assert done.stderr.startswith(f"usage: scripts/{argv[0]}")
 
 
-@pytest.mark.parametrize("script", sorted(path.name for path in SCRIPTS.iterdir()))
+@pytest.mark.parametrize("script", sorted(path.name for path in SCRIPTS.iterdir() if path.name != "README.md"))
 def test_every_script_prints_its_usage_with_h(script: str) -> None:
     """`-h` prints the script's usage and a description, and exits with code 0."""
     done = run(script, "-h")

@@ -24,6 +24,7 @@ CHOOSE = 'Choose another place with "install --prefix DIR"'
 CURRENT = "current"
 LAUNCHER = "meshcron"
 PYTHON = "python/bin/python3"
+SCRIPTS = "share/meshcron/scripts"
 SUMS = "SHA256SUMS"
 """Lists every file of a bundle, in the format of sha256sum(1)."""
 
@@ -128,7 +129,7 @@ def _copy(source: Path, copy: Path) -> None:
             file.write_bytes(content)
         except OSError as error:
             raise OSError(error.errno, error.strerror, str(copy.parent)) from None
-        file.chmod(0o755 if name in {LAUNCHER, PYTHON} else 0o644)
+        file.chmod(0o755 if name in {LAUNCHER, PYTHON} or file.parent == copy / SCRIPTS else 0o644)
     layout.write(copy / SUMS, sums)
 
 

@@ -24,8 +24,9 @@ def machine(monkeypatch, tmp_path):
 def unpacked(directory, python="exit 0"):
     """Create a bundle whose launcher contains the name of its directory."""
     files = {bundle.LAUNCHER: directory.name, bundle.PYTHON: f"#!/bin/sh\n{python}\n", "a b": "text"}
-    (directory / bundle.PYTHON).parent.mkdir(parents=True)
+    files["share/meshcron/scripts/api"] = "#!/usr/bin/env bash\n"
     for name, text in files.items():
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
         (directory / name).write_text(text)
     sums = [f"{hashlib.sha256(text.encode()).hexdigest()}  {name}\n" for name, text in files.items()]
     (directory / bundle.SUMS).write_text("".join(sums))
@@ -49,7 +50,7 @@ def test_install_copies_only_the_files_in_the_checksum_list_and_makes_them_writa
     assert install(source) == [f"{bundle.HOME}/current/meshcron"]
     copy = (bundle.HOME / "current").resolve()
     modes = {path.name: path.stat().st_mode & 0o777 for path in (copy, *copy.rglob("*"))}
-    executable = dict.fromkeys((copy.name, "meshcron", "python", "bin", "python3"), 0o755)
+    executable = dict.fromkeys((copy.name, "meshcron", "python", "bin", "python3", "share", "scripts", "api"), 0o755)
     assert modes == executable | {"a b": 0o644, "SHA256SUMS": 0o644}
 
 
