@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import base64
 import http.server
 import json
 import os
 import re
 import shutil
 import signal
+import socket
 import subprocess
 import sys
 import threading
@@ -19,6 +21,7 @@ import pytest
 
 from meshcron.config_loader import load
 from meshcron.runtime.absent_addresses import absent_addresses
+from meshcron.systemd import HOW_TO_START
 from tests.programs import needs
 
 SCRIPTS = Path(__file__).parents[2] / "scripts"
@@ -236,9 +239,84 @@ def test_without_an_agent_the_error_suggests_setting_the_url(tmp_path: Path) -> 
     assert "MESHCRON_URL" in done.stderr
 
 
+@needs_curl
+@pytest.mark.parametrize(("killed", "code"), [(False, 4), (True, 7)])
+def test_with_a_stopped_agent_a_script_gives_the_advice_of_the_command_line(
+    tmp_path: Path, killed: bool, code: int
+) -> None:
+    """Only a killed agent leaves its agent.json behind."""
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        if killed:
+            (tmp_path / "agent.json").write_text(json.dumps({"url": f"http://127.0.0.1:{closed.getsockname()[1]}"}))
+        done = run("job-list", MESHCRON_DATA_DIR=tmp_path)
+    advice = HOW_TO_START.replace("meshcron up", f"meshcron up --data-dir {tmp_path}")
+    assert (done.returncode, done.stdout) == (code, "")
+    assert f"no agent is running in {tmp_path}; start one with {advice}" in done.stderr
+
+
+@needs_curl
+@pytest.mark.skipif(os.geteuid() == 0, reason="root can read every directory")
+@pytest.mark.parametrize("unreadable", [".", "agent.json"])
+def test_without_access_to_the_data_directory_a_script_advises_sudo(data_dir: Path, unreadable: str) -> None:
+    (data_dir / unreadable).chmod(0)
+    done = run("job-list", MESHCRON_DATA_DIR=data_dir, USER="ann")
+    (data_dir / unreadable).chmod(0o700)
+    assert (done.returncode, done.stdout) == (4, "")
+    assert done.stderr.startswith(f"{data_dir} is not readable by ann; run this with sudo or as the user who runs")
+
+
+@needs_curl
+def test_netrc_is_used_only_without_a_token_and_never_for_the_recorded_address(agent: Agent, data_dir: Path) -> None:
+    """Another user may listen on the port of an agent that has stopped."""
+    (data_dir / ".netrc").write_text("machine 127.0.0.1 login meshcron password saved\n")
+
+    def sent(directory: Path, **env: str) -> str:
+        assert run("job-list", HOME=data_dir, MESHCRON_DATA_DIR=directory, **env).returncode == 0
+        return agent.requests.pop()[2]
+
+    assert sent(data_dir / "none", MESHCRON_URL=agent.url) == f"Basic {base64.b64encode(b'meshcron:saved').decode()}"
+    assert sent(data_dir / "none", MESHCRON_URL=agent.url, MESHCRON_TOKEN="mine") == "Bearer mine"
+    assert sent(data_dir, MESHCRON_URL=agent.url) == f"Bearer {TOKEN}"
+    (data_dir / "agent.json").write_text(json.dumps({"url": agent.url}))  # no running process
+    assert sent(data_dir) == sent(data_dir, MESHCRON_URL=agent.url) == ""
+
+
+@needs_curl
+def test_smoke_test_prints_the_error_response(agent: Agent, data_dir: Path) -> None:
+    agent.status, agent.response = 403, '{"error": {"code": "forbidden"}}'
+    done = run("smoke-test", MESHCRON_DATA_DIR=data_dir)
+    assert (done.returncode, done.stdout) == (22, "")
+    assert done.stderr.endswith(f"smoke test failed at job-add: {agent.response}\n")
+
+
+@needs_curl
+@pytest.mark.parametrize(
+    "command",
+    [
+        "api GET /v1/",
+        "cluster-status",
+        "executions j",
+        "job-add j @manually true",
+        "job-list",
+        "job-rm j",
+        "job-show j",
+        "job-toggle j",
+        "smoke-test",
+    ],
+)
+def test_a_script_works_through_a_link(agent: Agent, data_dir: Path, command: str) -> None:
+    """The agent refuses the first request, which ends every script."""
+    script, *arguments = command.split()
+    (data_dir / "link").symlink_to(SCRIPTS / script)
+    agent.status = 403
+    done = run(str(data_dir / "link"), *arguments, MESHCRON_DATA_DIR=data_dir)
+    assert (done.returncode, len(agent.requests)) == (22, 1)
+
+
 def test_without_curl_the_error_names_the_package_to_install(tmp_path: Path) -> None:
     """A minimal Debian installation does not include curl."""
-    for program in ("bash", "dirname"):
+    for program in ("bash", "dirname", "readlink"):
         (tmp_path / program).symlink_to(shutil.which(program) or program)
     done = run("job-list", PATH=tmp_path)
     assert (done.returncode, done.stderr) == (1, "curl is not installed (apt-get install curl)\n")
