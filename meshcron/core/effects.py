@@ -11,7 +11,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from meshcron.domain import notices
-from meshcron.domain.model import Launch
+from meshcron.domain.model import Launch, Status
 from meshcron.formats.etcd_values import Head, LeaderRecord, StoredSnapshot
 from meshcron.formats.messages import Hello, MemberInfo, Message, WakeUp
 from meshcron.formats.rows import LogRow, Row
@@ -193,6 +193,19 @@ class LogLine(Struct, frozen=True):
     is_warning: bool = False
 
 
+class LogExecution(Struct, frozen=True, kw_only=True):
+    """Log the end of an execution on this machine. The reason is left out, because it can quote output or a command."""
+
+    job: str
+    run_id: str
+    attempt: int
+    status: Status
+    exit_code: int | None
+    signal: int | None
+    duration_us: int | None
+    """None if the command did not start, or its end is unknown."""
+
+
 class Halt(Struct, frozen=True):
     """Exit the agent because of a fatal condition. `why` is the error message."""
 
@@ -326,6 +339,7 @@ Effect = (
     | RunWhenIdle
     | Alarm
     | LogLine
+    | LogExecution
     | Halt
     | EtcdRequest
 )

@@ -20,6 +20,7 @@ from meshcron.core.effects import (
     Halt,
     InstallSnapshot,
     ListContainers,
+    LogExecution,
     LogLine,
     Persist,
     Publish,
@@ -53,6 +54,7 @@ Immediate = (
     | AdoptProcess
     | Alarm
     | LogLine
+    | LogExecution
     | Halt
     | Respond
     | ForgetProcess

@@ -36,7 +36,8 @@ from meshcron.core.events import (
     Woke,
 )
 from meshcron.domain.commands import Command
-from meshcron.domain.model import Instant, Launch
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Instant, Launch, Status
 from meshcron.domain.notices import Message as Notification
 from meshcron.domain.notices import Receiver, SendResult
 from meshcron.domain.standalone import PauseLocally
@@ -476,6 +477,8 @@ class Driver:
                 log.warning(effect.text, code=effect.code)
             case effects.LogLine():
                 (log.warning if effect.is_warning else log.info)(effect.text, machine=effect.machine)
+            case effects.LogExecution():
+                _log_execution(effect)
             case effects.Halt():
                 self._on_halt(effect.why)
             case _:
@@ -509,3 +512,17 @@ class Driver:
         response = self._proposals.pop(effect.call_id, None)
         if response is not None and not response.done():
             response.set_result(effect.outcome)
+
+
+def _log_execution(ended: effects.LogExecution) -> None:
+    """A success is logged only at the level `debug`, so that frequent jobs do not wear out an SD card."""
+    seconds = None if ended.duration_us is None else round(ended.duration_us / SECOND_US, 3)
+    optional = {"exit_code": ended.exit_code, "signal": ended.signal, "duration_seconds": seconds}
+    (log.debug if ended.status is Status.SUCCESS else log.info)(
+        "run ended",
+        job=ended.job,
+        run=ended.run_id,
+        attempt=ended.attempt,
+        status=ended.status.value,
+        **{key: value for key, value in optional.items() if value is not None},
+    )

@@ -89,7 +89,7 @@ class Performer:
                 self._list_containers(effect.node_id)
             case effects.LogLine():
                 host.log.append(f"{effect.text}: {effect.machine}")
-            case effects.ForgetProcess():
+            case effects.ForgetProcess() | effects.LogExecution():
                 pass
             case effects.Halt():
                 assert host.is_up

@@ -358,7 +358,7 @@ class World:
                 self.later(50, lambda: self.adopt(effect.execution_id), incarnation)
             case effects.SignalProcess():
                 self.later(1000, lambda: self.end(effect.execution_id, None, 15), -1)
-            case effects.ForgetProcess() | effects.Alarm():
+            case effects.ForgetProcess() | effects.Alarm() | effects.LogExecution():
                 pass
             case effects.Halt():
                 raise AssertionError(effect.why)

@@ -125,6 +125,7 @@ WALLS: dict[str, str] = {
     "core.clocks": "",
     "core.effects": "",
     "core.events": "",
+    "core.results": "",
     "core.schedule": "",
     "core.tick_rules": "",
     "core.timing": "",
@@ -132,13 +133,13 @@ WALLS: dict[str, str] = {
     "core.settings": "core.ledger_traits core.timing",
     "core.turn": "core.effects",
     "core.ledger": "core.clocks core.effects core.events core.settings core.timing core.turn",
-    "core.runner": "core.chunks core.clocks core.effects core.events core.turn",
-    "core.catalog": "core.clocks core.ledger core.ledger_traits core.tick_rules",
+    "core.runner": "core.chunks core.clocks core.effects core.events core.results core.turn",
+    "core.catalog": "core.clocks core.ledger core.ledger_traits core.results core.tick_rules",
     "core.members": "core.catalog core.effects core.ledger core.settings core.timing core.turn",
     "core.due_ticks": "core.catalog core.schedule core.tick_rules",
     "core.standalone": (
         "core.catalog core.chunks core.due_ticks core.effects core.runner core.schedule core.settings core.tick_rules "
-        "core.turn"
+        "core.results core.turn"
     ),
     "core.shared": (
         "core.catalog core.clocks core.ledger core.members core.runner core.settings core.standalone core.turn"

@@ -16,6 +16,7 @@ from meshcron.core.catalog.state.sleepers import update_asleep
 from meshcron.core.catalog.state.state import State
 from meshcron.core.catalog.waiting.checks import Checks
 from meshcron.core.catalog.waiting.store import WaitingStore
+from meshcron.core.results import is_ended_by_restart, status_of
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import STATUS_CHANGES, Execution, Job, Status, lowest_count
 from meshcron.domain.pauses import is_muted
@@ -259,20 +260,7 @@ def _as_shutdown(state: State, execution: Execution, item: ResultItem) -> Result
 
     A power loss counts too, because the boot starts the job again in either case.
     """
-    is_interrupted = item.kind in ("ended", "lost") and item.reason == MACHINE_RESTARTED
-    return replace(item, kind="killed") if is_interrupted and state.ends_at_shutdown(execution) else item
-
-
-def status_of(item: ResultItem) -> Status:
-    """Return the final status that a result stands for."""
-    return {
-        "ended": Status.SUCCESS if item.success else Status.FAILED,
-        "timeout": Status.TIMEOUT,
-        "killed": Status.KILLED,
-        "failed": Status.FAILED,
-        "lost": Status.LOST,
-        "skipped": Status.SKIPPED,
-    }[item.kind]
+    return replace(item, kind="killed") if is_ended_by_restart(item) and state.ends_at_shutdown(execution) else item
 
 
 def _interruption(execution: Execution) -> str:

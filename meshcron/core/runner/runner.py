@@ -30,6 +30,7 @@ from meshcron.core.events import (
 from meshcron.core.runner.deadlines import Deadlines
 from meshcron.core.runner.early_starts import WAITING_MAX, EarlyStarts
 from meshcron.core.runner.execution import DEAD, LocalExecution
+from meshcron.core.runner.execution_log import log_result
 from meshcron.core.runner.failures import timed_out, why_failed, with_overrun
 from meshcron.core.runner.fencing import FenceState
 from meshcron.core.runner.reboots import HELD, RebootWaits
@@ -499,6 +500,8 @@ class Runner:
         self._end_wait(execution_id, "ended", turn)
 
     def _finish(self, seen: LocalExecution, item: ResultItem, turn: Turn) -> None:
+        if seen.order and seen.execution_id not in self._reboots:
+            log_result(seen.order, self._specs, item, turn)
         if seen.order and self.local:
             self.local.note_end(seen.order, item, turn)
         if not seen.start_by_cluster_us and seen.order and self.local:

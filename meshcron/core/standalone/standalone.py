@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from meshcron.core.catalog.outcomes import status_of
 from meshcron.core.effects import Alarm, Respond, Send
+from meshcron.core.results import status_of
 from meshcron.core.runner.runner import Runner
 from meshcron.core.schedule.job_schedule import job_schedule
 from meshcron.core.settings import Settings

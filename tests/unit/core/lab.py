@@ -65,6 +65,7 @@ class Lab:
         self.forgotten: list[str] = []
         self.asked: dict[str, commands.Command] = {}
         self.answers: dict[str, object] = {}
+        self.logged: list[effects.LogExecution] = []
         self.alarms: list[str] = []
         self.running: set[str] = set()
         self.ended: dict[str, Ending] = {}
@@ -220,6 +221,8 @@ class Lab:
                     self._inbox.append(events.Delivered(effect.message.id, result))
             case effects.Alarm():
                 self.alarms.append(effect.code)
+            case effects.LogExecution():
+                self.logged.append(effect)
             case effects.LogLine():
                 pass
             case _:
