@@ -11,6 +11,9 @@ OVER = "X-Meshcron-Over"
 OFFSET = "X-Meshcron-Offset"
 """The response header with the offset of the next chunk of output."""
 
+HOW_TO_GET_TOKEN = "create a token for all agents with: meshcron token add NAME --role ROLE"  # noqa: S105 - no secret
+"""The remedy for a missing or rejected token. An agent's own token is valid only on that agent."""
+
 UNIX_USER = "X-Meshcron-Unix-User"
 """The request header in which the command line reports its user for the audit log, percent-encoded. Not verified."""
 

@@ -20,6 +20,7 @@ from meshcron.api.access.settings import ApiSettings
 from meshcron.domain.constants import RANKS, Role
 from meshcron.domain.model import Token
 from meshcron.errors import Forbidden, TooManyAttempts, Unauthenticated
+from meshcron.formats.api_constants import HOW_TO_GET_TOKEN
 from meshcron.service.admin.credentials import token_hash
 from meshcron.service.caller import ANONYMOUS, Caller
 from meshcron.service.forwarder import USER_HEADER
@@ -118,7 +119,9 @@ class Authenticator:
         if authorization is None and session:
             return self._signed_in(session, via or remote_ip)
         if authorization is None:
-            raise Unauthenticated("no token: send Authorization: Bearer, or the token as Basic password")
+            raise Unauthenticated(
+                f"no token: send Authorization: Bearer, or the token as Basic password; {HOW_TO_GET_TOKEN}"
+            )
         digest = token_hash(secret_of(authorization))
         address = via or _throttle_key(remote_ip)
         self._throttle.check(address, digest)
@@ -126,7 +129,7 @@ class Authenticator:
         if token is None:
             self._throttle.wrong(address)
             self.wrong_tokens += 1
-            raise Unauthenticated("the token is invalid, has expired, or belongs to another agent")
+            raise Unauthenticated(f"the token is invalid, has expired, or belongs to another agent; {HOW_TO_GET_TOKEN}")
         self._throttle.right(address, digest)
         return _holder(token, via[:8] or remote_ip)
 

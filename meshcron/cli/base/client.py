@@ -281,7 +281,9 @@ class Client:
             raise local.no_token(self.endpoint)
         error = value.get("error") if isinstance(value, dict) else None
         if isinstance(error, dict):
-            raise failures.from_response(response.status, error, NEXT_STEPS.get(str(error.get("code")), ""))
+            has_remedy = ". Try: " in str(error.get("message"))
+            next_step = "" if has_remedy else NEXT_STEPS.get(str(error.get("code")), "")
+            raise failures.from_response(response.status, error, next_step)
         if not http.HTTPStatus.OK <= response.status < http.HTTPStatus.MULTIPLE_CHOICES or isinstance(value, bytes):
             message = f"the server at {self.endpoint.url} ({response.status} {response.reason}) is not a meshcron agent"
             raise Failure(f"{message}; check --url", NO_AGENT)

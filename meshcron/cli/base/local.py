@@ -13,6 +13,7 @@ from urllib.parse import urlsplit
 from meshcron.cli.base.failures import NO_AGENT, NOT_ALLOWED, USAGE, Failure
 from meshcron.errors import MeshcronError
 from meshcron.files import AGENT_FILE, LOCAL_FILE, SAVE_AS_UTF_8, FileTooLarge, read_file, saved_text
+from meshcron.formats.api_constants import HOW_TO_GET_TOKEN
 
 URL_DEFAULT = "http://127.0.0.1:8080"
 """The default of `http`."""
@@ -85,6 +86,13 @@ class AgentRecord(NamedTuple):
             if is_absent(urlsplit(self.url).hostname or "")
             else ""
         )
+
+    def owns(self, token: str) -> bool:
+        """Whether this is the agent's own token, which no other agent accepts."""
+        try:
+            return _token(self.directory / LOCAL_FILE) == token
+        except Failure:
+            return False
 
     def reached_by(self, url: str) -> bool:
         """Whether a URL means this agent.
@@ -281,6 +289,6 @@ def no_token(endpoint: ApiAccess) -> Failure:
     sudo = "with sudo or " if os.geteuid() else ""
     return Failure(
         f"the agent at {endpoint.url} requires a valid token{why}; "
-        f"run this {sudo}as the user who runs the agent, or use --token-file or MESHCRON_TOKEN",
+        f"run this {sudo}as the user who runs the agent, or use --token-file or MESHCRON_TOKEN; {HOW_TO_GET_TOKEN}",
         NOT_ALLOWED,
     )

@@ -14,6 +14,7 @@ from meshcron.cli.base.groups import Group
 from meshcron.cli.base.options import filled, job_names, require_protocol, with_client, with_screen
 from meshcron.cli.base.screen import Screen
 from meshcron.domain.constants import ROLES
+from meshcron.formats.api_constants import HOW_TO_GET_TOKEN
 from meshcron.formats.protocol import Change
 
 Token = dict[str, Any]
@@ -131,7 +132,8 @@ def _find(tokens: list[Token], wanted: str) -> Token | None:
 def netrc(client: Client, screen: Screen) -> None:
     """Print ~/.netrc entries that authenticate "curl -n".
 
-    On the agent's own machine there is one line for each of its names.
+    On the agent's own machine there is one line for each of its names. Without --token-file or MESHCRON_TOKEN, the
+    entries have the agent's own token, which other agents reject.
     """
     endpoint = client.endpoint
     if not endpoint.token:
@@ -142,3 +144,5 @@ def netrc(client: Client, screen: Screen) -> None:
     screen.result({"machine": hosts[0], "login": "meshcron", "password": endpoint.token, "machines": hosts})
     for host in hosts:
         screen.line(f"machine {host} login meshcron password {endpoint.token}")
+    if record and record.owns(endpoint.token):
+        screen.hint(f"Only this machine's agent accepts this token; {HOW_TO_GET_TOKEN}")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import http.client
+import json
 import re
 import socket
 import threading
@@ -159,6 +160,15 @@ def test_cli_exits_with_code_4_if_no_leader_appears_in_time(
     assert raised.value.exit_code == 4
     with pytest.raises(ApiFailure):
         client.get(url_path("jobs"), wait_for_leader=False)
+
+
+def test_a_refused_host_name_is_not_blamed_on_the_role_of_the_token(scripted_server: Any) -> None:
+    message = "'nas.lan' is not a name or address of this agent. Try: meshcron up --api-names nas.lan"
+    body = json.dumps({"error": {"code": "forbidden", "message": message}})
+    server = scripted_server(f"HTTP/1.1 403 Forbidden\r\n\r\n{body}".encode())
+    with pytest.raises(ApiFailure) as raised:
+        Client(ApiAccess(server.url, "t")).get(url_path("jobs"))
+    assert str(raised.value) == message
 
 
 @pytest.mark.parametrize(
