@@ -91,6 +91,7 @@ ROUTES = (
     Route("/v1/executions/{name}/{id}/output", output.OutputHandler),
     Route("/v1/executions/{name}/{id}/kill", executions.KillExecutionHandler),
     Route("/v1/runs/{id}", runs.RunHandler),
+    Route("/v1/runs/{id}/result", runs.RunResultHandler),
     Route("/v1/runs/{id}/kill", runs.KillRunHandler),
     Route("/v1/exec", manual_runs.ExecHandler),
     Route("/v1/monitors", monitors.MonitorsHandler),

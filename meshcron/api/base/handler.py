@@ -176,11 +176,15 @@ class Handler(RequestHandler):
     async def forward_to(self, forwarder: Forwarder, to: str, method: str, uri: str) -> None:
         """Forwards the request to another agent, which checks the token again. If this agent has become leader in the
         meantime, nothing is sent and the handler continues."""
-        response = await forwarder.ask(to, method, uri, self._forwarded_headers(), self.request.body)
-        if response is not None:
+        if (response := await self.ask(forwarder, to, method, uri)) is not None:
             self._relay(response)
-        elif not self.auth_result.is_verified:
+
+    async def ask(self, forwarder: Forwarder, to: str, method: str, uri: str) -> ForwardedResponse | None:
+        """Another agent's response to this request; None if this agent has become leader and may handle it."""
+        response = await forwarder.ask(to, method, uri, self._forwarded_headers(), self.request.body)
+        if response is None and not self.auth_result.is_verified:
             raise NoLeader(NOT_VERIFIED) if method in {"GET", "HEAD"} else OutcomeUnknown(NOT_VERIFIED)
+        return response
 
     def _forwarded_headers(self) -> dict[str, str]:
         given, caller = self.request.headers, self.auth_result.caller

@@ -24,6 +24,7 @@ from meshcron.api.base.job_writes import (
 from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import ETAG, IF_MATCH, IF_NONE_MATCH, JOB_EDIT, LOCATION, PAGE, RUN_ID, Parameter
 from meshcron.api.runs import runs
+from meshcron.api.runs.waiting import WaitingHandler
 from meshcron.errors import MissingField
 from meshcron.pacing import batches
 from meshcron.service.actions.delivery import undelivered
@@ -105,7 +106,7 @@ class JobsHandler(Handler):
         return {"words": job_cache.ahead(attrs.job, 0).words, "usual_ms": usual_us(runs) // 1000, "recent": recent}
 
 
-class JobHandler(Handler):
+class JobHandler(WaitingHandler):
     @operation(
         Section.JOBS, "viewer", "Show a job", IF_MATCH, IF_NONE_MATCH, ETAG, statuses=(200, 304), job_tokens=True
     )

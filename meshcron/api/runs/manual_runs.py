@@ -7,10 +7,10 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Section, operation
 from meshcron.api.base.parameters import IF_MATCH
 from meshcron.api.runs import runs
+from meshcron.api.runs.waiting import WaitingHandler
 from meshcron.domain.job_fields import HISTORY_RUNS_MAX
 from meshcron.domain.model import FACT_PREFIX, History, Job, has_tags, without_counts
 from meshcron.errors import InvalidRequest
@@ -51,7 +51,7 @@ Command: Any = optional(
 )
 
 
-class RunOnHandler(Handler):
+class RunOnHandler(WaitingHandler):
     """`POST /v1/jobs/{name}/run-on`: runs a job on the machines that the body names.
 
     This is a path of its own, because a leader of an older version would ignore the names and run the job on every
@@ -72,7 +72,7 @@ class RunOnHandler(Handler):
         return await runs.start(self, name, agents)
 
 
-class ExecHandler(Handler):
+class ExecHandler(WaitingHandler):
     """`POST /v1/exec`: runs a command at once on the matching machines.
 
     The command is recorded as a run of a new job. No list shows that job, and it is deleted when its history expires.
@@ -82,7 +82,7 @@ class ExecHandler(Handler):
     async def post(self) -> JobJson:
         body = {key: value for key, value in self.body().items() if value is not None}
         agents = self._chosen(body)
-        job, seconds = self._job(body), runs.wait_seconds(self)
+        job, seconds = self._job(body), self.wait_seconds()
         started = await run_command(self.context.service, self.caller, job, on=agents, key=self.key)
         response = await runs.run_response(self, started, seconds)
         members = self.context.service.cluster.member_views()

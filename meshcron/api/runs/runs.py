@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from typing import Annotated, TypedDict
-
-from msgspec.structs import replace
 
 from meshcron.api.base import job_writes
 from meshcron.api.base.handler import Handler
@@ -15,34 +12,21 @@ from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import ETAG, IDEMPOTENCY_KEY, IF_MATCH, PAGE, RUN_ID, Parameter
 from meshcron.api.runs import execution_list
 from meshcron.api.runs.execution_list import OUTPUT_SIZE_LIMIT
+from meshcron.api.runs.waiting import DISK_SECONDS, WAIT, RunResultJson, WaitingHandler, result_json
 from meshcron.domain.commands import JobResponse
 from meshcron.domain.model import uid_of_run
-from meshcron.errors import InvalidRequest
 from meshcron.formats.api_constants import OVER
 from meshcron.service.actions.runs import KillResult, kill_run, run_job
+from meshcron.service.forwarder import Forwarder
 from meshcron.service.reads.executions import is_over
 from meshcron.service.schema import fields, forms
 from meshcron.service.schema.execution_json import ExecutionJson
 from meshcron.service.schema.job_schema import JobJson
 from meshcron.service.schema.json_types import Texts, about
 
-WAIT_SECONDS_MAX = 3600.0
-"""The limit of `?wait=`. No client holds a connection open for longer."""
-
-VIA_WAIT_SECONDS = 4.0
-"""How long `?wait=` may wait in a forwarded request. The other agent gives up after 6 s."""
-
-POLL_SECONDS_MIN = 0.02
-POLL_SECONDS_MAX = 0.5
-"""The polling interval while waiting for a run. It grows from the minimum to the maximum."""
-
-DISK_SECONDS = 10.0
-"""How long a response waits until the end of a run is on disk. A write takes milliseconds."""
-
-
 OVER_HEADER = Parameter(OVER, Annotated[bool, about("Whether the response is final.")], "response")
-WAIT = Parameter("wait", Annotated[float, about("How many seconds to wait for the run to end.", 0, WAIT_SECONDS_MAX)])
-RUN_PARAMETERS = (WAIT, IDEMPOTENCY_KEY, ETAG, RUN_ID)
+EXIT_CODE = Parameter("X-Meshcron-Exit-Code", Annotated[int, about("Present once the run is over.")], "response")
+RUN_PARAMETERS = (WAIT, IDEMPOTENCY_KEY, ETAG, RUN_ID, OVER_HEADER)
 
 
 class RunInput(TypedDict, total=False):
@@ -72,7 +56,7 @@ run_operation = operation(
 )
 
 
-class StartRunHandler(Handler):
+class StartRunHandler(WaitingHandler):
     @run_operation
     async def post(self, name: str) -> JobJson:
         return await start(self, name)
@@ -108,6 +92,22 @@ class RunHandler(Handler):
         return execution_list.of_any_jobs(service, page.of(found), limit, len(found))
 
 
+class RunResultHandler(WaitingHandler):
+    def job_uid(self) -> int:
+        return uid_of_run(self.path_args[0])
+
+    async def forward_to(self, forwarder: Forwarder, to: str, method: str, uri: str) -> None:
+        """Does not forward the request. `wait` reads the run at the leader, which checks the token each time."""
+
+    @operation(Section.RUNS, "viewer", "Wait for the result of a run", WAIT, OVER_HEADER, EXIT_CODE, job_tokens=True)
+    async def get(self, run_id: str) -> RunResultJson:
+        result = result_json(await self.wait(run_id, self.wait_seconds()))
+        self.set_header(OVER, "true" if result["over"] else "false")
+        if result["exit_code"] is not None:
+            self.set_header(EXIT_CODE.name, result["exit_code"])
+        return result
+
+
 class KillRunHandler(Handler):
     @operation(Section.RUNS, "operator", "Kill a run", IDEMPOTENCY_KEY)
     async def post(self, run_id: str) -> KilledRunJson:
@@ -120,43 +120,18 @@ def kill_json(result: KillResult) -> KilledRunJson:
     return {"run_id": result.run_id, "executions": result.executions, "offline": result.offline}
 
 
-async def start(handler: Handler, name: str, on: tuple[str, ...] = ()) -> JobJson:
+async def start(handler: WaitingHandler, name: str, on: tuple[str, ...] = ()) -> JobJson:
     """Starts a run and returns the job. `on` names the machines that run it, in place of its tags."""
     service, env = handler.context.service, forms.run_form(handler.optional_body())
     name = fields.name(name, "name")
     if "If-Match" in handler.request.headers:
         check(handler.request.headers, service.job(name).revision)
-    seconds = wait_seconds(handler)
+    seconds = handler.wait_seconds()
     started = await run_job(service, handler.caller, name, env=env, on=on, key=handler.key)
     return await run_response(handler, started, seconds)
 
 
-async def run_response(handler: Handler, response: JobResponse, seconds: float) -> JobJson:
+async def run_response(handler: WaitingHandler, response: JobResponse, seconds: float) -> JobJson:
     """The job of a run that was just started. Waits up to `seconds` for the run to end."""
-    if seconds and await _wait(handler, response.run_id, seconds):
-        # The job may be gone by now, like an ephemeral job after a success.
-        response = replace(response, view=handler.context.service.job_by_uid(response.view.uid) or response.view)
-    return job_writes.write_response(handler, response)
-
-
-async def _wait(handler: Handler, run_id: str, seconds: float) -> bool:
-    """Waits for the end of a run, polling less and less often. Returns False on timeout, or if the caller has left."""
-    service, monotonic = handler.context.service, handler.context.monotonic
-    deadline, pause = monotonic() + seconds, POLL_SECONDS_MIN
-    while not await is_over(service, run_id, deadline - monotonic(), monotonic, handler.pause):
-        left = deadline - monotonic()
-        if left <= 0 or await handler.pause(min(pause, left)):
-            return False
-        pause = min(pause * 2, POLL_SECONDS_MAX)
-    return True
-
-
-def wait_seconds(handler: Handler) -> float:
-    """The validated value of `?wait=`; 0 without it."""
-    given = handler.query.text("wait")
-    if given is None:
-        return 0.0
-    if not re.fullmatch(r"[0-9]{1,9}(\.[0-9]{1,9})?", given):
-        raise InvalidRequest("wait", "is not a number of seconds", f"0 to {WAIT_SECONDS_MAX:g}")
-    wanted = fields.number(0, WAIT_SECONDS_MAX)(float(given), "wait")
-    return min(wanted, VIA_WAIT_SECONDS) if handler.auth_result.via else wanted
+    job = job_writes.write_response(handler, response)
+    return await handler.job_after_run(job, response.run_id, seconds) if seconds else job

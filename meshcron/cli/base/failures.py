@@ -8,17 +8,15 @@ from collections.abc import Mapping
 import click
 
 from meshcron import errors
+from meshcron.domain import exit_codes
 
-JOB_FAILED = 1
+JOB_FAILED = exit_codes.JOB_FAILED
 USAGE = 2
 NOT_FOUND = 3
 NO_AGENT = 4
 NOT_ALLOWED = 5
-TIMED_OUT = 124
-"""The exit code that coreutils' timeout(1) uses."""
-SIGNAL_BASE = 128
-"""A process ended by signal n is code 128 + n, by shell convention."""
-INTERRUPTED = SIGNAL_BASE + 2
+TIMED_OUT = exit_codes.TIMED_OUT
+INTERRUPTED = exit_codes.SIGNAL_BASE + 2
 
 EXIT_BY_STATUS = {
     400: USAGE,

@@ -22,6 +22,7 @@ from meshcron.cli.status.state import SKIPPED, with_warning
 from meshcron.domain import results
 from meshcron.domain.constants import LEFT_RUNNING
 from meshcron.domain.excerpts import excerpt_of
+from meshcron.domain.exit_codes import last_attempts
 from meshcron.domain.reasons import MERGED, sleep_words, waiting_text
 from meshcron.text import durations
 
@@ -271,13 +272,6 @@ def _of_run(client: Client, screen: Screen, newest: Execution, *, follow: bool) 
     state = f"{chosen['node_name']} ({with_warning(chosen['status'], chosen)})"
     screen.note(f"Output of {state}; other machines: {others}. Try: meshcron history {newest['job_name']}")
     return str(chosen["id"])
-
-
-def last_attempts(executions: list[Execution]) -> list[Execution]:
-    """The executions that no retry has replaced. They decide the result of the run."""
-    return results.last_attempts(
-        executions, lambda each: results.Attempt(each["attempt"], each["node_name"], each["status"])
-    )
 
 
 def executions(client: Client, name: str, query: dict[str, str | int]) -> list[Execution]:

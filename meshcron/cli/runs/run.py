@@ -8,18 +8,17 @@ from http import HTTPStatus
 import click
 
 from meshcron.cli.base.client import TRANSIENT_CODES, ApiResponse, Client, url_path
-from meshcron.cli.base.failures import INTERRUPTED, JOB_FAILED, NOT_FOUND, SIGNAL_BASE, TIMED_OUT, ApiFailure, Failure
+from meshcron.cli.base.failures import INTERRUPTED, JOB_FAILED, NOT_FOUND, ApiFailure, Failure
 from meshcron.cli.base.options import NAME, ON, RAW, needs_newer_leader, pair, with_client, with_screen
 from meshcron.cli.base.screen import Screen, reason_text
 from meshcron.cli.base.times import read
 from meshcron.cli.jobs.jobs import Job, with_nearest
-from meshcron.cli.runs.executions import OPEN, Execution, is_asleep, last_attempts
+from meshcron.cli.runs.executions import OPEN, Execution, is_asleep
 from meshcron.cli.runs.terminal import Cleaner
 from meshcron.cli.status.state import SKIPPED, with_warning
 from meshcron.domain.constants import REBOOT_TIMEOUT_US, SECOND_US
+from meshcron.domain.exit_codes import exit_code, last_attempts
 from meshcron.domain.reasons import (
-    NOT_NEEDED,
-    ROLLOUT_FAILED,
     WAITING,
     WAITING_FOR_CHECK,
     WAITING_FOR_LOCK,
@@ -278,19 +277,3 @@ class _Printer:
             where = execution["node_name"] or "no machine"
             reason = f" ({reason_text(execution['reason'])})" if execution["reason"] else ""
             self._screen.note(f"{where}: {status}{reason}, attempt {execution['attempt']}")
-
-
-def exit_code(executions: list[Execution]) -> int:
-    """The exit code: 0 if all executions succeeded, else the code of the first that did not."""
-    causes = sorted(executions, key=lambda each: each["reason"].startswith(ROLLOUT_FAILED))
-    return next((code for code in map(_code, causes) if code), 0)
-
-
-def _code(execution: Execution) -> int:
-    if execution["status"] == "success" or execution["reason"].startswith(NOT_NEEDED):
-        return 0
-    if execution["status"] == "timeout":
-        return TIMED_OUT
-    if execution["signal"] is not None:
-        return SIGNAL_BASE + int(execution["signal"])
-    return int(execution["exit_code"] or JOB_FAILED)

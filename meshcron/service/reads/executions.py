@@ -81,4 +81,4 @@ async def is_over(
     while service.tables.applied_index() < index:
         if monotonic() >= deadline or await pause(DISK_POLL_SECONDS):
             return False
-    return True
+    return not service.run_goes_on(run_id)  # a follower may have learned of the run in the meantime

@@ -11,8 +11,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from meshcron.api.runs import runs
-from meshcron.api.runs.runs import VIA_WAIT_SECONDS
+from meshcron.api.runs.waiting import VIA_WAIT_SECONDS, WaitingHandler
 from meshcron.domain.commands import RunJob
 from meshcron.domain.model import Execution, Status
 from meshcron.formats import entries
@@ -178,6 +177,7 @@ def test_run_request_whose_wait_time_expires_still_gets_200_with_the_run_id(
 
     with when_request_waits(cluster, pass_time):
         response = admin("POST", "/v1/jobs/a?wait=50")
+    assert (response.json["status"], response.headers["X-Meshcron-Over"]) == ("running", "false")
     assert (response.status, response.headers["X-Meshcron-Run"]) == (200, cluster.rows[0].run_id)
 
 
@@ -195,6 +195,7 @@ def test_a_forwarded_request_stops_waiting_for_its_run_before_the_forwarding_age
 
     with when_request_waits(cluster, pass_time):
         response = admin("POST", "/v1/jobs/a?wait=50", headers={VIA_HEADER: "ours node-2"})
+    assert (response.json["status"], response.headers["X-Meshcron-Over"]) == ("running", "false")
     assert (response.status, response.headers["X-Meshcron-Run"]) == (200, cluster.rows[0].run_id)
 
 
@@ -216,15 +217,15 @@ def test_wait_for_a_run_ends_when_the_client_disconnects(
     cluster.add_job("a")
     cluster.runs_end = False
     waiting, ended = threading.Event(), threading.Event()
-    wait = runs._wait
+    wait = WaitingHandler.wait
 
-    async def watched(*arguments: Any) -> bool:
+    async def watched(*arguments: Any, **named: Any) -> object:
         waiting.set()
-        over = await wait(*arguments)
+        over = await wait(*arguments, **named)
         ended.set()
         return over
 
-    monkeypatch.setattr(runs, "_wait", watched)
+    monkeypatch.setattr(WaitingHandler, "wait", watched)
     request = f"POST /v1/jobs/a?wait=60 HTTP/1.1\r\nHost: 127.0.0.1\r\nAuthorization: Bearer {admin.token}\r\n\r\n"
     with socket.create_connection(("127.0.0.1", admin.port), timeout=20) as connection:
         connection.sendall(request.encode())

@@ -11,8 +11,7 @@ import pytest
 
 from meshcron.cli.base import client
 from meshcron.cli.runs import run
-from meshcron.cli.runs.executions import last_attempts
-from meshcron.cli.runs.run import exit_code
+from meshcron.domain.exit_codes import exit_code, last_attempts
 
 NEVER = "0001-01-01T00:00:00Z"
 

@@ -1,0 +1,183 @@
+"""Waits for the end of a run (`?wait=`).
+
+The agent that has the client's connection waits, because a forwarded request may take only a few seconds. If it needs
+the leader, it polls routes that every version has, with the client's token.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from http import HTTPStatus
+from typing import Annotated, TypedDict
+from urllib.parse import parse_qsl, quote, urlencode
+
+import ujson
+from msgspec.structs import replace
+from tornado.web import Finish
+
+from meshcron.api.base import job_writes
+from meshcron.api.base.handler import NOT_VERIFIED, Handler
+from meshcron.api.base.parameters import RUN_ID, Parameter
+from meshcron.domain.exit_codes import exit_code, first_failure, last_attempts
+from meshcron.domain.model import uid_of_run
+from meshcron.domain.results import worst
+from meshcron.errors import InvalidRequest, NoLeader, UnknownExecution
+from meshcron.formats.api_constants import OVER
+from meshcron.service.forwarder import ForwardedResponse, Forwarder
+from meshcron.service.reads.executions import is_over
+from meshcron.service.schema import fields
+from meshcron.service.schema.execution_json import ExecutionJson, ExecutionStatus, execution_json
+from meshcron.service.schema.job_schema import JobJson
+from meshcron.service.schema.json_types import about
+from meshcron.service.schema.views import encode
+
+WAIT_SECONDS_MAX = 3600.0
+"""The limit of `?wait=`. No client holds a connection open for longer."""
+
+VIA_WAIT_SECONDS = 4.0
+"""The limit of a `?wait=` that an agent of version 0.4.0 or older has forwarded. That agent gives up after 6 s."""
+
+POLL_SECONDS_MIN = 0.02
+POLL_SECONDS_MAX = 0.5
+"""The polling interval while waiting for a run. It grows from the minimum to the maximum."""
+
+DISK_SECONDS = 10.0
+"""How long a response waits until the end of a run is on disk. A write takes milliseconds."""
+
+WAIT = Parameter("wait", Annotated[float, about("How many seconds to wait for the run to end.", 0, WAIT_SECONDS_MAX)])
+
+
+class RunResultJson(TypedDict):
+    """The result of a run on all its machines, after all retries."""
+
+    over: bool
+    status: ExecutionStatus
+    exit_code: Annotated[int | None, about("The exit code of meshcron run --wait. Null until the run is over.")]
+
+
+def result_json(final: Sequence[ExecutionJson]) -> RunResultJson:
+    """The result of a run, given its executions if it is over."""
+    if not final:
+        return {"over": False, "status": "running", "exit_code": None}
+    attempts = last_attempts(final)
+    failure = first_failure(attempts)
+    status = failure["status"] if failure else worst(each["status"] for each in attempts)
+    return {"over": True, "status": status, "exit_code": exit_code(attempts)}
+
+
+class WaitingHandler(Handler):
+    """The base of the handlers that wait for a run. Their POST, if any, starts one."""
+
+    def wait_seconds(self) -> float:
+        """The validated value of `?wait=`; 0 without it."""
+        given = self.query.text("wait")
+        if given is None:
+            return 0.0
+        if not re.fullmatch(r"[0-9]{1,9}(\.[0-9]{1,9})?", given):
+            raise InvalidRequest("wait", "is not a number of seconds", f"0 to {WAIT_SECONDS_MAX:g}")
+        wanted = fields.number(0, WAIT_SECONDS_MAX)(float(given), "wait")
+        return min(wanted, VIA_WAIT_SECONDS) if self.auth_result.via else wanted
+
+    async def forward_to(self, forwarder: Forwarder, to: str, method: str, uri: str) -> None:
+        """Lets the leader start the run, and waits for it here."""
+        seconds = 0.0
+        with suppress(InvalidRequest):  # the leader reports it, after it has checked the token
+            seconds = self.wait_seconds() if method == "POST" else 0.0
+        if seconds:
+            path, _, query = uri.partition("?")
+            uri = f"{path}?{urlencode([one for one in parse_qsl(query, keep_blank_values=True) if one[0] != 'wait'])}"
+        response = await self.ask(forwarder, to, method, uri)
+        if response is None:
+            return
+        if seconds and response.status == HTTPStatus.OK:
+            for name, value in response.headers.items():
+                self.set_header(name, value)
+            job = await self.job_after_run(ujson.loads(response.body), response.headers[RUN_ID.name], seconds)
+            response = replace(response, headers={}, body=encode(job, self.pretty))
+        self._relay(response)
+
+    async def job_after_run(self, job: JobJson, run_id: str, seconds: float) -> JobJson:
+        """Waits for a run that was just started, and updates its job, whose `status` is that of an earlier run."""
+        try:
+            final = await self.wait(run_id, seconds, has_started_it=True)
+        except UnknownExecution:  # the job was deleted, as an ephemeral job is after a success
+            self.set_header(OVER, "true")
+            return job | {"status": "success" if job.get("ephemeral") else ""}
+        self.set_header(OVER, "true" if final else "false")
+        has_run = any(each["status"] != "skipped" for each in final)
+        current = await self._current_job(uid_of_run(run_id), final[0]["job_name"]) if final else None
+        if current and "health" not in job:  # see `write_response`
+            current.pop("health", None)
+        if current and "warnings" in job:
+            current["warnings"] = job["warnings"]
+        return current if current and has_run else (current or job) | {"status": result_json(final)["status"]}
+
+    async def wait(self, run_id: str, seconds: float, *, has_started_it: bool = False) -> list[ExecutionJson]:
+        """The executions of a run once it is over. Empty after `seconds`, or if the client has disconnected.
+
+        Raises UnknownExecution. Raises NoLeader unless the request has started the run: that error means that nothing
+        was changed, so the client would start another run.
+        """
+        monotonic = self.context.monotonic
+        deadline, pause = monotonic() + seconds, POLL_SECONDS_MIN
+        while True:
+            try:
+                if final := await self._poll(run_id, deadline - monotonic() if seconds else DISK_SECONDS):
+                    return final
+            except NoLeader:
+                if not has_started_it:
+                    raise
+            left = deadline - monotonic()
+            if left <= 0 or await self.pause(min(pause, left)):
+                return []
+            pause = min(pause * 2, POLL_SECONDS_MAX)
+
+    @property
+    def _reads_locally(self) -> bool:
+        """Whether this agent has checked the token, and is still a replica."""
+        forwarder = self.context.forwarder
+        return self.auth_result.is_verified and (forwarder is None or forwarder.can_authenticate())
+
+    async def _poll(self, run_id: str, disk_seconds: float) -> list[ExecutionJson]:
+        """The executions of a run if it is over. Only the leader knows that a run does not exist: a follower lags."""
+        service = self.context.service
+        if self._reads_locally:
+            if not await is_over(service, run_id, disk_seconds, self.context.monotonic, self.pause):
+                return []
+            with suppress(UnknownExecution):
+                return [execution_json(each, service.job_name(each.uid), "") for each in service.run(run_id)]
+        response = await self._read_at_leader(f"/v1/runs/{quote(run_id, safe='')}?output_size_limit=0")
+        if response is None or response.status == HTTPStatus.NOT_FOUND:
+            raise UnknownExecution(run_id)
+        if response.status != HTTPStatus.OK:
+            self._relay(response)
+            raise Finish
+        return ujson.loads(response.body) if response.headers.get(OVER) == "true" else []
+
+    async def _current_job(self, uid: int, name: str) -> JobJson | None:
+        """A job as it is now; None if it is deleted or cannot be read. Sets its ETag."""
+        if self._reads_locally:
+            view = self.context.service.job_by_uid(uid)
+            return job_writes.job_response(self, view) if view else None
+        with suppress(NoLeader):
+            response = await self._read_at_leader(f"/v1/jobs/{quote(name, safe='')}") if name else None
+            if response and response.status == HTTPStatus.OK:
+                self.set_header("ETag", response.headers["Etag"])
+                job: JobJson = ujson.loads(response.body)
+                return job
+        return None
+
+    async def _read_at_leader(self, uri: str) -> ForwardedResponse | None:
+        """The leader's response to a GET; None if this agent's own data is authoritative. Raises NoLeader."""
+        forwarder = self.context.forwarder
+        if forwarder is None or not (to := forwarder.where()):
+            if not self._reads_locally:
+                raise NoLeader(NOT_VERIFIED)
+            return None
+        headers = {name: value for name, value in self._forwarded_headers().items() if not name.startswith("If-")}
+        response = await forwarder.ask(to, "GET", uri, headers, b"")
+        if response is None or response.status == HTTPStatus.SERVICE_UNAVAILABLE:
+            raise NoLeader("the leader has changed or is busy; try again")
+        return response

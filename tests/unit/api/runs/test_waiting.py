@@ -1,0 +1,98 @@
+"""The result of a run, and waiting for it on an agent that is not the leader."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+
+from meshcron.domain.model import Status
+from meshcron.domain.reasons import NOT_NEEDED
+from meshcron.errors import NoLeader
+from meshcron.service.forwarder import ForwardedResponse
+from tests.unit.api.api_client import Client
+from tests.unit.api.api_fake import SECRETS, FakeCluster
+from tests.unit.api.conftest import SETTINGS, Serve
+from tests.unit.api.test_unjudged import Leader
+
+FAILED = (Status.FAILED, {"exit_code": 3})
+
+
+@pytest.mark.parametrize(
+    ("executions", "status", "code"),
+    [
+        ([FAILED, (Status.SUCCESS, {"agent": "agent2"})], "failed", 3),
+        ([FAILED, (Status.SUCCESS, {"attempt": 2})], "success", 0),
+        ([(Status.TIMEOUT, {})], "timeout", 124),
+        ([(Status.SUCCESS, {}), (Status.SKIPPED, {"agent": "agent2", "exit_code": None})], "skipped", 1),
+        ([(Status.SKIPPED, {"reason": NOT_NEEDED})], "skipped", 0),
+    ],
+)
+def test_the_result_covers_all_machines_and_retries(
+    viewer: Client, cluster: FakeCluster, executions: list[Any], status: str, code: int
+) -> None:
+    cluster.add_job("a")
+    for outcome, fields in executions:
+        cluster.add_execution("a", outcome, run_id="r", **fields)
+    response = viewer("GET", "/v1/runs/r/result")
+    assert response.json == {"over": True, "status": status, "exit_code": code}
+    assert (response.headers["X-Meshcron-Over"], response.headers["X-Meshcron-Exit-Code"]) == ("true", str(code))
+
+
+def test_a_run_without_executions_has_no_exit_code(viewer: Client, cluster: FakeCluster) -> None:
+    cluster.add_job("a")
+    assert viewer("GET", "/v1/runs/r/result").error["code"] == "unknown_execution"
+    cluster.add_waiting("a", "r", "queued")
+    response = viewer("GET", "/v1/runs/r/result")
+    assert response.json == {"over": False, "status": "running", "exit_code": None}
+    assert "X-Meshcron-Exit-Code" not in response.headers
+
+
+class ScriptedLeader(Leader):
+    """Gives these responses in order. It is unreachable for each None."""
+
+    def __init__(self, *responses: ForwardedResponse | None) -> None:
+        super().__init__()
+        self.responses = list(responses)
+
+    async def ask(self, to: str, method: str, uri: str, headers: dict[str, str], body: bytes) -> ForwardedResponse:
+        self.asked.append((to, method, uri))
+        if (response := self.responses.pop(0)) is None:
+            raise NoLeader("no leader at the moment")
+        return response
+
+
+def ok(value: object, headers: dict[str, str]) -> ForwardedResponse:
+    return ForwardedResponse(200, headers, json.dumps(value).encode())
+
+
+def test_a_lagging_follower_does_not_report_a_run_as_unknown(start: Serve) -> None:
+    """For an ephemeral job, a client would take 404 for a success."""
+    leader = ScriptedLeader(ok([], {"X-Meshcron-Over": "false"}), None, ForwardedResponse(404, {}, b""))
+    leader.holds_log_here = True
+    client = Client(start(SETTINGS, leader), SECRETS["viewer"])
+    assert [client("GET", "/v1/runs/r/result").status for _ in range(3)] == [200, 503, 404]
+
+
+def test_a_worker_that_has_started_a_run_waits_through_an_election(
+    start: Serve, admin: Client, cluster: FakeCluster
+) -> None:
+    """The leader is also unreachable when the worker reads the job, so the status is that of the run."""
+    cluster.add_job("a")
+    cluster.add_execution("a", Status.FAILED, run_id="r")
+    started = ok(admin("GET", "/v1/jobs/a").json | {"status": "success"}, {"X-Meshcron-Run": "r"})
+    leader = ScriptedLeader(started, None, ok(admin("GET", "/v1/runs/r").json, {"X-Meshcron-Over": "true"}), None)
+    response = Client(start(SETTINGS, leader), SECRETS["admin"])("POST", "/v1/jobs/a?wait=50&pretty=1")
+    assert (response.json["status"], response.headers["X-Meshcron-Over"]) == ("failed", "true")
+    assert [uri for _, method, uri in leader.asked if method == "POST"] == ["/v1/jobs/a?pretty=1"]
+
+
+@pytest.mark.parametrize(("ephemeral", "status"), [(True, "success"), (False, "")])
+def test_a_deleted_job_has_succeeded_only_if_it_is_ephemeral(
+    start: Serve, admin: Client, cluster: FakeCluster, ephemeral: bool, status: str
+) -> None:
+    cluster.add_job("a", ephemeral=ephemeral)
+    started = ok(admin("GET", "/v1/jobs/a").json | {"status": "failed"}, {"X-Meshcron-Run": "r"})
+    client = Client(start(SETTINGS, ScriptedLeader(started, ForwardedResponse(404, {}, b""))), SECRETS["admin"])
+    assert client("POST", "/v1/jobs/a?wait=50").json["status"] == status

@@ -1,0 +1,77 @@
+"""`scripts/job-run --wait` against a server that gives prepared responses, as a load balancer in trouble would."""
+
+from __future__ import annotations
+
+import http.server
+import shutil
+import threading
+from pathlib import Path
+
+import pytest
+
+from tests.programs import needs
+from tests.unit.test_scripts import SCRIPTS, run
+
+pytestmark = needs("curl")
+
+
+def response(status: int, body: str = "{}", header: str = "server: proxy") -> str:
+    return f"HTTP/1.0 {status} X\r\n{header}\r\ncontent-length: {len(body)}\r\n\r\n{body}"
+
+
+def error(status: int, code: str) -> str:
+    return response(status, f'{{"error":{{"code":"{code}"}}}}')
+
+
+LOST = ""
+UNKNOWN = error(404, "unknown_execution")
+STARTED = response(200, '{"ephemeral":false}', "x-meshcron-run: 1-m1")
+EPHEMERAL = response(200, '{"ephemeral":true}', "x-meshcron-run: 1-m1")
+RUNNING = response(200, header="x-meshcron-over: false")
+FAILED = response(200, header="x-meshcron-exit-code: 7")
+
+CASES = {
+    "outages": ([response(503), UNKNOWN, LOST, response(504), STARTED, UNKNOWN, response(502), LOST, FAILED], 7, 3),
+    "each outage has its own limit": ([UNKNOWN, STARTED, *[LOST, LOST, LOST, RUNNING] * 3, FAILED], 7, 1),
+    "no route": ([error(404, "no_such_path")], 4, 0),
+    "not an agent": ([response(200)], 4, 0),
+    "invalid token": ([error(401, "unauthenticated")], 5, 0),
+    "unknown job": ([UNKNOWN, error(404, "unknown_job")], 3, 1),
+    "deleted job": ([UNKNOWN, STARTED, UNKNOWN], 3, 1),
+    "endless outage": ([UNKNOWN, STARTED, LOST], 4, 1),
+    "no result": ([UNKNOWN, STARTED, response(200)], 4, 1),
+    "removed ephemeral job": ([UNKNOWN, EPHEMERAL, UNKNOWN, error(404, "unknown_job")], 0, 1),
+    "early 404 of an ephemeral job": ([UNKNOWN, EPHEMERAL, UNKNOWN, response(200), FAILED], 7, 1),
+    "ephemeral job and an old agent": ([UNKNOWN, EPHEMERAL, error(404, "no_such_path"), FAILED], 7, 1),
+}
+
+
+@pytest.mark.parametrize(("responses", "code", "posts"), CASES.values(), ids=CASES)
+def test_the_script_starts_one_run_and_exits_with_its_result(
+    tmp_path: Path, responses: list[str], code: int, posts: int
+) -> None:
+    """The last response repeats. The script is a link to a copy outside the checkout, and sleeps in virtual time."""
+    left, keys = list(responses), []
+
+    class Handler(http.server.BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            self.wfile.write((left.pop(0) if len(left) > 1 else left[0]).encode())
+
+        def do_POST(self) -> None:
+            keys.append(self.headers["Idempotency-Key"])
+            self.do_GET()
+
+    (tmp_path / "installed").mkdir()
+    for script in ("api", "job-run"):
+        shutil.copy(SCRIPTS / script, tmp_path / "installed")
+    (tmp_path / "link").symlink_to("installed/job-run")
+    (tmp_path / "clock").write_text("sleep() { SECONDS=$((SECONDS + 10)); }")
+    with http.server.HTTPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        url = f"http://127.0.0.1:{server.server_port}"
+        try:
+            done = run(str(tmp_path / "link"), "--wait", "a", MESHCRON_URL=url, BASH_ENV=tmp_path / "clock")
+        finally:
+            server.shutdown()
+    assert (done.returncode, len(keys)) == (code, posts), done.stderr
+    assert all(key and key == keys[0] for key in keys)
