@@ -19,7 +19,7 @@ from tornado.web import Finish
 
 from meshcron.api.base import job_writes
 from meshcron.api.base.handler import NOT_VERIFIED, Handler
-from meshcron.api.base.parameters import RUN_ID, Parameter
+from meshcron.api.base.parameters import IDEMPOTENCY_KEY, RUN_ID, Parameter
 from meshcron.domain.exit_codes import exit_code, first_failure, last_attempts
 from meshcron.domain.model import uid_of_run
 from meshcron.domain.results import worst
@@ -108,7 +108,7 @@ class WaitingHandler(Handler):
         self.set_header(OVER, "true" if final else "false")
         has_run = any(each["status"] != "skipped" for each in final)
         current = await self._current_job(uid_of_run(run_id), final[0]["job_name"]) if final else None
-        if current and "health" not in job:  # see `write_response`
+        if current and IDEMPOTENCY_KEY.name in self.request.headers:  # see `write_response`
             current.pop("health", None)
         if current and "warnings" in job:
             current["warnings"] = job["warnings"]

@@ -96,3 +96,19 @@ def test_a_deleted_job_has_succeeded_only_if_it_is_ephemeral(
     started = ok(admin("GET", "/v1/jobs/a").json | {"status": "failed"}, {"X-Meshcron-Run": "r"})
     client = Client(start(SETTINGS, ScriptedLeader(started, ForwardedResponse(404, {}, b""))), SECRETS["admin"])
     assert client("POST", "/v1/jobs/a?wait=50").json["status"] == status
+
+
+def test_the_job_has_its_health_after_the_wait_even_if_it_had_none_at_the_start(
+    start: Serve, admin: Client, cluster: FakeCluster
+) -> None:
+    """The leader omits `health` if another run of the job ends while it starts this one."""
+    cluster.add_job("a")
+    cluster.add_execution("a", run_id="r")
+    job = admin("GET", "/v1/jobs/a").json
+    leader = ScriptedLeader(
+        ok({key: value for key, value in job.items() if key != "health"}, {"X-Meshcron-Run": "r"}),
+        ok(admin("GET", "/v1/runs/r").json, {"X-Meshcron-Over": "true"}),
+        ok(job, {"Etag": '"1"'}),
+    )
+    response = Client(start(SETTINGS, leader), SECRETS["admin"])("POST", "/v1/jobs/a?wait=50")
+    assert response.json.get("health") == job["health"]
