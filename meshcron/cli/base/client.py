@@ -42,6 +42,8 @@ RETRY_SECONDS = 0.2
 TRANSIENT_CODES = frozenset({"no_leader", "not_leader", "outcome_unknown"})
 """The codes of temporary errors. A repeated write carries the same Idempotency-Key, so that it happens once."""
 
+GATEWAY_STATUSES = frozenset({502, 503, 504})
+"""The statuses with which a reverse proxy reports that it has no response from the agent."""
 
 CHUNK_BYTES = 64 * 1024
 """The maximum size of one read of output."""
@@ -57,7 +59,7 @@ class ApiResponse(NamedTuple):
 
 
 class ConnectionFailure(Failure):
-    """The connection failed, or the response was cut short."""
+    """The connection to the agent failed, here or at a proxy, or the response was cut short."""
 
     def __init__(self, message: str) -> None:
         super().__init__(message, NO_AGENT)
@@ -284,6 +286,9 @@ class Client:
             has_remedy = ". Try: " in str(error.get("message"))
             next_step = "" if has_remedy else NEXT_STEPS.get(str(error.get("code")), "")
             raise failures.from_response(response.status, error, next_step)
+        if response.status in GATEWAY_STATUSES:
+            message = f"the proxy at {self.endpoint.url} got no response from the agent"
+            raise ConnectionFailure(f"{message} ({response.status} {response.reason}); check that the agent is running")
         if not http.HTTPStatus.OK <= response.status < http.HTTPStatus.MULTIPLE_CHOICES or isinstance(value, bytes):
             message = f"the server at {self.endpoint.url} ({response.status} {response.reason}) is not a meshcron agent"
             raise Failure(f"{message}; check --url", NO_AGENT)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import re
+import subprocess
+import sys
 from contextlib import closing, contextmanager
 from html import unescape
 from urllib.parse import urljoin
@@ -11,7 +13,16 @@ from urllib.parse import urljoin
 import pytest
 import requests
 
-from tests.integration.agent.real_agent import READY_SECONDS, ROOT, RealAgent, meshcron, until_there, wait_for
+from tests.integration.agent.real_agent import (
+    READY_SECONDS,
+    ROOT,
+    RealAgent,
+    environment,
+    meshcron,
+    reserved_ports,
+    until_there,
+    wait_for,
+)
 from tests.integration.api.nginx import reserved
 from tests.integration.mesh.real_cluster import FORM_SECONDS, RealCluster
 
@@ -195,3 +206,49 @@ def test_a_sign_in_over_https_at_a_worker_sets_a_secure_cookie(tmp_path):
             headers = {"X-Forwarded-Proto": scheme}
             response = session.get(worker.url + link, headers=headers, allow_redirects=False, timeout=READY_SECONDS)
             assert [cookie.secure for cookie in response.cookies] == [is_secure]
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    """Agents that keep their ports across a restart."""
+    with closing(RealCluster(tmp_path_factory.mktemp("cluster"), ("leader", "follower", "worker"))) as real:
+        real["worker"].flags += ("--voter", "never")
+        for agent in real.agents:
+            agent.flags += tuple(reserved_ports())
+            agent.start()
+            wait_for(lambda agent=agent: agent.leader_name, "a member", FORM_SECONDS)
+        yield real
+
+
+@contextmanager
+def in_background(variables, output, *args):
+    """Runs a command, and waits for its first output."""
+    command = [sys.executable, "-m", "meshcron", *args]
+    with output.open("w") as file, subprocess.Popen(command, env=variables, stdout=file) as process:
+        try:
+            wait_for(output.read_text, "the first line")
+            yield process
+        finally:
+            process.kill()
+
+
+@pytest.mark.parametrize("name", ["worker", "follower", "leader"])
+def test_commands_follow_a_run_across_a_restart_of_the_agent_behind_the_proxy(cluster, tmp_path, name):
+    """nginx responds with 502 while the agent is down. The job starts once, and no output is lost or repeated."""
+    agent, leader, log = cluster[name], cluster["leader"], tmp_path / "access.log"
+    leader.add(name, f"echo first; {until_there(tmp_path / 'end')}; echo last; exit 7", tags={"meshcron.host": name})
+    token = (leader.directory / "admin.token").read_text().strip()
+    block = documented("Serve the page through a reverse proxy").replace("AGENT", agent.url)
+    with reserved(tmp_path) as nginx, nginx.serving(f"access_log {log}; {block}"):
+        variables = environment(MESHCRON_URL=nginx.url, MESHCRON_TOKEN=token, SSL_CERT_FILE=nginx.certificate)
+        with (
+            in_background(variables, tmp_path / "run", "run", name, "--wait") as run,
+            in_background(variables, tmp_path / "output", "output", name, "-f") as output,
+        ):
+            agent.stop()
+            wait_for(lambda: re.search(r'/v1/runs/.*" 502 ', log.read_text()) or run.poll(), "a 502")
+            agent.start()
+            (tmp_path / "end").touch()
+            assert (run.wait(FORM_SECONDS), output.wait(FORM_SECONDS)) == (7, 0)
+    assert [(tmp_path / file).read_text() for file in ("run", "output")] == ["first\nlast\n"] * 2
+    assert len(leader.executions(name)) == 1

@@ -162,6 +162,15 @@ def test_cli_exits_with_code_4_if_no_leader_appears_in_time(
         client.get(url_path("jobs"), wait_for_leader=False)
 
 
+@pytest.mark.parametrize("status", [502, 503, 504])
+def test_a_proxy_error_is_a_lost_connection_and_repeats_no_write(scripted_server: Any, status: int) -> None:
+    server = scripted_server(b"HTTP/1.1 %d Down\r\n\r\n<html>" % status, b"HTTP/1.1 200 OK\r\n\r\n[]")
+    client = Client(ApiAccess(server.url, "t"))
+    with pytest.raises(module.ConnectionFailure, match=f"no response from the agent .{status} Down") as raised:
+        client.call("POST", url_path("jobs", "backup", "run"))
+    assert (raised.value.exit_code, client.get(url_path("jobs"))) == (4, [])
+
+
 def test_a_refused_host_name_is_not_blamed_on_the_role_of_the_token(scripted_server: Any) -> None:
     message = "'nas.lan' is not a name or address of this agent. Try: meshcron up --api-names nas.lan"
     body = json.dumps({"error": {"code": "forbidden", "message": message}})
@@ -176,6 +185,7 @@ def test_a_refused_host_name_is_not_blamed_on_the_role_of_the_token(scripted_ser
     [
         b"HTTP/1.1 200 OK\r\nContent-Length: 12\r\n\r\n<html></html",
         b"HTTP/1.1 404 Not Found\r\nContent-Length: 2\r\n\r\n{}",
+        b"HTTP/1.1 500 Error\r\nContent-Length: 0\r\n\r\n",
         b"HTTP/1.1 301 Moved\r\nLocation: http://x/\r\nContent-Length: 0\r\n\r\n",
     ],
 )
