@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from urllib.parse import urlencode
+from urllib.parse import parse_qsl, urlencode
 
 from meshcron.domain.model import Job
 from meshcron.service.advice.remedies import Advice
 from meshcron.service.advice.review import BRIEF_WAIT_SECONDS, Review
-from meshcron.service.advice.writes import blocked_children
+from meshcron.service.advice.writes import blocked_children, managed_by_apply
 from meshcron.service.service import Service
 from meshcron.web.page import Page
 
 WARNED_MAX = 10
-"""The most disabled jobs about which one page warns. Their names are part of its URL."""
+"""The most enabled or disabled jobs about which one page warns. Their names are part of its URL."""
 
 
 def may_have_advice(service: Service, job: Job) -> bool:
@@ -33,23 +33,23 @@ async def shown(page: Page, name: str) -> list[tuple[str, str, str]]:
     return [(one.level, one.text, one.remedy_text(name, "form")) for one in found]
 
 
-def after_disabling(service: Service, url: str, names: Iterable[str]) -> str:
-    """The URL of the page that follows Disable. It names the jobs whose children need a warning."""
-    blocking = [name for name in names if _blocked(service, name)][:WARNED_MAX]
-    if not blocking:
-        return url
-    return url + ("&" if "?" in url else "?") + urlencode({"disabled": blocking}, doseq=True)
+def after_toggle(service: Service, url: str, names: Iterable[str]) -> str:
+    """The URL of the page that follows Enable or Disable. It names those of these jobs that need a warning."""
+    path, _, query = url.partition("?")
+    pairs = [pair for pair in parse_qsl(query, keep_blank_values=True) if pair[0] != "toggled"]
+    pairs += [("toggled", name) for name in names if _of_toggle(service, name)][:WARNED_MAX]
+    return f"{path}?{urlencode(pairs)}" if pairs else path
 
 
-def child_warnings(page: Page) -> list[str]:
-    """The warnings about the children of the jobs that were just disabled."""
-    names = list(dict.fromkeys(page.query.all("disabled")))[:WARNED_MAX]
-    return [text for name in names for text in _blocked(page.context.service, name)]
+def toggle_warnings(page: Page) -> list[str]:
+    """The warnings about the jobs that were just enabled or disabled."""
+    names = list(dict.fromkeys(page.query.all("toggled")))[:WARNED_MAX]
+    return [text for name in names for text in _of_toggle(page.context.service, name)]
 
 
-def _blocked(service: Service, name: str) -> list[str]:
+def _of_toggle(service: Service, name: str) -> list[str]:
     attrs = service.catalog.named(name)
-    return blocked_children(service, attrs.job) if attrs else []
+    return managed_by_apply(attrs.job) + blocked_children(service, attrs.job) if attrs else []
 
 
 def _of_write(review: Review, job: Job) -> list[Advice]:

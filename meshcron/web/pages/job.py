@@ -60,7 +60,7 @@ class JobPage(Page):
             job.name,
             job=job,
             advice=advice,
-            child_warnings=saved_advice.child_warnings(self),
+            toggle_warnings=saved_advice.toggle_warnings(self),
             words=schedule_words(job_cache.ahead(job, 0).words, job),
             runs=runs,
             shown=RUNS_SHOWN,
@@ -107,7 +107,7 @@ class JobPage(Page):
                 self.go(links.page_url("runs", started.run_id, job=name))
             case "enable" | "disable" as action:
                 await set_disabled(service, self.caller, name, disabled=action == "disable")
-                self.go(saved_advice.after_disabling(service, links.job_url(name), [name]))
+                self.go(saved_advice.after_toggle(service, links.job_url(name), [name]))
             case "pause" | "resume" as action:
                 end_us = end_of_pause(form.get("until", ""), self.times()) if action == "pause" else 0
                 await pause_job(service, self.caller, name, end_us)

@@ -133,7 +133,7 @@ class JobsPage(Page):
             "jobs.html",
             "Jobs",
             rows=rows,
-            child_warnings=saved_advice.child_warnings(self),
+            toggle_warnings=saved_advice.toggle_warnings(self),
             total=len(jobs),
             chosen_count=len(chosen),
             begin=begin,
@@ -177,7 +177,7 @@ class JobsPage(Page):
         if failed:
             raise Conflict("pick", f"{len(names) - len(failed)} of {len(names)} done. {'; '.join(failed)}")
         url = self.request.uri or links.page_url("jobs")
-        self.go(saved_advice.after_disabling(self.context.service, url, names) if action == "disable" else url)
+        self.go(saved_advice.after_toggle(self.context.service, url, names) if action in {"enable", "disable"} else url)
 
     async def _apply(self, action: str, name: str, until_us: int) -> None:
         service = self.context.service

@@ -41,6 +41,7 @@ class Browser:
     """A minimal browser: it keeps cookies, sends Origin with forms, and does not follow redirects."""
 
     def __init__(self, port: int) -> None:
+        self.port = port
         self._client = Client(port)
         self._origin = f"http://127.0.0.1:{port}"
         self.cookie = ""
