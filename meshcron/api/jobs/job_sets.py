@@ -18,7 +18,7 @@ from meshcron.service.actions.delivery import undelivered
 from meshcron.service.actions.job_sets import Change, JobMistake, JobSet, apply_jobs
 from meshcron.service.advice.remedies import Advice
 from meshcron.service.advice.review import BRIEF_WAIT_SECONDS, Review
-from meshcron.service.advice.writes import paused_cluster
+from meshcron.service.advice.writes import other_source, paused_cluster
 from meshcron.service.job_metadata import source_of
 from meshcron.service.schema import fields
 from meshcron.service.schema.bodies import JsonObject, kind
@@ -86,7 +86,7 @@ class ApplyHandler(Handler):
         jobs.reject_cycles()
         gone = {view.job.name for view in service.jobs(prune) if source and source_of(view.job) == source} - names
         jobs.reject_orphans(gone)
-        changes = await self._changes(jobs, dry_run=dry_run)
+        changes = await self._changes(jobs, source, dry_run=dry_run)
         result: AppliedJson = {"changes": changes, "errors": jobs.errors}
         if not dry_run:
             uids = [service.job_uid(name) for name in gone]
@@ -96,10 +96,10 @@ class ApplyHandler(Handler):
                 result["warnings"] = behind
         return result
 
-    async def _changes(self, jobs: JobSet, *, dry_run: bool) -> list[ChangeJson]:
+    async def _changes(self, jobs: JobSet, source: str, *, dry_run: bool) -> list[ChangeJson]:
         """The changes with their advice. Only a dry run checks containers, and only those of changed, enabled jobs."""
         service, results = self.context.service, list[ChangeJson]()
-        review = Review(service, hints=dry_run)
+        review = Review(service, hints=dry_run, unsaved=(jobs.job(one.name) for one in jobs.changes))
         changed = (jobs.job(one.name) for one in jobs.changes if one.action != "same")
         checked = {job.name: job for job in changed if dry_run and not job.disabled}
         await review.list_containers(checked.values(), BRIEF_WAIT_SECONDS)
@@ -109,6 +109,7 @@ class ApplyHandler(Handler):
             found = review.of_write(job, {} if change.action == "same" else None, from_file=True)
             found += review.of_container(job) if job.name in checked else ()
             found += [Advice("", text) for text in paused_cluster(service)] if change.action == "create" else ()
+            found += other_source(job, source) if change.action == "change" else ()
             results.append(_change_json(change, job, found))
         return results
 

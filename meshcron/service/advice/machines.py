@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from difflib import get_close_matches
 
 from meshcron import systemd
-from meshcron.domain.model import Job, has_tags, tag_and_count, without_counts
+from meshcron.domain.model import Job, has_tags, lowest_count, tag_and_count, without_counts
 from meshcron.domain.notices import is_sometimes_offline
 from meshcron.domain.tag_words import NO_NEGATION, is_negated, machine_of
 from meshcron.formats.run_as import accepts_user
@@ -63,6 +63,25 @@ def child_on_all(job: Job, members: Sequence[MemberView]) -> Iterator[Advice]:
     if not (job.tags or job.on_parent or job.container) and len(members) > 1:
         text = f'"{job.name}" has no tags, so it runs on all {len(members)} machines, wherever its parent ran'
         yield Advice("parent_jobs", text, ({"on_parent": True} if len(job.parent_jobs) == 1 else {HOST: "NAME"},))
+
+
+def child_of_several(job: Job, parent: Job, members: Sequence[MemberView]) -> Iterator[Advice]:
+    """A warning if a job with `on_parent` seems to follow each machine's result, but follows that of the whole run.
+
+    A rollout is meant to stop at a failure. A standalone parent has a separate run on each machine. The tags of a
+    parent with a container or `on_parent` do not say where it runs.
+    """
+    if job.when == "always" or job.is_rollout or parent.is_rollout:
+        return
+    if parent.standalone or parent.container or parent.on_parent or parent.is_monitor or lowest_count(parent.tags) == 1:
+        return
+    wanted = without_counts(parent.tags)
+    if sum(has_tags(wanted, one.tags, one.facts) for one in members) > 1:
+        where, command = (
+            ("none", "FIRST && SECOND") if job.when == "success" else ("all", "FIRST || { SECOND; exit 1; }")
+        )
+        text = f'if "{parent.name}" fails on one of its machines, "{job.name}" runs on {where} of them'
+        yield Advice("on_parent", text, (f"to decide on each machine, join the commands in one job: {command}",))
 
 
 def other_user(job: Job, members: Sequence[MemberView]) -> Iterator[Advice]:

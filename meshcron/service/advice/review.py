@@ -38,12 +38,18 @@ BRIEF_WAIT_SECONDS = 3.0
 SWITCHES = frozenset({"paused_until", "disabled"})
 """A patch of only these keys says nothing about the definition."""
 
+PARENT_KEYS = ("parent_jobs", "parent_job", "on_parent", "when")
+
 
 class Review:
     """The advice for one request. It reads the members only if a job needs them, and then only once."""
 
-    def __init__(self, service: Service, *, hints: bool) -> None:
-        """With `hints`, the advice includes hints. One of them needs the members for any job."""
+    def __init__(self, service: Service, *, hints: bool, unsaved: Iterable[Job] = ()) -> None:
+        """With `hints`, the advice includes hints. One of them needs the members for any job.
+
+        `unsaved` are the jobs that the request is about to store. They may be parents of each other.
+        """
+        self._unsaved = {job.name: job for job in unsaved}
         self._service = service
         self._hints = hints
         self._listings: Sequence[MachineContainers] = ()
@@ -159,6 +165,7 @@ class Review:
         if job.parent_jobs and is_given("parent_jobs", "parent_job"):
             yield from machines.child_on_all(job, self._members)
             yield from triggers.scheduled_child(job, is_schedule_given=is_given("schedule"))
+        yield from self._on_parent(job) if job.on_parent and is_given(*PARENT_KEYS) else ()
         yield from triggers.year_field(job) if is_given("schedule") else ()
         yield from deadlines.blacked_out(job, self._service.schedules)
         if job.overdue_after_us:
@@ -170,6 +177,12 @@ class Review:
             yield from machines.other_user(job, self._members)
         if self._hints and is_given("standalone", "retries"):
             yield from machines.standalone_retries(job)
+
+    def _on_parent(self, job: Job) -> Iterator[Advice]:
+        for name in job.parent_jobs:
+            stored = self._service.catalog.named(name)
+            if parent := self._unsaved.get(name, stored.job if stored else None):
+                yield from machines.child_of_several(job, parent, self._members)
 
     def _sleep(self, job: Job, *, proposes_overdue: bool) -> Iterator[Advice]:
         """A job without tags and needs gets a warning only if all machines sleep, and so does this one."""

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import shlex
+
 from meshcron.domain.commands import JobView
 from meshcron.domain.job_fields import FIELDS, default_of
 from meshcron.domain.model import Job, Status
 from meshcron.domain.parents import has_own_schedule, stop_of
 from meshcron.domain.pauses import time_words
-from meshcron.service.job_metadata import is_managed
+from meshcron.service.advice.remedies import Advice
+from meshcron.service.job_metadata import is_managed, source_of
 from meshcron.service.schema.bodies import JsonObject
 from meshcron.service.service import Service
 
@@ -50,6 +53,15 @@ def managed_by_apply(job: Job) -> list[str]:
     if not is_managed(job):
         return []
     return [f'"{job.name}" comes from a file: the next "meshcron apply" resets it. Change the file too']
+
+
+def other_source(job: Job, source: str) -> list[Advice]:
+    """A warning if an `apply` from `source` changes a job that another source created. The job keeps that source."""
+    owner = source_of(job)
+    if not is_managed(job) or source in {"", owner}:
+        return []
+    text = f'this replaces a job of the source "{owner}", whose next "meshcron apply" resets it'
+    return [Advice("name", text, (f"choose another name, or use --source {shlex.quote(owner)} if it is the same job",))]
 
 
 def blocked_children(service: Service, job: Job) -> list[str]:

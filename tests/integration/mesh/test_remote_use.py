@@ -1,14 +1,16 @@
-"""What an administrator of several servers gets from a leader, a follower and a worker: the API, and the log."""
+"""What an administrator of several servers gets from a leader, a follower and a worker: the API, advice and the log."""
 
 from __future__ import annotations
 
 import json
+import re
 import subprocess
+import sys
 from contextlib import closing
 
 import pytest
 
-from tests.integration.agent.real_agent import meshcron, wait_for
+from tests.integration.agent.real_agent import ROOT, environment, meshcron, wait_for
 from tests.integration.mesh.real_cluster import RealCluster
 from tests.ports import free_ports
 from tests.programs import required
@@ -99,3 +101,38 @@ def test_each_agent_logs_its_own_failures_and_at_debug_level_its_successes(clust
             assert line.pop("duration_seconds") >= 0
         assert lines == ([good, bad] if agent.name == "worker" else [bad])
         assert "hush" not in agent.log
+
+
+@pytest.mark.parametrize("name", NAMES[1:])
+def test_apply_warns_of_another_source_and_of_a_parent_on_several_machines(cluster, token, name):
+    def warnings(source, *jobs):
+        done = cli(cluster[name], "apply", "-", "--source", source, stdin=json.dumps(jobs), MESHCRON_TOKEN=token)
+        assert done.returncode == 0, done.stderr
+        return done.stderr
+
+    dump = {"name": f"dump-{name}", "schedule": "@manually", "command": "true"}
+    upload = {"name": f"upload-{name}", "command": "true", "parent_jobs": [dump["name"]], "on_parent": True}
+    assert "runs on none of them" in warnings("web", dump, upload)
+    assert 'replaces a job of the source "web"' in warnings("db", dump | {"command": "false"})
+
+
+def test_add_and_doctor_warn_of_a_parent_on_several_machines(cluster, token):
+    agent, warning = cluster["follower"], 'if "dump" fails on one of its machines, "upload" runs on none of them'
+    add(agent, token, name="dump", command="true")
+    assert warning in cli(agent, "add", "upload", "--parent", "dump", "--on-parent", "--", "true").stderr
+    assert warning in cli(agent, "doctor").stdout
+
+
+def test_the_documented_pipeline_deletes_nothing_if_its_generator_fails(cluster, token, tmp_path):
+    [pipeline] = re.findall(
+        r"```bash\n(\./generate-jobs.*?)```", (ROOT / "docs/jobs-as-files.md").read_text(), re.DOTALL
+    )
+    script = f'meshcron() {{ "{sys.executable}" -m meshcron "$@"; }}\n{pipeline}'
+    agent, generator = cluster["worker"], tmp_path / "generate-jobs"
+    variables = environment(MESHCRON_URL=agent.url, MESHCRON_TOKEN=token)
+    generator.touch(mode=0o700)
+    job = "echo '{name: %s, schedule: \"@manually\", command: x}'"
+    for body, code in ((job % "kept", 0), (job % "partial" + "; exit 1", 1), ("", 1), ("echo 'jobs: []'", 1)):
+        generator.write_text(f"#!/bin/sh\n{body}\n")
+        assert subprocess.call(["bash", "-c", script], cwd=tmp_path, env=variables) == code
+        assert curl(agent, "/v1/jobs/kept", "--oauth2-bearer", token)[0] == 200

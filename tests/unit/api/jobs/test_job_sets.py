@@ -144,3 +144,26 @@ def test_applying_a_job_file_does_not_resume_a_paused_job(admin, cluster):
     admin("POST", "/v1/apply", {"jobs": [{"name": "a", "schedule": "@daily", "command": "new"}]})
     job = cluster.views["a"].job
     assert (job.command, job.paused_until, job.paused_by) == ("new", 2**52, "ops")
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "command", "warns"),
+    [
+        ("a", "b", "y", True),
+        ("a", "a", "y", False),
+        ("a", "b", "x", False),
+        ("a", "", "y", False),
+        ("", "b", "y", False),
+        ("dkron", "b", "y", False),
+    ],
+)
+def test_changing_a_job_of_another_source_gives_a_warning(
+    admin: Client, first: str, second: str, command: str, warns: bool
+) -> None:
+    applied(admin, BACKUP, source=first)
+    job = BACKUP | {"command": command}
+    for dry_run in (True, False):
+        [change] = admin("POST", "/v1/apply", {"jobs": [job], "source": second, "dry_run": dry_run}).json["changes"]
+        texts = [one.partition(",")[0] for one in change.get("warnings", ())]
+        assert texts == ['this replaces a job of the source "a"'] * warns
+    assert admin("GET", f"/v1/export?source={first}").json == [job]

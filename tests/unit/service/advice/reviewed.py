@@ -24,7 +24,7 @@ def member(name, *, voter=True, sleeps=False, tags=None, status=ALIVE):
     return MemberView(node_id=name, name=name, facts=facts, tags=tags or {}, status=status, voter=voter, **unused)
 
 
-def review(members, *, hints=False, protocol=PROTOCOL, containers=None):
+def review(members, *, hints=False, protocol=PROTOCOL, containers=None, unsaved=()):
     """Build a Review as seen by the first member. If `members` is empty, reading the member list fails."""
     cluster = SimpleNamespace(
         agent_view=lambda: SimpleNamespace(protocol=protocol, jobs=1),
@@ -42,7 +42,7 @@ def review(members, *, hints=False, protocol=PROTOCOL, containers=None):
         find_job=lambda _name: None,
         receivers=dict,
     )
-    return Review(service, hints=hints)
+    return Review(service, hints=hints, unsaved=unsaved)
 
 
 def messages(members, patch=None, *, hints=False, protocol=PROTOCOL, **fields):

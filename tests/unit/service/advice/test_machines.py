@@ -9,7 +9,8 @@ from meshcron.domain.model import HOST_TAG, Job
 from meshcron.formats.protocol import PROTOCOL
 from meshcron.service.advice.machines import woken_voters
 from meshcron.service.cluster_views import FAILED, LEFT
-from tests.unit.service.advice.reviewed import member, messages
+from tests.unit.service.advice import reviewed
+from tests.unit.service.advice.reviewed import member, messages, review
 
 
 @pytest.mark.parametrize(
@@ -124,3 +125,29 @@ def test_a_negated_tag_is_not_corrected_to_its_opposite(key, value):
     assert found.startswith(f"no agent has {key}={value}, so the job will not run; a tag cannot exclude machines")
     assert found.endswith("--tag KEY=VALUE")
     assert messages([member("db1", tags={key: value})], tags={key: value}) == []
+
+
+@pytest.mark.parametrize(
+    ("parent", "child", "where"),
+    [
+        ({}, {}, "none"),
+        ({"tags": {"role": "db:2"}}, {}, "none"),
+        ({}, {"when": "failure"}, "all"),
+        ({}, {"when": "always"}, ""),
+        ({}, {"on_parent": False, "tags": {HOST_TAG: "a"}}, ""),
+        ({}, {"max_parallel": 1}, ""),
+        ({"max_parallel": 1}, {}, ""),
+        ({"tags": {"role": "db:1"}}, {}, ""),
+        ({"tags": {HOST_TAG: "a"}}, {}, ""),
+        ({"standalone": True}, {}, ""),
+        ({"container": "db"}, {}, ""),
+        ({"parent_jobs": ["first"], "on_parent": True}, {}, ""),
+    ],
+)
+def test_a_child_gets_a_warning_if_one_machine_of_its_parent_decides_for_the_others(parent, child, where):
+    advice = review([member(name, tags={"role": "db"}) for name in "abc"], unsaved=[reviewed.job(**parent)])
+    upload = reviewed.job(name="upload", schedule="@manually", parent_jobs=["dump"], **{"on_parent": True} | child)
+    expected = [f'if "dump" fails on one of its machines, "upload" runs on {where} of them'] if where else []
+    for found in (advice.of_write(upload), advice.of_write(upload, {"on_parent": True}), advice.of_stored(upload)):
+        assert [one.text for one in found] == expected
+    assert advice.of_write(upload, {"timeout": "1h"}) == []
