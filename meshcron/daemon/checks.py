@@ -17,7 +17,8 @@ from meshcron.files import ADOPT_FILE
 from meshcron.formats.protocol import PROTOCOL_SCHEMA
 from meshcron.formats.rows import Loaded
 from meshcron.net.keys import ClusterKey
-from meshcron.runtime.recovery import commands, marker, quarantine, start_checks
+from meshcron.runtime.recovery import adoption, commands, marker, quarantine, start_checks, voter_note
+from meshcron.runtime.recovery.survivors import held
 from meshcron.runtime.volume import missing_volume, record_file, record_volume
 from meshcron.store.store import Store
 
@@ -31,6 +32,8 @@ class Rejoin(Struct, frozen=True):
 
     why: str
     is_damaged: bool = False
+    gates: tuple[tuple[str, int], ...] = ()
+    """The hosts and join ports at which the cluster was found, if the saved ones do not lead to it."""
 
 
 def wait_for_volume(data_dir: Path) -> None:
@@ -78,6 +81,10 @@ async def open_database(config: Config, store: Store, key: ClusterKey | None) ->
     if marker.votes_elsewhere(data_dir, loaded):
         await commands.require_reachable_replica(data_dir, loaded.meta["cluster"], key, config.join, interfaces)
         return Rejoin("its cluster has other voters and continues without it")
+    if key and "cluster" in loaded.meta and (begun := marker.recovery(data_dir)) and begun.why == "adopted":
+        ours, places = held(loaded, store.identity.node_id), voter_note.all_gates(data_dir, config.join)
+        if gates := await adoption.gates_of_led_cluster(ours, key, places, interfaces):
+            return Rejoin("it is a copy, and its cluster still runs", gates=gates)
     return loaded
 
 

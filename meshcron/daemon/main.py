@@ -152,7 +152,7 @@ class AgentProcess:
             if isinstance(loaded, Rejoin):
                 for one in sockets:
                     one.close()
-                return self._start_over(loaded.why, loud=loaded.is_damaged)
+                return self._start_over(loaded.why, loaded.gates, loud=loaded.is_damaged)
             remember_volume(self._data_dir, self._store.identity.node_id)
             context = self._context(Keys(config, found))
             cluster = "" if marker.recovery(self._data_dir) else loaded.meta.get("cluster", "")
@@ -287,8 +287,10 @@ class AgentProcess:
         host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(self._config.http.host, self._config.http.host)
         return f"{'https' if self._config.tls_cert else 'http'}://{Address(host, port)}"
 
-    def _start_over(self, why: str, *, loud: bool = False) -> int:
-        gates = () if self._config.ledger else voter_note.gates(self._data_dir)  # etcd names the leader's gates
+    def _start_over(self, why: str, found: tuple[tuple[str, int], ...] = (), *, loud: bool = False) -> int:
+        gates = (
+            () if self._config.ledger else found or voter_note.gates(self._data_dir)
+        )  # etcd names the leader's gates
         quarantined = quarantine.begin(self._data_dir, self._store.identity.node_id, why, gates)
         if loud:
             log.error(

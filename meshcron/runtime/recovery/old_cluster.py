@@ -66,16 +66,24 @@ async def look_for(
     The search tries `gates` (the hosts and join ports that its agents had), the addresses in `join`, and mDNS on
     `interfaces` (None disables mDNS).
     """
-    first = _inquiry(OUTSIDER, key)
-    await first.ask([*gates, *((one.host, one.port) for one in join)], interfaces)
-    members = {at: one.profile for at, one in first.answers.items() if isinstance(one, Wait) and one.cluster == cluster}
+    agents = await identify(key, [*gates, *((one.host, one.port) for one in join)], interfaces)
+    members = {at: one.profile for at, one in agents.items() if one.cluster == cluster}
     refusals = await _inquiry(cluster, key).ask(members, None) if members else []
-    silent = [at for at in gates if not isinstance(first.answers.get(at), Wait)]
+    silent = [at for at in gates if at not in agents]
     return OldCluster(
         replicas=tuple(sorted({one.name for one in members.values() if one.can_vote})),
         strangers=await listening(silent),
         generation=max((one.generation for one in refusals if isinstance(one, Refused)), default=0),
     )
+
+
+async def identify(
+    key: ClusterKey, places: Iterable[HostPort], interfaces: tuple[str, ...] | None
+) -> dict[HostPort, Wait]:
+    """Ask the agents at `places`, and those found by mDNS, for their profile and their cluster."""
+    inquiry = _inquiry(OUTSIDER, key)
+    await inquiry.ask(places, interfaces)
+    return {at: one for at, one in inquiry.answers.items() if isinstance(one, Wait)}
 
 
 async def is_in_use(key: ClusterKey, places: Iterable[HostPort], interfaces: tuple[str, ...] | None) -> bool:

@@ -144,8 +144,9 @@ class DataDirectory:
         if moved := self._moved(kept):
             steps = systemd.how_to_adopt(self.path / ADOPT_FILE)
             raise WrongConfiguration(
-                f"{self.path} was copied or moved here: {moved}. Two agents with one identity break the cluster. If "
-                f"the original is no longer used, continue here with a new node ID: {steps}. If the whole "
+                f"{self.path} was copied or moved here: {moved}. Two agents with one identity break the cluster. On a "
+                "cloned machine, delete this directory, because adopting it can roll the cluster back to the time of "
+                f"the copy. If you moved the directory, adopt it with a new node ID: {steps}. If the whole "
                 "cluster is gone, run `meshcron recover`."
             )
         return kept.identity
