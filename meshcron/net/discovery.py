@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import ipaddress
 import re
+import secrets
 from collections.abc import Callable, Mapping, Sequence
 
 import structlog
@@ -57,7 +58,8 @@ class Discovery:
     ) -> None:
         self._fingerprint = fingerprint
         self._node_id = node_id
-        self._incarnation = incarnation
+        self._start_label = f"{incarnation:x}-{secrets.token_hex(2)}"
+        """Partly random: a cloned disk has the same node ID and incarnation, and mDNS keeps one record for a name."""
         self._gate_port = gate_port
         self._addresses = list(addresses)
         self._found = found
@@ -154,7 +156,7 @@ class Discovery:
             await announced
 
     def _announcement(self) -> AsyncServiceInfo:
-        instance = f"{self._fingerprint}-{self._node_id[:INSTANCE_ID_LETTERS]}-{self._incarnation:x}"
+        instance = f"{self._fingerprint}-{self._node_id[:INSTANCE_ID_LETTERS]}-{self._start_label}"
         return AsyncServiceInfo(
             SERVICE,
             f"{instance}.{SERVICE}",

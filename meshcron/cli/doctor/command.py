@@ -140,6 +140,8 @@ class Examination:
             yield Finding("multicast", "not_checked", "needs a valid configuration and the cluster key")
         if report and found:
             yield from network.check_outsiders(report, found)
+        if found and found.clone_warning:
+            yield from_text("agent", "problem", found.clone_warning)
         if key_finding:
             yield key_finding
         elif fingerprint := (report.fingerprint if report else key.fingerprint if key else ""):
@@ -159,7 +161,7 @@ class Examination:
     ) -> Survey | None:
         if key is None or (self._report is None and self._record.runs):  # that agent's flags may disable mDNS
             return None
-        return survey(key, self._report.id if self._report else "", join, interfaces)
+        return survey(key, self._report, self._record.directory, join, interfaces)
 
     def _ledger(self) -> Iterator[Finding]:
         if self._report:

@@ -13,12 +13,13 @@ import psutil
 from msgspec import Struct
 
 from meshcron.config import Config
-from meshcron.domain.diagnosis import PortState
+from meshcron.domain.diagnosis import Diagnosis, PortState
 from meshcron.net.interfaces import interface_addresses
 from meshcron.net.keys import GATE, GATE_CLIENT, ClusterKey
 from meshcron.net.probe import probe
 from meshcron.runtime.logs import configure_logs
 from meshcron.runtime.processes.host.disk import DataDisk
+from meshcron.runtime.recovery import clones
 from meshcron.runtime.recovery.survivors import LOOK_SECONDS
 
 GATES_MAX = 100
@@ -47,31 +48,51 @@ class Survey(Struct, frozen=True, kw_only=True):
     hears_itself: bool = False
     """Whether this machine's own agent was discovered by mDNS."""
     has_interface: bool = True
+    clone_warning: str = ""
+    """A message with its remedy, if another agent responds with the node ID of this machine's agent."""
 
 
-def survey(key: ClusterKey, own_id: str, join: Sequence[tuple[str, int]], interfaces: Sequence[str] | None) -> Survey:
+def survey(
+    key: ClusterKey,
+    report: Diagnosis | None,
+    data_dir: Path,
+    join: Sequence[tuple[str, int]],
+    interfaces: Sequence[str] | None,
+) -> Survey:
     """Find other agents by mDNS and at the `join` addresses, and test whether their join ports are reachable.
 
-    `interfaces` are the mDNS interfaces, or None if mDNS is disabled.
+    `report` is from the agent of `data_dir`, if it runs. `interfaces` are the mDNS interfaces (None = no mDNS).
     """
     configure_logs("error", "text")  # the findings already cover the warnings
-    return asyncio.run(_survey(key, own_id, join, interfaces))
+    own = [
+        at for one in (report.machines if report else ()) if one.own for at in clones.own_gates(data_dir, one.addresses)
+    ]
+    return asyncio.run(_survey(key, report.id if report else "", own, join, interfaces))
 
 
 async def _survey(
-    key: ClusterKey, own_id: str, join: Sequence[tuple[str, int]], interfaces: Sequence[str] | None
+    key: ClusterKey,
+    own_id: str,
+    own: list[tuple[str, int]],
+    join: Sequence[tuple[str, int]],
+    interfaces: Sequence[str] | None,
 ) -> Survey:
     addresses = [] if interfaces is None else interface_addresses(interfaces)
     announced, strangers = await _browse(key, addresses) if addresses else ({}, [])
     gates = [(node_id, tuple(hosts), port) for (node_id, port), hosts in announced.items() if node_id != own_id]
     gates = [*sorted(gates)[:GATES_MAX], *(("", (host,), port) for host, port in join)]
     pair, gate_key = key.curve_pair(GATE_CLIENT), key.curve_pair(GATE).public
-    states = await asyncio.gather(*(probe(hosts, port, pair, gate_key) for _, hosts, port in gates))
+    same_id = [(host, port) for (node_id, port), hosts in announced.items() if node_id == own_id for host in hosts]
+    states, cloned = await asyncio.gather(
+        asyncio.gather(*(probe(hosts, port, pair, gate_key) for _, hosts, port in gates)),
+        clones.find(key, own_id, own, [*same_id[:GATES_MAX], *join]),
+    )
     return Survey(
         neighbors=tuple(Neighbor(*gate, state) for gate, state in zip(gates, states, strict=True)),
         strangers=tuple(one for one in strangers if one not in addresses),
         hears_itself=any(node_id == own_id for node_id, _ in announced),
         has_interface=bool(addresses),
+        clone_warning=f"{clones.describe(cloned)}. Try: {clones.REMEDY}" if cloned else "",
     )
 
 

@@ -10,6 +10,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from meshcron.config import Config
+from meshcron.core.members.places import hosts_of
 from meshcron.domain.model import LedgerKind
 from meshcron.errors import StartRefused
 from meshcron.files import is_inside
@@ -20,7 +21,7 @@ from meshcron.formats.rows import Loaded
 from meshcron.net.keys import FILE_NAME, GATE, SYSTEM_FILE, VARIABLE, ClusterKey, FoundKey, find_key, parse_key, raw_key
 from meshcron.runtime.credentials import new_identity, prepare_private, write_private
 from meshcron.runtime.invitations.redemption import Redemption
-from meshcron.runtime.recovery import quarantine, voter_note
+from meshcron.runtime.recovery import clones, old_cluster, quarantine, voter_note
 from meshcron.runtime.recovery.survivors import Inquiry, held
 from meshcron.store.database import DATABASE
 from meshcron.store.errors import describe_error
@@ -93,11 +94,25 @@ def accept(config: Config, environment: Mapping[str, str], code: InvitationCode)
 
 
 def _was_removed(loaded: Loaded, identity: Identity, key: ClusterKey, code: InvitationCode) -> bool:
-    """Whether the machines in the code report that this agent was removed. False if none responds."""
+    """Whether the machines in the code report that this agent was removed. False if none responds.
+
+    Raises StartRefused if another agent runs with its node ID.
+    """
     ours = replace(held(loaded, identity.node_id), cluster=loaded.meta.get("cluster", loaded.mark.cluster))
     responses = asyncio.run(Inquiry(ours, identity.public_key, 0, key).ask(code.gates, None))
-    is_known = any(isinstance(one, Welcome) for one in responses)  # a machine that lags may never have heard of it
-    return not is_known and any(isinstance(one, Refused) and one.why == REMOVED for one in responses)
+    if welcomes := [one for one in responses if isinstance(one, Welcome)]:
+        _refuse_clone(identity.node_id, key, code, welcomes)
+        return False  # a machine that lags may never have heard of it
+    return any(isinstance(one, Refused) and one.why == REMOVED for one in responses)
+
+
+def _refuse_clone(node_id: str, key: ClusterKey, code: InvitationCode, welcomes: list[Welcome]) -> None:
+    """Raise StartRefused if an agent responds with `node_id`. It is another one, because ours is stopped."""
+    entries = [member for one in welcomes for member in one.members if member.node_id == node_id]
+    places = [(host, one.endpoint.gate_port) for one in entries if one.endpoint for host in hosts_of(one)]
+    agents = asyncio.run(old_cluster.identify(key, [*code.gates, *places], None))
+    if found := [at for at, one in agents.items() if one.profile.node_id == node_id]:
+        raise StartRefused(f"{clones.describe(found)}; {clones.REMEDY}")
 
 
 def _own_key(config: Config, environment: Mapping[str, str]) -> FoundKey | None:

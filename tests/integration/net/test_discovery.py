@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import random
+import re
 import secrets
 import socket
 from collections.abc import AsyncIterator
@@ -320,7 +321,7 @@ async def test_an_announcement_has_only_the_fields_of_the_protocol(fingerprint: 
             await until(lambda: seen)
             service = AsyncServiceInfo(SERVICE, seen[0])
             assert service.load_from_cache(zeroconf.zeroconf)
-            assert seen[0] == f"{fingerprint}-{'a' * 24}-ff.{SERVICE}"
+            assert re.fullmatch(rf"{fingerprint}-{'a' * 24}-ff-[0-9a-f]{{4}}\.{re.escape(SERVICE)}", seen[0])
             assert service.properties == {b"fp": fingerprint.encode(), b"id": b"a" * 32, b"v": b"1"}
             assert service.port == 1001
     finally:
