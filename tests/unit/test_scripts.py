@@ -300,6 +300,7 @@ def test_smoke_test_prints_the_error_response(agent: Agent, data_dir: Path) -> N
         "job-add j @manually true",
         "job-list",
         "job-rm j",
+        "job-run j",
         "job-show j",
         "job-toggle j",
         "smoke-test",

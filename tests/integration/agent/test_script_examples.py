@@ -8,7 +8,7 @@ import subprocess
 import tomllib
 from pathlib import Path
 
-from tests.integration.agent.real_agent import ROOT, RealAgent, environment, wait_for
+from tests.integration.agent.real_agent import ROOT, RealAgent, environment
 from tests.programs import needs
 
 
@@ -36,4 +36,4 @@ def test_each_installed_script_has_an_example_that_works(agent: RealAgent, tmp_p
     assert "smoke test passed" in done.stdout
     disabled = {job["name"]: job["disabled"] for job in agent.call("GET", "/v1/jobs")}
     assert disabled == {"disk-usage": True, "report": False}
-    wait_for(lambda: any(one["success"] for one in agent.executions("disk-usage")), "a successful run")
+    assert agent.executions("disk-usage")[0]["success"]
