@@ -1,4 +1,4 @@
-"""Runs the commands of docs/home.md and of the README as a reader would, with the real restic, rsync and SSH."""
+"""Runs the commands of docs/home.md as a reader would, with the real restic, rsync and SSH."""
 
 import re
 import shlex
@@ -24,11 +24,6 @@ exec /usr/bin/systemctl "$@"
 
 def blocks(page, language):
     return re.findall(rf"^```{language}\n(.*?)^```", (ROOT / page).read_text(), re.MULTILINE | re.DOTALL)
-
-
-def without_times(text):
-    """The text without the date of the next run, and without the time until then."""
-    return re.sub(r"\d{4}-\d\d-\d\d | \(in .*\)", "", text)
 
 
 class Reader:

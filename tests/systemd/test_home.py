@@ -7,11 +7,10 @@ import time
 import pytest
 
 from tests.checker import SECOND_US, now_us
-from tests.integration.agent.real_agent import ROOT
 from tests.systemd.clusters import online
 from tests.systemd.home import AFTER_PARENT, AT, DAILY, HOURLY, Home, due_in, every, wait_until
 from tests.systemd.home_comparison import Comparison
-from tests.systemd.home_reader import Reader, blocks, without_times
+from tests.systemd.home_reader import Reader, blocks
 
 pytestmark = [pytest.mark.systemd, pytest.mark.named]
 
@@ -87,31 +86,6 @@ def test_home_guide_commands_set_up_working_backups_and_alerts(machines):
     wait_until(lambda: "Is there a repository" in reader.messages()[-1], "the server's alert")
     assert f"{link.partition('/ui/')[0]}/ui/runs/" in reader.messages()[-1]
     wait_until(lambda: reader.pings() == ["", "/fail"], "the check is down")
-
-
-def test_readme_example_prints_and_alerts_as_documented(machines):
-    """The README's opening commands print the output that it shows, the NAS wakes and suspends, and a missing disk
-    causes the alert that it shows."""
-    reader = Reader(machines, "server", "nas")
-    server, nas = reader.machines.values()
-    reader.paste("# on server\nscripts/install\nmeshcron invite")
-    reader.paste("# on nas\nscripts/install --invite CODE")
-    server.run("mkdir /srv/data && echo photos >/srv/data/file")
-    [session], [alert] = blocks("README.md", "console"), blocks("README.md", "text")
-
-    steps = re.findall(r"(?m)^root@(\w+):~# ((?:.*\\\n)*.*)\n((?:(?!root@).*\n)*)", session)
-    assert steps
-    for name, command, shown in steps:
-        assert without_times(reader.type(name, command)) == without_times(shown)
-    reader.type("server", re.search(r"`(meshcron notify .*?)`", (ROOT / "README.md").read_text())[1])
-    with reader.sleeping_nas():
-        server.run("meshcron run nas-backup --wait")
-    reader.wait_until_suspended()
-    assert (nas.disk / "backup/data/file").read_text() == "photos\n"
-
-    nas.boot()
-    assert server.attempt("mv /srv/data /srv/unmounted; meshcron run nas-backup --wait").returncode
-    assert wait_until(reader.messages, "the alert")[0].startswith(alert)
 
 
 def test_home_cluster_runs_jobs_through_sleep_reboots_and_a_power_cut(home):

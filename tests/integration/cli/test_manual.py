@@ -17,6 +17,9 @@ from tests.integration.agent.real_agent import ROOT, RealAgent, meshcron
 
 PAGES = ["README.md", *(f"docs/{page.name}" for page in sorted((ROOT / "docs").glob("*.md")))]
 
+NEED_A_CLUSTER = {"README.md", "docs/home.md"}
+"""mesh/test_cluster_scripts.py and systemd/test_home.py run the commands of these pages."""
+
 START = r"(?m)^(?:\.venv/bin/|root@\w+:~# )?meshcron "
 """The beginning of a command line, with or without a prompt."""
 
@@ -50,11 +53,10 @@ def test_every_documented_command_and_option_exists(page):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("page", [page for page in PAGES if any(commands(page)) and page != "docs/home.md"])
+@pytest.mark.parametrize("page", [page for page in PAGES if any(commands(page)) and page not in NEED_A_CLUSTER])
 def test_the_example_commands_on_each_documentation_page_succeed(page, tmp_path, monkeypatch):
     """The test runs the `meshcron` commands of a page from top to bottom, against a real agent. The commands and URLs
     of the example jobs are replaced by harmless ones."""
-    # docs/home.md is left out because it needs three machines. systemd/test_home.py runs it.
     monkeypatch.chdir(tmp_path)
     (tmp_path / "holidays.ics").write_text("2030-12-25\n")
     machine = "laptop" if page == "docs/standalone-jobs.md" else "web1"  # `--local` needs the job's own machine

@@ -100,6 +100,26 @@ def test_quickstart_starts_a_three_agent_cluster_and_stops_it(script: Script, tm
     assert not pids(tmp_path / ".meshcron")
 
 
+def test_the_examples_of_the_readme_can_be_pasted_after_the_quickstart(script: Script, tmp_path: Path) -> None:
+    _, *examples = re.findall(r"(?ms)^```bash\n(.*?)^```", (ROOT / "README.md").read_text())
+    pasted = tmp_path / "scripts/pasted"
+    pasted.write_text(f"#!/bin/bash -e\ncd {tmp_path}\n" + "printf '\\f'\n".join(examples))
+    pasted.chmod(0o755)
+    assert script("quickstart").returncode == 0
+    done = script("pasted")
+    assert done.returncode == 0, done
+    lan, api, scripts = done.stdout.split("\f")
+
+    def results(output):
+        executions = json.loads(output[re.search(r"\[\n +\{\n", output).start() :])
+        return {(one["node_name"], one["status"], one["output"].split()[0]) for one in executions}
+
+    assert sorted(re.findall(r"(?m)^(\w+): .* /$", lan)) == ["one", "two"]
+    assert results(api) == {(name, "success", "Linux") for name in ("one", "two", "three")}
+    assert results(scripts.split("deployed everywhere\n")[1]) == {("one", "success", "new"), ("two", "success", "new")}
+    assert (tmp_path / ".meshcron/one").stat().st_mode & 0o077 == 0  # an example stores a token there
+
+
 def test_the_cluster_script_starts_kills_and_stops_agents(script: Script, tmp_path: Path) -> None:
     """`start`, `status`, `kill-leader` and `stop` each report the real state, and a second `start` restarts only the
     killed leader."""
