@@ -13,6 +13,7 @@ from tests.integration.agent import old_kernel
 from tests.integration.agent.real_agent import wait_for
 from tests.programs import needs
 from tests.systemd import layers
+from tests.systemd.artifacts import check_scripts
 from tests.systemd.busybox import BusyBox
 
 pytestmark = [pytest.mark.systemd, pytest.mark.named]
@@ -108,6 +109,7 @@ def test_bundle_installs_upgrades_and_uninstalls_with_systemd(debian):
     debian.run(f"meshcron run get --wait && {apprise}")
 
     check_upgrade(debian, f"{LONG} && meshcron run long")
+    check_scripts(debian, "/usr/local/meshcron/current")
     debian.run("meshcron service stop && ! systemctl is-active meshcron && meshcron service start")
     debian.run("meshcron uninstall --purge --yes")
     assert debian.run(TRACES.replace("/run", "")) == ""

@@ -3,6 +3,7 @@
 import pytest
 
 from tests.integration.agent.real_agent import wait_for
+from tests.systemd.artifacts import check_scripts
 
 pytestmark = [pytest.mark.systemd, pytest.mark.named]
 
@@ -51,6 +52,7 @@ def test_debian_package_keeps_data_across_upgrade_and_removal_until_purged(machi
     machine.run(f"/src/scripts/upgrade-rolling --deb '{second}' {machine.address}", timeout=600)
     assert status(machine) == ("0.1.0.post10", cluster, 1)
     assert machine.run("tail -1 /etc/meshcron/meshcron.toml") == "# mine\n"
+    check_scripts(machine)
     machine.run("touch /root/end")
     wait_for(lambda: [one["status"] for one in machine.json("meshcron history long --json")] == ["success"], "it", 60)
 

@@ -6,6 +6,7 @@ import pytest
 
 from tests.integration.agent.real_agent import wait_for
 from tests.released.releases import R_8034C91
+from tests.systemd.artifacts import check_scripts
 
 pytestmark = [pytest.mark.systemd, pytest.mark.named]
 
@@ -156,6 +157,7 @@ def test_install_script_upgrades_an_old_release_while_a_job_runs(machines, tmp_p
     wait_for(lambda: [run["status"] for run in machine.json("meshcron history waits --json")] == ["success"], "its end")
     assert (service(machine, "Type"), machine.run("find /src | sort")) == (["notify"], sources)
     machine.run("runuser -u nobody -- meshcron uninstall --help")
+    check_scripts(machine)
 
 
 @pytest.mark.parametrize("place", ["directory", "mount point"])
@@ -178,3 +180,5 @@ def test_install_script_replaces_the_program_only_after_pip_succeeds(machines, p
     assert "Installed meshcron 9.0." in machine.run("/src/scripts/install", timeout=600)
     assert "prometheus" in machine.run("/opt/meshcron/bin/pip list")
     assert machine.attempt("ls -A /opt/meshcron | grep -F .next; grep -rlF .next /opt/meshcron/bin").stdout == ""
+    machine.run("echo '# changed' >>/src/scripts/api && /src/scripts/install", timeout=600)
+    machine.run("cmp /src/scripts/api /opt/meshcron/share/meshcron/scripts/api")

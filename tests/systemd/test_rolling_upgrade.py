@@ -10,6 +10,7 @@ import pytest
 from tests import checker
 from tests.integration.agent.real_agent import wait_for
 from tests.released.releases import LAST_RELEASE, R_8034C91
+from tests.systemd.artifacts import check_scripts
 
 pytestmark = [pytest.mark.systemd, pytest.mark.named]
 
@@ -131,6 +132,7 @@ def test_48_rolling_upgrade_and_key_rotation_lose_no_tick(cluster, tmp_path):
     [version] = {one["version"] for one in first.json("meshcron members --json")}
     assert version != old["agent"]["version"]
     assert done.stdout.endswith(f"All listed machines run {version}.\n")
+    check_scripts(first)
     again = upgrade(cluster, order)
     assert (again.returncode, upgraded(again)) == (0, [])
 
