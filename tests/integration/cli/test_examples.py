@@ -41,9 +41,9 @@ FAKE_PROGRAMS = {
 
 def test_no_documented_example_command_gets_the_warning_that_it_may_hide_a_failure():
     assert len(EXAMPLES) > 20
-    assert [
-        one for command in EXAMPLES for one in hidden_failures(Job(name="example", schedule="", command=command))
-    ] == []
+    advice = [one for command in EXAMPLES for one in hidden_failures(Job(name="example", schedule="", command=command))]
+    # The agent cannot see the unit of `systemctl start --wait`, so even a correct one gets a hint.
+    assert [(one.level, "Type=oneshot" in one.text) for one in advice] == [("hint", True)]
 
 
 @pytest.mark.parametrize("command", [one for one in EXAMPLES if re.search(r"\b(pg_dumpall|tar) ", one)])
