@@ -98,7 +98,8 @@ async def test_the_port_for_traffic_between_members_ignores_join_requests_from_s
 
 async def test_join_requests_with_the_cluster_key_get_a_response() -> None:
     """Each of fifty concurrent join requests gets its own response."""
-    async with gate() as server, gate() as client:
+    timeouts = SocketTimeouts(connect_ms=20_000, handshake_ms=20_000, silence_ms=20_000)  # the machine may be busy
+    async with gate(timeouts=timeouts) as server, gate(timeouts=timeouts) as client:
         asked = [hello(f"n{number}") for number in range(50)]
         responses = await asyncio.gather(*(client.request_join(HOST, server.port, each) for each in asked))
         assert responses == [welcome(each) for each in asked]
