@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import json
 import re
+import resource
 import secrets
 from collections.abc import Iterator
 from functools import partial
@@ -127,7 +128,9 @@ def run_for_a_minute(machine: CronMachine, crontabs: list[Crontab]) -> None:
 def test_a_scheduled_job_sees_what_it_sees_under_cron_except_for_the_documented_differences(machine):
     """The same crontab runs as root and as another user: under cron, as ordinary jobs, and as standalone jobs."""
     users = ("root", "alice")
-    machine.write("etc/security/limits.conf", "".join(f"{user} soft locks 500\n" for user in users))
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)  # the agent inherits these; PAM's default is 1,024
+    limits = ("soft locks 500", f"soft nofile {soft}", f"hard nofile {hard}")
+    machine.write("etc/security/limits.conf", "".join(f"{user} {limit}\n" for user in users for limit in limits))
     machine.agent.start("--slots=512", "--output-max=1MiB", **SYSTEMD)
     imported = {}
     for user in users:
