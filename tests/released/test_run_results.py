@@ -22,7 +22,8 @@ def test_current_agents_report_the_result_under_an_old_leader(tmp_path: Path, ol
     with closing(RealCluster(tmp_path / "mixed", ["old", "follower", "worker"])) as cluster:
         old = cluster.agents[0] = OldAgent(cluster.directory / "old", cluster.key_file, old_build)
         cluster["worker"].flags += ("--voter", "never")
-        old.start("--priority", "200")
+        old.spawn("--priority", "200")  # its first start compiles the release, which is slow on a busy machine
+        wait_for((old.directory / "agent.json").exists, "the start of the old agent", 3 * FORM_SECONDS)
         wait_for(lambda: old.leader_name, "a cluster", FORM_SECONDS)
         cluster.heal(voters=1)
         old.add("deploy", "exit 7")
