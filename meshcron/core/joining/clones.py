@@ -109,6 +109,7 @@ def refusal(name: str) -> Refused:
     """Build the rejection for an agent that was started from a copy of another agent's data directory."""
     why = (
         f"another agent runs, or ran, as {name!r} with a copy of this data directory, or this one was rolled back. "
-        "`meshcron up --adopt-data-dir` goes on here under a new node id."
+        "On a cloned machine, delete the data directory, because adopting it can roll the cluster back. "
+        "Otherwise `meshcron up --adopt-data-dir` continues with a new node ID."
     )
     return Refused(why, is_copy=True)
