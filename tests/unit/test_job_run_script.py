@@ -46,11 +46,11 @@ CASES = {
 }
 
 
-@pytest.mark.parametrize(("responses", "code", "posts"), CASES.values(), ids=CASES)
-def test_the_script_starts_one_run_and_exits_with_its_result(
-    tmp_path: Path, responses: list[str], code: int, posts: int
-) -> None:
-    """The last response repeats. The script is a link to a copy outside the checkout, and sleeps in virtual time."""
+def run_against(tmp_path, responses, url_path=""):
+    """Returns the finished script, and the idempotency keys that it sent.
+
+    The last response repeats. The script is a link to a copy outside the checkout, and sleeps in virtual time.
+    """
     left, keys = list(responses), []
 
     class Handler(http.server.BaseHTTPRequestHandler):
@@ -68,10 +68,27 @@ def test_the_script_starts_one_run_and_exits_with_its_result(
     (tmp_path / "clock").write_text("sleep() { SECONDS=$((SECONDS + 10)); }")
     with http.server.HTTPServer(("127.0.0.1", 0), Handler) as server:
         threading.Thread(target=server.serve_forever, args=(0.01,)).start()
-        url = f"http://127.0.0.1:{server.server_port}"
+        url = f"http://127.0.0.1:{server.server_port}{url_path}"
         try:
             done = run(str(tmp_path / "link"), "--wait", "a", MESHCRON_URL=url, BASH_ENV=tmp_path / "clock")
         finally:
             server.shutdown()
+    return done, keys
+
+
+@pytest.mark.parametrize(("responses", "code", "posts"), CASES.values(), ids=CASES)
+def test_the_script_starts_one_run_and_exits_with_its_result(tmp_path: Path, responses, code, posts):
+    done, keys = run_against(tmp_path, responses)
     assert (done.returncode, len(keys)) == (code, posts), done.stderr
     assert all(key and key == keys[0] for key in keys)
+
+
+def test_a_failure_names_the_request_that_shows_each_machine(tmp_path):
+    done, _ = run_against(tmp_path, [UNKNOWN, STARTED, FAILED])
+    assert done.stderr.endswith(f"on each machine: {tmp_path}/installed/api GET '/v1/runs/1-m1?pretty'\n")
+
+
+def test_a_url_that_ends_with_v1_is_not_mistaken_for_an_old_agent(tmp_path):
+    done, _ = run_against(tmp_path, [error(404, "no_such_path")], "/v1/")
+    assert done.returncode == 4
+    assert done.stderr == "job-run: remove /v1 from the end of MESHCRON_URL; no run was started\n"

@@ -1,4 +1,4 @@
-"""The examples of docs/scripts.md, with a real agent and only the scripts that the wheel contains."""
+"""The shell examples of docs/scripts.md and docs/api.md, with a real agent and the scripts of the wheel."""
 
 from __future__ import annotations
 
@@ -7,6 +7,8 @@ import shutil
 import subprocess
 import tomllib
 from pathlib import Path
+
+import pytest
 
 from tests.integration.agent.real_agent import ROOT, RealAgent, environment
 from tests.programs import needs
@@ -37,3 +39,16 @@ def test_each_installed_script_has_an_example_that_works(agent: RealAgent, tmp_p
     disabled = {job["name"]: job["disabled"] for job in agent.call("GET", "/v1/jobs")}
     assert disabled == {"disk-usage": True, "report": False}
     assert agent.executions("disk-usage")[0]["success"]
+
+
+@needs("curl")
+def test_the_curl_pipeline_starts_a_new_run_each_time_and_exits_with_its_code(agent, tmp_path):
+    version = subprocess.check_output(["curl", "--version"], text=True).split()[1]
+    if [int(part) for part in version.split(".")[:2]] < [7, 84]:
+        pytest.skip("needs curl 7.84")
+    script = re.search(r"(?s)# Wait for the result of a run.*?```bash\n(.*?)```", (ROOT / "docs/api.md").read_text())[1]
+    (tmp_path / ".netrc").write_text(f"default login test password {agent.token}\n")
+    for code in (0, 3):
+        agent.call("POST", "/v1/jobs", {"name": "deploy", "schedule": "@manually", "command": f"exit {code}"})
+        command = ["bash", "-c", script.replace("127.0.0.1:8080", agent.url)]
+        assert subprocess.run(command, env=environment(HOME=str(tmp_path)), check=False).returncode == code
