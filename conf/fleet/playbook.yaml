@@ -81,11 +81,15 @@
       delay: 2
       changed_when: false
 
+    - name: Copy jobs.yaml
+      ansible.builtin.copy: {src: jobs.yaml, dest: /etc/meshcron/fleet-jobs.yaml, mode: "0600"}
+      run_once: true
+
     # Without --yes, --prune refuses a file that has no jobs.
     - name: Apply jobs.yaml on one server
       ansible.builtin.command:
-        cmd: meshcron apply -f - --source fleet --prune --json
-        stdin: "{{ lookup('ansible.builtin.file', 'jobs.yaml') }}"
+        cmd: meshcron apply -f /etc/meshcron/fleet-jobs.yaml --source fleet --prune --json
+        stdin: "\n" # replaces the terminal of ssh, on which --prune would ask for confirmation
       run_once: true
       register: applied
       changed_when: applied.rc == 0 and applied.stdout | from_json | rejectattr('action', '==', 'same') | list != []
