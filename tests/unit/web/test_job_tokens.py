@@ -30,6 +30,7 @@ ALLOWED = {
     "GET /v1/executions/{name}/{id}",
     "GET /v1/executions/{name}/{id}/output",
     "GET /v1/runs/{id}",
+    "GET /v1/runs/{id}/result",
     "GET /v1/history",
 }
 """The routes that accept a job token. The list is kept apart from the handlers, so that a new route that accepts one
