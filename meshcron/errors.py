@@ -63,8 +63,8 @@ class NotFound(MeshcronError):
 
     code = "not_found"
 
-    def __init__(self, kind: str, name: str) -> None:
-        super().__init__(f"no {kind} named {name!r}")
+    def __init__(self, kind: str, name: str, remedy: str = "") -> None:
+        super().__init__(f"no {kind} named {name!r}" + (f"; {remedy}" if remedy else ""))
         self.kind = kind
         self.name = name
 
@@ -83,8 +83,8 @@ class UnknownExecution(NotFound):
 
     code = "unknown_execution"
 
-    def __init__(self, name: str) -> None:
-        super().__init__("execution", name)
+    def __init__(self, name: str, remedy: str = "") -> None:
+        super().__init__("execution", name, remedy)
 
 
 class Conflict(MeshcronError):

@@ -48,7 +48,7 @@ from meshcron.api.jobs import (
     standalone,
     upcoming,
 )
-from meshcron.api.runs import counts, day, executions, manual_runs, output, pings, runs, stats
+from meshcron.api.runs import counts, day, executions, manual_runs, output, pings, reruns, runs, stats
 from meshcron.domain.diagnosis import Diagnosis
 from meshcron.domain.notices import Message, Receiver, ReceiverTestResult
 from meshcron.formats.api_constants import PING_PATH
@@ -78,6 +78,7 @@ ROUTES = (
     Route("/v1/jobs/{name}", jobs.JobHandler),
     Route("/v1/jobs/{name}/run", runs.StartRunHandler),
     Route("/v1/jobs/{name}/run-on", manual_runs.RunOnHandler),
+    Route("/v1/jobs/{name}/run-as-of", reruns.RunAsOfHandler),
     Route("/v1/jobs/{name}/runs", runs.OpenRunsHandler),
     Route("/v1/jobs/{name}/toggle", jobs.ToggleHandler),
     Route("/v1/jobs/{name}/rename", jobs.RenameHandler),
@@ -93,6 +94,7 @@ ROUTES = (
     Route("/v1/runs/{id}", runs.RunHandler),
     Route("/v1/runs/{id}/result", runs.RunResultHandler),
     Route("/v1/runs/{id}/kill", runs.KillRunHandler),
+    Route("/v1/runs/{id}/rerun", reruns.RerunHandler),
     Route("/v1/exec", manual_runs.ExecHandler),
     Route("/v1/monitors", monitors.MonitorsHandler),
     Route("/v1/monitors/{name}/url", monitors.PingUrlHandler),

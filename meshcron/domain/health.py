@@ -50,6 +50,8 @@ class Problem(Struct, frozen=True, omit_defaults=True, kw_only=True):
     ended_wall_us: int = 0
     index: int = 0
     """The log entry that recorded it; 0 = it was derived from the history."""
+    as_of_wall_us: int = 0
+    """The time for which its run was requested; 0 = none was. Since protocol 8."""
 
 
 class Overdue(Struct, frozen=True, array_like=True):
@@ -113,6 +115,11 @@ class Health(Struct, frozen=True, omit_defaults=True, kw_only=True):
     disabled_tick_wall_us: int = 0
     """The first scheduled time that a parent job lost when it was last disabled; 0 = unknown."""
     warning: RunWarning | None = None
+
+    # Since protocol 8
+
+    latest_wall_us: int = 0
+    """The latest time for which a run has ended or was missed. A run for an earlier time is a backfill."""
 
     @property
     def is_reported(self) -> bool:

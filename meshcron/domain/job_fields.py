@@ -802,6 +802,15 @@ FIELDS = (
         protocol=7,
         summary="Warning exit codes: {}",
     ),
+    Field(
+        "inherit_parameters",
+        Boolean(),
+        Group.DEPENDENCIES,
+        "Inherit parameters",
+        "Take the values of this job's parameters from the variables that were given for the parent's run.",
+        "--inherit-parameters/--no-inherit-parameters",
+        protocol=8,
+    ),
 )
 """The fields of a job. JSON and exported files list them in this order, so a new row goes at the end."""
 

@@ -216,6 +216,7 @@ class Job(Struct, frozen=True, omit_defaults=True, kw_only=True):
     pipe_to: str = ""
     description: str = ""
     warning_exit_codes: tuple[int, ...] = ()
+    inherit_parameters: bool = False
 
     @property
     def seed(self) -> str:
@@ -489,7 +490,7 @@ class Execution(Struct, frozen=True, kw_only=True):
     count: int = 1
     """The number of ticks in a range, or 0 if there were too many to count."""
     env: dict[str, str] | None = None
-    """The variables that a manual run adds to the job's environment, or the `rid` of a ping."""
+    """The variables of its run (run_variables.py), or the `rid` of a ping."""
     stop: str = ""
     """"leave" or "kill" after a request to stop it. The leader repeats the order until the agent responds."""
     run_failed: bool = False
@@ -518,6 +519,10 @@ class Execution(Struct, frozen=True, kw_only=True):
     def awaits_condition(self) -> bool:
         """Whether the execution waits for something other than its offline machine. `reason` says for what."""
         return self.status is Status.ARMED and self.reason.startswith(WAITING)
+
+    @property
+    def is_backfill(self) -> bool:
+        return is_backfill_run(self.run_id)
 
     @property
     def is_check(self) -> bool:
@@ -643,7 +648,11 @@ class Condition(Struct, frozen=True, array_like=True):
     """When the agent started."""
 
 
-_NAMED = re.compile(r"[0-9]+-(n[0-9]+|[ps][0-9a-f]+)")
+BACKFILL = "-backfill"
+"""The end of the run ID of a backfill and of its descendants. Every record, order and result has the ID, so nothing can
+lose the mark. The queries of the store match it too. Since protocol 8."""
+
+_NAMED = re.compile(rf"[0-9]+-(n[0-9]+|[ps][0-9a-f]+)({BACKFILL})?")
 
 
 def tick_run_id(uid: int, epoch: int, tick_wall_us: int) -> str:
@@ -651,9 +660,14 @@ def tick_run_id(uid: int, epoch: int, tick_wall_us: int) -> str:
     return f"{uid}-{epoch}-{tick_wall_us // SECOND_US}"
 
 
-def manual_run_id(uid: int, index: int, *, named: bool) -> str:
+def manual_run_id(uid: int, index: int, *, named: bool, is_backfill: bool = False) -> str:
     """The ID of a manual run, from its job and its log index. `named`: the user chose the machines by name."""
-    return f"{uid}-{'n' if named else 'm'}{index}"
+    return f"{uid}-{'n' if named else 'm'}{index}{BACKFILL if is_backfill else ''}"
+
+
+def is_backfill_run(run_id: str) -> bool:
+    """Whether a run is for a time that its job has passed. It is recorded, but does not describe the job."""
+    return run_id.endswith(BACKFILL)
 
 
 def is_manual_run(run_id: str) -> bool:

@@ -179,6 +179,8 @@ class Notice(Struct, frozen=True, omit_defaults=True, kw_only=True):
     """In a failure notice, the failures that have paused the job: `3 failed runs in a row`. Since protocol 4."""
     warning_code: int | None = None
     """The exit code, if the notice is about a success with a warning. Since protocol 7."""
+    backfill_wall_us: int = 0
+    """The time that a failed backfill was to process; 0 for all other notices. Since protocol 8."""
 
 
 class Outage(Struct, frozen=True, kw_only=True):

@@ -64,6 +64,7 @@ NO_FREE_SLOT = "late: no free slot in time"
 NOT_NEEDED = "not needed"
 PARENT_FAILED = "parent failed"
 PARENT_NOT_NEEDED = "parent not needed"
+SEVERAL_PARENTS = "backfill does not start a job with several parents"
 ALREADY_RUN = "already run by the deleted job of this name"
 
 GAVE_UP = "gave up "

@@ -6,6 +6,8 @@ from collections.abc import Iterable, Sequence
 
 from msgspec import Struct
 
+from meshcron.errors import Conflict
+
 NAMED_MAX = 10
 """The maximum number of machines that a message names."""
 
@@ -42,6 +44,12 @@ def remedy(machines: Sequence[Reported]) -> str:
     names = [one.name for one in machines]
     offline = [one.name for one in machines if not one.is_online]
     return f"start and upgrade {_listed(names)}, or {_removal(offline)}" if offline else _upgrade(names)
+
+
+def too_old_error(machines: Sequence[Reported]) -> Conflict:
+    """The refusal of a request that these machines do not support."""
+    why = f"this needs a newer version of meshcron on {described(machines)}"
+    return Conflict("protocol", why, f"{remedy(machines)}; nothing was changed")
 
 
 def held_back_warning(machines: Sequence[Reported]) -> str:

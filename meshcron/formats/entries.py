@@ -253,6 +253,8 @@ class Intents(AuditedEntry, frozen=True, tag="intents", omit_defaults=True):
     once: Once | None = None
     named: bool = False
     """True if the user selected the machines by name. Since protocol 3."""
+    backfill: bool = False
+    """True if the manual run is a backfill. Since protocol 8."""
 
 
 class Started(Struct, frozen=True, tag="started"):
@@ -333,6 +335,8 @@ class Queued(AuditedEntry, frozen=True, tag="queued", kw_only=True, omit_default
     once: Once | None = None
     named: bool = False
     """True if the user selected the machines by name. Since protocol 3."""
+    backfill: bool = False
+    """True if the manual run is a backfill. Since protocol 8."""
 
 
 Seat = tuple[int, int, int, int, int]

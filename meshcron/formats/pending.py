@@ -10,7 +10,7 @@ from typing import Literal
 from msgspec import Struct
 
 from meshcron.domain.constants import HOUR_US, SECOND_US
-from meshcron.domain.model import AWAITS_AGENT, CATCH_UP_TRIGGERS, Execution, Trigger
+from meshcron.domain.model import AWAITS_AGENT, CATCH_UP_TRIGGERS, Execution, Trigger, is_backfill_run
 from meshcron.domain.reasons import WAITING_FOR_TURN, WAITING_FOR_VOTERS, WAITING_TO_START
 
 PASSED_US = 10 * SECOND_US
@@ -79,6 +79,10 @@ class WaitingRun(Struct, frozen=True, kw_only=True):
     def is_checking(self) -> bool:
         """Whether its check is running. The check has its record meanwhile."""
         return self.kind == "check"
+
+    @property
+    def is_backfill(self) -> bool:
+        return is_backfill_run(self.run_id)
 
     @property
     def is_retry(self) -> bool:
@@ -213,6 +217,10 @@ class Progress(Struct, frozen=True, kw_only=True):
     """True if a shutdown has ended it on a machine, so it is no success. Since protocol 7."""
     interrupted: tuple[str, ...] = ()
     """The machines on which its last attempt has failed because of a shutdown. Since protocol 8."""
+    env: dict[str, str] | None = None
+    """Its variables that child jobs may inherit. Since protocol 8."""
+    is_notified: bool = False
+    """True for a backfill whose one failure notice is queued. Since protocol 8."""
 
     @property
     def key(self) -> str:

@@ -15,10 +15,12 @@ from functools import cache
 from msgspec import MsgspecError, Struct, json, structs
 
 from meshcron.domain.constants import PROJECT_SEPARATOR, SCHEDULE_SEPARATOR
+from meshcron.domain.health import Problem
 from meshcron.domain.job_fields import FIELDS
 from meshcron.domain.model import Ending, Job, Token
 from meshcron.domain.notices import MACHINE_EVENTS, Receiver
 from meshcron.domain.rotation import KIND as CLUSTER_KEY
+from meshcron.domain.run_variables import as_of_us
 from meshcron.errors import NewerProtocol
 from meshcron.formats import entries
 from meshcron.formats.entries import Entry, JobPut, ProtocolVersion
@@ -169,6 +171,9 @@ class Change:
 
     CHILDREN_AFTER_BOOT = 8
     """A child job waits for a machine whose shutdown has ended its parent, as long as the parent's retry would."""
+    RERUNS = 8
+    """A run may have its time among its variables, which older agents would overwrite, and may be a backfill. The
+    record of a skip keeps its variables, and a health record the latest time."""
 
 
 class ProtocolSchema(Struct, frozen=True):
@@ -207,6 +212,8 @@ class ProtocolSchema(Struct, frozen=True):
             fields = max(fields, Change.SEVERAL_SCHEDULES if SCHEDULE_SEPARATOR in entry.job.schedule else FIRST)
             fields = max(fields, Change.COMPOSE_PROJECTS if PROJECT_SEPARATOR in entry.job.container else FIRST)
             fields = max(fields, _events_need((entry.job.notify and entry.job.notify.on) or ()))
+        if _has_run_time(entry):
+            fields = max(fields, Change.RERUNS)
         if isinstance(entry, entries.TokenPut):
             fields = max(fields, self._fields_need(entry.token))
         if isinstance(entry, entries.ResourcePut) and entry.resource.kind == "backup":
@@ -246,6 +253,12 @@ class ProtocolSchema(Struct, frozen=True):
 def _events_need(events: Iterable[str]) -> int:
     """The first protocol that has all of these event types."""
     return max((EVENT_TYPES.get(event, FIRST) for event in events), default=FIRST)
+
+
+def _has_run_time(entry: Entry) -> bool:
+    if isinstance(entry, entries.Intents):
+        return any(as_of_us(one.env) for one in entry.items)
+    return isinstance(entry, entries.Queued) and bool(as_of_us(entry.env))
 
 
 def _resource_kind(entry: Entry) -> str:
@@ -301,16 +314,17 @@ JOB_FIELDS: dict[str, int] = {"listed": 3} | {
 """The protocol that introduced each attribute of Job. `listed` is internal, so the field table lacks it."""
 
 ENTRY_FIELDS: dict[type[Struct], dict[str, int]] = {
-    entries.Intents: {"named": 3},
+    entries.Intents: {"named": 3, "backfill": Change.RERUNS},
     entries.JobsOverdue: dict.fromkeys(("hung", "reminders", "sleep"), Change.OPEN_RUNS),
     entries.MachineStates: {"clocks": Change.CLOCK_EVENTS},
     entries.MemberPut: {"expired": 4},
-    entries.Queued: {"named": 3},
+    entries.Queued: {"named": 3, "backfill": Change.RERUNS},
     entries.Pause: {"until_wall_us": 3, "tag": 3, "by": 3, "allow_new_jobs": 4, "drain": Change.DRAINS},
     entries.Results: {"moves": 4},
     entries.Skip: {"joins": 3, "late": Change.DECIDED_TIMES},
     entries.StopEntry: {"reason": 3},
     Ending: {"usage": Change.USAGE},
+    Problem: {"as_of_wall_us": Change.RERUNS},
     ResultItem: {"has_warning": Change.WARNINGS},
 }
 """Entry fields added after the first protocol, each with the protocol that added it."""

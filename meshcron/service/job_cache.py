@@ -24,7 +24,7 @@ from meshcron.service.last_run import LastRuns
 from meshcron.service.seen import seen_of
 from meshcron.service.service import Service
 from meshcron.service.sources import Explained, JobAttributes
-from meshcron.service.timeline import CLOSE_US, RunSummary, runs_of
+from meshcron.service.timeline import CLOSE_US, OPEN, RunSummary, runs_of
 
 RUNS_MAX = 200
 """How many executions of a job are read at once. By default a job keeps 100 runs."""
@@ -158,7 +158,7 @@ class JobCache:
     def runs(self, attrs: JobAttributes, now_us: int) -> list[RunSummary]:
         """The runs of a job, newest first."""
         name = attrs.job.name
-        counters = attrs.success_count, attrs.error_count, attrs.last_status
+        counters = attrs.success_count, attrs.error_count, attrs.last_status, attrs.recorded
         made_of = (attrs.uid, counters, attrs.next_wall_us, attrs.job, self.last_runs.failures(attrs))
         known = None if attrs.open_ids else self._runs.get(name, made_of)
         if known is not None:
@@ -166,6 +166,8 @@ class JobCache:
         found = runs_of(self.executions(attrs, 0), now_us, self.service.tables.complete_from(attrs.uid))
         if failing := self.last_runs.failing_machines(attrs):
             found = list(_unresolved_on(failing, found))
+        if any(run.is_backfill and run.status in OPEN for run in found):  # its end may leave `made_of` as it is
+            return self.checked(attrs, found)
         return self._runs.put(name, made_of, self.checked(attrs, found))
 
     def checked(self, attrs: JobAttributes, runs: Iterable[RunSummary]) -> list[RunSummary]:
@@ -289,7 +291,7 @@ def _unresolved_on(machines: Iterable[str], runs: Iterable[RunSummary]) -> Itera
     failing = set(machines)
     for run in runs:
         yield run if failing.isdisjoint(run.failed_machines) else replace(run, resolved=False)
-        failing -= {part.agent for part in run.parts if part.status == "success"}
+        failing -= {part.agent for part in run.parts if part.status == "success" and not run.is_backfill}
 
 
 def _as_seen(run: RunSummary, attrs: JobAttributes) -> RunSummary:

@@ -114,7 +114,9 @@ class LastRuns:
         """Whether the job's newest success is part of a run that did not succeed, such as the run `last`."""
         if any(each.status is Status.SUCCESS for each in last):
             return True
-        for newest in self._service.history(filters={"uid": last[0].uid, "status": Status.SUCCESS}, limit=1):
+        for newest in self._service.history(
+            filters={"uid": last[0].uid, "status": Status.SUCCESS, "live": True}, limit=1
+        ):
             with suppress(UnknownExecution):  # it was just pruned
                 run = self._service.run(newest.run_id)
                 return self._service.run_goes_on(newest.run_id) or summary(run).status != Status.SUCCESS
@@ -124,7 +126,7 @@ class LastRuns:
         """The executions of each run that has no open execution and no pending retry, newest run first."""
         seen = set[str]()
         for page in range(PAGES_MAX):
-            some = self._service.history(filters={"uid": uid}, offset=page * PAGE_ROWS, limit=PAGE_ROWS)
+            some = self._service.history(filters={"uid": uid, "live": True}, offset=page * PAGE_ROWS, limit=PAGE_ROWS)
             for run_id in dict.fromkeys(each.run_id for each in some if _ran(each) and each.run_id not in seen):
                 seen.add(run_id)
                 if not self._service.run_goes_on(run_id):

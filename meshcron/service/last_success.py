@@ -38,7 +38,7 @@ class LastSuccess(Struct, frozen=True):
 
 def last_success(service: Service, attrs: JobAttributes, agent: str, run_id: str, due_us: int) -> LastSuccess:
     """The last success on a machine ("" = any) before the run that was due at `due_us`."""
-    successes: dict[str, object] = {"uid": attrs.uid, "status": Status.SUCCESS}
+    successes: dict[str, object] = {"uid": attrs.uid, "status": Status.SUCCESS, "live": True}
     earlier = successes | {"until_wall_us": due_us} | ({"agent": agent} if agent else {})
     complete_from = service.tables.complete_from(attrs.uid)
     for one in service.history(filters=earlier, limit=PAGE_ROWS):

@@ -73,4 +73,4 @@ def _with_resolved(runs: Iterable[RunSummary]) -> Iterator[RunSummary]:
     succeeded_since = False
     for run in runs:
         yield replace(run, resolved=True) if succeeded_since and run.status in FAILURES else run
-        succeeded_since = succeeded_since or run.status == "success"
+        succeeded_since = succeeded_since or (run.status == "success" and not run.is_backfill)

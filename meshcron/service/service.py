@@ -183,7 +183,7 @@ class Service:
     def job_status(self, attrs: JobAttributes) -> str:
         """`running`, or how the last run of a job ended; "" before its first run."""
         known = self.catalog.open
-        runs = any(known[id_].status is Status.RUNNING for id_ in attrs.open_ids)
+        runs = any(known[id_].status is Status.RUNNING and not known[id_].is_backfill for id_ in attrs.open_ids)
         return str(Status.RUNNING) if runs else attrs.last_status
 
     def jobs(self, names: Sequence[str]) -> list[JobView]:

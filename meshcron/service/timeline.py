@@ -12,9 +12,10 @@ from msgspec.structs import replace
 
 from meshcron.domain.constants import HOUR_US, MINUTE_US, SECOND_US
 from meshcron.domain.excerpts import Excerpt, excerpt_of, last_line
-from meshcron.domain.model import Execution, Status, Usage
+from meshcron.domain.model import Execution, Status, Usage, is_backfill_run
 from meshcron.domain.reasons import MERGED, NO_REPORT, reworded
 from meshcron.domain.results import FAILURES, Attempt, decisive, worst
+from meshcron.domain.run_variables import as_of_us
 
 PAST_US = 18 * HOUR_US
 AHEAD_US = 6 * HOUR_US
@@ -110,6 +111,12 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     """When its last process ended, or 0 while one is running."""
     warning_code: int | None = None
     """The exit code, if the run succeeded with a warning on any machine."""
+    as_of_us: int = 0
+    """The time for which it was requested; 0 = none was."""
+
+    @property
+    def is_backfill(self) -> bool:
+        return is_backfill_run(self.run_id)
 
     def took_us(self, now_us: int) -> int:
         """From its first start to its last end, or to now. 0 unless `has_duration`."""
@@ -188,7 +195,7 @@ def runs_of(executions: Iterable[Execution], now_us: int, complete_from: int = 0
         if all(one.index < complete_from and one.status.final for one in own):
             run = replace(run, is_isolated=True)
         runs.append(replace(run, resolved=True) if succeeded_since and run.status in FAILURES else run)
-        succeeded_since = succeeded_since or run.status == "success"
+        succeeded_since = succeeded_since or (run.status == "success" and not run.is_backfill)
     return runs
 
 
@@ -204,6 +211,7 @@ def run_of(executions: Iterable[Execution], now_us: int) -> RunSummary:
         trigger=first.trigger,
         status=status,
         parts=parts,
+        as_of_us=as_of_us(first.env),
         ticks=first.count,
         until_us=first.until_wall_us if first.reason.startswith((MERGED, NO_REPORT)) else 0,
         started_us=min((part.started_us for part in parts if part.started_us), default=0),
@@ -224,7 +232,7 @@ def _attempt(part: Part) -> Attempt:
 
 def usual_us(runs: Iterable[RunSummary]) -> int:
     """The median duration of a job's recent successful runs; 0 if there are none."""
-    timed = (run for run in runs if run.status == "success" and not run.until_us)
+    timed = (run for run in runs if run.status == "success" and not (run.until_us or run.is_backfill))
     good = [run.took_us(0) for run in islice(timed, USUAL_RUNS)]
     return int(median(good)) if good else 0
 

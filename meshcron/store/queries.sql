@@ -43,7 +43,8 @@ ORDER BY idx, rowid LIMIT :limit OFFSET :offset;
 -- The reason and tick time if a job's latest run started on no agent. Otherwise no row.
 SELECT reason, max(scheduled_wall_us, until_wall_us) FROM executions AS newest
 WHERE newest.rowid = (
-    SELECT rowid FROM executions INDEXED BY executions_by_job WHERE uid = :uid ORDER BY idx DESC, rowid DESC LIMIT 1
+    SELECT rowid FROM executions INDEXED BY executions_by_job WHERE uid = :uid AND run_id NOT GLOB '*-backfill'
+    ORDER BY idx DESC, rowid DESC LIMIT 1
 )
 AND status = 'skipped' AND attempt = 1 AND NOT EXISTS (
     SELECT 1 FROM executions AS same_run INDEXED BY executions_by_run
@@ -58,7 +59,8 @@ SELECT count(*) FROM executions INDEXED BY executions_by_job WHERE uid = :uid;
 -- name: pruned_successes
 -- The number of a job's successes whose records were pruned.
 SELECT max(success_count)
-- (SELECT count(*) FROM executions INDEXED BY executions_by_job WHERE uid = :uid AND status = 'success')
+- (SELECT count(*) FROM executions INDEXED BY executions_by_job WHERE uid = :uid AND status = 'success'
+    AND run_id NOT GLOB '*-backfill')
 FROM job_states WHERE uid = :uid;
 
 -- name: complete_from
@@ -115,6 +117,7 @@ AND (:status = '' OR status = :status) AND (:agent = '' OR agent = :agent);
 -- Executions of one job: as many as its history keeps.
 FROM executions INDEXED BY executions_by_job
 WHERE uid = :uid AND scheduled_wall_us BETWEEN :since_wall_us AND :until_wall_us
+AND (NOT :live OR run_id NOT GLOB '*-backfill')
 AND (:status = '' OR status = :status) AND (:agent = '' OR agent = :agent);
 
 -- name: from_history_of_agent

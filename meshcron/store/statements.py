@@ -16,7 +16,7 @@ from pathlib import Path
 
 from msgspec.structs import astuple
 
-from meshcron.domain.model import OPEN_STATUSES
+from meshcron.domain.model import BACKFILL, OPEN_STATUSES
 from meshcron.domain.results import FAILURES
 from meshcron.formats.rows import DropHistory
 from meshcron.store.batch import Batch
@@ -144,7 +144,7 @@ def _drop_history_sql(rows: int) -> str:
                 VALUES {_values(_DROP_COLUMNS, rows)}
             ), failed AS (
                 SELECT job, run_id, count(*) AS failures, max(idx) AS idx, keep_failed_runs {of_jobs}
-                WHERE keep_failed_runs AND status IN ({_FAILED})
+                WHERE keep_failed_runs AND status IN ({_FAILED}) AND run_id NOT GLOB '*{BACKFILL}'
                 GROUP BY job, run_id HAVING max({_ENDED}) >= before_wall_us
             ), ranked AS (
                 SELECT job, run_id,
@@ -158,7 +158,8 @@ def _drop_history_sql(rows: int) -> str:
                 SELECT job || ' ' || run_id FROM ranked WHERE is_kept
                 UNION ALL SELECT job || ' ' || coalesce((
                     SELECT run_id FROM executions INDEXED BY executions_by_job
-                    WHERE uid = drops.job AND status NOT IN ({_OPEN}) ORDER BY idx DESC, id DESC LIMIT 1
+                    WHERE uid = drops.job AND status NOT IN ({_OPEN}) AND run_id NOT GLOB '*{BACKFILL}'
+                    ORDER BY idx DESC, id DESC LIMIT 1
                 ), '') FROM drops WHERE keep_last_run
             )
             SELECT place FROM (

@@ -36,6 +36,8 @@ class _HistoryFilter(Struct, frozen=True, forbid_unknown_fields=True):
     status: Status | None = None
     since_wall_us: int = 0
     until_wall_us: int = _LAST_WALL_US
+    live: bool = False
+    """With `uid`: leave out backfills."""
 
 
 class Tables:
@@ -153,7 +155,7 @@ class Tables:
     def history(self, *, filters: Mapping[str, object], offset: int, limit: int) -> list[Execution]:
         """Return a page of the executions that match `filters`, the latest scheduled time first.
 
-        `filters` may contain uid (of a job), agent, status, since_wall_us and until_wall_us (both inclusive). With
+        `filters` may contain uid (of a job), live, agent, status, since_wall_us and until_wall_us (inclusive). With
         `uid`, the order is by log index instead, newest first. Raises msgspec.ValidationError for any other key.
         """
         source, order, values = _history(filters)
@@ -184,6 +186,7 @@ def _history(filters: Mapping[str, object]) -> tuple[str, str, dict[str, object]
     chosen = msgspec.convert(dict(filters), _HistoryFilter)
     values: dict[str, object] = {
         "uid": chosen.uid,
+        "live": chosen.live,
         "agent": chosen.agent,
         "status": chosen.status.value if chosen.status else "",
         "since_wall_us": chosen.since_wall_us,

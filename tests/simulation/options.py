@@ -67,6 +67,7 @@ WITHOUT_EFFECT = {
     "only the process sees it": "run_as_user executor_config env cwd umask shell payload nice limits secrets pipe_to",
     "it applies after a run": "owner_email notify history success_exit_codes warning_exit_codes",
     "the API checks it": "parameters",
+    "it only passes variables on": "inherit_parameters",
 }
 """All other fields, by the reason why they are left out."""
 

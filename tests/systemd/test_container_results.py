@@ -156,7 +156,7 @@ UNATTENDED = {
         "'*/5 * * * * *' --tz Europe/Berlin --catch-up all --start-deadline 1m --jitter 1s --schedule-seed x "
         "--starts-at 2020-01-01 --expires-at 2099-01-01 --blackout $(date -d '+6 hours' +%H:00-%H:01)"
     ),
-    "parent_jobs when": "--parent cwd --when always",
+    "parent_jobs when inherit_parameters": "--parent cwd --when always --parameter DAY --inherit-parameters",
     "weeks skip": "'@weekly' --weeks 2 --starts-at 2020-01-06 --skip holidays",
 }
 

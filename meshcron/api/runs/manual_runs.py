@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Collection
 from typing import Any
 
 from msgspec.structs import replace
@@ -92,8 +93,7 @@ class ExecHandler(WaitingHandler):
 
     def _chosen(self, body: JsonObject) -> tuple[str, ...]:
         """The machines that the body names; empty if it has `tags` or `all`. Raises InvalidRequest."""
-        for key in body.keys() - TAKEN:
-            raise InvalidRequest(printable(key), "is an unknown field", f"one of {', '.join(sorted(TAKEN))}")
+        refuse_unknown_keys(body, TAKEN)
         if [bool(body.get(key)) for key in WHERE].count(True) != 1:
             hint = '"agents": ["web2"], "tags": {"role": "web"}, or "all": true'
             raise InvalidRequest("agents", "give exactly one of agents, tags or all", hint)
@@ -123,6 +123,12 @@ def _program(command: str) -> str:
     words = command.split()
     letters = _UNUSABLE.sub("", words[0].rpartition("/")[2])[:PROGRAM_LETTERS] if words else ""
     return f"{letters}-" if letters else ""
+
+
+def refuse_unknown_keys(body: JsonObject, known: Collection[str]) -> None:
+    """Raises InvalidRequest for any other key, because ignoring a typo could start a run on all machines."""
+    for key in body.keys() - known:
+        raise InvalidRequest(printable(key), "is an unknown field", f"one of {', '.join(sorted(known))}")
 
 
 def agents_of(value: object) -> tuple[str, ...]:

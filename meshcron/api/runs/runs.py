@@ -16,7 +16,7 @@ from meshcron.api.runs.waiting import DISK_SECONDS, WAIT, RunResultJson, Waiting
 from meshcron.domain.commands import JobResponse
 from meshcron.domain.model import uid_of_run
 from meshcron.formats.api_constants import OVER
-from meshcron.service.actions.runs import KillResult, kill_run, run_job
+from meshcron.service.actions.runs import KillResult, kill_run, run_job, variable_warnings
 from meshcron.service.forwarder import Forwarder
 from meshcron.service.reads.executions import is_over
 from meshcron.service.schema import fields, forms
@@ -128,10 +128,12 @@ async def start(handler: WaitingHandler, name: str, on: tuple[str, ...] = ()) ->
         check(handler.request.headers, service.job(name).revision)
     seconds = handler.wait_seconds()
     started = await run_job(service, handler.caller, name, env=env, on=on, key=handler.key)
-    return await run_response(handler, started, seconds)
+    return await run_response(handler, started, seconds, variable_warnings(service, name, env))
 
 
-async def run_response(handler: WaitingHandler, response: JobResponse, seconds: float) -> JobJson:
+async def run_response(
+    handler: WaitingHandler, response: JobResponse, seconds: float, warnings: Sequence[str] = ()
+) -> JobJson:
     """The job of a run that was just started. Waits up to `seconds` for the run to end."""
-    job = job_writes.write_response(handler, response)
+    job = job_writes.write_response(handler, response, warnings)
     return await handler.job_after_run(job, response.run_id, seconds) if seconds else job

@@ -110,8 +110,8 @@ class WaitingHandler(Handler):
         current = await self._current_job(uid_of_run(run_id), final[0]["job_name"]) if final else None
         if current and IDEMPOTENCY_KEY.name in self.request.headers:  # see `write_response`
             current.pop("health", None)
-        if current and "warnings" in job:
-            current["warnings"] = job["warnings"]
+        if current:
+            current |= {key: job[key] for key in ("warnings", "as_of", "backfill") if key in job}
         return current if current and has_run else (current or job) | {"status": result_json(final)["status"]}
 
     async def wait(self, run_id: str, seconds: float, *, has_started_it: bool = False) -> list[ExecutionJson]:

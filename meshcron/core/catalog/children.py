@@ -11,9 +11,18 @@ from meshcron.core.catalog.revisions import revise
 from meshcron.core.catalog.rounds import Rounds, renamed_join
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.stopped_parents import loses_round, next_run_us
-from meshcron.domain.model import Execution, Job, Status, is_manual_run, lowest_count
-from meshcron.domain.reasons import MACHINE_RESTARTED, MISSED, PARENT_FAILED, PARENT_NOT_NEEDED, Reason, reason_of
+from meshcron.domain.model import BACKFILL, Execution, Job, Status, is_backfill_run, is_manual_run, lowest_count
+from meshcron.domain.reasons import (
+    MACHINE_RESTARTED,
+    MISSED,
+    PARENT_FAILED,
+    PARENT_NOT_NEEDED,
+    SEVERAL_PARENTS,
+    Reason,
+    reason_of,
+)
 from meshcron.domain.results import FAILURES, is_shutdown, problem_of
+from meshcron.domain.run_variables import PARENT_NODES, Variables, inheritable, inherited
 from meshcron.formats.pending import Progress, WaitingRun
 from meshcron.formats.protocol import Change
 from meshcron.formats.rows import ExecutionRow
@@ -88,7 +97,7 @@ class Children:
 
     def _reopened(self, before: Progress, final: Execution) -> Progress:
         """Return the progress of a run that a machine has caught up on. That undoes no failure on another machine."""
-        progress = Progress(uid=final.uid, run_id=final.run_id)
+        progress = Progress(uid=final.uid, run_id=final.run_id, env=before.env, is_notified=before.is_notified)
         if self._state.protocol < Change.SLEEPING_RUNS:
             return progress
         return replace(progress, has_failed=before.has_failed, lost=before.lost, has_shutdown=before.has_shutdown)
@@ -128,7 +137,7 @@ class Children:
         Returns the jobs of the runs that have ended with a success.
         """
         context, state, succeeded = self._context, self._state, []
-        for one in context.ended:
+        for one in (*context.ended, *context.ended_backfills):
             if not one.is_late:
                 self._note(one)
             if state.children.get(one.job.job.name) and not state.is_open(one.final.run_id):
@@ -147,7 +156,7 @@ class Children:
             elif run_id in state.progress:
                 context.drop_pending(progress)
             is_new_success = progress.reported == "success" and before.reported != "success"
-            if job and is_new_success:
+            if job and is_new_success and not is_backfill_run(run_id):
                 succeeded.append(job)
         self._ages_us.clear()
         self._unneeded.clear()
@@ -167,6 +176,9 @@ class Children:
             progress = replace(progress, targets=(*progress.targets, final.node_id))
         if final.status in (Status.SKIPPED, Status.LOST) and self._is_followed(ended.job, final.run_id):
             progress = _with_record(progress, final)
+        if final.is_backfill and not progress.is_notified and problem_of(ended.failure or final):
+            self._context.failed_backfills.append(ended)
+            progress = replace(progress, is_notified=True)
         if self._is_unneeded_parent(ended):
             self._unneeded[final.run_id] = final.scheduled_wall_us
         if progress != before or final.run_id in self._unneeded:
@@ -187,7 +199,7 @@ class Children:
             return run
         has_gap = run.has_failed and state.job.has_conditions and state.last_status == Status.SUCCESS
         if has_gap and not run.reported and self._state.has_one_waiting_model:
-            self._show_skipped(state)
+            self._show_skipped(state, run.run_id)
         is_corrected = run.reported == "failed" and not run.is_failure
         if run.last and (not run.reported or is_corrected):
             self._trigger_children(state, run)
@@ -195,23 +207,26 @@ class Children:
         if run.reported or self._state.has_machines_left(run.run_id):
             return run
         if run.missed_wall_us:
-            self._skip_children(state, run.run_id, run.missed_wall_us, set())
+            self._skip_children(state, run.run_id, run.missed_wall_us, set(), run.env)
         elif run.run_id in self._unneeded:
             reason = f"{PARENT_NOT_NEEDED}: {state.job.name}"
-            self._skip_children(state, run.run_id, self._unneeded[run.run_id], set(), reason)
+            self._skip_children(state, run.run_id, self._unneeded[run.run_id], set(), run.env, reason)
         else:
             return run
         return replace(run, reported="failed")
 
     def _may_change(self, state: JobState, run: Progress) -> bool:
-        """Whether a machine can still catch up or report a late result, and child jobs depend on that."""
-        if not self._needs_outcome(state):
+        """Whether a machine can still catch up or report a late result, and child jobs or a notice depend on that."""
+        if not (self._needs_outcome(state) or run.is_notified):
             return False
         return self._state.has_machines_left(run.run_id) or any(id_ in self._state.late for id_ in run.lost)
 
     def _progress(self, execution: Execution) -> Progress:
         known = self._changed.get(execution.run_id) or self._state.progress.get(execution.run_id)
-        return known or Progress(uid=execution.uid, run_id=execution.run_id)
+        if known:
+            return known
+        env = inheritable(execution.env) if self._state.protocol >= Change.RERUNS and not execution.is_ping else None
+        return Progress(uid=execution.uid, run_id=execution.run_id, env=env or None)
 
     def _children(self, state: JobState) -> list[JobState]:
         return [self._state.jobs[uid] for uid in sorted(self._state.children.get(state.job.name, ()))]
@@ -236,7 +251,14 @@ class Children:
             elif _is_awaited_outcome(child.job, run):
                 self._trigger_child(child, state, run, at_us, age_us)
             elif needs_success and self._state.has_one_waiting_model:
-                self._skip(child, f"{PARENT_FAILED}: {state.job.name}", run.last.run_id, at_us, set())
+                self._skip(
+                    child,
+                    f"{PARENT_FAILED}: {state.job.name}",
+                    run.last.run_id,
+                    at_us,
+                    set(),
+                    _skip_env(child.job, state.job, run),
+                )
 
     def _ended_wall_us(self, run: Progress, last: Execution) -> int:
         """Return when a run has ended. An execution that was lost or given up has no such time."""
@@ -246,35 +268,45 @@ class Children:
             return run.active_us + self._state.clock.offset_us
         return last.scheduled_wall_us
 
-    def _skip_children(self, state: JobState, run_id: str, at_us: int, skipped: set[int], cause: str = "") -> None:
+    def _skip_children(
+        self, state: JobState, run_id: str, at_us: int, skipped: set[int], env: Variables, cause: str = ""
+    ) -> None:
         """Record that the children of a job do not run, because it did not. `cause` is the reason of its own skip."""
         is_unneeded = cause.startswith(PARENT_NOT_NEEDED)
-        reason = cause if is_unneeded else f"{PARENT_FAILED}: {state.job.name} did not run"
+        reason = (
+            cause
+            if is_unneeded or cause.startswith(SEVERAL_PARENTS)
+            else f"{PARENT_FAILED}: {state.job.name} did not run"
+        )
         for child in self._children(state):
             if child.job.disabled or child.job.when == "failure" or child.uid in skipped:
                 continue
             if is_unneeded and self._rounds.has_triggered(child, state.job.name):  # it can still run in this round
                 continue
-            self._skip(child, reason, run_id, at_us, skipped)
+            own = _parent_variables(state.job, Status.SKIPPED, "", run_id) | inherited(child.job, env)
+            self._skip(child, reason, run_id, at_us, skipped, own)
 
-    def _skip(self, child: JobState, reason: str, parent_run: str, at_us: int, skipped: set[int]) -> None:
+    def _skip(
+        self, child: JobState, reason: str, parent_run: str, at_us: int, skipped: set[int], env: dict[str, str]
+    ) -> None:
         skipped.add(child.uid)
         run_id = self._run_id(child, parent_run, "c")
-        self._context.record_skip(child, at_us, at_us, 1, reason, run_id, "parent")
+        self._context.record_skip(child, at_us, at_us, 1, reason, run_id, "parent", env=env)
         self._note_in_rounds(child, self._context.applied.closed[-1])
-        self._show_skipped(child)
-        self._skip_children(child, run_id, at_us, skipped, reason)
+        self._show_skipped(child, run_id)
+        self._skip_children(child, run_id, at_us, skipped, env, reason)
 
-    def _show_skipped(self, state: JobState) -> None:
+    def _show_skipped(self, state: JobState, run_id: str) -> None:
         """Keep an earlier success from standing as the last result of a job. A failure stays."""
         keeps_failure = self._state.has_health and state.last_status in FAILURES
-        if not keeps_failure:
+        if not keeps_failure and not is_backfill_run(run_id):
             state.last_status = Status.SKIPPED.value
         self._context.rows.append(state.state_row())
         self._context.applied.touched.add(state.uid)
 
     def _run_id(self, child: JobState, parent_run: str, letter: str) -> str:
-        return f"{child.uid}-{letter}{hashlib.sha256(f'{parent_run}|{self._context.index}'.encode()).hexdigest()[:16]}"
+        digest = hashlib.sha256(f"{parent_run}|{self._context.index}".encode()).hexdigest()[:16]
+        return f"{child.uid}-{letter}{digest}{BACKFILL if is_backfill_run(parent_run) else ''}"
 
     def _mark_run_failed(self, run_id: str) -> None:
         """Set `run_failed` on the unfinished executions of a run, so that the last one knows that the run has failed.
@@ -296,6 +328,10 @@ class Children:
         started. `age_us` is how late the parent's result has arrived."""
         final = run.last
         assert final is not None
+        if final.is_backfill and len(set(child.job.parent_jobs)) > 1:
+            reason = f"{SEVERAL_PARENTS}: {child.job.name}"
+            self._skip(child, reason, final.run_id, at_us, set(), _skip_env(child.job, parent.job, run))
+            return
         is_repeated = self._rounds.has_triggered(child, parent.job.name)
         due_us = self._rounds.triggered(child, parent.job.name, at_us)
         if due_us is None:
@@ -306,9 +342,9 @@ class Children:
         is_too_late = at_us + age_us > due_us + child.job.start_deadline_us
         if is_too_late and not is_paused:
             why = f"{parent.job.name} was reported too late; start_deadline is {spaced(child.job.start_deadline_us)}"
-            self._skip(child, f"{MISSED}; {why}", final.run_id, at_us, set())
+            self._skip(child, f"{MISSED}; {why}", final.run_id, at_us, set(), _skip_env(child.job, parent.job, run))
             return
-        node_ids = " ".join(dict.fromkeys(run.node_ids or [final.node_id])) if child.job.on_parent else ""
+        node_ids = _node_ids(run) if child.job.on_parent else ""
         run_id = self._run_id(child, final.run_id, "p" if node_ids else "c")
         has_variables = self._state.protocol >= Change.PARENT_VARIABLES
         self._context.rows += self._state.wakes.inherit(final.run_id, run_id)
@@ -322,7 +358,7 @@ class Children:
             scheduled_wall_us=at_us,
             due_cluster_us=run.active_us,
             node_id=node_ids,
-            env=_parent_env(parent.job, final, failed=run.is_failure) if has_variables else None,
+            env=_child_env(child.job, parent.job, run) if has_variables else None,
             boot_waits_us=waits_us or None,
         )
         self._context.add_pending(waiting)
@@ -388,17 +424,35 @@ def rename_parent(context: EntryContext, old: str, new: str) -> None:
             context.add_pending(renamed_join(join, renamed))
 
 
-def _parent_env(parent: Job, final: Execution, *, failed: bool) -> dict[str, str]:
-    """Return the environment variables that describe the parent's run to a child job.
+def _node_ids(run: Progress) -> str:
+    """Return the machines on which a run has ended, separated by spaces."""
+    assert run.last is not None
+    return " ".join(dict.fromkeys(run.node_ids or [run.last.node_id]))
 
-    `final` is the parent's last execution to finish. If `final` succeeded but the run failed on another machine, the
-    exit code is left empty, because the failing code is no longer known.
+
+def _skip_env(child: Job, parent: Job, run: Progress) -> dict[str, str]:
+    """Return what the record of a child that does not start must keep, so that a user can repeat it."""
+    return _child_env(child, parent, run) | ({PARENT_NODES: _node_ids(run)} if child.on_parent else {})
+
+
+def _child_env(child: Job, parent: Job, run: Progress) -> dict[str, str]:
+    """Return the variables that describe the parent's run to a child job, and those that the child inherits.
+
+    If the parent's last execution succeeded but the run failed on another machine, the exit code is left empty, because
+    the failing code is no longer known.
     """
-    elsewhere = failed and final.status is Status.SUCCESS
+    final = run.last
+    assert final is not None
+    elsewhere = run.is_failure and final.status is Status.SUCCESS
     code = "" if elsewhere or final.exit_code is None else str(final.exit_code)
+    status = Status.FAILED if elsewhere else final.status
+    return _parent_variables(parent, status, code, final.run_id) | inherited(child, run.env)
+
+
+def _parent_variables(parent: Job, status: Status, exit_code: str, run_id: str) -> dict[str, str]:
     return {
         "MESHCRON_PARENT": parent.name,
-        "MESHCRON_PARENT_STATUS": (Status.FAILED if elsewhere else final.status).value,
-        "MESHCRON_PARENT_EXIT_CODE": code,
-        "MESHCRON_PARENT_RUN": final.run_id,
+        "MESHCRON_PARENT_STATUS": status.value,
+        "MESHCRON_PARENT_EXIT_CODE": exit_code,
+        "MESHCRON_PARENT_RUN": run_id,
     }

@@ -147,6 +147,10 @@ class EntryContext:
         """The ids of the runs that may have ended or lost their lock without a result."""
         self.ended: list[Ended] = []
         """The executions that this entry has finished without a retry, in order."""
+        self.ended_backfills: list[Ended] = []
+        """Those of backfills, which are not in `ended`. Only child jobs and rollouts follow from them."""
+        self.failed_backfills: list[Ended] = []
+        """Those of them that are the first failure of their run."""
         self.stored = 0
         """The number of notices that this entry has queued."""
         self.health = HealthRecords(state)
@@ -156,6 +160,7 @@ class EntryContext:
     def begin(self, index: int, entry: Entry) -> None:
         self.rows, self.applied, self.index, self.marked_failed, self.given_up = [], Applied(), index, set(), set()
         self.ended, self.stored, self._reused = [], 0, set()
+        self.ended_backfills, self.failed_backfills = [], []
         last_us, offset_us = self.state.clock.cluster_us, self.state.clock.offset_us
         wall_us = entry.wall_us if isinstance(entry, JobPut) else getattr(entry, "cluster_us", 0) + offset_us
         self.now = Moment(index, max(wall_us, last_us + offset_us), offset_us)
@@ -199,14 +204,20 @@ class EntryContext:
         self.state.add_open(execution)
         self.rows.append(ExecutionRow(execution))
         self.applied.opened.append(execution)
-        self._assigned(execution.uid, execution.node_id, execution.scheduled_wall_us)
+        if not execution.is_backfill:
+            self._assigned(execution.uid, execution.node_id, execution.scheduled_wall_us)
 
     def _assigned(self, uid: int, node_id: str, tick_wall_us: int) -> None:
         if self.state.has_health and (job := self.state.jobs.get(uid)):
             self.health.assigned(job, node_id, tick_wall_us)
 
     def add_pending(self, value: Pending) -> None:
-        if isinstance(value, WaitingRun) and self.state.has_health and value.key not in self.state.waiting:
+        if (
+            isinstance(value, WaitingRun)
+            and not value.is_backfill
+            and self.state.has_health
+            and value.key not in self.state.waiting
+        ):
             if value.has_machine:
                 self._assigned(value.uid, value.node_id, value.scheduled_wall_us)
             elif value.kind == "child":
@@ -252,6 +263,7 @@ class EntryContext:
         node_id: str = "",
         run: WaitingRun | None = None,
         index: int = 0,
+        env: dict[str, str] | None = None,
     ) -> None:
         """Store one history record for the `count` runs between two times that did not take place.
 
@@ -283,6 +295,8 @@ class EntryContext:
             until_wall_us=to_wall_us,
             count=count,
         )
+        if self.state.protocol >= Change.RERUNS and trigger in ("manual", "parent", "retry"):
+            record = replace(record, env=env or {})  # None would mean that its variables are unknown
         record = self.with_gap(state, record)
         self.rows.append(ExecutionRow(record))
         self.applied.closed.append(record)
@@ -296,6 +310,11 @@ class EntryContext:
         This updates the job's counters and its health record. Notifications, child jobs, rollouts and metrics follow
         from `ended`, which leaves out the runs of a muted monitor. The caller stores the record and the job's row.
         """
+        if final.is_backfill:
+            failure = self._failure_before(final) if self._is_given_up(final, origin) else None
+            self.ended_backfills.append(Ended(state, final, 0, origin is Origin.LATE_RESULT, failure=failure))
+            self.applied.touched.add(state.uid)
+            return
         if not origin.is_result and (merged := merged_counts(final.reason)):
             counters.count_merged(state, merged, final.until_wall_us)
         last_success_wall_us, is_late = state.last_success_wall_us, origin is Origin.LATE_RESULT
@@ -337,7 +356,7 @@ class EntryContext:
         unknown = replace(retry, status=Status.FAILED, reason="", finished_wall_us=self.now.wall_us)
         failed = self.state.health.attempt_before(retry) or unknown  # it may have failed before the upgrade
         reason = "; ".join(filter(None, (failed.reason, NO_RETRY + reworded(retry.reason))))
-        return replace(failed, reason=reason, node_id=retry.node_id or failed.node_id)
+        return replace(failed, reason=reason, node_id=retry.node_id or failed.node_id, env=retry.env)
 
     def record_pending(self, state: JobState, run: WaitingRun, reason: str, status: Status = Status.SKIPPED) -> None:
         """Store the final record of a waiting run that will never start, on the machine where it would have run."""
@@ -350,7 +369,9 @@ class EntryContext:
             self.finish(state, final, Origin.RECORD)
             self.rows += [ExecutionRow(final), state.state_row()]
             return
-        self.record_skip(state, at, at, 1, reason, run.run_id, run.trigger, run.attempt, status, run.node_id, run)
+        self.record_skip(
+            state, at, at, 1, reason, run.run_id, run.trigger, run.attempt, status, run.node_id, run, env=run.env
+        )
 
     def release_locks(self) -> None:
         """Release the locks held by the runs that this entry has finished or paused."""

@@ -39,7 +39,7 @@ class HealthEntries:
             return alerts.hung(job, item)
         if isinstance(item, entries.Reminder):
             return alerts.reminder(job, item)
-        runs = self._state.waiting_for(job.uid)
+        runs = [run for run in self._state.waiting_for(job.uid) if not run.is_backfill]
         if item.node_id:
             runs = [run for run in runs if run.node_id in (item.node_id, "")]
         return alerts.overdue(job, item, is_held=any(is_wait_for_pause(run.reason) for run in runs))

@@ -236,6 +236,8 @@ class LostExecutions:
             self._context.applied.touched.add(state.uid)
             self._context.finish(state, final, Origin.LATE_RESULT)
             self._children.run_ended(state, final, cluster_us)
+        elif late.is_counted and final.is_backfill:
+            self._context.finish(state, final, Origin.LATE_RESULT)
         elif late.is_counted:
             state.error_count = max(0, state.error_count - 1)
             self._context.finish(state, final, Origin.LATE_RESULT)

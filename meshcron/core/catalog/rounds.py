@@ -31,7 +31,7 @@ class Rounds:
 
     def ended(self, child: JobState, parent: str, final: Execution) -> None:
         """Note that a run of a parent has ended, whether or not it triggers the child. Repeating this has no effect."""
-        if not self._has_rounds(child) or is_manual_run(final.run_id):
+        if not self._has_rounds(child) or is_manual_run(final.run_id) or final.is_backfill:
             return
         join, round_ = self._current(child)
         at_us, done, ends = max(final.scheduled_wall_us, final.until_wall_us), set(join.parents), dict(round_.ends)

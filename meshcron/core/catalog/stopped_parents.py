@@ -21,7 +21,7 @@ def is_stopped(state: State, parent: JobState, wall_us: int) -> bool:
         return True
     if not stop_of(parent.job, wall_us):
         return False
-    has_run = bool(parent.open_ids) or any(True for _ in state.waiting_for(parent.uid))
+    has_run = any(state.live_open(parent)) or any(not run.is_backfill for run in state.waiting_for(parent.uid))
     if not has_run:
         return True
     longest_us = max(grace_us(parent.job, one) for one in judged_records(state, parent))

@@ -11,7 +11,15 @@ from meshcron.core.catalog.state.meta_rows import DECIDED, json_text
 from meshcron.core.catalog.waiting.drains import drained, hold_reason, reboot_waits_for
 from meshcron.core.catalog.waiting.store import WaitingStore, boot_extension_us
 from meshcron.domain.commands import JobResponse
-from meshcron.domain.model import CATCH_UP_TRIGGERS, Execution, Status, execution_id, manual_run_id, tick_run_id
+from meshcron.domain.model import (
+    CATCH_UP_TRIGGERS,
+    Execution,
+    Status,
+    execution_id,
+    is_backfill_run,
+    manual_run_id,
+    tick_run_id,
+)
 from meshcron.domain.reasons import IN_USE, WAITING_FOR_LOCK, WAITING_FOR_PREVIOUS, Reason, reason_of
 from meshcron.formats import entries
 from meshcron.formats.entries import UNCHANGED, Intent
@@ -47,7 +55,7 @@ class Ticks:
             if state is None or not self._holds(state, item):
                 continue
             run_id = item.run_id or (
-                manual_run_id(item.uid, self._context.index, named=entry.named)
+                manual_run_id(item.uid, self._context.index, named=entry.named, is_backfill=entry.backfill)
                 if item.trigger == "manual"
                 else tick_run_id(item.uid, item.epoch, item.tick_wall_us)
             )
@@ -146,7 +154,7 @@ class Ticks:
                 continue
             self._context.open(execution)
             has_started = True
-            if item.trigger in CATCH_UP_TRIGGERS:
+            if item.trigger in CATCH_UP_TRIGGERS and not execution.is_backfill:
                 self._away.replace_older(state, member.node_id, item.tick_wall_us)
         if has_started:
             self._context.rows += self._state.locks.take(state.uid, state.job, run_id)
@@ -175,7 +183,7 @@ class Ticks:
         at = item.tick_wall_us
         for reason, node_id in down:
             self._context.record_skip(
-                state, at, at, 1, reason, run_id, item.trigger, item.attempt, node_id=node_id, run=pending
+                state, at, at, 1, reason, run_id, item.trigger, item.attempt, node_id=node_id, run=pending, env=item.env
             )
 
     def _id(self, item: Intent, run_id: str, node_id: str, pending: WaitingRun | None) -> str:
@@ -211,7 +219,12 @@ class Ticks:
 
     def queued(self, entry: entries.Queued) -> object:
         state = self._state.jobs.get(entry.uid)
-        if state is None or state.revision != entry.revision or not may_queue(self._state, state, entry.kind):
+        is_backfill = entry.backfill or is_backfill_run(entry.run_id)
+        if (
+            state is None
+            or state.revision != entry.revision
+            or not may_queue(self._state, state, entry.kind, is_backfill=is_backfill)
+        ):
             raise DecideAgain("the job changed meanwhile")
         scheduled = entry.next_wall_us != UNCHANGED
         if scheduled and not self._tick_holds(state, entry.revision, entry.epoch, entry.tick_wall_us):
@@ -224,11 +237,11 @@ class Ticks:
         run_id = entry.run_id or (
             tick_run_id(entry.uid, entry.epoch, entry.tick_wall_us)
             if scheduled
-            else manual_run_id(entry.uid, self._context.index, named=entry.named)
+            else manual_run_id(entry.uid, self._context.index, named=entry.named, is_backfill=entry.backfill)
         )
         reason = WAITING_FOR_LOCK + state.job.lock if entry.kind == "lock" else WAITING_FOR_PREVIOUS
         run = WaitingRun(
-            key=f"{entry.kind}|{run_id if entry.kind == 'lock' else entry.uid}",
+            key=f"{entry.kind}|{run_id if entry.kind == 'lock' or is_backfill else entry.uid}",
             kind=entry.kind,
             uid=entry.uid,
             run_id=run_id,

@@ -199,7 +199,11 @@ class Notifier:
         some, self._to_check = self._to_check[:CHECKS_MAX], self._to_check[CHECKS_MAX:]
         still_open = (self._state.open[id_] for id_ in some if id_ in self._state.open)
         awake_us = self._awake_us(turn.now) if some else {}
-        items = (self._overdue_item(one, now_us, awake_us.get(one.node_id, INDEFINITE_US)) for one in still_open)
+        items = (
+            self._overdue_item(one, now_us, awake_us.get(one.node_id, INDEFINITE_US))
+            for one in still_open
+            if not one.is_backfill
+        )
         if found := tuple(filter(None, items)):
             self._ledger.propose(entries.Overdue(now_us, found), turn)
 

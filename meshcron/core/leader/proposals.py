@@ -28,8 +28,10 @@ from meshcron.core.tick_rules import Decided, overtaken_until, repeated_until
 from meshcron.domain import commands
 from meshcron.domain.model import Instant, Job, Member
 from meshcron.domain.reasons import OVERLAP, OVERLAP_WAITING
+from meshcron.domain.run_variables import as_of_us
 from meshcron.errors import Conflict, InvalidRequest, NotFound, PreconditionFailed, UnknownExecution, UnknownJob
 from meshcron.formats import entries
+from meshcron.formats.backfills import is_backfill_time
 from meshcron.formats.entries import UNCHANGED, Entry
 
 NAMES_MAX = 50
@@ -289,9 +291,11 @@ class Proposals:
         if state.job.is_monitor:
             raise Conflict("name", f"{command.name!r} is a monitor: it runs elsewhere", "start it on its own machine")
         node_ids = " ".join(self._online_node_id(name, state.job) for name in dict.fromkeys(command.on))
-        verdict = apply_policy(self._state, state)
+        time_us = as_of_us(command.env)
+        is_backfill = bool(time_us) and is_backfill_time(self._state, command.name, time_us, self._clock.wall_us(now))
+        verdict = apply_policy(self._state, state, is_backfill=is_backfill)
         if verdict.what == "run":
-            return [self._manual(state, command, now, call, node_ids)]
+            return [replace(self._manual(state, command, now, call, node_ids), backfill=is_backfill)]
         if verdict.what == "skip":
             if verdict.reason == OVERLAP:
                 why = f"{command.name!r} is still running and forbids a second run"
@@ -311,6 +315,7 @@ class Proposals:
             node_id=node_ids,
             call=call,
             named=bool(node_ids),
+            backfill=is_backfill,
         )
         return list(queue_entries(self._state, state, queued))
 

@@ -16,7 +16,6 @@ from meshcron.core.turn import Turn
 from meshcron.domain import versions
 from meshcron.domain.model import Instant, Member
 from meshcron.domain.rotation import KIND as CLUSTER_KEY
-from meshcron.errors import Conflict
 from meshcron.formats import entries
 from meshcron.formats.entries import Entry
 from meshcron.formats.messages import Profile
@@ -63,8 +62,7 @@ class Upgrades:
         if needed > self._usable() and (too_old := self._too_old(needed, wanted, now)):
             if older := _older_pause(wanted):
                 return self.prepare(older, now)
-            why = f"this needs a newer version of meshcron on {versions.described(too_old)}"
-            raise Conflict("protocol", why, f"{versions.remedy(too_old)}; nothing was changed")
+            raise versions.too_old_error(too_old)
         return [entries.ProtocolVersion(needed), *wanted]
 
     def admitting(self, profile: Profile) -> None:

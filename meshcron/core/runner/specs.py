@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Container, Iterable
-from datetime import UTC, datetime
 
 import msgspec
 from msgspec.structs import replace
@@ -12,6 +11,7 @@ from msgspec.structs import replace
 from meshcron.core.turn import Turn
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Barrier, Job, Launch, Limits, SealedSecret, Spec
+from meshcron.domain.run_variables import time_of, time_variable
 from meshcron.formats.messages import Order
 from meshcron.formats.rows import Drop, LogCut, SpecRow
 from meshcron.text.sizes import size_bytes
@@ -90,14 +90,13 @@ def launch_of(
 
     `agent` is this agent's name.
     """
-    scheduled = datetime.fromtimestamp(order.scheduled_wall_us // SECOND_US, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
     env = {
         **(spec.env or {}),
         **(order.env or {}),
         "MESHCRON_JOB": spec.job,
         "MESHCRON_RUN": order.run_id,
         "MESHCRON_EXECUTION": order.execution_id,
-        "MESHCRON_SCHEDULED_AT": scheduled,
+        **time_variable(time_of(order)),
         "MESHCRON_ATTEMPT": str(order.attempt),
         "MESHCRON_AGENT": agent,
     }

@@ -296,6 +296,8 @@ def _when(notice: Notice, zone: tzinfo) -> Iterator[str]:
         yield f"When: {stamp(began, zone)}, for {short(notice.finished_wall_us - began)}"
     else:
         yield f"When: {stamp(began, zone)}"
+    if notice.backfill_wall_us:
+        yield f"This was a backfill for {stamp(notice.backfill_wall_us, zone)}. The job's status is unchanged."
     if notice.count > 1:
         yield f"This was the {ordinal(notice.count)} time in a row."
 
@@ -326,6 +328,7 @@ def _shared_headline(notices: list[Notice]) -> str:
     subjects, machines = {one.job or one.agent for one in notices}, {one.agent for one in notices if one.agent}
     if len(subjects) > 1:
         return f"{len(subjects)} {MISSED[_missed_as(last)][1] if _missed_as(last) else PLURAL_HEADLINES[last.event]}"
+    last = next((one for one in reversed(notices) if not one.backfill_wall_us), last)  # a live failure matters more
     if len(machines) > 1:
         status = last.status if all(one.status == last.status for one in notices) else ""
         return headline(replace(last, agent=counted(len(machines), "machine"), status=status))
@@ -406,7 +409,8 @@ def headline(notice: Notice) -> str:
         summary = ENDED.get(notice.status, summary)
     where = f" on {notice.agent}" if notice.agent and notice.event != "recovery" else ""
     ending = "and is paused" if notice.paused_after else warning_words(notice.warning_code)
-    return one_line(f"{summary.replace('{job}', notice.job)}{where} {ending}")
+    subject = f"A backfill of {notice.job}" if notice.backfill_wall_us else notice.job
+    return one_line(f"{summary.replace('{job}', subject)}{where} {ending}")
 
 
 def size(text: str) -> int:

@@ -167,6 +167,7 @@ def _notice(notice: Notice, url: str) -> dict[str, object]:
         "execution_id": notice.execution_id,
         "url": url,
         **({} if notice.warning_code is None else {"warning_exit_code": notice.warning_code}),
+        **({"backfill": True, "as_of": _time(notice.backfill_wall_us)} if notice.backfill_wall_us else {}),
         **({"paused": True} if notice.paused_after else {}),
         **(machine if notice.event in MACHINE_EVENTS else {}),
     }

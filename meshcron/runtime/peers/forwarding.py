@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import hmac
+import re
 from collections.abc import Awaitable, Callable, Mapping
 from http import HTTPStatus
 from urllib.parse import parse_qsl
@@ -16,6 +17,7 @@ import structlog
 import ujson
 
 from meshcron.core.agent import Agent
+from meshcron.domain import versions
 from meshcron.domain.model import MONITOR, Execution
 from meshcron.errors import Conflict, NoLeader, OutcomeUnknown, RefusedByMembers
 from meshcron.formats.api_constants import without_ping_secret
@@ -57,6 +59,9 @@ LATER_FIELDS: Mapping[str, Mapping[str, int]] = {
     "/v1/unpause": _PAUSE_KEYS,
 }
 """Request body fields that newer protocol versions added, as path prefix -> field -> protocol version."""
+
+RERUN_PATHS = re.compile(r"/v1/(jobs/[^/?]+/run-as-of|runs/[^/?]+/rerun)/?(\?|$)")
+"""The paths for which a leader before protocol 8 would only respond with 404."""
 
 HOP_HEADERS = frozenset({"date", "server", "content-length", "connection", "transfer-encoding", "vary"})
 """Response headers that are not forwarded, because each agent sets its own."""
@@ -156,6 +161,8 @@ class MeshForwarder:
             later = next((keys for path, keys in LATER_FIELDS.items() if uri.startswith(path)), None)
             if method not in READS and later:
                 self._refuse_lost_fields(to, uri, body, later)
+            if RERUN_PATHS.match(uri):
+                self._refuse_older_leader(to, Change.RERUNS)
             response = await self._calls.ask(to, method, uri, headers, body)
             if response is None:
                 replaced = True
@@ -167,6 +174,11 @@ class MeshForwarder:
             if not to:
                 return None
         raise self._no_response(method, "the leader has changed, and the new leader is not ready yet")
+
+    def _refuse_older_leader(self, leader: str, protocol: int) -> None:
+        beat = self._agent.ring.beat_of(leader)
+        if beat is not None and beat.profile.protocol < protocol:
+            raise versions.too_old_error([versions.Reported(beat.profile.name, beat.profile.protocol, is_online=True)])
 
     def _refuse_lost_fields(self, leader: str, uri: str, body: bytes, later: Mapping[str, int]) -> None:
         """Raise Conflict for a body with fields that an older leader would silently drop."""

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from meshcron.domain.commands import JobResponse, RunJob, StopResponse, StopRun
+from meshcron.domain.commands import JobResponse, JobView, RunJob, StopResponse, StopRun
 from meshcron.domain.model import Execution, Job, Status, has_tags, without_counts
+from meshcron.domain.run_variables import Variables, given, inherited
 from meshcron.errors import Conflict, Forbidden, InvalidRequest, UnknownExecution, UnknownJob
 from meshcron.service.actions.jobs import NO_JOB, delete_job, save_job
 from meshcron.service.caller import Caller
@@ -57,15 +58,43 @@ async def run_job(
     """
     uid = 0 if caller.jobs is None else service.job_uid(name)
     caller.check_job(uid)
+    check_run(service, caller, name, env, on)
+    return await service.write(JobResponse, RunJob(name=name, env=env, on=on, actor=caller.actor, uid=uid), key)
+
+
+def check_run(service: Service, caller: Caller, name: str, env: Variables, on: Sequence[str]) -> None:
+    """Raises Forbidden if the caller may not choose these machines, or these variables apart from meshcron's own."""
     if not caller.may("editor"):
         if on:
             _check_machines(service, caller, name, on)
         attrs = service.catalog.named(name)  # a repeated request may name a job that is already deleted
         if attrs is not None and not attrs.job.listed:
             raise Forbidden(f"{name!r} is a one-off command; like exec, running it needs the role editor")
-        if env:
-            _check_env(service.job(name).job, env)
-    return await service.write(JobResponse, RunJob(name=name, env=env, on=on, actor=caller.actor, uid=uid), key)
+        if given(env):
+            _check_env(service.job(name).job, given(env))
+    for child, offered in _offers(service, name, env):
+        if caller.jobs is not None and child.uid not in caller.jobs and (taken := inherited(child.job, offered)):
+            why = f"env.{min(taken)} would reach the job {child.job.name!r}, which this token may not run"
+            raise Forbidden(why, "leave the variable out, or create a token for both jobs")
+
+
+def variable_warnings(service: Service, name: str, env: Variables) -> list[str]:
+    """Names the child jobs that will start without a variable of a run: `DRY_RUN=1` does not protect them."""
+    return [
+        f"the child job {child.job.name} starts without {', '.join(lost)}; "
+        "a child takes only its own parameters, and only with inherit_parameters"
+        for child, offered in _offers(service, name, env)
+        if not child.job.disabled and (lost := sorted(offered.keys() - inherited(child.job, offered)))
+    ]
+
+
+def _offers(service: Service, name: str, env: Variables) -> Iterator[tuple[JobView, dict[str, str]]]:
+    """Yields each descendant whose parent's run will have some of the given variables, with those variables."""
+    parents = [(view, given(env)) for view in service.jobs([name])]
+    for parent, offered in parents:
+        for child in service.jobs(parent.dependents) if offered else ():
+            yield child, offered
+            parents.append((child, inherited(child.job, offered)))
 
 
 async def run_command(

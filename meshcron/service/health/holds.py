@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from meshcron.domain.constants import INDEFINITE_US
 from meshcron.domain.health import is_per_machine
-from meshcron.domain.model import HOST_TAG, Execution, Job, Status, has_tags, without_counts
+from meshcron.domain.model import HOST_TAG, Execution, Job, Status, has_tags, is_backfill_run, without_counts
 from meshcron.domain.notices import is_sometimes_offline
 from meshcron.domain.pauses import Paused
 from meshcron.domain.reasons import (
@@ -138,13 +138,16 @@ class Holds:
     def _of_waiting(self, attrs: JobAttributes) -> Iterable[Hold]:
         if attrs.uid not in self._catalog.pending:
             return
-        if attrs.uid in self._catalog.retrying and self._shows_retries:
+        waiting = self._catalog.waiting_for(attrs.uid) if attrs.uid in self._catalog.retrying else ()
+        if self._shows_retries and any(run.is_retry and not run.is_backfill for run in waiting):
             yield Hold("waiting", WAITING_FOR_RETRY)
         offline = self._offline_names.intersection(self._catalog.waits_for(attrs.uid))  # one may be back
         if machines := offline.difference(self._paused):
             yield self._wait_for(machines)
         reasons = self._catalog.wait_reasons(attrs.uid) if attrs.job.lock or attrs.job.has_conditions else {}
         for run_id, reason in reasons.items():
+            if is_backfill_run(run_id):
+                continue
             awaited = awaited_machines(reason)
             if self._asleep.issuperset(awaited):
                 yield self._wait_for(awaited)
@@ -238,7 +241,7 @@ class Holds:
         return tuple(sorted(self._asleep.intersection((*own, *job.needs))))
 
     def open(self, attrs: JobAttributes) -> Iterable[Execution]:
-        return (self._catalog.open[id_] for id_ in sorted(attrs.open_ids))
+        return (one for id_ in sorted(attrs.open_ids) if not (one := self._catalog.open[id_]).is_backfill)
 
 
 def _urgency(hold: Hold) -> tuple[int, bool]:

@@ -409,6 +409,12 @@ def _check_conditions(job: Job) -> None:
         raise InvalidRequest("fail_on_output", "matches every line", "look for a stray | or * in the expression")
     if job.on_parent and len(job.parent_jobs) != 1:
         raise InvalidRequest("on_parent", "needs exactly one parent job", "name the parent, or turn on_parent off")
+    if job.inherit_parameters and len(job.parent_jobs) != 1:
+        remedy = "name one parent, or turn inherit_parameters off"
+        raise InvalidRequest("inherit_parameters", "needs exactly one parent job", remedy)
+    if job.inherit_parameters and not job.parameters:
+        remedy = "set parameters too, or turn inherit_parameters off"
+        raise InvalidRequest("inherit_parameters", "has no effect without parameters", remedy)
     if job.keep_going and not job.is_rollout:
         raise InvalidRequest("keep_going", "has no effect on its own", "set max_parallel too, or turn keep_going off")
     if job.otherwise != "wait" and not job.only_if:

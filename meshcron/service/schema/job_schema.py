@@ -169,6 +169,8 @@ class JobStateJson(TypedDict):
     standalone_state: NotRequired[StandaloneJson]
     warnings: NotRequired[Annotated[Sequence[str], about("Likely mistakes in the request, which still succeeded.")]]
     hints: NotRequired[Annotated[Sequence[str], about("Advice that may also apply to a correct job. On request.")]]
+    as_of: NotRequired[Annotated[Time, about("After rerun and run-as-of: the MESHCRON_SCHEDULED_AT of the new run.")]]
+    backfill: NotRequired[Annotated[bool, about("After rerun and run-as-of: whether the new run is a backfill.")]]
     words: NotRequired[Annotated[str, about("With ?recent: the schedule in words.")]]
     usual_ms: NotRequired[Annotated[int, about("With ?recent: the median duration of successful runs.")]]
     recent: NotRequired[Sequence[RecentRunJson]]

@@ -110,7 +110,7 @@ class Session:
 
     def make_harmless(self, case: Case) -> None:
         """Pins every command and address, and all that could make a generated job run."""
-        if case.path.endswith("/run-on"):  # it ignores the tags of a job
+        if case.path.endswith(("/run-on", "/run-as-of")):  # they can ignore the tags of a job
             case.path_parameters = {"name": RAN}
         if case.path == "/v1/import":
             case.query = {"dry_run": "true"}

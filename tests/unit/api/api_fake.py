@@ -65,10 +65,13 @@ from meshcron.domain.model import (
     Status,
     Token,
     Trigger,
+    manual_run_id,
 )
 from meshcron.domain.pauses import Paused
+from meshcron.domain.run_variables import as_of_us
 from meshcron.domain.standalone import Holder, LocalJob, PauseLocally
 from meshcron.errors import Conflict, InvalidSchedule, NoLeader, NotFound, PreconditionFailed, UnknownJob
+from meshcron.formats.backfills import is_backfill_time
 from meshcron.formats.containers import MachineContainers
 from meshcron.formats.pending import WaitingRun
 from meshcron.formats.protocol import PROTOCOL, Change
@@ -298,6 +301,9 @@ class FakeCluster(FakeNotifications):
     def waiting_of(self, run_id: str) -> list[WaitingRun]:
         return [run for run in self.waiting.values() if isinstance(run, WaitingRun) and run.run_id == run_id]
 
+    def waiting_for(self, uid: int) -> list[WaitingRun]:
+        return [run for run in self.waiting.values() if isinstance(run, WaitingRun) and run.uid == uid]
+
     def obstacle(self, uid: int, node_id: str, wall_us: int) -> Obstacle:
         return self.obstacles.get(uid, Obstacle())
 
@@ -405,7 +411,7 @@ class FakeCluster(FakeNotifications):
         assert isinstance(since, int)
         assert isinstance(until, int)
         named = all(getattr(row, key) == filters[key] for key in ("uid", "agent", "status") if key in filters)
-        return named and since <= row.scheduled_wall_us <= until
+        return named and since <= row.scheduled_wall_us <= until and not (filters.get("live") and row.is_backfill)
 
     # ---- Cluster ----
 
@@ -659,7 +665,10 @@ class FakeCluster(FakeNotifications):
     def _run(self, name: str, command: RunJob) -> str:
         status = Status.SUCCESS if self.runs_end else Status.RUNNING
         trigger: Trigger = "manual"
-        return self.add_execution(name, status, trigger=trigger, env=command.env).run_id
+        more = {}
+        if (time_us := as_of_us(command.env)) and is_backfill_time(self, name, time_us, self.wall_us):
+            more["run_id"] = manual_run_id(self.uids[name], self.index + 1, named=bool(command.on), is_backfill=True)
+        return self.add_execution(name, status, trigger=trigger, env=command.env, **more).run_id
 
     # ---- Output ----
 

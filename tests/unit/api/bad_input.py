@@ -31,6 +31,7 @@ BAD_FIELDS: list[tuple[str, object]] = [
     *[("pipe_to", bad) for bad in (1, ["gzip"], "a\0b", "x" * 4097)],
     ("reboots", "often"),
     ("on_parent", True),
+    *[("inherit_parameters", bad) for bad in (True, "maybe", [])],
     *[("name", bad) for bad in (1, True, [], {}, "", ".x", "a/b", "../x", "a b", "a\r\nb", "\u202ex", "x" * 129)],
     *[("schedule", bad) for bad in (1, [], {}, "", "   ", "x" * 257, "* *\n* *")],
     *[("command", bad) for bad in (1, [], {}, "", " \n", "\x00", "\x1b")],

@@ -60,6 +60,7 @@ EVERY_FIELD: dict[str, Any] = {
     "max_parallel": 2,
     "keep_going": True,
     "on_parent": True,
+    "inherit_parameters": True,
     "schedule_seed": "first-name",
     "pause_after": 3,
     "overdue_after": "never",

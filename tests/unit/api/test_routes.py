@@ -88,6 +88,8 @@ REQUIRED_ROLES = {
     ("/v1/cluster-key", "GET"): "admin",
     ("/v1/cluster-key/rotate", "POST"): "admin",
     ("/v1/jobs/{name}/run-on", "POST"): "operator",
+    ("/v1/jobs/{name}/run-as-of", "POST"): "operator",
+    ("/v1/runs/{id}/rerun", "POST"): "operator",
     ("/v1/calendars/{name}", "PUT"): "editor",
     ("/v1/calendars/{name}", "DELETE"): "editor",
     ("/v1/pause", "POST"): "operator",
@@ -151,8 +153,8 @@ def body_of(route: str, method: str) -> object:  # noqa: C901, PLR0912 - one cas
         return {"command": "x", "all": True}
     if route.endswith("/rename"):
         return {"new_name": "b"}
-    if route.endswith("/run-on"):
-        return {"agents": ["agent1"]}
+    if route.endswith(("/run-on", "/run-as-of")):
+        return {"agents": ["agent1"]} if route.endswith("/run-on") else {"time": "2020-01-01T00:00:00Z"}
     if route == "/v1/import":
         return {"crontab": ""}
     if route == "/v1/calendars/{name}":

@@ -104,7 +104,7 @@ class OverdueAlerts:
                 self._put(replace(health, hung_id=""))
 
     def _overdue_records(self, job: JobState, execution: Execution) -> list[Health]:
-        if not self._state.judges_open_runs:
+        if not self._state.judges_open_runs or execution.is_backfill:
             return []
         found = (self._state.health.get(job.uid, node_id) for node_id in (WHOLE_JOB, execution.node_id))
         return [current(self._state, one) for one in found if one and one.overdue]

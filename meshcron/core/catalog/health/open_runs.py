@@ -15,7 +15,7 @@ from meshcron.formats.rows import Row
 
 def running(state: State, job: JobState, node_id: str) -> Iterator[Execution]:
     """Yield a job's executions whose command runs on a machine, or with "" on any."""
-    for one in map(state.open.__getitem__, job.open_ids):
+    for one in state.live_open(job):
         if one.status is Status.RUNNING and node_id in ("", one.node_id):
             yield one
 

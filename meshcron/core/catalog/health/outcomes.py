@@ -10,6 +10,7 @@ from meshcron.domain.health import RECENT_US, TIMES_MAX, UNREPORTED, Health, Pro
 from meshcron.domain.model import Execution, Job, Status
 from meshcron.domain.reasons import SUPERSEDED, Reason, is_wait_for_pause, reason_of
 from meshcron.domain.results import is_shutdown, problem_of
+from meshcron.domain.run_variables import as_of_us, time_of
 
 PROBLEMS_MAX = 20
 """The most problems in one record. Only a job with a count, such as `role=web:30`, can have more than a few."""
@@ -55,6 +56,12 @@ def after_success(health: Health, final: Execution, now: Moment) -> Health | Non
     if ended_us < health.success_wall_us <= now.wall_us:  # a late result
         return None
     return _restarted(replace(health, success_wall_us=ended_us, age_cluster_us=ended_us - now.offset_us), ended_us, now)
+
+
+def with_latest(health: Health, final: Execution, now: Moment) -> Health:
+    """Return the record that knows the time of a run. It forgets a time from before the clock was set back."""
+    known_us = health.latest_wall_us if health.latest_wall_us <= now.wall_us + REPEAT_US else 0
+    return replace(health, latest_wall_us=max(known_us, time_of(final)))
 
 
 def with_warning(health: Health, success: Execution) -> Health:
@@ -126,6 +133,7 @@ def problem_from(final: Execution, now: Moment) -> Problem | None:
         due_wall_us=max(final.scheduled_wall_us, final.until_wall_us),
         ended_wall_us=final.finished_wall_us or final.until_wall_us or now.wall_us,
         index=now.index,
+        as_of_wall_us=as_of_us(final.env),
     )
 
 

@@ -18,6 +18,7 @@ from meshcron.domain.health import UNREPORTED, Health, Problem, has_age_limit, i
 from meshcron.domain.model import Execution, Job, Member, Status, has_tags
 from meshcron.domain.results import is_shutdown, problem_of
 from meshcron.formats import entries
+from meshcron.formats.protocol import Change
 from meshcron.formats.rows import Row
 
 
@@ -59,6 +60,8 @@ class HealthRecords:
         if problem is None and final.status is Status.SKIPPED:
             self._put(outcomes.after_skip(job.job, health, final, self._now))
             return False
+        if self._state.protocol >= Change.RERUNS:
+            health = outcomes.with_latest(health, final, self._now)
         whole = self._health.get(job.uid) if health.node_id else None
         had_problem = any(one.problems or one.overdue for one in (before, whole) if one)
         is_outdated = is_late and (final.finished_wall_us or final.scheduled_wall_us) < health.success_wall_us
@@ -287,6 +290,7 @@ class HealthRecords:
                 took_cluster_us=health.took_cluster_us,
             )
         whole = replace(whole, age_cluster_us=max(whole.age_cluster_us, health.age_cluster_us))
+        whole = replace(whole, latest_wall_us=max(whole.latest_wall_us, health.latest_wall_us))
         if not self._health.has_machines(job.uid):
             whole = replace(whole, result=health.result or whole.result, warning=health.warning or whole.warning)
             whole = outcomes.counting_from(whole, max(self._now.wall_us, job.cursor_wall_us), self._now)

@@ -25,6 +25,7 @@ from meshcron.domain.notices import NAMES_MAX, EventType, Notice
 from meshcron.domain.pauses import pausing_failures
 from meshcron.domain.reasons import MERGED, Reason, reason_of
 from meshcron.domain.results import is_shutdown
+from meshcron.domain.run_variables import time_of
 from meshcron.domain.subscriptions import Subscription, subscriptions_of
 from meshcron.formats import entries
 from meshcron.formats.protocol import Change
@@ -89,6 +90,11 @@ class Notifications:
                 self._ended(one, results.get(one.final.run_id), now_us)
             for result in results.values():
                 self._run_ended(result, now_us)
+        for one in self._context.failed_backfills:
+            self._backfill_failed(one, self._now_us(entry))
+        self._forget_deleted()
+
+    def _forget_deleted(self) -> None:
         state = self._state
         for uid in sorted(uid for uid in self._context.applied.touched if uid not in state.jobs):
             self._context.rows += state.run_results.forget(uid)
@@ -144,6 +150,14 @@ class Notifications:
         return [
             one for one in subscriptions if self._state.protocol < Change.WHOLE_RUNS or not is_unbatched(one.receiver)
         ]
+
+    def _backfill_failed(self, ended: Ended, now_us: int) -> None:
+        """Queue the only notice of a backfill. It leaves the job's track alone, so no recovery follows."""
+        notice = self._notice(ended, "failure", Track(uid=ended.job.uid, failures=1), now_us)
+        notice = replace(notice, paused_after="", backfill_wall_us=time_of(ended.final))
+        for one in self._by_execution(list(subscriptions_of(self._state.receivers, ended.job.job))):
+            if "failure" in one.on:
+                self._add(one, notice, now_us)
 
     # Individual executions
 

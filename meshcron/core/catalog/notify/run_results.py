@@ -50,7 +50,7 @@ class RunTracker:
             ended[one.final.run_id].append(one)
         runs: dict[str, RunResult | None] = {}
         for final in (*context.applied.closed, *(one.final for one in context.ended)):
-            if final.run_id not in runs:
+            if final.run_id not in runs and not final.is_backfill:
                 runs[final.run_id] = records.runs.get(final.run_id) or self._new_record(final, ended[final.run_id])
         runs |= {run_id: records.runs[run_id] for run_id in sorted(context.given_up) if run_id in records.runs}
         undecided = cache(self._undecided)

@@ -23,6 +23,7 @@ from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Job
 from meshcron.domain.pauses import pausing_failures
+from meshcron.domain.run_variables import SCHEDULED_AT, given
 from meshcron.formats import entries
 from meshcron.formats.audit import KEY, VIA, Note, Record, key_of
 from meshcron.formats.protocol import Change
@@ -58,7 +59,8 @@ def _what(command: commands.Command, state: State, wall_us: int) -> tuple[str, s
         case commands.RenameJob():
             return "job.rename", command.new_name, f"from {command.name}"
         case commands.RunJob():
-            options = {"on": command.on, "with": command.env or ()}
+            times = [value for name, value in (command.env or {}).items() if name == SCHEDULED_AT]
+            options = {"as of": times, "on": command.on, "with": given(command.env)}
             detail = " ".join(f"{name} {', '.join(values)}" for name, values in options.items() if values)
             return "job.run", command.name, detail
         case commands.StopRun():

@@ -359,7 +359,7 @@ def _next_batch(waiting: list[Notice], *, alone: bool) -> list[Notice]:
 
 def _supersedes(old: Notice, new: Notice, *, alone: bool) -> bool:
     """Whether a new notice supersedes an older one, because it reports the same recurring event."""
-    if old.job != new.job:
+    if old.job != new.job or old.backfill_wall_us != new.backfill_wall_us:
         return False
     if alone:
         return True

@@ -6,7 +6,7 @@ This module only stores and looks up data. Only the catalog changes the state, o
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from itertools import filterfalse
 from typing import NamedTuple, Self
 
@@ -501,7 +501,9 @@ class State(PendingIndex):
         """Return the names of the offline machines for which a run of the job is waiting."""
         if uid not in self.pending:
             return []
-        nodes = {run.node_id for run in self.waiting_for(uid) if run.has_machine and run.awaits_agent}
+        nodes = {
+            run.node_id for run in self.waiting_for(uid) if run.has_machine and run.awaits_agent and not run.is_backfill
+        }
         return sorted(one.name for one in self.members.values() if one.node_id in nodes) if nodes else []
 
     def uses_of(self, member: Member, *, except_uid: int = 0) -> list[Execution]:
@@ -564,7 +566,11 @@ class State(PendingIndex):
         )
 
     def _runs(self, state: JobState) -> bool:
-        return any(self.open[id_].status is Status.RUNNING for id_ in state.open_ids)
+        return any(one.status is Status.RUNNING for one in self.live_open(state))
+
+    def live_open(self, state: JobState) -> Iterator[Execution]:
+        """Yield the open executions that describe a job: all but its backfills."""
+        return (one for one in map(self.open.__getitem__, state.open_ids) if not one.is_backfill)
 
     def job_view(self, name: str) -> JobView | None:
         state = self.named(name)

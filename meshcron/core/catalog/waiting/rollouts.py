@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from meshcron.core.catalog.entry_context import EntryContext
+from meshcron.core.catalog.entry_context import Ended, EntryContext
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.notice_runs import outcome_of
 from meshcron.core.catalog.state.wait_texts import AGENTS_NAMED_MAX
@@ -18,7 +18,12 @@ def stop_failed_rollouts(context: EntryContext) -> None:
 
     The failure's reason names the machines that were left alone, so that its notification does too.
     """
-    for at, ended in enumerate(list(context.ended)):
+    _stop_failed(context, context.ended)
+    _stop_failed(context, context.ended_backfills)
+
+
+def _stop_failed(context: EntryContext, outcomes: list[Ended]) -> None:
+    for at, ended in enumerate(list(outcomes)):
         job, final = ended.job.job, ended.final
         if not job.is_rollout or job.keep_going or ended.is_late or ended.job.uid not in context.state.jobs:
             continue
@@ -27,7 +32,7 @@ def stop_failed_rollouts(context: EntryContext) -> None:
         ):
             where = ", ".join(names) if len(names) <= AGENTS_NAMED_MAX else f"{len(names)} machines"
             final = replace(final, reason="; ".join(filter(None, (final.reason, f"not started on {where}"))))
-            context.ended[at] = replace(ended, final=final)
+            outcomes[at] = replace(ended, final=final)
             context.rows.append(ExecutionRow(final))
 
 

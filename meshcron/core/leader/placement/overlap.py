@@ -48,16 +48,19 @@ def may_arm(state: State, job: JobState) -> bool:
     return may_run(state, job) and not is_contended(state, job.job)
 
 
-def apply_policy(state: State, job: JobState) -> RunDecision:
+def apply_policy(state: State, job: JobState, *, is_backfill: bool = False) -> RunDecision:
     """Decide whether a run that is due now starts, waits or is skipped, by the job's concurrency policy and lock."""
     if may_arm(state, job) or state.replaces_late(job.job):
         return RunDecision("run")
     if may_run(state, job):
-        if may_queue(state, job, "lock"):
+        if may_queue(state, job, "lock", is_backfill=is_backfill):
             return RunDecision("lock")
         return RunDecision("skip", LOCK_WAITING if job.job.concurrency == "allow" else OVERLAP_WAITING)
     if job.job.concurrency == "forbid":
         return RunDecision("skip", OVERLAP)
+    if is_backfill:  # it replaces nothing
+        has_room = may_queue(state, job, "queued", is_backfill=True)
+        return RunDecision("queued") if has_room else RunDecision("skip", OVERLAP_WAITING)
     kind: Literal["queued", "replace"] = "queued" if job.job.concurrency == "queue" else "replace"
     return RunDecision("skip", OVERLAP_WAITING) if state.has_queued(kind, job.uid) else RunDecision(kind)
 

@@ -62,7 +62,7 @@ class HungRuns:
         if not self._state.judges_open_runs or job.job.overdue_after_us or health.hung_id in self._state.open:
             return
         for one in map(self._state.open.__getitem__, job.open_ids):
-            is_exempt = one.is_check or self._state.health.run(one.id).is_exempt
+            is_exempt = one.is_check or one.is_backfill or self._state.health.run(one.id).is_exempt
             if health.node_id in ("", one.node_id) and not is_exempt:
                 yield one
 

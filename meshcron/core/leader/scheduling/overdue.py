@@ -229,8 +229,8 @@ class OverdueWatch:
         """Return when the job got its first chance after a time without a leader; 0 = it has no such run."""
         ordered = map(self._state.open.__getitem__, job.open_ids)
         waiting = (one for one in self._state.waiting_for(job.uid) if one.reason == WAITING_FOR_EARLIER)
-        node_ids = {one.node_id for one in ordered if self._is_first_chance(one)}
-        node_ids.update(one.node_id for one in waiting)
+        node_ids = {one.node_id for one in ordered if self._is_first_chance(one) and not one.is_backfill}
+        node_ids.update(one.node_id for one in waiting if not one.is_backfill)
         is_new = health.node_id in node_ids if health.node_id else bool(node_ids)
         return self._led_cluster_us + self._clock.offset_us if is_new else 0
 

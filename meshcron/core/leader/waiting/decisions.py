@@ -143,7 +143,7 @@ class Decisions:
 
     def _queue_or_skip(self, state: JobState, run: WaitingRun, now: Instant) -> list[Decision]:
         """Apply the job's concurrency policy and lock to a new child or `@reboot` run, as to a scheduled one."""
-        verdict = apply_policy(self._state, state)
+        verdict = apply_policy(self._state, state, is_backfill=run.is_backfill)
         if verdict.what == "run" or self._state.paused or self._obstacles.quiet_time(state, run, None, now):
             return []
         if self._obstacles.only_catches_up(state, run, now):
@@ -173,6 +173,8 @@ class Decisions:
 
     def _replace(self, state: JobState, run: WaitingRun, machine: Candidate, now: Instant) -> list[Decision]:
         """Kill the runs that began before this one was due, if nothing else keeps it from starting."""
+        if run.is_backfill:
+            return []
         others = [one for one in map(self._state.open.__getitem__, state.open_ids) if one.run_id != run.run_id]
         victims = [one for one in others if one.due_cluster_us < run.due_cluster_us and not one.is_check]
         older = (one for one in self._state.waiting_for(state.uid) if one.scheduled_wall_us < run.scheduled_wall_us)

@@ -293,6 +293,7 @@ class Obstacles:
             overlaps = self._state.blocks_retry(state, run) and state.job.concurrency != "allow"
         else:
             overlaps = not may_run(self._state, state)
+            overlaps |= run.is_backfill and self._state.has_queued("replace", run.uid)  # that run has just made room
         if not overlaps:
             return None
         self.reviews.hold(run.uid, run.key)

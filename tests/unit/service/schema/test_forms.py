@@ -118,7 +118,14 @@ FULL_JOB = Job(
 """A job with no field at its default, except those that exclude its retries and its two parents."""
 
 REBOOTING_CHILD = Job(
-    name="c", schedule="@manually", command="reboot", parent_jobs=("a",), reboots=True, on_parent=True
+    name="c",
+    schedule="@manually",
+    command="reboot",
+    parent_jobs=("a",),
+    reboots=True,
+    on_parent=True,
+    parameters=("DAY",),
+    inherit_parameters=True,
 )
 
 IN_CONTAINER = Job(name="dump", schedule="@daily", command="pg_dumpall", container="shop_db.1")
@@ -155,6 +162,7 @@ def test_the_sample_job_for_round_trip_tests_sets_every_field_except_for_known_e
         "standalone",
         "container",
         "pipe_to",
+        "inherit_parameters",
     ]
 
 

@@ -1,0 +1,57 @@
+"""Handlers that repeat a run, or run a job for a past time.
+
+These are paths of their own, because a leader of an older version would ignore a new key, and run the job for today.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, NotRequired, TypedDict
+
+from meshcron.api.base.operation import Section, operation
+from meshcron.api.runs import runs
+from meshcron.api.runs.manual_runs import agents_of, refuse_unknown_keys
+from meshcron.api.runs.waiting import WaitingHandler
+from meshcron.domain.model import is_backfill_run
+from meshcron.service.actions import reruns
+from meshcron.service.schema import fields, forms
+from meshcron.service.schema.job_schema import JobJson
+from meshcron.service.schema.json_types import Texts, Time, about
+from meshcron.text.times import instant_text
+
+
+class RerunInput(TypedDict, total=False):
+    only_failed: Annotated[bool, about("Run only on the machines where the run failed.")]
+
+
+class RunAsOfInput(TypedDict):
+    time: Annotated[Time, about("The run's MESHCRON_SCHEDULED_AT. It must not be in the future.")]
+    env: NotRequired[Annotated[Texts, about("Additional environment variables for this run.")]]
+    agents: NotRequired[Annotated[list[str], about("The machines that run it, in place of the job's tags.")]]
+
+
+class RerunHandler(WaitingHandler):
+    @operation(Section.RUNS, "operator", "Repeat a run", *runs.RUN_PARAMETERS, optional_body=RerunInput)
+    async def post(self, run_id: str) -> JobJson:
+        body = self.optional_body()
+        refuse_unknown_keys(body, RerunInput.__annotations__)
+        only_failed = body.get("only_failed") is not None and fields.flag(body["only_failed"], "only_failed")
+        return await _start(self, reruns.plan_rerun(self.context.service, self.caller, run_id, only_failed=only_failed))
+
+
+class RunAsOfHandler(WaitingHandler):
+    @operation(Section.RUNS, "operator", "Run a job for a past time", *runs.RUN_PARAMETERS, body=RunAsOfInput)
+    async def post(self, name: str) -> JobJson:
+        body, name = self.body(), fields.name(name, "name")
+        refuse_unknown_keys(body, RunAsOfInput.__annotations__)
+        as_of_us, env = fields.instant(body.get("time"), "time"), forms.run_form(body)
+        on = () if body.get("agents") is None else agents_of(body["agents"])
+        return await _start(self, reruns.plan_as_of(self.context.service, self.caller, name, as_of_us, env=env, on=on))
+
+
+async def _start(handler: WaitingHandler, plan: reruns.Rerun) -> JobJson:
+    seconds = handler.wait_seconds()
+    started = await reruns.start(handler.context.service, handler.caller, plan, key=handler.key)
+    job = await runs.run_response(handler, started, seconds, plan.warnings)
+    if plan.as_of_us:
+        job["as_of"] = instant_text(plan.as_of_us)
+    return job | {"backfill": is_backfill_run(started.run_id)}

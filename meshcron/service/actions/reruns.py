@@ -1,0 +1,192 @@
+"""Repeats a run, or runs a job for a past time. The API, the command line and the web UI share these actions."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from meshcron.domain.commands import JobResponse, JobView
+from meshcron.domain.job_fields import BLANK_JOB
+from meshcron.domain.model import Execution, Job, Status, is_named_run, uid_of_run
+from meshcron.domain.reasons import ROLLOUT_FAILED
+from meshcron.domain.run_variables import PARENT_NODES, SCHEDULED_AT, time_of, time_variable, whole_second_us
+from meshcron.errors import Conflict, Forbidden, InvalidRequest, UnknownExecution
+from meshcron.formats.backfills import is_backfill_time
+from meshcron.formats.protocol import Change
+from meshcron.service.actions.runs import check_run, run_job, variable_warnings
+from meshcron.service.caller import Caller
+from meshcron.service.service import Service
+from meshcron.service.timeline import RunSummary, run_of
+from meshcron.text.times import instant_text
+
+REVISIONS_MAX = 50
+"""How many revisions of a job are searched for an edit. A job with more counts as changed."""
+
+CHANGED = "the job has changed since that run; its current definition runs"
+TIME_IS_NOW = f"{SCHEDULED_AT} is now, not the time of that run, until the upgrade of all machines is complete"
+
+OVERLAP_WARNINGS = {
+    "forbid": "the job forbids overlapping runs, so it skips its next time if this run is still open then",
+    "replace": "the job replaces overlapping runs, so its next run kills this one if it is still open then",
+}
+
+
+class Rerun(Struct, frozen=True):
+    """A run that the caller may start."""
+
+    name: str
+    env: dict[str, str] | None
+    """Its variables, without its time."""
+    on: tuple[str, ...]
+    """The names of its machines. Empty = those that the job's tags select."""
+    as_of_us: int
+    """0 = now, because the cluster does not use protocol 8 yet."""
+    is_backfill: bool = False
+    """A forecast. The leader decides at the start, and `is_backfill_run` reads that from the id of the new run."""
+    warnings: tuple[str, ...] = ()
+
+
+def plan_rerun(service: Service, caller: Caller, run_id: str, *, only_failed: bool = False) -> Rerun:
+    """What repeating a run would start. Raises Forbidden, UnknownExecution, Conflict."""
+    _check_caller(caller)
+    view, records = _recorded(service, run_id)
+    first, now_us = records[0], service.cluster.cluster_wall_us()
+    if first.count != 1 or first.until_wall_us > first.scheduled_wall_us:
+        period = f"--since {instant_text(first.scheduled_wall_us)} --until {instant_text(first.until_wall_us)}"
+        raise Conflict("run", "this record covers several times", f"meshcron run {view.job.name} {period}")
+    if time_of(first) > now_us and not any(one.started_wall_us for one in records):
+        raise Conflict("run", "this run is not due yet", "wait until it has ended")
+    env = _variables(view.job, records)
+    on = _failed_machines(service, view, records) if only_failed else _machines(service, view.job, records)
+    has_time = service.cluster.agent_view().protocol >= Change.RERUNS
+    warnings = (CHANGED,) * _has_changed(service, view, first.revision) + (TIME_IS_NOW,) * (not has_time)
+    return _checked(service, caller, Rerun(view.job.name, env, on, time_of(first) if has_time else 0, False, warnings))
+
+
+def plan_as_of(
+    service: Service,
+    caller: Caller,
+    name: str,
+    as_of_us: int,
+    *,
+    env: dict[str, str] | None = None,
+    on: tuple[str, ...] = (),
+) -> Rerun:
+    """What running a job for a past time would start. Raises Forbidden, InvalidRequest, UnknownJob, Conflict."""
+    _check_caller(caller)
+    as_of_us, now_us = whole_second_us(as_of_us), service.cluster.cluster_wall_us()
+    if as_of_us <= 0:
+        raise InvalidRequest("time", "must be a time after 1970-01-01", "RFC 3339, e.g. 2026-01-31T02:00:00Z")
+    if as_of_us > now_us:
+        raise InvalidRequest("time", "is in the future", f"a time up to {instant_text(whole_second_us(now_us))}")
+    return _checked(service, caller, Rerun(name, env, on, as_of_us))
+
+
+async def start(service: Service, caller: Caller, plan: Rerun, *, key: str = "") -> JobResponse:
+    """Starts a planned run. Raises the errors of `run_job`."""
+    env = (plan.env or {}) | time_variable(plan.as_of_us) if plan.as_of_us else plan.env
+    return await run_job(service, caller, plan.name, env=env, on=plan.on, key=key)
+
+
+async def rerun(
+    service: Service, caller: Caller, run_id: str, *, only_failed: bool = False, key: str = ""
+) -> JobResponse:
+    """Repeats a run with its variables and its time, and on its machines if its job's tags did not select them."""
+    return await start(service, caller, plan_rerun(service, caller, run_id, only_failed=only_failed), key=key)
+
+
+def unfinished_machines(run: RunSummary) -> list[str]:
+    """The machines on which a run failed, and those that its rollout left out for that reason."""
+    left_out = (one.agent for one in run.parts if one.status == "skipped" and one.last_line.startswith(ROLLOUT_FAILED))
+    return [*run.failed_machines, *left_out]
+
+
+def _check_caller(caller: Caller) -> None:
+    if not caller.may("operator"):
+        raise Forbidden("this needs a token with the role operator")
+
+
+def _checked(service: Service, caller: Caller, plan: Rerun) -> Rerun:
+    job, now_us = service.job(plan.name).job, service.cluster.cluster_wall_us()
+    if job.is_monitor:
+        raise Conflict("name", f"{job.name!r} is a monitor: it runs elsewhere", "start it on its own machine")
+    check_run(service, caller, job.name, plan.env, plan.on)
+    is_backfill = bool(plan.as_of_us) and is_backfill_time(service.catalog, job.name, plan.as_of_us, now_us)
+    warnings = [*plan.warnings, *variable_warnings(service, job.name, plan.env)]
+    has_next = not job.disabled and (job.parent_jobs or service.job(job.name).next_wall_us)
+    if is_backfill and has_next and job.concurrency in OVERLAP_WARNINGS:
+        warnings.append(OVERLAP_WARNINGS[job.concurrency])
+    return replace(plan, is_backfill=is_backfill, warnings=tuple(warnings))
+
+
+def _recorded(service: Service, run_id: str) -> tuple[JobView, list[Execution]]:
+    records = service.tables.run_executions(run_id)
+    view = service.job_by_uid(records[0].uid if records else uid_of_run(run_id))
+    if view is None:
+        raise UnknownExecution(run_id)
+    if not records and service.run_goes_on(run_id):
+        raise Conflict("run", "this run has not started yet", "wait until it has ended")
+    if not records:
+        raise UnknownExecution(run_id, f"if it was pruned, give its time: meshcron run {view.job.name} --as-of TIME")
+    return view, records
+
+
+def _unknown(job: Job, what: str) -> Conflict:
+    why = f"this run cannot be repeated, because its record lacks its {what}"
+    return Conflict("record", why, f"start a new run with Run now, or: meshcron run {job.name}")
+
+
+def _variables(job: Job, records: Sequence[Execution]) -> dict[str, str] | None:
+    """Before protocol 8, a run that was skipped before it had a due time lost its variables."""
+    complete = [one for one in records if one.env is not None or one.due_cluster_us or one.status is not Status.SKIPPED]
+    if not complete and records[0].trigger in ("manual", "parent", "retry"):
+        raise _unknown(job, "variables")
+    env = next((one.env for one in complete if one.env), {})
+    return {name: value for name, value in env.items() if name not in (SCHEDULED_AT, PARENT_NODES)} or None
+
+
+def _machines(service: Service, job: Job, records: Sequence[Execution]) -> tuple[str, ...]:
+    first = records[0]
+    is_untriggered = job.on_parent and first.trigger == "parent"
+    if not (is_named_run(first.run_id) or is_untriggered or first.trigger == "reboot"):
+        return ()
+    lists = [one.node_id or (one.env or {}).get(PARENT_NODES, "") for one in records if not one.agent]
+    lists += [one.node_id for one in service.catalog.waiting_of(first.run_id)]
+    members = {one.node_id: one.name for one in service.cluster.member_views()}
+    names = {one.agent for one in records if one.agent} | {members.get(one, "") for one in " ".join(lists).split()}
+    if not names or "" in names:  # an empty list would select all machines
+        raise _unknown(job, "machines")
+    return tuple(sorted(names))
+
+
+def _failed_machines(service: Service, view: JobView, records: Sequence[Execution]) -> tuple[str, ...]:
+    if service.run_goes_on(records[0].run_id):
+        raise Conflict("run", "this run has not ended yet", "wait until it has ended")
+    if not (names := unfinished_machines(run_of(records, service.cluster.cluster_wall_us()))):
+        raise Conflict("run", "this run did not fail on any machine", "repeat the whole run")
+    for child in (one.job for one in service.jobs(view.dependents)):
+        if child.on_parent and not child.disabled:
+            why = f"the child job {child.name!r} has on_parent, so it would leave out the other machines"
+            raise Conflict("only_failed", why, "repeat the whole run")
+    return tuple(names)
+
+
+def _has_changed(service: Service, view: JobView, since_revision: int) -> bool:
+    """Whether a job was edited. A pause or an acknowledgment also makes a revision, but changes nothing that runs."""
+    revision = view.revision
+    for _ in range(REVISIONS_MAX):
+        if revision <= since_revision:
+            return False
+        record = next((one for one in service.tables.audit(revision + 1, 1) if one.index == revision), None)
+        if record is None or not (revision := record.revised.get(view.uid, record.replaced)):
+            break
+        changes = (
+            replace(one, paused_until=0, paused_by="", metadata=None, disabled=False)
+            for one in (record.old, record.new)
+            if one
+        )
+        if view.uid not in record.revised and any(one != BLANK_JOB for one in changes):
+            break
+    return True
