@@ -20,6 +20,7 @@ pytest.register_assert_rewrite(
     "tests.integration.mesh.replicas",
     "tests.integration.net.strangers",
     "tests.simulation.cluster_seeds",
+    "tests.simulation.backfill_seeds",
     "tests.simulation.combinations",
     "tests.simulation.scenes",
     "tests.systemd.clusters",

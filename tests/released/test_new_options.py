@@ -24,6 +24,7 @@ NEW_FIELDS = [field for field in FIELDS if field.protocol > R_8034C91.protocol]
 REQUIRES = {"on_parent": {"parent_jobs": ["base"]}, "keep_going": {"max_parallel": 1}}
 REQUIRES |= {"otherwise": {"only_if": "true"}}
 REQUIRES |= {"pipe_to": {"container": "db", "tags": {"meshcron.host": "new"}}}
+REQUIRES |= {"inherit_parameters": {"parent_jobs": ["base"], "parameters": ["DAY"]}}
 REQUIRES |= {"grace": {"executor": "monitor", "command": ""}}
 """The other fields without which a field is invalid."""
 

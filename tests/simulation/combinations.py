@@ -215,14 +215,14 @@ class Day:
         return not requests and is_idle and is_whole and all(one.status.final for one in leader.disk.history.values())
 
 
-def run_combination_seed(seed, **how):
+def run_combination_seed(seed, *, kind=Day, **how):
     """Simulate one seed and check it. Raises AssertionError with the number of the violated invariant."""
     with (
         scaled(seed),
         changed("meshcron.core.leader.wake.waker.OFFLINE_US", 3 * SECOND_US),
         changed("meshcron.formats.pending.DRAIN_US", DRAIN_US),
     ):
-        day = Day(seed, **how)
+        day = kind(seed, **how)
         day.live()
         leader = day.end()
         day.promises.check_results(leader)

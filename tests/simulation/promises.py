@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 
 from meshcron.domain.constants import SECOND_US
-from meshcron.domain.model import Status
+from meshcron.domain.model import Status, is_backfill_run
 from meshcron.domain.reasons import Reason, reason_of
 from meshcron.service.timeline import run_of
 from tests.simulation.conditions import Conditions
@@ -89,6 +89,7 @@ class Promises(Conditions):
 
     def _check_bounded(self, leader, rows):
         """29: `catch_up` limits the scheduled and child runs that wait on a machine, `concurrency` the manual ones."""
+        rows = [row for row in rows if not is_backfill_run(row.run_id)]
         limited = (row for row in rows if row.kind != "lock" and row.trigger not in ("retry", "reboot"))
         for (uid, _, is_manual), count in Counter((r.uid, r.node_id, r.trigger == "manual") for r in limited).items():
             state = leader.agent.state.jobs.get(uid)

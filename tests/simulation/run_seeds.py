@@ -14,7 +14,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parents[2]))
 
-from tests.simulation import cluster_seeds, combinations, health_seeds, test_seeds
+from tests.simulation import backfill_seeds, cluster_seeds, combinations, health_seeds, test_seeds
 
 PROGRESS_S = 30
 CHUNK = 10
@@ -31,6 +31,8 @@ def run_some(first: int, count: int, *, alone: bool, on_etcd: bool, whole: bool)
             events += scenario(seed).events
             if not alone and combinations.combined([seed]):
                 events += combinations.run_combination_seed(seed, on_etcd=on_etcd).events
+            if not alone and backfill_seeds.with_backfills([seed]):
+                events += backfill_seeds.run_backfill_seed(seed, on_etcd=on_etcd).events
             if not alone and health_seeds.with_health([seed]):
                 events += health_seeds.run_health_seed(seed, on_etcd=on_etcd).events
         except Exception as failure:  # noqa: BLE001 - any exception is the seed's result

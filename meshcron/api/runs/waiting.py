@@ -21,7 +21,7 @@ from meshcron.api.base import job_writes
 from meshcron.api.base.handler import NOT_VERIFIED, Handler
 from meshcron.api.base.parameters import IDEMPOTENCY_KEY, RUN_ID, Parameter
 from meshcron.domain.exit_codes import exit_code, first_failure, last_attempts
-from meshcron.domain.model import uid_of_run
+from meshcron.domain.model import is_backfill_run, uid_of_run
 from meshcron.domain.results import worst
 from meshcron.errors import InvalidRequest, NoLeader, UnknownExecution
 from meshcron.formats.api_constants import OVER
@@ -106,13 +106,13 @@ class WaitingHandler(Handler):
             self.set_header(OVER, "true")
             return job | {"status": "success" if job.get("ephemeral") else ""}
         self.set_header(OVER, "true" if final else "false")
-        has_run = any(each["status"] != "skipped" for each in final)
+        sets_status = any(each["status"] != "skipped" for each in final) and not is_backfill_run(run_id)
         current = await self._current_job(uid_of_run(run_id), final[0]["job_name"]) if final else None
         if current and IDEMPOTENCY_KEY.name in self.request.headers:  # see `write_response`
             current.pop("health", None)
         if current:
             current |= {key: job[key] for key in ("warnings", "as_of", "backfill") if key in job}
-        return current if current and has_run else (current or job) | {"status": result_json(final)["status"]}
+        return current if current and sets_status else (current or job) | {"status": result_json(final)["status"]}
 
     async def wait(self, run_id: str, seconds: float, *, has_started_it: bool = False) -> list[ExecutionJson]:
         """The executions of a run once it is over. Empty after `seconds`, or if the client has disconnected.

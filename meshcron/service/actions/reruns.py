@@ -8,7 +8,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from meshcron.domain.commands import JobResponse, JobView
-from meshcron.domain.job_fields import BLANK_JOB
 from meshcron.domain.model import Execution, Job, Status, is_named_run, uid_of_run
 from meshcron.domain.reasons import ROLLOUT_FAILED
 from meshcron.domain.run_variables import PARENT_NODES, SCHEDULED_AT, time_of, time_variable, whole_second_us
@@ -17,6 +16,7 @@ from meshcron.formats.backfills import is_backfill_time
 from meshcron.formats.protocol import Change
 from meshcron.service.actions.runs import check_run, run_job, variable_warnings
 from meshcron.service.caller import Caller
+from meshcron.service.reads.executions import definitions
 from meshcron.service.service import Service
 from meshcron.service.timeline import RunSummary, run_of
 from meshcron.text.times import instant_text
@@ -175,18 +175,6 @@ def _failed_machines(service: Service, view: JobView, records: Sequence[Executio
 
 def _has_changed(service: Service, view: JobView, since_revision: int) -> bool:
     """Whether a job was edited. A pause or an acknowledgment also makes a revision, but changes nothing that runs."""
-    revision = view.revision
-    for _ in range(REVISIONS_MAX):
-        if revision <= since_revision:
-            return False
-        record = next((one for one in service.tables.audit(revision + 1, 1) if one.index == revision), None)
-        if record is None or not (revision := record.revised.get(view.uid, record.replaced)):
-            break
-        changes = (
-            replace(one, paused_until=0, paused_by="", metadata=None, disabled=False)
-            for one in (record.old, record.new)
-            if one
-        )
-        if view.uid not in record.revised and any(one != BLANK_JOB for one in changes):
-            break
-    return True
+    old = next((job for at, job in definitions(service, view, REVISIONS_MAX) if at <= since_revision), None)
+    ignored = {name: getattr(view.job, name) for name in ("paused_until", "paused_by", "disabled", "metadata")}
+    return old is None or replace(old, **ignored) != view.job

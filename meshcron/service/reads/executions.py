@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 
 from msgspec.structs import replace
 
@@ -23,27 +23,33 @@ EDITS_MAX = 1000
 
 
 async def definition_of(service: Service, view: JobView, revision: int) -> Job | None:
-    """A job as it was at an earlier revision; None if that cannot be known.
+    """A job as it was at an earlier revision; None if that cannot be known."""
+    async for at, job in paced(definitions(service, view, EDITS_MAX)):
+        if at <= revision:
+            return job if at == revision else None
+    return None
+
+
+def definitions(service: Service, view: JobView, most: int) -> Iterator[tuple[int, Job]]:
+    """Yields the revisions of a job with their definitions, newest first, as far as they can be known.
 
     Old revisions are not stored. This undoes the edits in the audit log, one by one. Each record names the revision
     that it replaced, so a missing record cannot go unnoticed. Only edits are undone, not renames or automatic pauses.
     """
     job, at = view.job, view.revision
-    async for _ in paced(range(EDITS_MAX)):
-        if at <= revision:
-            break
+    for _ in range(most + 1):
+        yield at, job
         record = next(iter(service.tables.audit(at + 1, 1)), None)
         if not record or record.index != at:
-            return None
+            return
         if view.uid in record.revised:
             at = record.revised[view.uid]
             continue
         if not (record.replaced and record.old and record.new):
-            return None
+            return
         old, new, at = record.old, record.new, record.replaced
         changed = (name for name in job.__struct_fields__ if getattr(old, name) != getattr(new, name))
         job = replace(job, **{name: getattr(old, name) for name in changed})
-    return job if at == revision else None
 
 
 async def read_output(

@@ -18,8 +18,9 @@ def pruned_by(drop: DropHistory, executions: Iterable[Execution]) -> list[Execut
     """The executions that a row deletes."""
     final = [one for one in executions if one.uid == drop.uid and one.status.final]
     final.sort(key=lambda one: (one.index, one.id), reverse=True)
-    kept = _failed_runs(final, drop.before_wall_us)[: drop.keep_failed_runs]
-    kept += [one.run_id for one in final[:1] if drop.keep_last_run]
+    live = [one for one in final if not one.is_backfill]
+    kept = _failed_runs(live, drop.before_wall_us)[: drop.keep_failed_runs]
+    kept += [one.run_id for one in live[:1] if drop.keep_last_run]
     return [
         one
         for at, one in enumerate(final)

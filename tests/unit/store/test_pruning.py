@@ -63,10 +63,15 @@ def test_a_failed_run_is_kept_whole_and_a_run_that_a_retry_has_saved_is_no_failu
     assert left(rows, keeping(1, 3)) == [1, 2, 3, 4, 5, 6, 9]
 
 
+def test_backfills_displace_neither_the_last_run_nor_a_kept_failure() -> None:
+    backfills = [execution(n, run_id=f"1-m{n}-backfill", status=FAILED) for n in (3, 4)]
+    assert left([execution(1, status=FAILED), execution(2), *backfills], keeping(1, 1)) == [1, 2, 4]
+
+
 ROW = st.fixed_dictionaries(
     {
         "uid": st.integers(1, 2),
-        "run_id": st.sampled_from("abcde"),
+        "run_id": st.sampled_from([*"abcde", "f-backfill"]),
         "index": st.integers(1, 5),
         "status": st.sampled_from([*Status, FAILED, FAILED]),
         "trigger": st.sampled_from(["schedule", "schedule", "retry"]),

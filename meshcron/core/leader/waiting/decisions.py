@@ -177,6 +177,7 @@ class Decisions:
             return []
         others = [one for one in map(self._state.open.__getitem__, state.open_ids) if one.run_id != run.run_id]
         victims = [one for one in others if one.due_cluster_us < run.due_cluster_us and not one.is_check]
+        victims += [one for one in others if one.is_backfill and not one.is_check]  # it may have taken the room since
         older = (one for one in self._state.waiting_for(state.uid) if one.scheduled_wall_us < run.scheduled_wall_us)
         run_ids = {
             one.run_id for one in older if one.is_retry or (one.is_rollout_step and self._state.active_us(one.run_id))

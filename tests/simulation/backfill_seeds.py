@@ -1,0 +1,100 @@
+"""The jobs and faults of combinations.py, with an operator who also repeats runs and starts backfills.
+
+This is a scenario of its own, so that the other seeds keep their events.
+"""
+
+from __future__ import annotations
+
+from copy import deepcopy
+
+from msgspec.structs import replace
+
+from meshcron.core.catalog.catalog import Catalog
+from meshcron.domain import commands
+from meshcron.domain.constants import DAY_US
+from meshcron.domain.model import is_backfill_run
+from meshcron.domain.run_variables import time_of, time_variable
+from meshcron.formats import entries
+from meshcron.formats.rows import ExecutionRow
+from meshcron.service.health.status import Statuses
+from tests.simulation.combinations import Day, combined, run_combination_seed
+from tests.simulation.scenes import changed
+
+OFFSET = 2
+"""A seed uses the jobs of the seed that is this much lower, and does not combine options itself."""
+
+
+def _run_ids(state, entry):
+    """The runs that an entry is about; "" for a new one that is no backfill."""
+    match entry:
+        case entries.Intents(backfill=True) | entries.Queued(backfill=True):
+            return ["new-backfill"]
+        case entries.Intents():
+            return [one.run_id for one in entry.items]
+        case entries.Queued():
+            return [entry.run_id]
+        case entries.Started() | entries.Results():
+            found = (state.open.get(one.execution_id) or state.late.get(one.execution_id) for one in entry.items)
+            return [one.run_id for one in found if one]
+        case entries.StopEntry():
+            return [
+                *entry.run_ids,
+                *(state.open[one].run_id if one in state.open else "" for one in entry.execution_ids),
+            ]
+    return []
+
+
+def _description(catalog, state):
+    statuses = map(Statuses(state, [], 0).of, state.jobs.values())
+    return deepcopy(
+        {
+            "jobs": [replace(state.view(one), open_runs=0) for one in state.jobs.values()],
+            "statuses": [(one.result, one.needs_attention, one.is_running) for one in statuses],
+            "health records": state.health.by_job,
+            "holders": state.holders.by_job,
+            "metrics": catalog.run_counts,
+            "alerts": (state.tracks, state.run_results, state.summaries),
+            "rounds": state.joins,
+        }
+    )
+
+
+def checking_backfills():
+    """45: an entry that is only about backfills changes nothing that describes a job, and no other run."""
+    apply = Catalog.apply
+
+    def checked(catalog, committed):
+        state = catalog._context.state
+        if set(map(is_backfill_run, _run_ids(state, committed.entry))) != {True}:
+            return apply(catalog, committed)
+        before = _description(catalog, state)
+        applied, rows = apply(catalog, committed)
+        for what, after in _description(catalog, state).items():
+            assert after == before[what], f"45: a backfill changes the {what}"
+        others = [row for row in rows if isinstance(row, ExecutionRow) and not row.execution.is_backfill]
+        assert not others, f"45: a backfill changes another run: {others[0]}"
+        return applied, rows
+
+    return changed("meshcron.core.catalog.catalog.Catalog.apply", checked)
+
+
+class DayWithReruns(Day):
+    def _request(self, state, chosen, host):
+        rng, leader = self.rng, self.world.leader()
+        if rng.random() < 0.6:
+            return super()._request(state, chosen, host)
+        times = sorted(
+            time_of(one) for one in leader.disk.history.values() if one.uid == chosen.uid and one.status.final
+        )
+        time_us = rng.choice([leader.now().wall_us - DAY_US, *times[:1], *times[-1:]])
+        return commands.RunJob(chosen.job.name, time_variable(time_us), rng.choice(((), (), (host.name,))))
+
+
+def run_backfill_seed(seed, **how):
+    """Simulate one seed and check it. Raises AssertionError with the number of the violated invariant."""
+    with checking_backfills():
+        return run_combination_seed(seed - OFFSET, kind=DayWithReruns, **how)
+
+
+def with_backfills(seeds):
+    return [seed for seed in seeds if combined([seed - OFFSET])]

@@ -1,0 +1,165 @@
+"""The routes that repeat a run or run a job for a past time, and the checks of variables that children inherit."""
+
+import pytest
+from msgspec.structs import replace
+
+from meshcron.domain.constants import DAY_US
+from meshcron.domain.job_fields import BLANK_JOB
+from meshcron.domain.model import Status
+from meshcron.domain.run_variables import PARENT_NODES, SCHEDULED_AT
+from meshcron.formats.audit import Note, Record
+from meshcron.service.actions.reruns import CHANGED, OVERLAP_WARNINGS, TIME_IS_NOW
+from tests.unit.api.api_client import Client
+from tests.unit.api.api_fake import NOW_US, SECRETS
+
+TIME = "2029-12-31T00:00:00Z"
+TIMED = {SCHEDULED_AT: TIME}
+PARENT = {"MESHCRON_PARENT": "dump"}
+SKIP = {"status": Status.SKIPPED, "agent": "", "node_id": "", "started_wall_us": 0, "reason": "stopped"}
+INHERITS = {"parameters": ("DAY",), "inherit_parameters": True}
+
+
+def recorded(cluster, status=Status.FAILED, **more):
+    """Record a run of the job `a` for TIME, and return the path that repeats it."""
+    record = cluster.add_execution("a", status, **{"scheduled_wall_us": NOW_US - DAY_US} | more)
+    return f"/v1/runs/{record.run_id}/rerun"
+
+
+def add_child(cluster, parent, name, **options):
+    cluster.views[parent] = replace(cluster.views[parent], dependents=(name,))
+    return cluster.add_job(name, parent_jobs=(parent,), **options)
+
+
+def started(cluster):
+    return [(command.env, command.on) for command, _ in cluster.commands]
+
+
+@pytest.mark.parametrize(
+    ("record", "env", "on"),
+    [
+        ({}, {}, ()),
+        (SKIP, {}, ()),
+        ({"trigger": "reboot"}, {}, ("agent1",)),
+        ({"run_id": "1-n5", "trigger": "manual", "env": {"DAY": "1"}}, {"DAY": "1"}, ("agent1",)),
+        ({"run_id": "1-n5-backfill", "env": TIMED, "scheduled_wall_us": NOW_US}, {}, ("agent1",)),
+        (
+            SKIP | {"run_id": "1-n5", "trigger": "manual", "env": {}, "node_id": "node-1 node-2"},
+            {},
+            ("agent1", "agent2"),
+        ),
+        (SKIP | {"trigger": "parent", "env": PARENT | {PARENT_NODES: "node-2"}}, PARENT, ("agent2",)),
+    ],
+)
+def test_an_operator_repeats_the_time_the_variables_and_the_chosen_machines(port, cluster, record, env, on):
+    cluster.add_job("a", parameters=("DAY",), on_parent=True)
+    job = Client(port, SECRETS["operator"])("POST", recorded(cluster, **record) + "?wait=20").json
+    assert (job["as_of"], job["backfill"], job.get("warnings")) == (TIME, False, None)
+    assert started(cluster) == [(env | TIMED, on)]
+
+
+@pytest.mark.parametrize(
+    ("record", "status", "words"),
+    [
+        (SKIP | {"trigger": "manual"}, 409, "lacks its variables"),
+        (SKIP | {"trigger": "parent", "env": PARENT}, 409, "lacks its machines"),
+        (SKIP | {"run_id": "1-n5", "node_id": "node-1 removed"}, 409, "lacks its machines"),
+        (SKIP | {"count": 2, "until_wall_us": NOW_US}, 409, f"run a --since {TIME} --until 2030-01-01T00:00:00Z"),
+        (SKIP | {"scheduled_wall_us": NOW_US + DAY_US}, 409, "not due yet"),
+        ({"env": {"PATH": "/tmp"}}, 403, "env.PATH is not a parameter"),
+        ({"run_id": "1-n5"}, 403, "does not have the tags"),
+    ],
+)
+def test_a_run_that_cannot_be_repeated_exactly_is_refused(port, cluster, record, status, words):
+    cluster.add_job("a", on_parent=True, tags={"role": "db"})
+    response = Client(port, SECRETS["operator"])("POST", recorded(cluster, **record))
+    assert (response.status, started(cluster)) == (status, [])
+    assert words in str(response.json)
+
+
+def test_the_error_for_a_pruned_run_names_as_of(admin, cluster):
+    response = admin("POST", f"/v1/runs/{cluster.add_job('a').uid}-m5/rerun")
+    assert (response.status, "meshcron run a --as-of TIME" in str(response.json)) == (404, True)
+
+
+def test_only_failed_selects_the_failed_machines_unless_a_child_follows_them(admin, cluster):
+    cluster.add_job("a")
+    path = recorded(cluster, Status.SUCCESS, run_id="1-m5")
+    assert admin("POST", path, {"only_failed": True}).status == 409
+    recorded(cluster, run_id="1-m5", agent="agent2", node_id="node-2")
+    assert admin("POST", path, {"onlyfailed": True}).status == 400
+    assert admin("POST", path, {"only_failed": True}).status == 200
+    add_child(cluster, "a", "b", on_parent=True)
+    assert admin("POST", path, {"only_failed": True}).status == 409
+    assert started(cluster) == [(TIMED, ("agent2",))]
+
+
+@pytest.mark.parametrize(("edit", "warnings"), [({"cwd": "/new"}, [CHANGED]), ({"metadata": {"a": "b"}}, None)])
+def test_a_rerun_says_if_the_definition_has_changed(admin, cluster, edit, warnings):
+    cluster.add_job("a")
+    path = recorded(cluster)
+    cluster.add_job("a", **edit)
+    cluster.audited.append(Record(2, Note("", 0, "job.change", "a"), BLANK_JOB, replace(BLANK_JOB, **edit), 1))
+    assert admin("POST", path).json.get("warnings") == warnings
+
+
+def test_before_protocol_8_a_rerun_says_that_its_time_is_now(admin, cluster):
+    cluster.protocol = 7
+    cluster.add_job("a")
+    job = admin("POST", recorded(cluster, env={"DAY": "1"})).json
+    assert (job.get("as_of"), job["warnings"], started(cluster)) == (None, [TIME_IS_NOW], [({"DAY": "1"}, ())])
+
+
+def test_a_backfill_is_shown_as_one_and_is_not_the_last_run(admin, cluster):
+    cluster.add_job("a", concurrency="forbid")
+    recorded(cluster, scheduled_wall_us=NOW_US)
+    job = admin("POST", "/v1/jobs/a/run-as-of?wait=20", {"time": "2029-12-31T01:00:00.5+01:00"}).json
+    assert (job["as_of"], job["backfill"], job["warnings"]) == (TIME, True, [OVERLAP_WARNINGS["forbid"]])
+    assert (job["status"], job["last_run"]["status"], job["health"]["status"]) == ("success", "failed", "failed")
+    assert admin("GET", "/v1/jobs/a").json["status"] == "failed"
+    records = admin("GET", "/v1/executions/a").json
+    assert [(one.get("as_of"), one.get("backfill")) for one in records] == [(None, None), (TIME, True)]
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        *({"time": one} for one in (None, "", "Tuesday", "2030-01-01T00:00:01Z")),
+        {"env": TIMED},
+        {"agents": []},
+        {"on": 1},
+    ],
+)
+def test_an_invalid_request_for_a_past_time_starts_nothing(admin, cluster, body):
+    cluster.add_job("a")
+    assert (admin("POST", "/v1/jobs/a/run-as-of", {"time": TIME} | body).status, started(cluster)) == (400, [])
+
+
+def test_a_monitor_cannot_run_for_a_past_time(admin, cluster):
+    cluster.add_job("a", executor="monitor")
+    assert admin("POST", "/v1/jobs/a/run-as-of", {"time": TIME}).status == 409
+
+
+def test_a_run_names_the_children_that_start_without_a_variable(admin, cluster):
+    cluster.add_job("a")
+    add_child(cluster, "a", "b", **INHERITS)
+    add_child(cluster, "b", "c")
+    warnings = admin("POST", "/v1/jobs/a/run", {"env": {"DAY": "1", "DRY_RUN": "1"}}).json["warnings"]
+    assert [one.partition(";")[0] for one in warnings] == [
+        "the child job b starts without DRY_RUN",
+        "the child job c starts without DAY",
+    ]
+    assert "warnings" not in admin("POST", "/v1/jobs/a/run").json
+
+
+def test_a_job_token_cannot_pass_a_variable_to_a_job_outside_its_scope(port, cluster):
+    scope = cluster.add_job("a", parameters=("DAY", "OWN")).uid, add_child(cluster, "a", "b", **INHERITS).uid
+    add_child(cluster, "b", "c", **INHERITS)
+    cluster.add_token("hook", "mc_secret-of-the-hook", "local", jobs=scope)
+    hook = Client(port, "mc_secret-of-the-hook")
+    assert [hook("POST", "/v1/jobs/a/run", {"env": {one: "1"}}).status for one in ("DAY", "OWN")] == [403, 200]
+
+
+@pytest.mark.parametrize("more", [{"parent_jobs": ["a", "b"]}, {"parameters": []}])
+def test_inherit_parameters_needs_one_parent_and_a_parameter(admin, more):
+    response = admin("POST", "/v1/jobs", {"name": "c", "command": "true", "parent_jobs": ["a"]} | INHERITS | more)
+    assert (response.status, "turn inherit_parameters off" in str(response.json)) == (400, True)
