@@ -21,9 +21,11 @@ from meshcron.domain.commands import RenewDevice
 from meshcron.domain.constants import RANKS, Role
 from meshcron.domain.model import Token
 from meshcron.errors import Forbidden, InvalidRequest, MeshcronError, Unauthenticated
+from meshcron.formats.protocol import Change
 from meshcron.service.cluster_views import ALIVE, FAILED, AgentView, MemberView
 from meshcron.service.forwarder import ForwardedResponse
 from meshcron.service.job_cache import JobCache
+from meshcron.service.timeline import RunSummary
 from meshcron.web import job_status
 from meshcron.web.static_files import static_url
 from meshcron.web.widgets import links, pictures, states, text
@@ -271,7 +273,13 @@ class Page(Handler):
             "may": {role: self.may(role) and (bool(agent.leader) or role in READING) for role in RANKS},
             "form_key": tag("input", type="hidden", name=FORM_KEY, value=self._form_key()),
             "static": static_url,
+            "rerun_us": self._rerun_us,
         }
+
+    def _rerun_us(self, run: RunSummary) -> int:
+        """The time with which a run would be repeated; 0 = now."""
+        has_time = self.context.service.cluster.agent_view().protocol >= Change.RERUNS
+        return (run.as_of_us or run.due_us) if has_time else 0
 
     def _others(self, members: Sequence[MemberView]) -> list[MemberView]:
         """Other agents that a browser can reach. The open page offers them if its own agent stops responding."""

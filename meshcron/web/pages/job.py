@@ -51,7 +51,7 @@ class JobPage(Page):
         attributes = self._attributes(name)
         job, view = attributes.job, service.job(attributes.job.name)
         runs = job_cache.runs(attributes, times.now_us)
-        unbroken = [run for run in runs if not (run.is_isolated or run.until_us)]
+        unbroken = [run for run in runs if not (run.is_isolated or run.until_us or run.is_backfill)]
         paused, usual, status = of_job(job), usual_us(runs), job_cache.statuses(times.now_us).of(attributes)
         problems = await problems_of(service, attributes, status, times.now_us)
         failed = problems.failure and problems.failure.run

@@ -238,9 +238,9 @@ class JobsPage(Page):
         )
 
     def _runs(self, attributes: JobAttributes, now_us: int) -> list[RunSummary]:
-        """Empty if the job was deleted while the page yielded to the event loop."""
+        """Without backfills. Empty if the job was deleted while the page yielded to the event loop."""
         exists = self.context.service.catalog.named(attributes.job.name) is not None
-        return self.job_cache.begun(attributes, now_us) if exists else []
+        return [run for run in self.job_cache.begun(attributes, now_us) if not run.is_backfill] if exists else []
 
     def _schedule(self, job: Job) -> tuple[str, str]:
         return schedule_and_zone(self.job_cache.ahead(job, 0).words, job)

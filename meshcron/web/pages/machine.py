@@ -135,7 +135,7 @@ class MachinePage(Page):
         self, attributes: JobAttributes, machine: str, statuses: Statuses, notes: MachineNotes, now_us: int
     ) -> MachineJob:
         job, job_cache = attributes.job, self.job_cache
-        filters = {"uid": attributes.uid, "agent": machine, "until_wall_us": now_us}
+        filters = {"uid": attributes.uid, "agent": machine, "until_wall_us": now_us, "live": True}
         newest = self.context.service.history(filters=filters, limit=1)
         last = job_cache.resolved(run_of(job_cache.whole_run(newest, machine), now_us), job.name) if newest else None
         note = next((one for one in notes.of(attributes.uid) if one.machine == machine and one.kind in NOTED), None)

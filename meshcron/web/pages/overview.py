@@ -230,7 +230,7 @@ class OverviewPage(Page):
             filters = {"status": Status(status), "since_wall_us": now_us - DAY_US}
             async for one in paced(service.history(filters=filters, limit=FAILURES_READ_MAX)):
                 found = service.catalog.named(service.job_name(one.uid))
-                if not found or not found.error_count or found.job.name in names:
+                if not found or not found.error_count or found.job.name in names or one.is_backfill:
                     continue
                 current = statuses.get(found.uid)
                 if (

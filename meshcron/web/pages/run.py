@@ -11,17 +11,19 @@ from msgspec import Struct
 from meshcron.domain.commands import JobView
 from meshcron.domain.constants import OUTPUT_TAIL_BYTES
 from meshcron.domain.excerpts import error_at
-from meshcron.domain.model import Execution, Status, is_named_run, uid_of_run
-from meshcron.domain.reasons import ROLLOUT_FAILED, reworded, waiting_text
+from meshcron.domain.model import Execution, Status, uid_of_run
+from meshcron.domain.reasons import reworded, waiting_text
 from meshcron.domain.results import FAILURES, warning_words
+from meshcron.domain.run_variables import given
 from meshcron.errors import Conflict, NoLeader, UnknownExecution
-from meshcron.service.actions.runs import kill_run, run_job
+from meshcron.service.actions.reruns import unfinished_machines
+from meshcron.service.actions.runs import kill_run
 from meshcron.service.last_success import last_success
 from meshcron.service.reads.absences import absences
 from meshcron.service.reads.chains import chain_of, related_runs, triggered_by
 from meshcron.service.reads.executions import definition_of, is_over, read_output
 from meshcron.service.timeline import RunSummary, run_of, usual_us
-from meshcron.web import saved_advice
+from meshcron.web import run_again, saved_advice
 from meshcron.web.page import Page, unknown_action
 from meshcron.web.widgets import ansi, chain, links, states
 from meshcron.web.widgets.markup import Markup, join, tag
@@ -118,7 +120,7 @@ class RunPage(Page):
             retry_on=machines_to_retry(run),
             trigger=TRIGGERS.get(run.trigger, run.trigger),
             parent=triggered_by(executions),
-            variables=_variables(executions) or (),
+            variables=_variables(executions),
             previous=last_success(service, attributes, part.agent, run_id, run.due_us) if attributes else None,
             job=view and view.job,
             definition=view and await definition_of(service, view, execution.revision),
@@ -133,8 +135,8 @@ class RunPage(Page):
                 self._confirm_kill(run_id)
             case "kill":
                 await self._kill(run_id)
-            case "run" | "retry" as action:
-                await self._repeat(run_id, only_failed=action == "retry")
+            case "run" | "retry":
+                await run_again.repeat(self, run_id)
             case _:
                 raise unknown_action()
 
@@ -169,23 +171,6 @@ class RunPage(Page):
         await kill_run(service, self.caller, run_id)
         name = self._job_name(executions)
         self.go(links.job_url(name) if name and not executions else links.run_url(run_id))
-
-    async def _repeat(self, run_id: str, *, only_failed: bool) -> None:
-        """Starts a manual run with the same variables. Machines that were chosen by name stay the same, too."""
-        service = self.context.service
-        executions = service.run(run_id)
-        if not executions:
-            raise Conflict("run", "this run has not started yet", "wait until it has ended")
-        on = tuple(sorted({one.agent for one in executions if one.agent})) if is_named_run(run_id) else ()
-        if only_failed:
-            if service.run_goes_on(run_id):
-                raise Conflict("run", "this run has not ended yet", "wait until it has ended")
-            on = tuple(_unfinished_machines(run_of(executions, self.context.wall_clock_us())))
-            if not on:  # an empty list would select all machines
-                raise Conflict("run", "this run did not fail on any machine", "use Run again")
-        name = self._job_name(executions)
-        started = await run_job(service, self.caller, name, env=_variables(executions), on=on)
-        self.go(links.page_url("runs", started.run_id, job=name))
 
     async def _graph(self, view: JobView, executions: Sequence[Execution], times: Times) -> Markup:
         service = self.context.service
@@ -240,19 +225,13 @@ def _is_kill_pending(executions: Sequence[Execution], offline: Container[str]) -
 
 def machines_to_retry(run: RunSummary) -> list[str]:
     """The machines on which a run failed, if it ran on others too. Otherwise running it again does the same."""
-    machines = _unfinished_machines(run)
+    machines = unfinished_machines(run)
     return machines if len(machines) < len({*machines, *(one.agent for one in run.last_attempts)}) else []
 
 
-def _unfinished_machines(run: RunSummary) -> list[str]:
-    """The machines on which a run failed, and those that its rollout left out for that reason."""
-    left_out = (one.agent for one in run.parts if one.status == "skipped" and one.last_line.startswith(ROLLOUT_FAILED))
-    return [*run.failed_machines, *left_out]
-
-
-def _variables(executions: Sequence[Execution]) -> dict[str, str] | None:
-    """The variables that were given for a manual run."""
-    return executions[0].env if executions[0].trigger == "manual" else None
+def _variables(executions: Sequence[Execution]) -> list[str]:
+    """The names of the variables that a user gave for a run, or for its parent."""
+    return list(given(executions[0].env)) if executions[0].trigger in {"manual", "parent"} else []
 
 
 def _outcome(run: RunSummary, state: str, typical_us: int, times: Times) -> Markup:

@@ -15,6 +15,7 @@ from meshcron.service.cluster_views import MemberView
 from meshcron.service.health.holds import awaited_machines
 from meshcron.service.timeline import Part, RunSummary
 from meshcron.web.widgets.markup import Markup, join, tag
+from meshcron.web.widgets.text import Times
 
 WORDS = MappingProxyType(
     {
@@ -101,6 +102,13 @@ def status(state: str, *, resolved: bool = False, word: str = "", warning_code: 
 def run_status(run: RunSummary, offline: Mapping[str, MemberView]) -> Markup:
     """The `status` of a run. `offline` has the offline machines by their node ids."""
     return status(of_run(run.status, run.parts, offline), resolved=run.resolved, warning_code=run.warning_code)
+
+
+def as_of(run: RunSummary, times: Times) -> Markup:
+    """For a list of runs: the time for which a run was requested, if any."""
+    if not run.as_of_us:
+        return Markup()
+    return tag("small", f"{'backfill ' if run.is_backfill else ''}{times.as_of(run.as_of_us)}", class_="as-of")
 
 
 def plain(state: str, warning_code: int | None) -> str:

@@ -61,6 +61,10 @@ class Times:
         """Like `stamp`, but only the time of day if that is today."""
         return self.clock(wall_us) if self.date(wall_us) == self.date(self.now_us) else self.stamp(wall_us)
 
+    def as_of(self, wall_us: int) -> str:
+        """`as of Fri 18 Dec, 02:00`; `as of now` for 0."""
+        return f"as of {self.recent(wall_us) if wall_us else 'now'}"
+
     def full(self, wall_us: int) -> str:
         """The tooltip text: date and time, with seconds and zone."""
         return f"{self.date(wall_us)}, {self.clock(wall_us, seconds=True)} {self.zone_name(wall_us)}"

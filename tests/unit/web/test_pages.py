@@ -273,8 +273,8 @@ def test_the_page_of_an_http_job_shows_its_request(admin, cluster):
 
 def test_the_run_page_refuses_to_repeat_a_run_that_has_not_started_yet(admin: Browser, cluster: FakeCluster) -> None:
     """A run is still waiting for a lock when the user asks to run it again. The response is 409, and nothing starts."""
-    cluster.add_job("report", lock="db")
-    cluster.add_waiting("report", "r0")
-    response = admin.send("/ui/runs/r0", do="run")
+    run_id = f"{cluster.add_job('report', lock='db').uid}-m9"
+    cluster.add_waiting("report", run_id)
+    response = admin.send(f"/ui/runs/{run_id}", do="run")
     assert (response.status, cluster.commands) == (409, [])
     assert "run has not started yet" in words(response.body.decode())

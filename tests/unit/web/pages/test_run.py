@@ -61,7 +61,8 @@ def test_the_command_of_a_run_is_shown_as_unknown_if_the_audit_log_has_a_gap(adm
 
 def on(cluster, machine, status, **more):
     node_id = next(key for key, name in cluster.names.items() if name == machine)
-    return cluster.add_execution("a", Status(status), **{"run_id": "r", "agent": machine, "node_id": node_id, **more})
+    values = {"run_id": "r", "agent": machine, "node_id": node_id, "scheduled_wall_us": cluster.wall_us}
+    return cluster.add_execution("a", Status(status), **(values | more))
 
 
 def test_killing_a_run_asks_for_confirmation_and_names_the_machines_that_are_offline(admin, cluster):
@@ -107,7 +108,8 @@ def test_the_retry_button_runs_the_job_only_on_machines_whose_last_attempt_faile
         assert ("Retry failed machines" in page(admin, path), "hidden value" in page(admin, path)) == (True, False)
     assert admin.send("/ui/runs/r", do="retry").status == admin.send("/ui/runs/r", do="run").status == 303
     sent = [(one.on, one.env) for one, _ in cluster.commands]
-    assert sent == [(("agent2", "agent4"), manual["env"]), ((), manual["env"])]
+    env = manual["env"] | {"MESHCRON_SCHEDULED_AT": "2030-01-01T00:00:00Z"}
+    assert sent == [(("agent2", "agent4"), env), ((), env)]
 
 
 def test_retry_includes_machines_that_were_skipped_because_the_run_failed_elsewhere(admin, cluster):
