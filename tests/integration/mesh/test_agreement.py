@@ -34,6 +34,7 @@ from tests.integration.mesh import prompt_summary
 from tests.integration.mesh.agreement_warnings import (
     CODE,
     Warnings,
+    messages,
     summary_receiver,
     wrong_summary,
     wrong_warning_notices,
@@ -57,6 +58,7 @@ WORST_FIRST = ("failed", "timeout", "killed", "success", "skipped")
 FAILED = {"failed", "timeout"}
 STATUS = r'<span class="status \w+"><svg.*?</svg>([A-Za-z ]+)<'
 WAIT_SECONDS = 90.0
+BACKFILL_TIME = "2024-01-02T03:00:00Z"
 
 
 @dataclass
@@ -178,14 +180,16 @@ class Report:
         self.browser = Browser(urlsplit(agent.url).port)
         self.browser.send("/ui/login", token=agent.token)
 
-    def differences(self):
-        self.browser.get = cache(self.browser.get)  # several checks read the same page
+    def checks(self):
         checks = (self.ls, self.history, self.api, self.stats, self.metrics, self.overview, self.jobs_page)
         checks += (self.job_pages, self.run_pages, self.history_page, self.machines_page, self.machine_pages)
-        checks += Warnings(self).checks()
+        return checks + Warnings(self).checks()
+
+    def differences(self):
+        self.browser.get = cache(self.browser.get)  # several checks read the same page
         return [
             f"{check.__name__} {what}: shows {shown}, expected {expected}"
-            for check in checks
+            for check in self.checks()
             for what, shown, expected in check()
             if shown != expected
         ]
@@ -341,6 +345,33 @@ class Report:
             yield machine, shown, {job: WORDS[run.final[machine]] for job, run in self.last.items()}
 
 
+class BackfillReport(Report):
+    """The lists of runs show the backfills. Every status is still that of the plan without them."""
+
+    def __init__(self, agent, runs, backfills):
+        super().__init__(agent, runs)
+        self.backfills = backfills
+
+    def checks(self):
+        lists = Report(self.agent, self.runs + self.backfills)
+        unchanged = (self.ls, self.metrics, self.overview, self.jobs_page, self.machine_pages, self.resolved)
+        return (*unchanged, Warnings(self).warning_api, lists.history, lists.history_page, self.labels)
+
+    def resolved(self):
+        failures = {run.id: self.has_recovered(run) for run in self.runs if run.result in FAILED}
+        marks = [mark for row in self.agent.call("GET", "/v1/day") for mark in row["marks"]]
+        yield "day", {one["run_id"]: one["mended"] for one in marks if one.get("run_id") in failures}, failures
+
+    def labels(self):
+        found = self.agent.call("GET", "/v1/history?_end=1000")
+        shown = {one["run_id"]: one["as_of"] for one in found if one.get("backfill")}
+        yield "api", shown, {run.id: BACKFILL_TIME for run in self.backfills}
+        for run in self.backfills:
+            for path in (f"/ui/jobs/{run.job}", f"/ui/history?job={run.job}"):
+                rows = [row for row in self.rows(path) if "backfill as of" in row]
+                yield path, [re.search(r"/ui/runs/([\w-]+)", row)[1] for row in rows], [run.id]
+
+
 def previous_success(runs, run, machine):
     """The id of the job's last run before `run` that succeeded on a machine, or None."""
     earlier = [one for one in runs[: runs.index(run)] if one.job == run.job and one.final[machine] == "success"]
@@ -408,6 +439,29 @@ def wrong_notices(hook, runs):
             yield f"notice {notice['occasion']} {status} on {notice['agent']}: {run}"
 
 
+def wrong_after_backfills(agent, hook, runs):
+    """A backfill of a healthy job fails, and one of a failing job succeeds. Yield each effect, except one notice."""
+
+    def states():
+        keys = ("status", "health", "last_run", "success_count", "error_count", "last_success", "last_error")
+        return {(job["name"], key): job[key] for job in agent.call("GET", "/v1/jobs") for key in keys}
+
+    [healthy], before, backfills = FIXED, states(), []
+    for job, result in ({healthy: "failed"} | dict.fromkeys(Report(agent, runs).failing[:1], "success")).items():
+        agent.call("PATCH", f"/v1/jobs/{job}", {"command": f"test {result} = success", "timeout": None})
+        response = agent.client("POST", f"/v1/jobs/{job}/run-as-of?wait=60", {"time": BACKFILL_TIME})
+        assert response.json["backfill"]
+        backfills.append(Run(job, {one: [result] for one in MACHINES}, 0, id=response.headers["X-Meshcron-Run"]))
+    wait_for(lambda: messages(hook, f"/webhook/{healthy}"), "the notification of the failed backfill", WAIT_SECONDS)
+    yield from BackfillReport(agent, runs, backfills).differences()
+    yield from (f"{key}: was {before[key]}, is {now}" for key, now in states().items() if now != before[key])
+    yield from wrong_pings(hook, runs)
+    notices = [one for message in messages(hook, "/webhook/") for one in message["notices"]]
+    shown = [(one["job"], one["occasion"]) for one in notices if one["run_id"] in {run.id for run in backfills}]
+    if shown != [(healthy, "failure")]:
+        yield f"notices: {shown}"
+
+
 @pytest.mark.slow
 def test_all_interfaces_agree_on_the_results_of_runs(tmp_path, ledger):
     """Jobs run with results that the test has chosen at random. The command line, API, metrics, web pages,
@@ -428,6 +482,7 @@ def test_all_interfaces_agree_on_the_results_of_runs(tmp_path, ledger):
             wrong += [f"round {number}, {line}" for line in Report(agent, runs).differences()]
             wrong += [*wrong_pings(hook, runs), *wrong_notices(hook, runs)]
             wrong += wrong_warning_notices(hook, runs, WAIT_SECONDS)
+        wrong += [f"backfills, {line}" for line in wrong_after_backfills(leader, hook, runs)]
         wrong += wrong_summary(leader, hook, runs, WAIT_SECONDS)
     assert not wrong, "\n".join([f"seed {SEED}", *wrong, *map(str, runs)])
 
