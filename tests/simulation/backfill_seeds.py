@@ -10,6 +10,7 @@ from copy import deepcopy
 from msgspec.structs import replace
 
 from meshcron.core.catalog.catalog import Catalog
+from meshcron.core.catalog.state.readable import ReadableState
 from meshcron.domain import commands
 from meshcron.domain.constants import DAY_US
 from meshcron.domain.model import is_backfill_run
@@ -65,7 +66,8 @@ def checking_backfills():
 
     def checked(catalog, committed):
         state = catalog._context.state
-        if set(map(is_backfill_run, _run_ids(state, committed.entry))) != {True}:
+        is_replay = not isinstance(state, ReadableState)
+        if is_replay or set(map(is_backfill_run, _run_ids(state, committed.entry))) != {True}:
             return apply(catalog, committed)
         before = _description(catalog, state)
         applied, rows = apply(catalog, committed)

@@ -97,7 +97,7 @@ class JobsHandler(Handler):
         if attrs is None:
             return {}
         job_cache, now_us = self.context.job_cache, self.context.wall_clock_us()
-        runs = job_cache.begun(attrs, now_us)
+        runs = [run for run in job_cache.begun(attrs, now_us) if not run.is_backfill]
         recent: list[RecentRunJson] = []
         for run in runs[:count]:
             recent.append({"run_id": run.run_id, "status": run.status, "duration_ms": run.took_us(now_us) // 1000})

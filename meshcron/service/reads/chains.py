@@ -84,7 +84,7 @@ def _parent_run(service: Service, child: JobView, run: Run, parent: JobView) -> 
     if recorded and recorded[0] == parent.job.name:
         return _read(service, recorded[1])
     earlier = service.history(filters={"uid": parent.uid, "until_wall_us": due_us}, limit=EXECUTIONS_MAX)
-    for candidate in _runs(service, earlier):
+    for candidate in _runs(service, _alike(run, earlier)):
         if len(child.job.parent_jobs) == 1:  # a skipped run records no parent, but is due when its parent ends
             if any(one.finished_wall_us == due_us for one in candidate):
                 return candidate
@@ -105,12 +105,17 @@ def _child_run(service: Service, parent: JobView, run: Run, child: JobView) -> R
     if len(child.job.parent_jobs) == 1:  # otherwise it may have waited for another parent
         filters["until_wall_us"] = max(ends)
     later = [one for one in service.history(filters=filters, limit=EXECUTIONS_MAX) if one.trigger == "parent"]
-    for candidate in _runs(service, reversed(later)):
+    for candidate in _runs(service, _alike(run, reversed(later))):
         if any(one.run_id == run[0].run_id for one in _parent_run(service, child, candidate, parent)):
             return candidate
         if candidate[0].scheduled_wall_us > max(ends):
             break
     return ()
+
+
+def _alike(run: Run, executions: Iterable[Execution]) -> Iterable[Execution]:
+    """A backfill and a live run never belong together."""
+    return (one for one in executions if one.is_backfill == run[0].is_backfill)
 
 
 def _runs(service: Service, executions: Iterable[Execution]) -> Iterable[Run]:

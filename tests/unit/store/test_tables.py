@@ -90,6 +90,15 @@ def test_the_store_detects_that_successful_runs_were_pruned_from_the_history(
     assert (filled.has_pruned_successes(2), filled.has_pruned_successes(99)) == (is_pruned, False)
 
 
+def test_the_queries_that_describe_a_job_leave_out_backfills(agent: Any, filled: Any, build: Any) -> None:
+    skip = build.execution(900, uid=77, status=Status.SKIPPED, reason="paused")
+    agent.write(
+        skip, build.execution(901, uid=77, run_id="77-m901-backfill"), JobStateRow(77, 0, 0, 0, 1, 0, 6, 0, "", 2)
+    )
+    assert filled.history(filters={"uid": 77, "live": True}, offset=0, limit=5) == [skip.execution]
+    assert (filled.skipped(77), filled.has_pruned_successes(77)) == (("paused", skip.execution.scheduled_wall_us), True)
+
+
 def test_an_execution_id_is_found_only_under_the_job_that_it_belongs_to(filled: Any, build: Any) -> None:
     one = build.execution(7, uid=4).execution
     found = filled.execution(4, one.public_id.replace("alpha", "beta"))

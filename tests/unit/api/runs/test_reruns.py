@@ -1,5 +1,7 @@
 """The routes that repeat a run or run a job for a past time, and the checks of variables that children inherit."""
 
+import asyncio
+
 import pytest
 from msgspec.structs import replace
 
@@ -9,6 +11,7 @@ from meshcron.domain.model import Status
 from meshcron.domain.run_variables import PARENT_NODES, SCHEDULED_AT
 from meshcron.formats.audit import Note, Record
 from meshcron.service.actions.reruns import CHANGED, OVERLAP_WARNINGS, TIME_IS_NOW
+from meshcron.service.reads.chains import Chain, related_runs
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import NOW_US, SECRETS
 
@@ -116,6 +119,7 @@ def test_a_backfill_is_shown_as_one_and_is_not_the_last_run(admin, cluster):
     assert (job["as_of"], job["backfill"], job["warnings"]) == (TIME, True, [OVERLAP_WARNINGS["forbid"]])
     assert (job["status"], job["last_run"]["status"], job["health"]["status"]) == ("success", "failed", "failed")
     assert admin("GET", "/v1/jobs/a").json["status"] == "failed"
+    assert [one["status"] for one in admin("GET", "/v1/jobs?recent=5").json[0]["recent"]] == ["failed"]
     records = admin("GET", "/v1/executions/a").json
     assert [(one.get("as_of"), one.get("backfill")) for one in records] == [(None, None), (TIME, True)]
 
@@ -132,6 +136,15 @@ def test_a_backfill_is_shown_as_one_and_is_not_the_last_run(admin, cluster):
 def test_an_invalid_request_for_a_past_time_starts_nothing(admin, cluster, body):
     cluster.add_job("a")
     assert (admin("POST", "/v1/jobs/a/run-as-of", {"time": TIME} | body).status, started(cluster)) == (400, [])
+
+
+def test_a_backfill_is_not_taken_for_the_run_that_a_live_child_has_followed(cluster):
+    parent, child = cluster.add_job("a"), cluster.add_job("c", parent_jobs=("a", "b"))
+    live = cluster.add_execution("a")
+    cluster.add_execution("a", run_id="1-m5-backfill")
+    run = [cluster.add_execution("c", trigger="parent", scheduled_wall_us=NOW_US + DAY_US)]
+    chain = Chain({"c": child, "a": parent}, is_complete=True)
+    assert asyncio.run(related_runs(cluster.service(), chain, run)) == {"c": run, "a": [live]}
 
 
 def test_a_monitor_cannot_run_for_a_past_time(admin, cluster):
