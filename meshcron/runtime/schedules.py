@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 from msgspec.structs import replace
 
@@ -16,6 +16,7 @@ from meshcron.core.schedule import schedule as grammar
 from meshcron.core.schedule.blacked_out import is_blacked_out
 from meshcron.core.schedule.blackouts import read_window
 from meshcron.core.schedule.job_schedule import job_schedule
+from meshcron.core.schedule.quiet import excluded
 from meshcron.core.schedule.schedule import zone_of
 from meshcron.domain.commands import PutJob
 from meshcron.domain.constants import INDEFINITE_US
@@ -73,6 +74,19 @@ class Schedules:
     def coming_of(self, job: Job, count: int) -> tuple[int, ...]:
         """Return the times at which a job would run if it were saved now. Raises InvalidSchedule."""
         return self._outside_quiet_times(self._draft(job), count)
+
+    def between(self, job: Job, since_us: int, until_us: int) -> Iterator[int | None]:
+        """Yield a job's scheduled times in a period, including both ends, even if the job is paused or disabled.
+
+        None stands for the times of a blackout or calendar day, so that the caller can pace a long search.
+        """
+        job = replace(job, disabled=False)
+        schedule = job_schedule(job, self._draft(job).created_wall_us)
+        tick = next_tick(schedule, job, max(0, since_us - 1))
+        while 0 < tick <= until_us:
+            quiet = excluded(self._agent.state, job, tick)
+            yield None if quiet else tick
+            tick = next_tick(schedule, job, min(quiet.until_wall_us - 1, until_us) if quiet else tick)
 
     def is_blacked_out(self, job: Job) -> bool:
         """Return whether the blackouts of a job, which need not be saved yet, cover all of its scheduled times."""

@@ -46,7 +46,7 @@ def quiet_of_job(source: QuietSource, job: Job, wall_us: int) -> Quiet | None:
     pause = _of_cluster(source, wall_us) if source.pauses else None
     if pause is None and job.paused_until:
         pause = quiet_of_pause(pauses.of_job(job), wall_us)
-    return pause or (_excluded(source, job, wall_us) if job.blackout or job.skip else None)
+    return pause or (excluded(source, job, wall_us) if job.blackout or job.skip else None)
 
 
 def quiet_of_pause(part: Paused | None, wall_us: int) -> Quiet | None:
@@ -54,7 +54,7 @@ def quiet_of_pause(part: Paused | None, wall_us: int) -> Quiet | None:
     return Quiet(part.words, part.until_wall_us or INDEFINITE_US) if part and part.covers(wall_us) else None
 
 
-def _excluded(source: QuietSource, job: Job, wall_us: int) -> Quiet | None:
+def excluded(source: QuietSource, job: Job, wall_us: int) -> Quiet | None:
     """Return the job's blackout window or calendar day that contains `wall_us`, or None."""
     zone = zone_of(job.schedule, job.timezone)
     if found := blackout_end(job.blackout, zone, wall_us):

@@ -10,7 +10,7 @@ import asyncio
 import json
 import sys
 import time
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from types import SimpleNamespace
 from typing import Any
 
@@ -497,6 +497,10 @@ class FakeCluster(FakeNotifications):
     def coming_of(self, job: Job, count: int) -> tuple[int, ...]:
         """The next ticks of a job, one step later than `explain` gives for its schedule alone."""
         return tuple(NOW_US + at * self.step_us for at in range(1, count + 1))
+
+    def between(self, job: Job, since_us: int, until_us: int) -> Iterator[int | None]:
+        """The multiples of `step_us` in a period."""
+        return iter(range(since_us + -since_us % self.step_us, until_us + 1, self.step_us))
 
     def is_blacked_out(self, job: Job) -> bool:
         return is_blacked_out(job, NOW_US, job_schedule(job, NOW_US).next_after(self.wall_us) or 0)
