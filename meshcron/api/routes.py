@@ -48,7 +48,7 @@ from meshcron.api.jobs import (
     standalone,
     upcoming,
 )
-from meshcron.api.runs import counts, day, executions, manual_runs, output, pings, reruns, runs, stats
+from meshcron.api.runs import counts, day, executions, manual_runs, output, periods, pings, reruns, runs, stats
 from meshcron.domain.diagnosis import Diagnosis
 from meshcron.domain.notices import Message, Receiver, ReceiverTestResult
 from meshcron.formats.api_constants import PING_PATH
@@ -92,6 +92,7 @@ ROUTES = (
     Route("/v1/executions/{name}/{id}/output", output.OutputHandler),
     Route("/v1/executions/{name}/{id}/kill", executions.KillExecutionHandler),
     Route("/v1/runs/{id}", runs.RunHandler),
+    Route("/v1/runs/{id}/chain", periods.ChainHandler),
     Route("/v1/runs/{id}/result", runs.RunResultHandler),
     Route("/v1/runs/{id}/kill", runs.KillRunHandler),
     Route("/v1/runs/{id}/rerun", reruns.RerunHandler),
@@ -120,6 +121,7 @@ ROUTES = (
     Route("/v1/containers", members.ContainersHandler),
     Route("/v1/leave", members.LeaveHandler),
     Route("/v1/jobs/{name}/next", upcoming.NextTicksHandler),
+    Route("/v1/jobs/{name}/times", periods.TimesHandler),
     Route("/v1/calendars", calendars.CalendarsHandler),
     Route("/v1/calendars/{name}", calendars.CalendarHandler),
     Route("/v1/pause", pauses.PauseHandler),

@@ -62,7 +62,7 @@ SECTIONS: dict[str, dict[str, Entry]] = {
         "edit": Entry("files.apply:edit", "Edit a job as YAML in your editor."),
     },
     "Runs": {
-        "run": Entry("runs.run:run", "Run a job now."),
+        "run": Entry("runs.run:run", "Run a job now, or for a past time."),
         "exec": Entry("runs.exec:exec_", "Run a one-off command on selected machines."),
         "kill": Entry("runs.executions:kill", "Kill the active runs of a job."),
         "history": Entry("runs.executions:history", "List runs, newest first."),

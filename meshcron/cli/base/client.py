@@ -136,7 +136,7 @@ class Client:
         sent = {"Accept": "application/json", **(headers or {})}
         content = None
         if method != "GET":
-            sent["Idempotency-Key"] = os.urandom(16).hex()
+            sent.setdefault("Idempotency-Key", os.urandom(16).hex())
             sent[UNIX_USER] = quote(unix_user(), errors="replace")
         if body is not None:
             sent["Content-Type"] = "application/json"

@@ -51,12 +51,12 @@ def instant(option: str, text: str, now_us: int, *, ahead: bool = False, utc: bo
     now = datetime.fromtimestamp(now_us // SECOND_US, UTC).astimezone(here)
     try:
         moment = day_and_time(text, now, ahead=ahead)
+        if moment.tzinfo is None:
+            moment = moment.replace(tzinfo=here).astimezone(here)
+        return iso(int(moment.timestamp()) * SECOND_US + moment.microsecond)
     except (ValueError, OverflowError):
         message = "30d, tomorrow, 2030-01-31" if ahead else "2h, yesterday, 2030-01-31"
         raise Failure(f'{option}: "{text}" is not a time. Try: {message} or "2030-01-31 20:00"', USAGE) from None
-    if moment.tzinfo is None:
-        moment = moment.replace(tzinfo=here).astimezone(here)
-    return iso(int(moment.timestamp()) * SECOND_US + moment.microsecond)
 
 
 def day_and_time(text: str, now: datetime, *, ahead: bool) -> datetime:

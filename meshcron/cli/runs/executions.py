@@ -167,8 +167,15 @@ def _row(screen: Screen, execution: Execution, offline: set[str]) -> tuple[objec
         _duration(screen, execution),
         execution["trigger"],
         execution["id"],
-        _reason(execution),
+        "; ".join(filter(None, (_past_time(screen, execution), _reason(execution)))),
     )
+
+
+def _past_time(screen: Screen, execution: Execution) -> str:
+    """On a terminal, the past time that a run is for, such as `backfill for Jan 31 03:00:00`."""
+    if not terminal_width() or (as_of_us := read(execution.get("as_of"))) is None:
+        return ""
+    return f"{'backfill ' if execution.get('backfill') else ''}for {short(as_of_us, screen.now_us, utc=screen.utc)}"
 
 
 def _duration(screen: Screen, execution: Execution) -> str:
@@ -218,6 +225,8 @@ def last_execution(client: Client, screen: Screen, name: str, *, follow: bool = 
                     screen.note(f"{lost} is lost, and has no recorded start; showing {execution['id']}")
                 if awaited:
                     screen.note(f"{awaited} has not started yet; showing {execution['id']}")
+                if past := _past_time(screen, execution):
+                    screen.note(f"Output of {execution['id']}, {past}")
                 return _of_run(client, screen, execution, follow=follow)
             if execution["trigger"] == "manual" and execution["status"] in OPEN:
                 awaited = awaited or execution["id"]

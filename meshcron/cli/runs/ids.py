@@ -10,7 +10,7 @@ from typing import Any
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NOT_FOUND, USAGE, ApiFailure, Failure
-from meshcron.cli.jobs.jobs import find_job
+from meshcron.cli.jobs.jobs import find_job, get_job
 
 EXECUTION_ID = re.compile(r"\d{10,21}-.+")
 """The form of an execution's id: its second, its number and its agent."""
@@ -47,6 +47,20 @@ def named_run(client: Client, name: str, given_id: str | None) -> list[dict[str,
     if given_id and not (run[0]["job_name"] == name if run else _is_open_run_of(client, name, run_id)):
         raise Failure(f'{run_id} is not a run of "{name}". Check the name, or give only the ID', NOT_FOUND)
     return run
+
+
+def run_to_repeat(client: Client, name: str, given_id: str) -> str:
+    """The ID of a job's run, given that ID or the ID of one of its executions. Raises Failure."""
+    try:
+        if named_run(client, name, given_id) is not None:
+            return given_id
+        return str(client.get(url_path("executions", name, given_id), {"output_size_limit": 0})["run_id"])
+    except Failure as error:
+        if error.exit_code != NOT_FOUND:
+            raise
+    get_job(client, name)
+    remedy = f'"meshcron history {name} --wide" lists the IDs. If it was pruned, use --as-of TIME'
+    raise Failure(f'"{name}" has no run {given_id}; {remedy}', NOT_FOUND)
 
 
 def _is_open_run_of(client: Client, name: str, run_id: str) -> bool:

@@ -1,19 +1,32 @@
-"""The command run: start a job now, and with --wait follow the run to its end."""
+"""The command run: start a job, now or for a past time, and with --wait follow the run to its end."""
 
 from __future__ import annotations
 
 import time
 from http import HTTPStatus
+from typing import Any
 
 import click
 
 from meshcron.cli.base.client import TRANSIENT_CODES, ApiResponse, Client, url_path
 from meshcron.cli.base.failures import INTERRUPTED, JOB_FAILED, NOT_FOUND, ApiFailure, Failure
-from meshcron.cli.base.options import NAME, ON, RAW, needs_newer_leader, pair, with_client, with_screen
+from meshcron.cli.base.options import (
+    NAME,
+    ON,
+    RAW,
+    filled,
+    needs_newer_leader,
+    needs_route,
+    pair,
+    with_client,
+    with_screen,
+)
 from meshcron.cli.base.screen import Screen, reason_text
-from meshcron.cli.base.times import read
+from meshcron.cli.base.times import instant, read
 from meshcron.cli.jobs.jobs import Job, with_nearest
 from meshcron.cli.runs.executions import OPEN, Execution, is_asleep
+from meshcron.cli.runs.ids import run_to_repeat
+from meshcron.cli.runs.period import AS_OF_PROTOCOL, Period
 from meshcron.cli.runs.terminal import Cleaner
 from meshcron.cli.status.state import SKIPPED, with_warning
 from meshcron.domain.constants import REBOOT_TIMEOUT_US, SECOND_US
@@ -37,6 +50,15 @@ UNDECIDED = frozenset({WAITING_TO_START, WAITING_FOR_CHECK, WAITING_FOR_TURN})
 DECISION_POLLS = 20
 """How often `run` looks whether a run with conditions starts or waits, before it reports the last state."""
 
+NEEDS = {"--only-failed": "--again", "--until": "--since", "--dry-run": "--since", "--yes": "--since"}
+
+CONFLICTS = (
+    ("--again", ("--as-of", "--since", "--env", "--on"), "repeats the time, variables and machines of a run"),
+    ("--as-of", ("--since",), "starts a single run"),
+    ("--since", ("--wait", "--raw"), "always waits, and prints results instead of output"),
+)
+"""An option, the options that it excludes, and why."""
+
 
 @click.command()
 @NAME
@@ -44,6 +66,13 @@ DECISION_POLLS = 20
 @RAW
 @click.option("--env", metavar="K=V", multiple=True, callback=pair, help="Set an environment variable (repeatable).")
 @ON
+@click.option("--again", metavar="ID", callback=filled, help="Repeat a run, with its time and variables.")
+@click.option("--only-failed", is_flag=True, help="With --again: only on the machines where it failed.")
+@click.option("--as-of", metavar="TIME", callback=filled, help='Run for a past time, such as "tuesday 03:00".')
+@click.option("--since", metavar="TIME", callback=filled, help="Run for each scheduled time since then, in order.")
+@click.option("--until", metavar="TIME", callback=filled, help="With --since: the end of the period (default: now).")
+@click.option("--dry-run", is_flag=True, help="With --since: only list the times.")
+@click.option("--yes", is_flag=True, help="With --since: do not ask for confirmation.")
 @with_screen
 @with_client
 @click.pass_context
@@ -51,40 +80,40 @@ def run(
     ctx: click.Context,
     client: Client,
     screen: Screen,
+    /,
     name: str,
     wait: bool,
     raw: bool,
     env: dict[str, str],
     agents: tuple[str, ...],
+    **past: Any,
 ) -> None:
-    """Run a job now.
+    """Run a job now, or for a past time.
 
     The job runs on the machines that match its tags, or on those given with --on. With --wait, the exit code is that of
     the job: 124 after a timeout, 128 + n if signal n killed it, and 1 if it was lost or skipped (but 0 with
     --otherwise skip). With several machines, the first non-zero code is used.
+
+    The job gets a past time in MESHCRON_SCHEDULED_AT. --since waits for each run and its child jobs, and stops at the
+    first failure. A day without a time means 00:00.
     """
+    _check_options(ctx)
+    body = {key: value for key, value in (("env", env), ("agents", agents)) if value}
+    if past["since"]:
+        Period(client, screen, name, body).run(past["since"], past["until"], dry_run=past["dry_run"], yes=past["yes"])
+        return
     try:
-        response = _start(client, name, env, agents)
+        response = _start(client, screen, name, body, past)
     except ApiFailure as error:
-        raise with_nearest(client, name, error) from None
+        raise (error if error.code == "unknown_execution" else with_nearest(client, name, error)) from None
     run_id = response.headers.get("X-Meshcron-Run", "")
+    if read(as_of := response.value.get("as_of")):
+        backfill = " It is a backfill, so it does not change the job's status." if response.value["backfill"] else ""
+        screen.hint(f"This run is for {screen.when(as_of)}: MESHCRON_SCHEDULED_AT={as_of}.{backfill}")
     for text in response.value.get("warnings", ()):
         screen.warning(text)
     if not wait:
-        executions = _decided(client, run_id)
-        skipped = _skipped(executions)
-        screen.result({**response.value, "run_id": run_id})
-        if skipped and not exit_code(executions):
-            screen.line(f'"{name}" was skipped: {skipped}')
-            return
-        if skipped and not screen.as_json:
-            raise Failure(f'"{name}" was skipped: {skipped}. Try: meshcron show {name}', JOB_FAILED)
-        has_machines = any(each["node_name"] for each in executions)
-        if waits := (not has_machines and response.value.get("wait_reason")) or _waits(executions):
-            screen.line(f'"{name}" is {waiting_text(reason_text(waits))}')
-        else:
-            screen.line(f'Started job "{name}". Follow its output with: meshcron output {name} -f')
-        ctx.exit(JOB_FAILED if skipped else 0)
+        ctx.exit(_report_start(client, screen, name, response, run_id))
     if (waits := response.value.get("wait_reason")) and not waits.startswith(WAITING):  # `follow` reports those
         screen.note(f'"{name}" is {waiting_text(reason_text(waits))}')
     try:
@@ -98,13 +127,49 @@ def run(
     ctx.exit(exit_code(executions))
 
 
-def _start(client: Client, name: str, env: dict[str, str], agents: tuple[str, ...]) -> ApiResponse:
-    """Ask for a run. Raises ApiFailure."""
-    body = {"env": env} if env else {}
-    if not agents:
+def _check_options(ctx: click.Context) -> None:
+    """Raise UsageError if an option would have no effect."""
+    given = {one.opts[0] for one in ctx.command.params if ctx.params.get(one.name or "")}
+    for option, needed in NEEDS.items():
+        if option in given and needed not in given:
+            raise click.UsageError(f"{option} needs {needed}", ctx)
+    for option, others, why in CONFLICTS:
+        if option in given and (found := given.intersection(others)):
+            raise click.UsageError(f"{option} {why}, so it cannot be combined with {min(found)}", ctx)
+
+
+def _start(client: Client, screen: Screen, name: str, body: dict[str, Any], past: dict[str, Any]) -> ApiResponse:
+    """Ask for a run. Raises Failure."""
+    if past["again"]:
+        path = url_path("runs", run_to_repeat(client, name, past["again"]), "rerun")
+        with needs_route(client, "--again", AS_OF_PROTOCOL):
+            return client.call("POST", path, body={"only_failed": past["only_failed"]})
+    if past["as_of"]:
+        as_of = instant("--as-of", past["as_of"], screen.now_us, utc=screen.utc)
+        with needs_route(client, "--as-of", AS_OF_PROTOCOL):
+            return client.call("POST", url_path("jobs", name, "run-as-of"), body={**body, "time": as_of})
+    if "agents" not in body:
         return client.call("POST", url_path("jobs", name, "run"), body=body or None)
     with needs_newer_leader("--on"):
-        return client.call("POST", url_path("jobs", name, "run-on"), body={**body, "agents": agents})
+        return client.call("POST", url_path("jobs", name, "run-on"), body=body)
+
+
+def _report_start(client: Client, screen: Screen, name: str, response: ApiResponse, run_id: str) -> int:
+    """Say whether a new run has started, waits or was skipped. Returns the exit code."""
+    executions = _decided(client, run_id)
+    skipped = _skipped(executions)
+    screen.result({**response.value, "run_id": run_id})
+    if skipped and not exit_code(executions):
+        screen.line(f'"{name}" was skipped: {skipped}')
+        return 0
+    if skipped and not screen.as_json:
+        raise Failure(f'"{name}" was skipped: {skipped}. Try: meshcron show {name}', JOB_FAILED)
+    has_machines = any(each["node_name"] for each in executions)
+    if waits := (not has_machines and response.value.get("wait_reason")) or _waits(executions):
+        screen.line(f'"{name}" is {waiting_text(reason_text(waits))}')
+    else:
+        screen.line(f'Started job "{name}". Follow its output with: meshcron output {name} -f')
+    return JOB_FAILED if skipped else 0
 
 
 def _decided(client: Client, run_id: str) -> list[Execution]:

@@ -128,7 +128,7 @@ def path_of(route: str, cluster: FakeCluster) -> str:
     cluster.resources["invitation", "a"] = invitation.resource
     ids = {"/v1/invitations": "a", "/v1/runs": execution.run_id, "/v1/tokens": token.id}
     given_id = next((found for start, found in ids.items() if route.startswith(start)), execution.public_id)
-    query = "?schedule=@daily" if route == "/v1/explain" else ""
+    query = {"/v1/explain": "?schedule=@daily", "/v1/jobs/{name}/times": "?since=2030-01-01T00:00:00Z"}.get(route, "")
     return route.replace("{name}", "a").replace("{id}", given_id) + query
 
 

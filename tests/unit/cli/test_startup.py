@@ -38,7 +38,7 @@ CONFIG_MODULES = set(
 )
 """What a command may also import if it has to look up the data directory in the configuration."""
 
-RUN_MODULES = {f"meshcron.cli.runs{name}" for name in ("", ".executions", ".ids", ".run", ".terminal")} | {
+RUN_MODULES = {f"meshcron.cli.runs{name}" for name in ("", ".executions", ".ids", ".period", ".run", ".terminal")} | {
     "meshcron.domain.excerpts"
 }
 
