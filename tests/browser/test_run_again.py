@@ -68,8 +68,10 @@ def button(within, name="Run again"):
 
 
 def card(page, agent, name):
-    page.goto(f"{agent.url}/ui/")
-    return page.locator(".need", has=page.locator("b.name", has_text=name))
+    """A job's entry on the Overview, in a new tab: the page of a run reloads itself, which can abort `goto`."""
+    tab = page.context.new_page()
+    tab.goto(f"{agent.url}/ui/")
+    return tab.locator(".need", has=tab.locator("b.name", has_text=name))
 
 
 def test_the_overview_repeats_a_failed_dry_run_on_its_machine(page, server):
