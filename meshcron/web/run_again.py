@@ -14,7 +14,7 @@ async def repeat(page: Page, run_id: str) -> None:
     """Repeats a run. Asks first if that is a backfill, or has a warning."""
     service, form = page.context.service, page.form()
     try:
-        plan = reruns.plan_rerun(service, page.caller, run_id, only_failed=form["do"] == "retry")
+        plan = reruns.plan_rerun(service, page.caller, run_id, only_failed=form["do"] == "retry", asks=True)
     except Conflict as error:
         if error.field != "record":
             raise

@@ -21,11 +21,14 @@ def test_a_past_time_is_refused_with_the_name_of_the_old_machine(tmp_path, old_b
         assert cluster.leader is cluster[leader]
         new = cluster["new"]
         new.add("export")
+        new.call("POST", "/v1/jobs/export/run")
+        [earlier] = wait_for(lambda: {one["run_id"] for one in new.executions("export")}, "a run")
         child = {"name": "child", "command": "true", "parent_job": "export", "parameters": ["DAY"]}
         for path, body in (
             ("/v1/jobs/export/run-as-of", {"time": "2026-01-06T02:00:00Z"}),
+            (f"/v1/runs/{earlier}/rerun", {}),
             ("/v1/jobs", child | {"inherit_parameters": True}),
         ):
             response = new.client("POST", path, body)
             assert (response.status, "upgrade veteran" in str(response.json)) == (409, True), response.json
-        assert (new.jobs(), new.executions("export")) == (["export"], [])
+        assert (new.jobs(), {one["run_id"] for one in new.executions("export")}) == (["export"], {earlier})

@@ -52,6 +52,4 @@ async def _start(handler: WaitingHandler, plan: reruns.Rerun) -> JobJson:
     seconds = handler.wait_seconds()
     started = await reruns.start(handler.context.service, handler.caller, plan, key=handler.key)
     job = await runs.run_response(handler, started, seconds, plan.warnings)
-    if plan.as_of_us:
-        job["as_of"] = instant_text(plan.as_of_us)
-    return job | {"backfill": is_backfill_run(started.run_id)}
+    return job | {"as_of": instant_text(plan.as_of_us), "backfill": is_backfill_run(started.run_id)}

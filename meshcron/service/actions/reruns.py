@@ -48,8 +48,13 @@ class Rerun(Struct, frozen=True):
     warnings: tuple[str, ...] = ()
 
 
-def plan_rerun(service: Service, caller: Caller, run_id: str, *, only_failed: bool = False) -> Rerun:
-    """What repeating a run would start. Raises Forbidden, UnknownExecution, Conflict."""
+def plan_rerun(
+    service: Service, caller: Caller, run_id: str, *, only_failed: bool = False, asks: bool = False
+) -> Rerun:
+    """What repeating a run would start. Raises Forbidden, UnknownExecution, Conflict.
+
+    Before protocol 8, its time can only be now. That is an option only if the caller `asks` the user before the start.
+    """
     _check_caller(caller)
     view, records = _recorded(service, run_id)
     first, now_us = records[0], service.cluster.cluster_wall_us()
@@ -60,7 +65,7 @@ def plan_rerun(service: Service, caller: Caller, run_id: str, *, only_failed: bo
         raise Conflict("run", "this run is not due yet", "wait until it has ended")
     env = _variables(view.job, records)
     on = _failed_machines(service, view, records) if only_failed else _machines(service, view.job, records)
-    has_time = service.cluster.agent_view().protocol >= Change.RERUNS
+    has_time = not asks or service.cluster.agent_view().protocol >= Change.RERUNS
     warnings = (CHANGED,) * _has_changed(service, view, first.revision) + (TIME_IS_NOW,) * (not has_time)
     return _checked(service, caller, Rerun(view.job.name, env, on, time_of(first) if has_time else 0, False, warnings))
 
@@ -88,13 +93,6 @@ async def start(service: Service, caller: Caller, plan: Rerun, *, key: str = "")
     """Starts a planned run. Raises the errors of `run_job`."""
     env = (plan.env or {}) | time_variable(plan.as_of_us) if plan.as_of_us else plan.env
     return await run_job(service, caller, plan.name, env=env, on=plan.on, key=key)
-
-
-async def rerun(
-    service: Service, caller: Caller, run_id: str, *, only_failed: bool = False, key: str = ""
-) -> JobResponse:
-    """Repeats a run with its variables and its time, and on its machines if its job's tags did not select them."""
-    return await start(service, caller, plan_rerun(service, caller, run_id, only_failed=only_failed), key=key)
 
 
 def unfinished_machines(run: RunSummary) -> list[str]:

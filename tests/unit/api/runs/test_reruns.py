@@ -10,7 +10,7 @@ from meshcron.domain.job_fields import BLANK_JOB
 from meshcron.domain.model import Status
 from meshcron.domain.run_variables import PARENT_NODES, SCHEDULED_AT
 from meshcron.formats.audit import Note, Record
-from meshcron.service.actions.reruns import CHANGED, OVERLAP_WARNINGS, TIME_IS_NOW
+from meshcron.service.actions.reruns import CHANGED, OVERLAP_WARNINGS
 from meshcron.service.reads.chains import Chain, related_runs
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import NOW_US, SECRETS
@@ -103,13 +103,6 @@ def test_a_rerun_says_if_the_definition_has_changed(admin, cluster, edit, warnin
     cluster.add_job("a", **edit)
     cluster.audited.append(Record(2, Note("", 0, "job.change", "a"), BLANK_JOB, replace(BLANK_JOB, **edit), 1))
     assert admin("POST", path).json.get("warnings") == warnings
-
-
-def test_before_protocol_8_a_rerun_says_that_its_time_is_now(admin, cluster):
-    cluster.protocol = 7
-    cluster.add_job("a")
-    job = admin("POST", recorded(cluster, env={"DAY": "1"})).json
-    assert (job.get("as_of"), job["warnings"], started(cluster)) == (None, [TIME_IS_NOW], [({"DAY": "1"}, ())])
 
 
 def test_a_backfill_is_shown_as_one_and_is_not_the_last_run(admin, cluster):
