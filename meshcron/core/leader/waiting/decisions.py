@@ -39,6 +39,9 @@ STALL_US = HOUR_US
 ORDER_VALID_US = 5 * SECOND_US
 """How long after the decision a command with conditions may start. If it does not, its run waits again."""
 
+TAGS_KNOWN_US = 5 * SECOND_US
+"""How long after a boot the leader may still have the previous tags of the machine."""
+
 Decision = Intent | Entry
 Spread = Callable[[Job, int, int, Instant], int]
 
@@ -94,7 +97,8 @@ class Decisions:
         if run.awaits_agent and not _may_wait(job, run):
             return not_caught_up(run.reason)
         if run.trigger == "reboot":  # the tags that the machine has booted with may not be known yet
-            if run.reason and run.revision != state.revision and self._intents.is_unmatched(job, run.node_id):
+            has_waited = run.reason or self._clock.cluster_us(now) > run.due_cluster_us + TAGS_KNOWN_US
+            if has_waited and run.revision != state.revision and self._intents.is_unmatched(job, run.node_id):
                 return NO_MATCH
         elif machine and not is_named_run(run.run_id) and not matches(job.tags, machine):
             return NO_MATCH
