@@ -15,8 +15,10 @@ pytestmark = [pytest.mark.slow, pytest.mark.parametrize("release", [R_CC49A8D4],
 def test_a_past_time_is_refused_with_the_name_of_the_old_machine(tmp_path, old_build, leader):
     with closing(RealCluster(tmp_path / "mixed", ["veteran", "new"])) as cluster:
         cluster.agents[0] = OldAgent(cluster["veteran"].directory, cluster.key_file, old_build)
-        cluster[leader].start()
-        wait_for(lambda: cluster[leader].leader_name, "a cluster", FORM_SECONDS)
+        for agent in sorted(cluster.agents, key=lambda one: one.name != leader):
+            agent.spawn()  # the first start compiles the release, which is slow on a busy machine
+            wait_for((agent.directory / "agent.json").exists, f"the start of {agent.name}", 3 * FORM_SECONDS)
+            wait_for(lambda: cluster[leader].leader_name, "a cluster", FORM_SECONDS)
         cluster.heal(1, FORM_SECONDS)
         assert cluster.leader is cluster[leader]
         new = cluster["new"]
