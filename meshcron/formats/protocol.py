@@ -212,7 +212,8 @@ class ProtocolSchema(Struct, frozen=True):
             fields = max(fields, Change.SEVERAL_SCHEDULES if SCHEDULE_SEPARATOR in entry.job.schedule else FIRST)
             fields = max(fields, Change.COMPOSE_PROJECTS if PROJECT_SEPARATOR in entry.job.container else FIRST)
             fields = max(fields, _events_need((entry.job.notify and entry.job.notify.on) or ()))
-        if _has_run_time(entry):
+        runs = entry.items if isinstance(entry, entries.Intents) else (entry,)
+        if any(as_of_us(one.env) for one in runs if isinstance(one, entries.Intent | entries.Queued)):
             fields = max(fields, Change.RERUNS)
         if isinstance(entry, entries.TokenPut):
             fields = max(fields, self._fields_need(entry.token))
@@ -253,12 +254,6 @@ class ProtocolSchema(Struct, frozen=True):
 def _events_need(events: Iterable[str]) -> int:
     """The first protocol that has all of these event types."""
     return max((EVENT_TYPES.get(event, FIRST) for event in events), default=FIRST)
-
-
-def _has_run_time(entry: Entry) -> bool:
-    if isinstance(entry, entries.Intents):
-        return any(as_of_us(one.env) for one in entry.items)
-    return isinstance(entry, entries.Queued) and bool(as_of_us(entry.env))
 
 
 def _resource_kind(entry: Entry) -> str:

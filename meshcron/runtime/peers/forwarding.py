@@ -161,8 +161,9 @@ class MeshForwarder:
             later = next((keys for path, keys in LATER_FIELDS.items() if uri.startswith(path)), None)
             if method not in READS and later:
                 self._refuse_lost_fields(to, uri, body, later)
-            if RERUN_PATHS.match(uri):
-                self._refuse_older_leader(to, Change.RERUNS)
+            beat = self._agent.ring.beat_of(to) if RERUN_PATHS.match(uri) else None
+            if beat and (leader := beat.profile).protocol < Change.RERUNS:
+                raise versions.too_old_error([versions.Reported(leader.name, leader.protocol, is_online=True)])
             response = await self._calls.ask(to, method, uri, headers, body)
             if response is None:
                 replaced = True
@@ -174,11 +175,6 @@ class MeshForwarder:
             if not to:
                 return None
         raise self._no_response(method, "the leader has changed, and the new leader is not ready yet")
-
-    def _refuse_older_leader(self, leader: str, protocol: int) -> None:
-        beat = self._agent.ring.beat_of(leader)
-        if beat is not None and beat.profile.protocol < protocol:
-            raise versions.too_old_error([versions.Reported(beat.profile.name, beat.profile.protocol, is_online=True)])
 
     def _refuse_lost_fields(self, leader: str, uri: str, body: bytes, later: Mapping[str, int]) -> None:
         """Raise Conflict for a body with fields that an older leader would silently drop."""

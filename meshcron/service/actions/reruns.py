@@ -11,7 +11,7 @@ from meshcron.domain.commands import JobResponse, JobView
 from meshcron.domain.model import Execution, Job, Status, is_named_run, uid_of_run
 from meshcron.domain.reasons import ROLLOUT_FAILED
 from meshcron.domain.run_variables import PARENT_NODES, SCHEDULED_AT, time_of, time_variable, whole_second_us
-from meshcron.errors import Conflict, Forbidden, InvalidRequest, UnknownExecution
+from meshcron.errors import Conflict, InvalidRequest, UnknownExecution
 from meshcron.formats.backfills import is_backfill_time
 from meshcron.formats.protocol import Change
 from meshcron.service.actions.runs import check_run, run_job, variable_warnings
@@ -55,7 +55,7 @@ def plan_rerun(
 
     Before protocol 8, its time can only be now. That is an option only if the caller `asks` the user before the start.
     """
-    _check_caller(caller)
+    caller.check_job(0)  # refuses every job token
     view, records = _recorded(service, run_id)
     first, now_us = records[0], service.cluster.cluster_wall_us()
     if first.count != 1 or first.until_wall_us > first.scheduled_wall_us:
@@ -80,7 +80,7 @@ def plan_as_of(
     on: tuple[str, ...] = (),
 ) -> Rerun:
     """What running a job for a past time would start. Raises Forbidden, InvalidRequest, UnknownJob, Conflict."""
-    _check_caller(caller)
+    caller.check_job(0)  # refuses every job token
     as_of_us, now_us = whole_second_us(as_of_us), service.cluster.cluster_wall_us()
     if as_of_us <= 0:
         raise InvalidRequest("time", "must be a time after 1970-01-01", "RFC 3339, e.g. 2026-01-31T02:00:00Z")
@@ -99,11 +99,6 @@ def unfinished_machines(run: RunSummary) -> list[str]:
     """The machines on which a run failed, and those that its rollout left out for that reason."""
     left_out = (one.agent for one in run.parts if one.status == "skipped" and one.last_line.startswith(ROLLOUT_FAILED))
     return [*run.failed_machines, *left_out]
-
-
-def _check_caller(caller: Caller) -> None:
-    if not caller.may("operator"):
-        raise Forbidden("this needs a token with the role operator")
 
 
 def _checked(service: Service, caller: Caller, plan: Rerun) -> Rerun:
