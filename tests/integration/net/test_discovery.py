@@ -106,6 +106,7 @@ async def test_a_stopped_agent_withdraws_its_announcement(fingerprint: str) -> N
             async with finders(b):
                 await until(lambda number=round_number: len(a.found) == number)  # type: ignore[misc]
             await until(lambda: not a.discovery._heard)
+            await asyncio.sleep(1)  # zeroconf ignores a packet that it has seen in the last 0.8 s
     assert a.found == [("b" * 32, HOST, 1002)] * 2
 
 
