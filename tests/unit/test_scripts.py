@@ -256,11 +256,13 @@ def test_with_a_stopped_agent_a_script_gives_the_advice_of_the_command_line(
 
 
 @needs_curl
-@pytest.mark.skipif(os.geteuid() == 0, reason="root can read every directory")
 @pytest.mark.parametrize("unreadable", [".", "agent.json"])
 def test_without_access_to_the_data_directory_a_script_advises_sudo(data_dir: Path, unreadable: str) -> None:
     (data_dir / unreadable).chmod(0)
-    done = run("job-list", MESHCRON_DATA_DIR=data_dir, USER="ann")
+    command = [str(SCRIPTS / "job-list")]
+    if os.geteuid() == 0:  # without its capabilities, root obeys the modes of files
+        command = [shutil.which("setpriv"), "--bounding-set=-all", "--inh-caps=-all", *command]
+    done = run(*command, MESHCRON_DATA_DIR=data_dir, USER="ann")
     (data_dir / unreadable).chmod(0o700)
     assert (done.returncode, done.stdout) == (4, "")
     assert done.stderr.startswith(f"{data_dir} is not readable by ann; run this with sudo or as the user who runs")
