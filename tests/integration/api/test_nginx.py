@@ -248,6 +248,8 @@ def test_commands_follow_a_run_across_a_restart_of_the_agent_behind_the_proxy(cl
             agent.stop()
             wait_for(lambda: re.search(r'/v1/runs/.*" 502 ', log.read_text()) or run.poll(), "a 502")
             agent.start()
+            # `run --wait` does not wait for the output of a machine that still counts as offline.
+            wait_for(lambda: {one["Status"] for one in leader.call("GET", "/v1/members")} == {1}, "all are online")
             (tmp_path / "end").touch()
             assert (run.wait(FORM_SECONDS), output.wait(FORM_SECONDS)) == (7, 0)
     assert [(tmp_path / file).read_text() for file in ("run", "output")] == ["first\nlast\n"] * 2
