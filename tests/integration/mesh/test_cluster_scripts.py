@@ -116,7 +116,8 @@ def test_the_examples_of_the_readme_can_be_pasted_after_the_quickstart(script: S
 
     assert sorted(re.findall(r"(?m)^(\w+): .* /$", lan)) == ["one", "two"]
     assert results(api) == {(name, "success", "Linux") for name in ("one", "two", "three")}
-    assert results(scripts.split("deployed everywhere\n")[1]) == {("one", "success", "new"), ("two", "success", "new")}
+    _, listed = scripts.split('{"over":true,"status":"success","exit_code":0}\n')
+    assert results(listed) == {("one", "success", "new"), ("two", "success", "new")}
     assert (tmp_path / ".meshcron/one").stat().st_mode & 0o077 == 0  # an example stores a token there
 
 
