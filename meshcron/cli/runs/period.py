@@ -27,6 +27,7 @@ from meshcron.domain.reasons import PARENT_NOT_NEEDED, SEVERAL_PARENTS, waiting_
 from meshcron.formats.api_constants import OVER
 
 AS_OF_PROTOCOL = 8
+"""Equals `Change.RERUNS`, whose module would slow down the start of `run`."""
 
 EXPECTED_SKIPS = (PARENT_NOT_NEEDED, SEVERAL_PARENTS)
 """The reasons with which a descendant is skipped although nothing went wrong."""

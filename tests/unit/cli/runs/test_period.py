@@ -10,6 +10,8 @@ import pytest
 
 from meshcron.cli.base import client
 from meshcron.cli.runs import period
+from meshcron.cli.runs.period import AS_OF_PROTOCOL
+from meshcron.formats.protocol import Change
 from tests.unit.cli.conftest import Reply, make_execution, make_job, refused
 
 DAYS = [f"2026-01-0{day}T03:00:00Z" for day in (1, 2, 3)]
@@ -191,3 +193,7 @@ def test_history_shows_the_time_of_a_backfill_only_on_a_terminal(cli, agent, ter
     agent.executions[0] |= {"as_of": DAYS[0], "backfill": True}
     assert cli("history").stdout == piped
     assert "backfill for 2026-01-01 03:00:00Z" in terminal("history", "--utc")
+
+
+def test_the_command_line_asks_for_the_protocol_that_introduced_reruns():
+    assert AS_OF_PROTOCOL == Change.RERUNS
