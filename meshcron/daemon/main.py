@@ -288,9 +288,8 @@ class AgentProcess:
         return f"{'https' if self._config.tls_cert else 'http'}://{Address(host, port)}"
 
     def _start_over(self, why: str, found: tuple[tuple[str, int], ...] = (), *, loud: bool = False) -> int:
-        gates = (
-            () if self._config.ledger else found or voter_note.gates(self._data_dir)
-        )  # etcd names the leader's gates
+        # etcd names the leader's gates.
+        gates = () if self._config.ledger else found or voter_note.gates(self._data_dir)
         quarantined = quarantine.begin(self._data_dir, self._store.identity.node_id, why, gates)
         if loud:
             log.error(
