@@ -3,14 +3,25 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
-from playwright.sync_api import Browser, Page, expect
+from playwright.sync_api import Browser, Page, Request, expect
 
 from tests.browser.conftest import WAIT_MS, link
-from tests.integration.agent.real_agent import RealAgent
+from tests.integration.agent.real_agent import RealAgent, wait_for
 
 pytestmark = pytest.mark.browser
+
+
+@pytest.fixture
+def agent(tmp_path: Path) -> Iterator[RealAgent]:
+    """An agent on which nothing changes by itself. The shared agent has jobs with a schedule."""
+    running = RealAgent(tmp_path / "data")
+    running.start()
+    running.add("manual", schedule="@manually")
+    yield running
+    running.stop()
 
 
 @pytest.fixture
@@ -24,23 +35,33 @@ def page(agent: RealAgent, chromium: Browser) -> Iterator[Page]:
 
 
 def job_list(page: Page, agent: RealAgent) -> list[str]:
-    """Opens the Jobs page. Returns a list that collects the paths which the page requests from then on."""
-    page.goto(link(agent.directory))
-    page.goto(f"{agent.url}/ui/jobs")
-    page.wait_for_timeout(2000)
-    requested = list[str]()
-    page.on("request", lambda request: requested.append(request.url.removeprefix(agent.url)))
-    return requested
+    """Opens the Jobs page. Returns a list that collects the paths which the page's script fetches."""
+    fetched = list[str]()
+
+    def note_request(request: Request) -> None:
+        if request.resource_type == "fetch":
+            fetched.append(request.url.removeprefix(agent.url))
+
+    page.on("request", note_request)
+    page.goto(f"{link(agent.directory)}jobs")
+    return fetched
 
 
 def test_an_open_page_makes_no_request_until_something_changes(page: Page, agent: RealAgent) -> None:
-    """The agent announces changes on the event stream, so the page need not poll."""
-    requested = job_list(page, agent)
-    page.wait_for_timeout(5000)
-    assert requested == []
+    """The agent announces changes on the event stream, so the page need not poll. It refreshes itself once when the
+    stream opens. The test controls the page's clock, because a page also polls while its stream is slow to open."""
+    page.clock.install(time=0)
+    page.clock.pause_at(3600)
+    fetched = job_list(page, agent)
+    wait_for(lambda: page.clock.run_for(1) or fetched)
+    for _ in range(5):
+        page.clock.run_for(2000)
+        page.wait_for_timeout(1000)  # the agent sends its events once a second
+    assert fetched == ["/ui/jobs"]
+    page.clock.resume()
     agent.add("fresh")
     expect(page.get_by_role("link", name="fresh")).to_be_visible()
-    assert set(requested) == {"/ui/jobs"}
+    assert set(fetched) == {"/ui/jobs"}
     agent.call("DELETE", "/v1/jobs/fresh")
     expect(page.get_by_role("link", name="fresh")).to_have_count(0)
 
@@ -48,12 +69,12 @@ def test_an_open_page_makes_no_request_until_something_changes(page: Page, agent
 def test_a_page_polls_if_the_event_stream_is_unavailable(page: Page, agent: RealAgent) -> None:
     """This happens behind a proxy that blocks streaming responses."""
     page.route("**/v1/events", lambda route: route.fulfill(status=503))
-    requested = job_list(page, agent)
+    fetched = job_list(page, agent)
     agent.add("fresh")
     expect(page.get_by_role("link", name="fresh")).to_be_visible()
-    page.wait_for_timeout(5000)
-    assert requested.count("/ui/jobs") >= 2
     agent.call("DELETE", "/v1/jobs/fresh")
+    expect(page.get_by_role("link", name="fresh")).to_have_count(0)
+    assert fetched.count("/ui/jobs") >= 2
 
 
 def test_the_open_page_of_a_deleted_job_shows_that_it_no_longer_exists(page, agent):
