@@ -15,7 +15,8 @@ def agent(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealAgent]:
     """An agent with a job that succeeded, a job that failed, and a job that never ran."""
     real = RealAgent(tmp_path_factory.mktemp("agent") / "data", "--tag", "role=db")
     real.start()
-    real.add("good", "sleep 0.3", schedule="0 * * * *")
+    minute = (datetime.now(UTC).minute + 30) % 60  # so that the job is not due during the tests
+    real.add("good", "sleep 0.3", schedule=f"{minute} * * * *", timezone="UTC")
     real.add("bad", "exit 3", schedule="@every 2h")
     real.add("other", schedule="0 0 1 1 *")
     for name in ("good", "bad"):
@@ -64,7 +65,7 @@ def test_the_job_list_includes_recent_runs_and_a_schedule_description(agent: Rea
     assert [run["status"] for run in bad["recent"] + good["recent"]] == ["failed", "success"]
     assert good["usual_ms"] == good["recent"][0]["duration_ms"] > 0
     assert (other["recent"], other["usual_ms"]) == ([], 0)
-    assert good["words"] == agent.call("GET", "/v1/explain?schedule=0+*+*+*+*")["words"]
+    assert good["words"] == agent.call("GET", f"/v1/explain?schedule={good['schedule'].replace(' ', '+')}")["words"]
 
 
 def test_the_stats_route_counts_jobs_and_members_and_reports_the_next_run(agent: RealAgent) -> None:
