@@ -13,6 +13,7 @@ from collections import deque
 from collections.abc import Mapping
 from typing import assert_never
 
+from msgspec import MsgspecError, json
 from msgspec.structs import replace
 
 from meshcron.core.catalog.state.idempotency import cached_response
@@ -32,7 +33,10 @@ from meshcron.text.durations import spaced
 
 RECORDS_MAX = 10_000
 CHARS_MAX = 4 * 1024 * 1024
-"""The retention limits, beyond which the oldest record is deleted. An agent reads all records when it starts."""
+"""The retention limits, beyond which the oldest record is deleted. An agent reads all records when it starts.
+
+Records of runs are deleted first while they fill more than half of the exceeded limit, so they cannot displace edits.
+"""
 
 RECORD_BYTES_MAX = 64 * 1024
 """A larger record is stored without the old and new values, because a row must fit into a message."""
@@ -151,23 +155,47 @@ def _changed_fields(job: Job, other: Job) -> Job:
     return replace(Job(name="", schedule=""), **own)
 
 
+def _is_of_run(text: str) -> bool:
+    """Whether a stored record says that a user started or killed a run. The job of `exec` exists for one run."""
+    try:
+        record = json.decode(text, type=Record)
+    except MsgspecError:  # a damaged record must not keep the agent from starting
+        return False
+    return record.note.action in {"job.run", "job.kill"} or bool(record.new and not record.new.listed)
+
+
 class AuditLog:
     """Stores audit records and enforces their retention limits. Only keys and sizes are kept in memory."""
 
     def __init__(self, meta: Mapping[str, str]) -> None:
-        self._kept = deque(sorted((key, len(text)) for key, text in meta.items() if key.startswith(KEY)))
-        self._chars = sum(size for _, size in self._kept)
+        self._runs, self._others = deque[tuple[str, int]](), deque[tuple[str, int]]()
+        self._chars = self._run_chars = 0
+        for key in sorted(key for key in meta if key.startswith(KEY)):
+            self._add(key, meta[key])
 
     def keep(self, record: Record) -> list[Row]:
-        """Return the rows that store a record and delete the oldest records beyond the limits."""
+        """Return the rows that store a record and delete records beyond the limits."""
         key, text = key_of(record.index), json_text(record)
         if len(text.encode()) > RECORD_BYTES_MAX:
             text = json_text(Record(record.index, replace(record.note, detail="the values are too large to keep")))
-        self._kept.append((key, len(text)))
-        self._chars += len(text)
+        self._add(key, text)
         rows: list[Row] = [MetaRow(key, text)]
-        while len(self._kept) > RECORDS_MAX or self._chars > CHARS_MAX:
-            oldest, size = self._kept.popleft()
-            self._chars -= size
-            rows.append(Drop("meta", (oldest,)))
+        while len(self._runs) + len(self._others) > RECORDS_MAX:
+            rows.append(self._evict(runs_first=2 * len(self._runs) > RECORDS_MAX))
+        while self._chars > CHARS_MAX:
+            rows.append(self._evict(runs_first=2 * self._run_chars > CHARS_MAX))
         return rows
+
+    def _add(self, key: str, text: str) -> None:
+        is_of_run = _is_of_run(text)
+        (self._runs if is_of_run else self._others).append((key, len(text)))
+        self._chars += len(text)
+        self._run_chars += len(text) if is_of_run else 0
+
+    def _evict(self, *, runs_first: bool) -> Drop:
+        """Delete the oldest record, or with `runs_first` the oldest record of a run."""
+        is_of_run = runs_first or (self._runs and self._runs[0] < self._others[0])
+        key, size = (self._runs if is_of_run else self._others).popleft()
+        self._chars -= size
+        self._run_chars -= size if is_of_run else 0
+        return Drop("meta", (key,))

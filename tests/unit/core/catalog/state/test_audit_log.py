@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import msgspec
+import pytest
 
 from meshcron.core.catalog.state import audit_log
 from meshcron.domain import commands
 from meshcron.domain.model import Job
 from meshcron.errors import Conflict
-from meshcron.formats.audit import KEY, Record
+from meshcron.formats.audit import KEY, Note, Record, key_of
+from meshcron.formats.rows import Drop
 from tests.unit.core.lab import Lab
 
 ACTOR = "deploy@10.0.0.9 via two"
@@ -52,6 +54,55 @@ def test_the_oldest_audit_records_are_dropped_also_after_a_restart(monkeypatch):
     lab = lab.crash()
     put(lab, "d")
     assert [one.note.name for one in records(lab)] == ["b", "c", "d"]
+
+
+@pytest.mark.parametrize("limit", [("RECORDS_MAX", 10), ("CHARS_MAX", 2000)])
+@pytest.mark.parametrize("command", ["run", "exec"])
+def test_frequent_manual_runs_do_not_displace_edits_also_after_a_restart(monkeypatch, limit, command):
+    monkeypatch.setattr(audit_log, *limit)
+    lab = Lab().start()
+    put(lab)
+    put(lab, retries=1)
+    for number in range(40):
+        if command == "run":
+            lab.ask(commands.RunJob("job", actor=ACTOR))
+        else:
+            put(lab, f"exec-{number}", listed=False)
+        if number == 20:
+            lab = lab.crash()
+    created, changed, *runs = records(lab)
+    assert [(one.note.action, one.note.name) for one in (created, changed)] == [
+        ("job.create", "job"),
+        ("job.change", "job"),
+    ]
+    name, most = limit
+    sizes = [len(msgspec.json.encode(one)) if name == "CHARS_MAX" else 1 for one in (created, changed, *runs)]
+    assert most - sizes[-1] < sum(sizes) <= most
+
+
+def test_edits_do_not_displace_newer_runs_that_fill_at_most_half_of_the_log(monkeypatch):
+    monkeypatch.setattr(audit_log, "RECORDS_MAX", 4)
+    lab = Lab().start()
+    for name in "abcd":
+        put(lab, name)
+    for name in "abc":
+        lab.ask(commands.RunJob(name, actor=ACTOR))
+    kept = []
+    for name in "efg":
+        put(lab, name)
+        kept.append([f"{one.note.action.removeprefix('job.')} {one.note.name}" for one in records(lab)])
+    assert kept == [
+        ["create d", "run b", "run c", "create e"],
+        ["run b", "run c", "create e", "create f"],
+        ["run c", "create e", "create f", "create g"],
+    ]
+
+
+def test_a_damaged_record_is_evicted_like_any_other(monkeypatch):
+    monkeypatch.setattr(audit_log, "RECORDS_MAX", 1)
+    log = audit_log.AuditLog({key_of(1): '{"index":1,"no'})
+    _, dropped = log.keep(Record(2, Note(ACTOR, 0, "job.delete", "job")))
+    assert dropped == Drop("meta", (key_of(1),))
 
 
 def test_the_audit_record_of_a_small_edit_keeps_the_old_and_new_values_even_for_a_large_job():
