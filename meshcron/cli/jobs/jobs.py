@@ -65,6 +65,7 @@ FIRST_JOB = "No jobs yet. Try: meshcron add hello '@every 10s' -- echo hello"
     "ok, killed, skipped, new, paused, disabled. Or with this last result: success, timeout, lost, untriggered. "
     '"failed" includes timeout and lost, but no disabled or acknowledged job.',
 )
+@click.option("--owner", metavar="NAME", help='Only jobs with exactly this owner; "" selects those without one.')
 @click.option("--disabled/--enabled", default=None, help="Only disabled or only enabled jobs.")
 @click.option("--no-agent", is_flag=True, help="Only jobs whose tags match no online machine.")
 @click.option("--sort", type=click.Choice(["name", "next"]), help="Order by name (default), or by the next run.")
@@ -77,6 +78,7 @@ def ls(
     text: str | None,
     tags: dict[str, str],
     status: str | None,
+    owner: str | None,
     disabled: bool | None,
     no_agent: bool,
     sort: str | None,
@@ -99,13 +101,16 @@ def ls(
         jobs: list[Job] = client.get(url_path("jobs"), query)
     if status:
         jobs = [job for job in jobs if has_status(job, status)]
+    if owner is not None:
+        jobs = [job for job in jobs if job["owner"] == owner]
     if sort or not screen.as_json:  # by default, JSON has the order of the API
         jobs.sort(key=_by_next_run if sort == "next" else lambda job: (job["name"],))
     if jobs:
         screen.result(jobs, lambda: _print_jobs(client, screen, query, jobs, LAYOUT._replace(wide=wide)))
     else:
         screen.result(jobs)
-        screen.hint("No jobs match these filters. Try: meshcron ls" if query or status else FIRST_JOB)
+        is_filtered = query or status or owner is not None
+        screen.hint("No jobs match these filters. Try: meshcron ls" if is_filtered else FIRST_JOB)
 
 
 def _by_next_run(job: Job) -> tuple[Any, ...]:

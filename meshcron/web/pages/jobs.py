@@ -79,6 +79,7 @@ GROUPINGS = MappingProxyType(
     {
         "": Grouping("None", lambda _: "", ""),
         "tag": Grouping("Tag", where.tags_text, "No tags"),
+        "owner": Grouping("Owner", lambda job: job.owner, "No owner"),
         "source": Grouping("Source", source_of, "No source"),
     }
 )

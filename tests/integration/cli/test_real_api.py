@@ -33,6 +33,17 @@ def test_the_job_commands_work_from_add_to_rm(cli: Cli) -> None:
     cli("show", "life", code=3)
 
 
+def test_ls_selects_jobs_by_owner_and_keeps_its_columns(cli: Cli) -> None:
+    owners = {"owned-a": "billing", "owned-b": "billing-eu", "owned-c": ""}
+    for name, owner in owners.items():
+        cli("add", name, "@manually", "--owner", owner, "--", "true")
+    assert [job["name"] for job in data(cli("ls", "--owner", "billing", "--json"))] == ["owned-a"]
+    assert cli("ls", "--owner", "billing").stdout == cli("ls", "owned-a").stdout
+    assert cli("ls", "owned", "--owner", "").stdout == cli("ls", "owned-c").stdout
+    assert data(cli("ls", "--owner", "bill", "--json")) == []
+    cli("rm", *owners)
+
+
 def test_the_api_stores_the_options_of_add(cli: Cli) -> None:
     cli(
         *("add", "full", "0 3 * * *", "--tag", "role=web:2", "--tz", "Europe/Berlin", "--concurrency", "forbid"),

@@ -17,9 +17,9 @@ from tests.unit.web.reading import EVIL, listed, page, text, words
 @pytest.fixture
 def three_jobs(cluster):
     """`a` takes long and ran first. `c` has never run, has no tags and no source, and is disabled."""
-    cluster.add_job("a", tags={"role": "web"}, metadata={SOURCE: "git"}, timezone="Europe/Berlin")
+    cluster.add_job("a", tags={"role": "web"}, metadata={SOURCE: "git"}, timezone="Europe/Berlin", owner="ops")
     cluster.add_job("b", tags={"role": "db:1"}, metadata={SOURCE: "git"})
-    cluster.add_job("c", disabled=True, timezone="Asia/Tokyo")
+    cluster.add_job("c", disabled=True, timezone="Asia/Tokyo", owner="<billing>")
     cluster.views["b"] = replace(cluster.views["b"], next_wall_us=NOW_US + MINUTE_US)
     cluster.words = "At 02:30"
     for name, started_us, took_us in (("a", NOW_US - HOUR_US, 90 * SECOND_US), ("b", NOW_US - MINUTE_US, 20_000)):
@@ -59,10 +59,11 @@ def test_slow_sorts_are_not_offered_for_many_jobs(admin, monkeypatch):
     ("group", "rows"),
     [
         ("tag", ["role=db 1", "b", "role=web 1", "a", "No tags 1", "c"]),
+        ("owner", ["&lt;billing&gt; 1", "c", "ops 1", "a", "No owner 1", "b"]),
         ("source", ["git 2", "a", "b", "No source 1", "c"]),
     ],
 )
-def test_jobs_can_be_grouped_by_tag_or_source(admin, group, rows):
+def test_jobs_can_be_grouped_by_tag_owner_or_source(admin, group, rows):
     html = page(admin, f"/ui/jobs?group={group}&sort=name")
     assert [text(one) for one in re.findall(r'<th colspan.*?</th>|<td class="name">.*?</a>', html)] == rows
 
