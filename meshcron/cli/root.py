@@ -65,6 +65,7 @@ SECTIONS: dict[str, dict[str, Entry]] = {
         "run": Entry("runs.run:run", "Run a job now, or for a past time."),
         "exec": Entry("runs.exec:exec_", "Run a one-off command on selected machines."),
         "kill": Entry("runs.executions:kill", "Kill the active runs of a job."),
+        "acknowledge": Entry("jobs.acknowledge:acknowledge", "Acknowledge the current problems of jobs."),
         "history": Entry("runs.executions:history", "List runs, newest first."),
         "output": Entry("runs.output:output", "Print the output of a run."),
     },
