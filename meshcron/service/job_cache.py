@@ -18,6 +18,7 @@ from meshcron.domain.results import FAILURES
 from meshcron.errors import MeshcronError, UnknownExecution
 from meshcron.pacing import paced
 from meshcron.service.health.from_history import statuses_of
+from meshcron.service.health.groups import FailureGroups
 from meshcron.service.health.status import JobStatus, Statuses
 from meshcron.service.health.words import WORDS
 from meshcron.service.last_run import LastRuns
@@ -93,6 +94,7 @@ class JobCache:
         self.service = service
         self.last_runs = last_runs
         self.missed_runs = last_runs.missed
+        self.groups = FailureGroups(service)
         self._runs: Cache[str, list[RunSummary]] = Cache(JOBS_MAX)
         self._ahead: Cache[str, ComingTicks] = Cache(JOBS_MAX)
         self.older: Cache[str, Older] = Cache(LONG_PASTS_MAX)

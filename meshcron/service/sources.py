@@ -14,7 +14,7 @@ from meshcron.domain.notices import Delivery
 from meshcron.domain.pauses import Paused
 from meshcron.domain.standalone import Holder, LocalJob
 from meshcron.formats.audit import Record
-from meshcron.formats.pending import WaitingRun
+from meshcron.formats.pending import Join, WaitingRun
 from meshcron.service.cluster_views import AgentView, MemberView
 
 
@@ -139,6 +139,8 @@ class CatalogSource(Protocol):
 
     @property
     def holders(self) -> HolderSource: ...
+    @property
+    def joins(self) -> Mapping[int, Join]: ...
     @property
     def waiting(self) -> Mapping[str, WaitingRun]: ...
     @property

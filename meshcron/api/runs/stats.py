@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime
-from heapq import nsmallest
 from typing import Annotated, TypedDict
 
 from meshcron.api.base.handler import Handler
@@ -21,6 +20,7 @@ from meshcron.service.schema import views
 from meshcron.service.schema.execution_json import JobTickJson
 from meshcron.service.schema.job_schema import JobHealthJson
 from meshcron.service.schema.json_types import Time, about
+from meshcron.service.sources import JobAttributes
 from meshcron.service.timeline import Window
 from meshcron.text.times import instant_text
 
@@ -77,6 +77,13 @@ class WarningCodeJson(TypedDict):
     warning_exit_code: int
 
 
+class FailureGroupJson(TypedDict):
+    status: Annotated[str, about("failed, timeout or lost.")]
+    exit_code: int | None
+    error: Annotated[str, about("The error line of the output, with secrets masked.")]
+    jobs: list[str]
+
+
 class HealthStatsJson(TypedDict):
     total: int
     ok: Annotated[int, about("Jobs that are ok, or that run again after a success.")]
@@ -84,6 +91,8 @@ class HealthStatsJson(TypedDict):
     needs_attention: int
     warnings: Annotated[int, about("Jobs with health.warning. This includes those that need attention.")]
     urgent: Annotated[list[UrgentJobJson], about(f"The {URGENT_MAX} most urgent jobs with a warning.")]
+    groups: Annotated[list[FailureGroupJson], about("Three or more failed jobs with the same error, largest first.")]
+    ungrouped: Annotated[list[UrgentJobJson], about("Like urgent, but among the jobs that are in no group.")]
     ok_with_warning: Annotated[int, about("Those of the ok jobs that have health.warning_exit_code.")]
     warning_exit_codes: Annotated[list[WarningCodeJson], about(f"The first {URGENT_MAX} of them.")]
 
@@ -94,29 +103,38 @@ class HealthStatsHandler(Handler):
         job_cache = self.context.job_cache
         await job_cache.load_results()
         statuses, counts = job_cache.statuses(self.context.wall_clock_us()), dict.fromkeys(WORDS, 0)
-        warnings: list[tuple[str, JobStatus]] = []
+        warnings: list[tuple[JobAttributes, JobStatus]] = []
         codes: list[WarningCodeJson] = []
         async for batch in paced(batches((attrs, statuses.of(attrs)) for attrs in job_cache.jobs())):
             for attrs, one in batch:
                 is_ok = one.status == "running" and one.result == Status.SUCCESS and not one.problems
                 counts["ok" if is_ok else one.status] += 1
                 if one.is_warning:
-                    warnings.append((attrs.job.name, one))
+                    warnings.append((attrs, one))
                 if one.warning_code is not None and (is_ok or one.status == "ok"):
                     codes.append({"name": attrs.job.name, "warning_exit_code": one.warning_code})
-        urgent = nsmallest(
-            URGENT_MAX, warnings, lambda pair: (not pair[1].needs_attention, WORDS.index(pair[1].status))
-        )
+        warnings.sort(key=lambda pair: (not pair[1].needs_attention, WORDS.index(pair[1].status)))
+        groups = await job_cache.groups.of(warnings)
+        in_groups = {name for group in groups for name in group.jobs}
         return {
             "total": sum(counts.values()),
             "ok": counts.pop("ok"),
             "others": {word: count for word, count in counts.items() if count},
             "needs_attention": sum(one.needs_attention for _, one in warnings),
             "warnings": len(warnings),
-            "urgent": [{"name": name, "health": views.health(one)} for name, one in urgent],
+            "urgent": _urgent(warnings),
+            "groups": [
+                {"status": status, "exit_code": exit_code, "error": error, "jobs": list(jobs)}
+                for (status, exit_code, error), jobs in ((one.cause, one.jobs) for one in groups)
+            ],
+            "ungrouped": _urgent([pair for pair in warnings if pair[0].job.name not in in_groups]),
             "ok_with_warning": len(codes),
             "warning_exit_codes": codes[:URGENT_MAX],
         }
+
+
+def _urgent(jobs: list[tuple[JobAttributes, JobStatus]]) -> list[UrgentJobJson]:
+    return [{"name": attrs.job.name, "health": views.health(one)} for attrs, one in jobs[:URGENT_MAX]]
 
 
 class StatsHandler(Handler):

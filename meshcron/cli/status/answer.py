@@ -13,10 +13,15 @@ from meshcron.cli.base.screen import COLORS, Screen, clean, terminal_width
 from meshcron.cli.base.tables import GAP, INDENT, READABLE_WIDTH, wrap
 from meshcron.cli.status.standalone import Json
 from meshcron.cli.status.state import reason, with_warning
+from meshcron.domain.problem_groups import Cause
 from meshcron.domain.reasons import names, sleep_words
 from meshcron.formats.api_constants import MEMBER_STATUS
 
 UNKNOWN = "The status of the jobs is unknown"
+
+GROUPS_MAX = 10
+NAMED_MAX = 5
+"""How many groups of failures a terminal shows, and how many jobs of each."""
 
 COUNTED = {"new": "not run yet", "no_report": "not reported", "unrunnable": "unable to run"}
 """The words after a number of jobs, where they differ from their status."""
@@ -93,15 +98,25 @@ def _are(machines: Collection[str]) -> str:
 
 def _print_jobs(screen: Screen, summary: Json) -> None:
     """Each line begins with a status, so that a script never takes a job for one of the fields that follow."""
-    lines = [(job["health"]["status"], f"{job['name']}: {reason(screen, job['health'])}") for job in summary["urgent"]]
+    groups = summary.get("groups", [])[:GROUPS_MAX] if terminal_width() else []  # older agents omit it
+    jobs = summary["ungrouped" if groups else "urgent"]
+    lines = [("failed", _group_line(group)) for group in groups]
+    lines += [(job["health"]["status"], f"{job['name']}: {reason(screen, job['health'])}") for job in jobs]
     lines += [("ok", with_warning(f"{job['name']}: succeeded", job)) for job in summary.get("warning_exit_codes", ())]
     longest = max((len(status) for status, _ in lines), default=0)
     indent = INDENT + " " * longest + GAP
     for status, line in lines:
         text = f"\n{indent}".join(_wrapped(line, len(indent)))
         click.echo(INDENT + click.style(status.ljust(longest), fg=COLORS.get(status)) + GAP + text)
-    if more := summary["warnings"] + summary.get("ok_with_warning", 0) - len(lines):
+    shown = len(lines) + sum(len(group["jobs"]) - 1 for group in groups)
+    if more := summary["warnings"] + summary.get("ok_with_warning", 0) - shown:
         screen.line(f"{INDENT}and {more:,} more. Try: meshcron ls")
+
+
+def _group_line(group: Json) -> str:
+    cause, jobs = Cause(group["status"], group["exit_code"], group["error"]), group["jobs"]
+    more = f" and {len(jobs) - NAMED_MAX:,} more" if jobs[NAMED_MAX:] else ""
+    return f"{cause.headline(len(jobs))}: {cause.error} ({', '.join(jobs[:NAMED_MAX])}{more})"
 
 
 def _wrapped(text: str, indent: int) -> list[str]:

@@ -15,17 +15,21 @@ from meshcron.domain.constants import DAY_US, INDEFINITE_US
 from meshcron.domain.model import Execution, Job, Status
 from meshcron.domain.notices import failing_receivers
 from meshcron.domain.pauses import pausing_failures
+from meshcron.domain.problem_groups import Group
 from meshcron.domain.reasons import reworded, sleep_words, waiting_text
 from meshcron.domain.results import FAILURES
 from meshcron.errors import InvalidRequest
+from meshcron.formats.protocol import Change
 from meshcron.pacing import paced
 from meshcron.service.actions.pauses import pause_schedules, resume_schedules
 from meshcron.service.cluster_views import ALIVE, FAILED
+from meshcron.service.health.groups import FailedJob
 from meshcron.service.health.status import JobStatus
 from meshcron.service.job_cache import JobCache
 from meshcron.service.reads.upcoming import Tick, next_ticks
 from meshcron.service.sources import JobAttributes
 from meshcron.service.timeline import run_of, usual_us
+from meshcron.web.group_actions import RUNS_MAX, GroupAction
 from meshcron.web.job_status import count_groups, in_slices, of_all, stalled_runs, urgent_jobs
 from meshcron.web.page import STATE_HEADER, Page, unknown_action
 from meshcron.web.problems import Problems, problems_of
@@ -35,7 +39,10 @@ from meshcron.web.widgets.markup import Markup
 from meshcron.web.widgets.text import end_of_pause, schedule_words
 
 FAILING_MAX = 10
-"""How many jobs of each status that needs attention are shown in detail. A link leads to the others."""
+"""How many jobs or groups of each status that needs attention are shown in detail. A link leads to the others."""
+
+NAMES_MAX = 50
+"""How many jobs of a group are named."""
 
 LISTED_MAX = 5
 """The length of the other lists: jobs that cannot run, that wait, that are running and that are upcoming."""
@@ -89,9 +96,10 @@ class JobsSummary(Struct, frozen=True, kw_only=True):
     """The number of jobs that each filter of the Jobs page selects."""
     warnings: Mapping[str, int]
     """The number of jobs with a warning, by status."""
+    groups: Sequence[Group[FailedJob]]
     attention: Mapping[str, Sequence[Problems]]
     blocked: Mapping[str, Sequence[Blocked]]
-    """The first of the jobs that need attention, and of those with a warning, by status."""
+    """The first of the other jobs that need attention, and of those with a warning, by status."""
     recovered: Sequence[str]
     running: Sequence[Running]
     running_count: int
@@ -133,6 +141,9 @@ class OverviewPage(Page):
             is_at_quorum=is_at_quorum and service.cluster.agent_view().ledger != "etcd",
             why_not=(why_not := service.cluster.why_not_ready()),
             local_jobs=[one for one in service.cluster.local_jobs() if not one.job.disabled] if why_not else [],
+            names_max=NAMES_MAX,
+            runs_max=RUNS_MAX,
+            has_group_actions=all(one.protocol >= Change.RERUNS for one in members if one.leader),
             local_shown=FAILING_MAX,
             paused=[one for one in [whole, *tags] if one and one.covers(self.context.wall_clock_us())],
             failing_receivers=list(failing_receivers(service.catalog.deliveries())),
@@ -143,9 +154,15 @@ class OverviewPage(Page):
         )
 
     async def post(self) -> None:
-        """Pauses all schedules, or ends a pause."""
+        """Acts on a group of failures, pauses all schedules, or ends a pause."""
         form, service = self.form(), self.context.service
         match form.get("do"):
+            case "acknowledge_all":
+                await GroupAction(self).acknowledge()
+                return
+            case "run_all":
+                await GroupAction(self).run_again()
+                return
             case "pause":
                 end_us = end_of_pause(form.get("until", ""), self.times())
                 await pause_schedules(
@@ -166,7 +183,8 @@ class OverviewPage(Page):
         shown = [self._running(one, one.node_id in offline, now_us) for one in running[:LISTED_MAX]]
         troubled = [attributes for attributes, _ in job_cache.needing_attention()]
         by_uid = await of_all(job_cache.statuses(now_us), jobs)
-        attention = await self._attention(troubled, by_uid, now_us)
+        groups = (await job_cache.groups.of((one, by_uid[one.uid]) for one in troubled))[:FAILING_MAX]
+        attention = await self._attention(troubled, groups, by_uid, now_us)
         urgent = urgent_jobs(jobs, by_uid)
         warned = [one for one in urgent if by_uid[one.uid].is_warning]
         blocked = await self._blocked(warned, by_uid, now_us)
@@ -178,6 +196,7 @@ class OverviewPage(Page):
             job_count=len(jobs),
             counts=count_groups(by_uid.values()),
             warnings=Counter(by_uid[one.uid].status for one in warned),
+            groups=groups,
             attention=attention,
             blocked=blocked,
             recovered=sorted(recovered),
@@ -189,12 +208,18 @@ class OverviewPage(Page):
         )
 
     async def _attention(
-        self, jobs: Sequence[JobAttributes], statuses: Mapping[int, JobStatus], now_us: int
+        self,
+        jobs: Sequence[JobAttributes],
+        groups: Sequence[Group[FailedJob]],
+        statuses: Mapping[int, JobStatus],
+        now_us: int,
     ) -> dict[str, list[Problems]]:
-        found: dict[str, list[Problems]] = {}
-        async for one in paced(jobs):
+        found: dict[str, list[Problems]] = {"failed": []} if groups else {}
+        in_groups = {name for group in groups for name in group.jobs}
+        async for one in paced(one for one in jobs if one.job.name not in in_groups):
             status = statuses[one.uid]
-            if status.needs_attention and len(some := found.setdefault(status.status, [])) < FAILING_MAX:
+            room = FAILING_MAX - len(groups) if status.status == "failed" else FAILING_MAX
+            if status.needs_attention and len(some := found.setdefault(status.status, [])) < room:
                 some.append(await problems_of(self.context.service, one, status, now_us))
         return found
 

@@ -132,6 +132,7 @@ class FakeCluster(FakeNotifications):
         self.protocols: dict[str, int] = {}
         """The protocols of older members, by name. A cluster with such members has an older `protocol` too."""
         self.lock_holders: dict[str, str] = {}
+        self.joins = {}
         self.holders = HolderStates()
         self.health = HealthStates(is_derived=True)
         self.obstacles: dict[int, Obstacle] = {}

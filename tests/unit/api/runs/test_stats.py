@@ -62,6 +62,7 @@ def test_the_health_summary_counts_jobs_by_state_and_lists_failed_jobs_first(
     for name in ("again", "first"):
         cluster.views[name] = replace(cluster.views[name], open_runs=(cluster.add_execution(name, Status.RUNNING).id,))
     found = admin("GET", "/v1/stats/health").json
+    assert (found.pop("groups"), found.pop("ungrouped")) == ([], found["urgent"])
     assert [one["name"] for one in found.pop("urgent")] == ["z-failed", *(f"nowhere{n}" for n in range(URGENT_MAX - 1))]
     # A job that is running after a success counts as OK.
     others = {"failed": 1, "unrunnable": URGENT_MAX, "running": 1}

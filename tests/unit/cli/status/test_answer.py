@@ -103,3 +103,19 @@ def test_the_status_command_reports_the_jobs_as_unknown_if_the_agent_has_no_lead
     result = cli("status")
     assert result.exit_code == 4
     assert summary_lines(result) == ["The status of the jobs is unknown, because this agent is not ready."]
+
+
+def test_only_a_terminal_shows_groups_of_failures(cli, terminal, agent):
+    jobs = [{"name": name, "health": {"status": "failed", "reason": "Why."}} for name in "abcdefghijkz"]
+    old = {"total": 13, "ok": 0, "others": {"failed": 13}, "needs_attention": 13, "warnings": 13, "urgent": jobs[:10]}
+    group = {"status": "timeout", "exit_code": None, "error": "db1 refused", "jobs": list("abcdefghijk")}
+    new = old | {"groups": [group], "ungrouped": jobs[-1:]}
+    agent.will_respond("GET", PATH, *(Reply(200, one) for one in (new, new, old)))
+    assert terminal("status").splitlines()[1:4] == [
+        "  failed  11 jobs timed out: db1 refused (a, b, c, d, e and 6 more)",
+        "  failed  z: Why.",
+        "  and 1 more. Try: meshcron ls",
+    ]
+    single = [*(f"  failed  {name}: Why." for name in "abcdefghij"), "  and 3 more. Try: meshcron ls"]
+    assert summary_lines(cli("status"))[1:] == single
+    assert terminal("status").splitlines()[1:12] == single

@@ -1,0 +1,199 @@
+"""Jobs that failed with the same error share one card, whose buttons act on all of them."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+from msgspec.structs import replace
+
+from meshcron.domain.constants import DAY_US
+from meshcron.domain.model import MONITOR, Status
+from meshcron.domain.reasons import MISSED
+from meshcron.errors import OutcomeUnknown
+from meshcron.formats.pending import Join
+from meshcron.service.actions.group_reruns import NEWER, RUNNING
+from meshcron.web import group_actions
+from meshcron.web.pages import overview
+from tests.unit.api.api_fake import NOW_US
+from tests.unit.web.reading import EVIL, page, text, words
+
+REFUSED = "connection to db1 refused"
+OTHER_MACHINE = {"node_id": "node-2", "agent": "agent2"}
+
+
+def fail(cluster, names, error=REFUSED, **more):
+    for name in names:
+        uid = (cluster.views.get(name) or cluster.add_job(name)).uid
+        record = {"run_id": f"{uid}-0-{cluster.index}", "scheduled_wall_us": NOW_US - DAY_US + cluster.index}
+        cluster.add_execution(name, Status.FAILED, exit_code=1, output_tail=f"{error}\n{name} ends\n", **record | more)
+
+
+def form_of(html):
+    """The hidden fields of the first form that lists runs."""
+    form = next(one for one in html.split("<form") if 'name="runs"' in one).partition("</form>")[0]
+    return dict(re.findall(r'type="hidden" name="(\w+)" value="([^"]*)"', form))
+
+
+def submit(browser, html, **fields):
+    """The next page; "" for a redirect."""
+    return browser.post("/ui/", **form_of(html) | fields).body.decode()
+
+
+def report(html):
+    """The headline, and the jobs that were left out by reason."""
+    reasons = re.findall(r"Left out \((.*)\): (.*)", html)
+    return re.search("<h1>(.*)</h1>", html)[1], {why: text(names).replace(" ,", "") for why, names in reasons}
+
+
+def health(browser):
+    found = browser.get("/v1/stats/health").json
+    return ["".join(one["jobs"]) for one in found["groups"]], "".join(one["name"] for one in found["ungrouped"])
+
+
+def started(cluster):
+    return [one.name for one, _ in cluster.commands]
+
+
+@pytest.mark.parametrize("protocol", [5, 8])
+def test_the_overview_groups_before_it_cuts_to_ten_cards(admin, cluster, protocol):
+    cluster.protocol = protocol
+    fail(cluster, "nopqrstuvwxy", "no explanation")
+    fail(cluster, "z", "no space left on device")
+    fail(cluster, "abcdefghijklm")
+    cards = [text(one) for one in re.findall(r'(?s)<li class="need">(.*?)</li>', page(admin, "/ui/"))]
+    assert cards[0].startswith(f"13 jobs failed: {REFUSED} exit 1 · Latest: m,")
+    assert ([one[0] for one in cards[1:-1]], cards[-1]) == (list("zyxwvutsr"), "4 more")
+    found = admin.get("/v1/stats/health").json
+    assert found["groups"] == [{"status": "failed", "exit_code": 1, "error": REFUSED, "jobs": list("abcdefghijklm")}]
+    assert ([one["name"] for one in found["urgent"]], health(admin)[1]) == (list("abcdefghij"), "nopqrstuvw")
+
+
+def test_a_group_hides_no_other_error_of_a_job(admin, cluster):
+    fail(cluster, "d", "no space left on device", **OTHER_MACHINE)
+    fail(cluster, "c", **OTHER_MACHINE)
+    fail(cluster, "abcd")
+    assert health(admin) == (["abc"], "d")
+    fail(cluster, "a", "permission denied")
+    assert health(admin) == ([], "abcd")
+
+
+def test_a_failure_is_read_once_after_it_has_reached_the_disk(admin, cluster):
+    fail(cluster, "abc")
+    row, cluster.disk_lags = cluster.rows.pop(), 1
+    assert health(admin) == ([], "abc")
+    cluster.rows.append(row)
+    cluster.disk_lags = 0
+    assert health(admin) == (["abc"], "")
+    cluster.run_executions = None
+    cluster.add_job("other")
+    assert health(admin) == (["abc"], "")
+
+
+@pytest.mark.parametrize("role", ["viewer", "operator", "editor", "admin"])
+def test_every_role_sees_the_error_as_text_and_only_a_viewer_cannot_act(visit, admin, cluster, role):
+    fail(cluster, "abc", f"error: {EVIL}")
+    browser, may = visit().sign_in(role), role != "viewer"
+    html, form = page(browser, "/ui/"), form_of(page(admin, "/ui/"))
+    assert (EVIL in html, "error: &lt;script&gt;" in html, "Acknowledge all" in html) == (False, True, may)
+    assert health(browser) == (["abc"], "")
+    del form["form_key"]
+    statuses = [browser.send("/ui/", do=do, **form).status for do in ("run_all", "acknowledge_all")]
+    assert (statuses, len(cluster.commands)) == (([200, 303], 3) if may else ([403, 403], 0))
+
+
+def test_the_buttons_are_hidden_while_the_leader_does_not_have_them(admin, cluster):
+    fail(cluster, "abc")
+    cluster.protocols["agent1"] = cluster.protocol = 7
+    assert [one in page(admin, "/ui/") for one in ("3 jobs failed", "Acknowledge all")] == [True, False]
+
+
+def test_acknowledge_all_leaves_newer_failures_visible(admin, cluster):
+    fail(cluster, "abcde")
+    shown = page(admin, "/ui/")
+    fail(cluster, "a")
+    fail(cluster, "b", **OTHER_MACHINE)
+    for _ in range(2):
+        assert report(submit(admin, shown, do="acknowledge_all")) == ("Acknowledged 3 of 5 jobs", {NEWER: "a b"})
+        assert (health(admin), len(cluster.commands)) == (([], "ab"), 3)
+
+
+def test_run_all_again_names_what_it_leaves_out_and_starts_only_the_listed_runs(admin, cluster):
+    cluster.add_job("monitor", executor=MONITOR)
+    fail(cluster, ["a", "b", "c", "disabled", "missed", "monitor", "recovered", "running", "waiting"])
+    fail(cluster, ["dry"], trigger="manual", env={"DRY_RUN": "1"})
+    cluster.add_execution("missed", Status.SKIPPED, reason=MISSED)
+    shown = page(admin, "/ui/")
+    assert "Also missed a run (1) missed" in words(shown)
+    fail(cluster, "a")
+    cluster.add_job("disabled", disabled=True)
+    cluster.add_execution("recovered")
+    cluster.add_execution("running", Status.RUNNING)
+    cluster.add_waiting("waiting", "1-m1")
+    question = submit(admin, shown, do="run_all")
+    reasons = {
+        "disabled or deleted": "disabled",
+        "started manually with variables": "dry",
+        "a later run exists, so a repeat would be a backfill": "missed",
+        "a monitor, which runs outside the cluster": "monitor",
+        "no longer failing": "recovered",
+        RUNNING: "running waiting",
+    }
+    assert (report(question), started(cluster)) == (("Run 3 jobs again?", reasons), [])
+    fail(cluster, "b")
+    assert (report(submit(admin, question)), started(cluster)) == (("Started 2 of 3 jobs", {NEWER: "b"}), ["a", "c"])
+
+
+def test_a_descendant_is_left_out_only_if_the_chosen_jobs_will_trigger_it(admin, cluster):
+    jobs = {
+        "root": {},
+        "other": {},
+        "middle": {"parent_jobs": ("root",)},
+        "off": {"parent_jobs": ("root",), "disabled": True},
+        "grandchild": {"parent_jobs": ("middle",)},
+        "always": {"parent_jobs": ("root",), "when": "always"},
+        "half-triggered": {"parent_jobs": ("root", "other")},
+        "both": {"parent_jobs": ("root", "other")},
+        "cleanup": {"parent_jobs": ("root",), "when": "failure"},
+        "cut-off": {"parent_jobs": ("off",)},
+    }
+    uids = {name: cluster.add_job(name, **fields).uid for name, fields in jobs.items()}
+    fail(cluster, sorted(jobs.keys() - {"other", "middle", "off"}))
+    for name in jobs:
+        children = tuple(one for one, fields in jobs.items() if name in fields.get("parent_jobs", ()))
+        cluster.views[name] = replace(cluster.views[name], dependents=children)
+    cluster.joins[uids["half-triggered"]] = Join(uids["half-triggered"], ("other",))
+    question = submit(admin, page(admin, "/ui/"), do="run_all")
+    assert report(question)[1] == {"triggered by the success of a parent job": "always grandchild half-triggered"}
+    assert (submit(admin, question), started(cluster)) == ("", ["both", "cleanup", "cut-off", "root"])
+
+
+def test_unconfirmed_starts_are_reported_and_a_second_submit_has_the_same_idempotency_keys(admin, cluster):
+    fail(cluster, "abc")
+    question, cluster.fails = submit(admin, page(admin, "/ui/"), do="run_all"), OutcomeUnknown("it may take effect")
+    for _ in range(2):
+        assert report(submit(admin, question)) == ("Started 0 of 3 jobs", {"it may take effect": "a b c"})
+    cluster.index += 1
+    submit(admin, submit(admin, page(admin, "/ui/"), do="run_all"))
+    keys = [key for _, key in cluster.commands]
+    assert (keys[:3], len(set(keys))) == (keys[3:6], 6)
+
+
+@pytest.mark.parametrize(("do", "verb"), [("acknowledge_all", "Acknowledged"), ("run_all", "Started")])
+def test_a_large_group_is_handled_in_parts(admin, cluster, monkeypatch, do, verb):
+    monkeypatch.setattr(overview, "RUNS_MAX", 3)
+    monkeypatch.setattr(group_actions, "WRITES_MAX", 2)
+    monkeypatch.setattr(group_actions, "WORK_SECONDS", -1)
+    fail(cluster, "abcd")
+    assert "Run 3 again Acknowledge 3" in words(page(admin, "/ui/"))
+    part = submit(admin, page(admin, "/ui/"), do=do)
+    part = submit(admin, part) if do == "run_all" else part
+    assert (report(part), "Continue with 1 job" in part) == ((f"{verb} 2 of 3 jobs", {}), True)
+    assert (submit(admin, part), health(admin)) == ("", ([], "a"))
+
+
+@pytest.mark.parametrize("fields", [{"runs": ""}, {"runs": "1-m1 " * 2001}, {"index": "x"}, {"index": "9" * 5000}])
+def test_a_damaged_form_changes_nothing(admin, cluster, fields):
+    fail(cluster, "abc")
+    response = admin.post("/ui/", do="acknowledge_all", **form_of(page(admin, "/ui/")) | fields)
+    assert (response.status, cluster.commands) == (400, [])
