@@ -149,3 +149,41 @@ def test_an_invalid_field_in_the_job_form_can_be_corrected_and_submitted_again(
     phone.locator(f".editor [name={field}]").fill(valid)
     phone.get_by_role("button", name="Create job").click()
     phone.wait_for_url("**/ui/jobs/my-job*")
+
+
+def test_the_filter_for_parents_keeps_checked_jobs_visible_and_saves_them(phone: Page, cluster: DemoCluster) -> None:
+    for name in ("shop-export", "shop-import"):
+        cluster.add_job(name)
+    cluster.add_job("a", parent_jobs=("restic-backup",))
+    phone.goto("/ui/jobs/a/edit")
+    open_all(phone)
+    group = phone.locator(".picks", has=phone.locator("#picks-parent_jobs"))
+    search, shown = group.get_by_role("searchbox"), group.locator("label:visible")
+    yaml, total = phone.get_by_role("textbox", name="YAML"), shown.count()
+    search.fill("SHOP-")
+    search.press("Enter")  # must not save the job
+    expect(shown).to_have_text(["restic-backup", "shop-export", "shop-import"])
+    expect(group.get_by_role("status")).to_contain_text(f"2 of {total} match.")
+    group.get_by_label("shop-import").check()
+    search.fill("no such job")
+    expect(shown).to_have_text(["restic-backup", "shop-import"])
+    expect(yaml).to_have_value(re.compile("- shop-import"))
+    yaml.fill(yaml.input_value().replace("- restic-backup", "- apt-upgrade"))
+    expect(shown).to_have_text(["apt-upgrade", "shop-import"])
+    search.fill("")
+    expect(shown).to_have_count(total)
+    search.fill("no such job")
+    phone.get_by_role("button", name="Save", exact=True).click()
+    phone.wait_for_url(re.compile(r"/ui/jobs/a(\?|$)"))
+    assert cluster.views["a"].job.parent_jobs == ("apt-upgrade", "shop-import")
+
+
+def test_the_command_box_grows_with_its_script_up_to_a_limit(phone: Page, cluster: DemoCluster) -> None:
+    cluster.add_job("a", command="date\n" * 12)
+    phone.goto("/ui/jobs/a/edit")
+    box, fits = phone.get_by_role("textbox", name="Command", exact=True), "box => box.scrollHeight <= box.clientHeight"
+    assert box.evaluate(fits)
+    box.fill("date\n" * 15 + "echo a line that wraps; " * 8)
+    assert box.evaluate(fits)
+    box.fill("date\n" * 500)
+    expect(box).to_have_attribute("rows", "30")

@@ -1,7 +1,7 @@
 // Keeps the job form, its YAML and the preview in sync while the user types. Without JavaScript, a button does that.
 import {$} from './frame.js';
 
-const DEBOUNCE_MS = 250;
+const DEBOUNCE_MS = 250, ROWS_MAX = 30, UNFILTERED_MAX = 8;
 const form = $('.editor');
 let timer, lastEdited, latestRequest = 0;
 
@@ -17,6 +17,33 @@ function setValue(field, value) {
 // A list of checkboxes with one name.
 const picks = (parent, name) => parent.querySelector(`[id="picks-${CSS.escape(name)}"]`);
 const checked = list => [...list.querySelectorAll(':checked')].map(box => box.value).sort().join('\n');
+
+// A checked box stays visible whatever the filter is, because it is saved with the job.
+function filterPicks(group) {
+  const search = $('[type=search]', group);
+  if (!search) return;
+  const text = search.value.trim().toLowerCase(), labels = [...group.querySelectorAll('label')];
+  const matches = label => label.textContent.toLowerCase().includes(text);
+  for (const label of labels) label.hidden = !matches(label) && !label.control.checked;
+  $('[role=status]', group).textContent =
+    text && `${labels.filter(matches).length} of ${labels.length} match. Checked items are always shown.`;
+}
+
+function addFilter(group) {
+  const search = Object.assign(document.createElement('input'), {type: 'search', placeholder: 'Filter'});
+  const legend = $('legend', group), status = document.createElement('small');
+  search.ariaLabel = `Filter: ${legend.textContent}`;
+  status.role = 'status';
+  search.addEventListener('keydown', event => { if (event.key === 'Enter') event.preventDefault(); }); // it would save
+  search.addEventListener('input', event => { event.stopPropagation(); filterPicks(group); });
+  legend.after(search, status);
+}
+
+function growTextAreas() {
+  for (const area of form.querySelectorAll('.form-groups textarea')) {
+    while (area.scrollHeight > area.clientHeight && area.rows < ROWS_MAX) area.rows++;
+  }
+}
 
 function updateControl(field, fresh) {
   const value = valueOf(field), freshValue = valueOf(fresh);
@@ -35,7 +62,10 @@ function update(page) {
     const field = control(form, name), list = picks(form, name), freshList = picks(editor, name);
     if (!field || !list !== !freshList) continue; // the agent was upgraded, or the list has become too long
     if (!list) updateControl(field, control(editor, name));
-    else if (checked(list) !== checked(freshList)) list.replaceWith(freshList);
+    else if (checked(list) !== checked(freshList)) {
+      list.replaceWith(freshList);
+      filterPicks(freshList.parentElement);
+    }
     const about = page.getElementById(`about-${name}`);
     document.getElementById(`about-${name}`)?.replaceWith(about);
     if (about?.matches('.wrong')) {
@@ -44,6 +74,7 @@ function update(page) {
   }
   const summaries = editor.querySelectorAll('.in-use');
   form.querySelectorAll('.in-use').forEach((summary, at) => summary.textContent = summaries[at]?.textContent);
+  growTextAreas();
 }
 
 async function check() {
@@ -56,6 +87,11 @@ async function check() {
 }
 
 $('[data-check]').hidden = true;
+for (const group of form.querySelectorAll('.picks')) {
+  if (group.querySelectorAll('label').length > UNFILTERED_MAX) addFilter(group);
+}
+growTextAreas();
+for (const type of ['input', 'toggle']) form.addEventListener(type, growTextAreas, {capture: true});
 
 form.addEventListener('input', event => {
   form.noValidate = form.elements.executor.value === 'monitor'; // a hidden required input would block the form
