@@ -104,3 +104,11 @@ def test_the_older_runs_link_keeps_the_date_range(admin, cluster):
         ran(cluster, "a", ago=ago)
     older = re.search(r'\?([^"]*)">Older runs', page(admin, "/ui/history?all=1&from=2029-12-29"))[1]
     assert len(found(admin, older.replace("&amp;", "&"))) == 50
+
+
+def test_a_search_says_that_it_covers_only_names_and_messages(admin, cluster):
+    cluster.add_job("a")
+    cluster.add_execution("a", output_tail="copying\nfinished\n")
+    scope = "The search covers job names and the message of each run"
+    pages = [words(page(admin, f"/ui/history?q={text}")) for text in ("copying", "finished", "&all=1")]
+    assert [(scope in one, "No runs found" in one) for one in pages] == [(True, True), (True, False), (False, False)]
