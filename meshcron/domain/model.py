@@ -665,6 +665,12 @@ def manual_run_id(uid: int, index: int, *, named: bool, is_backfill: bool = Fals
     return f"{uid}-{'n' if named else 'm'}{index}{BACKFILL if is_backfill else ''}"
 
 
+def index_of_manual_run(run_id: str) -> int:
+    """The index of the log entry that started a manual run. 0 for any other run."""
+    found = re.match(r"[0-9]+-[mn]([0-9]+)", run_id)
+    return int(found[1]) if found else 0
+
+
 def is_backfill_run(run_id: str) -> bool:
     """Whether a run is for a time that its job has passed. It is recorded, but does not describe the job."""
     return run_id.endswith(BACKFILL)

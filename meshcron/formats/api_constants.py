@@ -11,6 +11,9 @@ OVER = "X-Meshcron-Over"
 OFFSET = "X-Meshcron-Offset"
 """The response header with the offset of the next chunk of output."""
 
+TAIL_OF = "X-Meshcron-Tail-Of"
+"""The response header with the size of the whole output in bytes, if only its stored end is available."""
+
 HOW_TO_GET_TOKEN = "create a token for all agents with: meshcron token add NAME --role ROLE"  # noqa: S105 - no secret
 """The remedy for a missing or rejected token. An agent's own token is valid only on that agent."""
 

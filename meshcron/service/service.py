@@ -331,7 +331,7 @@ class Service:
             return self._ping_output(execution, offset)
         chunk = self._read_output(execution.id, offset, most)
         if chunk.ended and not chunk.data and offset == 0 and execution.status.final:
-            return OutputChunk(execution.output_tail.encode(), len(execution.output_tail.encode()), True)
+            return OutputChunk.recorded(execution)
         return chunk
 
     def _ping_output(self, execution: Execution, offset: int) -> OutputChunk:
@@ -339,8 +339,7 @@ class Service:
         stored = self.tables.execution(execution.uid, execution.public_id)
         if stored is None or not stored.status.final:
             return OutputChunk(b"", offset, stored is None)
-        data = stored.output_tail.encode()[offset:]
-        return OutputChunk(data, offset + len(data), True)
+        return OutputChunk.recorded(stored, offset)
 
     def offline(self) -> dict[str, MemberView]:
         """The members that are down or unreachable, by node id."""

@@ -8,6 +8,7 @@ from typing import Protocol
 from msgspec import Struct
 
 from meshcron.domain.commands import JobView, PutJob, RunCounts
+from meshcron.domain.constants import OUTPUT_TAIL_BYTES
 from meshcron.domain.health import Health, Obstacle
 from meshcron.domain.model import Execution, Job, Resource, ResourceKind, Selection, Status, Token
 from meshcron.domain.notices import Delivery
@@ -35,6 +36,14 @@ class OutputChunk(Struct, frozen=True):
     data: bytes
     next_offset: int
     ended: bool
+    is_tail: bool = False
+    """True if this comes from the execution's record, which lacks the beginning of the output."""
+
+    @classmethod
+    def recorded(cls, execution: Execution, offset: int = 0) -> OutputChunk:
+        """The end of the output that is stored with an execution's result. A short output is stored whole."""
+        data = execution.output_tail.encode()[offset:]
+        return cls(data, offset + len(data), True, execution.output_bytes > OUTPUT_TAIL_BYTES)
 
 
 class JobAttributes(Protocol):

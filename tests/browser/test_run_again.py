@@ -9,6 +9,7 @@ import pytest
 from playwright.sync_api import expect
 
 from meshcron.domain.model import Status
+from meshcron.formats.api_constants import UNIX_USER
 from meshcron.service.timeline import OPEN
 from tests import shared_clock
 from tests.browser.conftest import overview
@@ -81,6 +82,19 @@ def test_the_overview_repeats_a_failed_dry_run_on_its_machine(page, server):
     assert press(server, button(card(page, server, "purge"))) == [("web1", "failed", "dry=1")]
     everywhere = [("server", "failed", "dry="), ("web1", "failed", "dry=")]
     assert press(server, button(card(page, server, "purge"), "Run now")) == everywhere
+
+
+def test_a_run_and_its_rerun_each_name_who_started_them(page, server):
+    server.add("attributed", "true")
+    first = server.client("POST", "/v1/jobs/attributed/run", headers={UNIX_USER: "anna"}).headers["X-Meshcron-Run"]
+    server.call("GET", f"/v1/runs/{first}?wait=20")
+    second = server.client("POST", f"/v1/runs/{first}/rerun", headers={UNIX_USER: "ben"}).headers["X-Meshcron-Run"]
+    server.call("GET", f"/v1/runs/{second}?wait=20")
+    for run_id, user in ((first, "anna"), (second, "ben")):
+        page.goto(f"{server.url}/ui/runs/{run_id}")
+        fact = page.locator(".facts div", has_text="Started by")
+        expect(fact).to_contain_text(f"{user} with the local token (user name not verified)")
+    server.call("DELETE", "/v1/jobs/attributed")
 
 
 def test_a_dry_run_that_was_cancelled_while_it_waited_stays_a_dry_run(page, server, tmp_path):

@@ -12,7 +12,7 @@ from meshcron.api.base.parameters import Parameter
 from meshcron.api.runs.runs import OVER_HEADER
 from meshcron.domain.model import Execution
 from meshcron.errors import NoLeader
-from meshcron.formats.api_constants import OFFSET, OVER
+from meshcron.formats.api_constants import OFFSET, OVER, TAIL_OF
 from meshcron.service.reads.executions import read_output
 from meshcron.service.schema import fields, views
 from meshcron.service.schema.execution_json import execution_json
@@ -50,6 +50,7 @@ class OutputHandler(Handler):
         Parameter("Last-Event-ID", Annotated[str, about("Resume after this event.")], "header"),
         OVER_HEADER,
         Parameter(OFFSET, Annotated[int, about("The offset of the next chunk.")], "response"),
+        Parameter(TAIL_OF, Annotated[int, about("The size of the output, if only its end is available.")], "response"),
         statuses=(200, 204),
         produces={TEXT: str, EVENTS: Any},
         job_tokens=True,
@@ -66,6 +67,8 @@ class OutputHandler(Handler):
         # Read the first chunk before any header is sent, so that an error can still get a proper response.
         first = await self._chunk(found, offset)
         self.stream_as(EVENTS_HEADER if as_events else TEXT_HEADER)
+        if first.is_tail:
+            self.set_header(TAIL_OF, str(found.output_bytes))
         if self.request.method == "HEAD":
             return
         is_forwarded = bool(self.auth_result.via)  # forwarding waits for the whole response, so it cannot stream

@@ -15,7 +15,7 @@ from meshcron.cli.base import failures, local
 from meshcron.cli.base.failures import NO_AGENT, ApiFailure, Failure
 from meshcron.cli.base.imports import deferred
 from meshcron.cli.base.local import ApiAccess
-from meshcron.formats.api_constants import OFFSET, OVER, UNIX_USER
+from meshcron.formats.api_constants import OFFSET, OVER, TAIL_OF, UNIX_USER
 from meshcron.systemd import HOW_TO_START
 from meshcron.version import RELEASE
 
@@ -49,6 +49,9 @@ CHUNK_BYTES = 64 * 1024
 """The maximum size of one read of output."""
 
 Query = Mapping[str, str | int | Sequence[str]]
+
+OnTail = Callable[[str], None] | None
+"""Receives a warning if only the stored end of an output is available."""
 
 
 class ApiResponse(NamedTuple):
@@ -155,7 +158,9 @@ class Client:
                 response.close()
             time.sleep(RETRY_SECONDS)
 
-    def output(self, job: str, execution: str, offset: int = 0, *, follow: bool = False) -> Iterator[bytes]:
+    def output(
+        self, job: str, execution: str, offset: int = 0, *, follow: bool = False, on_tail: OnTail = None
+    ) -> Iterator[bytes]:
         """The output of an execution from `offset` on. With `follow`, it continues until the execution ends.
 
         After a restart of the agent, `follow` continues at the same offset (see `wait_for_agent`).
@@ -169,6 +174,7 @@ class Client:
                 for chunk in self._chunks(response):
                     yield chunk
                     offset, deadline = offset + len(chunk), 0.0
+                _report_tail(response, on_tail)
                 if response.headers.get(OVER) != "false":
                     return
                 time.sleep(RETRY_SECONDS if offset == begun else 0.0)
@@ -180,7 +186,9 @@ class Client:
                     raise
                 deadline = self.wait_for_agent(failure, deadline)
 
-    def output_chunks(self, job: str, execution: str, offset: int = 0) -> Iterator[tuple[bytes, int]]:
+    def output_chunks(
+        self, job: str, execution: str, offset: int = 0, *, on_tail: OnTail = None
+    ) -> Iterator[tuple[bytes, int]]:
         """The output so far from `offset` on, as chunks, each with the offset of the next.
 
         The offset may differ from the number of bytes read, because one line replaces the middle of a long output.
@@ -191,6 +199,7 @@ class Client:
             content = b"".join(self._chunks(response))
             offset = int(response.headers.get(OFFSET, offset + len(content)))
             yield content, offset
+            _report_tail(response, on_tail)
             if not content or response.headers.get(OVER) != "false":  # an older agent sends all, and no header
                 return
 
@@ -366,3 +375,9 @@ def _no_agent(endpoint: ApiAccess, error: Exception) -> ConnectionFailure:
         )
     reason = getattr(error, "strerror", None) or str(error) or type(error).__name__
     return ConnectionFailure(f"cannot connect to an agent at {endpoint.url} ({reason}); start one with {HOW_TO_START}")
+
+
+def _report_tail(response: http.client.HTTPResponse, on_tail: OnTail) -> None:
+    if on_tail and (size := response.headers.get(TAIL_OF, "")).isdecimal():
+        why = "the rest is on an unreachable machine, or was not kept"
+        on_tail(f"only the end of the output ({int(size):,} bytes in total) is available: {why}")

@@ -56,7 +56,7 @@ def output(client: Client, screen: Screen, name: str, execution_id: str | None, 
     chosen = execution_id or last_execution(client, screen, name, follow=follow)
     if follow or not screen.as_json:
         cleaner = Cleaner(raw=raw)
-        for chunk in client.output(name, chosen, follow=follow):
+        for chunk in client.output(name, chosen, follow=follow, on_tail=screen.warning):
             screen.write(cleaner.clean(chunk))
         screen.write(cleaner.end())
     if screen.as_json:

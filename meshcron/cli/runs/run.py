@@ -289,9 +289,10 @@ class _Printer:
         ended = execution["status"] not in OPEN
         self._report_progress(execution)
         content, offset, missing = b"", self._offsets.get(name, 0), False
+        warnings: list[str] = []
         if read(execution["started_at"]) is not None:
             try:
-                for chunk, next_offset in self._client.output_chunks(self._job, name, offset):
+                for chunk, next_offset in self._client.output_chunks(self._job, name, offset, on_tail=warnings.append):
                     content, offset = content + chunk, next_offset
             except ApiFailure as error:
                 if error.code not in TRANSIENT_CODES:
@@ -302,6 +303,8 @@ class _Printer:
             self._screen.write(self._cleaner.clean(content) + (self._cleaner.end() if ended else b""))
         else:
             self._write_lines(execution, content, ended=ended)
+        for text in warnings:
+            self._screen.warning(f"{execution['node_name']}: {text}")
         if ended:
             self._finished.add(name)
             if missing:

@@ -238,11 +238,9 @@ class MeshForwarder:
         except NoLeader:
             if offset or not execution.status.final:
                 raise
-            tail = execution.output_tail.encode()
-            return OutputChunk(tail, len(tail), True)
+            return OutputChunk.recorded(execution)
         if response.headers.get("ended") == "1" and not response.body and not offset and execution.status.final:
-            tail = execution.output_tail.encode()
-            return OutputChunk(tail, len(tail), True)
+            return OutputChunk.recorded(execution)
         return OutputChunk(response.body, int(response.headers["next"]), response.headers["ended"] == "1")
 
     async def _request_chunk(self, execution: Execution, headers: dict[str, str]) -> RpcResponse:

@@ -9,9 +9,8 @@ from typing import ClassVar
 from msgspec import Struct
 
 from meshcron.domain.commands import JobView
-from meshcron.domain.constants import OUTPUT_TAIL_BYTES
 from meshcron.domain.excerpts import error_at
-from meshcron.domain.model import Execution, Status, uid_of_run
+from meshcron.domain.model import Execution, Status, index_of_manual_run, uid_of_run
 from meshcron.domain.reasons import reworded, waiting_text
 from meshcron.domain.results import FAILURES, warning_words
 from meshcron.domain.run_variables import given
@@ -20,11 +19,14 @@ from meshcron.service.actions.reruns import unfinished_machines
 from meshcron.service.actions.runs import kill_run
 from meshcron.service.last_success import last_success
 from meshcron.service.reads.absences import absences
+from meshcron.service.reads.audit import AuditEntry, entry_of
 from meshcron.service.reads.chains import chain_of, related_runs, triggered_by
 from meshcron.service.reads.executions import definition_of, is_over, read_output
+from meshcron.service.sources import OutputChunk
 from meshcron.service.timeline import RunSummary, run_of, usual_us
 from meshcron.web import run_again, saved_advice
 from meshcron.web.page import Page, unknown_action
+from meshcron.web.pages.audit import AuditPage
 from meshcron.web.widgets import ansi, chain, links, states
 from meshcron.web.widgets.markup import Markup, join, tag
 from meshcron.web.widgets.text import Times, span, took
@@ -119,13 +121,16 @@ class RunPage(Page):
             usual=usual,
             retry_on=machines_to_retry(run),
             trigger=TRIGGERS.get(run.trigger, run.trigger),
+            started_by=self._started_by(run_id),
             parent=triggered_by(executions),
             variables=_variables(executions),
             previous=last_success(service, attributes, part.agent, run_id, run.due_us) if attributes else None,
             job=view and view.job,
             definition=view and await definition_of(service, view, execution.revision),
             chain=view and await self._graph(view, executions, times),
-            output=_stored_output(execution) if execution.node_id in offline else await self._output(execution),
+            output=_stored_output(execution, f"{execution.agent} is offline")
+            if execution.node_id in offline
+            else await self._output(execution),
         )
 
     async def post(self, run_id: str) -> None:
@@ -143,6 +148,13 @@ class RunPage(Page):
     def _job_name(self, executions: Sequence[Execution]) -> str:
         """A run that waits for its turn has no execution yet, so the URL names its job."""
         return self.context.service.job_name(executions[0].uid) if executions else self.query.text("job") or ""
+
+    def _started_by(self, run_id: str) -> AuditEntry | None:
+        """The request that started a manual run, if the audit log still has it and the caller may read that log."""
+        if not (index := index_of_manual_run(run_id)) or not self.caller.may(AuditPage.NEEDS["GET"]):
+            return None
+        records = self.context.service.tables.audit(index + 1, 1)
+        return next((entry_of(one) for one in records if one.index == index), None)
 
     def _confirm_kill(self, run_id: str) -> None:
         service = self.context.service
@@ -196,20 +208,25 @@ class RunPage(Page):
                 if chunk.ended or not chunk.data:
                     break
         except NoLeader as error:
+            if execution.status.final:
+                return _stored_output(execution, f"{execution.agent} is unreachable")
             return ShownOutput([], 0, False, str(error))
+        if chunk.is_tail or (is_truncated and not content):
+            why = "was not kept" if execution.is_ping else "is on an unreachable machine or was not kept"
+            return _stored_output(execution, f"The beginning {why}")
         if is_truncated:
             content = content.partition(b"\n")[2]
         lines = _lines(content.decode("utf-8", "replace"))
         return ShownOutput(lines, offset, is_truncated, error_line=_error_line(execution, len(lines)))
 
 
-def _stored_output(execution: Execution) -> ShownOutput:
-    """The output of an offline machine, without asking it: the end that was stored with the result, if any."""
+def _stored_output(execution: Execution, why: str) -> ShownOutput:
+    """The end of an output that was stored with the result, if any. `why` explains that the rest is missing."""
     lines, error = _lines(execution.output_tail), ""
-    if execution.output_bytes > OUTPUT_TAIL_BYTES:
-        error = f"{execution.agent} is offline, so only the end of the output is available."
+    if OutputChunk.recorded(execution).is_tail:
+        error = f"{why}, so only the end of the output is available."
     elif execution.status in {Status.RUNNING, Status.LOST} and not lines:
-        error = f"{execution.agent} is offline, so the output is not available."
+        error = f"{why}, so the output is not available."
     return ShownOutput(lines, 0, False, error, _error_line(execution, len(lines)))
 
 

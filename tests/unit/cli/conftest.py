@@ -124,6 +124,8 @@ class FakeAgent:
     """How often a job was toggled."""
     executions: list[dict[str, Any]] = field(default_factory=list)
     outputs: dict[str, bytes] = field(default_factory=dict)
+    tail_of: int = 0
+    """The size of the whole output, if only its end is available."""
     not_kept: int = 0
     """The number of discarded bytes that the first line of each output replaces."""
     members: list[dict[str, Any]] = field(default_factory=lambda: [make_member("one", leader=True)])
@@ -310,6 +312,8 @@ class Handler(BaseHTTPRequestHandler):
         reply = self.agent.answer(request)
         if request.path.endswith("/output") and isinstance(reply.value, bytes):
             offset, not_kept = int(request.query.get("offset", ["0"])[0]), self.agent.not_kept
+            if self.agent.tail_of:
+                reply.headers |= {"X-Meshcron-Tail-Of": str(self.agent.tail_of)}
             if not_kept:
                 reply.headers |= {"X-Meshcron-Over": "false", "X-Meshcron-Offset": str(not_kept + len(reply.value))}
             reply.value = reply.value[max(0, offset - not_kept) :]

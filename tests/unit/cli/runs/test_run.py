@@ -120,6 +120,17 @@ def test_run_with_the_wait_option_streams_the_output_and_returns_the_exit_code_o
     assert offsets == [["0"], ["0"], ["6"], ["13"]]
 
 
+@pytest.mark.parametrize("tail_of", [0, 108_894])
+def test_commands_warn_once_if_only_the_end_of_an_output_is_available(cli: Any, agent: Any, tail_of: int) -> None:
+    agent.tail_of = tail_of
+    script_polls(agent, lambda: (agent.executions.append(execution()), agent.outputs.update({"1-one": b"end\n"})))
+    for command in ("run hello --wait", "output hello", "output hello --follow"):
+        result = cli(*command.split())
+        assert (result.exit_code, result.stdout) == (0, "end\n")
+        assert result.stderr.count("only the end of the output (108,894 bytes in total)") == bool(tail_of)
+        assert len(result.stderr.splitlines()) == bool(tail_of)
+
+
 def test_the_marker_for_discarded_output_is_printed_once(cli: Any, agent: Any) -> None:
     """The marker is shorter than the output that it replaces, so the CLI must continue at the offset that the agent
     returns."""

@@ -8,6 +8,7 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
+from msgspec.structs import replace
 
 from meshcron.core.agent import Agent
 from meshcron.domain.model import Execution, Status
@@ -302,6 +303,14 @@ def test_the_stored_end_of_the_output_is_returned_if_the_agent_that_ran_the_job_
     mesh_forwarder = make_forwarder(Follower(), FakeCalls(NO_LEADER_YET))
     execution = ended_on("it")
     assert virtual_time.run(mesh_forwarder.output(execution, 0, 100)) == OutputChunk(b"the end", 7, True)
+
+
+@pytest.mark.parametrize("response", [NO_LEADER_YET, RpcResponse(200, {"next": "0", "ended": "1"}, b"", 0)])
+def test_the_stored_end_of_a_long_output_is_marked_as_a_tail(response: RpcResponse) -> None:
+    """The agent that ran the job is unavailable, or has deleted the output."""
+    execution = replace(ended_on("it"), output_bytes=108_894)
+    chunk = virtual_time.run(make_forwarder(Follower(), FakeCalls(response)).output(execution, 0, 100))
+    assert chunk == OutputChunk(b"the end", 7, True, is_tail=True)
 
 
 class CountingCalls:

@@ -7,7 +7,8 @@ import re
 import pytest
 from msgspec.structs import replace
 
-from meshcron.domain.model import Job, Status
+from meshcron.domain.model import BACKFILL, Job, Status
+from meshcron.errors import NoLeader
 from meshcron.formats.audit import Note, Record
 from tests.unit.web.reading import EVIL, page, words
 
@@ -210,3 +211,49 @@ def test_the_run_page_has_a_caption_for_the_dependency_graph(admin, cluster):
     cluster.add_job("a", parent_jobs=("parent",))
     on(cluster, "agent1", "success")
     assert "Dependencies with the related run of each job" in words(page(admin, "/ui/runs/r"))
+
+
+def add_requested_run(cluster, run_id, actor):
+    """Adds a run, and an audit record with the index 9. Returns the path of the run's page."""
+    cluster.add_job("a")
+    cluster.audited.append(Record(9, Note(f"{actor}@::1 via agent1", cluster.wall_us, "job.run", "a")))
+    return f"/ui/runs/{cluster.add_execution('a', run_id=run_id).run_id}"
+
+
+@pytest.mark.parametrize("role", ["viewer", "operator", "editor", "admin"])
+def test_only_readers_of_the_audit_log_see_who_started_a_run(visit, cluster, role):
+    browser = visit().sign_in(role)
+    html = page(browser, add_requested_run(cluster, "7-m9", "anna"))
+    assert ("anna" in html) == (browser.get("/v1/audit").status == 200) == (role == "admin")
+
+
+@pytest.mark.parametrize(
+    ("run_id", "is_known"),
+    [("7-m9", True), (f"7-n9{BACKFILL}", True), ("7-m8", False), ("7-m10", False), ("7-9-9", False), ("7-p9", False)],
+)
+def test_a_run_is_attributed_only_to_its_own_audit_record(admin, cluster, run_id, is_known):
+    shown = words(page(admin, add_requested_run(cluster, run_id, "<anna>")))
+    assert ("Started by" in shown, "Started by &lt;anna&gt;" in shown) == (is_known, is_known)
+
+
+@pytest.mark.parametrize("size", [4096, 4097, 10**6])
+@pytest.mark.parametrize("is_kept", [True, False])
+def test_the_page_and_the_api_say_when_only_the_stored_end_of_an_output_is_left(admin, cluster, size, is_kept):
+    output = "\nlast line\n".rjust(size, "x")
+    cluster.add_job("a")
+    run = cluster.add_execution("a", output_tail=output[-4096:], output_bytes=size)
+    cluster.outputs[run.id] = output.encode() if is_kept else b""
+    is_tail = size > 4096 and not is_kept
+    shown = words(page(admin, f"/ui/runs/{run.run_id}"))
+    assert "last line" in shown
+    assert ("only the end of the output is available" in shown) == is_tail
+    assert ("Download it to see all" in shown) == (is_kept and size == 10**6)
+    response = admin.get(f"/v1/executions/a/{run.public_id}/output")
+    assert (response.status, response.headers.get("X-Meshcron-Tail-Of")) == (200, str(size) if is_tail else None)
+
+
+def test_the_page_shows_the_stored_end_of_a_long_output_whose_machine_does_not_respond(admin, cluster):
+    cluster.add_job("a")
+    run = cluster.add_execution("a", output_tail="last line\n", output_bytes=10**6)
+    cluster.unread = NoLeader("timed out")
+    assert "last line agent1 is unreachable, so only the end" in words(page(admin, f"/ui/runs/{run.run_id}"))
