@@ -105,6 +105,8 @@ ROUTES = (
     Route("/v1/backup/last", backups.LastBackupHandler),
     Route("/v1/export", job_sets.ExportHandler),
     Route("/v1/apply", job_sets.ApplyHandler),
+    Route("/v1/changes", audit.ChangesHandler),
+    Route("/v1/changes/{id}/revert", audit.RevertHandler),
     Route("/v1/import", crontab_import.ImportHandler),
     Route("/v1/history", executions.HistoryHandler),
     Route("/v1/history/counts", counts.CountsHandler),

@@ -48,6 +48,7 @@ SECTIONS: dict[str, dict[str, Entry]] = {
         "show": Entry("jobs.show:show", "Show the details of a job."),
         "rename": Entry("jobs.jobs:rename", "Rename a job, and keep its times and history."),
         "rm": Entry("jobs.jobs:rm", "Remove jobs and their history."),
+        "changes": Entry("files.changes:changes", "List or revert edits and deletions of jobs."),
         "toggle": Entry("jobs.jobs:toggle", "Switch jobs between enabled and disabled."),
         "enable": Entry("jobs.jobs:enable", "Enable the schedules of jobs."),
         "disable": Entry("jobs.jobs:disable", "Disable the schedules of jobs."),

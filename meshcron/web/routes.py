@@ -31,6 +31,8 @@ ROUTES = (
     Route("/ui/jobs/{name}", job.JobPage),
     Route("/ui/jobs/{name}/edit", edit.EditJob),
     Route("/ui/jobs/{name}/rename", job.RenamePage),
+    Route("/ui/changes", audit.ChangesPage),
+    Route("/ui/changes/{id}", audit.RevertPage),
     Route("/ui/new", edit.NewJob),
     Route("/ui/import", import_jobs.ImportPage),
     Route("/ui/calendars", calendars.CalendarsPage),

@@ -70,6 +70,7 @@ def pages(cluster: DemoCluster) -> dict[str, str]:
         "receiver": "/ui/receivers/phone",
         "receiver-edit": "/ui/settings?edit=phone",
         "audit": "/ui/audit",
+        "changes": "/ui/changes",
         "docs": "/docs",
         "login": "/ui/login",
         "remember": "/ui/remember",

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.browser
 PAGES = (
     *("/ui/", "/ui/jobs", "/ui/jobs/bad", "/ui/jobs/bad/edit", "/ui/new", "/ui/history", "/ui/agents", "/ui/login"),
     *("/ui/settings", "/ui/receivers/ops", "/ui/receivers/owner", "/ui/calendars", "/ui/nothing", "/ui/import"),
-    "/ui/audit",
+    *("/ui/audit", "/ui/changes"),
 )
 
 

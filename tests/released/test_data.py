@@ -202,6 +202,15 @@ def test_the_audit_log_is_kept_after_an_upgrade(agent: UpgradedAgent) -> None:
     assert known_part(agent.call("GET", "/v1/audit?count=1000"), recorded) == recorded
 
 
+@since_8034c91
+def test_the_changes_from_before_an_upgrade_can_be_reverted(agent: UpgradedAgent) -> None:
+    changes = agent.call("GET", "/v1/changes")
+    assert changes
+    for change in changes:
+        response = agent.client("POST", f"/v1/changes/{change['id']}/revert", {"dry_run": True})
+        assert response.status == (409 if change["obstacle"] else 200), response
+
+
 @only_8034c91
 def test_a_run_that_waited_for_a_lock_starts_after_an_upgrade(agent: UpgradedAgent) -> None:
     """Before the upgrade, a manual run of `backup` was waiting for the lock that `slow` held. It now runs

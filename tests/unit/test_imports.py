@@ -86,6 +86,7 @@ ROOMS: dict[str, set[str]] = {
         "text.cron.cron_environment",
         "text.cron.crontab",
         "text.receivers",
+        "text.differences",
         "text.yaml_text",
     },
     "daemon.wiring": INNER
@@ -113,6 +114,7 @@ ROOMS: dict[str, set[str]] = {
         "text.headers",
         "text.toml_text",
         "text.values",
+        "text.differences",
         "text.yaml_text",
     },
     "__main__": {"cli"},

@@ -1,1 +1,1 @@
-"""Commands for jobs as files: `export`, `apply`, `edit` and `import`. Start with `apply.py`."""
+"""Commands for jobs as files: `export`, `apply`, `edit`, `import` and `changes`. Start with `apply.py`."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import difflib
 import json
 import sys
 from collections.abc import Iterator, Mapping, Sequence
@@ -16,13 +15,15 @@ from meshcron.cli.base.client import Client, largest_field, url_path
 from meshcron.cli.base.failures import INTERRUPTED, USAGE, ApiFailure, Failure
 from meshcron.cli.base.inputs import input_name
 from meshcron.cli.base.options import NAME, job_names, with_client, with_screen
-from meshcron.cli.base.screen import Screen, clean, listed, warn
+from meshcron.cli.base.screen import Screen, clean, clean_lines, listed, warn
 from meshcron.cli.files.job_files import FileJob, parse, read_jobs
 from meshcron.cli.jobs import saved
+from meshcron.cli.jobs.deleted import restorable
 from meshcron.cli.jobs.jobs import Job, find_job, get_job, with_nearest
 from meshcron.domain.constants import IMPORT_SOURCES
 from meshcron.domain.model import JOB_BYTES_MAX
 from meshcron.text import yaml_text
+from meshcron.text.differences import differences, value_text
 from meshcron.text.times import NEVER
 
 SOURCE = "files"
@@ -126,12 +127,14 @@ def apply(
     if asks and not click.confirm(f"Delete {len(pruned)} jobs?", err=True):
         raise Failure("nothing was changed", INTERRUPTED)
     store(client, jobs, changes, source)
-    for at in range(0, len(pruned), SENT_JOBS_MAX):
-        names = pruned[at : at + SENT_JOBS_MAX]
-        _write(client, {"jobs": [], "source": source, "prune": names})
-        if not yes and not asks:
-            what = f"--prune deleted these jobs and their history without confirmation: {', '.join(names)}"
-            screen.warning(f"{what}. Add --yes if that is intended, or --dry-run to check first")
+    with restorable(client, screen) as deleted:
+        for at in range(0, len(pruned), SENT_JOBS_MAX):
+            names = pruned[at : at + SENT_JOBS_MAX]
+            _write(client, {"jobs": [], "source": source, "prune": names})
+            deleted.update(names)
+            if not yes and not asks:
+                what = f"--prune deleted these jobs and their history without confirmation: {', '.join(names)}"
+                screen.warning(f"{what}. Add --yes if that is intended, or --dry-run to check first")
     screen.line(summary(plan))
     _warn_of_past_times(client, screen, [known[one["name"]] for one in changes if one["action"] == "create"])
 
@@ -293,36 +296,27 @@ def _not_from_files(client: Client, known: Mapping[str, FileJob], source: str) -
     return sorted(names - known.keys())
 
 
-def show(screen: Screen, plan: Sequence[Job]) -> None:
+def show(screen: Screen, plan: Sequence[Job], *, in_full: bool = False) -> None:
     """Print the changes, and leave out unchanged jobs."""
     for change in plan:
-        if change["action"] == "same":
-            continue
-        click.echo(click.style(change["action"], fg=COLORS[change["action"]]) + f" {change['name']}")
-        for key, (before, after) in change["fields"].items():
-            for line in _difference(key, before, after):
-                screen.line(f"  {line}")
+        if change["action"] != "same":
+            click.echo(click.style(change["action"], fg=COLORS[change["action"]]) + f" {change['name']}")
+            show_fields(screen, change["fields"], in_full=in_full)
 
 
-def _difference(key: str, before: Any, after: Any) -> Iterator[str]:
-    """The lines that show how a value changes. For a map they show only the changed keys."""
-    if isinstance(before, dict | None) and isinstance(after, dict | None) and (before or after):
-        old, new = before or {}, after or {}
-        for member in sorted(old.keys() | new.keys()):
-            if old.get(member) != new.get(member):
-                yield from _difference(f"{key}.{member}", old.get(member), new.get(member))
-    elif isinstance(before, str) and isinstance(after, str) and "\n" in before + after:
-        yield f"{key}:"
-        lines = list(difflib.unified_diff(before.splitlines(), after.splitlines(), lineterm="", n=1))
-        yield from (f"  {line}" for line in lines[2:] if not line.startswith("@@"))
-    else:
-        yield f"{key}: {_short(before)} -> {_short(after)}"
+def show_fields(screen: Screen, fields: Mapping[str, Sequence[Any]], *, in_full: bool) -> None:
+    """Print how the fields of a job change. Long values are truncated, unless `in_full` is set."""
+    text = value_text if in_full else _short
+    for key, before, after, lines in differences(fields):
+        head = f"  {key}:" if lines else f"  {key}: {text(before)} -> {text(after)}"
+        first, *rest = clean_lines("\n".join([head, *lines])) if in_full else [head, *lines]
+        screen.line(first)
+        for line in rest:
+            screen.line(f"    {line}")
 
 
 def _short(value: Any) -> str:
-    if value is None:
-        return "(not set)"
-    text = value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
+    text = value_text(value)
     return text if len(text) <= VALUE_CHARS_MAX else text[: VALUE_CHARS_MAX - 3] + "..."
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from itertools import repeat
+from collections.abc import Iterator
 from typing import Annotated, Any
 
 from msgspec import Struct
@@ -44,13 +44,21 @@ async def search(service: Service, query: Query, count: int) -> list[AuditEntry]
     before = query.whole("before", 1) or INDEX_MAX
     name, who, action = (query.text(key) or "" for key in ("name", "who", "action"))
     found: list[AuditEntry] = []
-    async for _ in paced(repeat(None)):
-        if len(found) >= count or not (records := service.tables.audit(before, PAGE_ROWS)):
+    async for record in paced(records_before(service, before)):
+        if len(found) == count:
             break
-        some = [entry_of(one) for one in records if name in {"", one.note.name}]
-        found += [one for one in some if who in {"", one.who, one.user} and one.action.startswith(action)]
-        before = records[-1].index
-    return found[:count]
+        if name in {"", record.note.name}:
+            entry = entry_of(record)
+            if who in {"", entry.who, entry.user} and entry.action.startswith(action):
+                found.append(entry)
+    return found
+
+
+def records_before(service: Service, index: int) -> Iterator[Record]:
+    """Yields the records before a log index, newest first."""
+    while records := service.tables.audit(index, PAGE_ROWS):
+        yield from records
+        index = records[-1].index
 
 
 def entry_of(record: Record) -> AuditEntry:

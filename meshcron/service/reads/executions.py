@@ -47,9 +47,13 @@ def definitions(service: Service, view: JobView, most: int) -> Iterator[tuple[in
             continue
         if not (record.replaced and record.old and record.new):
             return
-        old, new, at = record.old, record.new, record.replaced
-        changed = (name for name in job.__struct_fields__ if getattr(old, name) != getattr(new, name))
-        job = replace(job, **{name: getattr(old, name) for name in changed})
+        job, at = with_edit(job, record.new, record.old), record.replaced
+
+
+def with_edit(job: Job, before: Job, after: Job) -> Job:
+    """A job with those values of `after` that differ from `before`."""
+    changed = (name for name in job.__struct_fields__ if getattr(before, name) != getattr(after, name))
+    return replace(job, **{name: getattr(after, name) for name in changed})
 
 
 async def read_output(

@@ -1,17 +1,22 @@
-"""The audit page: shows each change as a sentence, with the old and new values of a job below it."""
+"""The pages of the audit log: all records, the changes of jobs, and the revert of a change."""
 
 from __future__ import annotations
 
-import json
 from typing import ClassVar
 
 from msgspec import Struct
 
 from meshcron.domain.tag_words import machine_of
+from meshcron.pacing import paced
+from meshcron.service.actions.reverts import preview, revert
 from meshcron.service.reads.audit import AuditEntry, search
+from meshcron.service.reads.changes import job_changes
+from meshcron.service.schema.query import Query
 from meshcron.text.times import LAST, instant_us
 from meshcron.web.page import Page
-from meshcron.web.widgets.markup import Markup, tag
+from meshcron.web.widgets import links
+from meshcron.web.widgets.differences import definition_html, difference_html
+from meshcron.web.widgets.markup import Markup
 from meshcron.web.widgets.text import Times
 
 COUNT = 50
@@ -55,10 +60,12 @@ class AuditPage(Page):
         self.show_page(
             "audit.html",
             "Audit log",
-            changes=[(one, instant_us(one.at), sentence(one, self.times())) for one in found[:COUNT]],
+            changes=[
+                (one, instant_us(one.at), sentence(one, self.times()), _values(one))
+                async for one in paced(found[:COUNT])
+            ],
             before=found[COUNT - 1].id if len(found) > COUNT else 0,
             asked={key: self.query.text(key) or "" for key in ("name", "who")},
-            value=value_html,
             machine_of=machine_of,
         )
 
@@ -86,9 +93,42 @@ def action_text(change: AuditEntry) -> str:
     return f"{VERBS.get(verb, verb)} the {nouns.get(kind, kind)}"
 
 
-def value_html(value: object) -> Markup:
-    """The value of a job's field, truncated if it is long. The API returns all of it."""
-    if value is None:
-        return tag("span", "default", class_="soft")
-    text = value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
-    return tag("code", text if len(text) <= VALUE_CHARS_MAX else text[:VALUE_CHARS_MAX] + "…")
+def _values(change: AuditEntry) -> Markup:
+    is_edit = change.action == "job.change"
+    return difference_html(change.fields) if is_edit else definition_html(change.fields, VALUE_CHARS_MAX)
+
+
+class ChangesPage(Page):
+    """`/ui/changes?name=&action=&before=`."""
+
+    NEEDS: ClassVar = {"GET": "editor"}
+    HERE = "Jobs"
+
+    async def get(self) -> None:
+        service, asked = self.context.service, {key: self.query.text(key) or "" for key in ("name", "action")}
+        found = await job_changes(service, self.caller, self.query, COUNT + 1)
+        self.show_page(
+            "changes.html",
+            "Recently deleted" if asked["action"] == "delete" else "Changes",
+            changes=[(one, instant_us(one.at), difference_html(one.values)) async for one in paced(found[:COUNT])],
+            before=found[COUNT - 1].id if len(found) > COUNT else 0,
+            asked=asked,
+            exists=service.job_uid,
+        )
+
+
+class RevertPage(Page):
+    """`/ui/changes/{id}`: shows what a revert would change, and asks."""
+
+    NEEDS: ClassVar = {"GET": "admin", "POST": "admin"}
+    HERE = "Jobs"
+
+    async def get(self, id_: str) -> None:
+        plan = await preview(self.context.service, id_)
+        verb, html = ("Revert", difference_html) if plan.revision else ("Restore", definition_html)
+        self.show_page("revert.html", f"{verb} {plan.job.name}?", plan=plan, verb=verb, diff=html(plan.change.fields))
+
+    async def post(self, id_: str) -> None:
+        shown = Query({"revision": [self.form().get("revision", "").encode()]}).whole("revision")
+        result = await revert(self.context.service, self.caller, id_, lambda _: shown)
+        self.go(links.job_url(result.job.name))

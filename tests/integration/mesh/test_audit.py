@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import pwd
 
+from tests.integration.agent.commands import cli
 from tests.integration.agent.real_agent import meshcron, wait_for
 
 
@@ -55,3 +56,15 @@ def test_the_audit_log_records_the_unix_user_who_ran_a_command(cluster):
     path, own = "/v1/audit?name=attributed", pwd.getpwuid(os.geteuid()).pw_name
     wait_for(lambda: len(follower.call("GET", path)) == 3)
     assert [one["user"] for one in follower.call("GET", path)] == [own if os.geteuid() else "anna", own, ""]
+
+
+def test_an_edit_of_a_long_script_is_found_and_reverted_through_a_follower(cluster):
+    follower, lines = cluster.followers[0], [f"echo {number} {'x' * 60}" for number in range(1, 21)]
+    script, there = "\n".join(lines), ("--data-dir", follower.directory)
+    follower.add("scripted", script)
+    follower.call("PATCH", "/v1/jobs/scripted", {"command": script.replace(lines[8], "exit")})
+    change, *diff, _creation = cli("changes", "scripted", *there).splitlines()
+    assert change.endswith("  local token changed scripted")
+    assert diff == ["  command:", f"     {lines[7]}", f"    -{lines[8]}", "    +exit", f"     {lines[9]}"]
+    assert f"    -exit\n    +{lines[8]}\n" in cli("changes", "--revert", change.split()[0], "--yes", *there)
+    assert follower.call("DELETE", "/v1/jobs/scripted")["command"] == script

@@ -28,8 +28,9 @@ from meshcron.api.runs.execution_list import COLUMNS as EXECUTION_COLUMNS
 from meshcron.api.server import ApiServer, serve
 from meshcron.domain.constants import RANKS, Role
 from meshcron.domain.invitations import Invitation
-from meshcron.domain.model import Resource, Status
+from meshcron.domain.model import Job, Resource, Status
 from meshcron.errors import MeshcronError
+from meshcron.formats.audit import Note, Record
 from meshcron.service.actions.monitors import secret_hash
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import SECRETS, FakeCluster
@@ -68,6 +69,8 @@ REQUIRED_ROLES = {
     ("/v1/invitations", "POST"): "admin",
     ("/v1/invitations/{id}", "DELETE"): "admin",
     ("/v1/audit", "GET"): "admin",
+    ("/v1/changes", "GET"): "editor",
+    ("/v1/changes/{id}/revert", "POST"): "admin",
     ("/v1/backup", "GET"): "admin",
     ("/v1/backup/last", "PUT"): "admin",
     ("/v1/tokens", "GET"): "admin",
@@ -126,7 +129,10 @@ def path_of(route: str, cluster: FakeCluster) -> str:
     token = cluster.token_rows.get("id-spare") or cluster.add_token("spare", "spare", "viewer")
     invitation = Invitation(credential="a", fingerprint="f", uses=1, created_wall_us=1, expires_wall_us=2)
     cluster.resources["invitation", "a"] = invitation.resource
-    ids = {"/v1/invitations": "a", "/v1/runs": execution.run_id, "/v1/tokens": token.id}
+    if route.startswith("/v1/changes"):
+        deleted = Job(name="deleted", schedule="@daily", command="true")
+        cluster.audited[:] = [Record(1, Note("anna@::1", cluster.wall_us, "job.delete", deleted.name), deleted)]
+    ids = {"/v1/changes": "1", "/v1/invitations": "a", "/v1/runs": execution.run_id, "/v1/tokens": token.id}
     given_id = next((found for start, found in ids.items() if route.startswith(start)), execution.public_id)
     query = {"/v1/explain": "?schedule=@daily", "/v1/jobs/{name}/times": "?since=2030-01-01T00:00:00Z"}.get(route, "")
     return route.replace("{name}", "a").replace("{id}", given_id) + query
