@@ -15,6 +15,8 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from itertools import islice
 from pathlib import Path
 
 import disk
@@ -56,6 +58,10 @@ FILL = "import pathlib, sys, stored_jobs; stored_jobs.fill(pathlib.Path(sys.argv
 
 STORED_RUNS = 20
 """The executions of each stored job. The 200 of `page.py` take minutes to write."""
+
+FAILED_JOBS = 1000
+ERRORS = (1, 10, FAILED_JOBS)
+"""The numbers of different error lines among the failed jobs: one group, as many as the Overview shows, and none."""
 
 PAGES = 5
 """The number of requests for the Overview in one turn."""
@@ -269,7 +275,7 @@ def streams(builds: Builds) -> Iterator[Row]:
         with followers.following(old), followers.following(new):
             time.sleep(followers.SETTLE_SECONDS)
             pairs = [turn() for _ in range(builds.long_turns)]
-    yield builds.row(f"{followers.CLIENTS:,} idle event streams, CPU ms a second", pairs, builds.goals.events)
+    yield builds.row(f"{followers.CLIENTS:,} idle event streams, CPU ms a second", pairs)
 
 
 def overviews(builds: Builds) -> Iterator[Row]:
@@ -286,9 +292,15 @@ def overviews(builds: Builds) -> Iterator[Row]:
     with builds.running("page-posted") as clusters, ThreadPoolExecutor(len(clusters)) as threads:
         list(threads.map(post_and_run, (one.leader_agent for one in clusters)))
         yield from repeated_overview(builds, clusters, "posted jobs")
+        for errors in ERRORS:
+            list(threads.map(partial(fail_jobs, errors=errors), (one.leader_agent for one in clusters)))
+            jobs = f"jobs, {FAILED_JOBS:,} failed, {FAILED_JOBS // errors:,} with each error"
+            yield from repeated_overview(builds, clusters, jobs, builds.goals.failed_page)
 
 
-def repeated_overview(builds: Builds, clusters: Sequence[Cluster], jobs: str) -> Iterator[Row]:
+def repeated_overview(
+    builds: Builds, clusters: Sequence[Cluster], jobs: str, goal: float | None = None
+) -> Iterator[Row]:
     """A request without `X-Page-State` never gets the result of an earlier one."""
 
     def turn(side: int, _: int) -> tuple[float, float]:
@@ -301,16 +313,30 @@ def repeated_overview(builds: Builds, clusters: Sequence[Cluster], jobs: str) ->
     time.sleep(SETTLE_SECONDS)
     pairs = in_turns(turn, builds.turns)
     times, costs = ([[one[at] for one in pair] for pair in pairs] for at in (0, 1))
-    yield builds.row(f"a repeated Overview of {page.JOBS:,} {jobs}, ms", times, builds.goals.page)
-    yield builds.row("- CPU ms", costs)
+    yield builds.row(f"a repeated Overview of {page.JOBS:,} {jobs}, ms", times, goal)
+    yield builds.row("- CPU ms", costs, goal)
+
+
+def run_posted(agent: Agent, count: int, command: str) -> None:
+    """Create or replace the first jobs of the Overview, and run each once. They are next due in 12 hours."""
+    hour = (time.gmtime().tm_hour + 12) % 24
+    job = {"name": "posted-@N@", "schedule": f"0 0 {hour} * * *", "timezone": "UTC", "command": command}
+    generate(LoadSpec(agent.port, agent.token, "POST", "/v1/jobs?runoncreate=true", json.dumps(job), count=count))
+    wait_until("the records of all runs", agent.settled, RUN_SECONDS, poll_seconds=1)
+
+
+def fail_jobs(agent: Agent, errors: int) -> None:
+    """Make FAILED_JOBS of the posted jobs fail, with this many different error lines."""
+    command = f"seq 100; echo connection to db$((${{MESHCRON_JOB#posted-}} % {errors})) refused; exit 1"
+    run_posted(agent, FAILED_JOBS, command)
+    newest = list(islice(agent.history("status=failed"), FAILED_JOBS))
+    failed, found = agent.call("GET", "/v1/stats")["jobs"]["failed"], len({one["output"] for one in newest})
+    if (failed, found) != (FAILED_JOBS, errors):
+        raise Failed(f"{failed:,} of {FAILED_JOBS:,} jobs failed, with {found:,} of {errors:,} errors")
 
 
 def post_and_run(agent: Agent) -> None:
-    """Post the jobs of the Overview, and run each once. They are next due in 12 hours."""
-    hour = (time.gmtime().tm_hour + 12) % 24
-    job = {"name": "posted-@N@", "schedule": f"0 0 {hour} * * *", "timezone": "UTC", "command": "true"}
-    generate(LoadSpec(agent.port, agent.token, "POST", "/v1/jobs?runoncreate=true", json.dumps(job), count=page.JOBS))
-    wait_until("the records of all runs", agent.settled, RUN_SECONDS, poll_seconds=1)
+    run_posted(agent, page.JOBS, "true")
     if (succeeded := len(list(agent.history("status=success")))) != page.JOBS:
         raise Failed(f"{succeeded:,} of {page.JOBS:,} jobs succeeded")
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-BASELINE = "47544f77"
+BASELINE = "cc49a8d4"
 """The commit that all `Ratios` refer to. A comparison with any other commit has no goals."""
 
 
@@ -14,10 +14,8 @@ class Ratios:
 
     written: float | None = None
     """The maximum for the bytes that a run writes."""
-    events: float | None = None
-    """The maximum for the CPU time of an agent with idle event streams."""
-    page: float | None = None
-    """The maximum for the response time of a repeated Overview."""
+    failed_page: float | None = None
+    """The maximum for the response time and the CPU time of a repeated Overview with many failed jobs."""
     others: float | None = None
     """Any other figure misses its goal if the whole middle half of its ratios is worse than this factor."""
 
@@ -51,7 +49,7 @@ ONE_AGENT = Goals(
     idle_kb_per_second=None,
     many_ready_s=5,
     many_rss_mb=400,
-    ratios=Ratios(written=1.10, events=0.25, page=0.6, others=1.10),
+    ratios=Ratios(written=1.10, failed_page=1.2, others=1.10),
 )
 THREE_VOTERS = Goals(
     column="three voters",
