@@ -157,11 +157,8 @@ class OverviewPage(Page):
         """Acts on a group of failures, pauses all schedules, or ends a pause."""
         form, service = self.form(), self.context.service
         match form.get("do"):
-            case "acknowledge_all":
-                await GroupAction(self).acknowledge()
-                return
-            case "run_all":
-                await GroupAction(self).run_again()
+            case "acknowledge_all" | "run_all":
+                await GroupAction(self).respond()
                 return
             case "pause":
                 end_us = end_of_pause(form.get("until", ""), self.times())

@@ -7,13 +7,14 @@ import re
 import pytest
 from msgspec.structs import replace
 
-from meshcron.domain.constants import DAY_US
+from meshcron.domain.constants import DAY_US, INDEFINITE_US, PAUSED_BY_FAILURES
 from meshcron.domain.model import MONITOR, Status
 from meshcron.domain.reasons import MISSED
 from meshcron.errors import OutcomeUnknown
 from meshcron.formats.pending import Join
-from meshcron.service.actions.group_reruns import NEWER, RUNNING
+from meshcron.service.actions.reruns import RUNNING
 from meshcron.web import group_actions
+from meshcron.web.group_actions import NEWER
 from meshcron.web.pages import overview
 from tests.unit.api.api_fake import NOW_US
 from tests.unit.web.reading import EVIL, page, text, words
@@ -120,11 +121,12 @@ def test_acknowledge_all_leaves_newer_failures_visible(admin, cluster):
 
 def test_run_all_again_names_what_it_leaves_out_and_starts_only_the_listed_runs(admin, cluster):
     cluster.add_job("monitor", executor=MONITOR)
+    cluster.add_job("c", paused_until=INDEFINITE_US, paused_by=f"{PAUSED_BY_FAILURES}3 failed runs in a row")
     fail(cluster, ["a", "b", "c", "disabled", "missed", "monitor", "recovered", "running", "waiting"])
     fail(cluster, ["dry"], trigger="manual", env={"DRY_RUN": "1"})
     cluster.add_execution("missed", Status.SKIPPED, reason=MISSED)
     shown = page(admin, "/ui/")
-    assert "Also missed a run (1) missed" in words(shown)
+    assert "Also missed a run (1) missed Paused after failures (1) c" in words(shown)
     fail(cluster, "a")
     cluster.add_job("disabled", disabled=True)
     cluster.add_execution("recovered")
@@ -183,7 +185,13 @@ def test_unconfirmed_starts_are_reported_and_a_second_submit_has_the_same_idempo
 def test_a_large_group_is_handled_in_parts(admin, cluster, monkeypatch, do, verb):
     monkeypatch.setattr(overview, "RUNS_MAX", 3)
     monkeypatch.setattr(group_actions, "WRITES_MAX", 2)
-    monkeypatch.setattr(group_actions, "WORK_SECONDS", -1)
+    propose = cluster.propose
+
+    async def slowly(command, key):
+        cluster.monotonic_seconds += group_actions.WORK_SECONDS
+        return await propose(command, key)
+
+    cluster.propose = slowly
     fail(cluster, "abcd")
     assert "Run 3 again Acknowledge 3" in words(page(admin, "/ui/"))
     part = submit(admin, page(admin, "/ui/"), do=do)
