@@ -59,6 +59,12 @@ def stalls(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stalls]:
     print(f"stalls in ms: {[(end - begin) // 1000 for begin, end in recorded.intervals]}")
 
 
+@pytest.fixture
+def prompt_recoveries(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Send recoveries at once. Otherwise a test that expects none could end while a false recovery is still held."""
+    monkeypatch.setattr("meshcron.core.leader.notifier.RECOVERY_HOLD_US", 0)
+
+
 @pytest.fixture(autouse=True, scope="session")
 def plain_tracebacks() -> None:
     """Log tracebacks as an agent does. By default structlog draws them with rich, which takes two seconds each."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from meshcron import cli
-from meshcron.core.leader import member_changes
+from meshcron.core.leader import member_changes, notifier
 from meshcron.core.members import ring
 from meshcron.core.timing import SLOW
 from meshcron.daemon import wiring
@@ -23,6 +23,9 @@ HAND_OVER_SECONDS = 3
 
 NAME_SECONDS = 4
 """How long a member must be silent before another one may take its name. The real value is 30."""
+
+RECOVERY_HOLD_SECONDS = 1
+"""How long after a notification a recovery is held. The real value is 60."""
 
 ETCD_LEASE_SECONDS = 4
 """The leader's lease in etcd. The real value is 2. With the 8 of `timing = slow`, a fail-over would miss ticks."""
@@ -47,6 +50,7 @@ def shorten_waits() -> None:
     override_timing(stable_us=VOTER_SECONDS * SECOND_US)
     override(member_changes, "HAND_OVER_STABLE_US", HAND_OVER_SECONDS * SECOND_US)
     override(member_changes, "NAME_SILENCE_US", NAME_SECONDS * SECOND_US)
+    override(notifier, "RECOVERY_HOLD_US", RECOVERY_HOLD_SECONDS * SECOND_US)
 
 
 def tolerate_load() -> None:

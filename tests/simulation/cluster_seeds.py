@@ -124,6 +124,7 @@ LONG_TIMES_US = {
     "meshcron.core.leader.machine_watch.GRACE_US": 30 * SECOND_US,
     "meshcron.core.leader.notifier.ANSWER_US": 600 * SECOND_US,
     "meshcron.core.leader.notifier.LONG_LEAST_US": 60 * SECOND_US,
+    "meshcron.core.leader.notifier.RECOVERY_HOLD_US": 60 * SECOND_US,
     "meshcron.core.leader.standalone.watch.HEARING_US": 30 * SECOND_US,
     "meshcron.core.leader.scheduling.overdue.HEARING_US": 30 * SECOND_US,
     "meshcron.core.leader.scheduling.overdue.REMIND_US": 24 * 3600 * SECOND_US,

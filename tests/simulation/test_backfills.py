@@ -17,6 +17,8 @@ from tests.simulation.mutations import failure_message, mutate
 from tests.simulation.scenes import add_receiver, ask, led, put, run_now, standing
 from tests.simulation.standalone_scenes import WORKERS, Site, every
 
+pytestmark = pytest.mark.usefixtures("prompt_recoveries")
+
 TUESDAY_US = 1_799_712_000 * SECOND_US
 SUCCESS, FAILED, SKIPPED = Status.SUCCESS, Status.FAILED, Status.SKIPPED
 

@@ -13,6 +13,8 @@ from meshcron.service.health.status import Statuses
 from tests.simulation.scenes import add_receiver, led, put, recover, run_now, standing
 from tests.simulation.standalone_scenes import WORKERS, Site, every
 
+pytestmark = pytest.mark.usefixtures("prompt_recoveries")
+
 DEADLINE = {"start_deadline_us": 5 * SECOND_US}
 
 

@@ -15,7 +15,7 @@ from meshcron.formats.rows import ExecutionRow, LogRow
 from tests.simulation import invariants
 from tests.simulation.scenes import ask, formed_cluster, led, runs_of
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("prompt_recoveries")]
 
 PERIOD_S, GRACE_S = 12, 4
 

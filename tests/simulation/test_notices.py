@@ -94,11 +94,18 @@ def test_a_leader_crash_during_delivery_repeats_the_notification_once() -> None:
     assert first == second
 
 
-def test_without_a_crash_a_failure_and_a_recovery_are_each_notified_once() -> None:
+@pytest.mark.parametrize("leader_crashes", [False, True])
+def test_a_failure_and_its_held_recovery_are_each_notified_once(leader_crashes: bool) -> None:
     world = with_receiver(7)
     fail_one_run(world)
     world.run_for(5)
     world.lasts_us = SECOND_US
     run_now(world, "backup")
+    world.run_for(5)
+    if leader_crashes:
+        led(world).crash()
+    world.run_for(30)
+    assert len(world.notified) == 1
+    world.run_for(30)
     at_end(world)
     assert [[one.event for one in message.notices] for message in world.notified] == [["failure"], ["recovery"]]

@@ -13,6 +13,8 @@ from tests.simulation.scenes import formed_cluster, put
 from tests.simulation.standalone_scenes import WORKERS
 from tests.simulation.test_shutdowns import SERVER, boot, events, home, shut_down, start
 
+pytestmark = pytest.mark.usefixtures("prompt_recoveries")
+
 SHORT = {"start_deadline_us": 20 * SECOND_US}
 ON_LAPTOP = {"on_parent": False, "tags": WORKERS}
 

@@ -14,6 +14,8 @@ from meshcron.formats.messages import AGENT_WAS_AWAY
 from tests.simulation.scenes import formed_cluster, led, put, run_now
 from tests.simulation.standalone_scenes import WORKERS, Site, every
 
+pytestmark = pytest.mark.usefixtures("prompt_recoveries")
+
 SERVER = {"at": "0"}
 INTERRUPTED = (Status.FAILED, MACHINE_RESTARTED)
 SUCCEEDED = (Status.SUCCESS, "")

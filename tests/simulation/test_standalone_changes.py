@@ -20,6 +20,8 @@ from tests.simulation.host import Host
 from tests.simulation.scenes import ask, at_end, changed, led, put, run_now
 from tests.simulation.standalone_scenes import EVERY_SECOND, WORKERS, Site, every, is_gapless
 
+pytestmark = pytest.mark.usefixtures("prompt_recoveries")
+
 
 def set_secret(site: Site, sealed: str) -> None:
     body = msgspec.json.encode(StoredSecret(sealed=sealed)).decode()

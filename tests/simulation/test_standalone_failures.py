@@ -16,6 +16,8 @@ from tests.simulation.host import Host
 from tests.simulation.scenes import led, recover, run_now
 from tests.simulation.standalone_scenes import Site, every, is_gapless
 
+pytestmark = pytest.mark.usefixtures("prompt_recoveries")
+
 # 1. The option is set while a tick is armed or waiting
 
 

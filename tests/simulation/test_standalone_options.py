@@ -17,6 +17,8 @@ from meshcron.errors import NotFound
 from tests.simulation.scenes import led, put
 from tests.simulation.standalone_scenes import Site, every, is_gapless
 
+pytestmark = pytest.mark.usefixtures("prompt_recoveries")
+
 SCOPES = pytest.mark.parametrize("scope", ["job", "cluster", "tag", "machine"])
 
 

@@ -10,6 +10,8 @@ from meshcron.service.health.status import Statuses
 from tests.simulation.scenes import add_receiver, ask, at_end, led, put, run_now, standing
 from tests.simulation.standalone_scenes import WORKERS, Site, every
 
+pytestmark = pytest.mark.usefixtures("prompt_recoveries")
+
 WARNS = {"warning_exit_codes": (24,)}
 
 

@@ -7,6 +7,8 @@ from pathlib import Path
 import healthchecks_decorator
 import pytest
 
+from meshcron.core.leader.notifier import RECOVERY_HOLD_US
+from meshcron.domain.constants import SECOND_US
 from tests.integration.agent.real_agent import wait_for
 from tests.systemd.clusters import cluster_of_three
 
@@ -74,7 +76,7 @@ def test_monitor_records_pings_and_alerts_once_for_a_missed_ping_despite_a_failo
     wait_for(lambda: len(alerts()) > 2, "the alert", 60)
     victim.boot()
     router.run(f"{CURL} {url}")
-    wait_for(lambda: len(alerts()) > 3, "the recovery", 30)
+    wait_for(lambda: len(alerts()) > 3, "the recovery", 30 + RECOVERY_HOLD_US / SECOND_US)
     assert alerts() == ["failure", "recovery", "missed", "recovery"]
     assert [one["status"] for one in host.json("meshcron history router-backup --json")].count("lost") == 1
     assert not any(url.rpartition("/")[2] in one.journal() for one in three)

@@ -7,11 +7,21 @@ the same message with the same id. If the leader fails before sending, the notif
 from __future__ import annotations
 
 from collections import Counter
+from itertools import takewhile
 from statistics import median
 from typing import Literal
 
+from msgspec.structs import replace
+
 from meshcron.core.catalog.notify.rules import wants
-from meshcron.core.catalog.state.notice_queues import ERROR_CHARS_MAX, GIVE_UP_US, Address, is_unbatched
+from meshcron.core.catalog.state.notice_queues import (
+    BATCH_US,
+    ERROR_CHARS_MAX,
+    GIVE_UP_US,
+    Address,
+    Queue,
+    is_unbatched,
+)
 from meshcron.core.effects import Deliver
 from meshcron.core.ledger.interface import Log
 from meshcron.core.schedule import schedule as grammar
@@ -36,6 +46,9 @@ OUTCOMES_MAX = 40
 
 ANSWER_US = 10 * MINUTE_US
 """How long to wait for the result of a delivery attempt. The runtime times out long before this."""
+
+RECOVERY_HOLD_US = MINUTE_US
+"""After a message to an address, its recoveries are held for this long and then sent in one message."""
 
 LATE_US = 10 * SECOND_US
 """An execution is late if it has not started this long after its due time."""
@@ -85,6 +98,9 @@ class Notifier:
         self._partial: set[Address] = set()
         """The addresses whose current message reached only some recipients. Its retries must not delay the next
         message."""
+        self._released: dict[Address, int] = {}
+        """When the hold of each address last ended. A repeated failure that was sent early with those recoveries must
+        not start a batch, which would delay a new failure."""
 
     def next_wakeup(self) -> int | None:
         """Return the monotonic time at which the next delivery attempt is due."""
@@ -119,7 +135,7 @@ class Notifier:
             receiver = self._state.receivers.get(address[0])
             if receiver is None or address in self._in_flight or tries[address[0]] >= TRIES_MAX:
                 continue
-            at_us = queue.due_us(alone=is_unbatched(receiver))
+            at_us = queue.due_us(alone=True) if is_unbatched(receiver) else self._batch_due_us(queue, now_us)
             if at_us is None:
                 continue
             if address in self._partial and (later_us := queue.untaken_due_us()) is not None:
@@ -133,6 +149,21 @@ class Notifier:
             else:
                 self._due_cluster_us = min(at_us, self._due_cluster_us or at_us)
         return due
+
+    def _batch_due_us(self, queue: Queue, now_us: int) -> int | None:
+        """Return when a queue's next message is due, if the recoveries at its front are held."""
+        head = queue.head
+        if self._released.get(head.address) == head.calm_us - BATCH_US:
+            head = replace(head, calm_us=0)
+        due_us, until_us = Queue(head, queue.waiting).due_us(alone=False), head.tried_us + RECOVERY_HOLD_US
+        held = list(takewhile(lambda one: one.notice.event == "recovery", queue.waiting.values()))
+        may_hold = head.tried_us and not (head.message or head.error or self._state.notices.is_half_full(queue))
+        if due_us is None or due_us >= until_us or not (held and may_hold):
+            return due_us
+        others_us = Queue(head, dict(list(queue.waiting.items())[len(held) :])).due_us(alone=False)
+        if others_us is not None and until_us <= now_us < others_us:
+            self._released[head.address] = now_us
+        return until_us if others_us is None else min(until_us, others_us)
 
     def applied(self, entry: entries.Entry, turn: Turn, *, notified: bool) -> None:
         """Update the delivery state after an entry is applied. If the entry starts delivery attempts, send the

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import sys
 from typing import Literal
 
 from msgspec import Struct
 
 from meshcron.domain.notices import Message, Notice
+from meshcron.runtime.notify.outline import outlined
 from meshcron.runtime.notify.text import Formatter, RenderedMessage, shortened
 
 TITLE_BYTES_MAX = 200
@@ -25,7 +27,7 @@ class Draft(Struct, frozen=True):
 
     def render(self, bytes_max: int | None = None) -> RenderedMessage:
         """Format the title and the body. The body has at most `bytes_max` bytes of UTF-8, unless that is None."""
-        rendered = Formatter(lambda: self.page).render(self.message, self.timezone, bytes_max)
+        rendered = outlined(self.message, self.page, self.timezone, sys.maxsize if bytes_max is None else bytes_max)
         if not self.is_title_only:
             return rendered
         title = shortened(rendered.title, TITLE_BYTES_MAX)

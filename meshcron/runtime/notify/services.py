@@ -16,7 +16,7 @@ from urllib.parse import SplitResult, parse_qs, urlsplit
 from msgspec import Struct
 
 from meshcron.domain.notices import Receiver
-from meshcron.runtime.notify.text import RenderedMessage
+from meshcron.runtime.notify.text import INDENT, RenderedMessage
 
 GOTIFY_PRIORITY = 5
 """The priority of messages to Gotify. With the default of 0, its app shows no notification."""
@@ -30,15 +30,21 @@ class Service(Struct, frozen=True):
     url: str
     """A regular expression that matches the service's webhook URLs, in the form `HOST/PATH?QUERY`."""
     bytes_max: int
-    """The longest text that the service accepts, less room for the escapes that `body` adds."""
+    """The longest text that the service gets, including escapes."""
     body: Callable[[RenderedMessage], object] | None
     """Builds the JSON body. If None, the body is plain text and the title goes into the query parameter `title`."""
     key: str = ""
     """A JSON key whose presence in a user's template identifies this service."""
 
 
+def _escape_output(text: str) -> str:
+    """Escape Markdown in the lines of a message that quote a job's output."""
+    markup = r"[\\`*~|\[<>#]|(?<![^\W_])_|_(?![^\W_])"  # an underscore within a word has no effect
+    return re.sub(rf"(?m)^(?:Error: |{INDENT}).*", lambda line: re.sub(markup, r"\\\g<0>", line[0]), text)
+
+
 def _discord(rendered: RenderedMessage) -> object:
-    return {"content": rendered.text, "allowed_mentions": {"parse": []}}
+    return {"content": _escape_output(rendered.text), "allowed_mentions": {"parse": []}}
 
 
 def _gotify(rendered: RenderedMessage) -> object:
@@ -46,7 +52,8 @@ def _gotify(rendered: RenderedMessage) -> object:
 
 
 def _mattermost(rendered: RenderedMessage) -> object:
-    return {"text": re.sub(r"(?<!\w)@|<(?=[!@])", rf"\g<0>{ZERO_WIDTH_SPACE}", rendered.text)}  # no mentions
+    text = _escape_output(rendered.text)
+    return {"text": re.sub(r"(?<!\w)@|<(?=[!@])", rf"\g<0>{ZERO_WIDTH_SPACE}", text)}  # no mentions
 
 
 def _slack(rendered: RenderedMessage) -> object:
@@ -54,12 +61,13 @@ def _slack(rendered: RenderedMessage) -> object:
 
 
 def _teams(rendered: RenderedMessage) -> object:
+    text = _escape_output(rendered.text).replace("\n", "\n\n")  # Markdown joins lines
     card = {
         "type": "AdaptiveCard",
         "version": "1.4",
         "body": [
             {"type": "TextBlock", "text": rendered.title, "weight": "Bolder", "wrap": True},
-            {"type": "TextBlock", "text": rendered.text.replace("\n", "\n\n"), "wrap": True},  # Markdown joins lines
+            {"type": "TextBlock", "text": text, "wrap": True},
         ],
     }
     attachment = {"contentType": "application/vnd.microsoft.card.adaptive", "content": card}

@@ -87,6 +87,9 @@ LINES_OF_MANY = 3
 OUTPUT_BYTES_MIN = 40
 """A shortened message omits a job's output if fewer bytes than this are available for it."""
 
+ACKNOWLEDGE = "To stop the reminders: meshcron acknowledge "
+"""Only for an overdue job. Each failed or missed run is a new problem, which no earlier acknowledgment covers."""
+
 ELLIPSIS = "…"
 
 INDENT = "  "
@@ -113,31 +116,23 @@ class Formatter:
     def render(self, message: Message, timezone: str = "", bytes_max: int | None = None) -> RenderedMessage:
         """Format a message, with times in `timezone` (default: the time zone of each job, or else UTC).
 
-        The body is shortened to `bytes_max` bytes of UTF-8.
+        Job output is shortened or left out so that the body has at most `bytes_max` bytes of UTF-8, if that is enough.
         """
         zone = ZoneInfo(timezone) if timezone else None
         whole = self._whole(message, zone)
-        if bytes_max is None or size(whole.text) <= bytes_max:
+        if bytes_max is None or size(whole.text) <= bytes_max or message.notices[0].event in {"test", "digest"}:
             return whole
-        text = whole.text if message.notices[0].event in {"test", "digest"} else self._brief(message, zone, bytes_max)
-        return RenderedMessage(whole.title, shortened(text, bytes_max))
+        return RenderedMessage(whole.title, self._brief(message, zone, bytes_max))
 
     def _brief(self, message: Message, zone: tzinfo | None, bytes_max: int) -> str:
-        """Format a shorter body that aims to fit `bytes_max`, by including less job output.
-
-        If a message about several events is too long even without output, only their headlines are listed.
-        """
-        notices = message.notices
-        output_max = bytes_max // len(notices)
+        """Format a shorter body that aims to fit `bytes_max`, by including less job output."""
+        output_max = bytes_max // len(message.notices)
         while output_max >= OUTPUT_BYTES_MIN:
             text = self._details(message, zone, output_max)
             if size(text) <= bytes_max:
                 return text
             output_max = output_max * 3 // 4
-        text = self._details(message, zone, 0)
-        if size(text) <= bytes_max or len(notices) == 1:
-            return text
-        return "\n".join([f"{title(notices)}:", *map(headline, notices)])
+        return self._details(message, zone, 0)
 
     def _whole(self, message: Message, zone: tzinfo | None) -> RenderedMessage:
         notices = message.notices
@@ -222,12 +217,10 @@ class Formatter:
         if notice.status == OVERDUE:
             yield from _overdue_lines(notice, zone)
             yield from _description(notice, is_alone=is_alone)
-            yield self._more(notice)
+            yield self.read_more(notice)
             return
-        if notice.reason:
-            yield f"Reason: {one_line(reworded(notice.reason))}"
-        elif notice.exit_code and notice.warning_code is None:
-            yield f"Reason: exit code {notice.exit_code}"
+        if reason := reason_words(notice):
+            yield f"Reason: {reason}"
         for name in map(one_line, notice.unknown_machines):
             yield f"No machine is named {name}."
             yield f"If it was renamed or replaced: meshcron members reassign {name} NEW_NAME"
@@ -246,10 +239,11 @@ class Formatter:
         if shown and notice.event != "recovery":
             yield from ("", "Last lines of its output:", *(f"{INDENT}{line}" for line in shown), "")
         yield from _description(notice, is_alone=is_alone)
-        if more := self._more(notice):
+        if more := self.read_more(notice):
             yield more
 
-    def _more(self, notice: Notice) -> str:
+    def read_more(self, notice: Notice) -> str:
+        """Return the line with the link to a job's event, or with the command that shows it."""
         if url := self.url(notice):
             return f"Read more: {url}"
         if (
@@ -261,6 +255,12 @@ class Formatter:
         return f"Read more: meshcron history {notice.job}" if notice.job else ""
 
 
+def reason_words(notice: Notice) -> str:
+    """Return the reason of a job's event, or else its exit code, or ""."""
+    code = f"exit code {notice.exit_code}" if notice.exit_code and notice.warning_code is None else ""
+    return one_line(reworded(notice.reason)) if notice.reason else code
+
+
 def _overdue_lines(notice: Notice, zone: tzinfo) -> Iterator[str]:
     obstacle = Obstacle(notice.reason, notice.run_id, notice.started_wall_us)
     words = overdue_words(notice.job, notice.last_success_wall_us, obstacle)
@@ -269,6 +269,7 @@ def _overdue_lines(notice: Notice, zone: tzinfo) -> Iterator[str]:
         yield f"To see its output: meshcron output {notice.job} {notice.run_id}"
         yield f"To stop it: meshcron kill {notice.job} {notice.run_id}"
         yield f"If it is meant to run forever: meshcron set {notice.job} --overdue-after never"
+    yield ACKNOWLEDGE + notice.job
 
 
 def _description(notice: Notice, *, is_alone: bool) -> Iterator[str]:

@@ -7,7 +7,7 @@ import binascii
 import hashlib
 import hmac
 import json
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from datetime import UTC, datetime
 from urllib.parse import parse_qsl, urlencode, urlsplit
@@ -47,12 +47,13 @@ async def send_webhook(http: HttpClient, receiver: Receiver, draft: Draft, wall_
 def _request(receiver: Receiver, draft: Draft) -> tuple[str, str, str]:
     """Build the URL, content type and body of a webhook request."""
     service = service_of(receiver)
+    bytes_max = service.bytes_max if service else None
     if receiver.template:
-        content = _filled(receiver.template, draft, service.bytes_max if service else None)
+        content = _fitting(lambda room: fill(receiver.template, _values(draft, room)), bytes_max)
     elif service is None:
         content = _body(draft)
-    elif service.body is not None:
-        content = service.body(draft.render(service.bytes_max))
+    elif body := service.body:
+        content = _fitting(lambda room: body(draft.render(room)), bytes_max)
     else:
         rendered, url = draft.render(service.bytes_max), urlsplit(receiver.to)
         query = "&".join(filter(None, (url.query, urlencode({"title": rendered.title}))))
@@ -114,14 +115,14 @@ def _endpoint(notice: Notice) -> str:
     return "" if is_success else "fail"
 
 
-def _filled(template: str, draft: Draft, bytes_max: int | None) -> object:
-    """Fill in a template, shortening the values until no string is longer than `bytes_max`."""
-    content = fill(template, _values(draft, bytes_max))
+def _fitting(build: Callable[[int | None], object], bytes_max: int | None) -> object:
+    """Build a JSON body, shortening its values until no string is longer than `bytes_max`."""
+    content = build(bytes_max)
     if bytes_max is not None:
         room = bytes_max
         while _longest(content) > bytes_max and room > VALUE_BYTES_MIN:
             room = room * 3 // 4
-            content = fill(template, _values(draft, room))
+            content = build(room)
     return content
 
 

@@ -83,6 +83,25 @@ def test_job_output_cannot_trigger_chat_mentions() -> None:
     assert "@channel" not in json.loads(request_for("mattermost", output).body)["text"]
 
 
+@pytest.mark.parametrize("name", FORMATS)
+def test_each_format_has_the_error_of_a_group_and_of_a_single_failure_beside_it(name: str) -> None:
+    """Escapes double the length of the group's error."""
+    group = (replace(FAILED, job=f"job{n}" + "x" * 80, output_tail=f"{'*' * 280} db1 refused") for n in range(40))
+    notices = (*group, replace(FAILED, output_tail="No space left"))
+    with Hook() if name == "json" else Hook(getattr(services, name)) as hook:
+        assert send(to(f"{hook.url}/in?chat_id=1", format=name), notices=notices) == ""
+    parts = (b"40 jobs failed", b"db1 refused", b"Error: No space left", b"/ui/runs/r1")
+    assert [part for part in parts if part not in hook.requests[0].body] == []
+
+
+@pytest.mark.parametrize("name", ["discord", "mattermost", "teams"])
+def test_markdown_in_the_error_line_and_the_output_is_escaped(name: str) -> None:
+    body = request_for(name, "pg_dump failed: [a](b) *c* _d_ `e` <f>").body.decode()
+    escaped = r"pg_dump failed: \[a](b) \*c\* \_d\_ \`e\` \<f\>"
+    assert body.count(json.dumps(escaped).strip('"')) == 2
+    assert b"/ui/runs/r1" in request_for(name, "*" * 4000).body
+
+
 def test_ntfy_gets_plain_text_and_a_title() -> None:
     """ntfy would display JSON sent to a topic URL verbatim, so the body is plain text and the title is in the query."""
     request = request_for("ntfy")

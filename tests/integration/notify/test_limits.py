@@ -52,7 +52,7 @@ def test_a_message_about_many_jobs_is_reduced_to_a_list() -> None:
         assert send(Receiver(kind="webhook", to=hook.url, template='{"content": "{text}"}'), notices=notices) == ""
     content = json.loads(hook.requests[0].body)["content"]
     assert content.startswith("100 jobs failed:\nbackup0 failed on db1\nbackup1 failed on db1\n")
-    assert content.endswith("…")
+    assert content.endswith("…\nOverview: http://one.lan:8080/ui/\n")
 
 
 def test_a_webhook_of_an_unknown_service_gets_the_full_output() -> None:

@@ -221,6 +221,10 @@ class NoticeQueues(Struct):
         found = (queue.delivery(offset_us) for _, queue in sorted(self.queues.items()))
         return [one for one in found if one is not None]
 
+    def is_half_full(self, queue: Queue) -> bool:
+        """Whether a queue, or all queues together, have reached half of the size at which notices are dropped."""
+        return 2 * len(queue.waiting) >= WAITING_MAX or 2 * self.count >= WAITING_IN_ALL_MAX
+
     # Queueing notices
 
     def add(self, one: QueuedNotice, *, alone: bool) -> list[Row]:

@@ -43,7 +43,7 @@ def send_attempts(lab: Lab) -> list[tuple[int, list[tuple[str, str, int]]]]:
     return [(at, notices_of(message)) for at, message in lab.notified]
 
 
-def test_a_failure_and_its_recovery_are_notified_at_once(lab: Lab) -> None:
+def test_a_failure_is_notified_at_once_and_its_recovery_a_minute_later(lab: Lab) -> None:
     """A success that does not follow a failure causes no notification."""
     lab.put("backup", NEVER)
     fail(lab, "backup", code=0)
@@ -54,7 +54,8 @@ def test_a_failure_and_its_recovery_are_notified_at_once(lab: Lab) -> None:
     assert notice.last_success_wall_us == second(2)
     fail(lab, "backup", code=0)
     fail(lab, "backup", code=0)
-    assert send_attempts(lab)[1:] == [(2, [("recovery", "backup", 1)])]
+    lab.advance(3 * MINUTE)
+    assert send_attempts(lab)[1:] == [(62, [("recovery", "backup", 1)])]
 
 
 def test_a_failure_is_notified_only_after_the_last_retry(lab: Lab) -> None:

@@ -20,6 +20,8 @@ from tests.unit.core.catalog.health.overdue_lab import (
 )
 from tests.unit.core.lab import Lab
 
+pytestmark = pytest.mark.usefixtures("prompt_recoveries")
+
 
 @pytest.fixture
 def lab():

@@ -28,6 +28,8 @@ from tests.unit.core.catalog.health.overdue_lab import (
 from tests.unit.core.disk import second
 from tests.unit.core.lab import Lab
 
+pytestmark = pytest.mark.usefixtures("prompt_recoveries")
+
 
 @pytest.fixture
 def lab():
@@ -50,6 +52,7 @@ def test_a_hung_run_causes_one_overdue_alert_that_says_it_is_still_running(lab):
         f"To see its output: meshcron output job {status.blocking_run_id}",
         f"To stop it: meshcron kill job {status.blocking_run_id}",
         "If it is meant to run forever: meshcron set job --overdue-after never",
+        "To stop the reminders: meshcron acknowledge job",
         "Read more: meshcron history job",
     ]
     assert events(lab, "ping") == ["success", "overdue"]

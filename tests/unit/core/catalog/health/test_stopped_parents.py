@@ -12,6 +12,8 @@ from meshcron.service.health.status import Statuses
 from tests.unit.core.catalog.health.overdue_lab import DEADLINE, MINUTELY, events, status_of, with_receivers
 from tests.unit.core.lab import Lab, second
 
+pytestmark = pytest.mark.usefixtures("prompt_recoveries")
+
 HALF_PAST = "30 * * * * *"
 RARELY = "30 */10 * * * *"
 

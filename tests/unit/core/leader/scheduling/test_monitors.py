@@ -28,6 +28,8 @@ from tests.unit.core.disk import contents, second
 from tests.unit.core.lab import Lab
 from tests.unit.core.samples import receiver
 
+pytestmark = pytest.mark.usefixtures("prompt_recoveries")
+
 MINUTELY = "0 * * * * *"
 MISSED = "no ping within 10 s"
 
