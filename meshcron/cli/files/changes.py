@@ -38,8 +38,7 @@ def changes(
     if not revert and (len(given) > 1 or dry_run or yes):
         raise click.UsageError("specify at most one job, or --revert with the IDs of changes")
     if revert:
-        newest_first = sorted(set(given), key=lambda id_: (len(id_), id_), reverse=True)  # so parents come first
-        _revert(client, screen, newest_first, dry_run=dry_run, yes=yes)
+        _revert(client, screen, given, dry_run=dry_run, yes=yes)
         return
     try:
         found = client.get(url_path("changes"), {"name": given, "count": count + 1})
@@ -88,7 +87,7 @@ def _revert(client: Client, screen: Screen, ids: Sequence[str], *, dry_run: bool
 def _previews(client: Client, ids: Sequence[str]) -> dict[str, ApiResponse]:
     """Check every change before any is reverted. Raises Failure."""
     previews, id_of = dict[str, ApiResponse](), dict[str, str]()
-    for id_ in ids:
+    for id_ in sorted(set(ids), key=lambda one: (len(one), one), reverse=True):  # parents were deleted last
         try:
             previews[id_] = client.call("POST", url_path("changes", id_, "revert"), body={"dry_run": True})
         except ApiFailure as error:
@@ -116,9 +115,8 @@ def _store(client: Client, screen: Screen, previews: dict[str, ApiResponse]) -> 
                 raise _explained(error, id_, f"Reverted {at} of {len(previews)}. To continue: {left}") from None
             screen.line(f'{"Restored" if plan["action"] == "create" else "Reverted"} job "{plan["name"]}".')
             enabled += [plan["name"]] if plan["was_enabled"] else []
-            for text in result["warnings"]:
-                if text not in plan["warnings"]:
-                    screen.warning(text)
+            for text in sorted(set(result["warnings"]) - set(plan["warnings"])):
+                screen.warning(text)
     finally:
         if enabled:  # children first, so that none misses a run of its parent
             screen.hint(f"To enable what was enabled before: meshcron enable {shlex.join(reversed(enabled))}")

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from http import HTTPStatus
 from typing import Any
 from urllib.parse import unquote
@@ -244,21 +245,23 @@ def rm(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
     """
     removed: list[Job] = []
     missing: dict[str, ApiFailure] = {}
-    for name in names:
-        try:
-            response = client.call("DELETE", url_path("jobs", name))
-        except ApiFailure as error:
-            if error.exit_code != NOT_FOUND:
-                raise
-            missing[name] = error
-            continue
-        removed.append(response.value)
-        still_open = response.headers.get("X-Meshcron-Open", "")
-        screen.line(f'Removed job "{name}".' + _still_open(still_open))
-        for text in response.value.get("warnings", ()):
-            screen.warning(text)
-        for execution_id in _ids(still_open):
-            screen.hint(f"To stop it: meshcron kill {shlex.quote(execution_id)}")
+    with restorable(client, screen) as deleted:
+        for name in names:
+            try:
+                response = client.call("DELETE", url_path("jobs", name))
+            except ApiFailure as error:
+                if error.exit_code != NOT_FOUND:
+                    raise
+                missing[name] = error
+                continue
+            deleted.add(name)
+            removed.append(response.value)
+            still_open = response.headers.get("X-Meshcron-Open", "")
+            screen.line(f'Removed job "{name}".' + _still_open(still_open))
+            for text in response.value.get("warnings", ()):
+                screen.warning(text)
+            for execution_id in _ids(still_open):
+                screen.hint(f"To stop it: meshcron kill {shlex.quote(execution_id)}")
     screen.result(removed)
     _raise_missing(client, missing)
 
@@ -284,6 +287,34 @@ def rename(client: Client, screen: Screen, old: str, new: str) -> None:
     screen.result(job, f'Renamed job "{old}" to "{new}".')
     for text in job.get("warnings", ()):
         screen.warning(text)
+
+
+@contextmanager
+def restorable(client: Client, screen: Screen) -> Iterator[set[str]]:
+    """Yields a set for the names of deleted jobs. Prints the command that restores them, even if the block fails."""
+    names: set[str] = set()
+    try:
+        yield names
+    finally:
+        if not screen.as_json:
+            with suppress(Failure):  # the jobs are deleted, even if the agent is too old to list its changes
+                _print_restore_command(client, screen, names)
+
+
+def _print_restore_command(client: Client, screen: Screen, names: set[str]) -> None:
+    """A parent can only be deleted after its children, so "newest first" is also "parents first"."""
+    ids, query = list[str](), {"action": "delete"}
+    while names and (page := client.get(url_path("changes"), query, wait_for_leader=False)):
+        for change in page:
+            if change["name"] in names:
+                names.remove(change["name"])
+                if change["obstacle"]:
+                    screen.hint(f'"{change["name"]}" cannot be restored: {change["obstacle"]}')
+                else:
+                    ids.append(str(change["id"]))
+        query["before"] = page[-1]["id"]
+    if ids:
+        screen.hint(f"To undo the deletion, an admin can run: meshcron changes --revert {' '.join(ids)}")
 
 
 def _raise_missing(client: Client, missing: dict[str, ApiFailure]) -> None:

@@ -47,10 +47,8 @@ async def search(service: Service, query: Query, count: int) -> list[AuditEntry]
     async for record in paced(records_before(service, before)):
         if len(found) == count:
             break
-        if name in {"", record.note.name}:
-            entry = entry_of(record)
-            if who in {"", entry.who, entry.user} and entry.action.startswith(action):
-                found.append(entry)
+        if name in {"", record.note.name} and (entry := entry_of(record)).action.startswith(action):
+            found += [entry] if who in {"", entry.who, entry.user} else []
     return found
 
 

@@ -106,11 +106,9 @@ def obstacle(step: Step) -> str:
         return "a revert keeps the name. Rename the job instead"
     if step.old is None:
         return "the values were too large for the audit log. Use an export or a backup instead"
-    if step.action == "delete":
-        return ""
-    if not step.job.uid:
+    if step.new and not step.job.uid:
         return "the job was deleted later. Revert the deletion, and then edit the job"
-    if entry_of(step.record).fields.keys() <= set(KEPT):
+    if step.new and entry_of(step.record).fields.keys() <= set(KEPT):
         return "a revert does not enable, disable, pause or resume a job. Do that directly"
     return ""
 

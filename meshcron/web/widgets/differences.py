@@ -8,14 +8,12 @@ from typing import Any
 from meshcron.text.differences import differences, value_text
 from meshcron.web.widgets.markup import Markup, join, tag
 
-LINE_TAGS = {"-": "del", "+": "ins"}
-
 
 def difference_html(fields: Mapping[str, Sequence[Any]]) -> Markup:
     """What an edit changes. No value is truncated, because that could hide the change."""
     rows = []
     for key, before, after, lines in differences(fields, bounded=True):
-        diff = [tag(LINE_TAGS.get(line[0], "span"), line) for line in lines]
+        diff = [tag({"-": "del", "+": "ins"}.get(line[0], "span"), line) for line in lines]
         shown = tag("pre", diff) if diff else join(_value(before), " → ", _value(after))
         rows += [tag("dt", key), tag("dd", shown)]
     return tag("dl", rows, class_="diff") if rows else join()

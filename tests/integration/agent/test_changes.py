@@ -111,6 +111,22 @@ def test_the_commands_printed_after_a_prune_restore_the_same_export(agent, cli, 
     assert "comes from a file" in cli("changes", "--revert", edit(agent, "join", retries=1), "--dry-run").stderr
 
 
+def test_an_editor_whose_rm_fails_halfway_gets_the_command_for_the_latest_deletion(agent, cli, tmp_path):
+    agent.add("first", "old")
+    delete(agent, "first")
+    agent.add("first", "new")
+    agent.add("parent")
+    agent.add("child", parent_jobs=["parent"])
+    token = tmp_path / "token"
+    token.touch(0o600)
+    token.write_text(agent.call("POST", "/v1/tokens", {"name": "remover", "role": "editor"})["token"])
+    result = cli("rm", "first", "parent", "--token-file", str(token), code=2)
+    assert result.stdout == 'Removed job "first".\n'
+    cli(*printed_command(result), "--yes", "--token-file", str(token), code=5)
+    cli(*printed_command(result), "--yes")
+    assert exported(agent, "first")["command"] == "new"
+
+
 def test_nothing_is_reverted_if_one_of_several_changes_is_refused(agent, cli):
     agent.call("PUT", "/v1/secrets/GONE", {"value": "sesame-sesame"})
     agent.add("secretive", secrets={"GONE": "variable"})

@@ -67,4 +67,5 @@ def test_an_edit_of_a_long_script_is_found_and_reverted_through_a_follower(clust
     assert change.endswith("  local token changed scripted")
     assert diff == ["  command:", f"     {lines[7]}", f"    -{lines[8]}", "    +exit", f"     {lines[9]}"]
     assert f"    -exit\n    +{lines[8]}\n" in cli("changes", "--revert", change.split()[0], "--yes", *there)
+    cli(*cli("rm", "scripted", *there).rpartition(": meshcron ")[2].split(), "--yes", *there)
     assert follower.call("DELETE", "/v1/jobs/scripted")["command"] == script
