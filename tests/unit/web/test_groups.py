@@ -71,12 +71,12 @@ def test_the_overview_groups_before_it_cuts_to_ten_cards(admin, cluster, protoco
 
 
 def test_a_group_hides_no_other_error_of_a_job(admin, cluster):
-    fail(cluster, "d", "no space left on device", **OTHER_MACHINE)
+    fail(cluster, "defg", "no space left on device", **OTHER_MACHINE)
     fail(cluster, "c", **OTHER_MACHINE)
     fail(cluster, "abcd")
-    assert health(admin) == (["abc"], "d")
+    assert health(admin) == (["abc", "efg"], "d")
     fail(cluster, "a", "permission denied")
-    assert health(admin) == ([], "abcd")
+    assert health(admin) == (["efg"], "abcd")
 
 
 def test_a_failure_is_read_once_after_it_has_reached_the_disk(admin, cluster):
