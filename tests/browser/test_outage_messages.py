@@ -3,22 +3,27 @@
 from __future__ import annotations
 
 import json
+import re
 import time
 from pathlib import Path
 
 import pytest
+from playwright.sync_api import Browser
 
+from tests.browser.conftest import overview
 from tests.integration.agent.real_agent import wait_for
 from tests.integration.mesh.real_cluster import three_voters
 from tests.integration.notify import services
 from tests.integration.notify.loopback import Hook
 
-pytestmark = pytest.mark.named
+pytestmark = [pytest.mark.browser, pytest.mark.named]
 
 REFUSED, FULL = "psql: connection to db1 refused", "tar: No space left on device"
 
+STEPS = re.compile("Run all again|Run 40 jobs|Continue with")
 
-def test_an_outage_of_forty_jobs_costs_at_most_six_messages(tmp_path: Path) -> None:
+
+def test_an_outage_of_forty_jobs_costs_at_most_six_messages(chromium: Browser, tmp_path: Path) -> None:
     """Of 100 jobs, 40 fail within a minute with one error, and one with another. Then the 40 are run again, which takes
     each up to 40 seconds."""
     repaired, names = tmp_path / "repaired", [f"report{n:02}" for n in range(40)]
@@ -48,8 +53,12 @@ def test_an_outage_of_forty_jobs_costs_at_most_six_messages(tmp_path: Path) -> N
             time.sleep(1.3 if name in names else 0)
         wait_for(lambda: notified("failure") == ["archive", *names], "the failures", 150)
         repaired.touch()
-        for name in names:
-            assert agent.client("POST", f"/v1/runs/{agent.executions(name)[-1]['run_id']}/rerun").status < 300
+        with overview(chromium, agent, with_script=False) as page:
+            while (button := page.get_by_role("button", name=STEPS)).count():
+                with page.expect_navigation():
+                    button.click()
+                if page.locator(".need").count():  # back on the Overview
+                    break
         wait_for(lambda: notified("recovery") == names, "the recoveries", 240)
         wait_for(lambda: not any(one["waiting"] for one in agent.call("GET", "/v1/notify")), "all deliveries", 90)
     received = [[body["text"] for body in bodies()], [json.loads(one.body)["content"] for one in chat.requests]]
