@@ -203,6 +203,9 @@ class RunPage(Page):
             while read < READ_BYTES_MAX:
                 chunk = await read_output(self.context.service, self.context.forwarder, execution, offset, CHUNK_BYTES)
                 content, offset, read = content + chunk.data, chunk.next_offset, read + len(chunk.data)
+                if chunk.is_tail or (is_truncated and not content):
+                    why = "was not kept" if execution.is_ping else "is on an unreachable machine or was not kept"
+                    return _stored_output(execution, f"The beginning {why}")
                 if len(content) > OUTPUT_BYTES:
                     content, is_truncated = content[-OUTPUT_BYTES:], True
                 if chunk.ended or not chunk.data:
@@ -211,9 +214,6 @@ class RunPage(Page):
             if execution.status.final:
                 return _stored_output(execution, f"{execution.agent} is unreachable")
             return ShownOutput([], 0, False, str(error))
-        if chunk.is_tail or (is_truncated and not content):
-            why = "was not kept" if execution.is_ping else "is on an unreachable machine or was not kept"
-            return _stored_output(execution, f"The beginning {why}")
         if is_truncated:
             content = content.partition(b"\n")[2]
         lines = _lines(content.decode("utf-8", "replace"))
