@@ -99,7 +99,8 @@ class Warnings:
         for job, run in self.report.last.items():
             html = self.html(f"/ui/jobs/{job}")
             expected = ids(one for one in self.warned if one.job == job)
-            yield f"{job} runs", marked_runs(html.partition("<tbody data-rows>")[2].split("<tr")), expected
+            rows = html.partition("<tbody data-rows>")[2].partition("</tbody>")[0].split("<tr")
+            yield f"{job} runs", marked_runs(rows), expected
             has_chart = len(self.report.of(job)) >= CHART_RUNS_MIN
             durations = html.partition("<figure")[2].partition("</figure>")[0]
             yield f"{job} chart", durations.count('<line class="warned"'), len(expected) if has_chart else 0
