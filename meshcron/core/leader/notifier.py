@@ -7,7 +7,7 @@ the same message with the same id. If the leader fails before sending, the notif
 from __future__ import annotations
 
 from collections import Counter
-from itertools import takewhile
+from itertools import dropwhile
 from statistics import median
 from typing import Literal
 
@@ -20,6 +20,7 @@ from meshcron.core.catalog.state.notice_queues import (
     GIVE_UP_US,
     Address,
     Queue,
+    QueuedNotice,
     is_unbatched,
 )
 from meshcron.core.effects import Deliver
@@ -156,14 +157,19 @@ class Notifier:
         if self._released.get(head.address) == head.calm_us - BATCH_US:
             head = replace(head, calm_us=0)
         due_us, until_us = Queue(head, queue.waiting).due_us(alone=False), head.tried_us + RECOVERY_HOLD_US
-        held = list(takewhile(lambda one: one.notice.event == "recovery", queue.waiting.values()))
         may_hold = head.tried_us and not (head.message or head.error or self._state.notices.is_half_full(queue))
-        if due_us is None or due_us >= until_us or not (held and may_hold):
+        if due_us is None or due_us >= until_us or not may_hold:
             return due_us
-        others_us = Queue(head, dict(list(queue.waiting.items())[len(held) :])).due_us(alone=False)
+        others = dropwhile(lambda one: one.notice.event == "recovery", queue.waiting.values())
+        others_us = Queue(head, {one.number: self._with_backoff(one) for one in others}).due_us(alone=False)
         if others_us is not None and until_us <= now_us < others_us:
             self._released[head.address] = now_us
         return until_us if others_us is None else min(until_us, others_us)
+
+    def _with_backoff(self, one: QueuedNotice) -> QueuedNotice:
+        """A recovery that has replaced a held one has inherited its time. It must still wait for its own failure."""
+        track = one.notice.event == "recovery" and self._state.tracks.get(self._state.uids.get(one.notice.job, 0))
+        return replace(one, due_cluster_us=max(one.due_cluster_us, track.held_us("failure"))) if track else one
 
     def applied(self, entry: entries.Entry, turn: Turn, *, notified: bool) -> None:
         """Update the delivery state after an entry is applied. If the entry starts delivery attempts, send the

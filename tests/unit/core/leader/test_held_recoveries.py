@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import random
+
 import pytest
 
 from meshcron.domain.notices import SendResult, failing_receivers
@@ -87,6 +89,13 @@ def test_a_repeated_failure_that_is_sent_early_with_a_recovery_delays_no_new_fai
     assert sent(lab)[2:] == [(120, "a recovery, b failure"), (130, "c failure")]
 
 
+def test_a_job_that_fails_and_recovers_again_during_its_hold_delays_no_other_failure(lab: Lab) -> None:
+    for code in (1, 0, 1, 0):
+        run(lab, "a", code)
+    run(lab, "c", 1, 120)
+    assert sent(lab) == [(0, "a failure"), (60, "a failure, a recovery, c failure")]
+
+
 def test_a_ping_is_not_held(lab: Lab) -> None:
     receiver(lab, "check", kind="ping")
     run(lab, "a", 1)
@@ -116,3 +125,34 @@ def test_a_recovery_after_a_rejected_message_is_not_held(lab: Lab) -> None:
     run(lab, "a", 1, 20)
     run(lab, "a", 0)
     assert sent(lab) == [(0, "a failure"), (20, "a recovery")]
+
+
+def first_failure_delays(seed: int, failures: int) -> dict[str, int]:
+    """Eight jobs each fail and recover this many times, in random order. Returns how long each first failure waited."""
+    lab, rng, failed_at = Lab().start(), random.Random(seed), dict[str, int]()
+    lab.advance(START)
+    receiver(lab)
+    for name in "abcdefgh":
+        lab.put(name, "@manually")
+    order, now = rng.sample("abcdefgh" * 2 * failures, 16 * failures), START
+    for at, name in enumerate(order):
+        failed_at.setdefault(name, now)
+        run(lab, name, 1 - order[:at].count(name) % 2, seconds := rng.choice((1, 7, 23)))
+        now += seconds
+    lab.advance(61)
+    notices = [(at, one) for at, message in reversed(lab.notified) for one in message.notices]
+    return {one.job: at - failed_at[one.job] for at, one in notices if one.event == "failure"}
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_holding_recoveries_does_not_change_when_failures_are_sent(seed: int, request: pytest.FixtureRequest) -> None:
+    delays = first_failure_delays(seed, failures=1)
+    request.getfixturevalue("prompt_recoveries")
+    assert (len(delays), delays) == (8, first_failure_delays(seed, failures=1))
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_a_new_failure_waits_at_most_a_minute_beside_flapping_jobs(seed: int) -> None:
+    delays = first_failure_delays(seed, failures=3)
+    assert len(delays) == 8
+    assert max(delays.values()) <= 60
