@@ -10,7 +10,7 @@ from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NOT_FOUND, ApiFailure
 from meshcron.cli.base.options import filled, job_names, with_client, with_screen
 from meshcron.cli.base.screen import Screen
-from meshcron.cli.jobs.jobs import _raise_missing
+from meshcron.cli.jobs.jobs import raise_missing
 
 
 @click.command()
@@ -38,4 +38,4 @@ def acknowledge(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
                 raise
     if jobs:
         screen.result(jobs[0] if len(names) == 1 else jobs)
-    _raise_missing(client, missing)
+    raise_missing(client, missing)

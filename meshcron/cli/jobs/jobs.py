@@ -263,7 +263,7 @@ def rm(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
             for execution_id in _ids(still_open):
                 screen.hint(f"To stop it: meshcron kill {shlex.quote(execution_id)}")
     screen.result(removed)
-    _raise_missing(client, missing)
+    raise_missing(client, missing)
 
 
 @click.command()
@@ -317,7 +317,7 @@ def _print_restore_command(client: Client, screen: Screen, names: set[str]) -> N
         screen.hint(f"To undo the deletion, an admin can run: meshcron changes --revert {' '.join(ids)}")
 
 
-def _raise_missing(client: Client, missing: dict[str, ApiFailure]) -> None:
+def raise_missing(client: Client, missing: dict[str, ApiFailure]) -> None:
     """Raise Failure if any of the requested jobs did not exist."""
     if len(missing) == 1:
         raise with_nearest(client, *missing.popitem())
@@ -401,7 +401,7 @@ def _switch(client: Client, screen: Screen, names: tuple[str, ...], disabled: bo
             screen.line(f'Enabled job "{name}". Next run: {screen.when(job["next"])}')
     if jobs or not names:
         screen.result(jobs[0] if len(names) == 1 else jobs)
-    _raise_missing(client, missing)
+    raise_missing(client, missing)
 
 
 def _switched(client: Client, name: str, disabled: bool | None) -> tuple[Job, str]:
