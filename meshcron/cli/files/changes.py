@@ -34,7 +34,7 @@ def changes(
     see old values and revert.
     """
     if revert and not (given and all(one.isascii() and one.isdigit() for one in given)):
-        raise click.UsageError('--revert needs the IDs of changes, which "meshcron changes NAME" lists')
+        raise click.UsageError('--revert takes only the IDs of changes, without a name; "meshcron changes" lists them')
     if not revert and (len(given) > 1 or dry_run or yes):
         raise click.UsageError("specify at most one job, or --revert with the IDs of changes")
     if revert:

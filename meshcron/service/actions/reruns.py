@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from meshcron.domain.commands import JobResponse, JobView
 from meshcron.domain.model import Execution, Job, Status, is_named_run, uid_of_run
+from meshcron.domain.pauses import pausing_failures
 from meshcron.domain.reasons import ROLLOUT_FAILED
 from meshcron.domain.results import FAILURES
 from meshcron.domain.run_variables import PARENT_NODES, SCHEDULED_AT, given, time_of, time_variable, whole_second_us
@@ -90,6 +91,8 @@ def plan_newest_failure(service: Service, caller: Caller, statuses: Statuses, na
         return "a monitor, which runs outside the cluster" if attrs.job.is_monitor else str(error)
     if given(plan.env):
         return "started manually with variables"
+    if pausing_failures(attrs.job):
+        plan = replace(plan, warnings=(*plan.warnings, "its schedule stays paused until you resume the job"))
     return "a later run exists, so a repeat would be a backfill" if plan.is_backfill else (run_id, plan)
 
 

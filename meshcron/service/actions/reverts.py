@@ -132,4 +132,4 @@ def _validate(service: Service, job: Job, future_parents: Sequence[str]) -> None
 
 
 def _name_in_use(job: Job) -> Conflict:
-    return Conflict("name", f"a job named {job.name!r} already exists", "rename or delete that job first")
+    return Conflict("name", f"a job named {job.name!r} already exists", "unless you have restored it, rename it first")

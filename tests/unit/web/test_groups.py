@@ -205,3 +205,10 @@ def test_a_damaged_form_changes_nothing(admin, cluster, fields):
     fail(cluster, "abc")
     response = admin.post("/ui/", do="acknowledge_all", **form_of(page(admin, "/ui/")) | fields)
     assert (response.status, cluster.commands) == (400, [])
+
+
+def test_run_all_again_says_that_a_job_stays_paused_after_its_failures(admin, cluster):
+    cluster.add_job("b", paused_until=INDEFINITE_US, paused_by=f"{PAUSED_BY_FAILURES}3")
+    fail(cluster, "abc")
+    items = re.findall(r"(?s)<li>\s*<b>(.*?)</li>", submit(admin, page(admin, "/ui/"), do="run_all"))
+    assert [(one[0], "stays paused" in one) for one in items] == [("a", False), ("b", True), ("c", False)]
