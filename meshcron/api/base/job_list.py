@@ -148,7 +148,7 @@ class JobLists:
             view,
             self._service.skip_reason(view) if attrs and attrs.recorded else "",
             last_run,
-            self._armed_us(view),
+            self._armed_us(attrs) if attrs else None,
             self._service.wait_reason(view.uid),
             self._service.catalog.waits_for(view.uid),
             (statuses or self._shared_statuses()).of(attrs) if attrs and last_run else None,
@@ -159,15 +159,15 @@ class JobLists:
             shown["standalone_state"] = views.standalone(holders.of(view.uid), notes.of(view.uid))
         return shown
 
-    def _armed_us(self, view: JobView) -> int | None:
+    def _armed_us(self, attrs: JobAttributes) -> int | None:
         """The next tick that is already decided. It comes before `next_wall_us`. Past ticks are ignored, because they
         stay armed on a dead agent."""
-        if not view.open_runs or view.job.disabled:
+        if not attrs.open_ids or attrs.job.disabled:
             return None
-        armed = self._service.history(filters={"uid": view.uid, "status": Status.ARMED})
-        ticks = [each.scheduled_wall_us for each in armed if each.trigger == "schedule" and not each.reason]
-        now_us = self._wall_clock_us()
-        return min((tick for tick in ticks if tick > now_us), default=None)
+        catalog, now_us = self._service.catalog, self._wall_clock_us()
+        ahead = (one for one in map(catalog.open.__getitem__, attrs.open_ids) if one.scheduled_wall_us > now_us)
+        armed = (one for one in ahead if one.status is Status.ARMED and one.trigger == "schedule" and not one.reason)
+        return min((one.scheduled_wall_us for one in armed if not catalog.sleep_reason(one)), default=None)
 
     def state(self, attrs: JobAttributes) -> str:
         """`running`, or the worst outcome of the last run; "" before the first run."""

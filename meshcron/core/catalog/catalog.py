@@ -209,6 +209,8 @@ class Catalog:
         assert state.open_on == on, f"open executions of agents are counted wrong: {state.open_on}, not {on}"
         of = Counter((execution.uid, execution.revision) for execution in state.open.values())
         assert state.open_of == of, f"open executions of jobs are counted wrong: {state.open_of}, not {of}"
+        running = {id_: one for of_job in state.running_of.values() for id_, one in of_job.items()}
+        assert running == {id_: one for id_, one in state.open.items() if one.status is Status.RUNNING}, running
         for lock, holder in state.locks.holders.items():
             assert state.keeps_lock(holder.run_id), f"lock {lock} is held by a run that is over: {holder.run_id}"
         sleepers = state.sleepers()

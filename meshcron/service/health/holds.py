@@ -121,13 +121,18 @@ class Holds:
             yield Hold(status, text + others, min(one.since_wall_us for one in (first, *more)))
 
     def _of_open(self, attrs: JobAttributes) -> Iterable[Hold]:
-        stalled = set[str]()
+        """One execution that has not started stands for the whole backlog of its machine."""
+        stalled, behind = set[str](), set[str]()
         for one in self.open(attrs):
             if one.status is Status.RUNNING and one.node_id in self.offline:
                 stalled.add(one.agent)
+            elif one.node_id in behind:
+                continue
             elif one.node_id in self.offline and one.scheduled_wall_us <= self._now_us:
+                behind.add(one.node_id)
                 yield self._wait_for([one.agent])
             elif is_late(one, self._now_us) and not attrs.job.disabled:
+                behind.add(one.node_id)
                 status: Word | None = None if one.agent in self._sleepers else "waiting"  # it may have just woken up
                 yield Hold(status, f"{rounded(self._now_us - one.scheduled_wall_us)} late on {one.agent}")
         if stalled - self._asleep:

@@ -15,8 +15,8 @@ from meshcron.formats.rows import Row
 
 def running(state: State, job: JobState, node_id: str) -> Iterator[Execution]:
     """Yield a job's executions whose command runs on a machine, or with "" on any."""
-    for one in state.live_open(job):
-        if one.status is Status.RUNNING and node_id in ("", one.node_id):
+    for one in state.live_running(job):
+        if node_id in ("", one.node_id):
             yield one
 
 

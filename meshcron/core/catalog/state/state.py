@@ -117,6 +117,8 @@ class State(PendingIndex):
         """The number of open executions on each agent, by node id."""
         self.open_of: Counter[tuple[int, int]] = Counter()
         """The number of open executions of each job revision, by uid and revision."""
+        self.running_of: dict[int, dict[str, Execution]] = {}
+        """The running executions of each job that has any, by id. Unlike `open_ids`, they do not include a backlog."""
         self.open_reboots: set[str] = set()
         """The ids of the open executions whose command reboots its machine."""
         self.asleep: dict[str, int] = {}
@@ -317,9 +319,14 @@ class State(PendingIndex):
             if (job := self.definition(execution.uid, execution.revision)) and job.reboots and not execution.is_check:
                 self.open_reboots.add(execution.id)
         self.open[execution.id] = execution
+        if execution.status is Status.RUNNING:
+            self.running_of.setdefault(execution.uid, {})[execution.id] = execution
 
     def remove_open(self, execution: Execution) -> None:
-        del self.open[execution.id]
+        if self.open.pop(execution.id).status is Status.RUNNING:
+            del self.running_of[execution.uid][execution.id]
+            if not self.running_of[execution.uid]:
+                del self.running_of[execution.uid]
         self.open_reboots.discard(execution.id)
         self.run_open[execution.run_id].discard(execution.id)
         if not self.run_open[execution.run_id]:
@@ -560,13 +567,15 @@ class State(PendingIndex):
             error_count=state.error_count,
             last_success_wall_us=state.last_success_wall_us,
             last_error_wall_us=state.last_error_wall_us,
-            last_status="running" if self._runs(state) else state.last_status,
+            last_status="running" if self.live_running(state) else state.last_status,
             open_runs=len({self.open[id_].run_id for id_ in state.open_ids}),
             dependents=tuple(sorted(self.jobs[uid].job.name for uid in self.children.get(state.job.name, ()))),
         )
 
-    def _runs(self, state: JobState) -> bool:
-        return any(one.status is Status.RUNNING for one in self.live_open(state))
+    def live_running(self, state: JobState) -> list[Execution]:
+        """Return those of `live_open` whose command runs."""
+        running = self.running_of.get(state.uid)
+        return [one for one in running.values() if not one.is_backfill] if running else []
 
     def live_open(self, state: JobState) -> Iterator[Execution]:
         """Yield the open executions that describe a job: all but its backfills."""

@@ -9,13 +9,13 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from meshcron.core.catalog.health.open_runs import began_wall_us
+from meshcron.core.catalog.health.open_runs import began_wall_us, running
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.leader.scheduling.counted_times import CountedTimes
 from meshcron.core.shared import Shared
 from meshcron.domain.constants import INDEFINITE_US
 from meshcron.domain.health import TIMES_MAX, Health, grace_us
-from meshcron.domain.model import Execution, Instant, Status
+from meshcron.domain.model import Execution, Instant
 from meshcron.formats.entries import HungRun
 
 
@@ -32,7 +32,7 @@ class HungRuns:
 
     def earliest(self, job: JobState, health: Health, wall_us: int) -> int:
         """Return a time before which none has run for too long. It needs no schedule."""
-        if not job.open_ids:
+        if job.uid not in self._state.running_of:
             return INDEFINITE_US
         starts = [self._began_us(one, wall_us) for one in self._judged(job, health)]
         return min(starts) + grace_us(job.job, health) + self._settle_us if starts else INDEFINITE_US
@@ -42,9 +42,7 @@ class HungRuns:
         wall_us, wait_us = self._clock.wall_us(now), grace_us(job.job, health) + self._settle_us
         check_us, oldest = INDEFINITE_US, None
         for one in sorted(self._judged(job, health), key=lambda one: (self._waking_since(one, wall_us), one.id)):
-            if one.status is not Status.RUNNING:
-                check_us = min(check_us, wall_us + wait_us)
-            elif not self._has_reported(one, now):
+            if not self._has_reported(one, now):
                 check_us = wall_us + self._settle_us
             else:
                 oldest = oldest or one
@@ -58,12 +56,11 @@ class HungRuns:
         return due_us, HungRun(job.uid, job.revision, health.node_id, oldest.id)
 
     def _judged(self, job: JobState, health: Health) -> Iterator[Execution]:
-        """Yield the open executions of a record that can make it overdue."""
+        """Yield the running executions of a record that can make it overdue."""
         if not self._state.judges_open_runs or job.job.overdue_after_us or health.hung_id in self._state.open:
             return
-        for one in map(self._state.open.__getitem__, job.open_ids):
-            is_exempt = one.is_check or one.is_backfill or self._state.health.run(one.id).is_exempt
-            if health.node_id in ("", one.node_id) and not is_exempt:
+        for one in running(self._state, job, health.node_id):
+            if not self._state.health.run(one.id).is_exempt:
                 yield one
 
     def _began_us(self, execution: Execution, wall_us: int) -> int:

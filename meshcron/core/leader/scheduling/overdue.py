@@ -80,7 +80,7 @@ class OverdueWatch:
         self._changed |= applied.touched
         if isinstance(entry, entries.ResourcePut) and entry.resource.kind == "calendar":
             self._changed.update(uid for uid, one in self._state.jobs.items() if entry.resource.name in one.job.skip)
-        elif isinstance(entry, entries.Started):  # a start may end an acknowledgment
+        elif isinstance(entry, entries.Started):  # a run can hang from now on, and may end an acknowledgment
             started = filter(None, (self._state.open.get(one.execution_id) for one in entry.items))
             self._changed.update(one.uid for one in started)
         elif isinstance(entry, entries.ClockStep | entries.ProtocolVersion):
