@@ -3,10 +3,33 @@
 from __future__ import annotations
 
 import cProfile
+import sys
 from collections.abc import Callable
+
+import pytest
+
+BUDGETS = {
+    "a run in the core": 1421,
+    "a queued run in the core, each second": 3,
+    "a GET of a job": 367,
+    "a listed job": 75,
+    "a queued run of a listed job": 25,
+}
+"""The most calls that each of these may cost. A commit that raises a budget says why (tests/README.md#budgets)."""
+
+has_budget = pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="the budgets count the calls of Python 3.11")
+
+
+def calls_in(profile: cProfile.Profile) -> int:
+    return sum(one.callcount for one in profile.getstats())
 
 
 def calls_of(act: Callable[[], object]) -> int:
     with cProfile.Profile() as profile:
         act()
-    return sum(one.callcount for one in profile.getstats())
+    return calls_in(profile)
+
+
+def assert_within_budget(name: str, calls: float) -> None:
+    print(f"{name}: {calls:.1f} calls")
+    assert calls <= BUDGETS[name], f"{name} costs {calls:.1f} calls, and its budget is {BUDGETS[name]}"

@@ -1,0 +1,82 @@
+"""A real agent stays within its budgets: the function calls of a read, and the processes of a run."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+from itertools import pairwise
+
+import pytest
+
+from tests.calls import assert_within_budget, has_budget
+from tests.integration.agent.real_agent import RealAgent, wait_for
+
+pytestmark = pytest.mark.slow
+
+REPEATS = 20
+PID_NAMESPACE = ("unshare", "--pid", "--fork", "--kill-child", "--mount-proc")
+
+
+@pytest.fixture
+def counting(tmp_path):
+    """An agent with one slot, which logs the calls of each request."""
+    agent = RealAgent(tmp_path / "data", "--slots", "1")
+    agent.module = "tests.integration.agent.counted_requests"
+    agent.start()
+    yield agent
+    agent.stop()
+
+
+def calls_of_get(agent, path):
+    """The lowest count of several requests. Others include the agent's periodic work, or fill a cache."""
+    for _ in range(REPEATS + 1):  # the last one may not be logged yet
+        agent.call("GET", path)
+    return min(map(int, re.findall(r"^calls: (\d+)$", agent.log, re.MULTILINE)[-REPEATS:]))
+
+
+def add_and_run(agent, numbers):
+    for number in numbers:
+        agent.add(f"job-{number}", schedule="@every 24h", start_deadline="1h")
+        assert agent.call("POST", f"/v1/jobs/job-{number}/run?wait=20")["status"] == "success"
+
+
+@has_budget
+def test_reading_and_listing_jobs_stay_within_their_budgets(counting):
+    add_and_run(counting, range(1))
+    assert_within_budget("a GET of a job", calls_of_get(counting, "/v1/jobs/job-0"))
+    one = calls_of_get(counting, "/v1/jobs")
+    add_and_run(counting, range(1, 41))
+    assert_within_budget("a listed job", (calls_of_get(counting, "/v1/jobs") - one) / 40)
+
+
+@has_budget
+def test_listing_a_job_with_a_backlog_stays_within_its_budget(counting):
+    add_and_run(counting, range(1))
+    counting.add("blocker", f"while kill -0 {counting.process.pid}; do sleep 0.2; done")
+    counting.call("POST", "/v1/jobs/blocker/run")
+    wait_for(lambda: counting.call("GET", "/v1/jobs/blocker")["status"] == "running")
+    calls = []
+    for _ in range(2):
+        for _ in range(40):
+            counting.call("POST", "/v1/jobs/job-0/run")
+        calls.append(calls_of_get(counting, "/v1/jobs"))
+    assert counting.call("GET", "/v1/")["mesh"]["open_executions"] == 81
+    assert_within_budget("a queued run of a listed job", (calls[1] - calls[0]) / 40)
+
+
+def test_a_run_costs_three_processes(tmp_path):
+    """They are the trampoline, the job's shell and the copier of its output. In a PID namespace, process IDs are
+    consecutive. A new thread of the agent also takes one, so the smallest step counts."""
+    if os.geteuid() or subprocess.run([*PID_NAMESPACE, "true"], check=False).returncode:
+        pytest.skip("needs root, for a PID namespace")
+    agent = RealAgent(tmp_path / "data", before=PID_NAMESPACE)
+    agent.start()
+    try:
+        agent.add("job", "echo $$")
+        for _ in range(10):
+            agent.call("POST", "/v1/jobs/job/run?wait=20")
+        pids = [int(one["output"]) for one in agent.executions("job")]
+    finally:
+        agent.kill()
+    assert min(later - earlier for earlier, later in pairwise(pids)) == 3
