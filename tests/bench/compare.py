@@ -15,6 +15,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from functools import partial
 from itertools import islice
 from pathlib import Path
@@ -27,11 +28,13 @@ import idle
 import instant
 import lateness
 import page
+import sustained
 from agents import Agent, Cluster, environment, wait_until
 from bare_http import bare_tornado
 from bench import Bench
 from block_device import why_not
 from burst import RUN_SECONDS, post
+from counting import StartLog
 from failed import Failed
 from goals import TWO_MACHINES
 from load import CONNECTIONS, LoadSpec, generate
@@ -62,6 +65,9 @@ STORED_RUNS = 20
 FAILED_JOBS = 1000
 ERRORS = (1, 10, FAILED_JOBS)
 """The numbers of different error lines among the failed jobs: one group, as many as the Overview shows, and none."""
+
+OVERLOAD_TURNS = 3
+"""Each of these turns takes a minute for each build."""
 
 PAGES = 5
 """The number of requests for the Overview in one turn."""
@@ -165,6 +171,26 @@ def at_once(builds: Builds) -> Iterator[Row]:
         pairs = in_turns(turn, builds.long_turns)
     bare_ms = instant.JOBS / trampoline_rate(builds.both[1].directory / "instant-limit", instant.JOBS, "true") * 1e3
     yield builds.row(f"{instant.JOBS:,} jobs due at one instant: all recorded, ms", pairs, limit=bare_ms)
+
+
+def overloaded(builds: Builds) -> Iterator[Row]:
+    """Compare sustained runs. A backlog would outlast its turn, so each turn has a new cluster, which runs alone."""
+    ours = builds.both[1]
+    limit_log = StartLog(ours.directory / "sustained-limit.txt")
+    limit = trampoline_rate(ours.directory / "sustained-limit", sustained.LIMIT_RUNS, limit_log.command)
+
+    def turn(side: int, number: int) -> tuple[float, float, int]:
+        start_log = StartLog(builds.both[side].directory / f"sustained-{number}.txt")
+        measured = sustained.sustained(builds.both[side], start_log, round(limit * ours.goals.sustained_load))
+        if doubled := start_log.doubled():
+            raise Failed(f"{doubled} runs started twice")
+        return measured
+
+    pairs = in_turns(turn, min(builds.turns, OVERLOAD_TURNS), warm_up=0)
+    rates, costs, elections = ([[one[at] for one in pair] for pair in pairs] for at in range(3))
+    yield replace(builds.row("sustained recorded runs, per second", rates, limit=limit), goal="", met=None)
+    yield replace(builds.row("- the leader's CPU ms for each", costs), goal="", met=None)
+    yield Row("- elections in all turns", *(str(sum(side)) for side in zip(*elections, strict=True)))
 
 
 def listing(builds: Builds) -> Iterator[Row]:
@@ -353,6 +379,7 @@ FIGURES: dict[str, Callable[[Builds], Iterator[Row]]] = {
     "lateness": starts,
     "post": posts,
     "instant": at_once,
+    "sustained": overloaded,
     "ls": listing,
     "starting": starting,
     "idle": idling,

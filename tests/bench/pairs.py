@@ -74,14 +74,14 @@ class Builds:
         return Row(name, theirs, ours, f"{ratio:.3f}", spread, wanted, met, "" if limit is None else f"{limit:,.1f}")
 
 
-def in_turns(measure: Callable[[int, int], Result], turns: int) -> list[Sequence[Result]]:
+def in_turns(measure: Callable[[int, int], Result], turns: int, warm_up: int = 1) -> list[Sequence[Result]]:
     """Call `measure(side, turn)` for the other commit (side 0) and for this checkout (side 1). They take turns to go
-    first. One more pair at the beginning only warms up."""
+    first. `warm_up` more pairs at the beginning do not count."""
     pairs: list[Sequence[Result]] = []
-    for turn in range(turns + 1):
+    for turn in range(turns + warm_up):
         step = -1 if turn % 2 else 1
         pairs.append([measure(side, turn) for side in (0, 1)[::step]][::step])
-    return pairs[1:]
+    return pairs[warm_up:]
 
 
 @dataclass(frozen=True)

@@ -6,6 +6,7 @@ import json
 import statistics
 import time
 from collections.abc import Iterator
+from contextlib import closing
 
 import lateness
 from agents import Agent
@@ -16,6 +17,8 @@ from load import LoadSpec, generate
 from machine import cpu_ns
 from table import Figure, per_second
 from trampolines import IN_FLIGHT, trampoline_rate
+
+from meshcron.store.database import DATABASE, read_only
 
 WARM_UP_SECONDS = 5.0
 WATCH_SECONDS = 20.0
@@ -29,9 +32,9 @@ HISTORY = {"runs": 1}
 
 
 def recorded(agent: Agent) -> int:
-    """The number of runs with a final record, summed over all jobs."""
-    jobs = agent.call("GET", "/v1/jobs")
-    return sum(job["success_count"] + job["error_count"] for job in jobs)
+    """The number of runs with a final record. It is read from the disk, because a request would add to the load."""
+    with closing(read_only(agent.directory / DATABASE)) as database:
+        return int(database.execute("SELECT total(success_count + error_count) FROM job_states").fetchone()[0])
 
 
 def create_jobs(bench: Bench, agent: Agent, command: str, count: int, seconds: int | None = None) -> int:
@@ -52,7 +55,7 @@ def create_jobs(bench: Bench, agent: Agent, command: str, count: int, seconds: i
 
 def sustained(bench: Bench, start_log: StartLog, jobs: int) -> tuple[float, float, int]:
     """Recorded runs a second, milliseconds of the first leader's CPU time for each, and the number of elections."""
-    with bench.running("sustained") as cluster:
+    with bench.running(start_log.path.stem) as cluster:
         agent, term = cluster.leader_agent, cluster.term()
         begin = create_jobs(bench, agent, start_log.command, jobs)
         time.sleep(begin + WARM_UP_SECONDS - time.time())
