@@ -76,7 +76,7 @@ def site(tmp_path_factory):
 
 def documented(heading):
     """The first nginx block of a section of the manual."""
-    section = (ROOT / "docs/operating.md").read_text().partition(f"# {heading}\n")[2]
+    section = (ROOT / "docs/proxies.md").read_text().partition(f"# {heading}\n")[2]
     block = re.search(r"```nginx\n(.*?)```", section, re.DOTALL)[1]
     return re.sub(r"http://[\d.]+:8080", "AGENT", block)
 

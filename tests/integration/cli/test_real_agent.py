@@ -291,7 +291,7 @@ def test_the_apply_command_recreates_exported_jobs_unchanged(cli: Cli, tmp_path:
     add(cli, "saved-c", *more, command="echo '$A \\ ü'", schedule="0 3 * * *")
     add(cli, "saved-b", "--parent", "saved-c", "--when", "always", command="true")
     add(cli, "saved-a", "--parent", "saved-b", command="true")
-    # The jobs form a chain in which each child sorts before its parent. The steps are those of docs/operating.md.
+    # The jobs form a chain in which each child sorts before its parent. The steps are those of docs/jobs-as-files.md.
     names = ("saved-a", "saved-b", "saved-c")
     listed, saved = cli("ls", "saved-", "--json").stdout, cli("export", *names).stdout
     (tmp_path / "jobs.yaml").write_text(saved, encoding="utf-8")
