@@ -40,7 +40,20 @@ from meshcron.version import RELEASE
 from tests.fake_engine import compose_labels, fake_engine, health
 from tests.integration.agent.real_agent import ROOT, RealAgent, meshcron, wait_for
 from tests.released.releases import LAST_RELEASE
-from tests.released.sample import FLAGS, SECRET, SLEPT_SECONDS, VOLUME, effects, load, on_pool, served_certificate
+from tests.released.sample import (
+    FLAGS,
+    MONDAY,
+    SECRET,
+    SLEPT_SECONDS,
+    THURSDAY,
+    TUESDAY,
+    VOLUME,
+    WEDNESDAY,
+    effects,
+    load,
+    on_pool,
+    served_certificate,
+)
 from tests.released.scenes import SCENES
 from tests.released.upgraded import claim
 from tests.simulation.combinations import log_at_protocol, whole_log
@@ -55,7 +68,7 @@ HEALTH_SEED = 2
 
 PASSPHRASE = "the passphrase of a sample"
 
-RESPONSES = ("export", "audit", "calendars", "notify", "pause", "secrets", "tokens")
+RESPONSES = ("export", "audit", "calendars", "changes", "notify", "pause", "secrets", "tokens")
 
 ON_ONE: dict[str, Any] = {"tags": {"meshcron.host": "one"}}
 ON_THREE: dict[str, Any] = {"tags": {"meshcron.host": "three"}, "command": "sleep 600", "timeout": "1h"}
@@ -63,6 +76,10 @@ ON_TWO: dict[str, Any] = {"tags": {"meshcron.host": "two"}, "standalone": True}
 PRINTS_SECRET: dict[str, Any] = {
     "command": 'printf %s "$PASSWORD" | sha256sum',
     "secrets": {"PASSWORD": "variable"},
+}
+PRINTS_TIME: dict[str, Any] = {
+    "command": 'echo "$MESHCRON_SCHEDULED_AT" $TARGET; sleep "${NAP:-0}"; exit "${CODE:-0}"',
+    "parameters": ["TARGET"],
 }
 WARNS: dict[str, Any] = {"warning_exit_codes": [24]}
 LARGE_PROCESS = "dd if=/dev/zero of=/dev/null bs=256M count=1 status=none"
@@ -93,9 +110,19 @@ JOBS: dict[str, dict[str, Any]] = {
     "after-unneeded": ON_ONE | {"parent_jobs": ["unneeded"]},
     "starting": ON_ONE | {"container": "shop/cache"},
     "renamed": ON_ONE | {"container": "store/files", "start_deadline": "8760h"},
+    "daily": ON_ONE | PRINTS_TIME,
+    "upload": PRINTS_TIME | {"parent_jobs": ["daily"], "on_parent": True, "inherit_parameters": True},
+    "archive": ON_THREE | PRINTS_TIME | {"lock": "tape", "start_deadline": "1h"},
 }
 
-STATUSES = {"broken": "failed", "retried": "waiting", "stale": "overdue", "secret": "ok", "partial": "ok"}
+STATUSES = {
+    "broken": "failed",
+    "retried": "waiting",
+    "stale": "overdue",
+    "secret": "ok",
+    "partial": "ok",
+    "daily": "failed",
+}
 """The status that the scenario gives some jobs."""
 
 
@@ -168,6 +195,8 @@ def _live(
     for name, status in (("secret", "success"), ("unneeded", "skipped"), ("dump", "waiting"), ("piped", "success")):
         one.call("POST", f"/v1/jobs/{name}/run")
         wait_for(lambda name=name, status=status: statuses(name) == [status], name)
+    _run_for_past_times(one)
+    _edit_and_delete(one)
     _wait_for_containers(one)
     _outlive_a_failure(one)
     wait_for(lambda: "success" in statuses("local"), "a standalone run")
@@ -181,8 +210,11 @@ def _live(
     _go_back(one, four, build)
     _cause_problems(one)
     one.call("POST", "/v1/pause", {"tag": "meshcron.host=one", "drain": True})
+    one.call("POST", "/v1/jobs/archive/run-as-of", {"time": TUESDAY, "env": {"TARGET": "nas"}, "agents": ["one"]})
+    wait_for(lambda: statuses("archive") == ["success", "running", "waiting"], "a backfill that waits for the lock")
 
     cookie = _remember_device(one)
+    executions = {name: one.executions(name) for name in JOBS}  # first, so that the backup has them all
     write_private(backup.with_suffix(".passphrase"), PASSPHRASE + "\n")
     args = ("--data-dir", one.directory, "--passphrase-file", backup.with_suffix(".passphrase"))
     done = meshcron("backup", backup, *args, **build)
@@ -190,12 +222,35 @@ def _live(
     responses = {name: one.call("GET", f"/v1/{name}") for name in RESPONSES}
     for receiver in responses["notify"]:
         del receiver["waiting"], receiver["last"]  # they change after a restart
-    responses["executions"] = {name: one.executions(name) for name in JOBS}
-    responses |= {"health": _health(one), "cookie": cookie, "certificate": served_certificate()}
+    responses |= {
+        "executions": executions,
+        "health": _health(one),
+        "cookie": cookie,
+        "certificate": served_certificate(),
+    }
     one.kill()
     responses["unreported"] = _next_runs(two, 3)
     two.kill()
     return responses | {"restart_at": f"{datetime.now(UTC) + timedelta(seconds=2):%Y-%m-%dT%H:%M:%SZ}"}
+
+
+def _run_for_past_times(one: RealAgent) -> None:
+    """`daily` succeeds, has a successful and a failed backfill, and fails for a later time. `upload` is its child."""
+    for count, (day, code) in enumerate(((WEDNESDAY, "0"), (MONDAY, "0"), (TUESDAY, "3"), (THURSDAY, "3")), 1):
+        one.call("POST", "/v1/jobs/daily/run-as-of", {"time": day, "env": {"TARGET": "nas", "CODE": code}})
+        wait_for(
+            lambda count=count: (
+                sum(run["status"] in {"success", "skipped"} for run in one.executions("upload")) == count
+            ),
+            f"the child's run for {day}",
+        )
+
+
+def _edit_and_delete(one: RealAgent) -> None:
+    for name in ("edited", "removed"):
+        one.add(name, "echo original", **ON_ONE)
+    one.call("PATCH", "/v1/jobs/edited", {"command": "echo edited", "retries": 2})
+    one.call("DELETE", "/v1/jobs/removed")
 
 
 def _wait_for_containers(one: RealAgent) -> None:
@@ -225,12 +280,15 @@ def _go_back(one: RealAgent, four: RealAgent, build: dict[str, str]) -> None:
 
 
 def _fall_asleep(one: RealAgent, three: RealAgent) -> None:
-    """Kill `three` during three runs. The standalone job of one of them was deleted, so only its mark remains."""
+    """Kill `three` during four runs. The standalone job of one of them was deleted, so only its mark remains. Another
+    is a backfill with a lock."""
+    one.call("POST", "/v1/jobs/archive/run?wait=20")
+    one.call("POST", "/v1/jobs/archive/run-as-of", {"time": MONDAY, "env": {"NAP": "600"}})
     one.add("deleted", schedule="* * * * * *", standalone=True, concurrency="forbid", **ON_THREE)
     one.call("POST", "/v1/jobs/nap/run")
     one.call("POST", "/v1/jobs/sensor/run", {"env": {"NAP": "600"}})
     try:
-        for name in ("nap", "sensor", "deleted"):
+        for name in ("nap", "sensor", "deleted", "archive"):
             wait_for(lambda name=name: "running" in {run["status"] for run in one.executions(name)}, name)
         one.call("DELETE", "/v1/jobs/deleted")
         wait_for(lambda: not three.call("GET", "/v1/local/jobs"), "the deletion")
@@ -277,6 +335,7 @@ def _configure(one: RealAgent) -> None:
     one.call(
         "POST", "/v1/notify", {"name": "summary", "to": "http://127.0.0.1:9/", "on": ["warning"], "digest": "07:00"}
     )
+    one.call("POST", "/v1/notify", {"name": "team", "to": "http://127.0.0.1:9/", "on": ["failure"]})
     for name, fields in JOBS.items():
         one.add(name, history={"days": 3650, "runs": 100}, **fields)
 
@@ -317,7 +376,10 @@ def _upgrade() -> list[Entry]:
     """A simulated day before there were health records, and the entries of an upgrade that finds a failure."""
     log: list[Entry] = log_at_protocol(1, Change.HEALTH - 1)
     state = effects(log)[0]
-    failure = Problem(kind="failure", status="failed", machine="host0", due_wall_us=state.clock.wall_us)
+    now_us = state.clock.wall_us
+    failure = Problem(
+        kind="failure", status="failed", machine="host0", due_wall_us=now_us, as_of_wall_us=now_us - DAY_US
+    )
     return [
         *log,
         entries.ProtocolVersion(PROTOCOL),

@@ -58,6 +58,9 @@ SECRET = "open sesame"
 SECRET_OUTPUT = f"{hashlib.sha256(SECRET.encode()).hexdigest()}  -\n"
 """What the jobs `secret` and `local` print."""
 
+MONDAY, TUESDAY, WEDNESDAY, THURSDAY = (f"2026-06-0{day}T02:00:00Z" for day in range(1, 5))
+"""The past times for which jobs run, since 0.5.0."""
+
 
 Step = tuple[str, list[str]]
 """An encoded entry, and the rows that it produced."""
@@ -88,6 +91,15 @@ def decoded(steps: Iterable[Step]) -> list[Entry]:
 def array_rows(steps: Iterable[Step]) -> list[list[Any]]:
     """The rows that are encoded as arrays, such as `MetaRow` and `PendingRow`."""
     return [json.loads(text) for _, texts in steps for text in texts if text.startswith("[")]
+
+
+def meta_rows_of(steps: Iterable[Step]) -> list[list[str]]:
+    """The key and the value of each `meta` row."""
+    return [row for row in array_rows(steps) if len(row) == 2 and isinstance(row[0], str)]
+
+
+def values_in(meta_rows: Iterable[Sequence[str]], prefix: str, kind: type[Struct]) -> list[Any]:
+    return [msgspec.json.decode(text, type=kind) for key, text in meta_rows if key.startswith(prefix)]
 
 
 def pending_rows(steps: Iterable[Step]) -> list[PendingRow]:

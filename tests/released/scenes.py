@@ -4,21 +4,22 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from meshcron.domain.constants import SECOND_US
+from meshcron.domain import commands
+from meshcron.domain.constants import DAY_US, SECOND_US
 from meshcron.domain.notices import SOMETIMES_OFFLINE
+from meshcron.domain.run_variables import time_variable
 from meshcron.formats.protocol import PROTOCOL, Change
 from tests.simulation import wake_scenes
 from tests.simulation.combinations import whole_log
 from tests.simulation.condition_scenes import finish
 from tests.simulation.health_scenes import home_with
-from tests.simulation.scenes import led, put, run_now
+from tests.simulation.scenes import ask, led, put, run_now
 from tests.simulation.standalone_scenes import WORKERS, Site
 from tests.unit.core.catalog.health.overdue_lab import DEADLINE, MINUTELY, edit, end_runs, kill, with_receivers
 from tests.unit.core.lab import Lab
 
 
-def shutdown():
-    """A laptop shuts down during a `@reboot` job that also runs on the server, and during a job with a retry."""
+def _with_laptop():
     site = Site()
     site.worker.crash()
     site.worker.facts = {SOMETIMES_OFFLINE: "true"}
@@ -26,6 +27,12 @@ def shutdown():
     site.worker.boot_start = site.worker.starts_taken
     site.add_receiver()
     site.run(3)
+    return site
+
+
+def shutdown():
+    """A laptop shuts down during a `@reboot` job that also runs on the server, and during a job with a retry."""
+    site = _with_laptop()
     put(site.world, "sensor", "@reboot")
     put(site.world, "backup", "@manually", tags=WORKERS, lock="nas", retries=1)
     put(site.world, "child", "@manually", parent_jobs=("sensor",))
@@ -120,4 +127,49 @@ def no_free_slot():
     return whole_log(lab)
 
 
-SCENES = (shutdown, woken_reboot, replaced_order, open_runs, stopped_parent, no_free_slot)
+def child_after_boot():
+    """A laptop shuts down during a job that the server finishes later. Two children wait beyond their deadline for the
+    boot. They share a lock."""
+    site = _with_laptop()
+    put(site.world, "backup", "@manually")
+    child = {"parent_jobs": ("backup",), "on_parent": True, "when": "always", "start_deadline_us": 20 * SECOND_US}
+    for name in ("cleanup", "unmount"):
+        put(site.world, name, "@manually", lock="nas", **child)
+    site.lasts = 6
+    run_now(site.world, "backup")
+    site.run(1)
+    site.lasts = 0.01
+    site.worker.shut_down()
+    site.run(45)
+    site.worker.start()
+    site.run(8)
+    return whole_log(led(site.world))
+
+
+def backfills():
+    """A backfill fails on two machines despite a retry, and another stops its rollout. Then one succeeds, but does not
+    start a child with two parents. Of two backfills that wait behind it, a user cancels one."""
+    site = _with_laptop()
+    put(site.world, "job", "@manually", concurrency="queue", retries=1)
+    put(site.world, "rollout", "@manually", max_parallel=1)
+    put(site.world, "child", "@manually", parent_jobs=("job", "rollout"))
+
+    def backfill(name, days):
+        return ask(site.world, commands.RunJob(name, time_variable(site.world.true_wall_us - days * DAY_US))).run_id
+
+    for name in ("job", "rollout"):
+        run_now(site.world, name)
+    site.run(3)
+    site.fails = lambda _host: 1
+    for name in ("job", "rollout"):
+        backfill(name, 1)
+    site.run(5)
+    site.fails, site.lasts = lambda _host: 0, 3
+    backfill("job", 2)
+    site.do(commands.StopRun(backfill("job", 3)))
+    backfill("job", 4)
+    site.run(10)
+    return whole_log(led(site.world))
+
+
+SCENES = (shutdown, woken_reboot, replaced_order, open_runs, stopped_parent, no_free_slot, child_after_boot, backfills)

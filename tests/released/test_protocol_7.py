@@ -38,16 +38,17 @@ from tests.integration.agent.real_agent import wait_for
 from tests.released.sample import (
     FLAGS,
     added_by,
-    array_rows,
     decoded,
     load,
     logs_of,
+    meta_rows_of,
     on_pool,
     pending_rows,
     replay,
     sample_of,
     set_fields,
     steps_of,
+    values_in,
 )
 from tests.released.upgraded import device_status, known_part, stopped_agents, upgraded
 
@@ -91,12 +92,7 @@ def unpacked(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def meta_rows():
-    """The key and the value of each `meta` row that the logs produce."""
-    return [row for row in array_rows(steps_of(SAMPLE)) if len(row) == 2 and isinstance(row[0], str)]
-
-
-def values_in(meta_rows, prefix, kind):
-    return [msgspec.json.decode(text, type=kind) for key, text in meta_rows if key.startswith(prefix)]
+    return meta_rows_of(steps_of(SAMPLE))
 
 
 def test_the_sample_logs_cover_every_entry_kind_field_and_event_type_that_protocol_7_added():

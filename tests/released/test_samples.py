@@ -36,7 +36,11 @@ sys.stdin.read()
 """A program that imitates the release's supervisor: it locks the state file, and writes its own process ID into it."""
 
 
-@pytest.fixture(scope="module", params=[sample_of("0.2.0", 5), sample_of("0.3.0", 6), sample_of("0.4.0", 7)], ids=str)
+@pytest.fixture(
+    scope="module",
+    params=[sample_of("0.2.0", 5), sample_of("0.3.0", 6), sample_of("0.4.0", 7), sample_of("0.5.0", 8)],
+    ids=str,
+)
 def sample(request):
     return request.param
 
