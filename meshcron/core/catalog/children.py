@@ -6,6 +6,7 @@ import hashlib
 
 from msgspec.structs import replace
 
+from meshcron.core.catalog.child_variables import child_env, node_ids_of, parent_variables, skip_env
 from meshcron.core.catalog.entry_context import Ended, EntryContext
 from meshcron.core.catalog.revisions import revise
 from meshcron.core.catalog.rounds import Rounds, renamed_join
@@ -22,7 +23,7 @@ from meshcron.domain.reasons import (
     reason_of,
 )
 from meshcron.domain.results import FAILURES, is_shutdown, problem_of
-from meshcron.domain.run_variables import PARENT_NODES, Variables, inheritable, inherited
+from meshcron.domain.run_variables import Variables, inheritable, inherited
 from meshcron.formats.pending import Progress, WaitingRun
 from meshcron.formats.protocol import Change
 from meshcron.formats.rows import ExecutionRow
@@ -257,7 +258,7 @@ class Children:
                     run.last.run_id,
                     at_us,
                     set(),
-                    _skip_env(child.job, state.job, run),
+                    skip_env(child.job, state.job, run),
                 )
 
     def _ended_wall_us(self, run: Progress, last: Execution) -> int:
@@ -283,7 +284,7 @@ class Children:
                 continue
             if is_unneeded and self._rounds.has_triggered(child, state.job.name):  # it can still run in this round
                 continue
-            own = _parent_variables(state.job, Status.SKIPPED, "", run_id) | inherited(child.job, env)
+            own = parent_variables(state.job, Status.SKIPPED, "", run_id) | inherited(child.job, env)
             self._skip(child, reason, run_id, at_us, skipped, own)
 
     def _skip(
@@ -330,7 +331,7 @@ class Children:
         assert final is not None
         if final.is_backfill and len(set(child.job.parent_jobs)) > 1:
             reason = f"{SEVERAL_PARENTS}: {child.job.name}"
-            self._skip(child, reason, final.run_id, at_us, set(), _skip_env(child.job, parent.job, run))
+            self._skip(child, reason, final.run_id, at_us, set(), skip_env(child.job, parent.job, run))
             return
         is_repeated = self._rounds.has_triggered(child, parent.job.name)
         due_us = self._rounds.triggered(child, parent.job.name, at_us)
@@ -342,9 +343,9 @@ class Children:
         is_too_late = at_us + age_us > due_us + child.job.start_deadline_us
         if is_too_late and not is_paused:
             why = f"{parent.job.name} was reported too late; start_deadline is {spaced(child.job.start_deadline_us)}"
-            self._skip(child, f"{MISSED}; {why}", final.run_id, at_us, set(), _skip_env(child.job, parent.job, run))
+            self._skip(child, f"{MISSED}; {why}", final.run_id, at_us, set(), skip_env(child.job, parent.job, run))
             return
-        node_ids = _node_ids(run) if child.job.on_parent else ""
+        node_ids = node_ids_of(run) if child.job.on_parent else ""
         run_id = self._run_id(child, final.run_id, "p" if node_ids else "c")
         has_variables = self._state.protocol >= Change.PARENT_VARIABLES
         self._context.rows += self._state.wakes.inherit(final.run_id, run_id)
@@ -358,7 +359,7 @@ class Children:
             scheduled_wall_us=at_us,
             due_cluster_us=run.active_us,
             node_id=node_ids,
-            env=_child_env(child.job, parent.job, run) if has_variables else None,
+            env=child_env(child.job, parent.job, run) if has_variables else None,
             boot_waits_us=waits_us or None,
         )
         self._context.add_pending(waiting)
@@ -422,37 +423,3 @@ def rename_parent(context: EntryContext, old: str, new: str) -> None:
         )
         if join := context.state.joins.get(uid):
             context.add_pending(renamed_join(join, renamed))
-
-
-def _node_ids(run: Progress) -> str:
-    """Return the machines on which a run has ended, separated by spaces."""
-    assert run.last is not None
-    return " ".join(dict.fromkeys(run.node_ids or [run.last.node_id]))
-
-
-def _skip_env(child: Job, parent: Job, run: Progress) -> dict[str, str]:
-    """Return what the record of a child that does not start must keep, so that a user can repeat it."""
-    return _child_env(child, parent, run) | ({PARENT_NODES: _node_ids(run)} if child.on_parent else {})
-
-
-def _child_env(child: Job, parent: Job, run: Progress) -> dict[str, str]:
-    """Return the variables that describe the parent's run to a child job, and those that the child inherits.
-
-    If the parent's last execution succeeded but the run failed on another machine, the exit code is left empty, because
-    the failing code is no longer known.
-    """
-    final = run.last
-    assert final is not None
-    elsewhere = run.is_failure and final.status is Status.SUCCESS
-    code = "" if elsewhere or final.exit_code is None else str(final.exit_code)
-    status = Status.FAILED if elsewhere else final.status
-    return _parent_variables(parent, status, code, final.run_id) | inherited(child, run.env)
-
-
-def _parent_variables(parent: Job, status: Status, exit_code: str, run_id: str) -> dict[str, str]:
-    return {
-        "MESHCRON_PARENT": parent.name,
-        "MESHCRON_PARENT_STATUS": status.value,
-        "MESHCRON_PARENT_EXIT_CODE": exit_code,
-        "MESHCRON_PARENT_RUN": run_id,
-    }
