@@ -33,6 +33,7 @@ def child_env(child: Job, parent: Job, run: Progress) -> dict[str, str]:
 
 
 def parent_variables(parent: Job, status: Status, exit_code: str, run_id: str) -> dict[str, str]:
+    """Return the variables `MESHCRON_PARENT*`."""
     return {
         "MESHCRON_PARENT": parent.name,
         "MESHCRON_PARENT_STATUS": status.value,
