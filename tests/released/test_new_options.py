@@ -81,6 +81,7 @@ def commands():
         required = ["--max-parallel", 1] if "max_parallel" in REQUIRES.get(field.key, ()) else []
         required += ["--only-if", "true"] if "only_if" in REQUIRES.get(field.key, ()) else []
         required += ["--container", "db", "--on", "new"] if "container" in REQUIRES.get(field.key, ()) else []
+        required += ["--parameter", "DAY"] if "parameters" in REQUIRES.get(field.key, ()) else []
         if "executor" not in REQUIRES.get(field.key, ()):
             yield "set", edited(field), *option, *required
     yield "add", "fresh", "@manually", "--all", "--pause-after", 3, "--", "true"

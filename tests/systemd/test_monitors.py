@@ -76,6 +76,7 @@ def test_monitor_records_pings_and_alerts_once_for_a_missed_ping_despite_a_failo
     wait_for(lambda: len(alerts()) > 2, "the alert", 60)
     victim.boot()
     router.run(f"{CURL} {url}")
+    host.run("meshcron set router-backup --schedule '@every 24h'")  # no ping may be due while the recovery is held
     wait_for(lambda: len(alerts()) > 3, "the recovery", 30 + RECOVERY_HOLD_US / SECOND_US)
     assert alerts() == ["failure", "recovery", "missed", "recovery"]
     assert [one["status"] for one in host.json("meshcron history router-backup --json")].count("lost") == 1
