@@ -185,8 +185,13 @@ class EtcdFaults(Faults):
             host.resume()
             host.wake_up()
             self.start(host)
-        closed = world.run_until(lambda: bool(etcd.head and etcd.head.closed), CLOSED_S)
-        assert closed, f"nobody notices that etcd was restored\n{world.describe()}"
+
+        def is_closed() -> bool:
+            if not any(host.is_up for host in replicas):  # their shutdown had begun before the restore
+                self.start(replicas[0])
+            return bool(etcd.head and etcd.head.closed)
+
+        assert world.run_until(is_closed, CLOSED_S), f"nobody notices that etcd was restored\n{world.describe()}"
         world.crash_chance = crash_chance
         self._recover(max(stop_replicas(world), key=lambda host: (applied_on(host.disk), host.disk.last_index)))
 
