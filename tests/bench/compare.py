@@ -176,6 +176,8 @@ def at_once(builds: Builds) -> Iterator[Row]:
 def overloaded(builds: Builds) -> Iterator[Row]:
     """Compare sustained runs. A backlog would outlast its turn, so each turn has a new cluster, which runs alone."""
     ours = builds.both[1]
+    for one in builds.both:
+        one.directory.mkdir(parents=True, exist_ok=True)
     limit_log = StartLog(ours.directory / "sustained-limit.txt")
     limit = trampoline_rate(ours.directory / "sustained-limit", sustained.LIMIT_RUNS, limit_log.command)
 
