@@ -116,8 +116,8 @@ def test_an_imported_ofelia_job_refers_to_its_container_by_the_compose_service(
     several containers, that would be ambiguous, so the job keeps the container's name."""
     get = Client.get
 
-    def with_protocol(client, path, *more):
-        response = get(client, path, *more)
+    def with_protocol(client, path, *more, **options):
+        response = get(client, path, *more, **options)
         return response | {"mesh": {"job_protocol": protocol}} if path == url_path("") else response
 
     monkeypatch.setattr(Client, "get", with_protocol)
