@@ -18,7 +18,8 @@ from meshcron.cli.base.options import NAME, job_names, with_client, with_screen
 from meshcron.cli.base.screen import Screen, clean, clean_lines, listed, warn
 from meshcron.cli.files.job_files import FileJob, parse, read_jobs
 from meshcron.cli.jobs import saved
-from meshcron.cli.jobs.jobs import Job, find_job, get_job, restorable, with_nearest
+from meshcron.cli.jobs.jobs import Job, find_job, get_job, with_nearest
+from meshcron.cli.jobs.restore_hint import restorable
 from meshcron.domain.constants import IMPORT_SOURCES
 from meshcron.domain.model import JOB_BYTES_MAX
 from meshcron.text import yaml_text

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable
 from http import HTTPStatus
 from typing import Any
 from urllib.parse import unquote
@@ -25,6 +24,7 @@ from meshcron.cli.base.options import (
 from meshcron.cli.base.screen import Screen, pairs, terminal_width
 from meshcron.cli.base.tables import EMPTY, Layout
 from meshcron.cli.base.times import read
+from meshcron.cli.jobs.restore_hint import restorable
 from meshcron.cli.status.standalone import LOCAL_COMMANDS, pointing_to_local
 from meshcron.cli.status.state import has_status, paused_job, state, status_query
 from meshcron.domain.tag_words import ONE_TAG, single_machine
@@ -287,34 +287,6 @@ def rename(client: Client, screen: Screen, old: str, new: str) -> None:
     screen.result(job, f'Renamed job "{old}" to "{new}".')
     for text in job.get("warnings", ()):
         screen.warning(text)
-
-
-@contextmanager
-def restorable(client: Client, screen: Screen) -> Iterator[set[str]]:
-    """Yields a set for the names of deleted jobs. Prints the command that restores them, even if the block fails."""
-    names: set[str] = set()
-    try:
-        yield names
-    finally:
-        if not screen.as_json:
-            with suppress(Failure):  # the jobs are deleted, even if the agent is too old to list its changes
-                _print_restore_command(client, screen, names)
-
-
-def _print_restore_command(client: Client, screen: Screen, names: set[str]) -> None:
-    """A parent can only be deleted after its children, so "newest first" is also "parents first"."""
-    ids, query = list[str](), {"action": "delete"}
-    while names and (page := client.get(url_path("changes"), query, wait_for_leader=False)):
-        for change in page:
-            if change["name"] in names:
-                names.remove(change["name"])
-                if change["obstacle"]:
-                    screen.hint(f'"{change["name"]}" cannot be restored: {change["obstacle"]}')
-                else:
-                    ids.append(str(change["id"]))
-        query["before"] = page[-1]["id"]
-    if ids:
-        screen.hint(f"To undo the deletion, an admin can run: meshcron changes --revert {' '.join(ids)}")
 
 
 def raise_missing(client: Client, missing: dict[str, ApiFailure]) -> None:
