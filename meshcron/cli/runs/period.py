@@ -6,7 +6,7 @@ import os
 import shlex
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import cache
 from itertools import groupby
 from operator import itemgetter
@@ -19,7 +19,7 @@ from meshcron.cli.base.failures import INTERRUPTED, NO_AGENT, NOT_FOUND, USAGE, 
 from meshcron.cli.base.options import needs_route
 from meshcron.cli.base.screen import Screen, progress, reason_text
 from meshcron.cli.base.times import absolute, instant, read
-from meshcron.cli.jobs.jobs import Job, get_job
+from meshcron.cli.jobs.jobs import Job, find_job, get_job
 from meshcron.cli.runs.executions import OPEN, Execution
 from meshcron.cli.status.state import with_warning
 from meshcron.domain.exit_codes import exit_code, first_failure, last_attempts
@@ -120,6 +120,7 @@ class Period:
     def _wait(self, run_id: str, update: Callable[[str], None]) -> list[Execution]:
         """The executions of a run and its descendants, once all are over."""
         known_by = time.monotonic() + LEADER_WAIT_SECONDS  # a follower may learn of the run only from the next leader
+        seen: dict[str, Execution] = {}
         while True:
             try:
                 response = self._call("GET", url_path("runs", run_id, "chain"))
@@ -128,9 +129,20 @@ class Period:
                     raise
             else:
                 if response.value and response.headers.get(OVER) == "true":
+                    listed = {each["run_id"] for each in response.value}
+                    self._check_pruned(each for each in seen.values() if each["run_id"] not in listed)
                     return list(response.value)
+                seen |= {f"{each['run_id']} {each['node_name']}": each for each in response.value}
                 update(_summary([each for each in response.value if each["status"] in OPEN]) or "waiting")
             time.sleep(RETRY_SECONDS)
+
+    def _check_pruned(self, gone: Iterable[Execution]) -> None:
+        """Raise Failure if a pruned run could hide a failure, because its descendants leave the chain with it."""
+        for each in gone:
+            job = find_job(self._client, each["job_name"])  # an ephemeral job is deleted by its success
+            if job and (job.get("dependent_jobs") or first_failure([each])):
+                cause = f'the run of "{job["name"]}" was pruned from its history, so the result of this time is unknown'
+                raise Failure(f"{cause}; raise history.runs of that job", NOT_FOUND)
 
     def _call(self, method: str, path: str, **more: Any) -> ApiResponse:
         """Like `Client.call`, but also across a restart of the agent."""

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import json
 import shlex
+from contextlib import nullcontext
 
 import pytest
 
+from meshcron.cli.runs import period
 from tests.integration.agent.conftest import agent
 from tests.integration.agent.real_agent import wait_for
 from tests.integration.cli.agent_cli import cli
@@ -60,6 +62,23 @@ def test_a_grandchild_stops_the_period_and_the_printed_command_resumes_it(agent,
     failed = next(one for one in agent.executions("report") if one["status"] == "failed")
     cli("run", "report", "--again", failed["id"], "--wait")
     assert log.read_text().split()[3:] == ["2025-01-02T00:00:00Z"]
+
+
+def test_a_period_does_not_succeed_if_pruning_hides_an_unfinished_grandchild(agent, cli, monkeypatch):
+    def prune_load(progress):
+        if "report running" in progress:
+            [first] = agent.executions("load")
+            for _ in range(12):
+                cli("run", "load", "--wait")
+            wait_for(lambda: all(one["id"] != first["id"] for one in agent.executions("load")), "the pruning")
+
+    monkeypatch.setattr(period, "progress", lambda _: nullcontext(prune_load))
+    agent.add("export", schedule="@daily", disabled=True)
+    agent.add("load", parent_jobs=["export"], history={"runs": 1})
+    agent.add("report", "sleep 120; false", parent_jobs=["load"], concurrency="forbid")
+    stopped = cli("run", "export", "--since", "2025-01-01", "--until", "2025-01-01", "--utc", "--yes", code=3)
+    assert 'the run of "load" was pruned' in stopped.stderr
+    cli("kill", "report")
 
 
 def test_a_chain_is_not_over_while_a_child_waits(agent, cli):

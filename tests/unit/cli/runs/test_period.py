@@ -105,6 +105,23 @@ def test_a_successful_retry_or_an_expected_skip_does_not_stop_the_period(cli, ag
     assert (cli(*SINCE, "--yes").exit_code, len(starts(agent))) == (0, 3)
 
 
+@pytest.mark.parametrize(
+    ("job", "status", "code"),
+    [
+        pytest.param(make_job("upload", dependent_jobs=["off"]), "success", 3, id="parent"),
+        pytest.param(make_job("upload"), "failed", 3, id="failure"),
+        pytest.param(make_job("upload"), "running", 3, id="unfinished"),
+        pytest.param(make_job("upload"), "success", 0, id="success"),
+        pytest.param(None, "running", 0, id="ephemeral"),
+    ],
+)
+def test_a_run_that_leaves_the_chain_stops_the_period_if_it_could_hide_a_failure(cli, agent, job, status, code):
+    later = Reply(200, job) if job else refused(404, "unknown_job", "deleted")
+    agent.will_respond("GET", "/v1/jobs/upload", Reply(200, make_job("upload")), later)
+    agent.will_respond("GET", "/v1/runs/r1/chain", chain({"status": status}, over=False), chain())
+    assert (cli(*SINCE, "--yes").exit_code, len(starts(agent))) == (code, 2 if code else 3)
+
+
 def test_a_start_without_a_response_is_repeated_with_its_key_and_a_follower_may_lag(cli, agent):
     agent.scripted["POST", START].insert(1, Reply(502, b"Bad Gateway"))
     agent.scripted["GET", "/v1/runs/r1/chain"].insert(0, refused(404, "unknown_execution", "not yet"))
