@@ -377,7 +377,7 @@ class Heartbeat(Struct, frozen=True, tag="heartbeat", kw_only=True):
     leader: str
     """The node id of the leader known to the sender; "" = none."""
     cluster_us: int
-    """The current cluster time if the sender is the leader; otherwise 0."""
+    """The current cluster time if the sender is the leader. Otherwise its fencing mark on etcd, or 0."""
     wall_us: int
     running: int
     applied_index: int
