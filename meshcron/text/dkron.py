@@ -6,7 +6,7 @@ import shlex
 from contextlib import suppress
 from typing import Any
 
-from meshcron.text.dkron_command import split
+from meshcron.text.dkron_command import escape_literals, split
 
 
 def converted(job: dict[str, Any]) -> dict[str, Any]:
@@ -43,6 +43,8 @@ def with_dkrons_arguments(job: dict[str, Any]) -> tuple[dict[str, Any], list[str
             return job, []
     ran = {"command": shlex.join(arguments)}
     cause = f'ignores "{dropped}"' if dropped else "has its own rules for backslashes and substitutions"
-    remedy = f"To run it as written: meshcron set JOB --shell -- {shlex.quote(command)}"
+    escaped = escape_literals(command)
+    option = "" if dropped and not split(escaped).dropped else " --shell"
+    remedy = f"To run it as written: meshcron set JOB{option} -- {shlex.quote(escaped)}"
     warning = f'without a shell, Dkron {cause}, so the command is imported as "{ran["command"]}". {remedy}'
     return job | (ran if job.get("command") else {"executor_config": config | ran}), [warning]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from string import digits
 from typing import NamedTuple
 
@@ -10,6 +11,10 @@ SPACES = " \t\r\n"
 
 GROUP_ENDS = {"`": "`", "(": ")", ")": ")"}
 """The first and the last character of a substitution. In Dkron, a stray `)` also begins one."""
+
+QUERY_SEPARATOR = re.compile(r"(?<=[^\s&])&(?=[\w.-]+=)")
+FIND_ACTION = re.compile(r"\s-(?:exec|ok)(?:dir)?\s[^;]{0,500}\s;")
+QUOTED_OR_SEPARATOR = re.compile(r"""\\.|'[^']*'?|"(?:\\.|[^"\\])*"?|[&;]""", re.DOTALL)
 
 
 class Split(NamedTuple):
@@ -47,3 +52,9 @@ def split(command: str) -> Split:
                 return Split(arguments if is_valid else [], command[start if is_descriptor else at :])
             argument, start = "", at + 1
     return Split([], "")
+
+
+def escape_literals(command: str) -> str:
+    """Escape the unquoted operators that are meant for the program: the `&` of a URL and the `;` of `find`."""
+    literals = {match.end() - 1 for pattern in (QUERY_SEPARATOR, FIND_ACTION) for match in pattern.finditer(command)}
+    return QUOTED_OR_SEPARATOR.sub(lambda match: "\\" + match[0] if match.start() in literals else match[0], command)

@@ -2,29 +2,22 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 
 from meshcron.domain.model import Job
 from meshcron.service.advice.commands import COMMAND_CHARS_MAX
 from meshcron.service.advice.remedies import Advice
-from meshcron.text.dkron_command import split
+from meshcron.text.dkron_command import escape_literals, split
 
 LITERAL_OPERATOR = (
     "without a shell, an operator such as && or > and the text after it are passed as arguments, "
     "while Dkron ignores them; remove that part, quote the operator, or use a shell"
 )
 
-QUERY_SEPARATOR = re.compile(r"(?<=[^\s&])&(?=[\w.-]+=)")
-FIND_ACTION = re.compile(r"(\s-(?:exec|ok)(?:dir)?\s[^;]{0,500}\s);")
-
 
 def has_literal_operator(job: Job) -> bool:
-    """Whether the program gets an unquoted operator. The `&` of a URL and the `;` of `find` are meant for it."""
-    if job.shell:
-        return False
-    command = QUERY_SEPARATOR.sub("_", job.command[:COMMAND_CHARS_MAX])
-    return bool(split(FIND_ACTION.sub(r"\1", command)).dropped)
+    """Whether the program gets an unquoted operator that is not meant for it."""
+    return not job.shell and bool(split(escape_literals(job.command[:COMMAND_CHARS_MAX])).dropped)
 
 
 def literal_operator(job: Job) -> Iterator[Advice]:

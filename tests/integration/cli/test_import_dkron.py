@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import shlex
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -159,6 +160,25 @@ def test_the_import_drops_what_dkron_ignored_and_prints_how_to_restore_it(cluste
     cluster.run(*shlex.split(warning.partition("as written: meshcron ")[2].replace("JOB", "a")))
     assert "warning" not in cluster.import_(jobs)
     assert [(each["command"], each.get("shell", True)) for each in cluster.jobs().values()] == [(written, True)]
+
+
+@pytest.mark.parametrize(
+    ("written", "output"),
+    [
+        ("echo http://h/?a=1&b=2", "http://h/?a=1&b=2"),
+        ("echo http://h/?a=1&b=2 | cat", "http://h/?a=1&b=2"),
+        (r"""echo 'a&b=1' "c&d=2" e\&f=3 | cat""", "a&b=1 c&d=2 e&f=3"),
+        ("find /dev/null -name * -exec echo {} ;", "/dev/null"),
+        ("find /dev/null -exec echo {} ; && echo done", "/dev/null\ndone"),
+    ],
+)
+def test_the_restored_command_passes_on_the_separators_of_a_url_and_of_find(cluster, written, output):
+    lines = cluster.import_([job("a", executor_config={"command": written})]).splitlines()
+    [remedy] = [line.partition("as written: meshcron ")[2] for line in lines if line.startswith("warning")]
+    cluster.run(*shlex.split(remedy.replace("JOB", "a")))
+    stored = cluster.jobs()["a"]
+    args = ["sh", "-c", stored["command"]] if stored.get("shell", True) else shlex.split(stored["command"])
+    assert subprocess.check_output(args, text=True).strip() == output
 
 
 def test_the_import_keeps_commands_that_dkron_ran_as_written(cluster: Cluster) -> None:
