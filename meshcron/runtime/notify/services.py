@@ -38,9 +38,14 @@ class Service(Struct, frozen=True):
 
 
 def _escape_output(text: str) -> str:
-    """Escape Markdown in the lines of a message that quote a job's output."""
+    """Escape Markdown in the lines of a message that quote a job's output. A backslash would break a URL."""
+    url = r"\bhttps?://[\w./~#?&=%:+-]+"
     markup = r"[\\`*~|\[<>#]|(?<![^\W_])_|_(?![^\W_])"  # an underscore within a word has no effect
-    return re.sub(rf"(?m)^(?:Error: |{INDENT}).*", lambda line: re.sub(markup, r"\\\g<0>", line[0]), text)
+
+    def escape(line: re.Match[str]) -> str:
+        return re.sub(f"({url})|{markup}", lambda match: match[1] or "\\" + match[0], line[0])
+
+    return re.sub(rf"(?m)^(?:Error: |{INDENT}).*", escape, text)
 
 
 def _discord(rendered: RenderedMessage) -> object:

@@ -102,6 +102,12 @@ def test_markdown_in_the_error_line_and_the_output_is_escaped(name: str) -> None
     assert b"/ui/runs/r1" in request_for(name, "*" * 4000).body
 
 
+@pytest.mark.parametrize("name", ["discord", "mattermost", "teams"])
+def test_a_url_in_the_output_is_not_escaped_but_the_markdown_after_it_is(name: str) -> None:
+    body = request_for(name, "failed: https://example.org/~a/_b#c[d](e) #f").body.decode()
+    assert json.dumps(r"failed: https://example.org/~a/_b#c\[d](e) \#f").strip('"') in body
+
+
 def test_ntfy_gets_plain_text_and_a_title() -> None:
     """ntfy would display JSON sent to a topic URL verbatim, so the body is plain text and the title is in the query."""
     request = request_for("ntfy")
