@@ -229,10 +229,15 @@ def starting(builds: Builds) -> Iterator[Row]:
 
 
 def idling(builds: Builds) -> Iterator[Row]:
-    """Compare the idle memory, CPU time and traffic. Both clusters are measured during the same time windows."""
-    with builds.running("idle") as clusters:
-        idle.settle(clusters)
-        costs = [idle.watch(clusters) for _ in range(builds.long_turns)]
+    """Compare the idle memory, CPU time and traffic. Both clusters are measured during the same time windows.
+
+    Each turn has new clusters, because the idle CPU time of two agents of one build can differ by a sixth.
+    """
+    costs = []
+    for turn in range(builds.long_turns):
+        with builds.running(f"idle-{turn}") as clusters:
+            idle.settle(clusters)
+            costs.append(idle.watch(clusters))
     yield builds.row("idle, RSS in MiB", [[one.rss_mib for one in pair] for pair in costs])
     used = [[sum(one.cpu_percents) * 10 for one in pair] for pair in costs]
     yield builds.row("idle, CPU ms a second", used)
