@@ -14,6 +14,7 @@ import time
 import timeit
 from collections import Counter
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import psutil
@@ -98,6 +99,18 @@ def after_dissolution(logs: dict[str, str]) -> set[str]:
     }
 
 
+def prefer_voters(lan: Lan, leader: Machine) -> None:
+    """Lower the priority of the other agents, which in a real cluster do not use the voters' processors.
+
+    A run on 89 agents saturates two shared processors for 2 to 6 s, and the leader's lease is about 4 s.
+    """
+    voters = {one["Name"] for one in leader.ask("GET", "/v1/members").json if one["voter"]}
+    for machine in (one for one in lan.machines if one.name not in voters):
+        for thread in psutil.Process(machine.pid).threads():
+            with suppress(ProcessLookupError):
+                os.setpriority(os.PRIO_PROCESS, thread.id, os.getpriority(os.PRIO_PROCESS, thread.id) + 10)
+
+
 def run_everywhere(lan: Lan, leader: Machine, file: Path) -> None:
     """Run a job once, and check that each machine starts it once and records its success."""
     job = {"name": "everywhere", "schedule": "@manually", "command": f'echo "$MESHCRON_AGENT" >> {file}'}
@@ -137,6 +150,7 @@ def test_up_to_100_agents_started_at_once_form_one_stable_cluster(crowd: Lan, tm
         time.sleep(POLL_SECONDS)
         mesh = leader.mesh()
         assert (mesh["leader"], mesh["term"]) == (leader.name, term), leader.log
+    prefer_voters(crowd, leader)
     run_everywhere(crowd, leader, tmp_path / "starts")
     print(f"at the end, each: {cost(crowd)}")
     assert (crowd.leader(), crowd.term()) == (leader, term)
