@@ -18,7 +18,7 @@ def agent(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealAgent]:
     minute = (datetime.now(UTC).minute + 30) % 60  # so that the job is not due during the tests
     real.add("good", "sleep 0.3", schedule=f"{minute} * * * *", timezone="UTC")
     real.add("bad", "exit 3", schedule="@every 2h")
-    real.add("other", schedule="0 0 1 1 *")
+    real.add("other", schedule=f"0 0 1 {(datetime.now(UTC) + timedelta(days=180)).month} *")
     for name in ("good", "bad"):
         real.call("POST", f"/v1/jobs/{name}/run?wait=20")
     yield real
