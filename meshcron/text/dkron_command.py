@@ -13,6 +13,7 @@ GROUP_ENDS = {"`": "`", "(": ")", ")": ")"}
 """The first and the last character of a substitution. In Dkron, a stray `)` also begins one."""
 
 QUERY_SEPARATOR = re.compile(r"(?<=[^\s&])&(?=[\w.-]+=)")
+URL = re.compile(r"://(?:[^\s&;|<>]|&(?=\w))+")
 FIND_ACTION = re.compile(r"\s-(?:exec|ok)(?:dir)?\s[^;]{0,500}\s;")
 QUOTED_OR_SEPARATOR = re.compile(r"""\\.|'[^']*'?|"(?:\\.|[^"\\])*"?|[&;]""", re.DOTALL)
 
@@ -57,4 +58,5 @@ def split(command: str) -> Split:
 def escape_literals(command: str) -> str:
     """Escape the unquoted operators that are meant for the program: the `&` of a URL and the `;` of `find`."""
     literals = {match.end() - 1 for pattern in (QUERY_SEPARATOR, FIND_ACTION) for match in pattern.finditer(command)}
+    literals |= {at for url in URL.finditer(command) for at in range(*url.span()) if command[at] == "&"}
     return QUOTED_OR_SEPARATOR.sub(lambda match: "\\" + match[0] if match.start() in literals else match[0], command)

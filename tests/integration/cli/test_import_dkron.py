@@ -168,6 +168,8 @@ def test_the_import_drops_what_dkron_ignored_and_prints_how_to_restore_it(cluste
         ("echo http://h/?a=1&b=2", "http://h/?a=1&b=2"),
         ("echo http://h/?a=1&b=2 | cat", "http://h/?a=1&b=2"),
         (r"""echo 'a&b=1' "c&d=2" e\&f=3 | cat""", "a&b=1 c&d=2 e&f=3"),
+        ("echo http://h/?a=1&force&ids[]=2", "http://h/?a=1&force&ids[]=2"),
+        ("echo http://h/?a&b&&echo done", "http://h/?a&b\ndone"),
         ("find /dev/null -name * -exec echo {} ;", "/dev/null"),
         ("find /dev/null -exec echo {} ; && echo done", "/dev/null\ndone"),
     ],
