@@ -113,7 +113,7 @@ class Period:
             chain = self._wait(one["run_id"], lambda text: update(f"{label}: {text}"))
         one["executions"] = [each for _, run in groupby(chain, itemgetter("run_id")) for each in last_attempts(run)]
         self._say(f"{label}{', backfill' if one['backfill'] else ''}: {_summary(one['executions'])}")
-        if failed := first_failure(each for each in one["executions"] if not each["reason"].startswith(EXPECTED_SKIPS)):
+        if failed := _first_problem(one["executions"]):
             message = f"stopped at {self._shown(one)}: {_summary([failed])}. Try: meshcron history {failed['job_name']}"
             raise Failure(message, exit_code([failed]))
 
@@ -140,7 +140,7 @@ class Period:
         """Raise Failure if a pruned run could hide a failure, because its descendants leave the chain with it."""
         for each in gone:
             job = find_job(self._client, each["job_name"])  # an ephemeral job is deleted by its success
-            if job and (job.get("dependent_jobs") or first_failure([each])):
+            if job and (job.get("dependent_jobs") or _first_problem([each])):
                 cause = f'the run of "{job["name"]}" was pruned from its history, so the result of this time is unknown'
                 raise Failure(f"{cause}; raise history.runs of that job", NOT_FOUND)
 
@@ -172,6 +172,11 @@ class Period:
             args += ["--yes"] if given["yes"] else []
             click.echo(f"To resume: {shlex.join(args)}", err=True)  # `note` would replace a line break in a variable
         return failure
+
+
+def _first_problem(executions: list[Execution]) -> Execution | None:
+    """The first execution that stops a period."""
+    return first_failure(each for each in executions if not each["reason"].startswith(EXPECTED_SKIPS))
 
 
 def _summary(executions: list[Execution]) -> str:

@@ -122,6 +122,12 @@ def test_a_run_that_leaves_the_chain_stops_the_period_if_it_could_hide_a_failure
     assert (cli(*SINCE, "--yes").exit_code, len(starts(agent))) == (code, 2 if code else 3)
 
 
+def test_a_pruned_expected_skip_does_not_stop_the_period(cli, agent):
+    skipped = {"status": "skipped", "reason": "parent not needed: export"}
+    agent.will_respond("GET", "/v1/runs/r1/chain", chain(skipped, over=False), chain())
+    assert (cli(*SINCE, "--yes").exit_code, len(starts(agent))) == (0, 3)
+
+
 def test_a_start_without_a_response_is_repeated_with_its_key_and_a_follower_may_lag(cli, agent):
     agent.scripted["POST", START].insert(1, Reply(502, b"Bad Gateway"))
     agent.scripted["GET", "/v1/runs/r1/chain"].insert(0, refused(404, "unknown_execution", "not yet"))
