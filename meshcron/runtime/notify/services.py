@@ -39,7 +39,7 @@ class Service(Struct, frozen=True):
 
 def _escape_output(text: str) -> str:
     """Escape Markdown in the lines of a message that quote a job's output. A backslash would break a URL."""
-    url = r"\bhttps?://[\w./~#?&=%:+-]+"
+    url = r"\bhttps?://[\w./~#?&=%:@,;+-]+"
     markup = r"[\\`*~|\[<>#]|(?<![^\W_])_|_(?![^\W_])"  # an underscore within a word has no effect
 
     def escape(line: re.Match[str]) -> str:

@@ -104,8 +104,8 @@ def test_markdown_in_the_error_line_and_the_output_is_escaped(name: str) -> None
 
 @pytest.mark.parametrize("name", ["discord", "mattermost", "teams"])
 def test_a_url_in_the_output_is_not_escaped_but_the_markdown_after_it_is(name: str) -> None:
-    body = request_for(name, "failed: https://example.org/~a/_b#c[d](e) #f").body.decode()
-    assert json.dumps(r"failed: https://example.org/~a/_b#c\[d](e) \#f").strip('"') in body
+    body = request_for(name, "failed: https://example.org/x@1,2/~a/_b#c[d](e) #f").body.decode()
+    assert json.dumps(r"failed: https://example.org/x@1,2/~a/_b#c\[d](e) \#f").strip('"') in body
 
 
 def test_ntfy_gets_plain_text_and_a_title() -> None:
