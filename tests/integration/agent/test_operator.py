@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 
 from tests.integration.agent.real_agent import LOOPBACK, READY_SECONDS, RealAgent, environment, refusal, wait_for
+from tests.terminals import drain
 
 
 @pytest.fixture
@@ -142,10 +143,9 @@ def on_a_terminal(agent: RealAgent) -> str:
     try:
         launch(agent, stdout=theirs)
         agent.stop()
-        return os.read(ours, 10_000).decode()
     finally:
         os.close(theirs)
-        os.close(ours)
+    return drain(ours).decode()
 
 
 def test_the_first_start_on_a_terminal_prints_the_command_to_add_a_machine(stopped: RealAgent) -> None:

@@ -8,7 +8,6 @@ import subprocess
 import sys
 import termios
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 
 import click
 import pytest
@@ -17,20 +16,12 @@ from hypothesis import strategies as st
 
 from meshcron.cli.base.tables import GAP, Cell, Layout, fitted, width, wrap
 from meshcron.cli.root import root
+from tests.terminals import drain
 from tests.unit.cli.conftest import TOKEN, Reply, make_execution, make_job, make_member
 
 HOSTILE = "\x1b[2J\x1b]0;title\x07\r\x9b31m\u202e\b"
 WIDE = "夜間バックアップ 🚀 e\u0301te\u0301 ก้ำ"
 ERROR = 'rsync: write failed on "/srv/backup/2027/database.dump": No space left on device (28)'
-
-
-def drain(descriptor: int) -> bytes:
-    chunks = []
-    with suppress(OSError):  # Linux reports the end of a terminal as EIO
-        while chunk := os.read(descriptor, 65536):
-            chunks.append(chunk)
-    os.close(descriptor)
-    return b"".join(chunks)
 
 
 def display_width(text: str) -> int:

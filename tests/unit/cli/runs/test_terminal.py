@@ -12,6 +12,7 @@ import pytest
 
 from meshcron.cli.runs import terminal
 from meshcron.cli.runs.terminal import Cleaner
+from tests.terminals import drain
 from tests.unit.cli.conftest import make_execution, make_job
 
 
@@ -70,5 +71,4 @@ def test_job_output_is_sanitized_on_a_terminal_unless_the_raw_option_is_given(
     argv = [sys.executable, "-m", "meshcron", *command.split(), *options]
     subprocess.run(argv, stdout=writer, env=env, timeout=20, check=True)
     os.close(writer)
-    assert os.read(reader, 1000) == shown
-    os.close(reader)
+    assert drain(reader) == shown
