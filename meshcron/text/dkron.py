@@ -6,7 +6,7 @@ import shlex
 from contextlib import suppress
 from typing import Any
 
-from meshcron.text.dkron_command import escape_literals, split
+from meshcron.text.dkron_command import escape_literals, runs_in_background, split
 
 
 def converted(job: dict[str, Any]) -> dict[str, Any]:
@@ -46,5 +46,7 @@ def with_dkrons_arguments(job: dict[str, Any]) -> tuple[dict[str, Any], list[str
     escaped = escape_literals(command)
     option = "" if dropped and not split(escaped).dropped else " --shell"
     remedy = f"To run it as written: meshcron set JOB{option} -- {shlex.quote(escaped)}"
+    if option and runs_in_background(escaped):
+        remedy = "To run the rest, use a shell, but avoid & and &>, which can detach a command and hide its failure"
     warning = f'without a shell, Dkron {cause}, so the command is imported as "{ran["command"]}". {remedy}'
     return job | (ran if job.get("command") else {"executor_config": config | ran}), [warning]

@@ -13,9 +13,9 @@ GROUP_ENDS = {"`": "`", "(": ")", ")": ")"}
 """The first and the last character of a substitution. In Dkron, a stray `)` also begins one."""
 
 QUERY_SEPARATOR = re.compile(r"(?<=[^\s&])&(?=[\w.-]+=)")
-URL = re.compile(r"://(?:[^\s&;|<>]|&(?=\w))+")
+URL = re.compile(r"://(?:[^\s&;|<>]|&(?=[\w$%])|;(?=[a-z][\w.-]*=[\w%]))+")
 FIND_ACTION = re.compile(r"\s-(?:exec|ok)(?:dir)?\s[^;]{0,500}\s;")
-QUOTED_OR_SEPARATOR = re.compile(r"""\\.|'[^']*'?|"(?:\\.|[^"\\])*"?|[&;]""", re.DOTALL)
+QUOTED_OR_SEPARATOR = re.compile(r"""\\.|'[^']*'?|"(?:\\.|[^"\\])*"?|[&<>]&|[&;]""", re.DOTALL)
 
 
 class Split(NamedTuple):
@@ -56,7 +56,12 @@ def split(command: str) -> Split:
 
 
 def escape_literals(command: str) -> str:
-    """Escape the unquoted operators that are meant for the program: the `&` of a URL and the `;` of `find`."""
+    """Escape the unquoted operators that are meant for the program: the separators of a URL and the `;` of `find`."""
     literals = {match.end() - 1 for pattern in (QUERY_SEPARATOR, FIND_ACTION) for match in pattern.finditer(command)}
-    literals |= {at for url in URL.finditer(command) for at in range(*url.span()) if command[at] == "&"}
+    literals |= {at for url in URL.finditer(command) for at in range(*url.span()) if command[at] in "&;"}
     return QUOTED_OR_SEPARATOR.sub(lambda match: "\\" + match[0] if match.start() in literals else match[0], command)
+
+
+def runs_in_background(command: str) -> bool:
+    """Whether a shell would run a part of the command in the background. A POSIX shell also does so for `&>FILE`."""
+    return "&" in QUOTED_OR_SEPARATOR.findall(command)

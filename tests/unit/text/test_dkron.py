@@ -58,6 +58,19 @@ def test_any_command_gets_the_arguments_that_dkron_passed_and_never_changes_with
             assert (imported, ["never ran" in one for one in warnings]) == (job, [True]), job
 
 
+@pytest.mark.parametrize("command", ["a &", "a >log 2>&1 &", "a &>log", "a http://h/?b=1&", "a & b", r"a \>& b"])
+def test_no_command_is_proposed_that_a_shell_would_run_in_the_background(command):
+    _, [warning] = with_dkrons_arguments({"command": command, "shell": False})
+    assert "hide its failure" in warning
+    assert "meshcron set" not in warning
+
+
+@pytest.mark.parametrize("command", ["a && b", "a >log 2>&1", "a <&-", r"""a '&' "&" \& | b"""])
+def test_a_shell_is_proposed_for_other_uses_of_an_ampersand(command):
+    _, [warning] = with_dkrons_arguments({"command": command, "shell": False})
+    assert warning.endswith(f"meshcron set JOB --shell -- {shlex.quote(command)}")
+
+
 @pytest.mark.parametrize("shell", ["false", "False", "0", False])
 def test_each_spelling_of_false_means_no_shell(shell):
     job, _ = with_dkrons_arguments({"executor_config": {"command": "a; b", "shell": shell}})
