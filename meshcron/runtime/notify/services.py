@@ -39,11 +39,11 @@ class Service(Struct, frozen=True):
 
 def _escape_output(text: str) -> str:
     """Escape Markdown in the lines of a message that quote a job's output. A backslash would break a URL."""
-    url = r"\bhttps?://[\w./~#?&=%:@,;+-]+"
+    url = r"\bhttps?://(?:[\w./~#?&=%:@,;+()$!'-]|\*(?=[\w/,?&])|\[[\w:.%-]*\](?!\())+"  # `[a](b)` would be a link
     markup = r"[\\`*~|\[<>#]|(?<![^\W_])_|_(?![^\W_])"  # an underscore within a word has no effect
 
     def escape(line: re.Match[str]) -> str:
-        return re.sub(f"({url})|{markup}", lambda match: match[1] or "\\" + match[0], line[0])
+        return re.sub(f"(<{url}>|{url})|{markup}", lambda match: match[1] or "\\" + match[0], line[0])
 
     return re.sub(rf"(?m)^(?:Error: |{INDENT}).*", escape, text)
 

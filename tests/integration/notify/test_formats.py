@@ -108,6 +108,21 @@ def test_a_url_in_the_output_is_not_escaped_but_the_markdown_after_it_is(name: s
     assert json.dumps(r"failed: https://example.org/x@1,2/~a/_b#c\[d](e) \#f").strip('"') in body
 
 
+@pytest.mark.parametrize(
+    "url",
+    [
+        "https://example.org/wiki/A_(b_c)_d",
+        "https://example.org/?filter[a_b]=c&ids[]=1&$top=_d",
+        "http://[::1]:80/_a",
+        "https://example.org/logs-*/_search",
+        "<https://example.org/_a>",
+    ],
+)
+def test_a_url_with_brackets_or_a_wildcard_stays_whole(url: str) -> None:
+    content = json.loads(request_for("discord", f"failed: **{url}** [a]({url})").body)["content"]
+    assert rf"failed: \*\*{url}\*\* \[a]({url})" in content
+
+
 def test_ntfy_gets_plain_text_and_a_title() -> None:
     """ntfy would display JSON sent to a topic URL verbatim, so the body is plain text and the title is in the query."""
     request = request_for("ntfy")
