@@ -125,7 +125,10 @@ class Period:
             try:
                 response = self._call("GET", url_path("runs", run_id, "chain"))
             except Failure as failure:
-                if failure.exit_code != NOT_FOUND or time.monotonic() > known_by:
+                if failure.exit_code != NOT_FOUND:
+                    raise
+                if time.monotonic() > known_by:
+                    self._check_pruned(seen.values())
                     raise
             else:
                 if response.value and response.headers.get(OVER) == "true":
@@ -156,7 +159,10 @@ class Period:
     def _stopped(self, failure: Failure, left: list[Time]) -> Failure:
         """Print how to resume, and return `failure`. `left` begins with the time at which the period has stopped."""
         run, check = f"The run for {self._shown(left[0])}", f'"meshcron history {self._name}"'
-        if "run_id" in left[0] and "executions" not in left[0]:
+        is_unfinished = "run_id" in left[0] and "executions" not in left[0]
+        if is_unfinished and failure.exit_code == NOT_FOUND:
+            self._screen.note(f"{run} is repeated if you resume. First wait until its child jobs have ended.")
+        elif is_unfinished:
             self._screen.note(f"{run} continues. Check with {check} that it succeeds, and wait for its child jobs.")
             left = left[1:]
         elif "run_id" not in left[0] and failure.exit_code in {INTERRUPTED, NO_AGENT}:

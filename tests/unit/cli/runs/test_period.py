@@ -122,6 +122,16 @@ def test_a_run_that_leaves_the_chain_stops_the_period_if_it_could_hide_a_failure
     assert (cli(*SINCE, "--yes").exit_code, len(starts(agent))) == (code, 2 if code else 3)
 
 
+@pytest.mark.parametrize(("name", "later"), [("upload", chain()), ("export", refused(404, "unknown_execution", "no"))])
+def test_the_resume_command_repeats_a_time_whose_run_was_pruned(cli, agent, monkeypatch, name, later):
+    monkeypatch.setattr(period, "LEADER_WAIT_SECONDS", 0)
+    agent.will_respond("GET", "/v1/runs/r1/chain", chain({"status": "failed"}, over=False), later)
+    result = cli(*SINCE, "--yes")
+    assert result.exit_code == 3
+    assert f'the run of "{name}" was pruned' in result.stderr
+    assert f"To resume: meshcron run export --since {DAYS[1]} " in result.stderr
+
+
 def test_a_pruned_expected_skip_does_not_stop_the_period(cli, agent):
     skipped = {"status": "skipped", "reason": "parent not needed: export"}
     agent.will_respond("GET", "/v1/runs/r1/chain", chain(skipped, over=False), chain())
