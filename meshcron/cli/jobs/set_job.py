@@ -195,7 +195,9 @@ def _placed(client: Client, stored: Job, changes: Job, *, one: bool) -> Job:
     """The tags that --one or --all gives a job, together with the other changed tags."""
     if not one and (stored | changes).get("container"):
         raise Failure(f"{NOT_ALL}. To follow it among all machines, use --clear tag", USAGE)
-    changed: Job = changes.get("tags", {})
+    changed: Job | None = changes.get("tags", {})
+    if changed is None:  # --clear tag
+        changed = dict.fromkeys(stored["tags"])
     wanted = _tags_after(stored, changes)
     if one:
         return changed | one_of(client, wanted)

@@ -68,6 +68,13 @@ def test_set_switches_a_job_between_one_machine_and_all(
     assert agent.jobs["a"]["tags"] == after
 
 
+@pytest.mark.parametrize(("option", "after"), [("--all", {}), ("--one", {"meshcron.os": "linux:1"})])
+def test_set_can_clear_the_tags_and_choose_one_machine_or_all(cli, agent, option, after):
+    agent.jobs["a"] = make_job("a", tags={"role": "web", "site": "x"})
+    assert cli("set", "a", "--clear", "tag", option).exit_code == 0
+    assert agent.jobs["a"]["tags"] == after
+
+
 def test_set_takes_a_new_command_after_the_separator(cli: Any, agent: Any) -> None:
     """Options after `--` belong to the job's command, not to `set`."""
     agent.jobs["a"] = make_job("a")
