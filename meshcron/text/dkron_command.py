@@ -12,10 +12,10 @@ SPACES = " \t\r\n"
 GROUP_ENDS = {"`": "`", "(": ")", ")": ")"}
 """The first and the last character of a substitution. In Dkron, a stray `)` also begins one."""
 
-QUERY_SEPARATOR = re.compile(r"(?<=[^\s&])&(?=[\w.-]+=)")
+PARAMETER_START = re.compile(r"(?:(?<=[^\s&])&|(?<=[?&])\$)(?=[\w.-]+=)")  # as in &page=2 or ?$top=2
 URL = re.compile(r"://(?:[^\s&;|<>]|&(?=[\w$%])|;(?=[a-z][\w.-]*=[\w%]))+")
 FIND_ACTION = re.compile(r"\s-(?:exec|ok)(?:dir)?\s[^;]{0,500}\s;")
-QUOTED_OR_SEPARATOR = re.compile(r"""\\.|'[^']*'?|"(?:\\.|[^"\\])*"?|[&<>]&|[&;]""", re.DOTALL)
+QUOTED_OR_SPECIAL = re.compile(r"""\\.|'[^']*'?|"(?:\\.|[^"\\])*"?|[&<>]&|[&;$]""", re.DOTALL)
 
 
 class Split(NamedTuple):
@@ -56,12 +56,12 @@ def split(command: str) -> Split:
 
 
 def escape_literals(command: str) -> str:
-    """Escape the unquoted operators that are meant for the program: the separators of a URL and the `;` of `find`."""
-    literals = {match.end() - 1 for pattern in (QUERY_SEPARATOR, FIND_ACTION) for match in pattern.finditer(command)}
+    """Escape the unquoted shell characters that are meant for the program: those of a URL, and the `;` of `find`."""
+    literals = {match.end() - 1 for pattern in (PARAMETER_START, FIND_ACTION) for match in pattern.finditer(command)}
     literals |= {at for url in URL.finditer(command) for at in range(*url.span()) if command[at] in "&;"}
-    return QUOTED_OR_SEPARATOR.sub(lambda match: "\\" + match[0] if match.start() in literals else match[0], command)
+    return QUOTED_OR_SPECIAL.sub(lambda match: "\\" + match[0] if match.start() in literals else match[0], command)
 
 
 def runs_in_background(command: str) -> bool:
     """Whether a shell would run a part of the command in the background. A POSIX shell also does so for `&>FILE`."""
-    return "&" in QUOTED_OR_SEPARATOR.findall(command)
+    return "&" in QUOTED_OR_SPECIAL.findall(command)

@@ -171,6 +171,8 @@ def test_the_import_drops_what_dkron_ignored_and_prints_how_to_restore_it(cluste
         ("echo http://h/?a=1&force&ids[]=2", "http://h/?a=1&force&ids[]=2"),
         ("echo http://h/?a&b&&echo done", "http://h/?a&b\ndone"),
         ("echo http://h/?a=1&$top=2&%24skip=3", "http://h/?a=1&$top=2&%24skip=3"),
+        ("echo http://h/?$skip=1&$top=2 | cat", "http://h/?$skip=1&$top=2"),
+        ("true; n=2; echo http://h/$n?a=$n&$n", "http://h/2?a=2&2"),
         ("echo http://h/?a=1;b=2", "http://h/?a=1;b=2"),
         ("echo http://h/?a=1;echo done", "http://h/?a=1\ndone"),
         ("echo http://h/;LANG=C echo done", "http://h/\ndone"),
