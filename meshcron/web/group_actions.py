@@ -57,7 +57,8 @@ class GroupAction:
         found = {name: self._plan(name) async for name in paced(self._shown)}
         parents = [name for name, one in found.items() if one == reruns.RUNNING or not isinstance(one, str)]
         for name in await reruns.started_by(self._service, parents) & found.keys():
-            found[name] = "triggered by the success of a parent job"
+            if found[name] != reruns.PAUSED:  # a paused child waits until it is resumed
+                found[name] = "triggered by the success of a parent job"
         self._left_out = {name: one for name, one in found.items() if isinstance(one, str)}
         plans = dict(one for one in found.values() if not isinstance(one, str))
         self._form["once"] = str(self._service.index())

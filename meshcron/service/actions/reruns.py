@@ -29,6 +29,7 @@ REVISIONS_MAX = 50
 """How many revisions of a job are searched for an edit. A job with more counts as changed."""
 
 RUNNING = "already running, or waiting to start"
+PAUSED = "paused by a user"
 CHANGED = "the job has changed since that run; its current definition runs"
 TIME_IS_NOW = f"{SCHEDULED_AT} is now, not the time of that run, until the upgrade of all machines is complete"
 
@@ -83,6 +84,8 @@ def plan_newest_failure(service: Service, caller: Caller, statuses: Statuses, na
     run_id = next((one.run_id for one in statuses.of(attrs).problems if one.status in FAILURES), None)
     if run_id is None:
         return "no longer failing"
+    if attrs.job.paused_until > service.cluster.cluster_wall_us() and not pausing_failures(attrs.job):
+        return PAUSED
     if attrs.open_ids or any(not one.awaits_agent for one in service.catalog.waiting_for(attrs.uid)):
         return RUNNING
     try:

@@ -146,6 +146,20 @@ def test_run_all_again_names_what_it_leaves_out_and_starts_only_the_listed_runs(
     assert (report(submit(admin, question)), started(cluster)) == (("Started 2 of 3 jobs", {NEWER: "b"}), ["a", "c"])
 
 
+def test_run_all_again_leaves_out_a_job_that_a_user_has_paused(admin, cluster):
+    cluster.add_job("expired", paused_until=NOW_US - DAY_US, paused_by="anna")
+    cluster.add_job("for-good", paused_until=INDEFINITE_US, paused_by="anna")
+    cluster.add_job("for-a-day", paused_until=NOW_US + DAY_US, paused_by="anna")
+    cluster.add_job("child", parent_jobs=("expired",), paused_until=INDEFINITE_US, paused_by="anna")
+    fail(cluster, ["child", "expired", "for-a-day", "for-good", "meanwhile"])
+    cluster.views["expired"] = replace(cluster.views["expired"], dependents=("child",))
+    question = submit(admin, page(admin, "/ui/"), do="run_all")
+    assert report(question) == ("Run 2 jobs again?", {"paused by a user": "child for-a-day for-good"})
+    cluster.add_job("meanwhile", paused_until=INDEFINITE_US, paused_by="anna")
+    assert report(submit(admin, question)) == ("Started 1 of 2 jobs", {"paused by a user": "meanwhile"})
+    assert started(cluster) == ["expired"]
+
+
 def test_a_descendant_is_left_out_only_if_the_chosen_jobs_will_trigger_it(admin, cluster):
     jobs = {
         "root": {},
