@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from functools import lru_cache
 from itertools import islice
 from typing import NamedTuple
 
@@ -71,6 +72,7 @@ class Excerpt(NamedTuple):
     """The last lines that are not empty, without `error`."""
 
 
+@lru_cache(maxsize=256)  # a message has up to 100 outputs, and is formatted for several sizes and receivers
 def excerpt_of(output: str) -> Excerpt:
     """Extract the most likely error line and the last lines from a job's output."""
     lines = output.split("\n")

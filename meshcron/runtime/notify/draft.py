@@ -26,7 +26,10 @@ class Draft(Struct, frozen=True):
     """Set after the receiver has rejected the full message, to send only the title."""
 
     def render(self, bytes_max: int | None = None) -> RenderedMessage:
-        """Format the title and the body. The body has at most `bytes_max` bytes of UTF-8, unless that is None."""
+        """Format the title and the body. The body has at most `bytes_max` bytes of UTF-8, unless that is None.
+
+        Do not call this on the event loop: a large message can take as long as the leader's lease.
+        """
         rendered = outlined(self.message, self.page, self.timezone, sys.maxsize if bytes_max is None else bytes_max)
         if not self.is_title_only:
             return rendered

@@ -234,8 +234,8 @@ class Formatter:
         output = last_steps(notice.output_tail)
         if output_max is not None:
             output = last_part(output, output_max)
-        lines = [plain(line) for line in output.strip("\n").splitlines()]
-        shown = lines if is_alone else lines[-LINES_OF_MANY:]
+        lines = output.strip("\n").splitlines()
+        shown = [plain(line) for line in (lines if is_alone else lines[-LINES_OF_MANY:])]
         if shown and notice.event != "recovery":
             yield from ("", "Last lines of its output:", *(f"{INDENT}{line}" for line in shown), "")
         yield from _description(notice, is_alone=is_alone)

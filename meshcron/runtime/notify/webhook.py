@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import binascii
 import hashlib
@@ -36,7 +37,7 @@ KEY_PREFIX = "whsec_"
 async def send_webhook(http: HttpClient, receiver: Receiver, draft: Draft, wall_us: int) -> None:
     """POST the message in the receiver's format. Raises Undelivered."""
     message, seconds = draft.message, str(wall_us // SECOND_US)
-    url, content_type, text = _request(receiver, draft)
+    url, content_type, text = await asyncio.to_thread(_request, receiver, draft)
     body = text.encode("utf-8", "replace")
     headers = {"Content-Type": content_type, "webhook-id": message.id, "webhook-timestamp": seconds}
     if receiver.password:
@@ -74,7 +75,8 @@ def signature(key: str, message_id: str, seconds: str, body: bytes) -> str:
 
 async def send_ping(http: HttpClient, receiver: Receiver, draft: Draft) -> None:
     """Report a message to a monitoring service. An unknown URL is taken for Healthchecks. Raises Undelivered."""
-    notice, title = draft.message.notices[-1], shortened(draft.render().title, TITLE_BYTES_MAX)
+    rendered = await asyncio.to_thread(draft.render)
+    notice, title = draft.message.notices[-1], shortened(rendered.title, TITLE_BYTES_MAX)
     is_up = notice.event == "test" or not _endpoint(notice)  # only Healthchecks has a ping that changes nothing
     url = urlsplit(receiver.to)
     match ping_service(receiver.to):
@@ -84,16 +86,16 @@ async def send_ping(http: HttpClient, receiver: Receiver, draft: Draft) -> None:
             query = {"state": "complete" if is_up else "fail", "message": title}
             url = url._replace(path=with_cronitor_state(url.path, query["state"]))
         case _:
-            await _ping_healthchecks(http, receiver, draft)
+            await _ping_healthchecks(http, receiver, notice, rendered.text)
             return
     own = dict(parse_qsl(url.query))
     await http.send(receiver, url._replace(query=urlencode(own | query)).geturl(), {}, None)  # Kuma 1 has no POST
 
 
-async def _ping_healthchecks(http: HttpClient, receiver: Receiver, draft: Draft) -> None:
+async def _ping_healthchecks(http: HttpClient, receiver: Receiver, notice: Notice, text: str) -> None:
     """Post the text of a success to the ping URL itself, and that of other events to its `/fail` or `/log` endpoint."""
-    url, body = urlsplit(receiver.to), draft.render().text.encode("utf-8", "replace")
-    if endpoint := _endpoint(draft.message.notices[-1]):
+    url, body = urlsplit(receiver.to), text.encode("utf-8", "replace")
+    if endpoint := _endpoint(notice):
         url = url._replace(path=f"{url.path.rstrip('/')}/{endpoint}")
     response = (await http.send(receiver, url.geturl(), {"Content-Type": PLAIN_TEXT}, body)).strip()
     if response == b"OK (not found)":
