@@ -16,6 +16,7 @@ import subprocess
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
+from http import HTTPStatus
 from http.client import HTTPException, HTTPResponse, InvalidURL
 from urllib.parse import quote, unquote, urljoin, urlsplit
 from urllib.request import HTTPHandler, HTTPSHandler, OpenerDirector, ProxyHandler, Request, UnknownHandler
@@ -33,6 +34,12 @@ REPEATING = frozenset({307, 308})
 """Redirects that keep method and body. All others continue with GET."""
 
 REDIRECTS_MAX = 10
+
+WRITING = frozenset({"PUT", "PATCH", "DELETE"})
+"""Methods that a GET cannot replace even if they have no body. Many URLs accept both a GET and an empty POST."""
+
+INTERIM = range(102, 200)
+"""Statuses that precede the final response. http.client skips 100 by itself, and no response follows a 101."""
 
 SEARCHED_BYTES = 1024 * 1024
 """How much of a response is searched for `expectBody`."""
@@ -193,8 +200,38 @@ def opener_of(config: Mapping[str, str]) -> OpenerDirector:
     return opener
 
 
-def send(opener: OpenerDirector, config: Mapping[str, str], codes: list[int]) -> HTTPResponse:
-    """Send the request, follow redirects, and return the final response.
+def origin_of(request: Request) -> str:
+    """Return the scheme, host and port of a request, without a default port."""
+    return f"{request.type}://{request.host.lower()}".removesuffix(":443" if request.type == "https" else ":80")
+
+
+def correction(status: int, sent: Request, target: Request) -> str:
+    """Say how a redirect corrects the URL of a request. Returns "" if the server may have done its work first.
+
+    An application redirects after its work to another page, or to the same one. Behind a proxy that terminates TLS,
+    it may name that page with http. The result contains no path, which can be a secret.
+    """
+    old, new = urlsplit(sent.full_url), urlsplit(target.full_url)
+    old_path, new_path = unquote(old.path or "/"), unquote(new.path or "/")
+    if unquote(old.query) != unquote(new.query) or old_path.removesuffix("/") != new_path.removesuffix("/"):
+        return ""
+    steps = [f"use {origin_of(target)}"] if origin_of(target) != origin_of(sent) else []
+    if old_path != new_path:
+        steps.append("add a final slash" if new_path.endswith("/") else "remove the final slash")
+    moved = status == HTTPStatus.FOUND and old_path == new_path and (old.scheme, new.scheme) != ("https", "http")
+    return " and ".join(steps) if moved or status == HTTPStatus.MOVED_PERMANENTLY else ""
+
+
+def final_response(response: HTTPResponse, codes: list[int]) -> HTTPResponse:
+    """Read past the interim responses whose status is not in `codes`."""
+    while response.status in INTERIM and response.status not in codes:
+        response.headers = None  # type: ignore[assignment]  # or begin() returns without reading
+        response.begin()
+    return response
+
+
+def send(opener: OpenerDirector, config: Mapping[str, str], codes: list[int], notes: list[str]) -> HTTPResponse:
+    """Send the request, follow redirects, and return the final response. A change of method is added to `notes`.
 
     A redirect status in `codes` is not followed.
     """
@@ -205,15 +242,23 @@ def send(opener: OpenerDirector, config: Mapping[str, str], codes: list[int]) ->
     body = filled(template, body_escape(template, headers)).encode() or None
     seconds = None if config.get("has_timeout") else SILENT_SECONDS
     for _ in range(REDIRECTS_MAX + 1):
-        response: HTTPResponse = opener.open(request_of(method, url, headers, body), timeout=seconds)
+        request = request_of(method, url, headers, body)
+        response = final_response(opener.open(request, timeout=seconds), codes)
         if response.status not in REDIRECTS or response.status in codes or "Location" not in response.headers:
             return response
         response.close()
         before, url = urlsplit(url), urljoin(url, response.headers["Location"])
         if urlsplit(url)[:2] not in {before[:2], ("https", before.netloc)}:  # never send tokens to another server
             headers = {name: value for name, value in headers.items() if name.lower() == "content-type"}
-        if response.status not in REPEATING and method != "HEAD":
-            method, body = "GET", None
+        if response.status in REPEATING or method == "HEAD":
+            continue
+        status, target = response.status, request_of("GET", url, {}, None)
+        if (body or method in WRITING) and (how := correction(status, request, target)):
+            error = f"the server returned {status} instead of processing the {method}"
+            raise HTTPException(f"{error}. Correct the URL: {how}")
+        if method != "GET":
+            notes.append(f"The server redirected the {method} with {status}, so the request continued as a GET")
+        method, body = "GET", None
     raise HTTPException(f"more than {REDIRECTS_MAX} redirects")
 
 
@@ -253,11 +298,15 @@ def why_failed(config: Mapping[str, str], wait: Sequence[str] = ()) -> str | Non
         return f"Cannot read the certificates in {files}: {error}"
     if wait and subprocess.call(wait, close_fds=False):
         return "The request was cancelled"
+    notes: list[str] = []
     try:
-        with send(opener, config, codes) as response:
+        with send(opener, config, codes, notes) as response:
             text = show(response)
     except (OSError, HTTPException, ValueError) as error:
         return f"The request to {host} failed: {cause(getattr(error, 'reason', error), config)}"
+    finally:
+        sys.stdout.flush()  # the output begins with the status
+        sys.stderr.writelines(f"{note}\n" for note in notes)
     if response.status not in (codes or range(200, 300)):
         return f"{host} returned {response.status}, and the job expects {config.get('expectCode') or '200 to 299'}"
     expected = config.get("expectBody", "")
@@ -282,6 +331,4 @@ def cause(error: object, config: Mapping[str, str]) -> str:
 
 
 if __name__ == "__main__":
-    wrong = why_failed(json.load(sys.stdin.buffer), sys.argv[1:])
-    sys.stdout.flush()
-    sys.exit(wrong)
+    sys.exit(why_failed(json.load(sys.stdin.buffer), sys.argv[1:]))
