@@ -136,7 +136,9 @@ class Notifier:
             receiver = self._state.receivers.get(address[0])
             if receiver is None or address in self._in_flight or tries[address[0]] >= TRIES_MAX:
                 continue
-            at_us = queue.due_us(alone=True) if is_unbatched(receiver) else self._batch_due_us(queue, now_us)
+            alone = is_unbatched(receiver)
+            # A template has one `{status}` for a whole message, so a recovery must not wait for a failure to join it.
+            at_us = queue.due_us(alone=alone) if alone or receiver.template else self._batch_due_us(queue, now_us)
             if at_us is None:
                 continue
             if address in self._partial and (later_us := queue.untaken_due_us()) is not None:

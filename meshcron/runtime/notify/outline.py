@@ -1,8 +1,8 @@
-"""Outlines a long message: each error once, with its jobs and a link. The details follow if they fit."""
+"""Outlines a long message: each error once, with its machines, its jobs and a link. The details follow if they fit."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from typing import NamedTuple
 
 from meshcron.domain.notices import OVERDUE, Message, Notice
@@ -13,16 +13,21 @@ from meshcron.runtime.notify.text import Formatter, RenderedMessage, last_part, 
 LINE_BYTES = (8000, 1600, 800, 400, 200, 100, 50)
 """The sizes to which errors and lists of jobs are shortened, in turn, until an outline fits."""
 
+HEADLINE_MACHINES_MAX = 3
+"""A headline is never shortened, so a group with more machines lists them on a line of their own."""
+
 
 class _Item(NamedTuple):
     headline: str
     error: str = ""
     detail: str = ""
     link: str = ""
+    machines: str = ""
 
     def lines(self, error_max: int, detail_max: int = 0, *, has_link: bool = False) -> str:
         error = self.error and error_max and f"Error: {last_part(one_line(self.error), error_max)}"
-        lines = (self.headline, error, detail_max and shortened(self.detail, detail_max), has_link and self.link)
+        details = (detail_max and shortened(line, detail_max) for line in (self.machines, self.detail))
+        lines = (self.headline, error, *details, has_link and self.link)
         return "".join(f"{line}\n" for line in lines if line)
 
 
@@ -49,17 +54,14 @@ def _cause(notice: Notice) -> Cause | None:
 
 
 def _items(
-    notices: Sequence[Notice], groups: list[Group[Notice]], rest: list[Notice], formatter: Formatter
+    notices: tuple[Notice, ...], groups: list[Group[Notice]], rest: list[Notice], formatter: Formatter
 ) -> Iterator[_Item]:
     """Yield the errors first and the recoveries last. So a success that a problem has followed is marked."""
-    for group in groups:
-        paused = {one.job for one in group.items if one.paused_after}
-        headline = group.cause.headline(len(group.jobs)) + (f" ({len(paused)} paused)" if paused else "")
-        yield _Item(headline, group.cause.error, f"Jobs: {', '.join(group.jobs)}", formatter.read_more(group.items[-1]))
-    last = {one.job: one for one in notices}
+    yield from (_group_item(group, formatter) for group in groups)
+    last, outdated = {one.job: one for one in notices}, text.outdated_successes(notices)
     recovered = tuple(one for one in rest if one.event == "recovery" and last[one.job] is one)
     recovered = recovered if len(recovered) >= JOBS_MIN else ()
-    for one in sorted(rest, key=lambda one: not _cause(one)):
+    for one in sorted(text.failures_first(rest), key=lambda one: not _cause(one)):
         if one.event == "failure":
             cause, reason = _cause(one), text.reason_words(one)
             error, detail = (cause.error, "") if cause else ("", reason and f"Reason: {reason}")
@@ -67,10 +69,22 @@ def _items(
         elif one.status == OVERDUE:
             yield _Item(text.headline(one), link=text.ACKNOWLEDGE + one.job)
         elif one not in recovered:
-            is_outdated = one.status == "success" and last[one.job].event in {"failure", "missed"}
-            yield _Item(text.headline(one) + (" (before its latest problem)" if is_outdated else ""))
+            yield _Item(text.headline(one) + (text.OUTDATED if one in outdated else ""))
     if recovered:
         yield _Item(text.title(recovered), detail=f"Jobs: {', '.join(sorted(one.job for one in recovered))}")
+
+
+def _group_item(group: Group[Notice], formatter: Formatter) -> _Item:
+    headline, machines = group.cause.headline(len(group.jobs)), ""
+    names = sorted({one_line(one.agent) for one in group.items if one.agent})
+    if len(names) > HEADLINE_MACHINES_MAX:
+        headline, machines = f"{headline} on {len(names)} machines", f"Machines: {', '.join(names)}"
+    elif names:
+        headline += f" on {', '.join(names)}"
+    if paused := {one.job for one in group.items if one.paused_after}:
+        headline += f" ({len(paused)} paused)"
+    jobs = f"Jobs: {', '.join(group.jobs)}"
+    return _Item(headline, group.cause.error, jobs, formatter.read_more(group.items[-1]), machines)
 
 
 def _outlines(items: list[_Item]) -> Iterator[str]:

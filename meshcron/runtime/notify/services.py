@@ -16,12 +16,19 @@ from urllib.parse import SplitResult, parse_qs, urlsplit
 from msgspec import Struct
 
 from meshcron.domain.notices import Receiver
-from meshcron.runtime.notify.text import INDENT, RenderedMessage
+from meshcron.runtime.notify.text import INDENT, OUTPUT_HEADING, RenderedMessage
 
 GOTIFY_PRIORITY = 5
 """The priority of messages to Gotify. With the default of 0, its app shows no notification."""
 
 ZERO_WIDTH_SPACE = "\u200b"
+NO_BREAK_SPACE = "\u00a0"
+
+NEWLINE_SYMBOL = "\u2424"
+"""A printable character that Mattermost reads as a line break."""
+
+_QUOTED_LINE = rf"^(?P<prefix>Error: |{INDENT})(?P<quote>.*)"
+"""Matches a line of a message that may quote a job's output."""
 
 
 class Service(Struct, frozen=True):
@@ -45,7 +52,27 @@ def _escape_output(text: str) -> str:
     def escape(line: re.Match[str]) -> str:
         return re.sub(f"(<{url}>|{url})|{markup}", lambda match: match[1] or "\\" + match[0], line[0])
 
-    return re.sub(rf"(?m)^(?:Error: |{INDENT}).*", escape, text)
+    return re.sub(_QUOTED_LINE, escape, text, flags=re.MULTILINE)
+
+
+def _output_as_code(text: str) -> str:
+    """Put each output into a code block, and any other quoted line that has markup into a code span."""
+
+    def as_code(found: re.Match[str]) -> str:
+        if found["output"]:
+            fence, output = _backticks(found["output"], 3), re.sub(f"(?m)^{INDENT}", "", found["output"])
+            return f"{OUTPUT_HEADING}\n{fence}\n{output}{fence}\n"
+        if _escape_output(found[0]) == found[0]:
+            return found[0]
+        ticks = _backticks(found["quote"], 1)
+        return f"{found['prefix']}{ticks} {found['quote'].replace(NEWLINE_SYMBOL, ' ')} {ticks}"
+
+    return re.sub(rf"(?m)^{OUTPUT_HEADING}\n(?P<output>(?:{INDENT}.*\n)+)|{_QUOTED_LINE}", as_code, text)
+
+
+def _backticks(code: str, least: int) -> str:
+    """Return a delimiter that `code` cannot close, because it is longer than any run of backticks in it."""
+    return "`" * max([least, *(len(run) + 1 for run in re.findall("`+", code))])
 
 
 def _discord(rendered: RenderedMessage) -> object:
@@ -57,7 +84,7 @@ def _gotify(rendered: RenderedMessage) -> object:
 
 
 def _mattermost(rendered: RenderedMessage) -> object:
-    text = _escape_output(rendered.text)
+    text = _output_as_code(rendered.text)  # Mattermost has no escape for `<`
     return {"text": re.sub(r"(?<!\w)@|<(?=[!@])", rf"\g<0>{ZERO_WIDTH_SPACE}", text)}  # no mentions
 
 
@@ -67,6 +94,7 @@ def _slack(rendered: RenderedMessage) -> object:
 
 def _teams(rendered: RenderedMessage) -> object:
     text = _escape_output(rendered.text).replace("\n", "\n\n")  # Markdown joins lines
+    text = re.sub(r"(?m)^ +(?=\S)", lambda indent: NO_BREAK_SPACE * len(indent[0]), text)  # four spaces start code
     card = {
         "type": "AdaptiveCard",
         "version": "1.4",

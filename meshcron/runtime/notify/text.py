@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import UTC, datetime, tzinfo
 from types import MappingProxyType
 from urllib.parse import quote
@@ -90,6 +90,11 @@ OUTPUT_BYTES_MIN = 40
 ACKNOWLEDGE = "To stop the reminders: meshcron acknowledge "
 """Only for an overdue job. Each failed or missed run is a new problem, which no earlier acknowledgment covers."""
 
+OUTDATED = " (before its latest problem)"
+"""Follows the headline of a success that is shown below a later problem of its job."""
+
+OUTPUT_HEADING = "Last lines of its output:"
+
 ELLIPSIS = "…"
 
 INDENT = "  "
@@ -149,10 +154,11 @@ class Formatter:
 
         Each job's output is cut to its last `output_max` bytes, unless `output_max` is None.
         """
-        notices = message.notices
+        is_alone, outdated = len(message.notices) == 1, outdated_successes(message.notices)
         blocks = [
-            "\n".join(self._block(notice, zone or _zone(notice), output_max, is_alone=len(notices) == 1))
-            for notice in notices
+            f"{headline(notice)}{OUTDATED if notice in outdated else ''}.\n"
+            + "\n".join(self._block(notice, zone or _zone(notice), output_max, is_alone=is_alone))
+            for notice in failures_first(message.notices)
         ]
         if message.omitted:
             blocks.append(f"{message.omitted} older notifications were dropped because the queue was full.")
@@ -209,7 +215,7 @@ class Formatter:
         return RenderedMessage(f"Summary: {runs}, {summary}", "\n".join(lines) + "\n")
 
     def _block(self, notice: Notice, zone: tzinfo, output_max: int | None, *, is_alone: bool) -> Iterator[str]:
-        yield f"{headline(notice)}."
+        """Yield the lines that follow an event's headline."""
         if not notice.job:
             yield from _machine_lines(notice, zone)
             yield f"Read more: {self.url(notice) or 'meshcron status'}"
@@ -237,7 +243,7 @@ class Formatter:
         lines = output.strip("\n").splitlines()
         shown = [plain(line) for line in (lines if is_alone else lines[-LINES_OF_MANY:])]
         if shown and notice.event != "recovery":
-            yield from ("", "Last lines of its output:", *(f"{INDENT}{line}" for line in shown), "")
+            yield from ("", OUTPUT_HEADING, *(f"{INDENT}{line}" for line in shown), "")
         yield from _description(notice, is_alone=is_alone)
         if more := self.read_more(notice):
             yield more
@@ -253,6 +259,19 @@ class Formatter:
         ):
             return f"Read more: meshcron output {notice.job} {notice.execution_id}"
         return f"Read more: meshcron history {notice.job}" if notice.job else ""
+
+
+def failures_first(notices: Iterable[Notice]) -> list[Notice]:
+    """Sort the failures first and the successes last. Other events, such as those of a machine, keep their order."""
+    return sorted(notices, key=lambda one: (one.event != "failure", one.status == Status.SUCCESS))
+
+
+def outdated_successes(notices: tuple[Notice, ...]) -> set[Notice]:
+    """Return the successes after which their job failed or missed a run. A backfill is no problem of its job."""
+    problem_at = {
+        one.job: at for at, one in enumerate(notices) if one.event in {"failure", "missed"} and not one.backfill_wall_us
+    }
+    return {one for at, one in enumerate(notices) if one.status == Status.SUCCESS and at < problem_at.get(one.job, 0)}
 
 
 def reason_words(notice: Notice) -> str:

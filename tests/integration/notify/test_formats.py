@@ -7,6 +7,7 @@ from typing import Any
 from urllib.parse import parse_qs, urlsplit
 
 import pytest
+from markdown_it import MarkdownIt
 from msgspec.structs import replace
 
 from meshcron.domain.notices import FORMATS, Receiver
@@ -94,7 +95,7 @@ def test_each_format_has_the_error_of_a_group_and_of_a_single_failure_beside_it(
     assert [part for part in parts if part not in hook.requests[0].body] == []
 
 
-@pytest.mark.parametrize("name", ["discord", "mattermost", "teams"])
+@pytest.mark.parametrize("name", ["discord", "teams"])
 def test_markdown_in_the_error_line_and_the_output_is_escaped(name: str) -> None:
     body = request_for(name, "pg_dump failed: [a](b) *c* _d_ `e` <f>").body.decode()
     escaped = r"pg_dump failed: \[a](b) \*c\* \_d\_ \`e\` \<f\>"
@@ -102,7 +103,55 @@ def test_markdown_in_the_error_line_and_the_output_is_escaped(name: str) -> None
     assert b"/ui/runs/r1" in request_for(name, "*" * 4000).body
 
 
-@pytest.mark.parametrize("name", ["discord", "mattermost", "teams"])
+TRACEBACK = """\
+Traceback (most recent call last):
+  File "/srv/app/__init__.py", line 1, in <module>
+    total = a * b[0]  # in *cents*
+            ~~^~~~~~
+- - -
+1. retry
+TypeError: '<' not supported for `a` and __b__
+"""
+
+
+@pytest.mark.parametrize("output", [TRACEBACK, f"```\n{TRACEBACK}\n ````\n~~~\n# a\n", f"{TRACEBACK}{'`' * 9}\n"])
+def test_mattermost_gets_the_output_and_the_error_line_as_code_that_they_cannot_close(output: str) -> None:
+    """Mattermost shows a backslash before `<`, so the text must have no escapes."""
+    blocks = MarkdownIt().parse(json.loads(request_for("mattermost", output).body)["text"])
+    inline = [one for block in blocks for one in block.children or ()]
+    assert [one.content for one in blocks if one.type == "fence"] == [output]
+    assert [one.content for one in inline if one.type == "code_inline"] == [TRACEBACK.splitlines()[-1]]
+    assert inline[-1].content == "Read more: http://one.lan:8080/ui/runs/r1?of=x1"
+
+
+@pytest.mark.parametrize(
+    ("error", "sent"),
+    [
+        ("failed: https://example.org/_a is down", "failed: https://example.org/_a is down"),
+        ("`a` failed in ``b``", "``` `a` failed in ``b`` ```"),
+        ("failed\u2424\u2424# a", "` failed  # a `"),
+    ],
+)
+def test_an_error_line_for_mattermost_is_code_only_if_it_has_markup(error: str, sent: str) -> None:
+    assert f"\nError: {sent}\n" in json.loads(request_for("mattermost", error).body)["text"]
+
+
+def test_a_message_with_a_long_fence_fits_the_limit_for_mattermost() -> None:
+    text = json.loads(request_for("mattermost", "`" * 4000).body)["text"]
+    assert (len(text.encode()) <= 8000, text.endswith("/ui/runs/r1?of=x1\n")) == (True, True)
+
+
+def test_a_teams_card_shows_indented_output_as_text() -> None:
+    """Four spaces would start a code block, which shows the backslashes of the escapes."""
+    card = json.loads(request_for("teams", TRACEBACK).body)["attachments"][0]["content"]
+    blocks = MarkdownIt().parse(card["body"][1]["text"])
+    assert {one.type for one in blocks} == {"paragraph_open", "inline", "paragraph_close"}
+    shown = ["".join(one.content for one in block.children).strip() for block in blocks if block.children]
+    assert shown[-8:-1] == [line.strip() for line in TRACEBACK.splitlines()]
+    assert "\n" + "\u00a0" * 6 + "total" in card["body"][1]["text"]
+
+
+@pytest.mark.parametrize("name", ["discord", "teams"])
 def test_a_url_in_the_output_is_not_escaped_but_the_markdown_after_it_is(name: str) -> None:
     body = request_for(name, "failed: https://example.org/x@1,2/~a/_b#c[d](e) #f").body.decode()
     assert json.dumps(r"failed: https://example.org/x@1,2/~a/_b#c\[d](e) \#f").strip('"') in body

@@ -96,6 +96,16 @@ def test_a_job_that_fails_and_recovers_again_during_its_hold_delays_no_other_fai
     assert sent(lab) == [(0, "a failure"), (60, "a failure, a recovery, c failure")]
 
 
+def test_a_receiver_with_a_template_gets_a_recovery_at_once_and_failures_in_batches(lab: Lab) -> None:
+    """A held recovery would join the next failure, and make `{status}` a list."""
+    receiver(lab, "rules", template='{"status": "{status}"}')
+    run(lab, "a", 1)
+    run(lab, "a", 0)
+    run(lab, "b", 1)
+    run(lab, "c", 1, 120)
+    assert sent(lab, "rules") == [(0, "a failure"), (5, "a recovery"), (60, "b failure, c failure")]
+
+
 def test_a_ping_is_not_held(lab: Lab) -> None:
     receiver(lab, "check", kind="ping")
     run(lab, "a", 1)

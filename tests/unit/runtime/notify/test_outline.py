@@ -36,7 +36,7 @@ def body(*notices: Notice, bytes_max: int | None = None, page: str = PAGE) -> st
 NAMES = [f"job{n:02}" for n in range(40)]
 OUTAGE = (*map(failed, NAMES), failed("archive", FULL))
 OUTLINE = (
-    f"40 jobs failed\nError: {REFUSED}\nJobs: {', '.join(NAMES)}\nRead more: {PAGE}/ui/runs/job39\n\n"
+    f"40 jobs failed on web1\nError: {REFUSED}\nJobs: {', '.join(NAMES)}\nRead more: {PAGE}/ui/runs/job39\n\n"
     f"archive failed on web1\nError: {FULL}\nRead more: {PAGE}/ui/runs/archive\n\n"
 )
 
@@ -72,11 +72,43 @@ def test_an_outline_shows_pauses_reasons_and_which_recoveries_still_hold() -> No
     paused = replace(failed("c"), paused_after="3 failed runs in a row")
     notices = (recovered("a"), failed("a"), failed("b"), paused, failed("d", "hello"), *map(recovered, "bxy"))
     assert body(*notices).partition("Details:")[0] == (
-        f"3 jobs failed (1 paused)\nError: {REFUSED}\nJobs: a, b, c\nRead more: {PAGE}/ui/runs/c\n\n"
-        "a recovered (before its latest problem)\n\n"
+        f"3 jobs failed on web1 (1 paused)\nError: {REFUSED}\nJobs: a, b, c\nRead more: {PAGE}/ui/runs/c\n\n"
         f"d failed on web1\nReason: exit code 2\nRead more: {PAGE}/ui/runs/d\n\n"
+        "a recovered (before its latest problem)\n\n"
         "3 jobs recovered\nJobs: b, x, y\n\n"
     )
+
+
+@pytest.mark.parametrize(
+    ("machines", "start"),
+    [
+        (["nas"], f"10 jobs failed on nas\nError: {FULL}\nJobs: "),
+        (["nas", "db2", "db1"], f"10 jobs failed on db1, db2, nas\nError: {FULL}\nJobs: "),
+        (["d", "c", "b", "a"], f"10 jobs failed on 4 machines\nError: {FULL}\nMachines: a, b, c, d\nJobs: "),
+        ([""], f"10 jobs failed\nError: {FULL}\nJobs: "),
+    ],
+)
+def test_a_group_names_its_machines(machines: list[str], start: str) -> None:
+    notices = (replace(failed(NAMES[n], FULL), agent=machines[n % len(machines)]) for n in range(10))
+    assert body(*notices, bytes_max=500).startswith(start)
+
+
+@pytest.mark.parametrize("bytes_max", [None, 8000, 2000, 300])
+@pytest.mark.parametrize(
+    ("problem", "headline"),
+    [
+        (failed("backup"), "backup failed on web1"),
+        (failed("backup", "no line that looks like a cause"), "backup failed on web1"),
+        (Notice(event="missed", job="backup", at_wall_us=1), "backup did not run"),
+        (Notice(event="machine_down", job="", at_wall_us=1, agent="db1"), "db1 is offline"),
+    ],
+)
+def test_a_problem_comes_before_the_successes_that_preceded_it(
+    problem: Notice, headline: str, bytes_max: int | None
+) -> None:
+    successes = (replace(recovered(name), event="success") for name in NAMES[20:])
+    lines = body(*map(recovered, NAMES[:20]), *successes, problem, bytes_max=bytes_max).splitlines()
+    assert next(line for line in lines if not line.endswith(":")).rstrip(".") == headline
 
 
 def test_an_outline_of_overdue_jobs_says_how_to_stop_the_reminders() -> None:

@@ -43,15 +43,46 @@ def test_several_notices_are_combined_into_one_message() -> None:
         "\n"
         "Read more: meshcron output backup x1\n"
         "\n"
-        "mail recovered.\n"
-        "When: Tue 1 Jan, 01:00 CET\n"
-        "Read more: meshcron history mail\n"
-        "\n"
         "sync failed on db1.\n"
         "When: Tue 1 Jan, 01:00 CET\n"
         "This was the 3rd time in a row.\n"
         "Read more: meshcron history sync\n"
+        "\n"
+        "mail recovered.\n"
+        "When: Tue 1 Jan, 01:00 CET\n"
+        "Read more: meshcron history mail\n"
     )
+
+
+RECOVERED = replace(FAILED, event="recovery", status="success")
+OUTDATED = "backup recovered (before its latest problem)."
+DOWN = Notice(event="machine_down", job="", at_wall_us=NOW_US, agent="db1")
+
+
+@pytest.mark.parametrize(
+    ("notices", "headlines"),
+    [
+        ((FAILED, RECOVERED), ["backup failed on db1.", "backup recovered."]),
+        ((RECOVERED, FAILED), ["backup failed on db1.", OUTDATED]),
+        ((RECOVERED, replace(FAILED, job="sync")), ["sync failed on db1.", "backup recovered."]),
+        (
+            (RECOVERED, replace(FAILED, event="missed"), replace(FAILED, event="late")),
+            ["backup did not run on db1.", "backup is late on db1.", OUTDATED],
+        ),
+        (
+            (RECOVERED, replace(FAILED, backfill_wall_us=1)),
+            ["A backfill of backup failed on db1.", "backup recovered."],
+        ),
+        (
+            (replace(DOWN, event="machine_up"), DOWN, FAILED),
+            ["backup failed on db1.", "db1 is back online.", "db1 is offline."],
+        ),
+    ],
+)
+def test_failures_come_first_without_making_a_job_or_machine_look_healthy(
+    notices: tuple[Notice, ...], headlines: list[str]
+) -> None:
+    assert [block.partition("\n")[0] for block in rendered(*notices)[1].split("\n\n")] == headlines
 
 
 def test_a_summary_lists_failed_and_skipped_jobs() -> None:
