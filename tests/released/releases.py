@@ -122,7 +122,16 @@ R_CC49A8D4 = Release(
 )
 """Version 0.4.0."""
 
-RELEASES = (R_480D0A9, R_8034C91, R_AF03D821, R_4B78B09E, R_47544F77, R_CC49A8D4)
+R_3BABC4DC = Release(
+    commit="3babc4dc",
+    protocol=8,
+    catalog_modules=R_AF03D821.catalog_modules,
+    restart_at="2026-12-31T22:07:45Z",
+    needs_namespace=True,
+)
+"""Version 0.5.0."""
+
+RELEASES = (R_480D0A9, R_8034C91, R_AF03D821, R_4B78B09E, R_47544F77, R_CC49A8D4, R_3BABC4DC)
 
 LAST_RELEASE = RELEASES[-1]
 
