@@ -103,10 +103,10 @@ def run(script: str, *arguments: str, **env: str | Path) -> subprocess.Completed
     ("command", "method", "path"),
     [
         (["job-list"], "GET", "/v1/jobs"),
-        (["job-show", "cron_job"], "GET", "/v1/jobs/cron_job"),
-        (["job-run", "cron_job"], "POST", "/v1/jobs/cron_job"),
-        (["job-toggle", "cron_job"], "POST", "/v1/jobs/cron_job/toggle"),
-        (["job-rm", "cron_job"], "DELETE", "/v1/jobs/cron_job"),
+        (["job-show", "backup"], "GET", "/v1/jobs/backup"),
+        (["job-run", "backup"], "POST", "/v1/jobs/backup"),
+        (["job-toggle", "backup"], "POST", "/v1/jobs/backup/toggle"),
+        (["job-rm", "backup"], "DELETE", "/v1/jobs/backup"),
         (["executions", "größe 1"], "GET", "/v1/executions/größe 1"),
     ],
 )
@@ -162,8 +162,8 @@ def test_a_script_refuses_an_empty_or_malformed_argument_before_it_sends_a_reque
 
 @needs_curl
 def test_job_add_preserves_special_characters_in_the_command(agent: Agent, data_dir: Path) -> None:
-    """Quotes, backslashes and newlines in a command reach the agent unchanged."""
-    command = "printf \"%s\\n\" 'a\tb'\nexit 0"
+    """Quotes, backslashes, CRLF and every other control character reach the agent, which decides what it accepts."""
+    command = "printf \"%s\\n\" 'a\tb' & größe\r\nexit 0\r\n" + "".join(map(chr, range(1, 32)))
     done = run("job-add", "j", "0 30 * * * *", command, "role=web", "x=a=b", MESHCRON_DATA_DIR=data_dir)
     assert done.returncode == 0, done.stderr
     method, path, _, body = agent.requests[0]
@@ -230,6 +230,22 @@ def test_an_error_response_is_printed_and_fails_the_script(agent: Agent, data_di
     agent.status, agent.response = 404, '{"error": {"code": "unknown_job"}}'
     done = run("job-show", "nope", MESHCRON_DATA_DIR=data_dir)
     assert (done.returncode, done.stdout) == (22, agent.response)
+
+
+@needs_curl
+def test_a_signal_to_a_script_ends_its_request(tmp_path: Path) -> None:
+    """Without its time limit, a curl that is left behind would keep the connection open."""
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        silent.settimeout(60)
+        env = {"PATH": os.environ["PATH"], "MESHCRON_DATA_DIR": str(tmp_path)}
+        env["MESHCRON_URL"] = f"http://127.0.0.1:{silent.getsockname()[1]}"
+        with subprocess.Popen([SCRIPTS / "api", "GET", "/v1/", "--max-time", "0"], env=env) as script:
+            with silent.accept()[0] as connection:
+                connection.settimeout(60)
+                assert connection.recv(4096).startswith(b"GET /v1/ ")
+                script.terminate()
+                assert connection.recv(4096) == b""
+    assert script.returncode == -signal.SIGTERM
 
 
 @needs_curl
