@@ -6,12 +6,13 @@ from http import HTTPStatus
 
 from meshcron.errors import Conflict
 from meshcron.service.actions import reruns
+from meshcron.service.advice.machines import listed
 from meshcron.web.page import Page
 from meshcron.web.widgets import links
 
 
 async def repeat(page: Page, run_id: str) -> None:
-    """Repeats a run. Asks first if that is a backfill, or has a warning."""
+    """Repeats a run. Asks first if that is a backfill, could overwrite the result of a success, or has a warning."""
     service, form = page.context.service, page.form()
     try:
         plan = reruns.plan_rerun(service, page.caller, run_id, only_failed=form["do"] == "retry", asks=True)
@@ -23,10 +24,12 @@ async def repeat(page: Page, run_id: str) -> None:
         page.show_page("run_again.html", f"Run {name} now?", name=name, run_id=run_id, plan=None, why=error.why)
         return
     name = plan.name
-    answer = f"{plan.as_of_us} {plan.is_backfill}"  # if these change while the question is open, it is asked again
-    if (plan.is_backfill or plan.warnings) and form.get("confirmed") != answer:
+    succeeded_on = listed(await reruns.repeated_successes(service, plan))
+    answer = f"{plan.as_of_us} {plan.is_backfill} {bool(succeeded_on)}"  # if these change, the page asks again
+    if (plan.is_backfill or succeeded_on or plan.warnings) and form.get("confirmed") != answer:
         question = f"Run {name} again {page.times().as_of(plan.as_of_us)}?"
-        page.show_page("run_again.html", question, name=name, run_id=run_id, plan=plan, do=form["do"], answer=answer)
+        shown = {"plan": plan, "succeeded_on": succeeded_on, "do": form["do"], "answer": answer}
+        page.show_page("run_again.html", question, name=name, run_id=run_id, **shown)
         return
     started = await reruns.start(service, page.caller, plan)
     page.go(links.page_url("runs", started.run_id, job=name))

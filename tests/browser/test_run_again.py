@@ -203,6 +203,22 @@ def test_an_earlier_day_is_exported_after_a_question_and_does_not_clear_a_later_
         assert export.health == ("ok", False)
 
 
+def test_a_backup_that_succeeded_is_overwritten_only_after_a_question(page, server, tmp_path):
+    data, backups = tmp_path / "data", tmp_path / "backups"
+    data.write_text("good")
+    backups.mkdir()
+    server.add("backup", f'cp {data} "{backups}/$MESHCRON_SCHEDULED_AT"', tags={"meshcron.host": "web1"})
+    run_id = start(server, "backup")
+    ended(server, "backup")
+    data.write_text("damaged")
+    page.goto(f"{server.url}/ui/runs/{run_id}")
+    button(page).click()
+    expect(page.locator("main")).to_contain_text("The job has already succeeded for this time on web1.")
+    assert [one.read_text() for one in backups.iterdir()] == ["good"]
+    assert press(server, button(page)) == [("web1", "success", "")]
+    assert [one.read_text() for one in backups.iterdir()] == ["damaged"]
+
+
 @pytest.mark.parametrize(("fields", "now"), [({}, 660), ({"pause_after": 2}, 1300)], ids=["scheduled", "paused"])
 def test_repeating_the_newest_failure_of_a_frequent_job_clears_it(chromium, export, fields, now):
     """The job that `pause_after` has stopped skips two later times."""

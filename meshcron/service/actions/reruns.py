@@ -18,9 +18,11 @@ from meshcron.formats.backfills import is_backfill_time
 from meshcron.formats.protocol import Change
 from meshcron.pacing import paced
 from meshcron.service.actions.runs import check_run, run_job, variable_warnings
+from meshcron.service.advice.machines import listed
 from meshcron.service.caller import Caller
 from meshcron.service.health.status import Statuses
 from meshcron.service.reads.executions import definitions
+from meshcron.service.reads.periods import succeeded_on
 from meshcron.service.service import Service
 from meshcron.service.timeline import RunSummary, run_of
 from meshcron.text.times import instant_text
@@ -96,6 +98,8 @@ def plan_newest_failure(service: Service, caller: Caller, statuses: Statuses, na
         return "started manually with variables"
     if pausing_failures(attrs.job):
         plan = replace(plan, warnings=(*plan.warnings, "its schedule stays paused until you resume the job"))
+    if good := sorted({one.agent for one in service.run(run_id) if one.status is Status.SUCCESS}):
+        plan = replace(plan, warnings=(*plan.warnings, f"it also runs again where it has succeeded: {listed(good)}"))
     return "a later run exists, so a repeat would be a backfill" if plan.is_backfill else (run_id, plan)
 
 
@@ -130,6 +134,12 @@ def plan_as_of(
     if as_of_us > now_us:
         raise InvalidRequest("time", "is in the future", f"a time up to {instant_text(whole_second_us(now_us))}")
     return _checked(service, caller, Rerun(name, env, on, as_of_us))
+
+
+async def repeated_successes(service: Service, plan: Rerun) -> list[str]:
+    """The machines that have already succeeded for the time of a plan, and whose results it could overwrite."""
+    found = await succeeded_on(service, service.job_uid(plan.name), plan.as_of_us) if plan.as_of_us else set()
+    return sorted(found.intersection(plan.on) if plan.on else found)
 
 
 async def start(service: Service, caller: Caller, plan: Rerun, *, key: str = "") -> JobResponse:

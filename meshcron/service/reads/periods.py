@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from itertools import count
 
 from meshcron.domain.commands import JobView
-from meshcron.domain.model import Execution, uid_of_run
+from meshcron.domain.model import Execution, Status, uid_of_run
 from meshcron.domain.run_variables import time_of
 from meshcron.errors import InvalidRequest
 from meshcron.formats.pending import WaitingRun
@@ -37,6 +37,12 @@ async def past_times(service: Service, view: JobView, since_us: int, until_us: i
         at_us: any(run_of(run, until_us).status == "success" for run in runs[at_us].values())
         async for at_us in paced(runs)
     }
+
+
+async def succeeded_on(service: Service, uid: int, time_us: int) -> set[str]:
+    """The machines on which a job has succeeded for a time, in any run that the history still has."""
+    history = _history(service, uid, time_us)
+    return {one.agent async for one in history if one.status is Status.SUCCESS and time_of(one) == time_us}
 
 
 async def with_descendants(

@@ -11,7 +11,7 @@ from click.testing import CliRunner
 
 from meshcron.cli.root import root
 from tests.integration.agent.real_agent import RealAgent, wait_for
-from tests.unit.web.conftest import Browser
+from tests.unit.web.conftest import Browser, hidden
 
 WORDS = "with a warning (exit code 24)"
 
@@ -87,7 +87,7 @@ def test_a_repeated_run_gets_the_variables_of_a_run_with_a_warning_and_no_others
     assert f"ok: The last run succeeded {WORDS} on one.\n" in cli("show backup").stdout
     browser, path = Browser(urlsplit(agent.url).port), f"/ui/runs/{first['run_id']}"
     browser.send("/ui/login", token=agent.token)
-    browser.send(path, do="run")
+    browser.send(path, do="run", confirmed=hidden(browser.send(path, do="run"), "confirmed"))
     wait_for(lambda: [one["success"] for one in agent.executions("backup")] == [True, True], "the second run")
     assert [names(one) for one in agent.executions("backup")] == [names(first)] * 2
     for shown in (json.dumps(agent.executions("backup")), browser.get(path).body.decode()):

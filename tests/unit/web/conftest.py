@@ -32,7 +32,7 @@ SETTINGS = ApiSettings(
 
 def hidden(page: HttpResponse, name: str) -> str:
     """The value of a hidden field."""
-    found = re.search(rf'name="{name}" value="(\w+)"', page.body.decode())
+    found = re.search(rf'name="{name}" value="([\w ]+)"', page.body.decode())
     assert found, "the page has no form"
     return found[1]
 

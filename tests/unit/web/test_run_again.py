@@ -13,6 +13,7 @@ from meshcron.domain.run_variables import time_variable
 from meshcron.web.widgets.text import Times
 from tests.unit.api.api_fake import NOW_US
 from tests.unit.web.reading import fail, page, text, words
+from tests.unit.web.test_groups import submit
 
 EARLIER_US = NOW_US - 2 * DAY_US
 AS_OF = f"as of {Times(NOW_US).stamp(EARLIER_US)}"
@@ -72,6 +73,55 @@ def test_confirming_a_warning_does_not_confirm_a_backfill(admin, cluster):
     assert ([b"Start backfill" in one.body for one in (first, second)], started(cluster)) == ([False, True], [])
     admin.send(path, **submitted(second))
     assert started(cluster) == [(time_variable(EARLIER_US), ("agent1",))]
+
+
+@pytest.mark.parametrize(
+    ("records", "do", "machines"),
+    [
+        pytest.param([("r", "agent1", "success")], "run", "agent1", id="success"),
+        pytest.param([("r", "agent1", "failed")], "run", "", id="failure"),
+        pytest.param([("r", "agent1", "failed"), ("r", "agent2", "success")], "run", "agent2", id="partial failure"),
+        pytest.param([("r", "agent1", "failed"), ("r", "agent2", "success")], "retry", "", id="failed machines"),
+        pytest.param([("r", "agent1", "failed"), ("again", "agent1", "success")], "run", "agent1", id="repeated"),
+        pytest.param([("r", "agent1", "failed"), ("again", "agent1", "success")], "retry", "agent1", id="retried"),
+        pytest.param([("earlier", "agent1", "success"), ("r", "agent1", "failed")], "run", "", id="another time"),
+    ],
+)
+def test_a_button_asks_before_it_repeats_a_time_on_a_machine_where_that_time_has_succeeded(
+    admin, cluster, records, do, machines
+):
+    times = {"r": {}, "earlier": {"scheduled_wall_us": EARLIER_US}, "again": {"env": time_variable(NOW_US)}}
+    cluster.add_job("a")
+    for run_id, agent, status in records:
+        record = {"run_id": run_id, "agent": agent, "node_id": f"node-{agent[-1]}", "scheduled_wall_us": NOW_US}
+        cluster.add_execution("a", Status(status), **record | times[run_id])
+    response = admin.send("/ui/runs/r", do=do)
+    if machines:
+        question = words(response.body.decode())
+        assert f"The job has already succeeded for this time on {machines}." in question
+        assert ("overwrites" in question, "backfill" in question, started(cluster)) == (True, False, [])
+        response = admin.send("/ui/runs/r", **submitted(response))
+    assert (response.status, len(started(cluster))) == (303, 1)
+
+
+def test_confirming_a_warning_does_not_confirm_the_repeat_of_a_success(admin, cluster):
+    """A colleague repeats the failed run while the first question is open."""
+    path = "/ui/runs/" + fail(cluster, "a", scheduled_wall_us=NOW_US)
+    cluster.views["a"] = replace(cluster.views["a"], revision=cluster.index + 1)
+    first = admin.send(path, do="run")
+    cluster.add_execution("a", trigger="manual", env=time_variable(NOW_US))
+    second = admin.send(path, **submitted(first))
+    assert ([b"already succeeded" in one.body for one in (first, second)], started(cluster)) == ([False, True], [])
+
+
+def test_run_all_again_says_which_job_also_runs_where_it_has_succeeded(admin, cluster):
+    for name in "abc":
+        fail(cluster, name, run_id=f"{cluster.add_job(name).uid}-m1", scheduled_wall_us=NOW_US)
+    other_machine = {"agent": "agent2", "node_id": "node-2", "scheduled_wall_us": NOW_US}
+    cluster.add_execution("b", run_id=f"{cluster.views['b'].uid}-m1", **other_machine)
+    items = re.findall(r"(?s)<li>\s*<b>(.*?)</li>", submit(admin, page(admin, "/ui/"), do="run_all"))
+    assert [one[0] for one in items if "also runs again where it has succeeded: agent2" in one] == ["b"]
+    assert sum("succeeded" in one for one in items) == 1
 
 
 def test_a_failed_backfill_is_listed_but_is_neither_counted_nor_recovered_from(admin, cluster):

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from meshcron.domain.model import BACKFILL, Job, Status
 from meshcron.errors import NoLeader
 from meshcron.formats.audit import Note, Record
+from tests.unit.web.conftest import hidden
 from tests.unit.web.reading import EVIL, page, words
 
 BLANK = Job(name="", schedule="")
@@ -107,7 +108,9 @@ def test_the_retry_button_runs_the_job_only_on_machines_whose_last_attempt_faile
     on(cluster, "agent1", "success", attempt=2)
     for path in ("/ui/runs/r", "/ui/jobs/a"):
         assert ("Retry failed machines" in page(admin, path), "hidden value" in page(admin, path)) == (True, False)
-    assert admin.send("/ui/runs/r", do="retry").status == admin.send("/ui/runs/r", do="run").status == 303
+    confirmed = hidden(admin.send("/ui/runs/r", do="run"), "confirmed")
+    assert admin.send("/ui/runs/r", do="retry").status == 303
+    assert admin.send("/ui/runs/r", do="run", confirmed=confirmed).status == 303
     sent = [(one.on, one.env) for one, _ in cluster.commands]
     env = manual["env"] | {"MESHCRON_SCHEDULED_AT": "2030-01-01T00:00:00Z"}
     assert sent == [(("agent2", "agent4"), env), ((), env)]
@@ -144,7 +147,7 @@ def test_an_operator_cannot_repeat_a_run_with_variables_that_need_an_editor(visi
 
 def test_the_run_again_button_uses_the_machine_chosen_for_the_original_run(admin, cluster):
     cluster.add_job("a")
-    on(cluster, "agent2", "success", run_id="7-n9", trigger="manual")
+    on(cluster, "agent2", "failed", run_id="7-n9", trigger="manual")
     admin.send("/ui/runs/7-n9", do="run")
     assert cluster.commands[0][0].on == ("agent2",)
 
