@@ -122,10 +122,10 @@ def recipients(text: str) -> list[Recipient]:
         named = _NAMED.fullmatch(part.strip())
         name, address = (named[1].strip('"'), named[2]) if named else ("", part.strip())
         if not (MAIL_ADDRESS.fullmatch(address) or _USER.fullmatch(address)):
-            raise InvalidRequest("to", f"{part.strip()!r} is not an address", "john@doe.com, or a user such as root")
+            raise InvalidRequest("to", f"{part.strip()!r} is not an address", "ops@example.org, or a user such as root")
         found.append(Recipient(name, address))
     if text.strip() and not found:
-        raise InvalidRequest("to", "has no address", "john@doe.com")
+        raise InvalidRequest("to", "has no address", "ops@example.org")
     return found
 
 

@@ -20,7 +20,7 @@ ROUNDS = 5
 SECONDS = 1.2
 WARM_UP_SECONDS = 0.3
 SHOWN_SECONDS = 5.0
-JOB = {"name": "bench_job", "schedule": "0 30 * * * *", "command": "/usr/bin/date", "owner": "John Doe"}
+JOB = {"name": "bench_job", "schedule": "0 15 * * * *", "command": "/usr/bin/uptime", "owner": "Ops team"}
 
 
 def measure(bench: Bench) -> Iterator[Figure]:

@@ -20,9 +20,9 @@ LIMIT_SECONDS = 2.0
 WARM_UP_SECONDS = 1.0
 JOB: dict[str, object] = {
     "name": "post-@N@",
-    "schedule": "0 30 * * * *",
-    "command": "/usr/bin/date",
-    "owner": "John Doe",
+    "schedule": "0 15 * * * *",
+    "command": "/usr/bin/uptime",
+    "owner": "Ops team",
 }
 
 

@@ -30,8 +30,8 @@ def rows(count: int, wall_us: int, runs: int = 0) -> Iterator[tuple[Row, ...]]:
         job = Job(
             name=f"stored-{number}",
             schedule=schedule,
-            command="/usr/bin/date",
-            owner="John Doe",
+            command="/usr/bin/uptime",
+            owner="Ops team",
             history=History(runs=max(100, runs)),
         )
         due_us = (wall_us // DAY_US + 2) * DAY_US + second * SECOND_US

@@ -380,7 +380,7 @@ def _whole_job(job: Job, name: str | None) -> Job:
         raise InvalidRequest("name", f"is not the name in the path, {name!r}", "to rename a job, use meshcron rename")
     if not job.schedule.strip():
         if not job.parent_jobs:
-            raise MissingField("schedule", 'e.g. "0 30 * * * *", "@every 10s", or a parent_job')
+            raise MissingField("schedule", 'e.g. "0 15 * * * *", "@every 10s", or a parent_job')
         job = msgspec.structs.replace(job, schedule=MANUALLY)
     if job.is_monitor:
         _check_monitor(job)
@@ -389,7 +389,7 @@ def _whole_job(job: Job, name: str | None) -> Job:
     elif job.executor == "http":
         job = http_jobs.checked(job)
     elif not job.command.strip():
-        raise MissingField("command", 'e.g. "command": "/usr/bin/date"')
+        raise MissingField("command", 'e.g. "command": "/usr/bin/uptime"')
     if both := sorted((job.secrets or {}).keys() & (job.env or {}).keys()):
         raise InvalidRequest(f"env.{both[0]}", "has the name of a secret of the job", "remove one of the two")
     if job.name in job.parent_jobs:

@@ -25,8 +25,8 @@ JOB = {
     "name": "backup",
     "schedule": "0 30 4 29 2 *",  # once in four years: the runs are those that a client asks for
     "command": "echo saved",
-    "owner": "John Doe",
-    "owner_email": "john@doe.com",
+    "owner": "Ops team",
+    "owner_email": "ops@example.org",
     "disabled": False,
     "tags": {"role": "web"},
 }
@@ -113,7 +113,7 @@ def test_pydkron_job_objects_can_be_saved_run_and_deleted(agent: RealAgent) -> N
     job.retries = 2
     job.concurrency = "forbid"
     saved = job.save()
-    changed = {"command": "echo other", "retries": 2, "concurrency": "forbid", "owner": "John Doe"}
+    changed = {"command": "echo other", "retries": 2, "concurrency": "forbid", "owner": "Ops team"}
     assert {key: saved[key] for key in changed} == changed
     assert json.loads(job.marshal())["command"] == "echo other"
     assert job.run()["name"] == "backup"

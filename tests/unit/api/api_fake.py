@@ -717,11 +717,9 @@ class FakeCluster(FakeNotifications):
 async def main() -> None:
     """Serves a fake with one job and its history until standard input ends."""
     cluster = FakeCluster()
-    cluster.add_job("bench_job", tags={"role": "web"}, owner="John Doe", owner_email="john@doe.com")
+    cluster.add_job("bench_job", tags={"role": "web"}, owner="Ops team", owner_email="ops@example.org")
     cluster.add_execution("bench_job")
-    settings = ApiSettings(
-        agent="agent1", allowed_hosts=allowed_hosts(["127.0.0.1", "localhost", "dkron-node"]), node_id=NODE_ID
-    )
+    settings = ApiSettings(agent="agent1", allowed_hosts=allowed_hosts(["127.0.0.1", "localhost"]), node_id=NODE_ID)
     app = make_app(cluster.service(), settings, wall_clock_us=lambda: time.time_ns() // 1000, monotonic=time.monotonic)
     server = serve(app, "127.0.0.1", 0)
     print(json.dumps({"url": f"http://127.0.0.1:{server.port}", "token": SECRETS["admin"]}), flush=True)

@@ -20,36 +20,36 @@ from meshcron.text import yaml_text
 from tests.unit.api.bad_input import BAD_DESCRIPTIONS, BAD_FIELDS, BAD_RUNS, BAD_TOKENS
 
 CONTRACT_BODY = {
-    "name": "cron_job",
-    "schedule": "0 30 * * * *",
-    "command": "/usr/bin/date",
-    "owner": "John Doe",
-    "owner_email": "john@doe.com",
-    "run_as_user": "johndoe",
+    "name": "disk-report",
+    "schedule": "0 15 * * * *",
+    "command": "/usr/bin/uptime",
+    "owner": "Ops team",
+    "owner_email": "ops@example.org",
+    "run_as_user": "reports",
     "disabled": False,
     "tags": {"role": "web"},
 }
-"""The example job of the API contract."""
+"""A job with the fields of the original API."""
 
 DKRON_2_BODY = {
-    "name": "cron_job",
-    "schedule": "0 30 * * * *",
-    "owner": "John Doe",
-    "owner_email": "john@doe.com",
+    "name": "disk-report",
+    "schedule": "0 15 * * * *",
+    "owner": "Ops team",
+    "owner_email": "ops@example.org",
     "disabled": False,
     "tags": {"role": "web"},
     "executor": "shell",
-    "executor_config": {"command": "/usr/bin/date", "shell": "true", "su": "johndoe"},
+    "executor_config": {"command": "/usr/bin/uptime", "shell": "true", "su": "reports"},
 }
 """The same job as Dkron 2-4 writes it."""
 
 CONTRACT_JOB = Job(
-    name="cron_job",
-    schedule="0 30 * * * *",
-    command="/usr/bin/date",
-    owner="John Doe",
-    owner_email="john@doe.com",
-    run_as_user="johndoe",
+    name="disk-report",
+    schedule="0 15 * * * *",
+    command="/usr/bin/uptime",
+    owner="Ops team",
+    owner_email="ops@example.org",
+    run_as_user="reports",
     tags={"role": "web"},
 )
 
@@ -308,7 +308,7 @@ def test_invalid_job_field_is_rejected_with_its_name_and_a_hint(field: str, valu
     for read in (forms.job_form, lambda body: forms.job_patch(body, CONTRACT_JOB)):
         base = {} if key == "executor_config" else dict(CONTRACT_BODY)
         with pytest.raises(InvalidRequest) as caught:
-            read({**base, **({} if base else {"name": "cron_job", "schedule": "@daily"}), key: value})
+            read({**base, **({} if base else {"name": "disk-report", "schedule": "@daily"}), key: value})
         assert caught.value.field == field
         assert caught.value.hint
         assert (caught.value.why + caught.value.hint).isprintable()
@@ -353,7 +353,7 @@ def test_the_default_schedule_of_a_child_job_is_manual() -> None:
 @pytest.mark.parametrize(
     ("more", "field"),
     [
-        ({"parent_job": "cron_job"}, "parent_jobs"),
+        ({"parent_job": "disk-report"}, "parent_jobs"),
         ({"starts_at": "2030-01-02T00:00:00Z", "expires_at": "2030-01-01T00:00:00Z"}, "expires_at"),
     ],
 )
