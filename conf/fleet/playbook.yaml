@@ -38,6 +38,12 @@
         cmd: apt-get install --yes -o DPkg::Lock::Timeout=300 /var/cache/meshcron.deb
         creates: /usr/bin/meshcron
       environment: {DEBIAN_FRONTEND: noninteractive}
+      register: package
+
+    - &skip_without_agent
+      name: With --check, skip a server that has no agent yet
+      ansible.builtin.meta: end_host
+      when: ansible_check_mode and package is changed
 
     - name: Start the service
       ansible.builtin.systemd: {name: meshcron, enabled: true, state: started}
@@ -48,11 +54,14 @@
   gather_facts: false
   serial: 1
   tasks:
+    - *skip_without_agent
+
     # Unlike a handler, this also finds the changes of a run that was interrupted.
     - name: Compare the configuration with the running agent
       ansible.builtin.command: meshcron config list --json
       register: config
       changed_when: false
+      check_mode: false
 
     - name: Restart the agent
       ansible.builtin.systemd: {name: meshcron, state: restarted}
@@ -65,6 +74,7 @@
       retries: 30
       delay: 2
       changed_when: false
+      check_mode: false
 
 - name: Apply the jobs
   hosts: meshcron
@@ -72,14 +82,18 @@
   gather_facts: false
   any_errors_fatal: true
   tasks:
+    - *skip_without_agent
+
     # A server in a cluster of its own is ready, too.
     - name: Check that all servers are in one cluster
       ansible.builtin.command: meshcron status --json
       register: status
-      until: status.rc == 0 and (status.stdout | from_json).mesh.members >= groups.meshcron | length
+      until: status.rc == 0 and (status.stdout | from_json).mesh.members >= servers | length
+      vars: {servers: "{{ ansible_play_hosts if ansible_check_mode else groups.meshcron }}"}
       retries: 15
       delay: 2
       changed_when: false
+      check_mode: false
 
     - name: Copy jobs.yaml
       ansible.builtin.copy: {src: jobs.yaml, dest: /etc/meshcron/fleet-jobs.yaml, mode: "0600"}

@@ -1,13 +1,15 @@
 """docs/fleet.md works as it is written, with Debian's Ansible and haproxy. Run with `-s` to see Ansible's summaries."""
 
+import itertools
 import json
 import re
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.integration.agent.real_agent import ROOT, wait_for
-from tests.systemd import layers
+from tests.integration.agent.real_agent import wait_for
+from tests.integration.api.original_routes import NEW_JOB, ROUTES, assert_fields
+from tests.systemd.fleet_guide import ansible_and_haproxy, blocks, write
 
 pytestmark = [pytest.mark.systemd, pytest.mark.named]
 
@@ -19,17 +21,6 @@ DROP_MDNS = """table inet firewall {
 """
 
 
-def blocks(title, language="bash"):
-    """The code blocks of a section. A shell block stops at its first error."""
-    section = (ROOT / "docs/fleet.md").read_text().split(f"\n## {title}\n")[1].split("\n## ")[0]
-    found = re.findall(rf"^```{language}\n(.*?)^```", section, re.MULTILINE | re.DOTALL)
-    return [f"set -e\n{block}" if language == "bash" else block for block in found]
-
-
-def write(machine, path, text, mode="644"):
-    machine.run(f"install -D -m {mode} /dev/stdin {path}", stdin=text)
-
-
 def mesh(server):
     return json.loads(server.attempt("meshcron status --json").stdout)["mesh"]
 
@@ -38,7 +29,7 @@ class Fleet:
     """Five fresh servers, a client, and the control machine, which also runs haproxy. Only that has a checkout."""
 
     def __init__(self, machines):
-        self.control = machines.add(layers.with_packages("fleet", ("ansible-core", "haproxy")))
+        self.control = machines.add(ansible_and_haproxy())
         self.client = machines.add()
         self.servers = {name: machines.add() for name in ROLES}
         self.connect({"cron": self.control, "client": self.client, **self.servers})
@@ -65,9 +56,10 @@ class Fleet:
             write(server, "/home/alice/.ssh/authorized_keys", keys)
             write(server, "/etc/sudoers.d/alice", "alice ALL=(ALL) NOPASSWD: ALL\n", "440")
 
-    def play(self, fails_at=None):
+    def play(self, fails_at=None, options=""):
         """Run the playbook, and return the servers that it changed. The verbose output has every remote command."""
-        done = self.control.attempt(f"export ANSIBLE_VERBOSITY=3 ANSIBLE_DIFF_ALWAYS=1\n{self.playbook}", timeout=900)
+        script = self.playbook.replace("playbook.yaml", f"playbook.yaml {options}")
+        done = self.control.attempt(f"export ANSIBLE_VERBOSITY=3 ANSIBLE_DIFF_ALWAYS=1\n{script}", timeout=900)
         tasks, _, summary = done.stdout.partition("PLAY RECAP")
         print(summary)
         assert self.key not in done.stdout + done.stderr
@@ -84,19 +76,12 @@ class Fleet:
             assert [job["name"] for job in server.json("meshcron ls --json")] == ["backup", "deploy"]
 
 
-def check_reference_examples(client, host):
-    """Run each curl example of the API's reference, the deletion last."""
-    page = (ROOT / "docs/reference/rest-api.md").read_text()
-    examples = re.findall(r"^\$ (curl .*?)^```.*?^HTTP/1.1 (\d+).*?^```json\n(.*?)^```", page, re.MULTILINE | re.DOTALL)
-    assert len(examples) == 9
-    for example, status, sample in sorted(examples, key=lambda one: "DELETE" in one[0]):
-        command = example.replace("dkron-node", host).replace("curl", r"curl -w '\n%{http_code}'")
-        body, _, code = client.run(f"JOB_NAME=cron_job EXECUTION_JOB_NAME=cron_job\n{command}").rpartition("\n")
-        assert code == status, (command, body)
-        actual, expected = json.loads(body), json.loads(sample)
-        if isinstance(expected, list):
-            actual, expected = actual[0], expected[0]
-        assert actual.keys() >= expected.keys(), command
+def check_original_routes(client, address):
+    for route in ROUTES:
+        command = route.curl(address, NEW_JOB["name"]) + r" -w '\n%{http_code}'"
+        body, _, code = client.run(command).rpartition("\n")
+        assert code == route.status[:3], (command, body)
+        assert_fields(json.loads(body), route.fields)
 
 
 def check_deployment(fleet):
@@ -127,7 +112,11 @@ def check_pipelines_across_a_power_cut(fleet):
     _, step = blocks("Run a job from a deploy pipeline")
 
     def pipeline(name):
-        return fleet.client.attempt(step.replace("deploy", name), timeout=300)
+        """Each pipeline has its own address, so that haproxy spreads them over the agents."""
+        address = f"10.77.0.{100 + list(codes).index(name)}"
+        fleet.client.run(f"ip address add {address} dev lo")
+        write(fleet.client, f"{name}/.curlrc", f"interface {address}\n")
+        return fleet.client.attempt(f"export CURL_HOME={name}\n" + step.replace("deploy", name), timeout=300)
 
     def starts():
         return sorted(name for server in survivors for name in server.run("touch starts; cat starts").split())
@@ -159,22 +148,26 @@ def test_five_servers_meet_by_mdns_and_give_pipelines_their_results_across_a_pow
     assert fleet.play() == list(ROLES)
     fleet.check_cluster()
     assert fleet.play() == []
+    assert fleet.play(options="--check") == []
 
     assert client.attempt("command -v meshcron").returncode == 1
     assert client.attempt("curl db1:8080/health").returncode == 7  # connection refused
     on_server, on_client = blocks("Call the API from another machine")
     db1.run(on_server)
     assert client.json(on_client)["agent"]["name"] == "db1"
-    check_reference_examples(client, "db1.example.org")
+    check_original_routes(client, "db1.example.org:8080")
 
     write(fleet.control, GROUP_VARS, *blocks("Give the API one address", "yaml"))
     assert fleet.play() == list(ROLES)
     fleet.control.run(*blocks("Give the API one address"))
     client.run("sed -i s/db1/cron/ .netrc")
-    reached = set()
+    write(fleet.control, ".netrc", client.run("cat .netrc"), "600")
+    reached, sources = set(), (f"127.0.{number // 250}.{number % 250 + 1}" for number in itertools.count())
 
     def all_agents_responded():
-        reached.add(client.json("curl -fn cron.example.org:8080/v1/")["agent"]["name"])
+        """haproxy chooses the agent by the client's address."""
+        request = f"curl -fn --interface {next(sources)} --connect-to ::127.0.0.1: cron.example.org:8080/v1/"
+        reached.add(fleet.control.json(request)["agent"]["name"])
         return reached == set(ROLES)
 
     wait_for(all_agents_responded, "every agent behind haproxy", 60)

@@ -1,0 +1,94 @@
+"""The files of conf/fleet and the token of docs/fleet.md, with Debian's Ansible and haproxy. CI runs this.
+
+test_fleet.py follows the whole guide.
+"""
+
+import re
+
+import pytest
+
+from tests.integration.agent.real_agent import wait_for
+from tests.systemd.clusters import INSTALL
+from tests.systemd.fleet_guide import ansible_and_haproxy, blocks, write
+
+pytestmark = pytest.mark.systemd
+
+CONFIG = 'http = "0.0.0.0:8080"\napi_names = ["cron.example.org", "db1.example.org"]\n'
+BALANCER = "http://cron.example.org:8080"
+
+
+def test_check_mode_reports_the_differences_and_changes_nothing(machines):
+    """The server is its own control machine. Until meshcron is installed, it stands for a new server."""
+    server = machines.add(*machines.package_layers, ansible_and_haproxy())
+    server.run("cp -r /src/conf/fleet fleet && touch fleet/meshcron.deb")
+    server.run("/opt/meshcron/bin/meshcron key new --file fleet/cluster.key")
+    write(server, "fleet/jobs.yaml", blocks("Install the servers", "yaml")[1])
+    write(server, "fleet/inventory.yaml", "meshcron: {hosts: {db1: {ansible_connection: local}}}")
+
+    def changed_tasks():
+        output = server.run("cd fleet && ansible-playbook -i inventory.yaml playbook.yaml --check", timeout=280)
+        return re.findall(r"^TASK \[(.*)\].*\nchanged: ", output, re.MULTILINE)
+
+    assert changed_tasks()[-1] == "Install the package if it is missing"
+    assert server.attempt("test -e /etc/meshcron").returncode == 1
+
+    server.run("install -D -m 600 -t /etc/meshcron fleet/cluster.key")
+    server.run(f"{INSTALL} && ln -s /opt/meshcron/bin/meshcron /usr/bin/meshcron")  # as the package does
+    assert changed_tasks() == ["Write the configuration", "Copy the package", "Copy jobs.yaml"]
+    assert server.json("meshcron ls --json") == []
+    assert server.attempt("test -e /etc/meshcron/conf.d/fleet.toml").returncode == 1
+
+
+def test_haproxy_starts_without_some_names_and_keeps_a_client_with_one_agent_until_that_stops(machines):
+    """The names of the three web servers do not resolve."""
+    balancer = machines.add(*machines.package_layers, ansible_and_haproxy())
+    servers = {name: machines.add_with_package() for name in ("db1", "db2")}
+    key = balancer.run("/opt/meshcron/bin/meshcron key new --file key >/dev/null && cat key")
+    for name, server in servers.items():
+        write(server, "/etc/meshcron/cluster.key", key, "600")
+        write(server, "/etc/meshcron/meshcron.toml", f'{CONFIG}name = "{name}"\n')
+        server.run(INSTALL)
+    wait_for(lambda: len(servers["db2"].json("meshcron members --json")) == 2, "one cluster", 90)
+    token = servers["db1"].run("meshcron token add alice").strip()
+    hosts = "".join(f"{server.address} {name}\n" for name, server in servers.items())
+    write(balancer, "/etc/hosts", f"127.0.0.1 localhost cron.example.org\n{hosts}")
+
+    balancer.run("cp -r /src/conf/fleet fleet")
+    balancer.run(*blocks("Give the API one address"))
+
+    def responding_agent():
+        return balancer.json(f"curl -f -u alice:{token} {BALANCER}/v1/")["agent"]["name"]
+
+    wait_for(lambda: balancer.attempt(f"curl -f -u alice:{token} {BALANCER}/v1/").returncode == 0, "haproxy", 60)
+    for _ in range(3):
+        link = balancer.json(f"MESHCRON_URL={BALANCER} MESHCRON_TOKEN={token} /opt/meshcron/bin/meshcron ui --json")
+        balancer.run(f"rm -f cookies && curl -f --cookie-jar cookies '{link['url']}'")
+        assert balancer.json(f"curl -f --cookie cookies {BALANCER}/v1/jobs") == []
+
+    # The first request arrives before the health checks have noticed, so it needs a retry on the other server.
+    first = responding_agent()
+    reject = "table inet firewall { chain input { type filter hook input priority 0; tcp dport 8080 reject; }; }"
+    servers[first].run("nft -f -", stdin=reject)
+    assert {first, responding_agent()} == servers.keys()
+
+
+def test_renewing_the_token_replaces_its_line_in_netrc_and_a_failed_attempt_keeps_it(machines):
+    """The server is its own client."""
+    server = machines.add_with_package()
+    write(server, "/etc/meshcron/meshcron.toml", CONFIG)
+    write(server, "/etc/hosts", "127.0.0.1 localhost db1.example.org\n")
+    write(server, "/usr/local/bin/ssh", '#!/bin/sh\nshift\nexec "$@"\n', "755")
+    other = "machine git.example.org login alice password other\n"
+    write(server, ".netrc", other)
+    server.run(INSTALL)
+    _, save_token = blocks("Call the API from another machine")
+    save_token = save_token.removeprefix("set -e\n")  # as in a terminal
+
+    server.run(save_token)
+    server.run("meshcron token rm alice")
+    assert "agent" in server.json(save_token)
+    renewed = server.run("cat .netrc")
+    assert re.fullmatch(rf"{other}machine db1.example.org login alice password \S+\n", renewed)
+
+    assert "already exists" in server.attempt(save_token).stderr
+    assert server.run("cat .netrc") == renewed
