@@ -12,17 +12,23 @@ ROOT = Path(__file__).parent.parent
 VERSION_FILE = ROOT / "meshcron" / "VERSION"
 """Contains the version in a copy of a checkout without git history, such as the copy that a rolling upgrade sends."""
 
+SOURCE_METADATA = ROOT / "PKG-INFO"
+"""Contains the version in an unpacked source distribution, from which `uv build` builds the wheel."""
+
 GIT_SECONDS_MAX = 5
 """The timeout of one git command. A checkout on a dead network mount must not block an agent."""
 
 
 @functools.cache
 def version() -> str:
-    """The version of this build: from git in a checkout, otherwise from VERSION_FILE or the installed package."""
+    """The version of this build: from git in a checkout, otherwise from VERSION_FILE, SOURCE_METADATA or the installed
+    package."""
     if (ROOT / ".git").exists():
         return _of_checkout()
     if VERSION_FILE.exists():
         return VERSION_FILE.read_text(encoding="utf-8").strip()
+    if declared := _of_source_distribution():
+        return declared
     from importlib import metadata  # noqa: PLC0415 - takes 0.1 s, which short commands need not pay
 
     try:
@@ -42,14 +48,24 @@ def _of_checkout() -> str:
     return f"{RELEASE}.post{number}+g{commit}" + (f".{_digest()}" if edited else "")
 
 
+def _of_source_distribution() -> str:
+    """Return the version in SOURCE_METADATA, or "" if that file is missing or belongs to another project."""
+    try:
+        headers = SOURCE_METADATA.read_text(encoding="utf-8", errors="replace").partition("\n\n")[0]
+    except OSError:
+        return ""
+    fields = dict(line.split(": ", 1) for line in headers.splitlines() if ": " in line)
+    return fields.get("Version", "") if fields.get("Name") == "meshcron" else ""
+
+
 def _git(*words: str) -> str:
     """Run git and return its output. Raises OSError if it fails.
 
-    The checkout may belong to another user, as with `sudo pip install .`.
+    The checkout may belong to another user, as with `sudo pip install .`, so git must not refresh its index.
     """
     import subprocess  # noqa: PLC0415 - every command imports this module, and few need the version
 
-    command = ["git", "-c", "safe.directory=*", "-C", str(ROOT), *words]
+    command = ["git", "--no-optional-locks", "-c", "safe.directory=*", "-C", str(ROOT), *words]
     try:
         done = subprocess.run(command, capture_output=True, text=True, check=True, timeout=GIT_SECONDS_MAX)
     except subprocess.SubprocessError as error:
