@@ -24,6 +24,7 @@ from meshcron.cli.jobs import jobs
 from meshcron.cli.jobs.add import EXISTS_STATUSES
 from meshcron.cli.jobs.job_options import check_agent_supports, complete_schedule, given_fields, option, with_options
 from meshcron.cli.jobs.jobs import Job, find_job, get_job, is_monitor
+from meshcron.cli.jobs.restore_hint import restorable
 from meshcron.cli.jobs.saved import grace, print_monitor
 from meshcron.cli.jobs.typed_schedule import day_rule, is_schedule, reject_informal, reject_unquoted
 from meshcron.cli.status.state import state
@@ -182,7 +183,10 @@ def _row(screen: Screen, job: Job, url_created_at: str) -> tuple[object, ...]:
 def rm(client: Client, screen: Screen, name: str) -> None:
     """Remove a monitor, its URL and its history."""
     _require_monitor(client, name)
-    screen.result(client.call("DELETE", url_path("jobs", name)).value, f'Removed monitor "{name}".')
+    with restorable(client, screen) as deleted:
+        removed = client.call("DELETE", url_path("jobs", name)).value
+        deleted.add(name)
+        screen.result(removed, f'Removed monitor "{name}".')
 
 
 def _require_monitor(client: Client, name: str) -> None:

@@ -1,4 +1,4 @@
-"""Tells the user how to restore the jobs that `rm` or `apply --prune` has deleted."""
+"""Tells the user how to restore the jobs that `rm`, `monitor rm` or `apply --prune` has deleted."""
 
 from __future__ import annotations
 
