@@ -21,18 +21,19 @@ from meshcron.service.actions.runs import check_run, run_job, variable_warnings
 from meshcron.service.advice.machines import listed
 from meshcron.service.caller import Caller
 from meshcron.service.health.status import Statuses
-from meshcron.service.reads.executions import definitions
+from meshcron.service.reads.executions import definitions, searched_definition
 from meshcron.service.reads.periods import succeeded_on
 from meshcron.service.service import Service
 from meshcron.service.timeline import RunSummary, run_of
 from meshcron.text.times import instant_text
 
 REVISIONS_MAX = 50
-"""How many revisions of a job are searched for an edit. A job with more counts as changed."""
+"""How many linked revisions of a job are searched for an edit."""
 
 RUNNING = "already running, or waiting to start"
 PAUSED = "paused by a user"
 CHANGED = "the job has changed since that run; its current definition runs"
+MAY_HAVE_CHANGED = "the job may have changed since that run; its current definition runs"
 TIME_IS_NOW = f"{SCHEDULED_AT} is now, not the time of that run, until the upgrade of all machines is complete"
 
 OVERLAP_WARNINGS = {
@@ -74,7 +75,7 @@ def plan_rerun(
     env = _variables(view.job, records)
     on = _failed_machines(service, view, records) if only_failed else _machines(service, view.job, records)
     has_time = not asks or service.cluster.agent_view().protocol >= Change.RERUNS
-    warnings = (CHANGED,) * _has_changed(service, view, first.revision) + (TIME_IS_NOW,) * (not has_time)
+    warnings = _edit_warnings(service, view, first.revision) + (TIME_IS_NOW,) * (not has_time)
     return _checked(service, caller, Rerun(view.job.name, env, on, time_of(first) if has_time else 0, False, warnings))
 
 
@@ -219,8 +220,11 @@ def _failed_machines(service: Service, view: JobView, records: Sequence[Executio
     return tuple(names)
 
 
-def _has_changed(service: Service, view: JobView, since_revision: int) -> bool:
-    """Whether a job was edited. A pause or an acknowledgment also makes a revision, but changes nothing that runs."""
+def _edit_warnings(service: Service, view: JobView, since_revision: int) -> tuple[str, ...]:
+    """A warning if a job was edited. A pause, an acknowledgment or an unchanged save also makes a revision."""
     old = next((job for at, job in definitions(service, view, REVISIONS_MAX) if at <= since_revision), None)
+    old = old or searched_definition(service, view, since_revision)
+    if old is None:
+        return (MAY_HAVE_CHANGED,)
     ignored = {name: getattr(view.job, name) for name in ("paused_until", "paused_by", "disabled", "metadata")}
-    return old is None or replace(old, **ignored) != view.job
+    return () if replace(old, **ignored) == view.job else (CHANGED,)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator
+from itertools import islice
 
 from msgspec.structs import replace
 
@@ -12,6 +13,7 @@ from meshcron.errors import MachineOffline, NoLeader
 from meshcron.pacing import paced
 from meshcron.service.cluster_views import FAILED
 from meshcron.service.forwarder import Forwarder
+from meshcron.service.reads.audit import records_before
 from meshcron.service.service import Service
 from meshcron.service.sources import OutputChunk
 
@@ -20,6 +22,9 @@ DISK_POLL_SECONDS = 0.02
 
 EDITS_MAX = 1000
 """How many edits of a job are undone to find an earlier definition."""
+
+SEARCHED_RECORDS_MAX = 200
+"""How many audit records `searched_definition` reads. That takes about a millisecond, for each job of a group."""
 
 
 async def definition_of(service: Service, view: JobView, revision: int) -> Job | None:
@@ -48,6 +53,27 @@ def definitions(service: Service, view: JobView, most: int) -> Iterator[tuple[in
         if not (record.replaced and record.old and record.new):
             return
         job, at = with_edit(job, record.new, record.old), record.replaced
+
+
+def searched_definition(service: Service, view: JobView, revision: int) -> Job | None:
+    """A job at an earlier revision, by undoing all its recorded edits since; None if one may have been evicted.
+
+    An unchanged save makes a revision without a record, at which `definitions` ends. This reads the records of all jobs
+    instead, and cannot notice an edit that was never recorded, so it is only good enough for a warning.
+    """
+    if service.tables.applied_index() < view.revision:
+        return None
+    job, name = view.job, view.job.name
+    for record in islice(records_before(service, view.revision + 1), SEARCHED_RECORDS_MAX):
+        if record.index <= revision:  # no edit is evicted before an older record
+            return job
+        if (record.note.action, record.note.name) == ("job.rename", name):
+            name = record.note.detail.removeprefix("from ")
+        elif (record.note.action, record.note.name) == ("job.change", name):
+            if not (record.old and record.new):
+                return None
+            job = with_edit(job, record.new, record.old)
+    return None
 
 
 def with_edit(job: Job, before: Job, after: Job) -> Job:

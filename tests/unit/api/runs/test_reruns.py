@@ -10,8 +10,9 @@ from meshcron.domain.job_fields import BLANK_JOB
 from meshcron.domain.model import Status
 from meshcron.domain.run_variables import PARENT_NODES, SCHEDULED_AT
 from meshcron.formats.audit import Note, Record
-from meshcron.service.actions.reruns import CHANGED, OVERLAP_WARNINGS
+from meshcron.service.actions.reruns import CHANGED, MAY_HAVE_CHANGED, OVERLAP_WARNINGS
 from meshcron.service.reads.chains import Chain, related_runs
+from meshcron.service.reads.executions import SEARCHED_RECORDS_MAX
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import NOW_US, SECRETS
 
@@ -102,6 +103,28 @@ def test_a_rerun_says_if_the_definition_has_changed(admin, cluster, edit, warnin
     path = recorded(cluster)
     cluster.add_job("a", **edit)
     cluster.audited.append(Record(2, Note("", 0, "job.change", "a"), BLANK_JOB, replace(BLANK_JOB, **edit), 1))
+    assert admin("POST", path).json.get("warnings") == warnings
+
+
+@pytest.mark.parametrize(
+    ("has_creation", "other_records", "disk_lags", "warnings"),
+    [
+        pytest.param(True, SEARCHED_RECORDS_MAX - 1, 0, None, id="complete log"),
+        pytest.param(False, 1, 0, [MAY_HAVE_CHANGED], id="evicted records"),
+        pytest.param(True, SEARCHED_RECORDS_MAX, 0, [MAY_HAVE_CHANGED], id="too many records"),
+        pytest.param(True, 0, 1, [MAY_HAVE_CHANGED], id="record not on disk"),
+    ],
+)
+def test_a_save_without_a_record_counts_as_unchanged_only_if_no_edit_can_be_missing(
+    admin, cluster, has_creation, other_records, disk_lags, warnings
+):
+    view, path = cluster.add_job("a"), recorded(cluster)
+    cluster.audited += [Record(view.revision, Note("", 0, "job.create", "a"), None, view.job)] * has_creation
+    for _ in range(other_records):
+        cluster.index += 1
+        cluster.audited.append(Record(cluster.index, Note("", 0, "job.run", "a")))
+    cluster.index += 1
+    cluster.views["a"], cluster.disk_lags = replace(cluster.views["a"], revision=cluster.index), disk_lags
     assert admin("POST", path).json.get("warnings") == warnings
 
 
