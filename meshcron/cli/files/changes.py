@@ -12,7 +12,7 @@ import click
 from meshcron.cli.base.client import ApiResponse, Client, url_path
 from meshcron.cli.base.failures import INTERRUPTED, USAGE, ApiFailure, Failure
 from meshcron.cli.base.options import filled, job_names, with_client, with_screen
-from meshcron.cli.base.screen import Screen
+from meshcron.cli.base.screen import Screen, listed
 from meshcron.cli.files.apply import show, show_fields, summary
 from meshcron.cli.jobs.jobs import get_job
 
@@ -67,7 +67,8 @@ def _revert(client: Client, screen: Screen, ids: Sequence[str], *, dry_run: bool
     if not screen.as_json:
         show(screen, plan, in_full=True)
     for text in dict.fromkeys(text for one in plan for text in one["warnings"]):
-        screen.warning(text)
+        names = listed(one["name"] for one in plan if text in one["warnings"])
+        screen.warning(f"{names}: {text}" if len(plan) > 1 else text)
     if any(one["action"] == "create" for one in plan):
         screen.hint("A deleted job is restored as disabled. Its history, job tokens and ping URL are gone.")
     pending = {id_: one for id_, one in previews.items() if one.value["action"] != "same"}

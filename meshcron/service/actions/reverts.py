@@ -15,7 +15,9 @@ from meshcron.errors import Conflict, InvalidRequest, NotFound, PreconditionFail
 from meshcron.pacing import paced
 from meshcron.service.actions.job_sets import Change, JobSet, difference
 from meshcron.service.actions.jobs import NO_JOB, Precondition, save_job
-from meshcron.service.advice.writes import managed_by_apply
+from meshcron.service.advice.remedies import Advice
+from meshcron.service.advice.review import Review
+from meshcron.service.advice.writes import managed_by_apply, runs_of_deleted
 from meshcron.service.caller import Caller
 from meshcron.service.job_metadata import is_managed, keep_marks
 from meshcron.service.reads.changes import KEPT, Step, obstacle, steps
@@ -32,11 +34,16 @@ class Revert(NamedTuple):
     job: Job
     revision: int
     change: Change
-    warnings: list[str]
+    advice: list[Advice]
     was_enabled: bool = False
     """Whether a deleted job was enabled. It is restored as disabled."""
     missing_parents: tuple[str, ...] = ()
     """The jobs to restore first. They are no error in a preview, so that a whole chain can be previewed."""
+
+    @property
+    def warnings(self) -> list[str]:
+        """The advice, in the words of `meshcron set`."""
+        return [one.message(self.job.name, "command") for one in self.advice]
 
 
 async def preview(service: Service, id_: str) -> Revert:
@@ -77,7 +84,7 @@ async def _plan(service: Service, id_: str) -> Revert:
             if why := obstacle(step):
                 raise Conflict("name", why)
             if step.action == "delete" and step.old:
-                return _undeletion(step.old)
+                return _undeletion(service, step.old)
     if target is None:
         raise NotFound("change", id_, '"meshcron changes" lists those that the audit log still has')
     view = service.job_by_uid(target.job.uid)
@@ -86,14 +93,19 @@ async def _plan(service: Service, id_: str) -> Revert:
     own = [step for step in history if step.job == target.job and step.action != "rename"]
     job = await _definition_before(service, view, own, target)
     change = difference(view.job, job)
-    return Revert(job, view.revision, change, managed_by_apply(job) if change.fields else [])
+    if not change.fields:
+        return Revert(job, view.revision, change, [])
+    advice = Review(service, hints=False).of_planned(job, {key: new for key, (_, new) in change.fields.items()})
+    return Revert(job, view.revision, change, advice + [Advice("", text) for text in managed_by_apply(job)])
 
 
-def _undeletion(old: Job) -> Revert:
+def _undeletion(service: Service, old: Job) -> Revert:
     metadata = {key: value for key, value in (old.metadata or {}).items() if key != SEEN}
     job = replace(old, disabled=True, metadata=metadata or None)
     change = Change(job.name, "create", {key: (None, value) for key, value in compact(job).items() if key != "name"})
-    return Revert(job, NO_JOB, change, [PRUNED_AGAIN] if is_managed(job) else [], was_enabled=not old.disabled)
+    advice = Review(service, hints=False).of_planned(old) + runs_of_deleted(service, job.name)
+    advice += [Advice("", PRUNED_AGAIN)] if is_managed(job) else []
+    return Revert(job, NO_JOB, change, advice, was_enabled=not old.disabled)
 
 
 async def _definition_before(service: Service, view: JobView, own: Sequence[Step], target: Step) -> Job:

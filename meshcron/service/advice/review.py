@@ -69,6 +69,10 @@ class Review:
             found += (one for one in self._definition(job, patch) if self._hints or one.level != "hint")
         return found
 
+    def of_planned(self, job: Job, patch: JsonObject | None = None) -> list[Advice]:
+        """The part of `of_write` that is about the definition itself, without the hints. The job need not be stored."""
+        return [one for one in (*self._basics(job), *self._definition(job, patch)) if one.level != "hint"]
+
     def of_stored(self, job: Job) -> list[Advice]:
         """The advice for `doctor`: what `add` would say about the job's definition, without the hints."""
         found = [

@@ -9,6 +9,7 @@ from meshcron.domain.job_fields import FIELDS, default_of
 from meshcron.domain.model import Job, Status
 from meshcron.domain.parents import has_own_schedule, stop_of
 from meshcron.domain.pauses import time_words
+from meshcron.service.advice.machines import listed
 from meshcron.service.advice.remedies import Advice
 from meshcron.service.job_metadata import is_managed, source_of
 from meshcron.service.schema.bodies import JsonObject
@@ -40,6 +41,17 @@ def dispatched_runs(service: Service, job: Job) -> list[str]:
     if count == 1:
         return [f"the run at {last} was already dispatched, so it starts with the previous definition"]
     return [f"{count} runs up to {last} were already dispatched, so they start with the previous definition"]
+
+
+def runs_of_deleted(service: Service, name: str) -> list[Advice]:
+    """A warning if a deleted job of this name has open runs. They do not count for the concurrency of a new job."""
+    catalog, own_uid = service.catalog, service.job_uid(name)
+    found = [one for one in catalog.open.values() if one.uid != own_uid and catalog.job_name(one.uid) == name]
+    if not found:
+        return []
+    machines = listed(sorted({one.agent for one in found}))
+    text = f"a run of the deleted job is still open on {machines}, and the restored job can overlap it"
+    return [Advice("", text, (f"enable the job after that run, or meshcron kill {min(one.run_id for one in found)}",))]
 
 
 def paused_cluster(service: Service) -> list[str]:
