@@ -15,7 +15,7 @@ import msgspec
 from meshcron.api.base.operation import JSON, Listing, Operation, Section
 from meshcron.api.base.parameters import Parameter
 from meshcron.api.base.router import Router
-from meshcron.service.schema.json_types import ErrorJson, Texts
+from meshcron.service.schema.json_types import ErrorJson
 from meshcron.text.times import NEVER
 
 Json = dict[str, Any]
@@ -138,8 +138,7 @@ class _Builder:
         found = {"name": parameter.name, "in": parameter.location, **self._schema(parameter.kind)}
         if parameter.location == "query":
             found["required"] = parameter.is_required
-        is_map = Texts in get_args(parameter.kind)
-        return found | {"style": "deepObject", "explode": True} if is_map else found
+        return found
 
     def _schema(self, kind: object) -> Json:
         empty: Json = {}

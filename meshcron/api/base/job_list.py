@@ -11,7 +11,7 @@ from typing import Annotated, Any
 
 from msgspec.structs import replace
 
-from meshcron.api.base.parameters import TAGS, Parameter
+from meshcron.api.base.parameters import TAGS, Pairs, Parameter
 from meshcron.cache import SharedResults
 from meshcron.domain.commands import JobView
 from meshcron.domain.model import Status
@@ -24,7 +24,7 @@ from meshcron.service.health.words import WORDS
 from meshcron.service.last_run import LastRuns
 from meshcron.service.schema import fields, views
 from meshcron.service.schema.job_schema import JobJson
-from meshcron.service.schema.json_types import Name, Texts, about, one_of
+from meshcron.service.schema.json_types import Name, about, one_of
 from meshcron.service.schema.query import Paging, Query
 from meshcron.service.service import Service
 from meshcron.service.sources import JobAttributes
@@ -52,7 +52,7 @@ QUERY = (
     Parameter("no_agent", Annotated[bool, about("No online machine has the job's tags.")]),
     Parameter("asleep", Annotated[bool, about("A machine of the job is asleep.")]),
     TAGS,
-    Parameter("metadata", Annotated[Texts, about("Written as metadata[KEY]=VALUE.")]),
+    Parameter("metadata", Pairs),
 )
 """The filters of the job list."""
 

@@ -6,7 +6,7 @@ from typing import Annotated, Literal, NamedTuple
 
 from msgspec import Meta
 
-from meshcron.service.schema.json_types import Texts, Time, about
+from meshcron.service.schema.json_types import Time, about
 
 KEY_CHARS_MAX = 256
 """The maximum length of an Idempotency-Key. A UUID has 36 characters."""
@@ -32,7 +32,9 @@ PAGE = (
     TOTAL_COUNT,
 )
 
-TAGS = Parameter("tags", Annotated[Texts, about("Written as tags[KEY]=VALUE.")])
+# A list and not an object, because client generators drop the name of an object: `role=web` would filter nothing.
+Pairs = Annotated[list[str], about("Each item is KEY=VALUE. All must match.")]
+TAGS = Parameter("tags", Pairs)
 
 IDEMPOTENCY_KEY = Parameter(
     "Idempotency-Key",

@@ -60,6 +60,9 @@ class Query:
     def __contains__(self, name: str) -> bool:
         return name in self._arguments
 
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._arguments)
+
     def without(self, names: Collection[str]) -> frozenset[tuple[str, tuple[bytes, ...]]]:
         """All parameters except `names`, for comparison with another query."""
         return frozenset((name, tuple(values)) for name, values in self._arguments.items() if name not in names)
@@ -93,7 +96,13 @@ class Query:
         return None if given is None else fields.instant(given, name)
 
     def members(self, name: str) -> Iterator[tuple[str, str]]:
-        """The parameters `name[key]=value`, as pairs of key and value."""
+        """The parameters `name=key=value` and `name[key]=value`, as pairs of key and value."""
+        for pair in filter(None, self.all(name)):
+            key, equals, value = pair.partition("=")
+            if not equals:
+                hint = f"{name}=KEY=VALUE or {name}[KEY]=VALUE"
+                raise InvalidRequest(name, f"{printable(pair)!r} does not have the form KEY=VALUE", hint)
+            yield key, value
         for argument in self._arguments:
             match = _MEMBER.fullmatch(argument)
             if match and match[1] == name:

@@ -80,6 +80,12 @@ ALL = ["alpha", "beta", "delta", "gamma", "ÄTHER"]
         ({"metadata[team]": "x", "metadata[env]": "prod"}, ["alpha"]),
         ({"tags[role]": "db"}, ["beta"]),
         ({"tags[role]": "db", "disabled": "false"}, []),
+        ({"metadata": "team=x"}, ["alpha", "delta"]),
+        ({"metadata": ["team=x", "env=prod"]}, ["alpha"]),
+        ({"metadata": "team=x", "metadata[env]": "prod"}, ["alpha"]),
+        ({"metadata": "team="}, []),
+        ({"tags": "role=db"}, ["beta"]),
+        ({"tags": "", "metadata": ""}, ALL),
         ({"unknown": "x", "pretty": ""}, ALL),
     ],
 )

@@ -70,6 +70,8 @@ def test_the_match_endpoint_lists_the_online_agents_that_have_the_given_tags(
     assert match("?tags[role]=web:1&tags[meshcron.os]=linux") == {"agents": ["agent1", "agent2"], "take": 1}
     assert match("?tags[role]=web:5") == {"agents": ["agent1", "agent2"], "take": 2}
     assert match("?tags[role]=db") == {"agents": [], "take": 0}
+    assert match("?tags=role=db") == {"agents": [], "take": 0}
+    assert match("?tags=role=web:1&tags=meshcron.os=linux") == {"agents": ["agent1", "agent2"], "take": 1}
     cluster.failed = cluster.names.values()
     assert match("?tags[role]=web:1") == {"agents": [], "take": 0}
 

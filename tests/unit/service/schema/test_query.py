@@ -21,8 +21,13 @@ def test_query_values_are_read_as_text_numbers_flags_and_times() -> None:
 def test_bracketed_query_parameters_are_read_as_key_value_pairs() -> None:
     """The form is `metadata[k]=v`. Tornado passes non-ASCII keys as Latin-1, so they must be decoded again."""
     key = "metadata[größe]".encode().decode("latin-1")
-    query = Query({"metadata[a]": [b"1", b"2"], key: [b"3"], "tags[a]": [b"4"], "metadata": [b"5"]})
+    query = Query({"metadata[a]": [b"1", b"2"], key: [b"3"], "tags[a]": [b"4"], "metadata": [b""]})
     assert list(query.members("metadata")) == [("a", "1"), ("a", "2"), ("größe", "3")]
+
+
+def test_a_listed_pair_is_split_at_its_first_equals_sign() -> None:
+    query = Query({"metadata": [b"url=/?a=1", b"note="]})
+    assert list(query.members("metadata")) == [("url", "/?a=1"), ("note", "")]
 
 
 def test_paging_parameters_are_parsed_and_default_to_the_whole_list() -> None:
