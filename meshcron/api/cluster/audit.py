@@ -7,11 +7,12 @@ from typing import Annotated, Any, Literal, TypedDict
 
 from msgspec import Meta
 
+from meshcron.api.base.dry_runs import IN_BODY, refuse_ignored_dry_run
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.job_writes import precondition
 from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import ETAG, IDEMPOTENCY_KEY, IF_MATCH, Parameter
-from meshcron.errors import InvalidRequest
+from meshcron.api.runs.manual_runs import refuse_unknown_keys
 from meshcron.pacing import batches
 from meshcron.service.actions.delivery import undelivered
 from meshcron.service.actions.reverts import preview, revert
@@ -77,12 +78,12 @@ class RevertHandler(Handler):
     @operation(Section.JOBS, "admin", "Revert a change", IDEMPOTENCY_KEY, IF_MATCH, ETAG, optional_body=RevertInput)
     async def post(self, id_: str) -> RevertJson:
         """Restores the job's definition from before the change. This also undoes later edits."""
-        service, late = self.context.service, list[str]()
-        if "dry_run" in self.query:
-            raise InvalidRequest("dry_run", "is not a query parameter", 'send {"dry_run": true} as the body')
-        if fields.flag(self.optional_body().get("dry_run") or False, "dry_run"):
+        service, body, late = self.context.service, self.optional_body(), list[str]()
+        refuse_unknown_keys(body, RevertInput.__annotations__)
+        if fields.flag(body.get("dry_run") or False, "dry_run"):
             result = await preview(service, id_)
         else:
+            refuse_ignored_dry_run(self.query, body, IN_BODY)
             result = await revert(service, self.caller, id_, precondition(self.request.headers), self.key)
             late = dispatched_runs(service, result.job) + await undelivered(service, [service.job_uid(result.job.name)])
         if result.revision:

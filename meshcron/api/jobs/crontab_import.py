@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Annotated, NotRequired, TypedDict
 
+from meshcron.api.base.dry_runs import IN_QUERY, refuse_ignored_dry_run
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Section, operation
 from meshcron.api.base.parameters import Parameter
@@ -52,11 +53,11 @@ class ImportHandler(Handler):
     )
     async def post(self) -> ImportedJson:
         """Returns the plan for each line. The new jobs are stored as disabled."""
-        plan = ImportPlan(
-            self.context.job_cache, self.body(), self.context.settings.agent, self.context.wall_clock_us()
-        )
+        body = self.body()
+        plan = ImportPlan(self.context.job_cache, body, self.context.settings.agent, self.context.wall_clock_us())
         lines = await plan.lines()
         if not self.query.flag("dry_run"):
+            refuse_ignored_dry_run(self.query, body, IN_QUERY)
             lines = await plan.store(lines, self.caller)
         return {
             "lines": [

@@ -126,7 +126,7 @@ def _program(command: str) -> str:
 
 
 def refuse_unknown_keys(body: JsonObject, known: Collection[str]) -> None:
-    """Raises InvalidRequest for any other key, because ignoring a typo could start a run on all machines."""
+    """Raises InvalidRequest for any other key. An ignored typo could start a run on all machines, or revert a job."""
     for key in body.keys() - known:
         raise InvalidRequest(printable(key), "is an unknown field", f"one of {', '.join(sorted(known))}")
 

@@ -164,6 +164,14 @@ def test_an_edit_after_the_preview_stops_the_command_which_says_what_is_left(age
     assert exported(agent, "raced")["retries"] == 2
 
 
+@pytest.mark.parametrize(("query", "body"), [("", {"dry-run": True}), ("", {"preview": True}), ("?dry-run=true", None)])
+def test_a_misspelled_dry_run_reverts_nothing(agent, query, body):
+    agent.add("previewed")
+    id_ = edit(agent, "previewed", command="date")
+    assert agent.client("POST", f"/v1/changes/{id_}/revert{query}", body).status == 400
+    assert exported(agent, "previewed")["command"] == "date"
+
+
 def test_a_repeated_request_restores_a_job_once_and_never_replaces_it(agent):
     agent.add("twice")
     path = f"/v1/changes/{delete(agent, 'twice')}/revert"
