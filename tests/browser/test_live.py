@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from playwright.sync_api import Browser, Page, Request, expect
+from playwright.sync_api import Browser, Locator, Page, Request, expect
 
 from tests.browser.conftest import WAIT_MS, link
 from tests.integration.agent.real_agent import RealAgent, wait_for
@@ -86,3 +86,80 @@ def test_the_open_page_of_a_deleted_job_shows_that_it_no_longer_exists(page, age
     expect(page.locator("[data-live]").first).to_have_text("Live")
     agent.call("DELETE", "/v1/jobs/short-lived")
     expect(page.locator("[data-live]").first).to_have_text("No longer exists")
+
+
+def fail(agent: RealAgent, *names: str, error: str = "") -> None:
+    """Adds jobs, and lets each fail once. Without `error`, they form no group."""
+    for name in names:
+        agent.add(name, f"echo error: {error or name}; exit 1", schedule="@manually")
+        agent.call("POST", f"/v1/jobs/{name}/run?wait=20")
+
+
+def card(page: Page, text: str) -> Locator:
+    return page.locator(".need", has_text=text)
+
+
+def test_the_focus_stays_with_its_action_and_job_while_other_jobs_fail(page: Page, agent: RealAgent) -> None:
+    fail(agent, "backup")
+    page.goto(link(agent.directory))
+    button = card(page, "backup").get_by_role("button", name="Run again")
+    button.focus()
+    fail(agent, "purge")
+    expect(page.locator(".need b.name")).to_have_text(["purge", "backup"])
+    expect(button).to_be_focused()
+
+    agent.call("POST", "/v1/jobs/backup/run?wait=20")  # the button now repeats another run
+    expect(page.locator(".need b.name")).to_have_text(["backup", "purge"])
+    with page.expect_navigation():
+        page.keyboard.press("Enter")
+    assert page.url.endswith("?job=backup")
+    assert len(agent.executions("purge")) == 1
+
+
+def test_the_focus_stays_with_a_group_that_grows_and_moves(page: Page, agent: RealAgent) -> None:
+    fail(agent, "a", "b", "c", error="refused")
+    page.goto(link(agent.directory))
+    button = card(page, "refused").get_by_role("button", name="Acknowledge all")
+    button.focus()
+    fail(agent, "d", error="refused")
+    fail(agent, *"vwxyz", error="denied")
+    expect(page.locator(".need b")).to_have_text(["5 jobs failed:", "4 jobs failed:"])
+    expect(button).to_be_focused()
+
+
+def test_the_focus_is_dropped_when_its_button_is_gone(page: Page, agent: RealAgent) -> None:
+    fail(agent, "purge", "backup")
+    page.goto(link(agent.directory))
+    card(page, "backup").get_by_role("button", name="Run again").focus()
+    agent.call("POST", "/v1/jobs/backup/seen")
+    expect(page.locator(".need b.name")).to_have_text(["purge"])
+    assert page.evaluate("document.activeElement.tagName") == "BODY"
+
+
+def test_the_focus_stays_with_its_row_in_a_list(page: Page, agent: RealAgent) -> None:
+    job_list(page, agent)
+    page.get_by_role("link", name="manual").focus()
+    agent.add("first", schedule="@manually")
+    expect(page.locator("td.name a")).to_have_text(["first", "manual"])
+    expect(page.get_by_role("link", name="manual")).to_be_focused()
+
+
+@pytest.mark.parametrize("width", [1280, 390])
+def test_cards_do_not_move_while_the_mouse_is_on_a_button(page: Page, agent: RealAgent, width: int) -> None:
+    """In the narrow window, a fourth tile would start another row above the cards."""
+    page.set_viewport_size({"width": width, "height": 800})
+    fail(agent, "backup")
+    agent.call("POST", "/v1/jobs/manual/run?wait=20")
+    page.goto(link(agent.directory))
+    button = card(page, "backup").get_by_role("button", name="Run again")
+    button.hover()
+    place = button.bounding_box()
+    fail(agent, "seen")
+    agent.call("POST", "/v1/jobs/seen/seen")
+    fail(agent, "purge")
+    expect(page.locator("[data-part=day]")).to_contain_text("purge")
+    expect(page).to_have_title("(2) Overview · meshcron")
+    assert (button.bounding_box(), page.locator(".need b.name").all_inner_texts()) == (place, ["backup"])
+    page.mouse.move(0, 0)
+    expect(page.locator(".need b.name")).to_have_text(["purge", "backup"])
+    expect(page.locator(".tiles")).to_contain_text("1 acknowledged")

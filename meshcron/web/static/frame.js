@@ -12,6 +12,34 @@ const inUse = part => part.querySelector('details[open], [type=checkbox]:checked
   || (part.contains(document.activeElement) && document.activeElement.matches('input, textarea, select'))
   || !getSelection().isCollapsed;
 
+// What a control does, and to what. `data-key` replaces a target that changes with each run of a job.
+const identity = control => {
+  const form = control.closest('form'), fields = form && $$('[type=hidden]', form).map(one => [one.name, one.value]);
+  const target = control.closest('[data-key]')?.dataset.key ?? control.getAttribute('href')
+    ?? [form?.getAttribute('action'), fields];
+  const action = control.matches('a') ? '' : control.value || control.dataset.key || control.textContent;
+  return JSON.stringify([control.tagName, target, action]);
+};
+
+// The button of a card that the mouse is on. On a touch screen, :hover stays after a tap.
+const pointed = () => matchMedia('(hover: hover)').matches ? $('.needs :is(button, .button):hover') : null;
+let isHeld = false; // a part is out of date, because its update would have moved that button
+
+function update(part, fresh, button) {
+  const focused = document.activeElement, id = part.contains(focused) && identity(focused);
+  const alike = within => $$('a, button, summary', within).filter(one => identity(one) === id);
+  const at = id && alike(part).indexOf(focused), top = button?.getBoundingClientRect().top;
+  part.replaceWith(fresh);
+  const hasMoved = top !== button?.getBoundingClientRect().top;
+  if (hasMoved) {
+    fresh.replaceWith(part);
+    isHeld = true;
+  }
+  if (!id) return;
+  const found = alike(hasMoved ? part : fresh);
+  (found[at] ?? found[0])?.focus();
+}
+
 export async function renew(anyway = true) {
   const asked = Date.now();
   let page, gone = false;
@@ -37,12 +65,13 @@ export async function renew(anyway = true) {
   if (!page) return;
   document.title = page.title;
   $('link[rel=icon]').href = $('link[rel=icon]', page).href;
+  const button = pointed();
+  isHeld = false;
   for (const part of $$('[data-part]')) {
     const fresh = $(`[data-part="${part.dataset.part}"]`, page);
     if (!fresh || inUse(part) || fresh.outerHTML === part.outerHTML) continue;
-    const at = [...part.querySelectorAll('a, button')].indexOf(document.activeElement);
-    part.replaceWith(fresh);
-    if (at >= 0) fresh.querySelectorAll('a, button')[at]?.focus();
+    if (part.contains(button)) isHeld = true;
+    else update(part, fresh, button);
   }
 }
 if ($('[data-live]')) {
@@ -69,7 +98,10 @@ if ($('[data-live]')) {
   };
   const isConnected = () => events?.readyState === EventSource.OPEN && Date.now() - heard < RENEW_MS;
   watch();
-  setInterval(() => document.hidden || isConnected() || soon(false), ASK_MS);
+  setInterval(() => {
+    const isReleased = isHeld && !pointed();
+    if (!document.hidden && (isReleased || !isConnected())) soon(isReleased);
+  }, ASK_MS);
   document.addEventListener('visibilitychange', () => { watch(); document.hidden || soon(true); });
 }
 
