@@ -10,7 +10,7 @@ from typing import ClassVar, TypedDict
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Section, operation
 from meshcron.api.base.parameters import IDEMPOTENCY_KEY
-from meshcron.domain.backups import last_backup_resource
+from meshcron.domain.backups import last_backup_resource, last_backup_us
 from meshcron.domain.commands import PutResource
 from meshcron.domain.constants import MINUTE_US
 from meshcron.domain.model import Resource
@@ -93,5 +93,6 @@ class LastBackupHandler(Handler):
         taken_us = fields.instant(self.body().get("taken_at"), "taken_at")
         if not 0 < taken_us <= self.context.wall_clock_us() + AHEAD_US:
             raise InvalidRequest("taken_at", "is missing or in the future", "check the clocks of the machines")
-        await self.context.service.write(Resource, PutResource(last_backup_resource(taken_us), self.actor), self.key)
-        return {"taken_at": instant_text(taken_us)}
+        command = PutResource(last_backup_resource(taken_us), self.actor)
+        stored = await self.context.service.write(Resource, command, self.key)
+        return {"taken_at": instant_text(last_backup_us({(stored.kind, stored.name): stored}))}

@@ -12,10 +12,12 @@ from meshcron.api.runs import runs
 from meshcron.api.runs.manual_runs import agents_of, refuse_unknown_keys
 from meshcron.api.runs.waiting import WaitingHandler
 from meshcron.domain.model import is_backfill_run
+from meshcron.domain.run_variables import Run, as_of_us
 from meshcron.service.actions import reruns
 from meshcron.service.schema import fields, forms
 from meshcron.service.schema.job_schema import JobJson
 from meshcron.service.schema.json_types import Texts, Time, about
+from meshcron.service.service import Service
 from meshcron.text.times import instant_text
 
 
@@ -43,13 +45,26 @@ class RunAsOfHandler(WaitingHandler):
     async def post(self, name: str) -> JobJson:
         body, name = self.body(), fields.name(name, "name")
         refuse_unknown_keys(body, RunAsOfInput.__annotations__)
-        as_of_us, env = fields.instant(body.get("time"), "time"), forms.run_form(body)
+        time_us, env = fields.instant(body.get("time"), "time"), forms.run_form(body)
         on = () if body.get("agents") is None else agents_of(body["agents"])
-        return await _start(self, reruns.plan_as_of(self.context.service, self.caller, name, as_of_us, env=env, on=on))
+        return await _start(self, reruns.plan_as_of(self.context.service, self.caller, name, time_us, env=env, on=on))
 
 
 async def _start(handler: WaitingHandler, plan: reruns.Rerun) -> JobJson:
     seconds = handler.wait_seconds()
     started = await reruns.start(handler.context.service, handler.caller, plan, key=handler.key)
+    time_us = _as_of_us(handler.context.service, started.run_id)
     job = await runs.run_response(handler, started, seconds, plan.warnings)
-    return job | {"as_of": instant_text(plan.as_of_us), "backfill": is_backfill_run(started.run_id)}
+    if time_us:
+        job["as_of"] = instant_text(time_us)
+    return job | {"backfill": is_backfill_run(started.run_id)}
+
+
+def _as_of_us(service: Service, run_id: str) -> int:
+    """The time of a run; 0 if its records were deleted. A request with a used key may name another time than its run.
+
+    Memory comes first, because it may be one write ahead of the disk.
+    """
+    catalog = service.catalog
+    records: list[Run] = [*catalog.waiting_of(run_id), *(catalog.open[one] for one in catalog.run_open.get(run_id, ()))]
+    return max((as_of_us(one.env) for one in records or service.tables.run_executions(run_id)), default=0)

@@ -103,8 +103,7 @@ class Receivers(Resources):
         """Stores a receiver, encrypted unless that would exclude an older agent."""
 
         async def put(stored: Receiver) -> Receiver:
-            await self._put(caller, name, resource_of(name, stored).body, key)
-            return stored
+            return receiver_of(await self._put(caller, name, resource_of(name, stored).body, key))
 
         protocol = max(
             self._service.cluster.agent_view().protocol, PROTOCOL_SCHEMA.needs(ResourcePut(resource_of(name, receiver)))
