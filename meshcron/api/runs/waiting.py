@@ -21,14 +21,14 @@ from meshcron.api.base import job_writes
 from meshcron.api.base.handler import NOT_VERIFIED, Handler
 from meshcron.api.base.parameters import IDEMPOTENCY_KEY, RUN_ID, Parameter
 from meshcron.domain.exit_codes import exit_code, first_failure, last_attempts
-from meshcron.domain.model import is_backfill_run, uid_of_run
-from meshcron.domain.results import worst
+from meshcron.domain.model import uid_of_run
+from meshcron.domain.results import Attempt, decisive, worst
 from meshcron.errors import InvalidRequest, NoLeader, UnknownExecution
 from meshcron.formats.api_constants import OVER
 from meshcron.service.forwarder import ForwardedResponse, Forwarder
 from meshcron.service.reads.executions import is_over
 from meshcron.service.schema import fields
-from meshcron.service.schema.execution_json import ExecutionJson, ExecutionStatus, execution_json
+from meshcron.service.schema.execution_json import WAITING, ExecutionJson, ExecutionStatus, execution_json
 from meshcron.service.schema.job_schema import JobJson
 from meshcron.service.schema.json_types import about
 from meshcron.service.schema.views import encode
@@ -45,6 +45,9 @@ POLL_SECONDS_MAX = 0.5
 
 DISK_SECONDS = 10.0
 """How long a response waits until the end of a run is on disk. A write takes milliseconds."""
+
+CONDITION_KEYS = ("needs", "wake", "only_if", "max_parallel", "reboots", "container")
+"""The keys behind `Job.has_conditions`. An agent that is not a replica has only the JSON of a job."""
 
 WAIT = Parameter("wait", Annotated[float, about("How many seconds to wait for the run to end.", 0, WAIT_SECONDS_MAX)])
 
@@ -65,6 +68,21 @@ def result_json(final: Sequence[ExecutionJson]) -> RunResultJson:
     failure = first_failure(attempts)
     status = failure["status"] if failure else worst(each["status"] for each in attempts)
     return {"over": True, "status": status, "exit_code": exit_code(attempts)}
+
+
+def _run_status(job: JobJson, final: Sequence[ExecutionJson]) -> ExecutionStatus:
+    """The status of a run as in a job's `last_run`, given its executions if it is over.
+
+    Unlike in `result_json`, a skipped machine does not count beside a success, unless the job has conditions.
+    """
+    has_conditions = any(job.get(key) for key in CONDITION_KEYS)
+
+    def attempt_of(each: ExecutionJson) -> Attempt:
+        is_gap = has_conditions and each["status"] == "skipped" and exit_code([each]) != 0
+        return Attempt(each["attempt"], each["node_name"], each["status"], is_gap)
+
+    ended = [each for each in final if each["status"] != WAITING]  # a run is over while a machine has to catch up
+    return worst(each["status"] for each in decisive(ended or final, attempt_of)) if final else "running"
 
 
 class WaitingHandler(Handler):
@@ -99,20 +117,19 @@ class WaitingHandler(Handler):
         self._relay(response)
 
     async def job_after_run(self, job: JobJson, run_id: str, seconds: float) -> JobJson:
-        """Waits for a run that was just started, and updates its job, whose `status` is that of an earlier run."""
+        """Waits for a run that was just started, and returns its updated job with the `status` of that run."""
         try:
             final = await self.wait(run_id, seconds, has_started_it=True)
         except UnknownExecution:  # the job was deleted, as an ephemeral job is after a success
             self.set_header(OVER, "true")
             return job | {"status": "success" if job.get("ephemeral") else ""}
         self.set_header(OVER, "true" if final else "false")
-        sets_status = any(each["status"] != "skipped" for each in final) and not is_backfill_run(run_id)
         current = await self._current_job(uid_of_run(run_id), final[0]["job_name"]) if final else None
         if current and IDEMPOTENCY_KEY.name in self.request.headers:  # see `write_response`
             current.pop("health", None)
         if current:
             current |= {key: job[key] for key in ("warnings", "as_of", "backfill") if key in job}
-        return current if current and sets_status else (current or job) | {"status": result_json(final)["status"]}
+        return (current or job) | {"status": _run_status(job, final)}
 
     async def wait(self, run_id: str, seconds: float, *, has_started_it: bool = False) -> list[ExecutionJson]:
         """The executions of a run once it is over. Empty after `seconds`, or if the client has disconnected.

@@ -6,17 +6,24 @@ import json
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
-from meshcron.domain.model import Status
+from meshcron.api.runs.waiting import CONDITION_KEYS
+from meshcron.domain.commands import JobResponse
+from meshcron.domain.job_fields import BLANK_JOB
+from meshcron.domain.model import AWAITS_AGENT, Job, Status
 from meshcron.domain.reasons import NOT_NEEDED
 from meshcron.errors import NoLeader
 from meshcron.service.forwarder import ForwardedResponse
+from meshcron.service.schema.job_schema import JobJson
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import SECRETS, FakeCluster
 from tests.unit.api.conftest import SETTINGS, Serve
 from tests.unit.api.test_unjudged import Leader
 
 FAILED = (Status.FAILED, {"exit_code": 3})
+SUCCEEDED_ELSEWHERE = (Status.SUCCESS, {"agent": "agent2"})
+OFFLINE = (Status.SKIPPED, {"reason": "agent down"})
 
 
 @pytest.mark.parametrize(
@@ -38,6 +45,58 @@ def test_the_result_covers_all_machines_and_retries(
     response = viewer("GET", "/v1/runs/r/result")
     assert response.json == {"over": True, "status": status, "exit_code": code}
     assert (response.headers["X-Meshcron-Over"], response.headers["X-Meshcron-Exit-Code"]) == ("true", str(code))
+
+
+def status_after_wait(client: Client, cluster: FakeCluster, executions: list[Any], later: Status | None = None) -> str:
+    """Runs the job `a`, which ends with these executions. `later` is the status of another run of the job."""
+    run_id = f"{cluster.views['a'].uid}-m5"
+
+    async def run(_command: object, _key: str) -> JobResponse:
+        for outcome, fields in executions:
+            cluster.add_execution("a", outcome, run_id=run_id, **fields)
+        if later:
+            cluster.add_execution("a", later)
+        return JobResponse(cluster.views["a"], run_id=run_id)
+
+    cluster.propose = run  # type: ignore[method-assign]
+    response = client("POST", "/v1/jobs/a?wait=50")
+    assert response.headers["X-Meshcron-Over"] == "true"
+    return str(response.json["status"])
+
+
+@pytest.mark.parametrize(
+    ("executions", "status"),
+    [
+        ([FAILED, SUCCEEDED_ELSEWHERE], "failed"),
+        ([(Status.KILLED, {}), (Status.TIMEOUT, {"agent": "agent3"}), SUCCEEDED_ELSEWHERE], "timeout"),
+        ([FAILED, (Status.SUCCESS, {"attempt": 2})], "success"),
+        ([FAILED, SUCCEEDED_ELSEWHERE, (Status.SKIPPED, {"attempt": 2})], "failed"),
+        ([OFFLINE, SUCCEEDED_ELSEWHERE], "success"),
+        ([OFFLINE], "skipped"),
+    ],
+)
+@pytest.mark.parametrize("later", [None, Status.SUCCESS, Status.RUNNING])
+def test_a_request_that_waits_gets_the_worst_result_of_its_own_run(
+    admin: Client, cluster: FakeCluster, executions: list[Any], status: str, later: Status | None
+) -> None:
+    cluster.add_job("a")
+    assert status_after_wait(admin, cluster, executions, later) == status
+
+
+@pytest.mark.parametrize(
+    ("first", "status"),
+    [(OFFLINE, "skipped"), ((Status.SKIPPED, {"reason": NOT_NEEDED}), "success"), (FAILED, "failed")],
+)
+def test_a_job_with_conditions_must_run_on_each_machine_that_needs_it(
+    admin: Client, cluster: FakeCluster, first: Any, status: str
+) -> None:
+    cluster.add_job("a", only_if="test -e /mnt/backup")
+    assert status_after_wait(admin, cluster, [first, SUCCEEDED_ELSEWHERE]) == status
+
+
+def test_the_json_of_a_job_has_the_same_conditions_as_its_model() -> None:
+    conditions = {name for name in Job.__struct_fields__ if replace(BLANK_JOB, **{name: True}).has_conditions}
+    assert conditions == set(CONDITION_KEYS) <= JobJson.__annotations__.keys()
 
 
 def test_a_run_without_executions_has_no_exit_code(viewer: Client, cluster: FakeCluster) -> None:
@@ -86,6 +145,17 @@ def test_a_worker_that_has_started_a_run_waits_through_an_election(
     response = Client(start(SETTINGS, leader), SECRETS["admin"])("POST", "/v1/jobs/a?wait=50&pretty=1")
     assert (response.json["status"], response.headers["X-Meshcron-Over"]) == ("failed", "true")
     assert [uri for _, method, uri in leader.asked if method == "POST"] == ["/v1/jobs/a?pretty=1"]
+
+
+def test_a_machine_that_has_yet_to_catch_up_does_not_hide_a_failure(
+    start: Serve, admin: Client, cluster: FakeCluster
+) -> None:
+    cluster.add_job("a")
+    cluster.add_execution("a", Status.FAILED, run_id="r")
+    cluster.add_execution("a", Status.ARMED, run_id="r", agent="agent2", reason=AWAITS_AGENT)
+    started = ok(admin("GET", "/v1/jobs/a").json, {"X-Meshcron-Run": "r"})
+    leader = ScriptedLeader(started, ok(admin("GET", "/v1/runs/r").json, {"X-Meshcron-Over": "true"}), None)
+    assert Client(start(SETTINGS, leader), SECRETS["admin"])("POST", "/v1/jobs/a?wait=50").json["status"] == "failed"
 
 
 @pytest.mark.parametrize(("ephemeral", "status"), [(True, "success"), (False, "")])
