@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+import re
+from collections.abc import Callable, Iterable, Sequence
 from typing import Generic, NamedTuple, TypeVar
 
 from msgspec import Struct
@@ -17,13 +18,33 @@ JOBS_MIN = 3
 
 _VERBS = {"failed": "failed", "timeout": "timed out", "lost": "were lost"}
 
+_MONTH = "(?:Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec)"
+_DATE = (
+    r"(?:\d{4}[-/]\d\d[-/]\d\d|\d\d[-/.]\d\d[-/.]\d{4}"
+    rf"|(?:(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun),? )?(?:\d\d?[-/ ]{_MONTH}[-/ ]\d{{4}}|{_MONTH}  ?\d\d?))"
+)
+_SECONDS = r":\d\d(?:[.,]\d+)?(?:Z|[-+]\d\d(?::?\d\d)?)?"
+_VARYING = re.compile(
+    r"(?<![\w.-])(?:"
+    rf"{_DATE}[T :]\d\d:\d\d(?:{_SECONDS})?"
+    rf"|{_DATE}(?!-)"
+    rf"|(?<!:)\d\d:\d\d{_SECONDS}(?!:[\da-f:])"  # not a part of an IPv6 or MAC address
+    r"|\d+(?:\.\d+)? ?(?:ms|milliseconds)"
+    r")(?![\w/]|\.\w)"
+    r"|\[\d+\](?!/|\.\w)"
+    r"""|(?P<path>/[^\s"'\[]*)"""
+)
+"""Matches a date, a time, milliseconds or a `[pid]` that is not part of a name. It matches a path only to skip it."""
+
 
 class Cause(NamedTuple):
-    """What the failures of a group have in common."""
+    """Why a job failed, or the jobs of a group."""
 
     status: str
     exit_code: int | None
     error: str
+    key: str = ""
+    """What the failures of a group have in common: the status, and the error without what varies between runs."""
 
     def headline(self, job_count: int) -> str:
         """Such as `40 jobs failed`."""
@@ -31,7 +52,7 @@ class Cause(NamedTuple):
 
 
 class Group(Struct, Generic[T], frozen=True):
-    """Failures with the same cause."""
+    """Failures whose causes have the same key."""
 
     cause: Cause
     jobs: tuple[str, ...]
@@ -42,7 +63,14 @@ class Group(Struct, Generic[T], frozen=True):
 def cause_of(status: str, exit_code: int | None, output_tail: str) -> Cause | None:
     """The cause of a failed execution or its notice; None without an error line. Stored output is already masked."""
     error = excerpt_of(output_tail).error if status in FAILURES else ""
-    return Cause(str(status), exit_code, error) if error else None
+    constant = _VARYING.sub(lambda found: found["path"] or "*", error)
+    return Cause(str(status), exit_code, error, f"{status} {constant}") if error else None
+
+
+def merged(causes: Sequence[Cause]) -> Cause:
+    """One cause for several with the same key: the first, with its exit code only if all have that code."""
+    first = causes[0]
+    return first if all(one.exit_code == first.exit_code for one in causes) else first._replace(exit_code=None)
 
 
 def grouped(
@@ -50,14 +78,14 @@ def grouped(
 ) -> tuple[list[Group[T]], list[T]]:
     """The groups, largest first, and the items that are in none. Items keep their order."""
     pairs = [(cause(one), one) for one in items]
-    alike: dict[Cause, list[T]] = {}
-    for key, one in pairs:
-        if key:
-            alike.setdefault(key, []).append(one)
+    alike: dict[str, list[tuple[Cause, T]]] = {}
+    for found, one in pairs:
+        if found:
+            alike.setdefault(found.key, []).append((found, one))
     groups = {
-        key: Group(key, tuple(sorted(names)), tuple(some))
+        key: Group(merged([found for found, _ in some]), tuple(sorted(names)), tuple(one for _, one in some))
         for key, some in alike.items()
-        if len(names := set(map(job, some))) >= JOBS_MIN
+        if len(names := {job(one) for _, one in some}) >= JOBS_MIN
     }
     largest_first = sorted(groups.values(), key=lambda group: (-len(group.jobs), group.jobs))
-    return largest_first, [one for key, one in pairs if key not in groups]
+    return largest_first, [one for found, one in pairs if not (found and found.key in groups)]

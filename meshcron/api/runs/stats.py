@@ -79,8 +79,8 @@ class WarningCodeJson(TypedDict):
 
 class FailureGroupJson(TypedDict):
     status: Annotated[str, about("failed, timeout or lost.")]
-    exit_code: int | None
-    error: Annotated[str, about("The error line of the output, with secrets masked.")]
+    exit_code: Annotated[int | None, about("null if the jobs have none, or different ones.")]
+    error: Annotated[str, about("The error line of one of the jobs, with secrets masked.")]
     jobs: list[str]
 
 
@@ -125,7 +125,7 @@ class HealthStatsHandler(Handler):
             "urgent": _urgent(warnings),
             "groups": [
                 {"status": status, "exit_code": exit_code, "error": error, "jobs": list(jobs)}
-                for (status, exit_code, error), jobs in ((one.cause, one.jobs) for one in groups)
+                for (status, exit_code, error, _), jobs in ((one.cause, one.jobs) for one in groups)
             ],
             "ungrouped": _urgent([pair for pair in warnings if pair[0].job.name not in in_groups]),
             "ok_with_warning": len(codes),
