@@ -81,7 +81,8 @@ def test_the_overview_repeats_a_failed_dry_run_on_its_machine(page, server):
     ended(server, "purge")
     assert press(server, button(card(page, server, "purge"))) == [("web1", "failed", "dry=1")]
     everywhere = [("server", "failed", "dry="), ("web1", "failed", "dry=")]
-    assert press(server, button(card(page, server, "purge"), "Run now")) == everywhere
+    page.goto(f"{server.url}/ui/jobs/purge")
+    assert press(server, button(page, "Run now")) == everywhere
 
 
 def test_a_run_and_its_rerun_each_name_who_started_them(page, server):

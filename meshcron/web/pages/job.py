@@ -24,7 +24,7 @@ from meshcron.service.schema import fields, forms
 from meshcron.service.sources import JobAttributes
 from meshcron.service.standalone import MachineNotes
 from meshcron.service.timeline import usual_us
-from meshcron.web import job_status, saved_advice
+from meshcron.web import confirmations, job_status, saved_advice
 from meshcron.web.page import Page, unknown_action
 from meshcron.web.pages.run import machines_to_retry
 from meshcron.web.problems import problems_of
@@ -115,7 +115,7 @@ class JobPage(Page):
             case "wait":
                 now_us = self.context.wall_clock_us()
                 await acknowledge(self.job_cache, self.caller, name, form.get("run_id", ""), now_us)
-                self.go(links.HOME)
+                self.go(confirmations.url_after(self, links.HOME, "acknowledge", [name]))
             case "ask-ping-url" | "ping-url" as action:
                 self.check_role("editor")
                 await self._ping_url(name, is_confirmed=action == "ping-url")

@@ -16,13 +16,15 @@ from meshcron.service.actions.jobs import delete_job, set_disabled
 from meshcron.service.actions.pauses import pause_job
 from meshcron.service.actions.runs import run_job
 from meshcron.service.cluster_views import MemberView
+from meshcron.service.health.groups import FailedJob, groups_of
 from meshcron.service.health.status import JobStatus
 from meshcron.service.job_cache import JOBS_MAX
 from meshcron.service.job_metadata import source_of
 from meshcron.service.reads.day import last_end_us
 from meshcron.service.sources import JobAttributes
 from meshcron.service.timeline import RunSummary, usual_us
-from meshcron.web import saved_advice
+from meshcron.web import confirmations, saved_advice
+from meshcron.web.group_actions import GroupAction
 from meshcron.web.job_status import ALIASES, FILTERS, RANKS, count_groups, is_in, of_all
 from meshcron.web.page import Page, unknown_action
 from meshcron.web.widgets import charts, links, where
@@ -30,6 +32,9 @@ from meshcron.web.widgets.markup import Markup
 from meshcron.web.widgets.text import end_of_pause, schedule_and_zone
 
 PAGE_JOBS = 100
+
+ERRORS_MAX = 3
+"""How many errors the list of failing jobs shows for a job whose machines have different ones."""
 
 PARAMETERS = ("status", "tag", "q", "sort", "group")
 
@@ -124,16 +129,24 @@ class JobsPage(Page):
         sort = asked["sort"] if asked["sort"].removeprefix("-") in sorts else "status"
         grouping = GROUPINGS.get(asked["group"], GROUPINGS[""])
         headings = {one.uid: grouping.heading(one.job) async for one in paced(chosen)}
-        chosen = await self._sorted(chosen, sort, by_uid, now_us)
+        failed = await self.job_cache.groups.failed(
+            (one, by_uid[one.uid]) for one in (chosen if asked["status"] == "failed" else ())
+        )
+        chosen = await self._sorted(_by_error(chosen, failed) if sort == "status" else chosen, sort, by_uid, now_us)
         chosen.sort(key=lambda one: (not headings[one.uid], headings[one.uid]))
         rows = [
             self._row(one, by_uid[one.uid], headings[one.uid], offline, now_us)
             async for one in paced(chosen[begin : begin + PAGE_JOBS])
         ]
+        names = {row.job.name for row in rows}
         self.show_page(
             "jobs.html",
             "Jobs",
             rows=rows,
+            failed={one.name: one for one in failed if one.name in names},
+            errors_max=ERRORS_MAX,
+            has_group_actions=self._leader_has_this_version(),
+            confirmation=confirmations.shown(self),
             toggle_warnings=saved_advice.toggle_warnings(self),
             total=len(jobs),
             chosen_count=len(chosen),
@@ -161,6 +174,10 @@ class JobsPage(Page):
         """Applies an action to each selected job. The error names the jobs for which it failed."""
         form = self.form()
         names, action = form.all("pick"), form.get("do", "")
+        url = self.request.uri or links.page_url("jobs")
+        if action in {"acknowledge_all", "run_all"}:
+            await GroupAction(self, url).respond()
+            return
         if action in {"delete", "ask"}:
             self.check_role("editor")
         if action in CONFIRMATIONS:
@@ -177,7 +194,7 @@ class JobsPage(Page):
                 failed.append(f"{name}: {error}")
         if failed:
             raise Conflict("pick", f"{len(names) - len(failed)} of {len(names)} done. {'; '.join(failed)}")
-        url = self.request.uri or links.page_url("jobs")
+        url = confirmations.url_after(self, url, action, names)
         self.go(saved_advice.after_toggle(self.context.service, url, names) if action in {"enable", "disable"} else url)
 
     async def _apply(self, action: str, name: str, until_us: int) -> None:
@@ -192,6 +209,11 @@ class JobsPage(Page):
             case "delete":
                 await delete_job(service, self.caller, name)
 
+    def _leader_has_this_version(self) -> bool:
+        """The leader handles the form, and an older one refuses the group actions on this page."""
+        cluster = self.context.service.cluster
+        return all(one.version == cluster.agent_view().version for one in cluster.member_views() if one.leader)
+
     def _matches(self, job: Job, search: str, *, in_words: bool) -> bool:
         """`in_words`: also search the schedule in words, which is slow."""
         if not search:
@@ -204,7 +226,7 @@ class JobsPage(Page):
     async def _sorted(
         self, jobs: Sequence[JobAttributes], sort: str, statuses: Mapping[int, JobStatus], now_us: int
     ) -> list[JobAttributes]:
-        """Jobs without a value come last in both directions. Jobs with equal values stay sorted by name."""
+        """Jobs without a value come last in both directions. Jobs with equal values keep their order."""
         keys: dict[str, Callable[[JobAttributes], Any]] = {
             "name": lambda one: one.job.name,
             "status": lambda one: 1 + RANKS[statuses[one.uid].status],
@@ -248,3 +270,9 @@ class JobsPage(Page):
 
     def _next_us(self, attributes: JobAttributes, now_us: int) -> int:
         return next(iter(self.job_cache.next_ticks(attributes, now_us, 1)), 0)
+
+
+def _by_error(jobs: Sequence[JobAttributes], failed: Sequence[FailedJob]) -> Sequence[JobAttributes]:
+    """Jobs in no group come first, then the groups from the smallest: the Overview has no room for those."""
+    ranks = {name: rank for rank, group in enumerate(reversed(groups_of(failed)), 1) for name in group.jobs}
+    return sorted(jobs, key=lambda one: ranks.get(one.job.name, 0)) if ranks else jobs

@@ -29,6 +29,7 @@ from meshcron.service.job_cache import JobCache
 from meshcron.service.reads.upcoming import Tick, next_ticks
 from meshcron.service.sources import JobAttributes
 from meshcron.service.timeline import run_of, usual_us
+from meshcron.web import confirmations
 from meshcron.web.group_actions import RUNS_MAX, GroupAction
 from meshcron.web.job_status import count_groups, in_slices, of_all, stalled_runs, urgent_jobs
 from meshcron.web.page import STATE_HEADER, Page, unknown_action
@@ -133,6 +134,7 @@ class OverviewPage(Page):
         self.show_page(
             "overview.html",
             "Overview",
+            confirmation=confirmations.shown(self),
             members=members,
             online=sum(member.status == ALIVE for member in members),
             offline=[member for member in members if member.status == FAILED and not member.is_asleep],
@@ -158,7 +160,7 @@ class OverviewPage(Page):
         form, service = self.form(), self.context.service
         match form.get("do"):
             case "acknowledge_all" | "run_all":
-                await GroupAction(self).respond()
+                await GroupAction(self, links.HOME).respond()
                 return
             case "pause":
                 end_us = end_of_pause(form.get("until", ""), self.times())

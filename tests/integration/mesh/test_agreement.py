@@ -292,8 +292,8 @@ class Report:
     def jobs_page(self):
         shown = {re.search(r"job\d+", row)[0]: re.search(STATUS, row)[1] for row in self.rows("/ui/jobs")}
         yield "", shown, {job: WORDS[run.result] for job, run in self.last.items()}
-        failing = [re.search(r"job\d+", row)[0] for row in self.rows("/ui/jobs?status=failed")]
-        yield "failed", failing, self.failing
+        failing = [re.search(r"job\d+", row)[0] for row in self.rows("/ui/jobs?status=failed") if "<pre>" not in row]
+        yield "failed", sorted(failing), self.failing
 
     def job_pages(self):
         for job, run in self.last.items():

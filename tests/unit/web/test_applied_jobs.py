@@ -32,4 +32,5 @@ def test_the_list_keeps_its_filter_and_drops_the_earlier_warning(admin):
     apply(admin, "backup", "files")
     apply(admin, "build", "")
     url = admin.send("/ui/jobs?q=b", do="disable", pick="backup").headers["Location"]
-    assert admin.send(url, do="disable", pick="build").headers["Location"] == "/ui/jobs?q=b"
+    url = admin.send(url, do="disable", pick="build").headers["Location"]
+    assert url == "/ui/jobs?q=b&done=disable-1-1893456000&job=build"

@@ -226,3 +226,81 @@ def test_run_all_again_says_that_a_job_stays_paused_after_its_failures(admin, cl
     fail(cluster, "abc")
     items = re.findall(r"(?s)<li>\s*<b>(.*?)</li>", submit(admin, page(admin, "/ui/"), do="run_all"))
     assert [(one[0], "stays paused" in one) for one in items] == [("a", False), ("b", True), ("c", False)]
+
+
+FAILING = "/ui/jobs?status=failed"
+
+
+def listed_errors(html):
+    """The errors of each listed job, in the order of the list."""
+    rows = re.split('<td class="name">', html.partition("</table>")[0])[1:]
+    return [(text(row).split()[0], re.findall("<pre>(.*?)</pre>", row)) for row in rows]
+
+
+def select(browser, html, do, *names):
+    """Presses a button of the bulk bar."""
+    fields = re.findall(r'type="hidden" name="(form_key|index|run:\w+)" value="([^"]*)"', html)
+    return browser.post(FAILING, [*fields, *(("pick", name) for name in names)], do=do)
+
+
+def confirmation(browser, response):
+    return re.search(r'role="status">(.*) \(', page(browser, response.headers["Location"]))[1]
+
+
+def test_a_job_stays_in_its_group_if_its_machines_print_different_times(admin, cluster):
+    fail(cluster, "abc", f"02:00:01 {REFUSED}")
+    fail(cluster, "a", f"02:00:02 {REFUSED}", **OTHER_MACHINE)
+    assert health(admin) == (["abc"], "")
+
+
+def test_the_list_of_failing_jobs_shows_each_error_and_the_largest_group_last(admin, cluster):
+    fail(cluster, "abcd")
+    fail(cluster, "efg", "permission denied")
+    fail(cluster, "x", f"error: {EVIL}")
+    fail(cluster, "y", "no explanation", reason="exit code 1")
+    fail(cluster, "z", "no space left on device", **OTHER_MACHINE)
+    fail(cluster, "z")
+    html = page(admin, FAILING)
+    assert listed_errors(html)[1:] == [
+        ("y", ["exit code 1: y ends"]),
+        ("z", [REFUSED, "no space left on device"]),
+        *((name, ["permission denied"]) for name in "efg"),
+        *((name, [REFUSED]) for name in "abcd"),
+    ]
+    assert (EVIL in html, "<pre>error: &lt;script&gt;" in html) == (False, True)
+    assert [name for name, _ in listed_errors(page(admin, f"{FAILING}&sort=name"))] == list("abcdefgxyz")
+
+
+def test_the_bulk_bar_acts_only_on_the_selected_failures_that_the_list_showed(admin, cluster):
+    fail(cluster, "abcde")
+    shown = page(admin, FAILING)
+    assert (select(admin, shown, "acknowledge_all").status, cluster.commands) == (400, [])
+    fail(cluster, "a")
+    response = select(admin, shown, "acknowledge_all", "a", "b")
+    assert report(response.body.decode()) == ("Acknowledged 1 of 2 jobs", {NEWER: "a"})
+    cluster.commands.clear()
+    question = select(admin, shown, "run_all", "c", "d").body.decode()
+    assert (report(question), started(cluster)) == (("Run 2 jobs again?", {}), [])
+    response = admin.post(FAILING, **form_of(question))
+    assert (confirmation(admin, response), started(cluster)) == ("Started 2 jobs", ["c", "d"])
+    assert response.headers["Location"].startswith(f"{FAILING}&")
+
+
+def test_a_confirmation_does_not_count_a_job_that_has_recovered_meanwhile(admin, cluster):
+    fail(cluster, "abc")
+    shown = page(admin, "/ui/")
+    cluster.add_execution("a")
+    for _ in range(2):
+        assert confirmation(admin, admin.post("/ui/", do="acknowledge_all", **form_of(shown))) == "Acknowledged 2 jobs"
+
+
+@pytest.mark.parametrize("query", ["done=sell-1-0", "done=run-1", f"done=run-1-{'9' * 20}", "job=a"])
+def test_a_damaged_confirmation_is_not_shown(admin, query):
+    assert 'role="status"' not in page(admin, f"/ui/?{query}")
+
+
+def test_the_bulk_bar_has_no_group_actions_while_the_leader_has_another_version(admin, cluster):
+    fail(cluster, "a")
+    assert 'value="run_all"' in page(admin, FAILING)
+    cluster.versions["agent1"] = "0.0.9"
+    assert 'value="run_all"' not in page(admin, FAILING)

@@ -41,7 +41,8 @@ def test_acknowledging_a_failure_hides_it_from_the_overview_until_the_job_fails_
     run_id = fail(cluster, "backup")
     assert ">Acknowledge<" in page(admin, "/ui/")
     response = admin.send("/ui/jobs/backup", form_on="/ui/", do="wait", run_id=run_id)
-    assert (response.status, response.headers["Location"]) == (303, "/ui/")
+    assert (response.status, response.headers["Location"].partition("?")[0]) == (303, "/ui/")
+    assert "Acknowledged backup (" in page(admin, response.headers["Location"])
     assert "Nothing needs attention." in words(page(admin, "/ui/"))
     assert "Acknowledged by admin@127.0.0.1" in words(page(admin, "/ui/jobs/backup"))
     assert 'class="status warn"' in page(admin, "/ui/jobs")
@@ -154,7 +155,8 @@ def test_selected_jobs_can_be_disabled_and_deleted_together(admin: Browser, clus
     key = re.search(r'name="form_key" value="(\w+)"', page(admin, "/ui/jobs"))
     assert key
     picked = {"form_key": key[1], "do": "disable"}
-    assert admin.post("/ui/jobs?q=a", [("pick", "a"), ("pick", "c")], **picked).headers["Location"] == "/ui/jobs?q=a"
+    url = admin.post("/ui/jobs?q=a", [("pick", "a"), ("pick", "c")], **picked).headers["Location"]
+    assert (url.partition("&")[0], "Disabled 2 jobs (" in page(admin, url)) == ("/ui/jobs?q=a", True)
     assert [view.job.disabled for view in cluster.views.values()] == [True, False, True]
     response = admin.post("/ui/jobs", [("pick", "gone"), ("pick", "b")], **picked)
     assert response.status == 409
