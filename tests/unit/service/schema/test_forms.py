@@ -136,7 +136,7 @@ BARE_PROCESS = {"executor_config": None, "run_as_user": "", "cwd": "", "env": No
 
 def shown(job: Job) -> dict[str, Any]:
     """Return the job as a client receives it from GET, including counters, after encoding and parsing."""
-    page = views.definition(job) | {"success_count": 3, "last_success": "0001-01-01T100:00:00Z", "status": "x"}
+    page = views.definition(job) | {"success_count": 3, "last_success": "2030-01-31T123:00:00Z", "status": "x"}
     return parse_object(views.encode(page))
 
 
@@ -279,7 +279,7 @@ def test_read_only_and_unknown_keys_in_a_submitted_job_are_ignored() -> None:
         "id": 7,
         "success_count": "many",
         "error_count": None,
-        "last_success": "0001-01-01T100:00:00Z",
+        "last_success": "2030-01-31T123:00:00Z",
         "last_error": [],
         "status": 5,
         "next": {},
