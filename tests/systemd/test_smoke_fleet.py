@@ -18,25 +18,28 @@ BALANCER = "http://cron.example.org:8080"
 
 
 def test_check_mode_reports_the_differences_and_changes_nothing(machines):
-    """The server is its own control machine. Until meshcron is installed, it stands for a new server."""
-    server = machines.add(*machines.package_layers, ansible_and_haproxy())
-    server.run("cp -r /src/conf/fleet fleet && touch fleet/meshcron.deb")
-    server.run("/opt/meshcron/bin/meshcron key new --file fleet/cluster.key")
-    write(server, "fleet/jobs.yaml", blocks("Install the servers", "yaml")[1])
-    write(server, "fleet/inventory.yaml", "meshcron: {hosts: {db1: {ansible_connection: local}}}")
+    """db1 is a new server. db2 has an agent, and is also the control machine."""
+    db1, db2 = machines.add(), machines.add(*machines.package_layers, ansible_and_haproxy())
+    write(db1, ".ssh/authorized_keys", db2.run("ssh-keygen -q -N '' -f ~/.ssh/id_rsa && cat .ssh/id_rsa.pub"))
+    db1.run("systemctl start ssh")
+    write(db2, ".ssh/config", f"HostName {db1.address}\nStrictHostKeyChecking accept-new\n")
+    db2.run("cp -r /src/conf/fleet fleet && touch fleet/meshcron.deb")
+    db2.run("/opt/meshcron/bin/meshcron key new --file fleet/cluster.key")
+    db2.run("install -D -m 600 -t /etc/meshcron fleet/cluster.key")
+    db2.run(f"{INSTALL} && ln -s /opt/meshcron/bin/meshcron /usr/bin/meshcron")  # as the package does
+    write(db2, "fleet/jobs.yaml", blocks("Install the servers", "yaml")[1])
+    write(db2, "fleet/inventory.yaml", "meshcron: {hosts: {db1: {}, db2: {ansible_connection: local}}}")
 
-    def changed_tasks():
-        output = server.run("cd fleet && ansible-playbook -i inventory.yaml playbook.yaml --check", timeout=280)
-        return re.findall(r"^TASK \[(.*)\].*\nchanged: ", output, re.MULTILINE)
+    output = db2.run("cd fleet && ansible-playbook -i inventory.yaml playbook.yaml --check", timeout=280)
 
-    assert changed_tasks()[-1] == "Install the package if it is missing"
-    assert server.attempt("test -e /etc/meshcron").returncode == 1
+    def changed(name):
+        return [task.partition("]")[0] for task in output.split("\nTASK [") if f"\nchanged: [{name}]" in task]
 
-    server.run("install -D -m 600 -t /etc/meshcron fleet/cluster.key")
-    server.run(f"{INSTALL} && ln -s /opt/meshcron/bin/meshcron /usr/bin/meshcron")  # as the package does
-    assert changed_tasks() == ["Write the configuration", "Copy the package", "Copy jobs.yaml"]
-    assert server.json("meshcron ls --json") == []
-    assert server.attempt("test -e /etc/meshcron/conf.d/fleet.toml").returncode == 1
+    assert changed("db1")[-1] == "Install the package if it is missing"
+    assert changed("db2") == ["Write the configuration", "Copy the package", "Copy jobs.yaml"]
+    assert db1.attempt("test -e /etc/meshcron").returncode == 1
+    assert db2.attempt("test -e /etc/meshcron/conf.d/fleet.toml").returncode == 1
+    assert db2.json("meshcron ls --json") == []
 
 
 def test_haproxy_starts_without_some_names_and_keeps_a_client_with_one_agent_until_that_stops(machines):

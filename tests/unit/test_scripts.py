@@ -239,12 +239,12 @@ def test_a_signal_to_a_script_ends_its_request(tmp_path: Path) -> None:
         silent.settimeout(60)
         env = {"PATH": os.environ["PATH"], "MESHCRON_DATA_DIR": str(tmp_path)}
         env["MESHCRON_URL"] = f"http://127.0.0.1:{silent.getsockname()[1]}"
-        with subprocess.Popen([SCRIPTS / "api", "GET", "/v1/", "--max-time", "0"], env=env) as script:
-            with silent.accept()[0] as connection:
-                connection.settimeout(60)
-                assert connection.recv(4096).startswith(b"GET /v1/ ")
-                script.terminate()
-                assert connection.recv(4096) == b""
+        command = [SCRIPTS / "api", "GET", "/v1/", "--max-time", "0"]
+        with subprocess.Popen(command, env=env) as script, silent.accept()[0] as connection:
+            connection.settimeout(60)
+            assert connection.recv(4096).startswith(b"GET /v1/ ")
+            script.terminate()
+            assert connection.recv(4096) == b""
     assert script.returncode == -signal.SIGTERM
 
 
