@@ -8,6 +8,9 @@ from typing import Any
 
 from meshcron.text.dkron_command import escape_literals, runs_in_background, split
 
+VISIBLE = str.maketrans({"\t": "<tab>", "\n": "<newline>"})
+"""How a warning, which is one line of printable text, shows these characters of a command."""
+
 
 def converted(job: dict[str, Any]) -> dict[str, Any]:
     """Return a Dkron job with Dkron's defaults made explicit. A job exported by meshcron is returned unchanged."""
@@ -48,5 +51,6 @@ def with_dkrons_arguments(job: dict[str, Any]) -> tuple[dict[str, Any], list[str
     remedy = f"To run it as written: meshcron set JOB{option} -- {shlex.quote(escaped)}"
     if option and runs_in_background(escaped):
         remedy = "To run the rest, use a shell, but avoid & and &>, which can detach a command and hide its failure"
-    warning = f'without a shell, Dkron {cause}, so the command is imported as "{ran["command"]}". {remedy}'
+    shown = ran["command"].translate(VISIBLE)
+    warning = f'without a shell, Dkron {cause}, so the command is imported as "{shown}". {remedy}'
     return job | (ran if job.get("command") else {"executor_config": config | ran}), [warning]

@@ -1,16 +1,18 @@
-"""Splits the command of a job without a shell as Dkron does, with the results of go-shellwords 1.0.12."""
+"""Splits the command of a job without a shell as Dkron does, with the results of go-shellwords 1.0.14."""
 
 from __future__ import annotations
 
 import re
-from string import digits
 from typing import NamedTuple
 
 OPERATORS = ";&|<>"
 SPACES = " \t\r\n"
 
-GROUP_ENDS = {"`": "`", "(": ")", ")": ")"}
-"""The first and the last character of a substitution. In Dkron, a stray `)` also begins one."""
+GROUP_ENDS = {"`": "`", "(": ")"}
+"""The first and the last character of a substitution."""
+
+ESCAPES = {"t": "\t", "n": "\n"}
+"""The characters that a backslash changes. It makes any other character literal."""
 
 PARAMETER_START = re.compile(r"(?:(?<=[^\s&])&|(?<=[?&])\$)(?=[\w.-]+=)")  # as in &page=2 or ?$top=2
 URL = re.compile(r"://(?:[^\s&;|<>]|&(?=[\w$%])|;(?=[a-z][\w.-]*=[\w%]))+")
@@ -22,7 +24,7 @@ class Split(NamedTuple):
     """What Dkron makes of a command."""
 
     arguments: list[str]
-    """Empty if Dkron runs nothing, as for an unclosed quote or an unquoted `(`."""
+    """Empty if Dkron runs nothing, as for an unclosed quote or a stray parenthesis."""
     dropped: str
     """The text from the first unquoted operator on, which Dkron ignores."""
 
@@ -35,24 +37,31 @@ def split(command: str) -> Split:
     chars = enumerate(command + " ")
     for at, char in chars:
         if char == "\\" and quote != "'":
-            argument += next(chars)[1]
-        elif char in (quote or "'\"") and group != ")":
+            _, escaped = next(chars)
+            argument += char + escaped if group else ESCAPES.get(escaped, escaped)
+        elif char in (quote or "'\"") and not group:
             quote = "" if quote else char
         elif quote:
             argument += char
         elif group or char not in SPACES + OPERATORS:
-            if char == "(" and group != "`" and (group or not argument.endswith("$")):
-                is_valid = False
+            is_valid = is_valid and not _is_stray_parenthesis(char, argument, group)
             group = "" if char == group else group or GROUP_ENDS.get(char, "")
             argument += char
         else:
-            is_descriptor = char == ">" and argument.startswith(tuple(digits))  # as in 2>&1, but also in 7days>log
+            is_descriptor = char == ">" and argument.isascii() and argument.isdigit()  # as in 2>&1
             if at > start and not is_descriptor:
                 arguments.append(argument)
             if char in OPERATORS or at == len(command):
                 return Split(arguments if is_valid else [], command[start if is_descriptor else at :])
             argument, start = "", at + 1
     return Split([], "")
+
+
+def _is_stray_parenthesis(char: str, argument: str, group: str) -> bool:
+    """Whether an unquoted character is a parenthesis outside backticks that neither opens nor closes a `$(...)`."""
+    if group:
+        return char == "(" and group == ")"
+    return char == ")" or (char == "(" and (not argument.endswith("$") or argument.endswith("\\$")))
 
 
 def escape_literals(command: str) -> str:

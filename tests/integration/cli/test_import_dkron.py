@@ -190,11 +190,20 @@ def test_the_restored_command_passes_on_the_separators_of_a_url_and_of_find(clus
     assert subprocess.check_output(args, text=True).strip() == output
 
 
+def test_an_imported_command_prints_the_tab_and_the_newline_that_it_printed_in_dkron(cluster: Cluster) -> None:
+    output = cluster.import_([job("a", executor_config={"command": r'printf "%s\t%s\n" a b'})])
+    stored = cluster.jobs()["a"]
+    assert (stored["shell"], subprocess.check_output(shlex.split(stored["command"]))) == (False, b"a\tb\n")
+    assert """imported as "printf '%s<tab>%s<newline>' a b".""" in output
+
+
 def test_the_import_keeps_commands_that_dkron_ran_as_written(cluster: Cluster) -> None:
     configs = [
         {"command": "rm -f old && ls keep", "shell": "true"},
         {"command": 'sh  -c "a && b"'},
         {"command": r"find $HOME -name *.tmp -exec ls {} \;", "shell": "false"},
+        {"command": r"""printf '%s\t' "%s\\n" a"""},
+        {"command": r'printf "%s\t%s\n" a b', "shell": "true"},
     ]
     assert "warning" not in cluster.import_([job(f"job{at}", executor_config=one) for at, one in enumerate(configs)])
     assert [each["command"] for each in cluster.jobs().values()] == [one["command"] for one in configs]

@@ -1,4 +1,4 @@
-"""The commands of Dkron's jobs without a shell. The expected arguments are those of go-shellwords 1.0.12."""
+"""The commands of Dkron's jobs without a shell. The expected arguments are those of go-shellwords 1.0.14."""
 
 import random
 import shlex
@@ -14,14 +14,22 @@ EXAMPLES = [
     ("a <b", ["a"], "<b"),
     ("a 2>&1", ["a"], "2>&1"),
     ("a 2 >b", ["a", "2"], ">b"),
-    ("a 7days>b", ["a"], "7days>b"),
+    ("a 7days>b", ["a", "7days"], ">b"),
+    ("a 12>b", ["a"], "12>b"),
+    ("a ''>b", ["a", ""], ">b"),
     ("curl h/?a=1&b=2", ["curl", "h/?a=1"], "&b=2"),
     (r"""a ';' "|" \& '' #b""", ["a", ";", "|", "&", "", "#b"], ""),
     (r"""a "\d" '\d'""", ["a", "d", r"\d"], ""),
-    ("a $(b 'c' | d) `e 'f'; g`; h", ["a", "$(b 'c' | d)", "`e f; g`"], "; h"),
+    ("a $(b 'c' | d) `e 'f'; g`; h", ["a", "$(b 'c' | d)", "`e 'f'; g`"], "; h"),
+    (r'printf "%s\t%s\n" a b', ["printf", "%s\t%s\n", "a", "b"], ""),
+    (r"""a b\tc \n '\t' "\\t" "\r" """, ["a", "b\tc", "\n", r"\t", r"\t", "r"], ""),
+    (r"a $(b \t\)) `c \n\``", ["a", r"$(b \t\))", r"`c \n\``"], ""),
+    ("a `b '`", ["a", "`b '`"], ""),
     ("a (b); c", [], "; c"),
     ("a $((1))", [], ""),
     ("a b)", [], ""),
+    ("a )b)", [], ""),
+    (r"a \\$(b)", [], ""),
     ("a 'b", [], ""),
     ("a \\", [], ""),
     (">a", [], ">a"),
@@ -34,14 +42,14 @@ def test_a_command_is_split_as_in_dkron(command, arguments, dropped):
 
 
 def text(rng):
-    return "".join(rng.choices([*"aab2é  \t\n'\"\\`()$;&|<>#", "$("], k=rng.randrange(10)))
+    return "".join(rng.choices([*"abnt2é  \t\n'\"\\`()$;&|<>#", "$("], k=rng.randrange(10)))
 
 
 def test_any_quoted_arguments_are_kept_and_anything_after_an_operator_is_dropped():
     rng = random.Random(1)
     for _ in range(2000):
         arguments, rest = [text(rng) for _ in range(3)], rng.choice(";&|<>") + text(rng)
-        escaped = ["".join(f"\\{char}" for char in one) for one in arguments]
+        escaped = ["".join(char if char in "nt" else f"\\{char}" for char in one) for one in arguments]
         command = f'{shlex.quote(arguments[0])} "{escaped[1]}"\t""{escaped[2]} {rest}'
         assert split(command) == (arguments, rest), command
 
