@@ -11,6 +11,7 @@ from tests.etcd import Etcd
 from tests.integration.agent.real_agent import RealAgent, meshcron
 from tests.integration.mesh.real_cluster import RealCluster
 from tests.released.releases import (
+    R_3BABC4DC,
     R_4B78B09E,
     R_480D0A9,
     R_8034C91,
@@ -76,6 +77,10 @@ def test_a_backup_from_an_earlier_release_can_be_restored(release: Release, tmp_
         if release == R_CC49A8D4:
             assert_health_is_kept(agent, "partial", "upload", "nightly")
             assert [one["status"] for one in agent.executions("often")] == ["failed"] + ["success"] * 100
+        if release == R_3BABC4DC:
+            assert_health_is_kept(agent, "daily", "upload", "db1", "db2", "db3")
+            changes = json.loads((tmp_path / "changes.json").read_bytes())
+            assert known_part(agent.call("GET", "/v1/changes"), changes) == changes
         if release == R_4B78B09E:
             assert {job["name"] for job in agent.call("GET", "/v1/standalone")} == {"snapshot", "held", "prune"}
             agent.call("POST", "/v1/unpause", {"tag": "meshcron.host=one"})

@@ -21,6 +21,7 @@ from meshcron.runtime import volume
 from tests.integration.agent.real_agent import wait_for
 from tests.netns.network import enter
 from tests.released.releases import (
+    R_3BABC4DC,
     R_4B78B09E,
     R_8034C91,
     R_47544F77,
@@ -30,7 +31,7 @@ from tests.released.releases import (
     Release,
     releases_since,
 )
-from tests.released.sample import FLAGS, served_certificate
+from tests.released.sample import FLAGS, MONDAY, THURSDAY, TUESDAY, served_certificate
 from tests.released.upgraded import UpgradedAgent, assert_health_is_kept, known_part, stopped_agents, upgraded
 from tests.unit.api.api_client import Client
 
@@ -39,6 +40,7 @@ only_af03d821 = pytest.mark.parametrize("release", [R_AF03D821], indirect=True, 
 only_4b78b09e = pytest.mark.parametrize("release", [R_4B78B09E], indirect=True, ids=str)
 only_47544f77 = pytest.mark.parametrize("release", [R_47544F77], indirect=True, ids=str)
 only_cc49a8d4 = pytest.mark.parametrize("release", [R_CC49A8D4], indirect=True, ids=str)
+only_3babc4dc = pytest.mark.parametrize("release", [R_3BABC4DC], indirect=True, ids=str)
 since_8034c91 = pytest.mark.parametrize("release", releases_since(R_8034C91), indirect=True, ids=str)
 before_health = pytest.mark.parametrize(
     "release", [one for one in RELEASES if one.protocol < Change.HEALTH], indirect=True, ids=str
@@ -51,7 +53,7 @@ NAS_FLAGS = [
 """The options of the sleeping machine in the data of 47544f77."""
 
 LAPTOP_FLAGS = ["laptop" if flag == "three" else flag for flag in FLAGS["sleeper"]]
-"""The options of the machine that was shut down in the data of cc49a8d4."""
+"""The options of the machine that was shut down in the data of cc49a8d4 and 3babc4dc."""
 
 
 @pytest.fixture(scope="module")
@@ -163,7 +165,7 @@ def test_an_upgraded_cluster_raises_its_protocol_automatically(release: Release,
         assert [one.name for one in tmp_path.glob("*/set-aside*")] == []
 
 
-@only_8034c91
+@pytest.mark.parametrize("release", [R_8034C91, R_3BABC4DC], indirect=True, ids=str)
 @pytest.mark.parametrize(
     ("token", "read", "write"), [("reader", 200, 403), ("deploy", 200, 200), ("revoked", 401, 401)]
 )
@@ -516,4 +518,67 @@ def test_the_unfinished_runs_of_0_4_0_continue_after_an_upgrade(tmp_path: Path) 
         wait_for(lambda: voter.call("GET", "/v1/")["mesh"]["protocol"] == UNASKED, "the newest protocol", 60)
         assert_health_is_kept(voter, "partial", "upload", "report", "nightly", "often")
         assert_history_is_kept(voter, R_CC49A8D4)
+        assert list(tmp_path.glob("*/set-aside*")) == []
+
+
+@only_3babc4dc
+def test_jobs_with_runs_for_past_times_keep_their_health_after_an_upgrade(agent: UpgradedAgent) -> None:
+    """`daily` has failed for its latest time and for a backfill, which skipped `upload`. `sync` was ended by a
+    shutdown, and its child `cleanup` waits for that machine. The other three have failed with the same error."""
+    assert_health_is_kept(agent, "daily", "upload", "sync", "cleanup", "db1", "db2", "db3")
+
+
+@only_3babc4dc
+def test_the_list_of_changes_is_kept_after_an_upgrade(agent: UpgradedAgent) -> None:
+    recorded = json.loads((agent.unpacked / "changes.json").read_bytes())
+    assert known_part(agent.call("GET", "/v1/changes"), recorded) == recorded
+
+
+@pytest.mark.slow
+def test_an_edit_before_a_rename_and_the_deletions_of_0_5_0_are_reverted_after_an_upgrade(tmp_path: Path) -> None:
+    with upgraded(R_3BABC4DC, tmp_path) as agent:
+        ids = {(one["name"], one["action"]): one["id"] for one in agent.call("GET", "/v1/changes")}
+        for change in (("draft", "change"), ("removed", "delete"), ("removed-child", "delete")):
+            agent.call("POST", f"/v1/changes/{ids[change]}/revert")
+        edited, child = (agent.call("GET", f"/v1/jobs/{name}") for name in ("edited", "removed-child"))
+        assert (edited["command"], edited["retries"]) == ("#!/bin/sh\necho Grüße\necho original\n", 0)
+        assert child["parent_jobs"] == ["removed"]
+
+
+@pytest.mark.slow
+def test_a_skipped_backfill_of_0_5_0_is_repeated_with_its_time_and_parameter_after_an_upgrade(tmp_path: Path) -> None:
+    recorded = [one for one in R_3BABC4DC.responses["executions"] if one["job_name"] == "upload"]
+    [skipped] = [one for one in recorded if one["as_of"] == TUESDAY]
+    with upgraded(R_3BABC4DC, tmp_path) as agent:
+        agent.call("POST", f"/v1/runs/{skipped['run_id']}/rerun?wait=20")
+        [repeated] = agent.executions("upload")[len(recorded) :]
+    assert (repeated["backfill"], repeated["node_name"], repeated["output"]) == (True, "one", f"{TUESDAY} nas\n")
+
+
+@pytest.mark.slow
+def test_the_unfinished_runs_of_0_5_0_continue_after_an_upgrade(tmp_path: Path) -> None:
+    """A backfill and a rerun get their lock, and an interrupted backfill gets its second attempt. A child starts when
+    the machine of its parent boots, long after its own deadline. Each keeps its time and its parameter."""
+    release = replace(R_3BABC4DC, restart_at="2026-12-31T23:00:00Z")
+    with stopped_agents(release, tmp_path, "data", "laptop") as (voter, laptop):
+        results = partial(results_of, voter)
+        voter.module = laptop.module = "tests.soon_raised"
+        voter.start(*FLAGS["data"])
+        wait_for(lambda: voter.client("GET", "/ready").status == 200, "a ready voter")
+        times = {"archive": MONDAY, "load": TUESDAY, "report": THURSDAY, "publish": THURSDAY}
+        for name, time in times.items():
+            wait_for(lambda name=name, time=time: results(name)[-1] == ("success", f"{time} nas\n"), name, 60)
+        runs = [voter.executions(name)[-1] for name in times]
+        assert [one["attempt"] for one in runs] == [1, 2, 1, 1]
+        assert [one["job_name"] for one in runs if one.get("backfill")] == ["archive", "load"]
+        # Seven notifications were waiting. The end of `slow` and the recovery of `report` add two.
+        assert [(one["waiting"], one["given_up"]) for one in voter.call("GET", "/v1/notify")] == [(9, 0)]
+
+        assert statuses_of(voter, "cleanup") == ["waiting"]
+        laptop.start(*LAPTOP_FLAGS)
+        wait_for(lambda: results("cleanup") == [("success", "failed nas\n")], "the child after the boot", 60)
+
+        wait_for(lambda: voter.call("GET", "/v1/")["mesh"]["protocol"] == UNASKED, "the newest protocol", 60)
+        assert_health_is_kept(voter, "daily", "upload", "db1", "db2", "db3")
+        assert_history_is_kept(voter, release)
         assert list(tmp_path.glob("*/set-aside*")) == []
