@@ -52,6 +52,8 @@ def test_haproxy_starts_without_some_names_and_keeps_a_client_with_one_agent_unt
         write(server, "/etc/meshcron/meshcron.toml", f'{CONFIG}name = "{name}"\n')
         server.run(INSTALL)
     wait_for(lambda: len(servers["db2"].json("meshcron members --json")) == 2, "one cluster", 90)
+    ready = "curl -f localhost:8080/ready"  # or haproxy would move the client when the second server becomes ready
+    wait_for(lambda: all(server.attempt(ready).returncode == 0 for server in servers.values()), "both agents", 90)
     token = servers["db1"].run("meshcron token add alice").strip()
     hosts = "".join(f"{server.address} {name}\n" for name, server in servers.items())
     write(balancer, "/etc/hosts", f"127.0.0.1 localhost cron.example.org\n{hosts}")
