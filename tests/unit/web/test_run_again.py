@@ -43,7 +43,7 @@ def started(cluster):
 )
 def test_the_button_names_the_time_that_it_repeats(admin, cluster, record, labels):
     run_id = fail(cluster, "a", **record)
-    assert [run_buttons(page(admin, path)) for path in ("/ui/", f"/ui/runs/{run_id}")] == [labels, labels]
+    assert [run_buttons(page(admin, path)) for path in ("/ui/", f"/ui/runs/{run_id}")] == [labels[:1], labels]
 
 
 def test_a_failure_without_a_record_offers_only_a_new_run(admin, cluster):
@@ -55,7 +55,7 @@ def test_a_failure_without_a_record_offers_only_a_new_run(admin, cluster):
 def test_before_protocol_8_the_button_repeats_variables_and_machines_and_says_that_the_time_is_now(admin, cluster):
     cluster.protocol = 7
     path = "/ui/runs/" + fail(cluster, "a", run_id="7-n9", trigger="manual", env={"DRY_RUN": "1"})
-    assert run_buttons(page(admin, "/ui/")) == ["Run again as of now", "Run now"]
+    assert run_buttons(page(admin, "/ui/")) == ["Run again as of now"]
     question = admin.send(path, do="run")
     assert "MESHCRON_SCHEDULED_AT is now" in words(question.body.decode())
     admin.send(path, **submitted(question))
@@ -67,7 +67,7 @@ def test_confirming_a_warning_does_not_confirm_a_backfill(admin, cluster):
     path = "/ui/runs/" + fail(cluster, "a", scheduled_wall_us=EARLIER_US)
     cluster.views["a"] = replace(cluster.views["a"], revision=cluster.index + 1)
     first = admin.send(path, do="retry")
-    assert "The job has changed since that run" in words(first.body.decode())
+    assert "The job may have changed since that run" in words(first.body.decode())
     cluster.add_execution("a", scheduled_wall_us=NOW_US - DAY_US)
     second = admin.send(path, **submitted(first))
     assert ([b"Start backfill" in one.body for one in (first, second)], started(cluster)) == ([False, True], [])
