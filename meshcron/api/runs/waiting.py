@@ -21,7 +21,7 @@ from meshcron.api.base import job_writes
 from meshcron.api.base.handler import NOT_VERIFIED, Handler
 from meshcron.api.base.parameters import IDEMPOTENCY_KEY, RUN_ID, Parameter
 from meshcron.domain.exit_codes import exit_code, first_failure, last_attempts
-from meshcron.domain.model import uid_of_run
+from meshcron.domain.model import is_backfill_run, uid_of_run
 from meshcron.domain.results import Attempt, decisive, worst
 from meshcron.errors import InvalidRequest, NoLeader, UnknownExecution
 from meshcron.formats.api_constants import OVER
@@ -70,15 +70,16 @@ def result_json(final: Sequence[ExecutionJson]) -> RunResultJson:
     return {"over": True, "status": status, "exit_code": exit_code(attempts)}
 
 
-def _run_status(job: JobJson, final: Sequence[ExecutionJson]) -> ExecutionStatus:
+def _run_status(job: JobJson, run_id: str, final: Sequence[ExecutionJson]) -> ExecutionStatus:
     """The status of a run as in a job's `last_run`, given its executions if it is over.
 
-    Unlike in `result_json`, a skipped machine does not count beside a success, unless the job has conditions.
+    Unlike in `result_json`, a skipped machine does not count beside a success, unless the job has conditions, or the
+    run is a backfill, which no later run makes up for.
     """
-    has_conditions = any(job.get(key) for key in CONDITION_KEYS)
+    needs_each = is_backfill_run(run_id) or any(job.get(key) for key in CONDITION_KEYS)
 
     def attempt_of(each: ExecutionJson) -> Attempt:
-        is_gap = has_conditions and each["status"] == "skipped" and exit_code([each]) != 0
+        is_gap = needs_each and each["status"] == "skipped" and exit_code([each]) != 0
         return Attempt(each["attempt"], each["node_name"], each["status"], is_gap)
 
     ended = [each for each in final if each["status"] != WAITING]  # a run is over while a machine has to catch up
@@ -129,7 +130,7 @@ class WaitingHandler(Handler):
             current.pop("health", None)
         if current:
             current |= {key: job[key] for key in ("warnings", "as_of", "backfill") if key in job}
-        return (current or job) | {"status": _run_status(job, final)}
+        return (current or job) | {"status": _run_status(job, run_id, final)}
 
     async def wait(self, run_id: str, seconds: float, *, has_started_it: bool = False) -> list[ExecutionJson]:
         """The executions of a run once it is over. Empty after `seconds`, or if the client has disconnected.

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from meshcron.api.runs.waiting import CONDITION_KEYS
 from meshcron.domain.commands import JobResponse
 from meshcron.domain.job_fields import BLANK_JOB
-from meshcron.domain.model import AWAITS_AGENT, Job, Status
+from meshcron.domain.model import AWAITS_AGENT, BACKFILL, Job, Status
 from meshcron.domain.reasons import NOT_NEEDED
 from meshcron.errors import NoLeader
 from meshcron.service.forwarder import ForwardedResponse
@@ -47,9 +47,11 @@ def test_the_result_covers_all_machines_and_retries(
     assert (response.headers["X-Meshcron-Over"], response.headers["X-Meshcron-Exit-Code"]) == ("true", str(code))
 
 
-def status_after_wait(client: Client, cluster: FakeCluster, executions: list[Any], later: Status | None = None) -> str:
+def status_after_wait(
+    client: Client, cluster: FakeCluster, executions: list[Any], later: Status | None = None, suffix: str = ""
+) -> str:
     """Runs the job `a`, which ends with these executions. `later` is the status of another run of the job."""
-    run_id = f"{cluster.views['a'].uid}-m5"
+    run_id = f"{cluster.views['a'].uid}-m5{suffix}"
 
     async def run(_command: object, _key: str) -> JobResponse:
         for outcome, fields in executions:
@@ -92,6 +94,11 @@ def test_a_job_with_conditions_must_run_on_each_machine_that_needs_it(
 ) -> None:
     cluster.add_job("a", only_if="test -e /mnt/backup")
     assert status_after_wait(admin, cluster, [first, SUCCEEDED_ELSEWHERE]) == status
+
+
+def test_a_backfill_that_misses_a_machine_is_no_success(admin: Client, cluster: FakeCluster) -> None:
+    cluster.add_job("a")
+    assert status_after_wait(admin, cluster, [OFFLINE, SUCCEEDED_ELSEWHERE], suffix=BACKFILL) == "skipped"
 
 
 def test_the_json_of_a_job_has_the_same_conditions_as_its_model() -> None:
