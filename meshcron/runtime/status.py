@@ -20,7 +20,7 @@ from meshcron.core.agent import Agent
 from meshcron.core.clocks import AGREE_US, agreed_wall_us
 from meshcron.core.leader.wake.woken import Woken
 from meshcron.core.members.places import hosts_of
-from meshcron.core.members.ring import misses_heartbeats
+from meshcron.core.members.ring import UNHEARD_US, misses_heartbeats
 from meshcron.core.schedule.calendars import running_out
 from meshcron.domain.backups import last_backup_us
 from meshcron.domain.commands import RunCounts
@@ -301,6 +301,16 @@ class AgentStatus:
         """Whether this machine has `sometimes_offline`."""
         return is_sometimes_offline(self._agent.known.facts)
 
+    def _trusts_leader(self, now: Instant) -> bool:
+        """Whether a member that this agent has never heard is online unless the leader says otherwise.
+
+        A non-replica receives few heartbeats. In a large cluster, it can become a replica long after its start, and
+        needs a moment to connect to all members.
+        """
+        agent = self._agent
+        is_established = now.boot_us - agent.ring.started_boot_us > UNHEARD_US
+        return not agent.is_replica or (agent.known.is_large and is_established and not agent.leading)
+
     def _member_view(
         self, member: MemberInfo, missing: frozenset[str] | None, agreed_us: int, now: Instant
     ) -> MemberView:
@@ -312,7 +322,7 @@ class AgentStatus:
         described = profile or agent.shared.descriptions.of(member.node_id)  # offline since this agent started
         endpoint = member.endpoint
         advertised = endpoint.host if endpoint else ""
-        unheard = beat is None and agent.is_replica  # non-replicas receive few heartbeats and trust the leader
+        unheard = beat is None and not self._trusts_leader(now)
         failed = member.node_id in agent.ring.failed or unheard
         if missing is not None:  # the last leader's view may be stale
             failed = member.node_id in missing or (failed and not agent.is_heard(member.node_id, now))

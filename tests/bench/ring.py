@@ -69,6 +69,7 @@ class Ring:
         self._order = 0
         infos = [self._info(number) for number in range(size)]
         self.nodes = frozenset(info.node_id for info in infos)
+        self.voters = frozenset(info.node_id for info in infos if info.voter)
         self.leader = infos[0].node_id
         self.peers = [Peer(info, infos, self.leader) for info in infos]
         for peer in self.peers:
@@ -111,7 +112,7 @@ class Ring:
         self._later(LAN.beat_us, self._leader_timer)
         leader = self.peers[0]
         leader.ring.discount_own_pause(self.now_us)
-        leader.ring.detect_failures(self.nodes, SECOND_US, self.now_us)
+        leader.ring.detect_failures(self.nodes, self.voters, SECOND_US, self.now_us)
         self._send_heartbeat(leader)
 
     def _send_if_due(self, peer: Peer) -> None:
@@ -162,7 +163,9 @@ class Ring:
 
     def _connection_closed(self, peer: Peer, gone: str) -> None:
         peer.ring.gone(gone)
-        if peer.info.node_id == self.leader and peer.ring.detect_failures(self.nodes, SECOND_US, self.now_us):
+        if peer.info.node_id == self.leader and peer.ring.detect_failures(
+            self.nodes, self.voters, SECOND_US, self.now_us
+        ):
             self._send_heartbeat(peer)
 
     # Fault injection

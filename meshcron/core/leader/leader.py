@@ -203,7 +203,7 @@ class LeaderTerm:
     def detect_failures(self, turn: Turn) -> bool:
         """Recompute the set of failed members. Returns True if the set changed."""
         nodes = frozenset(member.node_id for member in self._state.members.values())
-        changed = self._ring.detect_failures(nodes, self._led_boot_us, turn.now.boot_us)
+        changed = self._ring.detect_failures(nodes, self._ledger.voters, self._led_boot_us, turn.now.boot_us)
         if self.ready:
             self._update_candidates(turn)
         return changed

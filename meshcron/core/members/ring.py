@@ -6,7 +6,7 @@ select machines, to show status and to time elections. It never elects a leader,
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from functools import cache
 from hashlib import sha256
 
@@ -232,7 +232,9 @@ class Ring:
 
     # Failure decisions of the leader
 
-    def detect_failures(self, node_ids: frozenset[str], led_boot_us: int, now_boot_us: int) -> bool:
+    def detect_failures(
+        self, node_ids: frozenset[str], voters: frozenset[str], led_boot_us: int, now_boot_us: int
+    ) -> bool:
         """Recompute the set of failed members, on the leader. Returns True if the set changed."""
         beat_us, detected_us = self._timing.beat_us, max(self._detected_boot_us, led_boot_us)
         if len(node_ids) > SMALL and now_boot_us - detected_us > 2 * beat_us:
@@ -243,7 +245,7 @@ class Ring:
         for node_id in online.intersection(self._suspected_boot_us):
             del self._suspected_boot_us[node_id]
         silent = others - online
-        confirmed = self._confirmed(silent, [self._heard[one] for one in online], now_boot_us) if silent else silent
+        confirmed = self._confirmed(node_ids, online, voters) if silent - self._failed else frozenset()
         failed = (one for one in silent if self._has_failed(one, confirmed, led_boot_us, now_boot_us))
         return self.adopt_failed(failed, now_boot_us)
 
@@ -251,25 +253,20 @@ class Ring:
         """Whether this agent leads a large cluster and was recently late, so that heartbeats may be old."""
         return now_boot_us < self._overloaded_until_boot_us
 
-    def _confirmed(self, silent: frozenset[str], watchers: list[LastHeartbeat], now_boot_us: int) -> frozenset[str]:
-        """Return the `silent` members whose silence is confirmed by `watchers`, the heartbeats of the online members.
-
-        One suspicion is enough. A failed member also stays confirmed while every watcher misses its heartbeats, because
-        a new watcher suspects nobody yet. Nor does one that has just resumed, so it cannot vouch for a failed member.
-        """
-        missed, noticed_us = silent & self._failed, 2 * self._timing.pause_us + SUSPECT_BEATS * self._timing.beat_us
-        for watcher in watchers:
-            if now_boot_us - watcher.since_boot_us > noticed_us:
-                missed = missed.intersection(watcher.beat.unheard)
-        suspected = silent.intersection(one for watcher in watchers for one in watcher.beat.suspects)
-        return suspected | missed if watchers else silent
+    def _confirmed(self, node_ids: frozenset[str], online: set[str], voters: frozenset[str]) -> frozenset[str]:
+        """Return the members whose silence needs no further witness: an `online` member suspects them, or no such
+        member monitors them. The latter happens when a room is switched off together with its monitors."""
+        suspected = node_ids.intersection(one for watcher in online for one in self._heard[watcher].beat.suspects)
+        return suspected | (node_ids - _monitored_by(online, node_ids, voters) if online else node_ids)
 
     def _has_failed(self, node_id: str, confirmed: frozenset[str], led_boot_us: int, now_boot_us: int) -> bool:
         """Whether a silent member has failed."""
         if node_id in self._gone:
             return True
-        if node_id in self._failed and (node_id in confirmed or node_id not in self._heard):
-            return True  # no second grace period after an election or a stall, or its waiting runs would be ordered
+        if node_id in self._failed:
+            return (
+                True  # until this leader hears it: a new witness suspects nobody yet, and a new leader has no history
+            )
         if node_id not in self._heard:
             return now_boot_us - max(led_boot_us, self.started_boot_us) > UNHEARD_US
         if node_id not in confirmed:
@@ -294,12 +291,16 @@ def ring_place(node_id: str) -> str:
     return sha256(node_id.encode()).hexdigest()
 
 
-def to_hear(node_id: str, members: Iterable[MemberInfo], leader: str) -> frozenset[str]:
+def to_hear(node_id: str, members: Collection[MemberInfo], leader: str) -> frozenset[str]:
     """Return the members that the agent `node_id` connects to and monitors."""
-    everyone = sorted((one.node_id for one in members), key=ring_place)
-    voters = {one.node_id for one in members if one.voter}
-    if len(everyone) <= SMALL or node_id in voters or node_id not in everyone:
-        return frozenset(everyone) - {node_id}
-    at = everyone.index(node_id)
-    before = {everyone[(at - step) % len(everyone)] for step in range(1, PREDECESSORS + 1)}
-    return frozenset(voters | before | ({leader} if leader else set())) - {node_id}
+    everyone = frozenset(one.node_id for one in members)
+    monitored = _monitored_by({node_id}, everyone, frozenset(one.node_id for one in members if one.voter))
+    return (monitored | {leader} if leader and monitored != everyone else monitored) - {node_id}
+
+
+def _monitored_by(watchers: set[str], everyone: frozenset[str], voters: frozenset[str]) -> frozenset[str]:
+    """Return the members that any of these agents monitors, besides the leader."""
+    if len(everyone) <= SMALL or not watchers.isdisjoint(voters) or not watchers <= everyone:
+        return everyone
+    ring, steps = sorted(everyone, key=ring_place), range(1, PREDECESSORS + 1)
+    return voters | {ring[at - step] for at, one in enumerate(ring) if one in watchers for step in steps}

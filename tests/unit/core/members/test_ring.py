@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import random
+
 import pytest
 from msgspec.structs import replace
 
-from meshcron.core.members.ring import Ring
+from meshcron.core.members.ring import Ring, to_hear
 from meshcron.core.timing import LAN, MS
 from meshcron.formats.ledger_messages import Fence
-from meshcron.formats.messages import Endpoint, Heartbeat, Profile
+from meshcron.formats.messages import Endpoint, Heartbeat, MemberInfo, Profile
+
+VOTERS = frozenset("a")
 
 
 def beat(pause_us: int) -> Heartbeat:
@@ -62,23 +66,42 @@ def test_a_member_that_announces_a_longer_heartbeat_interval_does_not_count_as_l
     assert ring.late_us("b", 100 * MS) == (0 if pause_ms > 250 else 100 * MS)
 
 
-@pytest.mark.parametrize(("unheard", "failed"), [(("b",), {"b"}), ((), set())])
-def test_a_dead_member_stays_marked_as_failed_when_a_new_member_joins(
-    unheard: tuple[str, ...], failed: set[str]
-) -> None:
-    """A member that has just joined reports no peer as failed during its first ten seconds. The leader must not
-    conclude from this that a dead member is back."""
+def beat_of(node_id, **fields):
+    return replace(beat(0), profile=replace(beat(0).profile, node_id=node_id), **fields)
+
+
+@pytest.mark.parametrize("unheard", [("b",), ()])
+def test_a_failed_member_stays_failed_until_the_leader_itself_hears_it(unheard):
+    """A member that has just joined or restarted suspects nobody during its first ten seconds, and may not even be
+    connected to the failed one. The leader must not conclude from this that the failed member is back."""
     ring, members = Ring("a", LAN), frozenset("abc")
     ring.start(0)
     ring.heartbeat(beat(0), 0)
-    ring.detect_failures(frozenset("ab"), 0, 2000 * MS)
-    ring.detect_failures(frozenset("ab"), 0, 3000 * MS)
-    assert ring.failed == {"b"}
+    ring.detect_failures(frozenset("ab"), VOTERS, 0, 2000 * MS)
+    ring.detect_failures(frozenset("ab"), VOTERS, 0, 3000 * MS)
     for at_us in range(3000 * MS, 6500 * MS, 250 * MS):
-        assert ring.failed == {"b"}  # for three seconds, the new member may only remember an old heartbeat
-        ring.heartbeat(replace(beat(0), profile=replace(beat(0).profile, node_id="c"), unheard=unheard), at_us)
-        ring.detect_failures(members, 0, at_us)
-    assert ring.failed == failed
+        ring.heartbeat(beat_of("c", unheard=unheard), at_us)
+        ring.detect_failures(members, VOTERS, 0, at_us)
+        assert ring.failed == {"b"}
+    ring.heartbeat(beat(0), at_us)
+    ring.detect_failures(members, VOTERS, 0, at_us)
+    assert not ring.failed
+
+
+@pytest.mark.parametrize("size", [3, 8, 9, 14, 30])
+def test_a_silent_member_needs_a_witness_only_if_an_online_member_monitors_it(size):
+    """The leader hears a random subset of the members, and none of these suspects anybody."""
+    for seed in range(50):
+        rng, ids = random.Random(seed), ["a", *(f"{seed}-{at}" for at in range(size - 1))]
+        voters = frozenset(ids[: rng.choice((1, 1, 3))])
+        infos = [MemberInfo(node_id=one, name=one, number=0, public_key="", voter=one in voters) for one in ids]
+        online, ring = rng.sample(ids[1:], rng.randrange(min(size, 5))), Ring("a", LAN)
+        for at_us in range(0, 3000 * MS, 250 * MS):
+            for one in online if at_us else ids[1:]:
+                ring.heartbeat(beat_of(one), at_us)
+            ring.detect_failures(frozenset(ids), voters, 0, at_us)
+        monitored = {one for watcher in online for one in to_hear(watcher, infos, "a")}
+        assert ring.failed == set(ids) - {"a", *online, *monitored}
 
 
 def failed_after_ms(members: int, check_ms: int) -> int:
@@ -87,7 +110,7 @@ def failed_after_ms(members: int, check_ms: int) -> int:
     ring.start(0)
     ring.heartbeat(beat(0), 0)
     for now_ms in range(0, 60_000, check_ms):
-        ring.detect_failures(node_ids, 0, now_ms * MS)
+        ring.detect_failures(node_ids, VOTERS, 0, now_ms * MS)
         if "b" in ring.failed:
             return now_ms
     raise AssertionError
