@@ -291,8 +291,9 @@ class Agent:
         if not self.ledger.leads:
             self.leadership.end(turn)
         self._advance(turn)
-        if self.leadership.term is not None:
-            self.ledger.send(turn, self.known.log_holders(), self.clock.cluster_us(turn.now))
+        if (term := self.leadership.term) is not None:
+            followers = self.known.log_holders() | term.preferred_learners
+            self.ledger.send(turn, followers, self.clock.cluster_us(turn.now))
         self.leadership.end_turn(turn)
         if (self.standalone.holds or self.standalone.digest) and not self._over:
             digest = self.standalone.digest

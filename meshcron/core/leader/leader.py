@@ -106,6 +106,8 @@ class LeaderTerm:
         self._clock_watch = ClockWatch(shared)
         self._reports = Reports(shared, self._clock_watch.skew.ahead_us, hand_backs)
         self._member_changes = MemberChanges(shared, WATCH_US)
+        self.preferred_learners: frozenset[str] = frozenset()
+        """The members that get the log besides the replicas, because they would make the best voters."""
         self.ready = False
         """True once the term's first entry is applied. The state is then up to date, and decisions may be made."""
         self._led_boot_us = 0
@@ -183,6 +185,7 @@ class LeaderTerm:
             if not self._calls.stepping and self._ledger.can_propose(turn.now.boot_us):
                 self._calls.stepping = self._clock_watch.watch(turn)
             self._member_changes.watch(turn)
+            self._choose_learners()
             self._member_changes.expire(self._reported, turn)
             self._member_tags.watch(self._reported, turn)
             self._reboots.watch(self._intents.candidates, turn)
@@ -262,6 +265,10 @@ class LeaderTerm:
             self._update_candidates(turn)
 
     # Periodic checks
+
+    def _choose_learners(self) -> None:
+        """In a small cluster, every member that may vote is a replica already."""
+        self.preferred_learners = self._member_changes.preferred_learners() if self._known.is_large else frozenset()
 
     def _has_new_heartbeat(self, node_id: str, checked_us: int, now: Instant) -> bool:
         """Whether a heartbeat from an agent has arrived since the last periodic check, `checked_us` ago.
@@ -404,6 +411,7 @@ class LeaderTerm:
                 self._member_tags.applied()
             case entries.MemberPut() | entries.MemberRemove() | entries.TagsAssigned():
                 self._update_candidates(turn)
+                self._choose_learners()
             case _:
                 pass
         self._member_changes.applied(entry, applied, turn)

@@ -15,7 +15,7 @@ from meshcron.core.catalog.members import NAME_TAKEN
 from meshcron.core.leader.etcd_voters import etcd_voters
 from meshcron.core.leader.placement.selector import Candidate
 from meshcron.core.ledger.interface import VoterHealth
-from meshcron.core.ledger.voters import barred_from_voting, is_ready, next_voters
+from meshcron.core.ledger.voters import barred_from_voting, is_ready, next_voters, preferred_learners
 from meshcron.core.settings import Settings
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
@@ -203,12 +203,21 @@ class MemberChanges:
             self._proposing = True
             self._ledger.propose(entries.HandOver(better, self._clock.cluster_us(turn.now)), turn)
 
+    def preferred_learners(self) -> frozenset[str]:
+        """Return the members that get the log because they would make the best voters."""
+        ring = self._ring
+        heard = (one for one in self._state.members.values() if ring.beat_of(one.node_id))
+        available = [one for one in heard if one.node_id not in ring.long_failed]
+        return preferred_learners(available, self._sometimes_offline(available))
+
+    def _sometimes_offline(self, members: Iterable[Member]) -> set[str]:
+        return {one.node_id for one in members if is_sometimes_offline(self._facts(one))}
+
     def _possible_voters(self, health: dict[str, VoterHealth]) -> dict[int, Member]:
         """Return the members by number, with `can_vote` cleared for those that must not have a vote now."""
         members = [self._as_reported(member) for member in self._state.members.values()]
-        sometimes_offline = {one.node_id for one in members if is_sometimes_offline(self._facts(one))}
         ready = {node_id for node_id, one in health.items() if is_ready(one, self._settings.timing)}
-        barred = barred_from_voting(members, sometimes_offline, self._ledger.voters | ready)
+        barred = barred_from_voting(members, self._sometimes_offline(members), self._ledger.voters | ready)
         return {one.number: replace(one, can_vote=False) if one.node_id in barred else one for one in members}
 
     def _facts(self, member: Member) -> Mapping[str, str]:

@@ -7,7 +7,7 @@ committed (Raft's correction of 2015). It relies only on its own observations, n
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 from meshcron.core.ledger.interface import VoterHealth
 from meshcron.core.timing import Timing
@@ -48,6 +48,17 @@ def log_holders(
     others = (one for one in can_vote if one.node_id not in voters)
     spare = sorted(others, key=lambda one: (one.node_id in failed, one.number))
     return voters | {one.node_id for one in spare[:LEARNERS]}
+
+
+def preferred_learners(available: Iterable[Member], sometimes_offline: Collection[str]) -> frozenset[str]:
+    """Return the non-voters among `available` that would make the best voters.
+
+    The leader sends them the log, even if they joined too late to be among the `log_holders`. Those cannot depend on
+    heartbeats, because every agent must compute the same set.
+    """
+    spare = [one for one in available if one.can_vote and not one.voter and not one.leaving]
+    spare.sort(key=lambda one: (one.node_id in sometimes_offline, -one.priority, one.number))
+    return frozenset(one.node_id for one in spare[:LEARNERS])
 
 
 def barred_from_voting(
