@@ -18,6 +18,9 @@ MACHINE_RESTARTED = "the machine restarted"
 AGENT_SILENT = "its agent is gone"
 """The stored reason of an execution that was recorded as lost because its agent stayed unreachable."""
 
+NAME_WAS_TAKEN = "its agent is no member any more; a new agent has taken its name"
+"""The stored reason of a waiting run that the new agent has not inherited."""
+
 SLEPT_TOO_LONG = f"{AGENT_SILENT}; it stayed offline for 24 hours"
 ENDED_ON_RETURN = "the process was ended when the machine returned, because another run may have started"
 

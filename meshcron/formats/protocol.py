@@ -30,7 +30,7 @@ from meshcron.formats.rows import Loaded
 FIRST = 1
 """The protocol of a cluster before its first `ProtocolVersion` entry."""
 
-PROTOCOL = 8
+PROTOCOL = 9
 """The highest protocol that this build supports."""
 
 REMEDY = "upgrade meshcron on this machine; nothing was changed here"
@@ -174,6 +174,10 @@ class Change:
     RERUNS = 8
     """A run may have its time among its variables, which older agents would overwrite, and may be a backfill. The
     record of a skip keeps its variables, and a health record the latest time."""
+
+    TAKEN_NAMES = 9
+    """The agent that takes a member's name inherits its waiting runs that catch up, and the others are missed. It also
+    inherits the age of each job with `overdue_after`."""
 
 
 class ProtocolSchema(Struct, frozen=True):
@@ -336,8 +340,8 @@ RECEIVER_FIELDS: dict[str, int] = dict.fromkeys(("format", "headers", "ca", "sea
 TOKEN_FIELDS: dict[str, int] = {"jobs": Change.JOB_TOKENS, "parent": Change.DEVICES}
 """Fields added to a token, each with the protocol that added it. The API uses the same names."""
 
-UNASKED = 8
-"""Protocols 3 to 8 change what the catalog computes from existing entries, such as catch-up runs and notifications."""
+UNASKED = 9
+"""Protocols 3 to 9 change what the catalog computes from existing entries, such as catch-up runs and notifications."""
 
 PROTOCOL_SCHEMA = ProtocolSchema(
     PROTOCOL,

@@ -76,7 +76,8 @@ class HealthEntries:
             self._records.members_changed(one.node_id for one in members if one)
         elif state.roster_index == context.index:
             changed = state.health.by_node.keys() - {one.node_id for one in state.members.values()}
-            if isinstance(entry, entries.MemberPut | entries.Recovered | entries.TagsAssigned):
+            is_successor = isinstance(entry, entries.MemberPut) and entry.replaces >= 0  # its tags are not known yet
+            if isinstance(entry, entries.MemberPut | entries.Recovered | entries.TagsAssigned) and not is_successor:
                 changed.add(entry.node_id if isinstance(entry, entries.TagsAssigned) else entry.member.node_id)
             self._records.members_changed(changed)
         for uid in sorted(context.applied.touched & state.holders.jobs) if state.holders.jobs else ():

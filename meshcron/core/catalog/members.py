@@ -10,6 +10,7 @@ from meshcron.core.catalog.entry_context import DecideAgain, EntryContext
 from meshcron.core.catalog.outcomes import Outcomes
 from meshcron.core.catalog.state import assigned_tags
 from meshcron.core.catalog.state.job_state import JobState
+from meshcron.core.catalog.waiting.inheritance import give_waiting_runs, take_waiting_runs
 from meshcron.domain.commands import WakeResponse
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Member
@@ -17,6 +18,7 @@ from meshcron.errors import Conflict, NotFound
 from meshcron.formats import entries
 from meshcron.formats.messages import ResultItem
 from meshcron.formats.pending import WaitingRun
+from meshcron.formats.protocol import Change
 from meshcron.formats.rows import Drop, MemberRow, MetaRow, TokenRow
 
 Standing = Literal["member", "voter", "leaving", "leaving voter"]
@@ -90,8 +92,7 @@ class Members:
             raise DecideAgain("the member is leaving")
         if old and old.voter and old.can_vote and not member.can_vote:
             raise DecideAgain("the member is still a voter")
-        if named and named.node_id != member.node_id:
-            self._replace_silent(named, entry)
+        inherited = self._replace_silent(named, entry) if named and named.node_id != member.node_id else []
         if old:
             self._context.rows += assigned_tags.rename(self._state, old.name, member.name)
         self._state.members[member.number] = member
@@ -100,6 +101,7 @@ class Members:
             MemberRow(self._state.members[member.number]),
             MetaRow("number", str(self._state.last_number)),
         ]
+        give_waiting_runs(self._context, inherited, member)
         for token in entry.tokens:
             self._state.token_map[token.id] = token
             self._context.rows.append(TokenRow(token))
@@ -109,8 +111,8 @@ class Members:
         self._context.roster_changed()
         return self._state.members[member.number]
 
-    def _replace_silent(self, old: Member, entry: entries.MemberPut) -> None:
-        """Free the name of an offline member for a new agent, by removing the member.
+    def _replace_silent(self, old: Member, entry: entries.MemberPut) -> list[WaitingRun]:
+        """Free the name of an offline member for a new agent, by removing the member. Returns the inherited runs.
 
         If the member is a voter, it is only renamed for now. It is removed after another member has taken over its
         vote.
@@ -119,12 +121,17 @@ class Members:
             raise Conflict("name", f"a machine named {old.name!r} already exists", "choose another name with --name")
         if old.leaving:
             self._context.rows += assigned_tags.forget(self._state, old.name)
-        if not old.voter:
+        inherits = self._state.protocol >= Change.TAKEN_NAMES and not old.leaving
+        inherited = take_waiting_runs(self._context, old) if inherits else []
+        if old.voter:
+            renamed = replace(old, name=f"{old.name}{NAME_TAKEN}{old.number}")
+            self._state.members[old.number] = renamed
+            self._context.rows.append(MemberRow(renamed))
+        else:
             self._drop(old, entry.cluster_us)
-            return
-        renamed = replace(old, name=f"{old.name}{NAME_TAKEN}{old.number}")
-        self._state.members[old.number] = renamed
-        self._context.rows.append(MemberRow(renamed))
+        if inherits:
+            self._context.health.name_taken(old, entry.member)
+        return inherited
 
     def describe(self, entry: entries.MemberTags) -> object:
         """Store the reported tags and host attributes of members. Agents that are no longer members are ignored."""
@@ -203,8 +210,7 @@ class Members:
         return member
 
     def _drop(self, member: Member, cluster_us: int) -> None:
-        waiting = self._state.away.get(member.node_id, {}).values()
-        for run in [self._state.waiting[key] for key in sorted(key for keys in waiting for key in keys)]:
+        for run in self._state.waiting_on(member.node_id):
             self._context.drop_pending(run)
             self._context.record_pending(self._state.jobs[run.uid], run, "its agent was removed")
         del self._state.members[member.number]

@@ -270,6 +270,15 @@ class HealthRecords:
             for uid in sorted(self._health.by_node[node_id]):
                 self._follow(self._state.jobs[uid], self._health.by_job[uid][node_id], member)
 
+    def name_taken(self, old: Member, new: Member) -> None:
+        """Keep the age of the jobs with `overdue_after`. Their missed runs are no problem, so a machine that loses its
+        data at each boot could otherwise never become overdue."""
+        for uid in sorted(self._health.by_node.get(old.node_id, ())):
+            job, health = self._state.jobs[uid].job, self._health.by_job[uid][old.node_id]
+            if has_age_limit(job) and not job.standalone:
+                self._rows += self._health.drop(health)
+                self._put(replace(health, node_id=new.node_id, hung_id=""))
+
     def _follow(self, job: JobState, health: Health, member: Member | None) -> None:
         """Drop the record of a machine that no longer has to run a job. Its problems stay until the next run."""
         if member and is_per_machine(job.job) and self._matches(job, member):

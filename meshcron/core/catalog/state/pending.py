@@ -136,6 +136,11 @@ class PendingIndex:
     def waiting_for(self, uid: int) -> list[WaitingRun]:
         return [value for value in self.pending_for(uid) if isinstance(value, WaitingRun)]
 
+    def waiting_on(self, node_id: str) -> list[WaitingRun]:
+        """Return the executions that wait on a machine, in the order of their keys."""
+        by_job = self.away.get(node_id, {}).values()
+        return [self.waiting[key] for key in sorted(key for keys in by_job for key in keys)]
+
     def waiting_of(self, run_id: str) -> Iterator[WaitingRun]:
         """Yield what waits in a run, in no particular order."""
         return (self.waiting[key] for key in self.run_waiting.get(run_id, ()))
