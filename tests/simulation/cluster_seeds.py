@@ -167,6 +167,7 @@ UNSCALED_US = {
     "meshcron.core.catalog.pauses.FAR_WALL_US": "means never",
     "meshcron.core.leader.dispatch.LAST_US": "means after all others",
     "meshcron.core.alerts.cluster_log.CROWD_SILENCE_US": "it only decides when a line is logged",
+    "meshcron.core.leader.name_conflicts.WARN_EVERY_US": "it only decides when a line is logged",
     "meshcron.core.runner.slots.WARN_EVERY_US": "it only decides when a line is logged",
     "meshcron.core.joining.merging.NEARBY_US": "it only decides how long a warning is shown",
     "meshcron.core.joining.formation.REJOIN_SEARCH_US": (

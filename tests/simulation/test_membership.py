@@ -398,7 +398,10 @@ def forwarder_of(host: Host) -> MeshForwarder:
     return MeshForwarder(host.agent, host.node_id, None, str, auth_on=True, index_on_disk=lambda: 0)  # type: ignore[arg-type]
 
 
-REMOVED = "this agent is no longer a member: it was removed from this cluster; start with an empty data directory"
+REMOVED = (
+    "this agent is no longer a member: it was removed from this cluster; start with an empty data directory. "
+    "If another machine has taken its name, choose another name too"
+)
 REMOVED_S = 8
 """The time until a removed agent learns of its removal. It asks why it has no leader once an election would be over
 (handshake.NO_LEADER_US)."""

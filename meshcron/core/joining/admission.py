@@ -351,5 +351,6 @@ def _round_us(agents: int) -> int:
 def refusal_text(message: Refused) -> str:
     """Format the message for the operator when a member has rejected this agent's join request."""
     if message.why == REMOVED:  # also the normal result of `meshcron leave`
-        return f"this agent is no longer a member: {REMOVED}"
+        name = "If another machine has taken its name, choose another name too"
+        return f"this agent is no longer a member: {REMOVED}. {name}"
     return f"a member refuses this agent: {message.why}"

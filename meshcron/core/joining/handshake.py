@@ -423,12 +423,19 @@ class Handshake:
                 self.found(Found(host, profile.endpoint.gate_port, profile.node_id), turn)
         elif member is not None:
             self._known.learn(profile)
-        elif not theirs:
+        else:
+            self._heard_outsider(hello, theirs, turn)
+
+    def _heard_outsider(self, hello: Hello, theirs: str, turn: Turn) -> None:
+        """Handle the join request of a new agent, of another cluster (`theirs`), or of a former member."""
+        if not theirs:
             self._forward_admit(
-                messages.Admit(profile, hello.token, self._known.roster_index, gate_key=hello.gate_key), turn
+                messages.Admit(hello.profile, hello.token, self._known.roster_index, gate_key=hello.gate_key), turn
             )
-        elif theirs != cluster:
+        elif theirs != self._known.cluster:
             self._merging.met(Party(theirs, hello.unused, hello.size), turn)
+        elif self._leadership.term is not None:  # a new agent may have taken its name
+            self._leadership.term.name_conflicts.requested(hello.profile, turn)
 
     def _forward_admit(self, request: messages.Admit, turn: Turn) -> None:
         """Forward an admission request to the leader, or handle it directly if this agent is the leader."""

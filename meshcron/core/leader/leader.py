@@ -19,6 +19,7 @@ from meshcron.core.leader.losses import Losses
 from meshcron.core.leader.machine_watch import MachineWatch
 from meshcron.core.leader.member_changes import MemberChanges
 from meshcron.core.leader.member_tags import TagRecorder
+from meshcron.core.leader.name_conflicts import NameConflicts
 from meshcron.core.leader.notifier import Notifier
 from meshcron.core.leader.placement.availability import Availability
 from meshcron.core.leader.placement.intents import IntentBuilder
@@ -106,6 +107,7 @@ class LeaderTerm:
         self._clock_watch = ClockWatch(shared)
         self._reports = Reports(shared, self._clock_watch.skew.ahead_us, hand_backs)
         self._member_changes = MemberChanges(shared, WATCH_US)
+        self.name_conflicts = NameConflicts(shared.known)
         self.preferred_learners: frozenset[str] = frozenset()
         """The members that get the log besides the replicas, because they would make the best voters."""
         self.ready = False
@@ -300,6 +302,7 @@ class LeaderTerm:
 
     def admit(self, message: Admit, turn: Turn) -> None:
         if self.ready:
+            self.name_conflicts.requested(message.profile, turn)
             self.upgrades.admitting(message.profile)
             self._member_changes.admit(message, turn)
 
