@@ -197,6 +197,14 @@ class Outage(Struct, frozen=True, kw_only=True):
     """The receivers that were already notified."""
 
 
+SWITCHED_OFF_VOTERS = (
+    'If machines are switched off on purpose, run "meshcron config set sometimes_offline true" on each, and restart '
+    "its agent. Only the machines that are always on then vote"
+)
+"""The advice if there is no leader, and a voter without that setting is offline. No automatic rule could tell a room
+that is switched off from a network partition."""
+
+
 def is_sometimes_offline(facts: Mapping[str, str]) -> bool:
     """Whether a machine with these built-in tags is expected to be offline at times."""
     return SOMETIMES_OFFLINE in facts

@@ -13,6 +13,7 @@ from meshcron.cli.doctor.findings import Finding, counted, from_text, from_warni
 from meshcron.cli.doctor.network import others
 from meshcron.domain.backups import BACKUP_AGE_US_MAX
 from meshcron.domain.diagnosis import Diagnosis, EtcdHealth, MachineReport
+from meshcron.domain.notices import SWITCHED_OFF_VOTERS
 from meshcron.domain.reasons import sleep_words
 from meshcron.domain.versions import refused_warning
 from meshcron.systemd import see_log
@@ -115,6 +116,8 @@ def check_quorum(report: Diagnosis, *, has_other_problem: bool) -> Iterator[Find
         otherwise = "check again in a few seconds" if on_etcd else "start the other machines"
         first = "fix the problems above first" if has_other_problem else otherwise
         remedy = f"{first}; {see_log()} of the agent"
+        if not on_etcd and any(one.voter and not (one.online or one.sometimes_offline) for one in report.machines):
+            remedy += f". {SWITCHED_OFF_VOTERS}"
         yield Finding("quorum", "problem", f"not ready: {without_own_name(report.why_no_writes)}", remedy)
         return
     machines = report.machines

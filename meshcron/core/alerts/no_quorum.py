@@ -19,7 +19,15 @@ from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Instant
-from meshcron.domain.notices import NAMES_MAX, Message, Notice, Outage, SendResult, is_sometimes_offline
+from meshcron.domain.notices import (
+    NAMES_MAX,
+    SWITCHED_OFF_VOTERS,
+    Message,
+    Notice,
+    Outage,
+    SendResult,
+    is_sometimes_offline,
+)
 from meshcron.formats.messages import Heartbeat, MemberInfo
 
 PAUSE_US = 5 * SECOND_US
@@ -127,6 +135,8 @@ class NoQuorum:
         notice = Notice(event="no_quorum", job="", agent=self._settings.name, at_wall_us=since_wall_us, offline=offline)
         if self._settings.ledger == "etcd":
             notice = replace(notice, reason=ON_ETCD)
+        elif any(one.voter and one.name in offline and not self._is_sometimes_offline(one) for one in listed):
+            notice = replace(notice, reason=f"{SWITCHED_OFF_VOTERS}.")
         identity = f"{self._settings.node_id}|{receiver}|{now.wall_us}"
         id_ = hashlib.sha256(identity.encode()).hexdigest()[:32]
         notices = (with_jobs(notice, active_jobs(self._state)),)

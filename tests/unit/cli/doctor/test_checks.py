@@ -334,6 +334,23 @@ def test_doctor_confirms_failover_for_two_servers_if_there_is_a_third_voter_or_e
     assert (finding.status, "survives the loss of" in finding.message) == ("ok", True)
 
 
+@pytest.mark.parametrize(
+    ("fields", "ledger", "is_named"),
+    [
+        ({}, "embedded", True),
+        ({}, "etcd", False),
+        ({"online": True}, "embedded", False),
+        ({"voter": False}, "embedded", False),
+        ({"sometimes_offline": True}, "embedded", False),
+    ],
+)
+def test_without_a_leader_doctor_names_sometimes_offline_if_an_offline_voter_lacks_it(fields, ledger, is_named):
+    machines = (OWN, replace(replace(PEER, online=False, voter=True), **fields))
+    report = replace(ALONE, machines=machines, ledger=ledger, why_no_writes="no majority of the voters")
+    [finding] = cluster.check_quorum(report, has_other_problem=False)
+    assert (finding.status, "config set sometimes_offline true" in finding.remedy) == ("problem", is_named)
+
+
 def test_doctor_advises_starting_offline_machines_but_not_sleeping_ones():
     down = replace(PEER, online=False)
     machines = (OWN, down, replace(down, name="nas", sometimes_offline=True))
