@@ -14,27 +14,40 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parents[2]))
 
-from tests.simulation import backfill_seeds, cluster_seeds, combinations, health_seeds, test_seeds
+from tests.simulation import backfill_seeds, cluster_seeds, combinations, health_seeds, room_seeds, test_seeds
 
 PROGRESS_S = 30
 CHUNK = 10
 """Seeds per task of a worker process: a few seconds of work, so that progress shows soon."""
 
 
-def run_some(first: int, count: int, *, alone: bool, on_etcd: bool, whole: bool) -> tuple[list[tuple[int, str]], int]:
-    """Run `count` seeds. Returns the failures (first line, or traceback if `whole`) and the number of events."""
-    scenario = test_seeds.run_and_check_seed if alone else partial(cluster_seeds.run_and_check_seed, on_etcd=on_etcd)
+def run_cluster_seed(seed: int, *, on_etcd: bool) -> int:
+    """Run a cluster seed, and the other kinds of seeds that go with its number. Returns the number of events."""
+    events = cluster_seeds.run_and_check_seed(seed, on_etcd=on_etcd).events
+    if combinations.combined([seed]):
+        events += combinations.run_combination_seed(seed, on_etcd=on_etcd).events
+    if backfill_seeds.with_backfills([seed]):
+        events += backfill_seeds.run_backfill_seed(seed, on_etcd=on_etcd).events
+    if health_seeds.with_health([seed]):
+        events += health_seeds.run_health_seed(seed, on_etcd=on_etcd).events
+    if seed % room_seeds.ROOMS_EVERY == 0:
+        events += room_seeds.run_room_seed(seed // room_seeds.ROOMS_EVERY, on_etcd=on_etcd).events
+    return events
+
+
+def run_some(first: int, count: int, *, wanted: argparse.Namespace) -> tuple[list[tuple[int, str]], int]:
+    """Run `count` seeds. Returns the failures (a line each; for one seed, its traceback) and the event count."""
+    on_etcd, whole = wanted.ledger == "etcd", wanted.count == 1
     failed: list[tuple[int, str]] = []
     events = 0
     for seed in range(first, first + count):
         try:
-            events += scenario(seed).events
-            if not alone and combinations.combined([seed]):
-                events += combinations.run_combination_seed(seed, on_etcd=on_etcd).events
-            if not alone and backfill_seeds.with_backfills([seed]):
-                events += backfill_seeds.run_backfill_seed(seed, on_etcd=on_etcd).events
-            if not alone and health_seeds.with_health([seed]):
-                events += health_seeds.run_health_seed(seed, on_etcd=on_etcd).events
+            if wanted.alone:
+                events += test_seeds.run_and_check_seed(seed).events
+            elif wanted.rooms:
+                events += room_seeds.run_room_seed(seed, on_etcd=on_etcd).events
+            else:
+                events += run_cluster_seed(seed, on_etcd=on_etcd)
         except Exception as failure:  # noqa: BLE001 - any exception is the seed's result
             line = f"{type(failure).__name__}: {failure}".splitlines()[0]
             failed.append((seed, traceback.format_exc() if whole else line))
@@ -51,7 +64,9 @@ def main() -> int:
     """Run the requested seeds. Returns 0 if all pass, and 1 otherwise."""
     parser = argparse.ArgumentParser(prog="scripts/seeds")
     parser.add_argument("--ledger", choices=("embedded", "etcd"), default="embedded")
-    parser.add_argument("--alone", action="store_true")
+    kinds = parser.add_mutually_exclusive_group()
+    kinds.add_argument("--alone", action="store_true")
+    kinds.add_argument("--rooms", action="store_true")
     parser.add_argument("count", type=int, nargs="?", default=10_000)
     parser.add_argument("first", type=int, nargs="?", default=0)
     wanted = parser.parse_args()
@@ -59,13 +74,13 @@ def main() -> int:
     if wanted.alone and on_etcd:
         parser.error("--alone simulates only the embedded log; use --alone or --ledger etcd")
     processes = len(os.sched_getaffinity(0))
-    options = ["--alone"] * wanted.alone + ["--ledger", "etcd"] * on_etcd
+    options = ["--alone"] * wanted.alone + ["--rooms"] * wanted.rooms + ["--ledger", "etcd"] * on_etcd
     print(f"{wanted.count} seeds from {wanted.first} on, {processes} at a time", flush=True)
     began = shown = time.monotonic()
     done = events = 0
     failed: list[tuple[int, str]] = []
     end = wanted.first + wanted.count
-    some = partial(run_some, alone=wanted.alone, on_etcd=on_etcd, whole=wanted.count == 1)
+    some = partial(run_some, wanted=wanted)
     with ProcessPoolExecutor(processes, initializer=collect_rarely) as pool:
         work = {
             pool.submit(some, first, min(CHUNK, end - first)): min(CHUNK, end - first)
