@@ -164,7 +164,11 @@ class RealAgent:
                 stdout=log,
                 stderr=log,
             )
-        wait_for(lambda: not self.running or (self.directory / "agent.json").exists(), "the agent's start")
+        try:
+            wait_for(lambda: not self.running or (self.directory / "agent.json").exists(), "the agent's start")
+        except BaseException:
+            self.kill()  # a fixture that fails here has no teardown
+            raise
         assert self.running, self.log
 
     def kill(self) -> None:
