@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from http import HTTPStatus
 from typing import Any
 
@@ -156,9 +156,12 @@ def _stranded(client: Client) -> int:
     return 0 if is_older else int(response.headers.get("X-Total-Count", 0))
 
 
-def jobs_losing(client: Client, name: str) -> list[str]:
-    """The enabled jobs that cannot run without a machine. Ask before it leaves. A worker may not see any."""
-    members = optional_list(client, "members")
+def jobs_losing(client: Client, name: str, removed: Collection[str] = ()) -> list[str]:
+    """The enabled jobs that cannot run without a machine. Ask before it leaves. A worker may not see any.
+
+    The agent may not know yet that the machines in `removed` are leaving.
+    """
+    members = [one for one in optional_list(client, "members") if one["Name"] not in removed]
     leaving = [one for one in members if name in (one["Name"], one.get("id"))]
     staying = [one for one in members if one not in leaving and MEMBER_STATUS.get(one["Status"]) != "leaving"]
 
@@ -222,7 +225,7 @@ def why_not_ready(client: Client) -> str:
 def members(connect: Callable[[], Client], screen: Screen, ctx: click.Context, wide: bool) -> None:
     """List the machines of the cluster.
 
-    "members rm NAME" removes a machine permanently.
+    "members rm NAME..." removes machines permanently.
     """
     if ctx.invoked_subcommand is None:
         _list(connect(), screen, wide=wide)
@@ -238,26 +241,46 @@ def list_members(client: Client, screen: Screen, wide: bool) -> None:
 
 
 @members.command("rm")
-@click.argument("name", callback=filled, shell_complete=machine_names)
+@click.argument("names", metavar="NAME...", nargs=-1, required=True, callback=filled, shell_complete=machine_names)
 @with_screen
 @with_client
-def remove(client: Client, screen: Screen, name: str) -> None:
-    """Remove a machine from the cluster permanently.
+def remove(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
+    """Remove machines from the cluster permanently.
 
-    Another machine takes over its vote, and its active runs get 10 minutes to finish. It keeps the cluster key.
+    Other machines take over their votes, and their active runs get 10 minutes to finish. They keep the cluster key. If
+    a name does not exist, no machine is removed.
     """
-    jobs = optional_list(client, "standalone") if name in offline_machines(client) else []
-    held = [job["name"] for job in jobs if name in job["machines"]]
-    losing = jobs_losing(client, name)
-    try:
-        response = client.call("DELETE", url_path("members", name))
-    except ApiFailure as error:
-        raise _with_nearest(client, name, error) from None
-    _left(screen, response.value)
-    screen.line("The machine still has the cluster key, and can use it to join again.")
-    if held:
-        screen.warning(f"{name} is offline, and keeps running {listed(held)} until it is back or its agent is stopped")
-    warn_of_lost_machine(screen, response.value["name"], losing)
+    order = _removal_order(client, names) if names[1:] else list(names)
+    removed: list[Member] = []
+    for name in order:
+        jobs = optional_list(client, "standalone") if name in offline_machines(client) else []
+        held = listed([job["name"] for job in jobs if name in job["machines"]])
+        losing = jobs_losing(client, name, [one["name"] for one in removed])
+        try:
+            removed.append(client.call("DELETE", url_path("members", name)).value)
+        except ApiFailure as error:
+            raise _with_nearest(client, name, error) from None
+        _left(screen, removed[-1])
+        if name == order[-1]:
+            subject = "The machines still have" if order[1:] else "The machine still has"
+            screen.line(f"{subject} the cluster key, and can use it to join again.")
+        if held:
+            screen.warning(f"{name} is offline, and keeps running {held} until it is back or its agent is stopped")
+        warn_of_lost_machine(screen, removed[-1]["name"], losing)
+    screen.result(removed if names[1:] else removed[0])
+
+
+def _removal_order(client: Client, given: tuple[str, ...]) -> list[str]:
+    """Check several names or IDs. The agent's own machine goes last, because it forwards the other requests."""
+    found: list[Member] = client.get(url_path("members"))
+    known = {key: one["Name"] for one in found for key in (one["Name"], one.get("id"))}
+    if unknown := [name for name in given if name not in known]:
+        raise unknown_machine(unknown[0], [one["Name"] for one in found])
+    names = dict.fromkeys(known[name] for name in given)
+    if all(one["Name"] in names or _state(one) == "leaving" for one in found):
+        raise Failure("cannot remove all machines of the cluster. Leave one out")
+    own = client.get(url_path(""))["agent"]["name"]
+    return sorted(names, key=lambda name: name == own)
 
 
 members.add_command(reassign)
@@ -284,12 +307,12 @@ def leave(client: Client, screen: Screen) -> None:
             raise
         message = f'{error.reason}; "meshcron members rm NAME" on another machine also removes this one'
         raise Failure(message, NOT_ALLOWED) from None
+    screen.result(response.value)
     _left(screen, response.value)
     warn_of_lost_machine(screen, response.value["name"], losing)
 
 
 def _left(screen: Screen, response: Member) -> None:
-    screen.result(response)
     name = response["name"]  # a removed agent is disconnected, so it learns of its removal last
     screen.line(f'{name} is leaving. Stop its agent when "meshcron members" on another machine no longer lists it.')
 

@@ -134,6 +134,54 @@ def test_removing_an_unknown_member_exits_with_code_3(cli: Any, agent: Any) -> N
         assert (result.exit_code, result.stderr) == (3, f"meshcron: {line}\n")
 
 
+def room(agent: Any) -> None:
+    """Add two offline PCs to the agent's own machine, `one`."""
+    agent.members = [make_member("one", id="id-one")]
+    agent.members += [make_member(name, id=f"id-{name}", Status=4, Tags={"room": "a"}) for name in ("pc1", "pc2")]
+    for one in agent.members:
+        for key in (one["Name"], one["id"]):
+            agent.will_respond("DELETE", f"/v1/members/{key}", Reply(202, {"name": one["Name"]}))
+
+
+def removals(agent: Any) -> list[str]:
+    return [one.path.removeprefix("/v1/members/") for one in agent.requests if one.method == "DELETE"]
+
+
+def test_members_rm_removes_several_machines_and_names_a_job_that_loses_them_all(cli: Any, agent: Any) -> None:
+    room(agent)
+    agent.jobs = {"update": make_job("update", tags={"room": "a"})}
+    result = cli("members", "rm", "pc1", "pc2")
+    advice = 'is leaving. Stop its agent when "meshcron members" on another machine no longer lists it.'
+    key = "The machines still have the cluster key, and can use it to join again."
+    assert (result.exit_code, result.stdout) == (0, f"pc1 {advice}\npc2 {advice}\n{key}\n")
+    [warning] = result.stderr.splitlines()
+    assert warning.startswith("warning: these jobs cannot run without pc2: update. ")
+
+
+@pytest.mark.parametrize(
+    ("names", "code", "removed"),
+    [
+        (("pc1", "pc2", "pc22"), 3, []),
+        (("pc1", ""), 2, []),
+        (("pc1", "pc2", "one"), 1, []),
+        (("pc1", "pc1", "id-pc1", "id-pc2"), 0, ["pc1", "pc2"]),
+        (("one", "pc1"), 0, ["pc1", "one"]),
+    ],
+    ids=["a typo", "an empty name", "all machines", "repeated names and IDs", "the agent's own machine last"],
+)
+def test_members_rm_checks_all_names_before_it_removes_any(
+    cli: Any, agent: Any, names: tuple[str, ...], code: int, removed: list[str]
+) -> None:
+    room(agent)
+    assert (cli("members", "rm", *names).exit_code, removals(agent)) == (code, removed)
+
+
+def test_members_rm_prints_an_object_for_one_name_and_a_list_for_several(cli: Any, agent: Any) -> None:
+    room(agent)
+    assert json.loads(cli("members", "rm", "--json", "one").stdout) == {"name": "one"}
+    assert json.loads(cli("members", "rm", "--json", "pc1", "pc2").stdout) == [{"name": "pc1"}, {"name": "pc2"}]
+
+
 def test_members_rm_uses_connection_options_that_are_given_before_the_subcommand(
     cli: Any, agent: Any, tmp_path: Path
 ) -> None:
