@@ -6,7 +6,6 @@ unshare --net .venv/bin/python -m tests.released.record DIRECTORY
 from __future__ import annotations
 
 import json
-import lzma
 import os
 import shutil
 import signal
@@ -53,6 +52,7 @@ from tests.released.sample import (
     load,
     on_pool,
     served_certificate,
+    write_logs,
 )
 from tests.released.scenes import SCENES
 from tests.released.upgraded import claim
@@ -160,11 +160,7 @@ def record(target: Path, work: Path) -> None:
         logs |= {scene.__name__: scene() for scene in SCENES}
         logs |= {"upgrade": _upgrade(), "home": whole_log(run_health_seed(HEALTH_SEED).leader())}
     logs |= {f"seed {one}": log_at_protocol(one, PROTOCOL) for one in SEEDS}
-    steps = {
-        name: [(entries.encode(entry).decode(), rows) for entry, rows in zip(log, effects(log)[1], strict=True)]
-        for name, log in logs.items()
-    }
-    (target / f"logs-{RELEASE}.json.xz").write_bytes(lzma.compress(json.dumps(steps).encode()))
+    write_logs(RELEASE, logs, target)
 
 
 def _release_build(work: Path) -> dict[str, str]:

@@ -7,7 +7,7 @@ import json
 import lzma
 import sqlite3
 import ssl
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import replace
 from functools import cache
@@ -22,7 +22,7 @@ from msgspec.structs import FieldInfo, fields
 from meshcron.core.catalog.catalog import Catalog
 from meshcron.core.catalog.state.state import State
 from meshcron.core.ledger.interface import Committed
-from meshcron.formats.entries import Entry
+from meshcron.formats.entries import Entry, encode
 from meshcron.formats.protocol import PROTOCOL_SCHEMA
 from meshcron.formats.rows import Loaded, PendingRow
 from meshcron.store.files import directory
@@ -73,10 +73,19 @@ def sample_of(version: str, protocol: int) -> Release:
 
 
 @cache
-def logs_of(sample: Release) -> dict[str, list[Step]]:
+def logs_of(sample: Release | str) -> dict[str, list[Step]]:
     """Each log by name."""
     logs: dict[str, list[Step]] = json.loads(lzma.decompress((RELEASED / f"logs-{sample}.json.xz").read_bytes()))
     return logs
+
+
+def write_logs(name: str, logs: Mapping[str, Sequence[Entry]], target: Path = RELEASED) -> None:
+    """Record logs, with the rows that the current build produces for each entry."""
+    steps = {
+        label: [(encode(entry).decode(), rows) for entry, rows in zip(log, effects(log)[1], strict=True)]
+        for label, log in logs.items()
+    }
+    (target / f"logs-{name}.json.xz").write_bytes(lzma.compress(json.dumps(steps).encode()))
 
 
 def steps_of(sample: Release) -> list[Step]:

@@ -9,7 +9,7 @@ from meshcron.domain.constants import DAY_US, SECOND_US
 from meshcron.domain.notices import SOMETIMES_OFFLINE
 from meshcron.domain.run_variables import time_variable
 from meshcron.formats.protocol import PROTOCOL, Change
-from tests.simulation import wake_scenes
+from tests.simulation import rooms, wake_scenes
 from tests.simulation.combinations import whole_log
 from tests.simulation.condition_scenes import finish
 from tests.simulation.health_scenes import home_with
@@ -172,4 +172,31 @@ def backfills():
     return whole_log(led(site.world))
 
 
-SCENES = (shutdown, woken_reboot, replaced_order, open_runs, stopped_parent, no_free_slot, child_after_boot, backfills)
+def taken_name(protocol=PROTOCOL, *, is_voter=False):
+    """A PC returns with an empty data directory. A scheduled run of a job with an age has waited for it. So has a
+    manual run, which also needs a second PC."""
+    with rooms.short_times():
+        site = rooms.Site(1, 3, 2, "default") if is_voter else rooms.Site(1, 1, 2)
+        site.world.unasked = protocol
+        pc, needed = site.pcs
+        needed.tags = {}
+        site.boot(site.servers + site.pcs)
+        site.run_for(15)
+        assert (pc.node_id in led(site.world).agent.ledger.voters) == is_voter
+        site.power_off([needed])
+        put(site.world, "manual", "@manually", tags=rooms.PCS, needs=(needed.name,))
+        site.run_for(4)
+        run_now(site.world, "manual")
+        site.power_off([pc])
+        site.run_for(4)
+        site.add_once("update", overdue_after_us=DAY_US)
+        site.run_for(rooms.NAME_SILENCE_S)
+        site.power_on([pc], is_empty=True)
+        site.run_for(8)
+        return whole_log(led(site.world))
+
+
+SCENES = (
+    *(shutdown, woken_reboot, replaced_order, open_runs, stopped_parent, no_free_slot, child_after_boot, backfills),
+    taken_name,
+)

@@ -22,7 +22,9 @@ from meshcron.formats import entries
 from meshcron.formats.entries import Entry
 from meshcron.formats.protocol import JOB_FIELDS, PROTOCOL_SCHEMA
 from tests.integration.agent.real_agent import environment
-from tests.released.releases import R_AF03D821, Release, last_in_ci, releases_since
+from tests.released.releases import R_3BABC4DC, R_AF03D821, Release, last_in_ci, releases_since
+from tests.released.sample import replay
+from tests.released.scenes import taken_name
 from tests.simulation.combinations import log_at_protocol
 from tests.unit.core.book import Book
 from tests.unit.core.random_log import RandomLog
@@ -82,10 +84,9 @@ class SeededLog(RandomLog):
 
 
 class SimulatedLog:
-    """The log of a simulated cluster that stays at `protocol`, and the rows of each entry."""
+    """The log of a simulated cluster, and the rows of each entry."""
 
-    def __init__(self, seed: int, protocol: int) -> None:
-        log = log_at_protocol(seed, protocol)
+    def __init__(self, log: list[Entry]) -> None:
         catalog = Catalog(State())
         self.bodies = [entries.encode(entry).decode() for entry in log]
         self.produced = [encoded(catalog.apply(Committed(at, 1, at, one))[1]) for at, one in enumerate(log, 1)]
@@ -120,7 +121,21 @@ def test_each_log_entry_produces_the_same_rows_as_in_the_release(release: Releas
 def test_this_build_and_the_release_compute_the_same_rows_for_waiting_runs(release, old_build):
     """Simulated clusters produce logs in which runs wait for conditions, locks, parent jobs and other machines. The
     current build and a released build each apply these logs, and must store the same rows."""
-    compare([SimulatedLog(seed, release.protocol) for seed in range(SIMULATED_LOGS)], release, old_build)
+    logs = [SimulatedLog(log_at_protocol(seed, release.protocol)) for seed in range(SIMULATED_LOGS)]
+    compare(logs, release, old_build)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("release", [R_3BABC4DC], indirect=True, ids=str)
+@pytest.mark.parametrize("is_voter", [False, True], ids=["worker", "voter"])
+def test_a_taken_name_with_waiting_runs_produces_the_same_rows_as_in_the_release(release, old_build, is_voter):
+    """Nothing is inherited until the cluster uses protocol 9."""
+    log, state = taken_name(release.protocol, is_voter=is_voter), State()
+    [taken] = (at for at, one in enumerate(log) if isinstance(one, entries.MemberPut) and one.replaces >= 0)
+    list(replay(log[:taken], state))
+    waiting = state.waiting_on(state.members[log[taken].replaces].node_id)
+    assert (state.protocol, sorted(one.catches_up for one in waiting)) == (release.protocol, [False, True])
+    compare([SimulatedLog(log)], release, old_build)
 
 
 def compare(books, release, old_build):
