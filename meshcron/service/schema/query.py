@@ -97,7 +97,7 @@ class Query:
 
     def members(self, name: str) -> Iterator[tuple[str, str]]:
         """The parameters `name=key=value` and `name[key]=value`, as pairs of key and value."""
-        for pair in filter(None, self.all(name)):
+        for pair in filter(None, self.all(name) + self.all(f"{name}[]")):  # axios adds `[]` to the name of a list
             key, equals, value = pair.partition("=")
             if not equals:
                 hint = f"{name}=KEY=VALUE or {name}[KEY]=VALUE"

@@ -30,6 +30,14 @@ def test_a_listed_pair_is_split_at_its_first_equals_sign() -> None:
     assert list(query.members("metadata")) == [("url", "/?a=1"), ("note", "")]
 
 
+def test_a_list_whose_name_ends_with_empty_brackets_is_read_as_pairs() -> None:
+    """axios sends `{metadata: ["customer=1"]}` as `metadata[]=customer=1`."""
+    query = Query({"metadata[]": [b"customer=1", b"", b"site=a"], "tags[]": [b"role"]})
+    assert list(query.members("metadata")) == [("customer", "1"), ("site", "a")]
+    with pytest.raises(InvalidRequest, match="KEY=VALUE"):
+        list(query.members("tags"))
+
+
 def test_paging_parameters_are_parsed_and_default_to_the_whole_list() -> None:
     assert Query({}).page() == Paging(start=0, end=None, sort="", descending=False)
     assert Query({}).page(descending=True).descending
