@@ -30,10 +30,19 @@ _DONE = re.compile(rf"({'|'.join(VERBS)})-([0-9]{{1,6}})-([0-9]{{1,10}})")
 
 def url_after(page: Page, url: str, action: str, names: Sequence[str]) -> str:
     """`url`, with the confirmation of this action instead of an earlier one."""
+    done = ("done", f"{action}-{len(names)}-{page.context.wall_clock_us() // SECOND_US}")
+    return _replaced(url, [done, ("job", names[0])] if len(names) == 1 else [done])
+
+
+def url_without(url: str) -> str:
+    """`url` without its confirmation. After a cancelled action, that would seem to confirm it."""
+    return _replaced(url, [])
+
+
+def _replaced(url: str, confirmation: list[tuple[str, str]]) -> str:
     path, _, query = url.partition("?")
     pairs = [pair for pair in parse_qsl(query, keep_blank_values=True) if pair[0] not in {"done", "job"}]
-    pairs.append(("done", f"{action}-{len(names)}-{page.context.wall_clock_us() // SECOND_US}"))
-    return f"{path}?{urlencode([*pairs, ('job', names[0])] if len(names) == 1 else pairs)}"
+    return f"{path}?{urlencode(pairs + confirmation)}".removesuffix("?")
 
 
 def shown(page: Page) -> str:

@@ -174,14 +174,14 @@ class JobsPage(Page):
         """Applies an action to each selected job. The error names the jobs for which it failed."""
         form = self.form()
         names, action = form.all("pick"), form.get("do", "")
-        url = self.request.uri or links.page_url("jobs")
+        url = confirmations.url_without(self.request.uri or links.page_url("jobs"))
         if action in {"acknowledge_all", "run_all"}:
             await GroupAction(self, url).respond()
             return
         if action in {"delete", "ask"}:
             self.check_role("editor")
         if action in CONFIRMATIONS:
-            self.show_page(*CONFIRMATIONS[action], names=names)
+            self.show_page(*CONFIRMATIONS[action], names=names, back=url)
             return
         if action not in ACTIONS:
             raise unknown_action()

@@ -237,10 +237,10 @@ def listed_errors(html):
     return [(text(row).split()[0], re.findall("<pre>(.*?)</pre>", row)) for row in rows]
 
 
-def select(browser, html, do, *names):
+def select(browser, html, do, *names, url=FAILING):
     """Presses a button of the bulk bar."""
     fields = re.findall(r'type="hidden" name="(form_key|index|run:\w+)" value="([^"]*)"', html)
-    return browser.post(FAILING, [*fields, *(("pick", name) for name in names)], do=do)
+    return browser.post(url, [*fields, *(("pick", name) for name in names)], do=do)
 
 
 def confirmation(browser, response):
@@ -292,6 +292,15 @@ def test_a_confirmation_does_not_count_a_job_that_has_recovered_meanwhile(admin,
     cluster.add_execution("a")
     for _ in range(2):
         assert confirmation(admin, admin.post("/ui/", do="acknowledge_all", **form_of(shown))) == "Acknowledged 2 jobs"
+
+
+@pytest.mark.parametrize("do", ["run_all", "ask", "ask-pause"])
+def test_going_back_from_a_question_does_not_show_the_previous_confirmation(admin, cluster, do):
+    fail(cluster, "ab")
+    shown = page(admin, FAILING)
+    url = select(admin, shown, "acknowledge_all", "a").headers["Location"]
+    question = select(admin, shown, do, "b", url=url).body.decode()
+    assert re.findall(r'href="([^"]*)">Go back', question) == [FAILING]
 
 
 @pytest.mark.parametrize("query", ["done=sell-1-0", "done=run-1", f"done=run-1-{'9' * 20}", "job=a"])
