@@ -178,6 +178,8 @@ class Change:
     TAKEN_NAMES = 9
     """The agent that takes a member's name inherits its waiting runs that catch up, and the others are missed. It also
     inherits the age of each job with `overdue_after`."""
+    MORE_PROBLEMS = 9
+    """A health record keeps 60 problems instead of 20."""
 
 
 class ProtocolSchema(Struct, frozen=True):

@@ -71,7 +71,7 @@ class HealthRecords:
             if whole:
                 whole = replace(self._without_replaced(whole, final, is_late=is_late), result="")
         if problem and not is_outdated:
-            health = outcomes.explained(outcomes.with_problem(health, problem), final)
+            health = outcomes.explained(outcomes.with_problem(health, problem, self._state.protocol), final)
         if final.status is Status.SUCCESS and not is_outdated:
             health = outcomes.with_warning(health, final)
             if whole:
@@ -130,7 +130,7 @@ class HealthRecords:
             due_wall_us=due_us,
             index=self._now.index,
         )
-        self._put(outcomes.with_problem(health, problem))
+        self._put(outcomes.with_problem(health, problem, self._state.protocol))
 
     def retried(self, failed: Execution) -> None:
         """Keep a failed attempt, which becomes the result of its run if the retry is given up."""
@@ -147,7 +147,7 @@ class HealthRecords:
         """Record a problem from before the upgrade, unless the job has had another outcome there since."""
         health = self._record_for(job, node_id, job.cursor_wall_us + 1)
         if not health.result and not any(one.index for one in health.problems):
-            self._put(outcomes.with_problem(health, problem))
+            self._put(outcomes.with_problem(health, problem, self._state.protocol))
 
     def cleared(self, job: JobState) -> None:
         """Forget the results of a job whose history and counters a user has deleted. It stays overdue."""
@@ -289,7 +289,7 @@ class HealthRecords:
         whole = whole_record(self._state, job)
         for problem in health.problems:
             if problem.status != UNREPORTED:
-                whole = outcomes.with_problem(whole, problem)
+                whole = outcomes.with_problem(whole, problem, self._state.protocol)
         if health.success_wall_us >= whole.success_wall_us:
             whole = replace(
                 whole,
