@@ -12,8 +12,8 @@ from meshcron.domain.results import problem_of
 from meshcron.service.service import Service
 from meshcron.service.sources import JobAttributes
 
-READ_MAX = 500
-"""How many executions of a job are searched: the 100 runs that a job keeps by default, on five machines."""
+READ_MAX = 3000
+"""How many executions of a job are searched: the 100 runs that a job keeps by default, on 30 machines."""
 
 
 class MissedRun(Struct, frozen=True):

@@ -11,17 +11,16 @@ from meshcron.formats.messages import AGENT_WAS_AWAY
 from meshcron.service.missed_run import MissedRuns
 from meshcron.service.service import Service
 from tests.unit.api.api_fake import FakeCluster
-from tests.unit.core.book import Book
+from tests.unit.core.classroom import ROOM, classroom
 from tests.unit.core.disk import second
 
 
 class Reader(FakeCluster):
-    """A fake cluster whose tables and metrics come from a real catalog (`Book`) with two machines and one job."""
+    """A fake cluster whose tables and metrics come from a real catalog (`Book`) with one job."""
 
-    def __init__(self, **fields):
+    def __init__(self, machines=2, **fields):
         super().__init__()
-        self.book = book = Book(members=2)
-        book.apply(entries.ProtocolVersion(4))
+        self.book = book = classroom(4, machines)
         book.put(**{"start_deadline_us": 60 * SECOND_US, "catch_up": "skip", **fields})
         self.queries, self.has_metrics = 0, True
         service = Service(
@@ -86,6 +85,20 @@ def test_a_success_on_other_machines_does_not_hide_a_missed_run():
     reader.run(3, down=(2,))
     assert reader.missed() == (1, ("agent2",))
     reader.run(4)
+    assert reader.missed() is None
+
+
+def test_a_missed_run_is_found_behind_the_later_runs_of_a_whole_room():
+    """A machine misses a run, and is then paused. The other 29 go on, until the history is as long as by default."""
+    reader, others = Reader(ROOM), tuple(range(1, ROOM))
+    reader.run(1, targets=others, down=(ROOM,))
+    for tick in range(2, 101):
+        *rest, paused = reader.book.launch(tick, targets=(*others, ROOM)).opened
+        items = [item for one in rest for item in reader.book.result(one, at=tick).items]
+        items += reader.book.result(paused, "skipped", at=tick, reason="paused").items
+        reader.book.apply(entries.Results(second(tick), tuple(items)))
+    assert reader.missed() == (1, ("agent30",))
+    reader.run(101, targets=(*others, ROOM))
     assert reader.missed() is None
 
 
