@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import contextmanager
 from datetime import UTC, datetime
+from string import digits
 
 from meshcron.core import effects
 from meshcron.domain import commands
@@ -36,7 +37,7 @@ class Lan:
         world = self.world = Cluster(1, on_etcd=on_etcd)
         self.networks = {world.add({"role": "server"}): OFFICE for _ in range(voters)}
         for name, network in workers.items():
-            host = world.add({"role": name.rstrip("123")}, can_vote=False)
+            host = world.add({"role": name.rstrip(digits)}, can_vote=False)
             host.name, self.networks[host] = name, network
             host.idle_after_us = idle_after * SECOND_US
         for host, network in self.networks.items():
