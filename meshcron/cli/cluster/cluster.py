@@ -12,7 +12,7 @@ import click
 import msgspec
 
 from meshcron.cli.base.client import TRANSIENT_CODES, Client, url_path
-from meshcron.cli.base.failures import NO_AGENT, NOT_ALLOWED, ApiFailure, Failure, unknown_machine
+from meshcron.cli.base.failures import NO_AGENT, NOT_ALLOWED, USAGE, ApiFailure, Failure, unknown_machine
 from meshcron.cli.base.groups import Group
 from meshcron.cli.base.options import WIDE, filled, machine_names, with_client, with_optional_client, with_screen
 from meshcron.cli.base.screen import Screen, listed, pairs, terminal_width
@@ -278,7 +278,7 @@ def _removal_order(client: Client, given: tuple[str, ...]) -> list[str]:
         raise unknown_machine(unknown[0], [one["Name"] for one in found])
     names = dict.fromkeys(known[name] for name in given)
     if all(one["Name"] in names or _state(one) == "leaving" for one in found):
-        raise Failure("cannot remove all machines of the cluster. Leave one out")
+        raise Failure("cannot remove all machines of the cluster; leave one out", USAGE)
     own = client.get(url_path(""))["agent"]["name"]
     return sorted(names, key=lambda name: name == own)
 

@@ -163,7 +163,7 @@ def test_members_rm_removes_several_machines_and_names_a_job_that_loses_them_all
     [
         (("pc1", "pc2", "pc22"), 3, []),
         (("pc1", ""), 2, []),
-        (("pc1", "pc2", "one"), 1, []),
+        (("pc1", "pc2", "one"), 2, []),
         (("pc1", "pc1", "id-pc1", "id-pc2"), 0, ["pc1", "pc2"]),
         (("one", "pc1"), 0, ["pc1", "one"]),
     ],
