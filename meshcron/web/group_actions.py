@@ -6,11 +6,14 @@ import asyncio
 import hashlib
 from http import HTTPStatus
 
+from msgspec.structs import replace
+
 from meshcron.domain.model import uid_of_run
 from meshcron.errors import InvalidRequest, MeshcronError
 from meshcron.pacing import paced
 from meshcron.service.actions import reruns
 from meshcron.service.actions.jobs import acknowledge
+from meshcron.service.advice.machines import listed
 from meshcron.web import confirmations
 from meshcron.web.page import FORM_KEY, Form, Page
 from meshcron.web.widgets.text import plural
@@ -64,6 +67,10 @@ class GroupAction:
                 found[name] = "triggered by the success of a parent job"
         self._left_out = {name: one for name, one in found.items() if isinstance(one, str)}
         plans = dict(one for one in found.values() if not isinstance(one, str))
+        async for run_id, plan in paced(list(plans.items())):
+            if machines := await reruns.repeated_successes(self._service, plan):
+                warning = f"it also runs again where it has succeeded: {listed(machines)}"
+                plans[run_id] = replace(plan, warnings=(*plan.warnings, warning))
         self._form["once"] = str(self._service.index())
         self._show(f"Run {plural(len(plans), 'job')} again?" if plans else "No job to run again", list(plans), plans)
 

@@ -18,7 +18,6 @@ from meshcron.formats.backfills import is_backfill_time
 from meshcron.formats.protocol import Change
 from meshcron.pacing import paced
 from meshcron.service.actions.runs import check_run, run_job, variable_warnings
-from meshcron.service.advice.machines import listed
 from meshcron.service.caller import Caller
 from meshcron.service.health.status import Statuses
 from meshcron.service.reads.executions import definitions, searched_definition
@@ -99,8 +98,6 @@ def plan_newest_failure(service: Service, caller: Caller, statuses: Statuses, na
         return "started manually with variables"
     if pausing_failures(attrs.job):
         plan = replace(plan, warnings=(*plan.warnings, "its schedule stays paused until you resume the job"))
-    if good := sorted({one.agent for one in service.run(run_id) if one.status is Status.SUCCESS}):
-        plan = replace(plan, warnings=(*plan.warnings, f"it also runs again where it has succeeded: {listed(good)}"))
     return "a later run exists, so a repeat would be a backfill" if plan.is_backfill else (run_id, plan)
 
 

@@ -114,11 +114,12 @@ def test_confirming_a_warning_does_not_confirm_the_repeat_of_a_success(admin, cl
     assert ([b"already succeeded" in one.body for one in (first, second)], started(cluster)) == ([False, True], [])
 
 
-def test_run_all_again_says_which_job_also_runs_where_it_has_succeeded(admin, cluster):
+@pytest.mark.parametrize("run", ["m1", "m0"], ids=["in the failed run", "in an earlier run for that time"])
+def test_run_all_again_says_which_job_also_runs_where_it_has_succeeded(admin, cluster, run):
     for name in "abc":
         fail(cluster, name, run_id=f"{cluster.add_job(name).uid}-m1", scheduled_wall_us=NOW_US)
     other_machine = {"agent": "agent2", "node_id": "node-2", "scheduled_wall_us": NOW_US}
-    cluster.add_execution("b", run_id=f"{cluster.views['b'].uid}-m1", **other_machine)
+    cluster.add_execution("b", run_id=f"{cluster.views['b'].uid}-{run}", **other_machine)
     items = re.findall(r"(?s)<li>\s*<b>(.*?)</li>", submit(admin, page(admin, "/ui/"), do="run_all"))
     assert [one[0] for one in items if "also runs again where it has succeeded: agent2" in one] == ["b"]
     assert sum("succeeded" in one for one in items) == 1
