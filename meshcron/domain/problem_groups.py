@@ -31,7 +31,7 @@ _VARYING = re.compile(
     rf"|(?<!:)\d\d:\d\d{_SECONDS}(?!:[\da-f:])"  # not a part of an IPv6 or MAC address
     r"|\d+(?:\.\d+)? ?(?:ms|milliseconds)"
     r")(?![\w/]|\.\w)"
-    r"|\[\d+\](?!/|\.\w)"
+    r"|(?<![Pp]ort )\[\d+\](?!/|\.\w)"
     r"""|(?P<path>/[^\s"'\[]*)"""
 )
 """Matches a date, a time, milliseconds or a `[pid]` that is not part of a name. It matches a path only to skip it."""

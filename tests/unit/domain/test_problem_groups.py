@@ -73,7 +73,7 @@ def test_dates_times_pids_and_milliseconds_split_no_group(line, one, other):
         *("db{}", "10.0.0.{}", "10.0.0.12:{}", "port 54{}", "[::1]:{}", "[fd00::10:20:{}]", "10:20:{}:aa:bb:cc"),
         *("host-{}ms", "{}ms.example.org", "[Errno {}]", "HTTP 5{}", "/backup/2026-12-{}", "/data/day=2026-12-{}"),
         *("2026/12/{}/dump", "dump-2026-12-{}", "2026-12-{}.tar", "2026-12-{}-full", "2026-12-31T10:20:{}.tar"),
-        *("http://db1/report?day=2026-12-{}", "/photos/scan[{}].png"),
+        *("http://db1/report?day=2026-12-{}", "/photos/scan[{}].png", "port [54{}]"),
     ],
 )
 def test_hosts_ports_paths_and_error_numbers_split_a_group(template):
