@@ -114,9 +114,10 @@ class Site:
             self.world.run_for(0.25)
             if leader := self.world.leader():
                 dark = {one.node_id for one in leader.agent.roster()} - self._powered_ids()
-                revived = self._seen_offline & (dark - self._listed_offline(leader))
+                offline = self._listed_offline(leader) if dark else set()
+                revived = self._seen_offline & (dark - offline)
                 assert not revived, f"{len(revived)} machines without power are online again"
-                self._seen_offline = dark & self._listed_offline(leader)
+                self._seen_offline = dark & offline
 
     def settle(self):
         """Repair the network, wait for as long as the cluster may take, and check everything."""
