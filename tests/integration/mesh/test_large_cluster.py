@@ -18,7 +18,7 @@ from tests.integration.mesh.commands import cli
 from tests.integration.mesh.real_cluster import MeshAgent, RealCluster
 from tests.unit.api.api_client import HttpResponse
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.timed]  # its agents would starve those of other tests
 
 WAIT_SECONDS = 120.0
 """The timeout of each wait. On a busy machine, 17 interpreters need much of it to start."""
