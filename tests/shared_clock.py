@@ -20,7 +20,7 @@ import signal
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -61,6 +61,7 @@ class SharedClock:
         self._offset_ns = 0
         self._slept_ns: dict[str, int] = {}
         self._asleep_since_ns: dict[str, int] = {}
+        self._powered_off: list[str] = []
         file.touch()
         with self._between_events():
             pass
@@ -90,13 +91,18 @@ class SharedClock:
             self._slept_ns[name] = self._slept_ns.get(name, 0) + slept_ns
             os.kill(pid, signal.SIGCONT)
 
+    def set_powered_off(self, names: Iterable[str]) -> None:
+        """Name all machines that are off. The other agents find that these were silent during a jump."""
+        with self._between_events():
+            self._powered_off = list(names)
+
     @contextmanager
     def _between_events(self) -> Iterator[None]:
         """Hold all agents, and publish the clocks at the end of the block."""
         with self.file.open("r+") as file:
             fcntl.flock(file, fcntl.LOCK_EX)
             yield
-            json.dump([self._offset_ns, self._slept_ns, list(self._asleep_since_ns)], file)
+            json.dump([self._offset_ns, self._slept_ns, [*self._asleep_since_ns, *self._powered_off]], file)
             file.truncate()
 
 

@@ -17,8 +17,8 @@ from tests.integration.agent.real_agent import ROOT, RealAgent, meshcron
 
 PAGES = ["README.md", *(f"docs/{page.name}" for page in sorted((ROOT / "docs").glob("*.md")))]
 
-NEED_A_CLUSTER = {"README.md", "docs/home.md"}
-"""mesh/test_cluster_scripts.py and systemd/test_home.py run the commands of these pages."""
+NEED_A_CLUSTER = {"README.md", "docs/home.md", "docs/lab.md"}
+"""mesh/test_cluster_scripts.py, systemd/test_home.py and netns/test_lab.py run the commands of these pages."""
 
 START = r"(?m)^(?:\.venv/bin/|root@\w+:~# )?meshcron "
 """The beginning of a command line, with or without a prompt."""
