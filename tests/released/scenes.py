@@ -16,6 +16,7 @@ from tests.simulation.health_scenes import home_with
 from tests.simulation.scenes import ask, led, put, run_now
 from tests.simulation.standalone_scenes import WORKERS, Site
 from tests.unit.core.catalog.health.overdue_lab import DEADLINE, MINUTELY, edit, end_runs, kill, with_receivers
+from tests.unit.core.classroom import classroom, launch_everywhere
 from tests.unit.core.lab import Lab
 
 
@@ -196,7 +197,16 @@ def taken_name(protocol=PROTOCOL, *, is_voter=False):
         return whole_log(led(site.world))
 
 
+def many_problems(protocol=PROTOCOL):
+    """A job with a count fails on 21 machines."""
+    book = classroom(protocol, 21)
+    book.put(tags={"role": "pc:21"})
+    for one in launch_everywhere(book, 1):
+        book.end(one, success=False, at=2)
+    return book.log
+
+
 SCENES = (
     *(shutdown, woken_reboot, replaced_order, open_runs, stopped_parent, no_free_slot, child_after_boot, backfills),
-    taken_name,
+    *(taken_name, many_problems),
 )

@@ -15,8 +15,12 @@ from tests.released.sample import decoded, effects, logs_of, meta_rows_of, pendi
 
 SAMPLE = "protocol-9"
 
-EFFECTS = {"TAKEN_NAMES": "taken_name"}
+EFFECTS = {"TAKEN_NAMES": "taken_name", "MORE_PROBLEMS": "many_problems"}
 """Changes of protocol 9, each with the scenario in `scenes.py` whose log depends on it."""
+
+
+def test_each_change_of_protocol_9_has_a_sample():
+    assert {name for name, protocol in vars(Change).items() if protocol == 9} == EFFECTS.keys()
 
 
 @pytest.mark.parametrize("change", EFFECTS)
