@@ -14,7 +14,7 @@ def test_repeating_an_exec_command_needs_the_editor_role(visit: Visit, cluster: 
     """An operator must not rerun a one-off command from `meshcron exec`. The Job, Run and Jobs pages can each start a
     run, so each must check the role."""
     cluster.add_job("exec-reboot-1", listed=False)
-    path = page.format(run=cluster.add_execution("exec-reboot-1", Status.SUCCESS).run_id)
+    path = page.format(run=cluster.add_execution("exec-reboot-1", Status.FAILED).run_id)
     refused = visit().sign_in("operator").send(path, "/ui/", do="run", pick="exec-reboot-1")
     assert cluster.commands == []
     assert b"role editor" in refused.body
