@@ -74,7 +74,7 @@ def _run_status(job: JobJson, run_id: str, final: Sequence[ExecutionJson]) -> Ex
     """The status of a run as in a job's `last_run`, given its executions if it is over.
 
     Unlike in `result_json`, a skipped machine does not count beside a success, unless the job has conditions, or the
-    run is a backfill, which no later run makes up for.
+    run is a backfill, for which no later run catches up.
     """
     needs_each = is_backfill_run(run_id) or any(job.get(key) for key in CONDITION_KEYS)
 
