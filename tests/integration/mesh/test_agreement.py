@@ -209,7 +209,9 @@ class Report:
         return [re.split(r"  +", line) for line in self.output(*args).stdout.splitlines()[1:]]
 
     def rows(self, path):
-        return page(self.browser, path).partition("<tbody data-rows>")[2].partition("</tbody>")[0].split("<tr")[1:]
+        """The rows of a page's table, without those that hold the errors of the job above them."""
+        rows = page(self.browser, path).partition("<tbody data-rows>")[2].partition("</tbody>")[0].split("<tr")[1:]
+        return [row for row in rows if not row.startswith(' class="errors"')]
 
     def listed_runs(self, path):
         rows = [row for row in self.rows(path) if "/ui/runs/" in row]
@@ -292,7 +294,7 @@ class Report:
     def jobs_page(self):
         shown = {re.search(r"job\d+", row)[0]: re.search(STATUS, row)[1] for row in self.rows("/ui/jobs")}
         yield "", shown, {job: WORDS[run.result] for job, run in self.last.items()}
-        failing = [re.search(r"job\d+", row)[0] for row in self.rows("/ui/jobs?status=failed") if "<pre>" not in row]
+        failing = [re.search(r"job\d+", row)[0] for row in self.rows("/ui/jobs?status=failed")]
         yield "failed", sorted(failing), self.failing
 
     def job_pages(self):
