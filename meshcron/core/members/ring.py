@@ -264,9 +264,7 @@ class Ring:
         if node_id in self._gone:
             return True
         if node_id in self._failed:
-            return (
-                True  # until this leader hears it: a new witness suspects nobody yet, and a new leader has no history
-            )
+            return True  # until this leader hears it, because a new witness suspects nobody yet
         if node_id not in self._heard:
             return now_boot_us - max(led_boot_us, self.started_boot_us) > UNHEARD_US
         if node_id not in confirmed:
