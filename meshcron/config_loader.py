@@ -27,6 +27,7 @@ OTHER_VARIABLES = frozenset(
     for word in (
         *("KEY", "URL", "TOKEN"),  # the key is never part of Config; the other two are for the CLI
         *("JOB", "RUN", "EXECUTION", "SCHEDULED_AT", "ATTEMPT", "AGENT"),  # set for jobs, which may start an agent
+        *("LOGICAL_TIME", "LOGICAL_DATE"),  # likewise
         *("WOKEN", "PARENT", "PARENT_STATUS", "PARENT_EXIT_CODE", "PARENT_RUN"),  # set for some jobs
         *("FAIL", "SEEDS"),  # used by the tests
     )

@@ -1,7 +1,7 @@
 """The variables that belong to one run, as opposed to its job. They travel to its retries, and some to its children.
 
-One of them is the time for which a run was requested. `scheduled_wall_us` cannot hold that time, because deadlines and
-catch-up depend on it.
+Two of them are times: the past time for which a run was requested, and its logical time. `scheduled_wall_us` can hold
+neither, because deadlines and catch-up depend on it.
 """
 
 from __future__ import annotations
@@ -14,6 +14,14 @@ from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Execution, Job
 
 SCHEDULED_AT = "MESHCRON_SCHEDULED_AT"
+
+LOGICAL_TIME = "MESHCRON_LOGICAL_TIME"
+"""When the first run of a chain was due or requested, without jitter, in the zone of its job. Since protocol 9."""
+
+LOGICAL_DATE = "MESHCRON_LOGICAL_DATE"
+"""The date of LOGICAL_TIME. It is not stored, but derived at the start of a process."""
+
+PARENT = "MESHCRON_PARENT"
 
 PARENT_NODES = "MESHCRON_PARENT_NODES"
 """In the record of an `on_parent` child that was never triggered: the node ids of its machines. No process gets it."""
@@ -51,6 +59,16 @@ def time_of(run: Run) -> int:
     return as_of_us(run.env) or whole_second_us(max(run.scheduled_wall_us, until_us))
 
 
+def logical_us(run: Run) -> int:
+    """The logical time of a run. For a run from before protocol 9, this is the time that it processes."""
+    return logical_in(run.env) or time_of(run)
+
+
+def logical_in(env: Variables) -> int:
+    """The logical time among the variables of a run; 0 = it has none."""
+    return int(datetime.fromisoformat(env[LOGICAL_TIME]).timestamp()) * SECOND_US if env and LOGICAL_TIME in env else 0
+
+
 def given(env: Variables) -> dict[str, str]:
     """The variables that a user has given, without those that meshcron has set."""
     return {name: value for name, value in (env or {}).items() if not name.startswith("MESHCRON_")}
@@ -58,10 +76,10 @@ def given(env: Variables) -> dict[str, str]:
 
 def inheritable(env: Variables) -> dict[str, str]:
     """The variables of a run that a child job may get."""
-    return given(env) | ({SCHEDULED_AT: env[SCHEDULED_AT]} if env and SCHEDULED_AT in env else {})
+    return given(env) | {name: env[name] for name in (SCHEDULED_AT, LOGICAL_TIME) if env and name in env}
 
 
 def inherited(child: Job, env: Variables) -> dict[str, str]:
     """The variables that a child job takes from the run of its parent."""
-    names = {SCHEDULED_AT, *((child.inherit_parameters and child.parameters) or ())}
+    names = {SCHEDULED_AT, LOGICAL_TIME, *((child.inherit_parameters and child.parameters) or ())}
     return {name: value for name, value in (env or {}).items() if name in names}

@@ -180,6 +180,8 @@ class Change:
     inherits the age of each job with `overdue_after`."""
     MORE_PROBLEMS = 9
     """A health record keeps 60 problems instead of 20."""
+    LOGICAL_TIMES = 9
+    """A run has its logical time among its variables. Problems and rounds are ordered by it."""
 
 
 class ProtocolSchema(Struct, frozen=True):

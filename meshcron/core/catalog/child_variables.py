@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from meshcron.domain.model import Job, Status
-from meshcron.domain.run_variables import PARENT_NODES, inherited
+from meshcron.domain.run_variables import PARENT, PARENT_NODES, inherited
 from meshcron.formats.pending import Progress
 
 
@@ -35,7 +35,7 @@ def child_env(child: Job, parent: Job, run: Progress) -> dict[str, str]:
 def parent_variables(parent: Job, status: Status, exit_code: str, run_id: str) -> dict[str, str]:
     """Return the variables `MESHCRON_PARENT*`."""
     return {
-        "MESHCRON_PARENT": parent.name,
+        PARENT: parent.name,
         "MESHCRON_PARENT_STATUS": status.value,
         "MESHCRON_PARENT_EXIT_CODE": exit_code,
         "MESHCRON_PARENT_RUN": run_id,

@@ -32,6 +32,7 @@ from meshcron.domain.model import (
 )
 from meshcron.domain.reasons import AGENT_SILENT, Reason, reason_of
 from meshcron.domain.rotation import rotation_of
+from meshcron.domain.run_variables import LOGICAL_TIME
 from meshcron.formats import entries
 from meshcron.formats.ledger_messages import Fence
 from meshcron.formats.messages import (
@@ -198,7 +199,7 @@ class Dispatch:
         published: dict[str, list[Execution]] = defaultdict(list)
         direct: list[Execution] = []
         for theirs in by_run.values():
-            if len(theirs) < PUBLISH_MIN or theirs[0].env:  # run parameters may be secret, so they are never broadcast
+            if len(theirs) < PUBLISH_MIN or (theirs[0].env or {}).keys() - {LOGICAL_TIME}:  # variables may be secret
                 direct += theirs
             else:
                 published[topic_of(self._state.job_of(theirs[0]))] += theirs

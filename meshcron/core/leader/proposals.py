@@ -17,6 +17,7 @@ from meshcron.core.clocks import ClusterClock
 from meshcron.core.due_ticks import next_new_tick
 from meshcron.core.leader.placement.availability import Availability
 from meshcron.core.leader.placement.intents import IntentBuilder
+from meshcron.core.leader.placement.logical_times import with_logical_time
 from meshcron.core.leader.placement.overlap import apply_policy, queue_entries
 from meshcron.core.leader.scheduling.monitors import check_monitor, ping_entries, position_after_edit
 from meshcron.core.leader.scheduling.scheduler import Scheduler
@@ -291,6 +292,7 @@ class Proposals:
         if state.job.is_monitor:
             raise Conflict("name", f"{command.name!r} is a monitor: it runs elsewhere", "start it on its own machine")
         node_ids = " ".join(self._online_node_id(name, state.job) for name in dict.fromkeys(command.on))
+        command = replace(command, env=with_logical_time(self._state, state, self._clock.wall_us(now), command.env))
         time_us = as_of_us(command.env)
         is_backfill = bool(time_us) and is_backfill_time(self._state, command.name, time_us, self._clock.wall_us(now))
         verdict = apply_policy(self._state, state, is_backfill=is_backfill)

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from meshcron.core.turn import Turn
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Barrier, Job, Launch, Limits, SealedSecret, Spec
-from meshcron.domain.run_variables import time_of, time_variable
+from meshcron.domain.run_variables import LOGICAL_DATE, LOGICAL_TIME, time_of, time_variable
 from meshcron.formats.messages import Order
 from meshcron.formats.rows import Drop, LogCut, SpecRow
 from meshcron.text.sizes import size_bytes
@@ -100,6 +100,8 @@ def launch_of(
         "MESHCRON_ATTEMPT": str(order.attempt),
         "MESHCRON_AGENT": agent,
     }
+    if LOGICAL_TIME in env:
+        env[LOGICAL_DATE] = env[LOGICAL_TIME].partition("T")[0]
     return Launch(
         execution_id=order.execution_id,
         command=spec.command,

@@ -7,7 +7,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from hashlib import sha256
 
-from meshcron.core.schedule.schedule import Kind, Schedule, UnionSchedule, parse
+from msgspec.structs import replace
+
+from meshcron.core.schedule.schedule import Kind, Schedule, UnionSchedule, parse, zone_of
 from meshcron.core.schedule.schedule_forms import period_words
 from meshcron.core.schedule.wall_clock import DAY_S, EPOCH_WEEKDAY, wall_clock
 from meshcron.domain.constants import SECOND_US
@@ -34,6 +36,19 @@ def job_schedule(job: Job, anchor_us: int) -> Schedule:
         delayed = [JitteredSchedule(*_about(one), one, found, job.jitter, job.seed) for one in found.parts]
         found = _with_parts(found, delayed)
     return found
+
+
+def without_jitter_us(job: Job, anchor_us: int, wall_us: int) -> int:
+    """Return a scheduled time of a job without its jitter. Any other time is returned unchanged."""
+    if not job.jitter or job_schedule(job, anchor_us).next_after(wall_us - 1) != wall_us:
+        return wall_us
+    return job_schedule(replace(job, jitter=0), anchor_us).latest_before(wall_us, wall_us - job.jitter - 1) or wall_us
+
+
+def logical_text(job: Job, anchor_us: int, wall_us: int) -> str:
+    """Return MESHCRON_LOGICAL_TIME for the first run of a chain, which is due or requested for `wall_us`."""
+    wall_us = without_jitter_us(job, anchor_us, wall_us) if job.jitter else wall_us
+    return wall_clock(zone_of(job.schedule, job.timezone)).text(wall_us // SECOND_US)
 
 
 def _about(schedule: Schedule) -> tuple[str, str, Kind, bool]:

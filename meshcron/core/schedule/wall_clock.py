@@ -86,6 +86,10 @@ class WallClock:
         """Convert a Unix time to local time, as seconds since 1970-01-01 00:00:00 in this zone."""
         return instant + self.offset(instant)
 
+    def text(self, instant: int) -> str:
+        """Format a Unix time as RFC 3339 with the offset of this zone, such as `2030-01-31T02:00:00+01:00`."""
+        return datetime.fromtimestamp(instant, self._zone).isoformat()
+
     def near(self, reading: int) -> OffsetChange:
         """Return the UTC offsets a day before and after a local time, and the Unix time at which they change.
 

@@ -11,6 +11,7 @@ from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.state import State, sleeping_holders
 from meshcron.core.catalog.waiting.drains import drained
 from meshcron.core.clocks import ClusterClock
+from meshcron.core.leader.placement.logical_times import with_logical_time
 from meshcron.core.leader.placement.neighbors import Neighbors
 from meshcron.core.leader.placement.overlap import may_run
 from meshcron.core.leader.placement.quiet_times import QuietTimes
@@ -128,6 +129,8 @@ class IntentBuilder:
         are already chosen.
         """
         scheduled = trigger in ("schedule", "catch_up")
+        if attempt == 1 and selected is None:
+            env = with_logical_time(self._state, state, tick_wall_us, env)
         paused = {} if trigger == "manual" else self._paused(tick_wall_us if scheduled else self._clock.wall_us(now))
         if selected is None and attempt > 1 and not named and not state.job.container:
             selected = self._for_rerun(state, pending_key, paused) or self._for_retry(state, run_id, node_id)

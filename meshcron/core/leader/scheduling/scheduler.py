@@ -21,6 +21,7 @@ from meshcron.core.clocks import ClusterClock
 from meshcron.core.due_ticks import RECENT_US, DueTicks, is_late, next_tick
 from meshcron.core.leader.placement.availability import Availability
 from meshcron.core.leader.placement.intents import NO_MATCH, IntentBuilder
+from meshcron.core.leader.placement.logical_times import with_logical_time
 from meshcron.core.leader.placement.overlap import apply_policy, may_arm, queue_entries
 from meshcron.core.leader.waiting.decisions import Decisions
 from meshcron.core.leader.waiting.obstacles import Obstacles
@@ -277,6 +278,7 @@ class Scheduler:
             tick_wall_us=tick,
             next_wall_us=self.rules.next_tick(state, tick),
             kind=verdict.what,
+            env=with_logical_time(self._state, state, tick),
         )
         return list(queue_entries(self._state, state, queued))
 
