@@ -21,6 +21,7 @@ from meshcron.domain.model import Ending, Job, Token
 from meshcron.domain.notices import MACHINE_EVENTS, Receiver
 from meshcron.domain.rotation import KIND as CLUSTER_KEY
 from meshcron.domain.run_variables import as_of_us
+from meshcron.domain.working_days import names_working_day
 from meshcron.errors import NewerProtocol
 from meshcron.formats import entries
 from meshcron.formats.entries import Entry, JobPut, ProtocolVersion
@@ -180,6 +181,8 @@ class Change:
     inherits the age of each job with `overdue_after`."""
     MORE_PROBLEMS = 9
     """A health record keeps 60 problems instead of 20."""
+    WORKING_DAYS = 9
+    """A day of month may be `LW`, or `1W` to `28W`. Older agents cannot parse it."""
     LOGICAL_TIMES = 9
     """A run has its logical time among its variables. Problems and rounds are ordered by it."""
 
@@ -218,6 +221,7 @@ class ProtocolSchema(Struct, frozen=True):
         if isinstance(entry, JobPut):
             fields = max(fields, self._fields_need(entry.job), Change.MONITORS if entry.job.is_monitor else FIRST)
             fields = max(fields, Change.SEVERAL_SCHEDULES if SCHEDULE_SEPARATOR in entry.job.schedule else FIRST)
+            fields = max(fields, Change.WORKING_DAYS if names_working_day(entry.job.schedule) else FIRST)
             fields = max(fields, Change.COMPOSE_PROJECTS if PROJECT_SEPARATOR in entry.job.container else FIRST)
             fields = max(fields, _events_need((entry.job.notify and entry.job.notify.on) or ()))
         runs = entry.items if isinstance(entry, entries.Intents) else (entry,)

@@ -22,6 +22,8 @@ from meshcron.errors import InvalidSchedule
 # The maximum length of the months that have fewer than 31 days.
 _LONGEST_MONTH = {2: 29, 4: 30, 6: 30, 9: 30, 11: 30}
 
+_FRIDAY = 4  # as `date.weekday` counts
+
 
 @dataclass(frozen=True, slots=True)
 class Field:
@@ -65,7 +67,8 @@ class CronPart:
     """One comma-separated item of a cron field, such as `1-5` or `*/15`.
 
     `text` is the item's canonical form, which parses to the same item. `ordinal` is "2" for `FRI#2` (the second
-    Friday), "L" for the last such weekday or the last day of the month, and otherwise "".
+    Friday), "L" for the last such weekday or the last day of the month, and otherwise "". `near` is 15 for `15W` (the
+    weekday nearest to the 15th), 31 for `LW`, and otherwise 0.
     """
 
     text: str
@@ -73,6 +76,7 @@ class CronPart:
     wildcard: bool = False
     stepped: bool = False
     ordinal: str = ""
+    near: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,10 +119,16 @@ class CronFields:
         """
         return self.starred and not (self.day[0].wildcard or self.weekday[0].wildcard)
 
+    @property
+    def has_working_days(self) -> bool:
+        """Whether the day of month has a `W`. The patterns then match too many days, and `has_day` selects."""
+        return any(part.near for part in self.day)
+
     def has_day(self, date: date) -> bool:
         """Whether both day fields match a date."""
         last = monthrange(date.year, date.month)[1]
-        if date.day not in _values(self.day) and not (date.day == last and any(part.ordinal for part in self.day)):
+        days = _values(self.day) | {_working_day(date, part.near, last) for part in self.day if part.near}
+        if date.day not in days and not (date.day == last and any(part.ordinal for part in self.day)):
             return False
         ordinals = {"", str((date.day + 6) // 7), "L" if date.day + 7 > last else ""}
         weekday = date.isoweekday() % 7
@@ -158,11 +168,24 @@ class CronFields:
 
         In a combined pattern croniter would count `L` as one more day, and treat `2-31,L` as every day.
         """
-        first = min(_values(self.day), default=DAY.high + 1)
+        days = (*self.day, *(_candidates(part.near) for part in self.day if part.near))
+        first = min(_values(days), default=DAY.high + 1)
         comes = any(first <= _LONGEST_MONTH.get(month, DAY.high) for month in _values(self.month))
-        plain = [_values_pattern(DAY, self.day)] if comes else []
+        plain = [_values_pattern(DAY, days)] if comes else []
         has_last_day = any(part.ordinal for part in self.day)
         return [*plain, "l"] if has_last_day else plain
+
+
+def _working_day(month: date, near: int, last: int) -> int:
+    """Return the Monday to Friday that is nearest to the day `near`, within a month of `last` days."""
+    near = min(near, last)
+    days = (near + shift for shift in (0, -1, 1, -2, 2))
+    return next(day for day in days if 1 <= day <= last and month.replace(day=day).weekday() <= _FRIDAY)
+
+
+def _candidates(near: int) -> CronPart:
+    """Return the days among which `_working_day` finds its result, in months of any length."""
+    return _range_part(DAY, max(min(near, DAY.spread_high) - 2, DAY.low), min(near + 2, DAY.high), 1)
 
 
 def _may_fall_on(weekday: CronPart, days: Sequence[CronPart]) -> bool:
@@ -197,7 +220,7 @@ _WORD = re.compile(r"[^ \t]+")
 _NUMBER = re.compile(r"[0-9]+")
 _SPREAD = re.compile(r"[Hh~](?:\(([^()-]*)-([^()-]*)\))?")
 _LAST_WEEKDAY = re.compile(r"[Ll]([0-9A-Za-z]+)|([0-9]+|[A-Za-z]{3})[Ll]")
-_NEAREST_WEEKDAY = re.compile(r"[0-9]*[Ww][0-9]*|[Ll][Ww]|[Ww][Ll]")
+_WITH_W = re.compile(r"[0-9Ll-]*[Ww][0-9LlWw-]*")
 _COMMAND = re.compile(rf"(?!(?i:l?(?:{'|'.join(_WEEKDAYS)})))(?:~?[/.$(\[\"'](?!\d)|[a-z]{{2}}|\w+=)")
 """The start of a crontab line's command or user: a path, a lower-case word or a variable, but no day of the week."""
 
@@ -260,9 +283,12 @@ def _read_words(words: list[CronToken], column: int, end: int, name: str) -> Cro
     if len(words) == 5:
         words = [CronToken("0", column), *words]
     starred = any(words[FIELDS.index(field)].text.startswith(("*", "?")) for field in (DAY, WEEKDAY))
-    return CronFields(
+    fields = CronFields(
         *(_read_field(field, word, name) for field, word in zip(FIELDS, words, strict=True)), starred=starred
     )
+    if fields.has_working_days and not fields.weekday[0].wildcard:  # `LW * MON-FRI` would run on every weekday
+        words[-1].refuse("W cannot be combined with a day of week", "write * here; add other days after a semicolon")
+    return fields
 
 
 def _refuse_count(words: list[CronToken], end: int) -> NoReturn:
@@ -374,10 +400,10 @@ def _read_value(field: Field, token: CronToken) -> int:
 
 
 def _read_special(field: Field, base: CronToken) -> CronPart | None:
-    """Parse `L` as a day of month, or `FRI#2`, `L5` or `5L` as a day of week. Returns None for any other item."""
+    """Parse `L` or `15W` as a day of month, or `FRI#2`, `L5` or `5L` as a day of week. Returns None for other items."""
     if field is DAY:
-        if _NEAREST_WEEKDAY.fullmatch(base.text):
-            base.refuse("W (nearest weekday) is not supported", "1-31, or L for the last day of the month")
+        if _WITH_W.fullmatch(base.text):
+            return _read_working_day(base)
         return CronPart("L", ordinal="L") if base.text in ("L", "l") else None
     if field is not WEEKDAY:
         return None
@@ -391,6 +417,16 @@ def _read_special(field: Field, base: CronToken) -> CronPart | None:
     group = 1 if last.group(1) else 2
     weekday = _read_value(field, CronToken(last.group(group), base.column + last.start(group))) % 7
     return CronPart(f"L{weekday}", (weekday,), ordinal="L")
+
+
+def _read_working_day(base: CronToken) -> CronPart:
+    """Parse `LW`, or `1W` to `28W`. Later days are refused, because some months lack them."""
+    if base.text.upper() == "LW":
+        return CronPart("LW", near=DAY.high)
+    number = base.text[:-1]
+    if not (base.text[-1] in "Ww" and _NUMBER.fullmatch(number) and DAY.low <= int(number) <= DAY.spread_high):
+        base.refuse(f"{base.shown!r} is not a valid {DAY.noun}", "1W to 28W, or LW for the last weekday of the month")
+    return CronPart(f"{int(number)}W", near=int(number))
 
 
 def _read_nth(base: CronToken) -> CronPart:

@@ -86,4 +86,4 @@ def matcher_of(expression: str, both_days: bool) -> CronMatcher:
     fields = read_fields(expression)
     patterns = fields.wider_patterns() if both_days else fields.patterns()
     searches = (croniter(pattern, 0.0, max_years_between_matches=_YEARS_BETWEEN_MATCHES_MAX) for pattern in patterns)
-    return CronMatcher(tuple(searches), fields.has_day if both_days else None)
+    return CronMatcher(tuple(searches), fields.has_day if both_days or fields.has_working_days else None)

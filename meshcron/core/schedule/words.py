@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from itertools import pairwise, product
 
-from meshcron.core.schedule.cron import CronFields, CronPart, read_fields
+from meshcron.core.schedule.cron import DAY, CronFields, CronPart, read_fields
 
 Values = Sequence[int]
 """The matching values of one cron field, in ascending order."""
@@ -141,7 +141,10 @@ def _both_days(fields: CronFields) -> list[str]:
 
 def _by_month(fields: CronFields) -> list[str]:
     last = ["on the last day of the month"] if any(part.ordinal for part in fields.day) else []
-    return _days_of_month(_values(fields.day)) + last
+    near = sorted(part.near for part in fields.day if 0 < part.near < DAY.high)
+    nearest = [f"on the weekday nearest to day {_listed(near)} of the month"] if near else []
+    last += ["on the last weekday of the month"] if any(part.near == DAY.high for part in fields.day) else []
+    return _days_of_month(_values(fields.day)) + nearest + last
 
 
 def _by_week(fields: CronFields) -> list[str]:
