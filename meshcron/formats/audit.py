@@ -37,6 +37,8 @@ class Record(Struct, frozen=True, omit_defaults=True):
     """The revision of the job that an edit replaced; `index` is its new revision. 0 before protocol 4."""
     revised: dict[int, int] = {}
     """The jobs that got the revision `index` without an edit: by uid, the revision that each had before."""
+    is_ephemeral: bool = False
+    """The job was ephemeral both before and after the change, where it existed. False before protocol 9."""
 
 
 def key_of(index: int) -> str:

@@ -181,6 +181,8 @@ class Change:
     inherits the age of each job with `overdue_after`."""
     MORE_PROBLEMS = 9
     """A health record keeps 60 problems instead of 20."""
+    EPHEMERAL_RECORDS = 9
+    """The audit records of ephemeral jobs are marked, and evicted like those of runs."""
     WORKING_DAYS = 9
     """A day of month may be `LW`, or `1W` to `28W`. Older agents cannot parse it."""
     LOGICAL_TIMES = 9

@@ -36,6 +36,7 @@ CHARS_MAX = 4 * 1024 * 1024
 """The retention limits, beyond which the oldest record is deleted. An agent reads all records when it starts.
 
 Records of runs are deleted first while they fill more than half of the exceeded limit, so they cannot displace edits.
+Those of ephemeral jobs count as records of runs.
 """
 
 RECORD_BYTES_MAX = 64 * 1024
@@ -126,11 +127,13 @@ def record_of(committed: Committed, state: State) -> Record | None:
         return None
     stored = state.named(entry.note.name) if isinstance(entry, entries.JobPut | entries.JobDelete) else None
     old, new = stored.job if stored else None, entry.job if isinstance(entry, entries.JobPut) else None
+    is_ephemeral = state.protocol >= Change.EPHEMERAL_RECORDS and {one.ephemeral for one in (old, new) if one} == {True}
+    record = Record(committed.index, entry.note, old, new, is_ephemeral=is_ephemeral)
     if old is None or new is None:
-        return Record(committed.index, entry.note, old, new)
+        return record
     replaced = stored.revision if stored and state.protocol >= Change.REPLACED_REVISIONS else 0
     return (
-        Record(committed.index, entry.note, _changed_fields(old, new), _changed_fields(new, old), replaced)
+        replace(record, old=_changed_fields(old, new), new=_changed_fields(new, old), replaced=replaced)
         if old != new
         else None
     )
@@ -156,12 +159,13 @@ def _changed_fields(job: Job, other: Job) -> Job:
 
 
 def _is_of_run(text: str) -> bool:
-    """Whether a stored record says that a user started or killed a run. The job of `exec` exists for one run."""
+    """Whether a stored record is about a run, or about a job that exists for one run: ephemeral, or that of `exec`."""
     try:
         record = json.decode(text, type=Record)
     except MsgspecError:  # a damaged record must not keep the agent from starting
         return False
-    return record.note.action in {"job.run", "job.kill"} or bool(record.new and not record.new.listed)
+    is_for_one_run = record.is_ephemeral or bool(record.new and not record.new.listed)
+    return record.note.action in {"job.run", "job.kill"} or is_for_one_run
 
 
 class AuditLog:
@@ -177,7 +181,8 @@ class AuditLog:
         """Return the rows that store a record and delete records beyond the limits."""
         key, text = key_of(record.index), json_text(record)
         if len(text.encode()) > RECORD_BYTES_MAX:
-            text = json_text(Record(record.index, replace(record.note, detail="the values are too large to keep")))
+            note = replace(record.note, detail="the values are too large to keep")
+            text = json_text(Record(record.index, note, is_ephemeral=record.is_ephemeral))
         self._add(key, text)
         rows: list[Row] = [MetaRow(key, text)]
         while len(self._runs) + len(self._others) > RECORDS_MAX:

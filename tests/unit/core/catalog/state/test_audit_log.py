@@ -80,6 +80,47 @@ def test_frequent_manual_runs_do_not_displace_edits_also_after_a_restart(monkeyp
     assert most - sizes[-1] < sum(sizes) <= most
 
 
+def actions(lab):
+    return [f"{one.note.action.removeprefix('job.')} {one.note.name}" for one in records(lab)]
+
+
+def test_frequent_kills_do_not_displace_edits(monkeypatch):
+    monkeypatch.setattr(audit_log, "RECORDS_MAX", 6)
+    lab = Lab().start()
+    put(lab)
+    put(lab, retries=1)
+    for _ in range(10):
+        lab.ask(commands.StopRun(lab.run(), actor=ACTOR))
+    assert actions(lab) == ["create job", "change job", *["kill job"] * 4]
+
+
+@pytest.mark.parametrize("bytes_max", [audit_log.RECORD_BYTES_MAX, 1])
+def test_ephemeral_jobs_do_not_displace_edits_also_after_a_restart(monkeypatch, bytes_max):
+    """A program creates, edits and deletes them. With `bytes_max` 1, every record is too large for its values."""
+    monkeypatch.setattr(audit_log, "RECORDS_MAX", 8)
+    monkeypatch.setattr(audit_log, "RECORD_BYTES_MAX", bytes_max)
+    lab = Lab().start()
+    for ephemeral in (False, True, False):
+        put(lab, ephemeral=ephemeral)
+    for name in "abcdefghij":
+        put(lab, name, ephemeral=True)
+        put(lab, name, ephemeral=True, retries=1)
+        lab.ask(commands.DeleteJob(name, actor=ACTOR))
+        lab = lab.crash() if name == "e" else lab
+    latest = ["change i", "delete i", "create j", "change j", "delete j"]
+    assert actions(lab) == ["create job", "change job", "change job", *latest]
+
+
+def test_before_protocol_9_the_records_of_ephemeral_jobs_count_as_edits(monkeypatch):
+    monkeypatch.setattr(audit_log, "RECORDS_MAX", 3)
+    lab = Lab(unasked=8).start()
+    put(lab)
+    for name in "abc":
+        put(lab, name, ephemeral=True)
+    assert actions(lab) == ["create a", "create b", "create c"]
+    assert not any("is_ephemeral" in text for text in lab.disk.load().meta.values())
+
+
 def test_edits_do_not_displace_newer_runs_that_fill_at_most_half_of_the_log(monkeypatch):
     monkeypatch.setattr(audit_log, "RECORDS_MAX", 4)
     lab = Lab().start()
@@ -90,7 +131,7 @@ def test_edits_do_not_displace_newer_runs_that_fill_at_most_half_of_the_log(monk
     kept = []
     for name in "efg":
         put(lab, name)
-        kept.append([f"{one.note.action.removeprefix('job.')} {one.note.name}" for one in records(lab)])
+        kept.append(actions(lab))
     assert kept == [
         ["create d", "run b", "run c", "create e"],
         ["run b", "run c", "create e", "create f"],

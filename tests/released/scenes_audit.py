@@ -1,0 +1,40 @@
+"""A simulated scenario for the audit log. Its records are not among the rows of `sample.effects`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from meshcron.core.catalog.catalog import Catalog
+from meshcron.core.catalog.state.audit_log import record_of
+from meshcron.core.catalog.state.state import State
+from meshcron.core.ledger.interface import Committed
+from meshcron.domain import commands
+from meshcron.domain.model import Job
+from meshcron.formats.audit import Record
+from meshcron.formats.entries import Entry
+from tests.simulation.combinations import whole_log
+from tests.simulation.scenes import ask, led
+from tests.simulation.standalone_scenes import Site
+
+ACTOR = "deploy@10.0.0.9 via one"
+
+
+def ephemeral_records():
+    """A program creates an ordinary job. Then it creates, edits and deletes an ephemeral job."""
+    world = Site().world
+    for name, retries in (("kept", 0), ("once", 0), ("once", 1)):
+        job = Job(name=name, schedule="@manually", command="true", retries=retries, ephemeral=name == "once")
+        ask(world, commands.PutJob(job, actor=ACTOR))
+    ask(world, commands.DeleteJob("once", actor=ACTOR))
+    return whole_log(led(world))
+
+
+def audit_records(log: Iterable[Entry]) -> list[Record]:
+    """Apply a log, and return the audit records of its entries."""
+    state, records = State(), []
+    catalog = Catalog(state)
+    for index, entry in enumerate(log, 1):
+        committed = Committed(index, 1, index, entry)
+        records.append(record_of(committed, state))
+        catalog.apply(committed)
+    return [one for one in records if one]
