@@ -1,0 +1,102 @@
+"""Warnings about scheduled times that run twice, late, not at all, or without their logical time."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+from datetime import datetime
+from zoneinfo import ZoneInfo
+
+from msgspec.structs import replace
+
+from meshcron.domain.constants import DAY_US, INDEFINITE_US, SECOND_US
+from meshcron.domain.model import Job, Status
+from meshcron.domain.pauses import time_words
+from meshcron.domain.run_variables import LOGICAL_DATE, LOGICAL_TIME
+from meshcron.domain.working_days import names_working_day
+from meshcron.formats.protocol import Change
+from meshcron.service.advice.remedies import Advice
+from meshcron.service.cluster_views import job_protocol
+from meshcron.service.service import Service
+from meshcron.text.times import instant_text
+
+SCRIPT_KEYS = ("command", "executor_config", "env", "payload", "only_if", "pipe_to")
+"""The fields in which a job can name a variable."""
+
+
+def of_edit(service: Service, old: Job, new: Job) -> list[Advice]:
+    """The warnings that depend on the previous definition. The edit need not be stored yet."""
+    return [*_changed_delay(service, old, new), *(passed_time(service, new) if old.disabled else ())]
+
+
+def _changed_delay(service: Service, old: Job, new: Job) -> Iterator[Advice]:
+    is_changed = old.jitter != new.jitter or (new.jitter and old.seed != new.seed)
+    if not is_changed or not (moved := service.schedules.moved_tick(old, new)):
+        return
+    plain_us, old_us, new_us = moved
+    past_us, run = min(old_us, new_us), f"with the new jitter, the run for {time_words(plain_us)}"
+    has_run = _has_run(service, service.job_uid(new.name), past_us, past_us)
+    if has_run and old_us < new_us:
+        remedy = f"meshcron pause {shlex.quote(new.name)} --until {instant_text(new_us + SECOND_US)}"
+        yield Advice("jitter", f"{run} starts a second time, at {time_words(new_us)}", (remedy,))
+    elif not has_run and new_us < old_us:
+        remedy = f"meshcron run {shlex.quote(new.name)} --as-of {instant_text(plain_us)}"
+        yield Advice("jitter", f"{run} does not start, because its time has passed", (remedy,))
+
+
+def passed_time(service: Service, job: Job) -> Iterator[Advice]:
+    """A warning if an `@at` job is enabled after its time, and has not run since."""
+    is_once = "@at" in job.schedule.lower().split() and not (job.disabled or job.parent_jobs)
+    view = service.find_job(job.name) if is_once else None
+    if view is None or view.next_wall_us or view.job.schedule != job.schedule:
+        return
+    at_us = _first_tick(service, job, 0)
+    if not at_us or (view.job.disabled and at_us > service.cluster.cluster_wall_us()):
+        return
+    if view.last_success_wall_us < at_us and not _has_run(service, view.uid, at_us, INDEFINITE_US):
+        text = f'"{job.name}" will not run, because its time ({time_words(at_us)}) has passed'
+        yield Advice("schedule", text, (f"meshcron run {shlex.quote(job.name)}, or schedule it for a later time",))
+
+
+def late_first_run(service: Service, job: Job) -> Iterator[Advice]:
+    """A warning if an interval of a day or more will not begin on the day of `starts_at`."""
+    if not job.starts_at_wall_us or job.is_monitor or "@every" not in job.schedule.lower().split():
+        return
+    view, now_us = service.find_job(job.name), service.cluster.cluster_wall_us()
+    first_us = _first_tick(service, job, (view.created_wall_us if view else now_us) + SECOND_US)
+    every = service.schedules.explain(job.schedule, job.timezone, job.seed, 0)
+    if every.interval_us < DAY_US or not now_us < first_us < INDEFINITE_US - DAY_US:
+        return
+    zone, times_us = ZoneInfo(every.timezone), (now_us, job.starts_at_wall_us, first_us)
+    today, start, first = (datetime.fromtimestamp(one // SECOND_US, zone).date() for one in times_us)
+    if today <= start < first:
+        text = f"@every counts from the job's creation, not from starts_at, so the first run is on {first}, not {start}"
+        yield Advice("starts_at", text, ("a cron expression; for every second Monday, '0 3 * * MON' with weeks 2",))
+
+
+def skipped_working_day(job: Job) -> Iterator[Advice]:
+    """A warning if a calendar can exclude the day that `W` selects."""
+    if job.skip and names_working_day(job.schedule):
+        yield Advice("skip", "W does not move a run off a holiday, so a day of the calendar drops that month's run")
+
+
+def unset_variables(service: Service, job: Job) -> Iterator[Advice]:
+    """A warning if a job names its logical time or date before the cluster's protocol provides them."""
+    texts, cluster = repr([getattr(job, key) for key in SCRIPT_KEYS]), service.cluster
+    names = [name for name in (LOGICAL_TIME, LOGICAL_DATE) if name in texts]
+    if names and job_protocol(cluster.agent_view(), cluster.member_views()) < Change.LOGICAL_TIMES:
+        subject = f"{' and '.join(names)} {'are' if names[1:] else 'is'}"
+        yield Advice("", f"{subject} unset until all machines are upgraded, and have run that version for ten minutes")
+
+
+def _first_tick(service: Service, job: Job, since_us: int) -> int:
+    """A job's first tick from `since_us` on, even if it will be skipped; 0 = none."""
+    return next(service.schedules.between(replace(job, blackout=(), skip=()), since_us, INDEFINITE_US), 0) or 0
+
+
+def _has_run(service: Service, uid: int, since_us: int, until_us: int) -> bool:
+    """Whether a run that was due in this period has started, or is about to."""
+    recorded = service.history(filters={"uid": uid, "since_wall_us": since_us, "until_wall_us": until_us})
+    ticks = [one.scheduled_wall_us for one in service.catalog.open.values() if one.uid == uid]
+    ticks += [one.scheduled_wall_us for one in service.catalog.waiting.values() if one.uid == uid]
+    return any(one.status != Status.SKIPPED for one in recorded) or any(since_us <= one <= until_us for one in ticks)
