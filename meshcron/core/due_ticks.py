@@ -153,7 +153,7 @@ class DueTicks:
         if not decided.ranges:
             return None
         schedule, landed_wall_us = self.schedule_of(state), wall_us if has_landed else self.landed_wall_us
-        existed_us = existed_since(decided, state.created_wall_us, offset_us)
+        existed_us = 0 if schedule.kind == "at" else existed_since(decided, state.created_wall_us, offset_us)
         after_us = max(overtaken_until(decided.ranges, tick, wall_us), min(existed_us - 1, landed_wall_us))
         if after_us < tick:
             is_fixed = schedule.follows_wall_clock

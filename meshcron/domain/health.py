@@ -51,7 +51,7 @@ class Problem(Struct, frozen=True, omit_defaults=True, kw_only=True):
     index: int = 0
     """The log entry that recorded it; 0 = it was derived from the history."""
     as_of_wall_us: int = 0
-    """The time for which its run was requested; 0 = none was. Since protocol 8."""
+    """The logical time of its run. In protocol 8, the time for which the run was requested. 0 = it has neither."""
 
 
 class Overdue(Struct, frozen=True, array_like=True):

@@ -235,6 +235,11 @@ class Job(Struct, frozen=True, omit_defaults=True, kw_only=True):
         return self.schedule, self.seed, self.timezone, self.crontab_days, self.weeks, self.jitter, *limits
 
     @property
+    def runs_once(self) -> bool:
+        """Whether the schedule is `@at`."""
+        return "@at" in self.schedule.lower().split()
+
+    @property
     def runs_at_boot(self) -> bool:
         """Whether the schedule is `@reboot`. No other valid schedule contains that word (schedule.py)."""
         return "@reboot" in self.schedule.lower()
@@ -679,6 +684,11 @@ def is_backfill_run(run_id: str) -> bool:
 def is_manual_run(run_id: str) -> bool:
     """Whether a user has started a run. Unlike the trigger, this also holds for its retries."""
     return run_id.partition("-")[2].startswith(("m", "n"))
+
+
+def is_scheduled_run(run_id: str) -> bool:
+    """Whether a job's own schedule has started a run. Unlike the trigger, this also holds for its retries."""
+    return re.match(r"[0-9]+-[0-9s]", run_id) is not None
 
 
 def local_run_id(uid: int, node_id: str, number: int) -> str:

@@ -63,11 +63,15 @@ INTERRUPTED = "interrupted "
 OVERLAP = "overlap: the last run is still open"
 OVERLAP_WAITING = "overlap: one run waits already"
 MISSED = "missed: nobody could run it in time"
+DELAYED_BY_PAST = f"{MISSED}; a run for a past time has delayed the job"
 NO_FREE_SLOT = "late: no free slot in time"
 NOT_NEEDED = "not needed"
 PARENT_FAILED = "parent failed"
 PARENT_NOT_NEEDED = "parent not needed"
 SEVERAL_PARENTS = "backfill does not start a job with several parents"
+RESCHEDULED = "stopped: the job was moved to "
+"""The prefix for an attempt that a new time of its `@at` job has cancelled. The new schedule follows."""
+
 ALREADY_RUN = "already run by the deleted job of this name"
 
 GAVE_UP = "gave up "
@@ -179,7 +183,10 @@ _REWORDED = {
     Reason.MISSED_SUPERSEDED: {"missed: a later tick makes up for it": "missed: a later run catches up"},
     Reason.CLUSTER_RECOVERED: {"recovered": "the cluster was recovered"},
     Reason.LATE: {"late: the agent was away": "late: the machine was offline"},
-    Reason.STOPPED: {"stopped": "cancelled: the job was disabled, or the run was killed or replaced"},
+    Reason.STOPPED: {
+        RESCHEDULED: "cancelled: the job was moved to ",
+        "stopped": "cancelled: the job was disabled, or the run was killed or replaced",
+    },
     Reason.OVERLAP: {
         "overlap: the last run is still open": "overlap: the previous run had not finished",
         "overlap: one run waits already": "overlap: another run is already queued",

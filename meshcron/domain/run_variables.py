@@ -69,6 +69,15 @@ def logical_in(env: Variables) -> int:
     return int(datetime.fromisoformat(env[LOGICAL_TIME]).timestamp()) * SECOND_US if env and LOGICAL_TIME in env else 0
 
 
+def is_logical_time(text: str) -> bool:
+    """Whether a text from another machine is a time with an offset, in the form that meshcron writes."""
+    try:
+        time = datetime.fromisoformat(text)
+    except ValueError:
+        return False
+    return time.tzinfo is not None and time.isoformat() == text
+
+
 def given(env: Variables) -> dict[str, str]:
     """The variables that a user has given, without those that meshcron has set."""
     return {name: value for name, value in (env or {}).items() if not name.startswith("MESHCRON_")}

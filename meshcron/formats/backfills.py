@@ -10,7 +10,7 @@ from typing import Protocol
 
 from meshcron.domain.health import Health
 from meshcron.domain.model import Execution, Job, Status
-from meshcron.domain.run_variables import time_of, whole_second_us
+from meshcron.domain.run_variables import logical_us, whole_second_us
 from meshcron.formats.pending import WaitingRun
 
 
@@ -39,16 +39,19 @@ class _Catalog(Protocol):
     def waiting_for(self, uid: int) -> Iterable[WaitingRun]: ...
 
 
-def is_backfill_time(catalog: _Catalog, name: str, as_of_us: int, now_us: int) -> bool:
-    """Whether a job or an ancestor has a run for a later time, and this is not the time of the job's newest problem."""
+def is_backfill_time(catalog: _Catalog, name: str, time_us: int, now_us: int, *, requested_us: int = -1) -> bool:
+    """Whether a job or an ancestor has a run for a later time, and this is not the time of the job's newest problem.
+
+    Times are logical. A problem without one has its scheduled time with jitter, which is the repeat's `requested_us`.
+    """
     job = catalog.named(name)
-    if job is None or not job.job.listed or as_of_us == max(_problem_times(catalog, job), default=0):
+    if job is None or not job.job.listed or max(_problem_times(catalog, job), default=0) in (time_us, requested_us):
         return False
     jobs, seen = [job], {name}
     for one in jobs:
         jobs += filter(None, map(catalog.named, set(one.job.parent_jobs) - seen))
         seen.update(one.job.parent_jobs)
-    return any(time_us > as_of_us for one in jobs for time_us in _times(catalog, one, now_us))
+    return any(other_us > time_us for one in jobs for other_us in _times(catalog, one, now_us))
 
 
 def _problem_times(catalog: _Catalog, job: _Job) -> Iterator[int]:
@@ -62,5 +65,5 @@ def _times(catalog: _Catalog, job: _Job, now_us: int) -> Iterator[int]:
     yield ended_us or whole_second_us(job.last_success_wall_us)
     yield from _problem_times(catalog, job)
     open_ = (catalog.open[id_] for id_ in job.open_ids)
-    yield from (time_of(one) for one in open_ if one.status is Status.RUNNING or one.scheduled_wall_us <= now_us)
-    yield from (time_of(one) for one in catalog.waiting_for(job.uid) if one.scheduled_wall_us <= now_us)
+    yield from (logical_us(one) for one in open_ if one.status is Status.RUNNING or one.scheduled_wall_us <= now_us)
+    yield from (logical_us(one) for one in catalog.waiting_for(job.uid) if one.scheduled_wall_us <= now_us)

@@ -187,6 +187,10 @@ class JobPut(AuditedEntry, frozen=True, tag="job_put", kw_only=True, omit_defaul
     """The first tick of the new definition after the cursor; 0 = never."""
     call: str = ""
     once: Once | None = None
+    has_new_time: bool = False
+    """True if an `@at` job gets another time. Since protocol 9."""
+    lost_wall_us: int = 0
+    """If a parent job is enabled: the last scheduled time at which it was disabled; 0 = none. Since protocol 9."""
 
 
 class JobDelete(AuditedEntry, frozen=True, tag="job_delete", omit_defaults=True):
@@ -307,6 +311,8 @@ class Skip(Struct, frozen=True, tag="skip", kw_only=True, omit_defaults=True):
     """The existing record to extend with these ticks; None = create a new record. Since protocol 3."""
     late: bool = False
     """True if the first tick was not decided on time. The ticks may then run if the clock returns. Since protocol 5."""
+    env: dict[str, str] | None = None
+    """The logical time of the last tick, as a variable. Since protocol 9."""
 
 
 class Queued(AuditedEntry, frozen=True, tag="queued", kw_only=True, omit_defaults=True):
@@ -396,7 +402,7 @@ class PingUrlSet(AuditedEntry, frozen=True, tag="ping_url_set", omit_defaults=Tr
     once: Once | None = None
 
 
-class Pinged(Struct, frozen=True, tag="pinged", kw_only=True):
+class Pinged(Struct, frozen=True, tag="pinged", kw_only=True, omit_defaults=True):
     """Records a ping of a monitor. Since protocol 4."""
 
     uid: int
@@ -408,9 +414,11 @@ class Pinged(Struct, frozen=True, tag="pinged", kw_only=True):
     cursor_wall_us: int
     """The ping covers the ticks up to this time. The cursor and `next_wall_us` apply only if the cursor advances."""
     next_wall_us: int
+    env: dict[str, str] | None = None
+    """The logical time of a run that the ping opens, as a variable. Since protocol 9."""
 
 
-class PingsMissed(Struct, frozen=True, tag="pings_missed", kw_only=True):
+class PingsMissed(Struct, frozen=True, tag="pings_missed", kw_only=True, omit_defaults=True):
     """Records a range of a monitor's ticks without a ping, provided that the first is still expected. Since protocol
     4."""
 
@@ -424,6 +432,8 @@ class PingsMissed(Struct, frozen=True, tag="pings_missed", kw_only=True):
     count: int
     reason: str
     next_wall_us: int
+    env: dict[str, str] | None = None
+    """The logical time of the last tick, as a variable. Since protocol 9."""
 
 
 class LocalTick(Struct, frozen=True, array_like=True):

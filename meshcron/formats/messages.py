@@ -279,6 +279,8 @@ class Report(Struct, frozen=True, omit_defaults=True):
     count: Count = 0
     reason: str = ""
     """The last of the skipped ticks, their number (0 = too many to count), and why."""
+    logical_time: str = ""
+    """That of its run. The leader drops it before protocol 9."""
 
     @property
     def own_counts(self) -> Counts:

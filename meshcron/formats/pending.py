@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Literal
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from meshcron.domain.constants import HOUR_US, SECOND_US
 from meshcron.domain.model import AWAITS_AGENT, CATCH_UP_TRIGGERS, Execution, Trigger, is_backfill_run
@@ -177,6 +177,10 @@ class Round(Struct, frozen=True):
     """Runs that were scheduled up to this time belong to earlier rounds."""
     triggered_wall_us: int = 0
     """When a parent last triggered the job, unless the job has started since."""
+    times: dict[str, str] | UnsetType = UNSET
+    """The latest logical time with which each parent has triggered the job. Since protocol 9."""
+    expected: dict[str, int] | UnsetType = UNSET
+    """When each disabled parent that counts as ended would have run in this round. Since protocol 9."""
 
 
 class Join(Struct, frozen=True):
@@ -221,6 +225,10 @@ class Progress(Struct, frozen=True, kw_only=True):
     """Its variables that child jobs may inherit. Since protocol 8."""
     is_notified: bool = False
     """True for a backfill whose one failure notice is queued. Since protocol 8."""
+    is_delayed: bool = False
+    """True if it was queued behind a run for a past time. Since protocol 9."""
+    is_outdated: bool = False
+    """True if its job has got a new `@at` time since, so that its success deletes nothing. Since protocol 9."""
 
     @property
     def key(self) -> str:

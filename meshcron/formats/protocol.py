@@ -25,7 +25,7 @@ from meshcron.domain.working_days import names_working_day
 from meshcron.errors import NewerProtocol
 from meshcron.formats import entries
 from meshcron.formats.entries import Entry, JobPut, ProtocolVersion
-from meshcron.formats.messages import ResultItem
+from meshcron.formats.messages import Report, ResultItem
 from meshcron.formats.rows import Loaded
 
 FIRST = 1
@@ -187,6 +187,14 @@ class Change:
     """A day of month may be `LW`, or `1W` to `28W`. Older agents cannot parse it."""
     LOGICAL_TIMES = 9
     """A run has its logical time among its variables. Problems and rounds are ordered by it."""
+    PAST_RUNS = 9
+    """Every run for a past time gives way to live runs, as only a backfill did. It also waits with `forbid`, hides no
+    later problem, and completes no later round."""
+    ONE_SHOTS = 9
+    """A new time of an `@at` job cancels the runs of its old one, and a skip of its only run is missed. The catalog
+    remembers the ephemeral jobs that a success has deleted."""
+    ENABLED_PARENTS = 9
+    """A parent that is enabled before its time takes part in the current round. Otherwise it waits for the next."""
 
 
 class ProtocolSchema(Struct, frozen=True):
@@ -325,15 +333,19 @@ JOB_FIELDS: dict[str, int] = {"listed": 3} | {
 ENTRY_FIELDS: dict[type[Struct], dict[str, int]] = {
     entries.Intents: {"named": 3, "backfill": Change.RERUNS},
     entries.JobsOverdue: dict.fromkeys(("hung", "reminders", "sleep"), Change.OPEN_RUNS),
+    entries.JobPut: {"has_new_time": Change.ONE_SHOTS, "lost_wall_us": Change.ENABLED_PARENTS},
     entries.MachineStates: {"clocks": Change.CLOCK_EVENTS},
     entries.MemberPut: {"expired": 4},
     entries.Queued: {"named": 3, "backfill": Change.RERUNS},
     entries.Pause: {"until_wall_us": 3, "tag": 3, "by": 3, "allow_new_jobs": 4, "drain": Change.DRAINS},
+    entries.Pinged: {"env": Change.LOGICAL_TIMES},
+    entries.PingsMissed: {"env": Change.LOGICAL_TIMES},
     entries.Results: {"moves": 4},
-    entries.Skip: {"joins": 3, "late": Change.DECIDED_TIMES},
+    entries.Skip: {"joins": 3, "late": Change.DECIDED_TIMES, "env": Change.LOGICAL_TIMES},
     entries.StopEntry: {"reason": 3},
     Ending: {"usage": Change.USAGE},
     Problem: {"as_of_wall_us": Change.RERUNS},
+    Report: {"logical_time": Change.LOGICAL_TIMES},
     ResultItem: {"has_warning": Change.WARNINGS},
 }
 """Entry fields added after the first protocol, each with the protocol that added it."""

@@ -74,7 +74,8 @@ class Catalog:
         stop_failed_rollouts(context)
         succeeded = self._children.applied()
         if succeeded and context.state.has_one_waiting_model:
-            self._outcomes.end_ephemeral(succeeded)
+            self._outcomes.end_ephemeral(succeeded.values())
+            self._jobs.remember_deleted(succeeded)
         context.release_locks()
         if context.state.has_health:
             self._health.applied(committed.entry)

@@ -23,7 +23,7 @@ from meshcron.domain.reasons import (
     reason_of,
 )
 from meshcron.domain.results import FAILURES, is_shutdown, problem_of
-from meshcron.domain.run_variables import Variables, inheritable, inherited
+from meshcron.domain.run_variables import Variables, inherited
 from meshcron.formats.pending import Progress, WaitingRun
 from meshcron.formats.protocol import Change
 from meshcron.formats.rows import ExecutionRow
@@ -99,6 +99,7 @@ class Children:
     def _reopened(self, before: Progress, final: Execution) -> Progress:
         """Return the progress of a run that a machine has caught up on. That undoes no failure on another machine."""
         progress = Progress(uid=final.uid, run_id=final.run_id, env=before.env, is_notified=before.is_notified)
+        progress = replace(progress, is_outdated=before.is_outdated)
         if self._state.protocol < Change.SLEEPING_RUNS:
             return progress
         return replace(progress, has_failed=before.has_failed, lost=before.lost, has_shutdown=before.has_shutdown)
@@ -132,15 +133,16 @@ class Children:
         """Note that a machine of a rollout has started."""
         self._changed[execution.run_id] = replace(self._progress(execution), active_us=execution.due_cluster_us)
 
-    def applied(self) -> list[JobState]:
+    def applied(self) -> dict[str, JobState]:
         """After an entry, trigger the children of the runs that have ended, and store the progress of the others.
 
-        Returns the jobs of the runs that have ended with a success.
+        Returns the runs whose success may delete an ephemeral job, each with its job.
         """
-        context, state, succeeded = self._context, self._state, []
-        for one in (*context.ended, *context.ended_backfills):
+        context, state, succeeded = self._context, self._state, {}
+        live = len(context.ended)
+        for at, one in enumerate((*context.ended, *context.ended_backfills)):
             if not one.is_late:
-                self._note(one)
+                self._note(one, is_backfill=at >= live)
             if state.children.get(one.job.job.name) and not state.is_open(one.final.run_id):
                 self._note_in_rounds(one.job, one.final)
         for run_id in sorted(context.given_up & state.progress.keys() - self._changed.keys()):
@@ -157,13 +159,13 @@ class Children:
             elif run_id in state.progress:
                 context.drop_pending(progress)
             is_new_success = progress.reported == "success" and before.reported != "success"
-            if job and is_new_success and not is_backfill_run(run_id):
-                succeeded.append(job)
+            if job and is_new_success and not (is_backfill_run(run_id) or progress.is_outdated):
+                succeeded[run_id] = job
         self._ages_us.clear()
         self._unneeded.clear()
         return succeeded
 
-    def _note(self, ended: Ended) -> None:
+    def _note(self, ended: Ended, *, is_backfill: bool) -> None:
         """Note what a record means for its run, even if it has no result."""
         job, final = ended.job.job, ended.final
         progress = before = self._progress(final)
@@ -177,7 +179,7 @@ class Children:
             progress = replace(progress, targets=(*progress.targets, final.node_id))
         if final.status in (Status.SKIPPED, Status.LOST) and self._is_followed(ended.job, final.run_id):
             progress = _with_record(progress, final)
-        if final.is_backfill and not progress.is_notified and problem_of(ended.failure or final):
+        if is_backfill and not progress.is_notified and problem_of(ended.failure or final):
             self._context.failed_backfills.append(ended)
             progress = replace(progress, is_notified=True)
         if self._is_unneeded_parent(ended):
@@ -223,11 +225,7 @@ class Children:
         return self._state.has_machines_left(run.run_id) or any(id_ in self._state.late for id_ in run.lost)
 
     def _progress(self, execution: Execution) -> Progress:
-        known = self._changed.get(execution.run_id) or self._state.progress.get(execution.run_id)
-        if known:
-            return known
-        env = inheritable(execution.env) if self._state.protocol >= Change.RERUNS and not execution.is_ping else None
-        return Progress(uid=execution.uid, run_id=execution.run_id, env=env or None)
+        return self._changed.get(execution.run_id) or self._context.progress_of(execution)
 
     def _children(self, state: JobState) -> list[JobState]:
         return [self._state.jobs[uid] for uid in sorted(self._state.children.get(state.job.name, ()))]
@@ -238,7 +236,7 @@ class Children:
         assert run.last is not None
         now_wall_us = run.active_us + self._state.clock.offset_us
         at_us = self._ended_wall_us(run, run.last)
-        self._note_in_rounds(state, run.last)
+        self._note_in_rounds(state, replace(run.last, env=run.env))
         is_correction = bool(run.reported)
         age_us = now_wall_us - at_us if is_correction else self._ages_us.get(run.last.run_id, 0)
         is_superseded = state.last_success_wall_us > at_us
@@ -329,11 +327,12 @@ class Children:
         started. `age_us` is how late the parent's result has arrived."""
         final = run.last
         assert final is not None
-        if final.is_backfill and len(set(child.job.parent_jobs)) > 1:
+        if len(set(child.job.parent_jobs)) > 1 and (final.is_backfill or self._rounds.precedes(child, run.env)):
             reason = f"{SEVERAL_PARENTS}: {child.job.name}"
             self._skip(child, reason, final.run_id, at_us, set(), skip_env(child.job, parent.job, run))
             return
         is_repeated = self._rounds.has_triggered(child, parent.job.name)
+        run = replace(run, env=self._rounds.with_latest_time(child, parent.job.name, run.env))
         due_us = self._rounds.triggered(child, parent.job.name, at_us)
         if due_us is None:
             if not is_repeated and not is_manual_run(final.run_id):
@@ -408,6 +407,12 @@ def note_disabled_parent(context: EntryContext, old: JobState) -> None:
     """Remember when a job that is being disabled would next have triggered its children."""
     if context.state.protocol >= Change.STOPPED_PARENTS and old.job.listed:
         context.health.parent_disabled(old, next_run_us(context.state, old))
+
+
+def note_enabled_parent(context: EntryContext, parent: JobState, lost_wall_us: int) -> None:
+    """Give a job that was just enabled its place in the rounds of its children."""
+    for uid in sorted(context.state.children.get(parent.job.name, ())):
+        Rounds(context).enabled(context.state.jobs[uid], parent.job.name, lost_wall_us)
 
 
 def rename_parent(context: EntryContext, old: str, new: str) -> None:

@@ -16,13 +16,14 @@ from meshcron.core.catalog.state.idempotency import expire_responses
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.meta_rows import description_key, json_text
 from meshcron.core.catalog.state.state import LoggedClock, State
-from meshcron.domain.model import Execution, Status, Token, Trigger, execution_id
-from meshcron.domain.reasons import NO_RETRY, Reason, reason_of, reworded
+from meshcron.domain.model import Execution, Status, Token, Trigger, execution_id, is_manual_run
+from meshcron.domain.reasons import MISSED, NO_RETRY, Reason, reason_of, reworded
 from meshcron.domain.results import problem_of
+from meshcron.domain.run_variables import LOGICAL_TIME, inheritable, logical_us
 from meshcron.domain.standalone import merged_counts
 from meshcron.errors import MeshcronError
 from meshcron.formats.entries import Described, Entry, JobPut
-from meshcron.formats.pending import Pending, WaitingRun
+from meshcron.formats.pending import Pending, Progress, WaitingRun
 from meshcron.formats.pending_rows import row_of
 from meshcron.formats.protocol import Change
 from meshcron.formats.rows import Drop, ExecutionRow, MetaRow, Row
@@ -148,7 +149,7 @@ class EntryContext:
         self.ended: list[Ended] = []
         """The executions that this entry has finished without a retry, in order."""
         self.ended_backfills: list[Ended] = []
-        """Those of backfills, which are not in `ended`. Only child jobs and rollouts follow from them."""
+        """Those that do not describe their job. They are not in `ended`, and only affect children and rollouts."""
         self.failed_backfills: list[Ended] = []
         """Those of them that are the first failure of their run."""
         self.stored = 0
@@ -226,6 +227,15 @@ class EntryContext:
         self.rows.append(row_of(value))
         self.applied.touched.add(value.uid)
 
+    def progress_of(self, run: Execution | WaitingRun) -> Progress:
+        """Return the stored progress of a run, or else a new one with the variables that its children may inherit."""
+        if known := self.state.progress.get(run.run_id):
+            return known
+        env = inheritable(run.env) if self.state.protocol >= Change.RERUNS else {}
+        if isinstance(run, Execution) and run.is_ping:
+            env = {name: value for name, value in env.items() if name == LOGICAL_TIME}
+        return Progress(uid=run.uid, run_id=run.run_id, env=env or None)
+
     def number_after(self, run: WaitingRun | None) -> int:
         """Return the number of a new record. The first one of a run that has waited takes over the number of the record
         that showed it, so that the ID which users have seen stays valid."""
@@ -295,7 +305,8 @@ class EntryContext:
             until_wall_us=to_wall_us,
             count=count,
         )
-        if self.state.protocol >= Change.RERUNS and trigger in ("manual", "parent", "retry"):
+        has_time = env is not None and LOGICAL_TIME in env
+        if has_time or (self.state.protocol >= Change.RERUNS and trigger in ("manual", "parent", "retry")):
             record = replace(record, env=env or {})  # None would mean that its variables are unknown
         record = self.with_gap(state, record)
         self.rows.append(ExecutionRow(record))
@@ -310,11 +321,15 @@ class EntryContext:
         This updates the job's counters and its health record. Notifications, child jobs, rollouts and metrics follow
         from `ended`, which leaves out the runs of a muted monitor. The caller stores the record and the job's row.
         """
-        if final.is_backfill:
+        if not self.describes_job(final):
             failure = self._failure_before(final) if self._is_given_up(final, origin) else None
             self.ended_backfills.append(Ended(state, final, 0, origin is Origin.LATE_RESULT, failure=failure))
             self.applied.touched.add(state.uid)
             return
+        if final.status is Status.SKIPPED and self._loses_only_run(state, final):
+            final = replace(
+                final, reason=f"{MISSED}; its only run was skipped ({reason_of(final.reason).name.lower()})"
+            )
         if not origin.is_result and (merged := merged_counts(final.reason)):
             counters.count_merged(state, merged, final.until_wall_us)
         last_success_wall_us, is_late = state.last_success_wall_us, origin is Origin.LATE_RESULT
@@ -327,6 +342,23 @@ class EntryContext:
             failure, had_problem = None, False
         if origin is not Origin.MUTED_RESULT:
             self.ended.append(Ended(state, final, last_success_wall_us, is_late, origin.is_old, failure, had_problem))
+
+    def describes_job(self, final: Execution) -> bool:
+        """Whether an outcome counts for its job's status. A run for a past time must not hide a later problem."""
+        if not self.state.is_for_past(final):
+            return True
+        problems = (one for record in self.state.health.of(final.uid) for one in record.problems)
+        return not final.is_backfill and all(one.as_of_wall_us <= logical_us(final) for one in problems)
+
+    def _loses_only_run(self, state: JobState, skip: Execution) -> bool:
+        """Whether a skip leaves the work of an `@at` job undone. A manual run that it overlaps does that work."""
+        if self.state.protocol < Change.ONE_SHOTS or skip.trigger not in ("schedule", "catch_up"):
+            return False
+        if not state.job.runs_once or state.job.is_monitor:
+            return False
+        if (reason := reason_of(skip.reason)) is not Reason.OVERLAP:
+            return reason in (Reason.PAUSED, Reason.BLACKOUT, Reason.CALENDAR)
+        return not any(is_manual_run(one.run_id) for one in self.state.unfinished(state))
 
     def _count(self, state: JobState, final: Execution, origin: Origin) -> Execution | None:
         """Update the job's counters. If `final` is a retry that was given up, count and return the failed attempt."""

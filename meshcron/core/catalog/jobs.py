@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from msgspec.structs import replace
 
-from meshcron.core.catalog.children import note_disabled_parent, rename_parent
+from meshcron.core.catalog.children import note_disabled_parent, note_enabled_parent, rename_parent
 from meshcron.core.catalog.entry_context import DecideAgain, EntryContext
 from meshcron.core.catalog.revisions import retire, revise
 from meshcron.core.catalog.secrets import check_stored
+from meshcron.core.catalog.state.finished import Finished
 from meshcron.core.catalog.state.job_state import JobState, job_row
 from meshcron.core.catalog.state.meta_rows import DECIDED
 from meshcron.core.catalog.stops import Stops
@@ -56,6 +59,10 @@ class Jobs:
         if state.job.disabled and not was_disabled:  # later runs are manual, and an edit does not cancel them
             self._stops.stop_armed(state)
             self._stops.drop_pending_of(state)
+        if entry.has_new_time:
+            self._stops.reschedule(state)
+        if was_disabled and not state.job.disabled:
+            note_enabled_parent(self._context, state, entry.lost_wall_us)
         if self._state.has_health and state.job.listed:
             self._context.health.edited(state, old.job if old else None)
         self._context.applied.touched.add(state.uid)
@@ -123,6 +130,14 @@ class Jobs:
             self.forget(state)
         self._context.applied.touched.add(state.uid)
         return JobResponse(view, open_executions=still_open)
+
+    def remember_deleted(self, succeeded: Mapping[str, JobState]) -> None:
+        """Remember those of the successful runs that have just deleted their ephemeral job."""
+        for run_id, state in sorted(succeeded.items()) if self._state.protocol >= Change.ONE_SHOTS else ():
+            if state.uid not in self._state.jobs:
+                schedule = state.job.schedule if state.job.runs_once else ""
+                one = Finished(self._context.index, run_id, state.job.name, schedule, state.cursor_wall_us)
+                self._context.rows += self._state.finished.add(one)
 
     def _named_open(self, state: JobState) -> tuple[str, ...]:
         return tuple(sorted(self._state.open[id_].public_id for id_ in state.open_ids)[:OPEN_NAMED_MAX])

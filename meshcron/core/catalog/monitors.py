@@ -120,6 +120,7 @@ class Monitors:
             finished_wall_us=entry.wall_us,
             until_wall_us=entry.to_wall_us,
             count=entry.count,
+            env=entry.env,
         )
         state.cursor_wall_us, state.next_wall_us = entry.to_wall_us, entry.next_wall_us
         state.recorded += 1
@@ -135,7 +136,7 @@ class Monitors:
             self._new_run(state, f"{state.uid}-x{self._context.index}", entry.wall_us),
             due_cluster_us=entry.cluster_us,
             started_wall_us=entry.wall_us,
-            env={RID: entry.ping.rid} if entry.ping.rid else None,
+            env={RID: entry.ping.rid, **(entry.env or {})} if entry.ping.rid else entry.env,
         )
 
     def _new_run(self, state: JobState, run_id: str, wall_us: int) -> Execution:

@@ -18,7 +18,7 @@ from meshcron.core.catalog.waiting.checks import Checks
 from meshcron.core.catalog.waiting.store import WaitingStore
 from meshcron.core.results import is_ended_by_restart, status_of
 from meshcron.domain.constants import SECOND_US
-from meshcron.domain.model import STATUS_CHANGES, Execution, Job, Status, lowest_count
+from meshcron.domain.model import STATUS_CHANGES, Execution, Job, Status, is_scheduled_run, lowest_count
 from meshcron.domain.pauses import is_muted
 from meshcron.domain.reasons import (
     ENDED_ON_RETURN,
@@ -236,7 +236,7 @@ class LostExecutions:
             self._context.applied.touched.add(state.uid)
             self._context.finish(state, final, Origin.LATE_RESULT)
             self._children.run_ended(state, final, cluster_us)
-        elif late.is_counted and final.is_backfill:
+        elif late.is_counted and not self._context.describes_job(final):
             self._context.finish(state, final, Origin.LATE_RESULT)
         elif late.is_counted:
             state.error_count = max(0, state.error_count - 1)
@@ -321,6 +321,9 @@ class Retries:
         failed = final.status in {Status.FAILED, Status.TIMEOUT} and final.attempt <= job.retries
         rerun = final.status is Status.LOST and job.on_lost == "rerun" and final.attempt <= RERUNS_MAX
         if job.disabled or job.reboots or final.stop == "kill" or not (failed or rerun):
+            return False
+        progress = self._context.state.progress.get(final.run_id)
+        if progress and progress.is_outdated and is_scheduled_run(final.run_id):  # the job's new time replaces it
             return False
         delay_us = retry_delay_us(job, final.attempt) if failed else 0
         retry = WaitingRun(

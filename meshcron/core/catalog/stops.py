@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from meshcron.core.catalog.entry_context import EntryContext
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.domain.commands import StopResponse
-from meshcron.domain.model import Status
+from meshcron.domain.model import Status, is_scheduled_run
+from meshcron.domain.reasons import RESCHEDULED
 from meshcron.errors import UnknownExecution
 from meshcron.formats import entries
 from meshcron.formats.pending import LateResult, Pending, Progress, WaitingRun, execution_key, retry_key
@@ -18,7 +21,7 @@ replacement."""
 
 
 class Stops:
-    """Cancels executions and waiting runs when a run is stopped, or a job is disabled or deleted."""
+    """Cancels executions and waiting runs when a run is stopped, or a job is moved, disabled or deleted."""
 
     def __init__(self, context: EntryContext) -> None:
         self._context = context
@@ -33,13 +36,13 @@ class Stops:
             if quietly or not is_kept:
                 self._cancel(state, value, quietly=quietly)
 
-    def _cancel(self, state: JobState, value: Pending, *, quietly: bool = False) -> None:
+    def _cancel(self, state: JobState, value: Pending, *, quietly: bool = False, reason: str = STOPPED) -> None:
         self._context.drop_pending(value)
         self._context.applied.touched.add(value.uid)
         if not isinstance(value, WaitingRun) or value.is_checking:
             return
         if not quietly:
-            self._context.record_pending(state, value, STOPPED)
+            self._context.record_pending(state, value, reason)
             self._context.rows.append(state.state_row())
         elif value.has_machine:
             self._context.rows.append(Drop("executions", (value.subject_id,)))
@@ -50,6 +53,21 @@ class Stops:
             execution = self._state.open[id_]
             if execution.status is Status.ARMED:
                 self._context.ask_stop(execution, kill=False)
+
+    def reschedule(self, state: JobState) -> None:
+        """Follow the new time of an `@at` job: cancel the scheduled attempts that have not started.
+
+        No earlier run will delete the job, whenever its result arrives.
+        """
+        context, runs, reason = self._context, self._state.unfinished(state), RESCHEDULED + state.job.schedule
+        stored = (one for one in self._state.pending_for(state.uid) if isinstance(one, Progress))
+        for progress in {one.run_id: one for one in (*stored, *map(context.progress_of, runs))}.values():
+            context.add_pending(replace(progress, is_outdated=True))
+        for run in (one for one in runs if is_scheduled_run(one.run_id)):
+            if isinstance(run, WaitingRun):
+                self._cancel(state, run, reason=reason)
+            elif run.status is Status.ARMED and not run.stop:
+                context.ask_stop(run, kill=False, reason=reason)
 
     def stop(self, entry: entries.StopEntry) -> StopResponse:
         """Stop executions, and cancel their retries and waiting runs. Raises UnknownExecution if a request matches

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from meshcron.core.catalog.entry_context import DecideAgain, EntryContext
 from meshcron.core.catalog.state.job_state import JobState
-from meshcron.core.catalog.state.lock_queue import may_queue
+from meshcron.core.catalog.state.lock_queue import is_busy_with_past, may_queue
 from meshcron.core.catalog.state.meta_rows import DECIDED, json_text
 from meshcron.core.catalog.waiting.drains import drained, hold_reason, reboot_waits_for
 from meshcron.core.catalog.waiting.store import WaitingStore, boot_extension_us
@@ -21,6 +21,7 @@ from meshcron.domain.model import (
     tick_run_id,
 )
 from meshcron.domain.reasons import IN_USE, WAITING_FOR_LOCK, WAITING_FOR_PREVIOUS, Reason, reason_of
+from meshcron.domain.run_variables import as_of_us
 from meshcron.formats import entries
 from meshcron.formats.entries import UNCHANGED, Intent
 from meshcron.formats.pending import WaitingRun
@@ -154,7 +155,7 @@ class Ticks:
                 continue
             self._context.open(execution)
             has_started = True
-            if item.trigger in CATCH_UP_TRIGGERS and not execution.is_backfill:
+            if item.trigger in CATCH_UP_TRIGGERS and not self._state.is_for_past(execution):
                 self._away.replace_older(state, member.node_id, item.tick_wall_us)
         if has_started:
             self._context.rows += self._state.locks.take(state.uid, state.job, run_id)
@@ -211,6 +212,7 @@ class Ticks:
             "schedule",
             status=Status.LOST if entry.lost or is_unknown else Status.SKIPPED,
             index=record.index,
+            env=entry.env,
         )
         if entry.late:
             jump_cursor(self._context, state, entry.to_wall_us, entry.to_wall_us + 1)
@@ -219,11 +221,12 @@ class Ticks:
 
     def queued(self, entry: entries.Queued) -> object:
         state = self._state.jobs.get(entry.uid)
-        is_backfill = entry.backfill or is_backfill_run(entry.run_id)
+        is_past = entry.backfill or is_backfill_run(entry.run_id)
+        is_past |= self._state.protocol >= Change.PAST_RUNS and bool(as_of_us(entry.env))
         if (
             state is None
             or state.revision != entry.revision
-            or not may_queue(self._state, state, entry.kind, is_backfill=is_backfill)
+            or not may_queue(self._state, state, entry.kind, is_past=is_past)
         ):
             raise DecideAgain("the job changed meanwhile")
         scheduled = entry.next_wall_us != UNCHANGED
@@ -241,7 +244,7 @@ class Ticks:
         )
         reason = WAITING_FOR_LOCK + state.job.lock if entry.kind == "lock" else WAITING_FOR_PREVIOUS
         run = WaitingRun(
-            key=f"{entry.kind}|{run_id if entry.kind == 'lock' or is_backfill else entry.uid}",
+            key=f"{entry.kind}|{run_id if entry.kind == 'lock' or is_past else entry.uid}",
             kind=entry.kind,
             uid=entry.uid,
             run_id=run_id,
@@ -254,6 +257,8 @@ class Ticks:
             boot_waits_us=before.boot_waits_us if before else None,
         )
         self._away.store(run)
+        if not is_past and is_busy_with_past(self._state, state):
+            self._context.add_pending(replace(self._context.progress_of(run), is_delayed=True))
         self._move(state, entry.tick_wall_us, entry.next_wall_us)
         return JobResponse(self._state.view(state), run_id=run_id)
 

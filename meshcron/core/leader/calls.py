@@ -17,6 +17,7 @@ from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
 from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
+from meshcron.domain.run_variables import as_of_us
 from meshcron.errors import MeshcronError, NoLeader, OutcomeUnknown, PreconditionFailed
 from meshcron.formats import entries
 
@@ -70,7 +71,7 @@ class WriteRequests:
         if once is not None and (known := cached_response(self._state, once)):
             self._respond(call, outcome_of(known), turn)
             return
-        if self.stepping or self._proposals.undecided_tick(call.command, turn.now):
+        if self.stepping or self._proposals.undecided_tick(call.command, turn.now) or self._may_repeat(call.command):
             self._defer(call, turn)
             return
         try:
@@ -85,6 +86,13 @@ class WriteRequests:
         for entry in wanted:
             self._proposals.proposed(entry)
         self._in_log[index] = call
+
+    def _may_repeat(self, command: commands.Command) -> bool:
+        """Whether `command` asks for a past time, while another run of its job is proposed but not applied yet."""
+        if not isinstance(command, commands.RunJob) or not as_of_us(command.env):
+            return False
+        pending = (call.command for call in self._in_log.values())
+        return any(isinstance(one, commands.RunJob) and one.name == command.name for one in pending)
 
     def _check_unchanged(self, command: commands.Command) -> None:
         """Raise PreconditionFailed if `command` replaces a resource that has changed since the caller read it.

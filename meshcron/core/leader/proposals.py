@@ -18,22 +18,24 @@ from meshcron.core.due_ticks import next_new_tick
 from meshcron.core.leader.placement.availability import Availability
 from meshcron.core.leader.placement.intents import IntentBuilder
 from meshcron.core.leader.placement.logical_times import with_logical_time
-from meshcron.core.leader.placement.overlap import apply_policy, queue_entries
+from meshcron.core.leader.placement.open_times import check_not_open
+from meshcron.core.leader.placement.overlap import apply_policy, may_run, queue_entries
 from meshcron.core.leader.scheduling.monitors import check_monitor, ping_entries, position_after_edit
 from meshcron.core.leader.scheduling.scheduler import Scheduler
 from meshcron.core.leader.standalone.edits import check_edit
 from meshcron.core.leader.wake.waker import Waker
+from meshcron.core.one_shots import has_already_run, has_new_time
 from meshcron.core.schedule import schedule as grammar
 from meshcron.core.schedule.job_schedule import job_schedule
 from meshcron.core.tick_rules import Decided, overtaken_until, repeated_until
 from meshcron.domain import commands
 from meshcron.domain.model import Instant, Job, Member
-from meshcron.domain.reasons import OVERLAP, OVERLAP_WAITING
-from meshcron.domain.run_variables import as_of_us
+from meshcron.domain.run_variables import as_of_us, logical_in
 from meshcron.errors import Conflict, InvalidRequest, NotFound, PreconditionFailed, UnknownExecution, UnknownJob
 from meshcron.formats import entries
 from meshcron.formats.backfills import is_backfill_time
 from meshcron.formats.entries import UNCHANGED, Entry
+from meshcron.formats.protocol import Change
 
 NAMES_MAX = 50
 """The maximum number of machines or jobs listed in an error message."""
@@ -208,6 +210,8 @@ class Proposals:
                 why = "runs up to that time were already scheduled"
                 raise InvalidRequest("schedule", why, "choose a later time, or run the job manually")
         tick = next_new_tick(schedule, job, cursor, old.decided if old else Decided(), wall_us)
+        if has_already_run(self._state, job):
+            cursor, tick = max(cursor, wall_us, tick), 0
         if job.is_monitor:
             cursor, tick = position_after_edit(old, job, self._intents.quiet, cursor)
         found: list[Entry] = []
@@ -227,8 +231,19 @@ class Proposals:
             cursor_wall_us=cursor,
             next_wall_us=tick,
             call=call,
+            has_new_time=self._state.protocol >= Change.ONE_SHOTS and old is not None and has_new_time(old.job, job),
+            lost_wall_us=self._last_lost_us(old, wall_us) if old and old.job.disabled and not job.disabled else 0,
         )
         return [*found, put]
+
+    def _last_lost_us(self, disabled: JobState, wall_us: int) -> int:
+        """Return the last scheduled time that a disabled parent job has lost; 0 = none."""
+        health = self._state.health.get(disabled.uid)
+        has_children = self._state.protocol >= Change.ENABLED_PARENTS and self._state.children.get(disabled.job.name)
+        if not (has_children and health and health.disabled_tick_wall_us):
+            return 0
+        schedule = job_schedule(disabled.job, disabled.created_wall_us)
+        return schedule.latest_before(wall_us, health.disabled_tick_wall_us - 1) or 0
 
     def _rename_job(self, command: commands.RenameJob, call: str) -> entries.JobRename:
         state = self._job(command.name, command.if_revision)
@@ -293,17 +308,21 @@ class Proposals:
             raise Conflict("name", f"{command.name!r} is a monitor: it runs elsewhere", "start it on its own machine")
         node_ids = " ".join(self._online_node_id(name, state.job) for name in dict.fromkeys(command.on))
         command = replace(command, env=with_logical_time(self._state, state, self._clock.wall_us(now), command.env))
-        time_us = as_of_us(command.env)
-        is_backfill = bool(time_us) and is_backfill_time(self._state, command.name, time_us, self._clock.wall_us(now))
-        verdict = apply_policy(self._state, state, is_backfill=is_backfill)
+        requested_us, is_backfill = as_of_us(command.env), False
+        if requested_us:
+            time_us, wall_us = logical_in(command.env) or requested_us, self._clock.wall_us(now)
+            check_not_open(self._state, self._intents, state, time_us, command.env, node_ids)
+            is_backfill = is_backfill_time(self._state, command.name, time_us, wall_us, requested_us=requested_us)
+        may_wait = bool(requested_us) and self._state.protocol >= Change.PAST_RUNS
+        if state.job.concurrency == "forbid" and not may_wait and not may_run(self._state, state):
+            why = f"{command.name!r} is still running and forbids a second run"
+            raise Conflict("concurrency", why, "wait, kill it, or choose another concurrency")
+        verdict = apply_policy(self._state, state, is_past=may_wait or is_backfill)
         if verdict.what == "run":
             return [replace(self._manual(state, command, now, call, node_ids), backfill=is_backfill)]
         if verdict.what == "skip":
-            if verdict.reason == OVERLAP:
-                why = f"{command.name!r} is still running and forbids a second run"
-                raise Conflict("concurrency", why, "wait, kill it, or choose another concurrency")
-            of = f"of {command.name!r}"
-            why = f"one run {of} is" if verdict.reason == OVERLAP_WAITING else f"{WAITING_MAX} runs {of} are"
+            of, is_full = f"of {command.name!r}", may_wait or state.job.concurrency == "allow"
+            why = f"{WAITING_MAX} runs {of} are" if is_full else f"one run {of} is"
             raise Conflict("concurrency", f"{why} already waiting", "wait for it to start")
         queued = entries.Queued(
             uid=state.uid,

@@ -42,6 +42,7 @@ from meshcron.core.turn import Turn
 from meshcron.domain.constants import GRACE_US, SECOND_US
 from meshcron.domain.model import Barrier, Instant, Spec
 from meshcron.domain.reasons import MACHINE_RESTARTED, NO_EXIT_STATUS, NO_FREE_SLOT, OVERLAP
+from meshcron.domain.run_variables import as_of_us
 from meshcron.formats.messages import (
     AGENT_WAS_AWAY,
     Ack,
@@ -347,6 +348,11 @@ class Runner:
         """Return the orders of the executions that have a process, or are accepted and not blocked."""
         found = map(self._seen.get, dict.fromkeys((*self.slots.execution_ids(), *self._queue.unblocked_ids())))
         return [seen.order for seen in found if seen and seen.order and seen.state not in DEAD]
+
+    def has_past_run(self, uid: int) -> bool:
+        """Whether a run of a job for a past time has a process on this machine."""
+        orders = (self._seen[id_].order for id_ in self.slots.execution_ids())
+        return any(order and order.uid == uid and as_of_us(order.env) for order in orders)
 
     def started_wall_us(self, execution_id: str) -> int:
         """Return when a command has started, or 0 if it has not."""

@@ -7,8 +7,9 @@ from collections.abc import Callable, Mapping
 
 from msgspec.structs import replace
 
-from meshcron.core.due_ticks import DueTicks, is_late
+from meshcron.core.due_ticks import DueTicks, is_late, last_due
 from meshcron.core.runner.runner import STARTS_PER_TURN, Runner
+from meshcron.core.schedule.job_schedule import logical_text
 from meshcron.core.schedule.quiet import Quiet
 from meshcron.core.standalone.backlog import Backlog
 from meshcron.core.standalone.holds import Hold
@@ -17,7 +18,8 @@ from meshcron.core.tick_rules import REPEAT_US, Decided, turn_limit_us
 from meshcron.core.turn import Turn
 from meshcron.domain.constants import INDEFINITE_US, SECOND_US
 from meshcron.domain.model import Instant, execution_id, local_run_id
-from meshcron.domain.reasons import ALREADY_RUN, MISSED, OVERLAP
+from meshcron.domain.reasons import ALREADY_RUN, DELAYED_BY_PAST, MISSED, OVERLAP
+from meshcron.domain.run_variables import LOGICAL_TIME
 from meshcron.formats.entries import Skip
 from meshcron.formats.messages import Definition, Order, Report
 
@@ -78,6 +80,8 @@ class LocalScheduler:
                 is_blocked = True
                 continue
             keeps_waiting = hold in self._waiting and (is_busy or self._awaits_turn(hold, wall_us))
+            if is_busy and self._runner.has_past_run(hold.mark.uid):
+                keeps_waiting = self._awaits_past_run(hold, turn)
             running = len(hold.mark.running)
             if not keeps_waiting and self._decide(hold, turn, is_busy=is_busy):
                 self._waiting.discard(hold)
@@ -104,6 +108,17 @@ class LocalScheduler:
         if until_us > wall_us:
             self.next_wall_us = min(self.next_wall_us, until_us)
         return until_us > wall_us
+
+    def _awaits_past_run(self, hold: Hold, turn: Turn) -> bool:
+        """Whether a tick waits for a run for a past time. Only the newest does, and the earlier ones are missed."""
+        state, wall_us = hold.state, turn.now.wall_us
+        if hold.quiet(state, state.next_wall_us):
+            return False
+        last = last_due(state.job, self.rules.schedule_of(state), state.next_wall_us, wall_us)
+        if last > state.next_wall_us:
+            self._skip(hold, self.rules.skip(state, last - 1, DELAYED_BY_PAST), turn)
+        self.next_wall_us = min(self.next_wall_us, self.rules.next_tick(state, last) or INDEFINITE_US)
+        return True
 
     def _find_due(self, turn: Turn) -> None:
         """Look at all holds. A slot that becomes free does not need that."""
@@ -194,6 +209,7 @@ class LocalScheduler:
         state, mark = hold.state, hold.mark
         tick, run = state.next_wall_us, hold.next_number(turn.now.wall_us)
         run_id = local_run_id(mark.uid, mark.node_id, run)
+        logical_time = logical_text(state.job, state.created_wall_us, tick)
         order = Order(
             execution_id=execution_id(mark.cluster, run_id, mark.node_id, 1),
             node_id=mark.node_id,
@@ -207,10 +223,11 @@ class LocalScheduler:
             start_by_cluster_us=0,
             wait_until_cluster_us=0,
             timeout_us=state.job.timeout_us,
+            env={LOGICAL_TIME: logical_time},
             survives_sleep=bool(state.job.timeout_us),
         )
         start = Report("started", run=run, revision=state.revision, tick_wall_us=tick, is_catch_up=is_catch_up)
-        mark.running[order.execution_id] = start
+        mark.running[order.execution_id] = replace(start, logical_time=logical_time)
         state.cursor_wall_us, state.next_wall_us = tick, self.rules.next_tick(state, tick)
         hold.save(turn)
         if is_catch_up:

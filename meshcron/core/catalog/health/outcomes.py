@@ -10,7 +10,7 @@ from meshcron.domain.health import RECENT_US, TIMES_MAX, UNREPORTED, Health, Pro
 from meshcron.domain.model import Execution, Job, Status
 from meshcron.domain.reasons import SUPERSEDED, Reason, is_wait_for_pause, reason_of
 from meshcron.domain.results import is_shutdown, problem_of
-from meshcron.domain.run_variables import as_of_us, time_of
+from meshcron.domain.run_variables import as_of_us, logical_in, logical_us
 from meshcron.formats.protocol import Change
 
 PROBLEMS_MAX = 60
@@ -68,7 +68,7 @@ def after_success(health: Health, final: Execution, now: Moment) -> Health | Non
 def with_latest(health: Health, final: Execution, now: Moment) -> Health:
     """Return the record that knows the time of a run. It forgets a time from before the clock was set back."""
     known_us = health.latest_wall_us if health.latest_wall_us <= now.wall_us + REPEAT_US else 0
-    return replace(health, latest_wall_us=max(known_us, time_of(final)))
+    return replace(health, latest_wall_us=max(known_us, logical_us(final)))
 
 
 def with_warning(health: Health, success: Execution) -> Health:
@@ -140,7 +140,7 @@ def problem_from(final: Execution, now: Moment) -> Problem | None:
         due_wall_us=max(final.scheduled_wall_us, final.until_wall_us),
         ended_wall_us=final.finished_wall_us or final.until_wall_us or now.wall_us,
         index=now.index,
-        as_of_wall_us=as_of_us(final.env),
+        as_of_wall_us=logical_in(final.env) or as_of_us(final.env),
     )
 
 

@@ -13,6 +13,7 @@ from meshcron.core.tick_rules import REPEAT_US
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Execution, Status, execution_id, local_run_id
 from meshcron.domain.reasons import ALREADY_RUN, NO_EXIT_STATUS
+from meshcron.domain.run_variables import LOGICAL_TIME
 from meshcron.domain.standalone import Counts, Holder, SkipRecord
 from meshcron.formats import entries
 from meshcron.formats.messages import JobReports, Report, ResultItem
@@ -104,6 +105,7 @@ class LocalRuns:
                 agent=holder.name,
                 status=Status.RUNNING,
                 started_wall_us=report.started_wall_us,
+                env={LOGICAL_TIME: report.logical_time} if report.logical_time else None,
             )
             self._state.add_open(execution)
             self._context.rows.append(ExecutionRow(execution))

@@ -1,30 +1,49 @@
-"""Decides whether a run must wait for the lock of its job, and how many runs may wait."""
+"""Decides whether a run must wait for its job's lock or for a run for a past time, and how many runs may wait."""
 
 from __future__ import annotations
 
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.state import State
-from meshcron.domain.model import Job
+from meshcron.domain.model import Execution, Job
+from meshcron.formats.pending import WaitingRun
+from meshcron.formats.protocol import Change
 
 WAITING_MAX = 100
-"""The maximum number of runs of one job that may wait for its lock."""
+"""The maximum number of runs of one job that may wait for its lock, and of its queued runs for past times."""
 
 
-def waiting_runs(state: State, uid: int, *, is_backfill: bool = False) -> int:
+def waiting_runs(state: State, uid: int, *, is_past: bool = False) -> int:
     """Count the runs of a job that wait for its lock or for its current run to finish."""
-    return sum(run.is_queued and run.is_backfill == is_backfill for run in state.waiting_for(uid))
+    return sum(run.is_queued and state.is_for_past(run) == is_past for run in state.waiting_for(uid))
 
 
-def may_queue(state: State, job: JobState, kind: str, *, is_backfill: bool = False) -> bool:
-    """Whether another run of a job may be queued. If the job's runs must not overlap, at most one run waits.
+def may_queue(state: State, job: JobState, kind: str, *, is_past: bool = False) -> bool:
+    """Whether another run of a job may be queued. If the job's runs must not overlap, at most one live run waits.
 
-    Backfills are counted separately, so that none takes the place of a live run.
+    Runs for past times are counted separately, so that none takes the place of a live run.
     """
-    if kind != "lock" and not is_backfill:
+    if kind != "lock" and not is_past:
         return not state.has_queued(kind, job.uid)
-    return waiting_runs(state, job.uid, is_backfill=is_backfill) < (
-        WAITING_MAX if job.job.concurrency == "allow" else 1
-    )
+    has_queue = job.job.concurrency == "allow" or (is_past and state.protocol >= Change.PAST_RUNS)
+    return waiting_runs(state, job.uid, is_past=is_past) < (WAITING_MAX if has_queue else 1)
+
+
+def is_busy_with_past(state: State, job: JobState) -> bool:
+    """Whether runs for past times, and no others, are in the way of a job's next run."""
+    runs = _in_the_way(state, job) if state.protocol >= Change.PAST_RUNS else []
+    return bool(runs) and all(map(state.is_for_past, runs))
+
+
+def is_delayed_by_past(state: State, job: JobState) -> bool:
+    """Whether a run that is in the way of a job's next run is for a past time, or has had to wait for one."""
+    runs = _in_the_way(state, job) if state.protocol >= Change.PAST_RUNS else []
+    followed = filter(None, (state.progress.get(one.run_id) for one in runs))
+    return any(map(state.is_for_past, runs)) or any(one.is_delayed for one in followed)
+
+
+def _in_the_way(state: State, job: JobState) -> list[Execution | WaitingRun]:
+    waiting = (run for run in state.waiting_for(job.uid) if run.is_retry or run.is_rollout_step)
+    return [*(state.open[id_] for id_ in state.in_the_way(job)), *waiting]
 
 
 def is_contended(state: State, job: Job) -> bool:

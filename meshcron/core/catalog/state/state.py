@@ -12,6 +12,7 @@ from typing import NamedTuple, Self
 
 import msgspec
 
+from meshcron.core.catalog.state.finished import FinishedJobs
 from meshcron.core.catalog.state.health import HealthStates
 from meshcron.core.catalog.state.holders import HolderStates
 from meshcron.core.catalog.state.job_state import JobState
@@ -52,6 +53,7 @@ from meshcron.domain.model import (
 )
 from meshcron.domain.notices import Delivery, Receiver, is_sometimes_offline
 from meshcron.domain.pauses import Paused
+from meshcron.domain.run_variables import SCHEDULED_AT
 from meshcron.formats.entries import Described
 from meshcron.formats.pending import WaitingRun
 from meshcron.formats.pending_rows import value_of
@@ -102,6 +104,7 @@ class State(PendingIndex):
         self.hidden: dict[int, JobState] = {}
         self.uids: dict[str, int] = {}
         """The uids of the regular jobs, by name."""
+        self.finished = FinishedJobs()
         self.unlisted: dict[str, int] = {}
         """The uids of the hidden jobs of ad hoc commands (`meshcron exec`), by name, oldest first."""
         self.revisions: dict[tuple[int, int], Job] = {}
@@ -229,6 +232,7 @@ class State(PendingIndex):
         self.assigned = {key[len(ASSIGNED) :]: _tags.decode(meta[key]) for key in meta if key.startswith(ASSIGNED)}
         resources = [_resource.decode(text) for key, text in meta.items() if key.startswith(RESOURCE)]
         self.resources = {(one.kind, one.name): one for one in resources}
+        self.finished.load(meta)
         self.locks.load(meta)
         self.wakes.load(meta)
         self.asleep = load_asleep(meta)
@@ -362,9 +366,17 @@ class State(PendingIndex):
     def judges_open_runs(self) -> bool:
         return self.protocol >= Change.OPEN_RUNS
 
+    def is_for_past(self, run: Execution | WaitingRun) -> bool:
+        """Whether a run gives way to live runs, because it or its ancestor was requested for a past time."""
+        return (self.protocol >= Change.PAST_RUNS and SCHEDULED_AT in (run.env or ())) or run.is_backfill
+
     def record_id(self, run: WaitingRun) -> str:
         """Return the id of the record that shows a waiting run."""
         return run.subject_id if run.has_machine else execution_id(self.cluster, run.run_id, "", run.attempt)
+
+    def unfinished(self, state: JobState) -> list[Execution | WaitingRun]:
+        """Return the open executions and the waiting runs of a job, in a stable order."""
+        return [*(self.open[id_] for id_ in sorted(state.open_ids)), *self.waiting_for(state.uid)]
 
     def is_busy(self, state: JobState) -> bool:
         """Whether a job has a run in the way of the next: an open execution, a waiting retry, or a rollout."""
@@ -580,6 +592,12 @@ class State(PendingIndex):
     def live_open(self, state: JobState) -> Iterator[Execution]:
         """Yield the open executions that describe a job: all but its backfills."""
         return (one for one in map(self.open.__getitem__, state.open_ids) if not one.is_backfill)
+
+    def outcome_of_deleted(self, run_id: str) -> str:
+        """Return `success` if a run has deleted its ephemeral job, or else `unknown`; "" if no such runs are kept."""
+        if self.protocol < Change.ONE_SHOTS:
+            return ""
+        return "success" if run_id in self.finished.by_run else "unknown"
 
     def job_view(self, name: str) -> JobView | None:
         state = self.named(name)

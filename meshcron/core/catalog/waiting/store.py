@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import filterfalse
+
 from msgspec.structs import replace
 
 from meshcron.core.catalog.children import Children
@@ -256,8 +258,8 @@ class WaitingStore:
 
     def _is_limited(self, run: WaitingRun) -> bool:
         """Whether an execution counts as waiting. It does not if it is about to start, or only waits for the rest of a
-        rollout that has begun. A backfill never does, so it neither supersedes a run nor is superseded."""
-        if run.is_backfill:
+        rollout that has begun. A run for a past time never does, so it neither supersedes a run nor is superseded."""
+        if self._state.is_for_past(run):
             return False
         is_next = run.awaits_only_rollout if self._state.has_one_waiting_model else run.is_rollout_step
         return not (run.passed_us or run.draining_us) and not (is_next and self._state.active_us(run.run_id))
@@ -305,7 +307,7 @@ class WaitingStore:
         found = (
             run for run in self._state.waiting_for(state.uid) if run.is_triggered and run.catches_up and run.reason
         )
-        waiting = sorted((run for run in found if not run.is_backfill), key=lambda run: (run.due_cluster_us, run.index))
+        waiting = sorted(filterfalse(self._state.is_for_past, found), key=lambda run: (run.due_cluster_us, run.index))
         keep, reason = _kept(state.job)
         for run in [run for run in waiting if run.node_id == node_ids][: -keep - 1] or waiting[:-TICKS_MAX]:
             self._skip(state, run, _crowded_out(run, reason))
@@ -424,7 +426,8 @@ class WaitingStore:
     def _outdated(self, state: JobState, unstarted: Execution, cluster_us: int) -> str:
         """Return why it is too late to order an execution again; "" if it is not."""
         is_limited = state.job.catch_up == "latest" and unstarted.trigger in CATCH_UP_TRIGGERS
-        is_replaced = is_limited and not unstarted.is_backfill and state.cursor_wall_us > unstarted.scheduled_wall_us
+        is_limited = is_limited and not self._state.is_for_past(unstarted)
+        is_replaced = is_limited and state.cursor_wall_us > unstarted.scheduled_wall_us
         if is_replaced and self._is_done_elsewhere(state, unstarted):
             return REPLACED
         if cluster_us >= self._counts_from(unstarted) + state.job.start_deadline_us:

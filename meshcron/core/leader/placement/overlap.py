@@ -12,11 +12,18 @@ from typing import Literal
 from msgspec import Struct
 
 from meshcron.core.catalog.state.job_state import JobState
-from meshcron.core.catalog.state.lock_queue import WAITING_MAX, is_contended, may_queue
+from meshcron.core.catalog.state.lock_queue import (
+    WAITING_MAX,
+    is_busy_with_past,
+    is_contended,
+    is_delayed_by_past,
+    may_queue,
+)
 from meshcron.core.catalog.state.state import State
-from meshcron.domain.reasons import OVERLAP, OVERLAP_WAITING
+from meshcron.domain.reasons import DELAYED_BY_PAST, OVERLAP, OVERLAP_WAITING
 from meshcron.formats import entries
 from meshcron.formats.entries import Entry
+from meshcron.formats.protocol import Change
 
 LOCK_WAITING = f"overlap: {WAITING_MAX} runs wait for the lock already"
 
@@ -48,21 +55,24 @@ def may_arm(state: State, job: JobState) -> bool:
     return may_run(state, job) and not is_contended(state, job.job)
 
 
-def apply_policy(state: State, job: JobState, *, is_backfill: bool = False) -> RunDecision:
-    """Decide whether a run that is due now starts, waits or is skipped, by the job's concurrency policy and lock."""
+def apply_policy(state: State, job: JobState, *, is_past: bool = False) -> RunDecision:
+    """Decide whether a run that is due now starts, waits or is skipped, by the job's concurrency policy and lock.
+
+    A run for a past time replaces nothing. It is not the overlap that a user has chosen to skip, so a skip is missed.
+    """
     if may_arm(state, job) or state.replaces_late(job.job):
         return RunDecision("run")
+    policy, has_past_runs = job.job.concurrency, state.protocol >= Change.PAST_RUNS
+    kind: Literal["queued", "replace", "lock"] = "replace" if policy == "replace" and not is_past else "queued"
+    reason = LOCK_WAITING if policy == "allow" else OVERLAP_WAITING
     if may_run(state, job):
-        if may_queue(state, job, "lock", is_backfill=is_backfill):
-            return RunDecision("lock")
-        return RunDecision("skip", LOCK_WAITING if job.job.concurrency == "allow" else OVERLAP_WAITING)
-    if job.job.concurrency == "forbid":
-        return RunDecision("skip", OVERLAP)
-    if is_backfill:  # it replaces nothing
-        has_room = may_queue(state, job, "queued", is_backfill=True)
-        return RunDecision("queued") if has_room else RunDecision("skip", OVERLAP_WAITING)
-    kind: Literal["queued", "replace"] = "queued" if job.job.concurrency == "queue" else "replace"
-    return RunDecision("skip", OVERLAP_WAITING) if state.has_queued(kind, job.uid) else RunDecision(kind)
+        kind = "lock"
+    elif policy == "forbid" and not (is_past and has_past_runs) and not is_busy_with_past(state, job):
+        reason = OVERLAP
+    if reason != OVERLAP and may_queue(state, job, kind, is_past=is_past):
+        return RunDecision(kind)
+    is_missed = (is_past and has_past_runs) or (policy != "allow" and is_delayed_by_past(state, job))
+    return RunDecision("skip", DELAYED_BY_PAST if is_missed else reason)
 
 
 def queue_entries(state: State, job: JobState, waiting: entries.Queued) -> Iterable[Entry]:

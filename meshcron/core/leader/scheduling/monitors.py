@@ -17,6 +17,7 @@ from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.state import State
 from meshcron.core.clocks import ClusterClock
 from meshcron.core.due_ticks import COUNT_MOST, next_tick
+from meshcron.core.leader.placement.logical_times import with_logical_time
 from meshcron.core.leader.placement.quiet_times import QuietTimes
 from meshcron.core.schedule.job_schedule import job_schedule
 from meshcron.core.schedule.quiet import Quiet
@@ -85,10 +86,19 @@ def ping_entries(state: State, command: commands.RecordPing, cluster_us: int, wa
         ping=ping,
         cursor_wall_us=cursor,
         next_wall_us=tick,
+        env=with_logical_time(state, monitor, _covered_tick(monitor, cursor) or wall_us),
     )
     if run and ping.signal == "start" and not ping.rid and _is_for_later_tick(monitor.job, run, wall_us):
         return [entries.Results(cluster_us, (result_of(run, "lost", wall_us, reason=STARTED_AGAIN),)), pinged]
     return [pinged]
+
+
+def _covered_tick(monitor: JobState, cursor_wall_us: int) -> int:
+    """Return the latest expected time that a ping covers by moving the cursor; 0 if it covers none."""
+    tick = monitor.next_wall_us
+    if not 0 < tick <= cursor_wall_us:
+        return 0
+    return job_schedule(monitor.job, tick).latest_before(cursor_wall_us, tick) or tick
 
 
 def _is_for_later_tick(job: Job, run: Execution, wall_us: int) -> bool:
@@ -174,6 +184,7 @@ class MonitorWatch:
                 count=count,
                 reason="recovered" if is_unknown else f"{NO_PING} within {spaced(monitor.job.ping_grace_us)}",
                 next_wall_us=following,
+                env=with_logical_time(self._state, monitor, last),
             )
 
     def _skip(self, monitor: JobState, quiet: Quiet, wall_us: int) -> entries.Skip:

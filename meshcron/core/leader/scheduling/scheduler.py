@@ -244,8 +244,10 @@ class Scheduler:
         if tick <= until_us and state.uid < index:
             return [replace(self.rules.skip(state, until_us, "recovered"), lost=True)]
         found = self._decide_new_tick(state, tick, now, intents)
-        if late and self._state.protocol >= Change.DECIDED_TIMES:
-            return [replace(one, late=True) if isinstance(one, entries.Skip) else one for one in found]
+        match found:
+            case [entries.Skip() as skip]:
+                env = with_logical_time(self._state, state, skip.to_wall_us)
+                return [replace(skip, late=late and self._state.protocol >= Change.DECIDED_TIMES, env=env)]
         return found
 
     def _decide_new_tick(self, state: JobState, tick: int, now: Instant, intents: list[Intent]) -> list[Entry]:

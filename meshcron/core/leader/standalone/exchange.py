@@ -14,6 +14,7 @@ from meshcron.core.turn import Turn
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Member
 from meshcron.domain.rotation import rotation_of
+from meshcron.domain.run_variables import is_logical_time
 from meshcron.domain.standalone import Holder
 from meshcron.formats import entries
 from meshcron.formats.ledger_messages import Fence
@@ -26,6 +27,7 @@ from meshcron.formats.messages import (
     ReportAck,
     Standing,
 )
+from meshcron.formats.protocol import Change
 
 REPEAT_US = SECOND_US
 """How often the list is sent again to a machine whose digest still differs."""
@@ -164,4 +166,5 @@ def _after(some: JobReports, number: int, protocol: int) -> JobReports:
 def _bounded(report: Report, protocol: int) -> Report:
     paused = report.paused and replace(report.paused, tag="", by=report.paused.by[:REASON_CHARS_MAX])
     result = bounded(replace(report.result, execution_id=""), protocol) if report.result else None
-    return replace(report, reason=report.reason[:REASON_CHARS_MAX], paused=paused, result=result)
+    time = report.logical_time if protocol >= Change.LOGICAL_TIMES and is_logical_time(report.logical_time) else ""
+    return replace(report, reason=report.reason[:REASON_CHARS_MAX], paused=paused, result=result, logical_time=time)

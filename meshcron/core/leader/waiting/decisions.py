@@ -147,7 +147,7 @@ class Decisions:
 
     def _queue_or_skip(self, state: JobState, run: WaitingRun, now: Instant) -> list[Decision]:
         """Apply the job's concurrency policy and lock to a new child or `@reboot` run, as to a scheduled one."""
-        verdict = apply_policy(self._state, state, is_backfill=run.is_backfill)
+        verdict = apply_policy(self._state, state, is_past=self._state.is_for_past(run))
         if verdict.what == "run" or self._state.paused or self._obstacles.quiet_time(state, run, None, now):
             return []
         if self._obstacles.only_catches_up(state, run, now):
@@ -177,11 +177,12 @@ class Decisions:
 
     def _replace(self, state: JobState, run: WaitingRun, machine: Candidate, now: Instant) -> list[Decision]:
         """Kill the runs that began before this one was due, if nothing else keeps it from starting."""
-        if run.is_backfill:
+        if self._state.is_for_past(run):
             return []
         others = [one for one in map(self._state.open.__getitem__, state.open_ids) if one.run_id != run.run_id]
         victims = [one for one in others if one.due_cluster_us < run.due_cluster_us and not one.is_check]
-        victims += [one for one in others if one.is_backfill and not one.is_check]  # it may have taken the room since
+        past = filter(self._state.is_for_past, others)  # such a run may have taken the room since
+        victims += [one for one in past if not one.is_check]
         older = (one for one in self._state.waiting_for(state.uid) if one.scheduled_wall_us < run.scheduled_wall_us)
         run_ids = {
             one.run_id for one in older if one.is_retry or (one.is_rollout_step and self._state.active_us(one.run_id))

@@ -293,11 +293,16 @@ class Obstacles:
             overlaps = self._state.blocks_retry(state, run) and state.job.concurrency != "allow"
         else:
             overlaps = not may_run(self._state, state)
-            overlaps |= run.is_backfill and self._state.has_queued("replace", run.uid)  # that run has just made room
+            overlaps |= self._state.is_for_past(run) and self._gives_way(run)
         if not overlaps:
             return None
         self.reviews.hold(run.uid, run.key)
         return Obstacle(WAITING_FOR_PREVIOUS)
+
+    def _gives_way(self, past: WaitingRun) -> bool:
+        """Whether a live run is next. Unlike a run for a past time, it has a deadline, or has just made room."""
+        live = self._state.waiting.get(f"queued|{past.uid}", past)
+        return self._state.has_queued("replace", past.uid) or (live is not past and live.reason == WAITING_FOR_PREVIOUS)
 
     def _lock(self, state: JobState, run: WaitingRun) -> Obstacle | None:
         if (not run.has_machine and self._state.replaces_late(state.job)) or self.locks.promise(state, run):

@@ -68,7 +68,8 @@ def test_an_order_has_the_run_details_but_not_the_command(lab: Lab) -> None:
     assert message.specs == ()
     (order,) = message.orders
     one = lab.only()
-    assert (order.execution_id, order.run_id, order.attempt, order.env) == (one.id, one.run_id, 1, {"A": "1"})
+    assert (order.execution_id, order.run_id, order.attempt) == (one.id, one.run_id, 1)
+    assert order.env == {"A": "1", "MESHCRON_LOGICAL_TIME": "2027-01-15T08:00:00+00:00"}
     assert (order.due_cluster_us, order.start_by_cluster_us) == (second(0), second(120))
     assert (order.wait_until_cluster_us, order.timeout_us) == (second(3600), 7 * SECOND_US)
 

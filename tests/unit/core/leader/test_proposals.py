@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Job, Token
+from meshcron.domain.run_variables import given
 from meshcron.errors import (
     Conflict,
     InvalidRequest,
@@ -338,7 +339,7 @@ def test_concurrency_queue_accepts_one_manual_run_and_rejects_the_next(lab: Lab)
     assert isinstance(lab.ask(commands.RunJob("job")), Conflict)
     assert [(one.run_id, one.awaits_condition) for one in lab.executions()] == [(first, False), (waiting, True)]
     lab.end_all()
-    assert [(one.run_id, one.env) for one in lab.executions()] == [(first, None), (waiting, {"A": "1"})]
+    assert [(one.run_id, given(one.env)) for one in lab.executions()] == [(first, {}), (waiting, {"A": "1"})]
 
 
 def test_concurrency_replace_lets_a_manual_run_kill_the_open_run(lab: Lab) -> None:

@@ -78,6 +78,8 @@ def test_a_process_gets_the_run_details_in_its_environment(lab: Lab) -> None:
         "MESHCRON_RUN": lab.only("backup").run_id,
         "MESHCRON_EXECUTION": execution_id,
         "MESHCRON_SCHEDULED_AT": "2027-01-15T08:00:10Z",
+        "MESHCRON_LOGICAL_TIME": "2027-01-15T08:00:10+00:00",
+        "MESHCRON_LOGICAL_DATE": "2027-01-15",
         "MESHCRON_ATTEMPT": "1",
         "MESHCRON_AGENT": "one",
     }

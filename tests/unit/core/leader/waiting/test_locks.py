@@ -148,7 +148,7 @@ def test_a_manual_run_waits_for_the_lock(lab: Lab) -> None:
     lab.advance(5)
     assert lab.records("report") == [(11, *WAITS)]
     end_of(lab, "backup")
-    assert (lab.only("report").run_id, lab.only("report").env) == (run_id, {"A": "1"})
+    assert (lab.only("report").run_id, lab.only("report").env["A"]) == (run_id, "1")
     assert lab.only("report").trigger == "manual"
 
 
