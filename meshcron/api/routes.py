@@ -317,7 +317,7 @@ def _http_error(status_code: int) -> ErrorResponse:
 
 
 def _error_json(error: errors.MeshcronError) -> dict[str, object]:
-    """`{code, message, field, hint}`, and the column of an invalid schedule."""
+    """`{code, message, field, hint}`, and the column of an invalid schedule or the outcome of a deleted run."""
     why = getattr(error, "why", str(error))
     # A schedule error is a full sentence. Other errors need the name of the field in front.
     named = isinstance(error, errors.InvalidRequest) and not isinstance(error, errors.InvalidSchedule)
@@ -329,6 +329,8 @@ def _error_json(error: errors.MeshcronError) -> dict[str, object]:
     }
     if isinstance(error, errors.InvalidSchedule) and error.column:
         result["column"] = error.column
+    if isinstance(error, errors.UnknownExecution) and error.outcome:
+        result["outcome"] = error.outcome
     return result
 
 

@@ -274,7 +274,7 @@ class Service:
         UnknownExecution."""
         found = self.tables.run_executions(run_id)
         if not found and not self.run_goes_on(run_id):
-            raise UnknownExecution(run_id)
+            raise UnknownExecution(run_id, outcome=self.catalog.outcome_of_deleted(run_id))
         return self._with_reasons(found)
 
     def run_goes_on(self, run_id: str) -> bool:

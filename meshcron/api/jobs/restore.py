@@ -17,6 +17,7 @@ from meshcron.errors import InvalidRequest, TooLarge
 from meshcron.files import SAVE_AS_UTF_8, saved_text
 from meshcron.pacing import paced
 from meshcron.service.actions.job_sets import JobSet, restore_jobs
+from meshcron.service.advice.one_shots import ALREADY_RUN
 from meshcron.service.advice.operators import LITERAL_OPERATOR, has_literal_operator
 from meshcron.service.schema.bodies import JsonObject, parse_object, printable
 from meshcron.service.schema.job_schema import JobInput
@@ -31,7 +32,9 @@ NAMES_SHOWN_MAX = 10
 """The most jobs that the warning names, because the size of a header is limited."""
 
 WARNING = Parameter(
-    "X-Meshcron-Warning", Annotated[str, about("Names the jobs that have a shell operator but no shell.")], "response"
+    "X-Meshcron-Warning",
+    Annotated[str, about("Names the jobs with a shell operator but no shell, or whose only time has run.")],
+    "response",
 )
 """A header, because clients expect exactly one entry for each job in the body."""
 
@@ -57,10 +60,14 @@ class RestoreHandler(Handler):
     async def post(self) -> Restored:
         """Responds as Dkron does: with a JSON string that holds a JSON array."""
         jobs = await self._checked(_items(_file(self.request.body)))
-        await restore_jobs(self.context.service, self.caller, jobs)
-        if names := [quote(one.name) async for one in paced(jobs.changes) if has_literal_operator(jobs.job(one.name))]:
-            more = f" and {len(names) - NAMES_SHOWN_MAX} more" if len(names) > NAMES_SHOWN_MAX else ""
-            self.set_header(WARNING.name, f"{', '.join(names[:NAMES_SHOWN_MAX])}{more}: {LITERAL_OPERATOR}")
+        service, warnings = self.context.service, list[str]()
+        await restore_jobs(service, self.caller, jobs)
+        for applies, text in (has_literal_operator, LITERAL_OPERATOR), (service.schedules.has_already_run, ALREADY_RUN):
+            if names := [quote(one.name) async for one in paced(jobs.changes) if applies(jobs.job(one.name))]:
+                more = f" and {len(names) - NAMES_SHOWN_MAX} more" if len(names) > NAMES_SHOWN_MAX else ""
+                warnings.append(f"{', '.join(names[:NAMES_SHOWN_MAX])}{more}: {text}")
+        if warnings:
+            self.set_header(WARNING.name, "; ".join(warnings))
         return encode([f"success create {one.name}" for one in jobs.changes]).decode()
 
     async def _checked(self, items: Sequence[msgspec.Raw]) -> JobSet:

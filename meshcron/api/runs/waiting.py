@@ -20,7 +20,7 @@ from tornado.web import Finish
 from meshcron.api.base import job_writes
 from meshcron.api.base.handler import NOT_VERIFIED, Handler
 from meshcron.api.base.parameters import IDEMPOTENCY_KEY, RUN_ID, Parameter
-from meshcron.domain.exit_codes import exit_code, first_failure, last_attempts
+from meshcron.domain.exit_codes import exit_code, first_failure, is_deleted_by_success, last_attempts
 from meshcron.domain.model import is_backfill_run, uid_of_run
 from meshcron.domain.results import Attempt, decisive, worst
 from meshcron.errors import InvalidRequest, NoLeader, UnknownExecution
@@ -121,9 +121,9 @@ class WaitingHandler(Handler):
         """Waits for a run that was just started, and returns its updated job with the `status` of that run."""
         try:
             final = await self.wait(run_id, seconds, has_started_it=True)
-        except UnknownExecution:  # the job was deleted, as an ephemeral job is after a success
+        except UnknownExecution as gone:  # the job was deleted, as an ephemeral job is after a success
             self.set_header(OVER, "true")
-            return job | {"status": "success" if job.get("ephemeral") else ""}
+            return job | {"status": "success" if is_deleted_by_success(gone.outcome, job) else ""}
         self.set_header(OVER, "true" if final else "false")
         current = await self._current_job(uid_of_run(run_id), final[0]["job_name"]) if final else None
         if current and IDEMPOTENCY_KEY.name in self.request.headers:  # see `write_response`
@@ -167,8 +167,10 @@ class WaitingHandler(Handler):
             with suppress(UnknownExecution):
                 return [execution_json(each, service.job_name(each.uid), "") for each in service.run(run_id)]
         response = await self._read_at_leader(f"/v1/runs/{quote(run_id, safe='')}?output_size_limit=0")
-        if response is None or response.status == HTTPStatus.NOT_FOUND:
-            raise UnknownExecution(run_id)
+        if response is None:
+            raise UnknownExecution(run_id, outcome=service.catalog.outcome_of_deleted(run_id))
+        if response.status == HTTPStatus.NOT_FOUND:
+            raise UnknownExecution(run_id, outcome=ujson.loads(response.body)["error"].get("outcome", ""))
         if response.status != HTTPStatus.OK:
             self._relay(response)
             raise Finish

@@ -64,7 +64,7 @@ class Failure(Exception):
 class ApiFailure(Failure):
     """An error response from the agent.
 
-    `status`, `code` and `reason` (without a next step) come from the API, for callers that handle the error.
+    `status`, `code`, `outcome` and `reason` (without a next step) come from the API, for callers that handle them.
     """
 
     def __init__(self, reason: str, next_step: str, status: int, code: str) -> None:
@@ -72,6 +72,7 @@ class ApiFailure(Failure):
         self.reason = one_line(reason)
         self.status = status
         self.code = code
+        self.outcome = ""
 
 
 def from_response(status: int, error: Mapping[str, object], next_step: str = "") -> ApiFailure:
@@ -84,7 +85,9 @@ def from_response(status: int, error: Mapping[str, object], next_step: str = "")
         reason = f"{field}: {reason}"
     if error.get("column"):
         reason = f"{reason} (column {error['column']})"
-    return ApiFailure(reason, _advice(code, hint) or next_step, status, code)
+    failure = ApiFailure(reason, _advice(code, hint) or next_step, status, code)
+    failure.outcome = str(error.get("outcome") or "")
+    return failure
 
 
 def _advice(code: str, hint: str) -> str:

@@ -19,7 +19,9 @@ from meshcron.service.advice import (
     events,
     machines,
     monitors,
+    one_shots,
     operators,
+    timing,
     triggers,
     warning_codes,
     writes,
@@ -65,6 +67,12 @@ class Review:
             found += _about("", writes.dispatched_runs(self._service, job))
         if patch is None or "disabled" in patch:
             found += _about("disabled", writes.blocked_children(self._service, job))
+        if patch is None or "schedule" in patch:
+            found += one_shots.of_write(self._service, job)
+        if patch is None or patch.keys() & {"schedule", "starts_at"}:
+            found += timing.late_first_run(self._service, job)
+        if patch is None or patch.keys() & {"schedule", "skip"}:
+            found += timing.skipped_working_day(job)
         if patch is None or patch.keys() - SWITCHES:
             found += (one for one in self._definition(job, patch) if self._hints or one.level != "hint")
         return found
@@ -152,6 +160,7 @@ class Review:
         if job.env and isinstance(env := job.env if patch is None else patch.get("env"), dict):
             yield from crontab.variables(job, env)
         yield from crontab.escapes(job)
+        yield from timing.unset_variables(self._service, job) if is_given(*timing.SCRIPT_KEYS) else ()
         listings = self._listings_of(job) if self._listings and engine_exec.needs_project(job) else ()
         yield from (unstoppable := list(engine_exec.unstoppable(job, listings)))
         is_converted = any(engine_exec.OUTLINE not in one.remedy for one in unstoppable)  # with a checked pipe

@@ -45,6 +45,7 @@ class Mistake(TypedDict):
 
 class Problem(Mistake):
     code: Annotated[str, about("A machine-readable code, such as unknown_job.")]
+    outcome: NotRequired[Annotated[str, about("For an unknown run: success if it has deleted its job, or unknown.")]]
 
 
 class ErrorJson(TypedDict):

@@ -25,7 +25,7 @@ from meshcron.core.catalog.state.health import HealthStates
 from meshcron.core.catalog.state.holders import HolderStates
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.schedule.blacked_out import is_blacked_out
-from meshcron.core.schedule.job_schedule import job_schedule
+from meshcron.core.schedule.job_schedule import job_schedule, logical_text
 from meshcron.domain.commands import (
     AssignTags,
     ClearHistory,
@@ -320,6 +320,9 @@ class FakeCluster(FakeNotifications):
     def jobs_with_lock(self, lock: str) -> Collection[int]:
         return [view.uid for view in self.views.values() if view.job.lock == lock]
 
+    def outcome_of_deleted(self, run_id: str) -> str:
+        return ""
+
     def job_view(self, name: str) -> JobView | None:
         return self.views.get(name)
 
@@ -502,6 +505,15 @@ class FakeCluster(FakeNotifications):
     def between(self, job: Job, since_us: int, until_us: int) -> Iterator[int | None]:
         """The multiples of `step_us` in a period."""
         return iter(range(since_us + -since_us % self.step_us, until_us + 1, self.step_us))
+
+    def moved_tick(self, old: Job, new: Job) -> tuple[int, int, int] | None:
+        return None
+
+    def logical_text(self, job: Job, wall_us: int) -> str:
+        return logical_text(job, 0, wall_us)
+
+    def has_already_run(self, job: Job) -> bool:
+        return False
 
     def is_blacked_out(self, job: Job) -> bool:
         return is_blacked_out(job, NOW_US, job_schedule(job, NOW_US).next_after(self.wall_us) or 0)

@@ -1,0 +1,38 @@
+"""Warnings about a write to an `@at` job whose time has already run, or whose waiting run the write cancels."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from meshcron.domain.model import Job, Status, is_scheduled_run
+from meshcron.domain.reasons import RESCHEDULED
+from meshcron.service.advice.remedies import Advice
+from meshcron.service.service import Service
+
+ALREADY_RUN = "an ephemeral job with this name has already run for this time, so it will not run again"
+
+RECORDS_MAX = 20
+"""How many of a job's newest records are searched for a cancelled attempt."""
+
+
+def of_write(service: Service, job: Job) -> Iterator[Advice]:
+    """The job need not be stored yet."""
+    if not job.runs_once:
+        return
+    if service.schedules.has_already_run(job):
+        yield Advice("schedule", ALREADY_RUN, ("delete the job, or choose another time",))
+    if _cancels(service, job):
+        yield Advice("schedule", "the new time cancels the attempts for the previous time that had not started")
+
+
+def _cancels(service: Service, job: Job) -> bool:
+    view, catalog = service.find_job(job.name), service.catalog
+    if view is None or not view.job.runs_once:
+        return False
+    armed = [one for one in catalog.open.values() if one.uid == view.uid and one.status is Status.ARMED]
+    if view.job.schedule != job.schedule:
+        run_ids = [one.run_id for one in armed] + [one.run_id for one in catalog.waiting_for(view.uid)]
+        return any(map(is_scheduled_run, run_ids))
+    records = service.tables.history(filters={"uid": view.uid}, offset=0, limit=RECORDS_MAX)
+    cancelled = (*armed, *(one for one in records if one.revision == view.revision))
+    return any(one.reason == RESCHEDULED + job.schedule for one in cancelled)
