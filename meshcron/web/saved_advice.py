@@ -5,7 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from urllib.parse import parse_qsl, urlencode
 
+from msgspec.structs import replace
+
+from meshcron.domain.constants import INDEFINITE_US
 from meshcron.domain.model import Job
+from meshcron.service.advice import timing
 from meshcron.service.advice.remedies import Advice
 from meshcron.service.advice.review import BRIEF_WAIT_SECONDS, Review
 from meshcron.service.advice.writes import blocked_children, managed_by_apply
@@ -16,9 +20,11 @@ WARNED_MAX = 10
 """The most enabled or disabled jobs about which one page warns. Their names are part of its URL."""
 
 
-def may_have_advice(service: Service, job: Job) -> bool:
-    """Whether the next page needs the parameter `saved`."""
-    return bool(job.container or _of_write(Review(service, hints=True), job))
+def parameters(service: Service, old: Job, job: Job) -> dict[str, str]:
+    """The query parameters that the next page needs to show the advice; none if there can be no advice."""
+    if timing.of_edit(service, old, job):
+        return {"saved": "1", "old_jitter": str(old.jitter), "enabled": "1" if old.disabled else ""}
+    return {"saved": "1"} if job.container or _of_write(Review(service, hints=True), job) else {}
 
 
 async def shown(page: Page, name: str) -> list[tuple[str, str, str]]:
@@ -30,6 +36,8 @@ async def shown(page: Page, name: str) -> list[tuple[str, str, str]]:
     await review.list_containers([view.job], BRIEF_WAIT_SECONDS)
     await review.list_projects([view.job])
     found = _of_write(review, view.job) + review.of_container(view.job)
+    if (jitter := page.query.whole("old_jitter", 0, INDEFINITE_US)) is not None:
+        found += timing.of_edit(service, replace(view.job, jitter=jitter, disabled="enabled" in page.query), view.job)
     return [(one.level, one.text, one.remedy_text(name, "form")) for one in found]
 
 
@@ -49,7 +57,10 @@ def toggle_warnings(page: Page) -> list[str]:
 
 def _of_toggle(service: Service, name: str) -> list[str]:
     attrs = service.catalog.named(name)
-    return managed_by_apply(attrs.job) + blocked_children(service, attrs.job) if attrs else []
+    if attrs is None:
+        return []
+    passed = [one.message(name, "form") for one in timing.passed_time(service, attrs.job)]
+    return managed_by_apply(attrs.job) + blocked_children(service, attrs.job) + passed
 
 
 def _of_write(review: Review, job: Job) -> list[Advice]:

@@ -15,6 +15,7 @@ from meshcron.domain.model import Job
 from meshcron.errors import InvalidRequest, PreconditionFailed, UnknownJob
 from meshcron.service.actions.delivery import undelivered
 from meshcron.service.actions.jobs import NO_JOB, Precondition, edit_job, save_job
+from meshcron.service.advice import timing
 from meshcron.service.advice.review import Review
 from meshcron.service.advice.writes import dropped_fields, paused_cluster
 from meshcron.service.schema import forms
@@ -141,6 +142,13 @@ async def advised_response(
     return result | {"hints": hints} if hints else result
 
 
+def edit_warnings(handler: Handler, stored: JobView | None, response: JobResponse) -> list[str]:
+    """The warnings that depend on the job as it was `stored` before a write."""
+    job = response.view.job
+    found = timing.of_edit(handler.context.service, stored.job, job) if stored else []
+    return [one.message(job.name, "command") for one in found]
+
+
 async def put(handler: Handler, body: JsonObject, name: str | None) -> JobJson:
     """Saves the job that a body describes."""
     service = handler.context.service
@@ -150,7 +158,7 @@ async def put(handler: Handler, body: JsonObject, name: str | None) -> JobJson:
     response = await save(handler, body, name, stored)
     handler.set_header("Location", f"/v1/jobs/{quote(response.view.job.name)}")
     more += dropped_fields(body, stored.job, response.view.job) if stored else paused_cluster(service)
-    more += await undelivered(service, [response.view.uid])
+    more += edit_warnings(handler, stored, response) + await undelivered(service, [response.view.uid])
     return await advised_response(handler, response, body, more, is_patch=False)
 
 

@@ -17,6 +17,7 @@ from meshcron.errors import InvalidRequest, TooLarge
 from meshcron.pacing import batches, paced
 from meshcron.service.actions.delivery import undelivered
 from meshcron.service.actions.job_sets import Change, JobMistake, JobSet, apply_jobs
+from meshcron.service.advice import timing
 from meshcron.service.advice.remedies import Advice
 from meshcron.service.advice.review import BRIEF_WAIT_SECONDS, Review
 from meshcron.service.advice.writes import other_source, paused_cluster
@@ -112,7 +113,8 @@ class ApplyHandler(Handler):
             found = review.of_write(job, {} if change.action == "same" else None, from_file=True)
             found += review.of_container(job) if job.name in checked else ()
             found += [Advice("", text) for text in paused_cluster(service)] if change.action == "create" else ()
-            found += other_source(job, source) if change.action == "change" else ()
+            if change.action == "change" and (stored := service.catalog.named(job.name)):
+                found += other_source(job, source) + timing.of_edit(service, stored.job, job)
             results.append(_change_json(change, job, found))
         return results
 

@@ -13,6 +13,7 @@ from meshcron.api.base.job_writes import (
     advised_response,
     check,
     edit,
+    edit_warnings,
     etag,
     if_revision,
     job_response,
@@ -127,8 +128,9 @@ class JobHandler(WaitingHandler):
     async def patch(self, name: str) -> JobJson:
         """The body is a JSON merge patch (RFC 7396)."""
         body, ignored = forms.with_valid_description(self.body(), None)
+        stored = self.context.service.find_job(name)
         result = await edit(self, fields.name(name, "name"), lambda job: forms.job_patch(body, job))
-        behind = await undelivered(self.context.service, [result.view.uid])
+        behind = edit_warnings(self, stored, result) + await undelivered(self.context.service, [result.view.uid])
         return await advised_response(self, result, body, ignored + behind, is_patch=True)
 
     @operation(Section.JOBS, "editor", "Delete a job and its history", *JOB_EDIT)
@@ -147,9 +149,10 @@ class JobHandler(WaitingHandler):
 class ToggleHandler(Handler):
     @operation(Section.JOBS, "operator", "Disable or enable a job", *JOB_EDIT)
     async def post(self, name: str) -> JobJson:
+        stored = self.context.service.find_job(name)
         result = await edit(self, fields.name(name, "name"), lambda job: replace(job, disabled=not job.disabled))
         behind = await undelivered(self.context.service, [result.view.uid], stops=result.view.job.disabled)
-        blocked = blocked_children(self.context.service, result.view.job)
+        blocked = blocked_children(self.context.service, result.view.job) + edit_warnings(self, stored, result)
         return write_response(self, result, managed_by_apply(result.view.job) + blocked + behind)
 
 

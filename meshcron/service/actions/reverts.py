@@ -15,6 +15,7 @@ from meshcron.errors import Conflict, InvalidRequest, NotFound, PreconditionFail
 from meshcron.pacing import paced
 from meshcron.service.actions.job_sets import Change, JobSet, difference
 from meshcron.service.actions.jobs import NO_JOB, Precondition, save_job
+from meshcron.service.advice import timing
 from meshcron.service.advice.remedies import Advice
 from meshcron.service.advice.review import Review
 from meshcron.service.advice.writes import managed_by_apply, runs_of_deleted
@@ -96,6 +97,7 @@ async def _plan(service: Service, id_: str) -> Revert:
     if not change.fields:
         return Revert(job, view.revision, change, [])
     advice = Review(service, hints=False).of_planned(job, {key: new for key, (_, new) in change.fields.items()})
+    advice += timing.of_edit(service, view.job, job)
     return Revert(job, view.revision, change, advice + [Advice("", text) for text in managed_by_apply(job)])
 
 

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterator
-from datetime import datetime
-from zoneinfo import ZoneInfo
 
 from msgspec.structs import replace
 
@@ -59,18 +57,13 @@ def passed_time(service: Service, job: Job) -> Iterator[Advice]:
 
 
 def late_first_run(service: Service, job: Job) -> Iterator[Advice]:
-    """A warning if an interval of a day or more will not begin on the day of `starts_at`."""
+    """A warning if `@every` has no run in the 24 hours from `starts_at`, whose time zone is unknown."""
     if not job.starts_at_wall_us or job.is_monitor or "@every" not in job.schedule.lower().split():
         return
     view, now_us = service.find_job(job.name), service.cluster.cluster_wall_us()
     first_us = _first_tick(service, job, (view.created_wall_us if view else now_us) + SECOND_US)
-    every = service.schedules.explain(job.schedule, job.timezone, job.seed, 0)
-    if every.interval_us < DAY_US or not now_us < first_us < INDEFINITE_US - DAY_US:
-        return
-    zone, times_us = ZoneInfo(every.timezone), (now_us, job.starts_at_wall_us, first_us)
-    today, start, first = (datetime.fromtimestamp(one // SECOND_US, zone).date() for one in times_us)
-    if today <= start < first:
-        text = f"@every counts from the job's creation, not from starts_at, so the first run is on {first}, not {start}"
+    if now_us < job.starts_at_wall_us + DAY_US <= first_us:
+        text = f"@every counts from the job's creation, not from starts_at, so it first runs at {time_words(first_us)}"
         yield Advice("starts_at", text, ("a cron expression; for every second Monday, '0 3 * * MON' with weeks 2",))
 
 

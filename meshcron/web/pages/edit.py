@@ -150,15 +150,15 @@ class JobForm(Page):
             job = replace(job, container=await self._resolved(job))
         saved = await save_job(service, self.caller, as_stored(job, service), stored.job, if_revision=stored.revision)
         self._is_saved = True
-        advised = "1" if saved_advice.may_have_advice(service, saved.view.job) else ""
+        advised = saved_advice.parameters(service, stored.job, saved.view.job)
         if form.get("do") != "run":
-            self.go(links.page_url("jobs", name, saved=advised))
+            self.go(links.page_url("jobs", name, **advised))
             return
         try:
             started = await run_job(service, self.caller, name)
         except MeshcronError as error:
             raise Conflict("do", f"the job is saved, but it was not started: {error}") from None
-        self.go(links.page_url("runs", started.run_id, job=name, saved=advised))
+        self.go(links.page_url("runs", started.run_id, job=name, **advised))
 
     def write_error(self, status_code: int, **kwargs: object) -> None:
         """Shows the form again, with the user's input and the error."""

@@ -1,0 +1,81 @@
+"""Each way to edit a job shows the warnings about its scheduled times. The web form accepts working days."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from tests.integration.agent.real_agent import wait_for
+from tests.integration.agent.test_change_warnings import signed_in
+from tests.integration.agent.test_changes import agent, edit
+from tests.integration.cli.agent_cli import cli
+from tests.unit.web.job_form import fields
+from tests.unit.web.reading import page, words
+
+__all__ = ["agent", "cli"]
+
+WAYS = ("patch", "put", "apply", "form")
+
+
+def passed_job(name, **more):
+    """A job whose time has just passed, so that it is due when it is created."""
+    at = datetime.now(UTC) - timedelta(seconds=2)
+    return {"name": name, "schedule": f"@at {at:%Y-%m-%dT%H:%M:%SZ}", "command": "true", **more}
+
+
+def edited(agent, way, job, change):
+    """Edit a job, and return the warnings or the text of the next page."""
+    path = f"/jobs/{job['name']}"
+    if way == "apply":
+        return str(agent.call("POST", "/v1/apply", {"jobs": [job | change]})["changes"][0].get("warnings"))
+    if way in {"patch", "put"}:
+        return str(agent.call(way.upper(), f"/v1{path}", change if way == "patch" else job | change).get("warnings"))
+    browser = signed_in(agent)
+    if way == "button":
+        response = browser.send(f"/ui{path}", do="enable")
+    else:
+        form = fields(page(browser, f"/ui{path}/edit"))
+        response = browser.post(f"/ui{path}/edit", **form | {key: value or "" for key, value in change.items()})
+    return words(page(browser, response.headers["Location"]))
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_removing_jitter_during_the_delay_warns(agent, way):
+    job = passed_job(f"delayed-{way}", jitter="720h")
+    agent.call("POST", "/v1/jobs", job)
+    assert "does not start, because its time has passed" in edited(agent, way, job, {"jitter": None})
+
+
+def test_a_revert_that_adds_jitter_after_the_run_warns(agent):
+    job = passed_job("again")
+    agent.call("POST", "/v1/jobs", job)
+    wait_for(lambda: agent.call("GET", "/v1/jobs/again")["success_count"], "the run")
+    (warning,) = agent.call("PATCH", "/v1/jobs/again", {"jitter": "720h"})["warnings"]
+    assert "starts a second time" in warning
+    assert agent.call("POST", f"/v1/changes/{edit(agent, 'again', jitter=None)}/revert")["warnings"] == [warning]
+
+
+@pytest.mark.parametrize("way", [*WAYS, "button"])
+def test_enabling_an_at_job_after_its_time_warns(agent, way):
+    job = passed_job(f"late-{way}", disabled=True)
+    agent.call("POST", "/v1/jobs", job)
+    assert "will not run, because its time" in edited(agent, way, job, {"disabled": False})
+
+
+def test_the_command_enable_warns_until_the_job_has_run(agent, cli):
+    agent.call("POST", "/v1/jobs", passed_job("late", disabled=True))
+    assert "Try: meshcron run late, or schedule it for a later time" in cli("enable", "late").stderr
+    cli("run", "late", "--wait")
+    assert cli("disable", "late").stderr + cli("enable", "late").stderr == ""
+
+
+def test_the_form_stores_a_working_day_and_refuses_it_with_a_day_of_the_week(agent):
+    job = {"name": "pay", "schedule": "@manually", "command": "true"}
+    agent.call("POST", "/v1/jobs", job)
+    assert "on the last weekday of the month" in edited(agent, "form", job, {"schedule": "0 9 LW * *"})
+    browser = signed_in(agent)
+    form = fields(page(browser, "/ui/jobs/pay/edit"))
+    assert form["schedule"] == "0 9 LW * *"
+    refused = browser.post("/ui/jobs/pay/edit", **form | {"schedule": "0 9 LW * MON-FRI"})
+    assert "W cannot be combined with a day of week" in words(refused.body.decode())
