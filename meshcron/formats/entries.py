@@ -190,7 +190,7 @@ class JobPut(AuditedEntry, frozen=True, tag="job_put", kw_only=True, omit_defaul
     has_new_time: bool = False
     """True if an `@at` job gets another time. Since protocol 9."""
     lost_wall_us: int = 0
-    """If a parent job is enabled: the last scheduled time at which it was disabled; 0 = none. Since protocol 9."""
+    """The last time that a parent job loses by this edit, or lost while it was disabled. Since protocol 9."""
 
 
 class JobDelete(AuditedEntry, frozen=True, tag="job_delete", omit_defaults=True):

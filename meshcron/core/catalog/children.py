@@ -236,7 +236,8 @@ class Children:
         assert run.last is not None
         now_wall_us = run.active_us + self._state.clock.offset_us
         at_us = self._ended_wall_us(run, run.last)
-        self._note_in_rounds(state, replace(run.last, env=run.env))
+        last = replace(run.last, env=run.env)
+        self._note_in_rounds(state, last)
         is_correction = bool(run.reported)
         age_us = now_wall_us - at_us if is_correction else self._ages_us.get(run.last.run_id, 0)
         is_superseded = state.last_success_wall_us > at_us
@@ -245,7 +246,7 @@ class Children:
             needs_success = child.job.when == "success"
             if is_correction:
                 is_relevant = can_miss or age_us <= child.job.start_deadline_us
-                if needs_success and is_relevant and not self._rounds.is_past(child, run.last):
+                if needs_success and is_relevant and not self._rounds.is_past(child, last):
                     self._trigger_child(child, state, run, at_us, age_us)
             elif _is_awaited_outcome(child.job, run):
                 self._trigger_child(child, state, run, at_us, age_us)
@@ -409,10 +410,10 @@ def note_disabled_parent(context: EntryContext, old: JobState) -> None:
         context.health.parent_disabled(old, next_run_us(context.state, old))
 
 
-def note_enabled_parent(context: EntryContext, parent: JobState, lost_wall_us: int) -> None:
-    """Give a job that was just enabled its place in the rounds of its children."""
+def note_edited_parent(context: EntryContext, parent: JobState, lost_wall_us: int) -> None:
+    """Give a job that was just enabled, or has lost a time by an edit, its place in the rounds of its children."""
     for uid in sorted(context.state.children.get(parent.job.name, ())):
-        Rounds(context).enabled(context.state.jobs[uid], parent.job.name, lost_wall_us)
+        Rounds(context).edited(context.state.jobs[uid], parent.job.name, lost_wall_us)
 
 
 def rename_parent(context: EntryContext, old: str, new: str) -> None:

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
-from meshcron.core.catalog.children import note_disabled_parent, note_enabled_parent, rename_parent
+from meshcron.core.catalog.children import note_disabled_parent, note_edited_parent, rename_parent
 from meshcron.core.catalog.entry_context import DecideAgain, EntryContext
 from meshcron.core.catalog.revisions import retire, revise
 from meshcron.core.catalog.secrets import check_stored
@@ -61,8 +61,8 @@ class Jobs:
             self._stops.drop_pending_of(state)
         if entry.has_new_time:
             self._stops.reschedule(state)
-        if was_disabled and not state.job.disabled:
-            note_enabled_parent(self._context, state, entry.lost_wall_us)
+        if entry.lost_wall_us or (was_disabled and not state.job.disabled):
+            note_edited_parent(self._context, state, entry.lost_wall_us)
         if self._state.has_health and state.job.listed:
             self._context.health.edited(state, old.job if old else None)
         self._context.applied.touched.add(state.uid)

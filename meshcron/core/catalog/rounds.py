@@ -39,7 +39,7 @@ class Rounds:
     def ended(self, child: JobState, parent: str, final: Execution) -> None:
         """Note that a run of a parent has ended, whether or not it triggers the child. Repeating this has no effect."""
         if self._has_rounds(child) and not is_manual_run(final.run_id) and not self._state.is_for_past(final):
-            self._end(child, parent, max(final.scheduled_wall_us, final.until_wall_us))
+            self._end(child, parent, logical_in(final.env) or max(final.scheduled_wall_us, final.until_wall_us))
 
     def _end(self, child: JobState, parent: str, at_us: int) -> None:
         join, round_ = self._current(child)
@@ -52,6 +52,8 @@ class Rounds:
             ends = {name: (last_us, last_us) for name, (_, last_us) in ends.items() if last_us > over_us}
             done, round_ = done & ends.keys(), replace(round_, after_wall_us=over_us)
         first_us, last_us = ends.get(parent, (at_us, at_us))
+        if self._state.protocol >= Change.LOGICAL_TIMES:  # a later time may have been skipped while this run was open
+            first_us = min(first_us, at_us)
         ends[parent] = first_us, max(last_us, at_us)
         expected = {name: time_us + step_us for name, time_us in (round_.expected or {}).items() if name != parent}
         for name in child.job.parent_jobs:
@@ -68,10 +70,10 @@ class Rounds:
         health = self._state.health.get(parent.uid) if parent and parent.job.disabled else None
         return health.disabled_tick_wall_us if health else 0
 
-    def enabled(self, child: JobState, parent: str, lost_us: int) -> None:
+    def edited(self, child: JobState, parent: str, lost_us: int) -> None:
         """Let a parent that was just enabled take part in the current round, unless its time has passed.
 
-        The last time that it has lost (0 = none) counts as a skipped run, unless the current round covers that time.
+        The last time that an edit has cost it (0 = none) counts as a skipped run, unless the round covers that time.
         """
         join, round_ = self._current(child)
         expected, ends = dict(round_.expected or {}), dict(round_.ends)
@@ -100,7 +102,8 @@ class Rounds:
     def is_past(self, child: JobState, final: Execution) -> bool:
         """Whether a scheduled run belongs to a round that a new one has replaced."""
         is_scheduled = self._has_rounds(child) and not is_manual_run(final.run_id)
-        return is_scheduled and final.scheduled_wall_us <= self._current(child)[1].after_wall_us
+        time_us = logical_in(final.env) or final.scheduled_wall_us
+        return is_scheduled and time_us <= self._current(child)[1].after_wall_us
 
     def precedes(self, child: JobState, env: Variables) -> bool:
         """Whether a run with these variables is for a past time, whose round a new one has replaced."""

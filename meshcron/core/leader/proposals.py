@@ -26,7 +26,7 @@ from meshcron.core.leader.standalone.edits import check_edit
 from meshcron.core.leader.wake.waker import Waker
 from meshcron.core.one_shots import has_already_run, has_new_time
 from meshcron.core.schedule import schedule as grammar
-from meshcron.core.schedule.job_schedule import job_schedule
+from meshcron.core.schedule.job_schedule import job_schedule, without_jitter_us
 from meshcron.core.tick_rules import Decided, overtaken_until, repeated_until
 from meshcron.domain import commands
 from meshcron.domain.model import Instant, Job, Member
@@ -232,18 +232,27 @@ class Proposals:
             next_wall_us=tick,
             call=call,
             has_new_time=self._state.protocol >= Change.ONE_SHOTS and old is not None and has_new_time(old.job, job),
-            lost_wall_us=self._last_lost_us(old, wall_us) if old and old.job.disabled and not job.disabled else 0,
+            lost_wall_us=self._last_lost_us(old, job, wall_us) if old else 0,
         )
         return [*found, put]
 
-    def _last_lost_us(self, disabled: JobState, wall_us: int) -> int:
-        """Return the last scheduled time that a disabled parent job has lost; 0 = none."""
-        health = self._state.health.get(disabled.uid)
-        has_children = self._state.protocol >= Change.ENABLED_PARENTS and self._state.children.get(disabled.job.name)
-        if not (has_children and health and health.disabled_tick_wall_us):
+    def _last_lost_us(self, old: JobState, job: Job, wall_us: int) -> int:
+        """Return the last time that a parent job has lost without a record; 0 = none.
+
+        Either it was disabled then, or the edit has moved that time into the past, as a change of its jitter can.
+        """
+        if self._state.protocol < Change.ENABLED_PARENTS or job.disabled or not self._state.children.get(job.name):
             return 0
-        schedule = job_schedule(disabled.job, disabled.created_wall_us)
-        return schedule.latest_before(wall_us, health.disabled_tick_wall_us - 1) or 0
+        health, created_us, first_us = self._state.health.get(old.uid), old.created_wall_us, 0
+        if old.job.disabled:
+            first_us = health.disabled_tick_wall_us if health else 0
+        elif old.job.jitter != job.jitter:
+            first_us = old.next_wall_us
+        if not first_us:
+            return 0
+        first_us = without_jitter_us(old.job, created_us, first_us)
+        last_us = job_schedule(job, created_us).latest_before(wall_us, first_us - 1)
+        return without_jitter_us(job, created_us, last_us) if last_us else 0
 
     def _rename_job(self, command: commands.RenameJob, call: str) -> entries.JobRename:
         state = self._job(command.name, command.if_revision)

@@ -1,15 +1,16 @@
-"""A parent that is disabled and enabled again does not shift the rounds of a child with several parents."""
+"""A parent that is disabled for a while, or gets another jitter, does not shift the rounds of its child."""
 
 import pytest
 
 from meshcron.domain import commands
+from meshcron.domain.constants import SECOND_US
 from tests.unit.core.desk import Desk, minutely
 
 
-def chain(a_second):
+def chain(a_second, **options):
     """Parent `b` runs at second 20 of each minute. The first round is complete."""
     desk = Desk()
-    desk.put("a", minutely(a_second))
+    desk.put("a", minutely(a_second), **options)
     desk.put("b", minutely(20))
     desk.put("child", "@manually", parent_jobs=("a", "b"))
     desk.succeed_until(55)
@@ -48,3 +49,15 @@ def test_a_parent_that_is_renamed_while_it_is_disabled_takes_part():
     desk.edit("new", disabled=False)
     desk.succeed_until(170)
     assert desk.times("child") == [40, 100, 160]
+
+
+@pytest.mark.parametrize("a_second", [10, 30])
+@pytest.mark.parametrize(("before", "after"), [(0, 25), (25, 0)], ids=["runs twice", "does not run"])
+def test_a_change_of_jitter_does_not_shift_later_rounds(a_second, before, after):
+    desk = chain(a_second, jitter=before * SECOND_US)
+    desk.succeed_until(61.5 + a_second)
+    desk.edit("a", jitter=after * SECOND_US)
+    desk.succeed_until(298)
+
+    assert desk.times("a").count(60 + a_second) == (2 if after else 0)
+    assert desk.times("child")[-3:] == [minute * 60 + max(20, a_second) for minute in (2, 3, 4)]

@@ -7,8 +7,12 @@ from meshcron.domain import commands
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import is_backfill_run
 from meshcron.domain.reasons import DELAYED_BY_PAST, OVERLAP, SEVERAL_PARENTS
+from meshcron.domain.run_variables import time_variable
 from meshcron.errors import Conflict
+from meshcron.formats.protocol import PROTOCOL
+from tests.unit.core.classroom import classroom
 from tests.unit.core.desk import Desk, minutely
+from tests.unit.core.disk import second
 
 pytestmark = pytest.mark.usefixtures("prompt_recoveries")
 
@@ -215,9 +219,39 @@ def test_a_repeat_does_not_complete_the_next_round(repeated):
     assert f"{SEVERAL_PARENTS}: child" in [reason for *_, reason in desk.records("child")]
 
 
-def test_a_backfill_of_a_grandparent_moves_no_round():
+@pytest.mark.parametrize(("time", "is_backfill"), [(5, True), (45, False)])
+def test_a_repeat_of_a_grandparent_moves_no_round(time, is_backfill):
     desk = two_parents(through_root=True)
     desk.finish("b", at=71)
-    assert is_backfill_run(desk.repeat(5, "root").run_id)
-    desk.succeed_until(160)
-    assert desk.times("child") == [90, 150]
+    round_ = desk.agent.state.joins[desk.view("child").uid].round
+    assert is_backfill_run(desk.repeat(time, "root").run_id) == is_backfill
+    desk.succeed_until(80)
+    assert desk.agent.state.joins[desk.view("child").uid].round.ends == round_.ends
+
+
+@pytest.mark.parametrize(("time", "is_backfill"), [(10, True), (70, False)])
+def test_only_the_newest_of_two_problems_is_no_backfill(time, is_backfill):
+    desk = failed_once(catch_up="skip")
+    desk.crash(30)
+    desk.advance(2)
+    assert [status for _, status, _ in desk.records()] == ["failed", "skipped"]
+    assert is_backfill_run(desk.repeat(time).run_id) == is_backfill
+
+
+def test_a_repeat_that_waits_for_a_lock_does_not_take_the_place_of_a_live_run():
+    desk = failed_once(concurrency="forbid", lock="db")
+    desk.put("other", "@manually", lock="db")
+    desk.run("other")
+    desk.repeat(10)
+    desk.advance_to(75)
+    desk.succeed_until(90)
+    assert desk.times() == [10, 10, 70]
+
+
+@pytest.mark.parametrize(("env", "waiting"), [(time_variable(second(0)), 1), (None, 0)], ids=["past", "live"])
+def test_only_a_live_child_run_supersedes_the_run_that_waits_for_its_machine(env, waiting):
+    book = classroom(PROTOCOL, 2)
+    book.put()
+    book.launch(1, targets=(), down=(2,))
+    book.launch(2, trigger="parent", targets=(2,), moves=False, run_id=f"{book.uid('job')}-c1", env=env)
+    assert len(book.state.waiting) == waiting
