@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -44,6 +46,25 @@ def test_job_run_exits_with_the_code_of_the_whole_run(agents: list[MeshAgent], a
     for job, code in {f"split{at}": 7, f"once{at}": 0, f"kept{at}": 9}.items():
         done = run("job-run", "--wait", job, MESHCRON_URL=agents[at].url, MESHCRON_TOKEN=job_token(follower, job))
         assert done.returncode == code, done.stderr
+
+
+@needs("curl")
+@pytest.mark.parametrize("at", range(3), ids=["leader", "follower", "worker"])
+def test_an_ephemeral_job_that_a_user_deletes_is_no_success(agents: list[MeshAgent], at: int, tmp_path: Path) -> None:
+    follower, job, end = agents[1], f"deleted{at}", tmp_path / "end"
+    follower.add(job, f"until test -e {end}; do sleep 0.1; done; exit 3", ephemeral=True, tags={"role": "db"})
+    url, token = agents[at].url, job_token(follower, job)
+    command = [sys.executable, "-m", "meshcron", "run", job, "--wait", "--url", url]
+    with ThreadPoolExecutor(3) as pool:
+        script = pool.submit(run, "job-run", "--wait", job, MESHCRON_URL=url, MESHCRON_TOKEN=token)
+        request = pool.submit(requests.post, f"{url}/v1/jobs/{job}/run?wait=60", auth=("", token), timeout=70)
+        cli = pool.submit(subprocess.run, command, env={"MESHCRON_TOKEN": token}, capture_output=True, timeout=70)
+        try:
+            wait_for(lambda: [one["status"] for one in follower.executions(job)] == ["running"] * 3, "the runs")
+            follower.call("DELETE", f"/v1/jobs/{job}")
+        finally:
+            end.touch()
+    assert (script.result().returncode, cli.result().returncode, request.result().json()["status"]) == (3, 3, "")
 
 
 def test_every_agent_checks_the_token_for_a_result(agents: list[MeshAgent]) -> None:
