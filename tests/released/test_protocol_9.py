@@ -12,15 +12,32 @@ from meshcron.formats.protocol import Change
 from meshcron.formats.rows import HEALTH
 from tests.released import scenes
 from tests.released.sample import decoded, effects, logs_of, meta_rows_of, pending_rows, replay, values_in, write_logs
+from tests.released.scenes_audit import audit_records
 
 SAMPLE = "protocol-9"
 
-EFFECTS = {"TAKEN_NAMES": "taken_name", "MORE_PROBLEMS": "many_problems"}
+EFFECTS = {
+    "TAKEN_NAMES": "taken_name",
+    "MORE_PROBLEMS": "many_problems",
+    "LOGICAL_TIMES": "two_parents",
+    "ENABLED_PARENTS": "two_parents",
+    "PAST_RUNS": "past_run",
+    "ONE_SHOTS": "one_shots",
+}
 """Changes of protocol 9, each with the scenario in `scenes.py` whose log depends on it."""
 
 
 def test_each_change_of_protocol_9_has_a_sample():
-    assert {name for name, protocol in vars(Change).items() if protocol == 9} == EFFECTS.keys()
+    """A working day is only a schedule text, and changes no row."""
+    changes = {name for name, protocol in vars(Change).items() if protocol == 9}
+    assert changes == {*EFFECTS, "EPHEMERAL_RECORDS", "WORKING_DAYS"}
+
+
+def test_only_the_audit_records_of_an_ephemeral_job_are_marked(monkeypatch):
+    log = decoded(logs_of(SAMPLE)["ephemeral_records"])
+    marked = audit_records(log)
+    monkeypatch.setattr(Change, "EPHEMERAL_RECORDS", 10)
+    assert [new != old for new, old in zip(marked, audit_records(log), strict=True)] == [False, True, True, True]
 
 
 @pytest.mark.parametrize("change", EFFECTS)
@@ -47,4 +64,6 @@ def test_the_agent_that_takes_a_name_inherits_a_run_and_an_age_and_misses_a_manu
 
 
 if __name__ == "__main__":
-    write_logs(SAMPLE, {name: getattr(scenes, name)() for name in EFFECTS.values()})
+    write_logs(
+        SAMPLE, {name: getattr(scenes, name)() for name in (*dict.fromkeys(EFFECTS.values()), "ephemeral_records")}
+    )

@@ -25,6 +25,7 @@ def test_a_past_time_is_refused_with_the_name_of_the_old_machine(tmp_path, old_b
         new.add("export")
         new.call("POST", "/v1/jobs/export/run")
         [earlier] = wait_for(lambda: {one["run_id"] for one in new.executions("export")}, "a run")
+        wait_for(lambda: new.client("GET", f"/v1/runs/{earlier}").headers["X-Meshcron-Over"] == "true", "its end")
         child = {"name": "child", "command": "true", "parent_job": "export", "parameters": ["DAY"]}
         for path, body in (
             ("/v1/jobs/export/run-as-of", {"time": "2026-01-06T02:00:00Z"}),

@@ -59,10 +59,10 @@ class MessageChecks:
 
     @staticmethod
     def check_published(message: messages.Message) -> None:
-        """Check that published orders reveal only ids, even to a subscriber of every topic."""
+        """Check that published orders reveal only ids and times, even to a subscriber of every topic."""
         if isinstance(message, messages.Run):
-            names = {name for order in message.orders for name in order.env or ()} - {"MESHCRON_WOKEN"}
-            assert not names, "a run's parameters are published"
+            names = {name for order in message.orders for name in order.env or ()}
+            assert names <= {"MESHCRON_WOKEN", "MESHCRON_LOGICAL_TIME"}, "a run's parameters are published"
             assert not message.specs, "a job's command is published"
 
     def _check_hand_over(self, agent: Agent, leader: str) -> None:

@@ -8,7 +8,15 @@ from meshcron.domain.constants import DAY_US, INDEFINITE_US, SECOND_US
 from meshcron.domain.model import Status, is_backfill_run
 from meshcron.domain.notices import Receiver
 from meshcron.domain.reasons import SEVERAL_PARENTS
-from meshcron.domain.run_variables import PARENT_NODES, SCHEDULED_AT, as_of_us, given, time_of, time_variable
+from meshcron.domain.run_variables import (
+    LOGICAL_TIME,
+    PARENT_NODES,
+    SCHEDULED_AT,
+    as_of_us,
+    given,
+    time_of,
+    time_variable,
+)
 from meshcron.errors import Conflict
 from meshcron.runtime.notify.text import headline
 from meshcron.service.health.status import Statuses
@@ -138,7 +146,7 @@ def test_a_backfill_that_hangs_or_awaits_its_retry_is_not_the_status_of_its_job(
     site.run_to(1, of=5)
     as_of(site, code=1, seconds=1)
     site.lasts = 100
-    as_of(site, seconds=1)
+    as_of(site, TUESDAY_US + DAY_US, seconds=1)
     site.lasts = 0.01
     site.run(50)
     assert ([one for is_backfill, one in results(site, uid) if is_backfill], status(site, uid)) == (
@@ -217,14 +225,38 @@ def test_a_backfill_neither_kills_a_live_run_nor_takes_the_place_of_the_next(sit
     _, backfill, live = site.records(uid)
     is_replaced = concurrency == "replace" and "max_parallel" in options
     assert (live.status, backfill.status.final, backfill.status is SUCCESS) == (SUCCESS, True, not is_replaced)
-    assert (live.started_wall_us - live.scheduled_wall_us < 2 * SECOND_US) == (concurrency == "replace")
+    assert is_replaced or live.started_wall_us < backfill.started_wall_us
 
 
-def test_a_job_that_forbids_overlap_refuses_a_backfill_while_it_runs(site):
-    add(site, concurrency="forbid")
+def test_a_job_that_forbids_overlap_starts_a_backfill_after_its_run(site):
+    uid = add(site, concurrency="forbid")
     site.lasts = 6
     run(site)
-    assert isinstance(ask(site.world, commands.RunJob("job", time_variable(TUESDAY_US))), Conflict)
+    as_of(site, seconds=15)
+    live, backfill = site.records(uid)
+    assert (backfill.status, backfill.started_wall_us >= live.finished_wall_us) == (SUCCESS, True)
+
+
+def test_an_open_time_is_refused_only_on_the_machines_that_the_request_would_use(site):
+    add(site)
+    site.lasts = 30
+
+    def repeat(*on):
+        return ask(site.world, commands.RunJob("job", time_variable(TUESDAY_US), on))
+
+    voter, worker = site.voter.name, site.worker.name
+    assert repeat(voter).run_id
+    assert repeat().run_id, "the tags select only the worker"
+    assert [isinstance(repeat(*on), Conflict) for on in ((), (worker,), (voter,))] == [True] * 3
+
+
+def test_a_time_that_only_waits_for_an_offline_machine_can_be_repeated_elsewhere(site):
+    site.cut_off(15)
+    uid = add(site, schedule=every(30), tags=None)
+    time_us = site.run_to(2, of=30) * SECOND_US
+    assert sorted(one.status for one in site.records(uid)) == [Status.ARMED, SUCCESS]
+    as_of(site, time_us)
+    assert len(site.starts) == 2
 
 
 @pytest.mark.parametrize("is_offline", [True, False], ids=["offline", "paused"])
@@ -248,7 +280,7 @@ def test_a_run_that_is_cancelled_while_it_waits_keeps_its_variables_and_machines
     queued = ask(site.world, commands.RunJob("job", env or None, (site.voter.name, site.worker.name)))
     site.do(commands.StopRun(queued.run_id))
     (record,) = site.records(uid, SKIPPED)
-    assert (record.env, record.node_id.split()) == (env, [site.voter.node_id, site.worker.node_id])
+    assert (given(record.env), record.node_id.split()) == (env, [site.voter.node_id, site.worker.node_id])
 
 
 def test_the_skipped_child_of_a_failed_run_keeps_its_variables_and_machines(site):
@@ -256,6 +288,7 @@ def test_the_skipped_child_of_a_failed_run_keeps_its_variables_and_machines(site
     child = add(site, "child", parent_jobs=("job",), on_parent=True, parameters=("DAY",), inherit_parameters=True)
     run_id = as_of(site, code=3, DAY="2")
     assert site.records(child)[0].env == time_variable(TUESDAY_US) | {
+        LOGICAL_TIME: "2027-01-12T00:00:00+00:00",
         "DAY": "2",
         "MESHCRON_PARENT": "job",
         "MESHCRON_PARENT_STATUS": "failed",
@@ -276,5 +309,5 @@ def test_a_seed_starts_reruns_and_backfills():
 
 @pytest.mark.slow
 def test_a_seed_fails_if_a_backfill_counts(monkeypatch):
-    mutate(monkeypatch, EntryContext, "finish", "if final.is_backfill:", "if False:")
+    mutate(monkeypatch, EntryContext, "finish", "if not self.describes_job(final):", "if False:")
     assert failure_message(lambda: run_backfill_seed(6)).startswith("45: a backfill changes the ")
