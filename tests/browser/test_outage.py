@@ -63,8 +63,8 @@ def test_forty_failures_with_one_error_are_one_card_and_run_again_together(chrom
     for name in [*NAMES, *(f"idle-{number}" for number in range(59))]:
         chain = {"parent_job": NAMES[0]} if name == NAMES[-1] else {}
         follower.add(name, f"test -e {repaired} || {{ echo '{ERROR}'; echo {name} ends; exit 1; }}", tags=tags, **chain)
-    fail(["backup", *NAMES[:-1]], 40)
-    fail(NAMES[-1:], 41)
+    fail(NAMES[-1:], 1)  # the repeat of its parent would not resolve a failure for a later time
+    fail(["backup", *NAMES[:-1]], 41)
     with overview(chromium, follower, with_script=False) as page:
         cards = page.locator(".need:has(.do)")
         for width in (1280, 390):

@@ -60,7 +60,8 @@ def press(agent, button):
     with button.page.expect_navigation():
         button.click()
     run_id = re.search(r"/ui/runs/([\w-]+)\?job=", button.page.url)[1]
-    found = agent.call("GET", f"/v1/runs/{run_id}?wait=20")
+    agent.call("GET", f"/v1/runs/{run_id}/result?wait=20")
+    found = agent.call("GET", f"/v1/runs/{run_id}")
     return sorted((one["node_name"], one["status"], one["output"].strip()) for one in found)
 
 
@@ -88,9 +89,9 @@ def test_the_overview_repeats_a_failed_dry_run_on_its_machine(page, server):
 def test_a_run_and_its_rerun_each_name_who_started_them(page, server):
     server.add("attributed", "true")
     first = server.client("POST", "/v1/jobs/attributed/run", headers={UNIX_USER: "anna"}).headers["X-Meshcron-Run"]
-    server.call("GET", f"/v1/runs/{first}?wait=20")
+    server.call("GET", f"/v1/runs/{first}/result?wait=20")
     second = server.client("POST", f"/v1/runs/{first}/rerun", headers={UNIX_USER: "ben"}).headers["X-Meshcron-Run"]
-    server.call("GET", f"/v1/runs/{second}?wait=20")
+    server.call("GET", f"/v1/runs/{second}/result?wait=20")
     for run_id, user in ((first, "anna"), (second, "ben")):
         page.goto(f"{server.url}/ui/runs/{run_id}")
         fact = page.locator(".facts div", has_text="Started by")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, TypedDict
+from typing import Annotated, NotRequired, TypedDict
 
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Listing, Section, operation
@@ -10,18 +10,29 @@ from meshcron.api.base.parameters import Parameter
 from meshcron.api.runs import execution_list
 from meshcron.api.runs.runs import OVER_HEADER
 from meshcron.api.runs.waiting import DISK_SECONDS
-from meshcron.errors import InvalidRequest
+from meshcron.errors import Forbidden, InvalidRequest
 from meshcron.service.reads.executions import is_over
 from meshcron.service.reads.periods import past_times, with_descendants
+from meshcron.service.reads.time_states import PastTime, State
 from meshcron.service.schema import fields
 from meshcron.service.schema.execution_json import ExecutionJson
 from meshcron.service.schema.json_types import Time, about
 from meshcron.text.times import instant_text
 
 
+class RepeatJson(TypedDict):
+    job: str
+    run_id: Annotated[str, about("The run to repeat. Empty if no record of the job can be repeated.")]
+    only_failed: bool
+
+
 class PastTimeJson(TypedDict):
     at: Time
-    succeeded: Annotated[bool, about("Whether the history has a successful run for this time.")]
+    logical_time: Annotated[Time, about("The MESHCRON_LOGICAL_TIME of a run for it.")]
+    state: State
+    succeeded: Annotated[bool, about("Whether it is done: on all machines, and in all descendants that were due.")]
+    repeats: Annotated[list[RepeatJson], about("What would complete a partly done time.")]
+    history_from: NotRequired[Annotated[Time, about("Set if the history covers only runs from this later time on.")]]
 
 
 class TimesHandler(Handler):
@@ -31,6 +42,7 @@ class TimesHandler(Handler):
         "List the past scheduled times of a job",
         Parameter("since", Annotated[Time, about("The start of the period, inclusive.")], is_required=True),
         Parameter("until", Annotated[Time, about("Its end, inclusive. The default and the limit is now.")]),
+        Parameter("env_sha256", Annotated[str, about("Count the runs with these variables, not those without any.")]),
     )
     async def get(self, name: str) -> Listing[PastTimeJson]:
         service = self.context.service
@@ -38,8 +50,23 @@ class TimesHandler(Handler):
         since_us, until_us = self.query.instant("since"), self.query.instant("until")
         if since_us is None or not self.query.text("since"):
             raise InvalidRequest("since", "is required", "RFC 3339, e.g. 2030-01-31T12:00:00Z")
-        times = await past_times(service, view, since_us, now_us if until_us is None else min(until_us, now_us))
-        return Listing([[{"at": instant_text(at_us), "succeeded": succeeded} for at_us, succeeded in times.items()]])
+        if (digest := self.query.text("env_sha256") or "") and not self.caller.may("operator"):
+            raise Forbidden("env_sha256 can confirm the value of a variable, so it needs the role operator")
+        until_us = now_us if until_us is None else min(until_us, now_us)
+        return Listing([[_time_json(one) for one in await past_times(service, view, since_us, until_us, digest)]])
+
+
+def _time_json(time: PastTime) -> PastTimeJson:
+    shown: PastTimeJson = {
+        "at": instant_text(time.at_us),
+        "logical_time": time.logical_text,
+        "state": time.state,
+        "succeeded": time.state == "done",
+        "repeats": [{"job": job, "run_id": run, "only_failed": only} for job, (run, only) in time.repeats.items()],
+    }
+    if time.history_from_us:
+        shown["history_from"] = instant_text(time.history_from_us)
+    return shown
 
 
 class ChainHandler(Handler):

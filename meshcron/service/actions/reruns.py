@@ -12,7 +12,17 @@ from meshcron.domain.model import Execution, Job, Status, is_named_run, uid_of_r
 from meshcron.domain.pauses import pausing_failures
 from meshcron.domain.reasons import ROLLOUT_FAILED
 from meshcron.domain.results import FAILURES
-from meshcron.domain.run_variables import PARENT_NODES, SCHEDULED_AT, given, time_of, time_variable, whole_second_us
+from meshcron.domain.run_variables import (
+    LOGICAL_TIME,
+    PARENT,
+    PARENT_NODES,
+    SCHEDULED_AT,
+    given,
+    logical_in,
+    time_of,
+    time_variable,
+    whole_second_us,
+)
 from meshcron.errors import Conflict, InvalidRequest, MeshcronError, UnknownExecution
 from meshcron.formats.backfills import is_backfill_time
 from meshcron.formats.protocol import Change
@@ -21,6 +31,7 @@ from meshcron.service.actions.runs import check_run, run_job, variable_warnings
 from meshcron.service.caller import Caller
 from meshcron.service.health.status import Statuses
 from meshcron.service.reads.executions import definitions, searched_definition
+from meshcron.service.reads.job_records import is_range
 from meshcron.service.reads.periods import succeeded_on
 from meshcron.service.service import Service
 from meshcron.service.timeline import RunSummary, run_of
@@ -39,6 +50,7 @@ OVERLAP_WARNINGS = {
     "forbid": "the job forbids overlapping runs, so it skips its next time if this run is still open then",
     "replace": "the job replaces overlapping runs, so its next run kills this one if it is still open then",
 }
+"""From protocol 9 on, the next run of a job with `forbid` waits instead."""
 
 
 class Rerun(Struct, frozen=True):
@@ -66,7 +78,7 @@ def plan_rerun(
     caller.check_job(0)  # refuses every job token
     view, records = _recorded(service, run_id)
     first, now_us = records[0], service.cluster.cluster_wall_us()
-    if first.count != 1 or first.until_wall_us > first.scheduled_wall_us:
+    if is_range(first):
         period = f"--since {instant_text(first.scheduled_wall_us)} --until {instant_text(first.until_wall_us)}"
         raise Conflict("run", "this record covers several times", f"meshcron run {view.job.name} {period}")
     if time_of(first) > now_us and not any(one.started_wall_us for one in records):
@@ -136,7 +148,10 @@ def plan_as_of(
 
 async def repeated_successes(service: Service, plan: Rerun) -> list[str]:
     """The machines that have already succeeded for the time of a plan, and whose results it could overwrite."""
-    found = await succeeded_on(service, service.job_uid(plan.name), plan.as_of_us) if plan.as_of_us else set()
+    if not plan.as_of_us:
+        return []
+    view = service.job(plan.name)
+    found = await succeeded_on(service, view.uid, plan.as_of_us, _logical_us(service, view.job, plan))
     return sorted(found.intersection(plan.on) if plan.on else found)
 
 
@@ -157,12 +172,27 @@ def _checked(service: Service, caller: Caller, plan: Rerun) -> Rerun:
     if job.is_monitor:
         raise Conflict("name", f"{job.name!r} is a monitor: it runs elsewhere", "start it on its own machine")
     check_run(service, caller, job.name, plan.env, plan.on)
-    is_backfill = bool(plan.as_of_us) and is_backfill_time(service.catalog, job.name, plan.as_of_us, now_us)
+    time_us = plan.as_of_us and _logical_us(service, job, plan)
+    is_backfill = bool(time_us) and is_backfill_time(
+        service.catalog, job.name, time_us, now_us, requested_us=plan.as_of_us
+    )
     warnings = [*plan.warnings, *variable_warnings(service, job.name, plan.env)]
     has_next = not job.disabled and (job.parent_jobs or service.job(job.name).next_wall_us)
-    if is_backfill and has_next and job.concurrency in OVERLAP_WARNINGS:
+    can_collide = bool(time_us) and job.concurrency == "replace" if _has_logical_times(service) else is_backfill
+    if can_collide and has_next and job.concurrency in OVERLAP_WARNINGS:
         warnings.append(OVERLAP_WARNINGS[job.concurrency])
     return replace(plan, is_backfill=is_backfill, warnings=tuple(warnings))
+
+
+def _has_logical_times(service: Service) -> bool:
+    return service.cluster.agent_view().protocol >= Change.LOGICAL_TIMES
+
+
+def _logical_us(service: Service, job: Job, plan: Rerun) -> int:
+    """The time by which the leader will compare a run with others (core/leader/placement/logical_times.py)."""
+    if not _has_logical_times(service) or {LOGICAL_TIME, PARENT} & (plan.env or {}).keys():
+        return logical_in(plan.env) or plan.as_of_us
+    return logical_in({LOGICAL_TIME: service.schedules.logical_text(job, plan.as_of_us)})
 
 
 def _recorded(service: Service, run_id: str) -> tuple[JobView, list[Execution]]:

@@ -2,47 +2,56 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import AsyncIterator, Awaitable, Callable
-from itertools import count
+from collections.abc import Awaitable, Callable
+
+from msgspec.structs import replace
 
 from meshcron.domain.commands import JobView
+from meshcron.domain.constants import DAY_US
 from meshcron.domain.model import Execution, Status, uid_of_run
-from meshcron.domain.run_variables import time_of
+from meshcron.domain.run_variables import LOGICAL_TIME, logical_in, logical_us, time_of
 from meshcron.errors import InvalidRequest
-from meshcron.formats.pending import WaitingRun
 from meshcron.pacing import paced
+from meshcron.service.reads.job_records import JobRecords, Record, history_of, parent_run_of
+from meshcron.service.reads.time_states import PastTime, decide
 from meshcron.service.service import Service
-from meshcron.service.timeline import run_of
 
 TIMES_MAX = 1000
 """A longer period is probably a typing error."""
 
-PAGE_SIZE = 100
-"""How many executions are read at once. That takes about a millisecond."""
 
-
-async def past_times(service: Service, view: JobView, since_us: int, until_us: int) -> dict[int, bool]:
-    """A job's scheduled times in a period, each with whether a run for it has succeeded. Raises InvalidRequest."""
-    runs: dict[int, dict[str, list[Execution]]] = {}
+async def past_times(service: Service, view: JobView, since_us: int, until_us: int, digest: str) -> list[PastTime]:
+    """A job's scheduled times in a period, with their states for the variables `digest`. Raises InvalidRequest."""
+    times: list[PastTime] = []
     async for at_us in paced(service.schedules.between(view.job, since_us, until_us)):
         if at_us:
-            runs[at_us] = defaultdict(list)
-        if len(runs) > TIMES_MAX:
+            times.append(_past_time(service, view, at_us))
+        if len(times) > TIMES_MAX:
             raise InvalidRequest("since", f"the period has more than {TIMES_MAX:,} scheduled times", "shorten it")
-    async for one in _history(service, view.uid, since_us):
-        if (at_us := time_of(one)) in runs:
-            runs[at_us][one.run_id].append(one)
-    return {
-        at_us: any(run_of(run, until_us).status == "success" for run in runs[at_us].values())
-        async for at_us in paced(runs)
-    }
+    unfinished, jobs, queue = _unfinished(service), dict[str, JobRecords](), [view]
+    for each in queue:
+        if each.job.name not in jobs:
+            jobs[each.job.name] = JobRecords(each)
+            await jobs[each.job.name].read(service, since_us - view.job.jitter, unfinished)
+            children = service.jobs(each.dependents)
+            queue += [one for one in children if not one.job.disabled and one.job.when != "failure"]
+    async for one in paced(times):
+        decide(service, jobs, view.job.name, one, digest)
+    return times
 
 
-async def succeeded_on(service: Service, uid: int, time_us: int) -> set[str]:
-    """The machines on which a job has succeeded for a time, in any run that the history still has."""
-    history = _history(service, uid, time_us)
-    return {one.agent async for one in history if one.status is Status.SUCCESS and time_of(one) == time_us}
+def _past_time(service: Service, view: JobView, at_us: int) -> PastTime:
+    text = service.schedules.logical_text(view.job, at_us)
+    time_us = logical_in({LOGICAL_TIME: text})
+    later = service.schedules.between(replace(view.job, jitter=0), time_us + 1, time_us + DAY_US)
+    return PastTime(at_us, time_us, text, next(filter(None, later), time_us + DAY_US))
+
+
+async def succeeded_on(service: Service, uid: int, as_of_us: int, logical_time_us: int) -> set[str]:
+    """The machines on which a job has succeeded with one of these times, in any run that the history still has."""
+    history = history_of(service, uid, min(as_of_us, logical_time_us))
+    found = (one async for one in history if logical_us(one) == logical_time_us or time_of(one) == as_of_us)
+    return {one.agent async for one in found if one.status is Status.SUCCESS}
 
 
 async def with_descendants(
@@ -56,32 +65,23 @@ async def with_descendants(
     service.run(run_id)
     found, queue, are_over = list[Execution](), [run_id], True
     for parent in queue:
-        unfinished: list[Execution | WaitingRun] = [*service.open_executions(), *service.catalog.waiting.values()]
+        unfinished = _unfinished(service)
         is_over = all(one.run_id != parent for one in unfinished) and await is_stored(parent)
         are_over &= is_over
         run, view = service.tables.run_executions(parent), service.job_by_uid(uid_of_run(parent))
         found += run
         if is_over and run and view:
-            children = [one.run_id for one in unfinished if _follows(one, parent)]
+            children = [one.run_id for one in unfinished if parent_run_of(one) == parent]
             for child in service.jobs(view.dependents):
-                async for one in _history(service, child.uid):
+                async for one in history_of(service, child.uid):
                     if one.index < run[0].index:
                         break
-                    if _follows(one, parent):
+                    if parent_run_of(one) == parent:
                         children.append(one.run_id)
             queue += dict.fromkeys(children)
     return found, are_over
 
 
-def _follows(one: Execution | WaitingRun, parent_run: str) -> bool:
-    return (one.env or {}).get("MESHCRON_PARENT_RUN") == parent_run
-
-
-async def _history(service: Service, uid: int, since_us: int = 0) -> AsyncIterator[Execution]:
-    """A job's executions, the newest record first."""
-    async for offset in paced(count(0, PAGE_SIZE)):
-        page = service.tables.history(filters={"uid": uid, "since_wall_us": since_us}, offset=offset, limit=PAGE_SIZE)
-        for one in page:
-            yield one
-        if len(page) < PAGE_SIZE:
-            return
+def _unfinished(service: Service) -> list[Record]:
+    """Read these before the history: a run that ends meanwhile is then still open, and not missing."""
+    return [*service.open_executions(), *service.catalog.waiting.values()]

@@ -8,7 +8,7 @@ from msgspec import Meta
 
 from meshcron.domain.constants import OUTPUT_TAIL_BYTES
 from meshcron.domain.model import Execution, Status, Trigger, run_group
-from meshcron.domain.run_variables import as_of_us
+from meshcron.domain.run_variables import LOGICAL_TIME, as_of_us
 from meshcron.service.schema.json_types import Time, about, one_of
 from meshcron.text.times import instant_text
 
@@ -44,6 +44,7 @@ class ExecutionJson(TypedDict):
     duration_ms: int
     warning_exit_code: NotRequired[Annotated[int, about("Set for a success with a warning.")]]
     as_of: NotRequired[Annotated[Time, about("Its MESHCRON_SCHEDULED_AT, if it runs for a past time.")]]
+    logical_time: NotRequired[Annotated[Time, about("Its MESHCRON_LOGICAL_TIME, if it has one.")]]
     backfill: NotRequired[Annotated[bool, about("Set for a run without effect on the job's status.")]]
     cpu_ms: NotRequired[Annotated[int, about("The CPU time of its processes, if it is known.")]]
     peak_memory_bytes: NotRequired[Annotated[int, about("The peak memory of its largest process, if it is known.")]]
@@ -102,6 +103,8 @@ def execution_json(
         shown["warning_exit_code"] = found.warning_code
     if time_us := as_of_us(found.env):
         shown["as_of"] = instant_text(time_us)
+    if found.env and LOGICAL_TIME in found.env:
+        shown["logical_time"] = found.env[LOGICAL_TIME]
     if found.is_backfill:
         shown["backfill"] = True
     if found.usage:

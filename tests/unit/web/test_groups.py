@@ -146,6 +146,15 @@ def test_run_all_again_names_what_it_leaves_out_and_starts_only_the_listed_runs(
     assert (report(submit(admin, question)), started(cluster)) == (("Started 2 of 3 jobs", {NEWER: "b"}), ["a", "c"])
 
 
+def test_run_all_again_does_not_take_the_variables_of_meshcron_for_those_of_a_user(admin, cluster):
+    fail(cluster, "ab", env={"MESHCRON_LOGICAL_TIME": "2030-01-01T00:00:00+00:00"})
+    fail(cluster, "c", trigger="parent", env={"MESHCRON_PARENT": "other", "MESHCRON_PARENT_RUN": "9-m1"})
+    question = submit(admin, page(admin, "/ui/"), do="run_all")
+    assert report(question) == ("Run 3 jobs again?", {})
+    submit(admin, question)
+    assert started(cluster) == ["a", "b", "c"]
+
+
 def test_run_all_again_leaves_out_a_job_that_a_user_has_paused(admin, cluster):
     cluster.add_job("expired", paused_until=NOW_US - DAY_US, paused_by="anna")
     cluster.add_job("for-good", paused_until=INDEFINITE_US, paused_by="anna")

@@ -8,9 +8,10 @@ from msgspec.structs import replace
 from meshcron.domain.constants import DAY_US
 from meshcron.domain.job_fields import BLANK_JOB
 from meshcron.domain.model import Status
-from meshcron.domain.run_variables import PARENT_NODES, SCHEDULED_AT
+from meshcron.domain.run_variables import LOGICAL_TIME, PARENT_NODES, SCHEDULED_AT
 from meshcron.formats.audit import Note, Record
-from meshcron.service.actions.reruns import CHANGED, MAY_HAVE_CHANGED, OVERLAP_WARNINGS
+from meshcron.service.actions.reruns import CHANGED, MAY_HAVE_CHANGED, OVERLAP_WARNINGS, plan_rerun, repeated_successes
+from meshcron.service.caller import Caller
 from meshcron.service.reads.chains import Chain, related_runs
 from meshcron.service.reads.executions import SEARCHED_RECORDS_MAX
 from tests.unit.api.api_client import Client
@@ -132,12 +133,53 @@ def test_a_backfill_is_shown_as_one_and_is_not_the_last_run(admin, cluster):
     cluster.add_job("a", concurrency="forbid")
     recorded(cluster, scheduled_wall_us=NOW_US)
     job = admin("POST", "/v1/jobs/a/run-as-of?wait=20", {"time": "2029-12-31T01:00:00.5+01:00"}).json
-    assert (job["as_of"], job["backfill"], job["warnings"]) == (TIME, True, [OVERLAP_WARNINGS["forbid"]])
+    assert (job["as_of"], job["backfill"], job.get("warnings")) == (TIME, True, None)
     assert (job["status"], job["last_run"]["status"], job["health"]["status"]) == ("success", "failed", "failed")
     assert admin("GET", "/v1/jobs/a").json["status"] == "failed"
     assert [one["status"] for one in admin("GET", "/v1/jobs?recent=5").json[0]["recent"]] == ["failed"]
     records = admin("GET", "/v1/executions/a").json
     assert [(one.get("as_of"), one.get("backfill")) for one in records] == [(None, None), (TIME, True)]
+
+
+@pytest.mark.parametrize(
+    ("protocol", "concurrency", "is_backfill", "warns"),
+    [
+        (9, "replace", True, True),
+        (9, "replace", False, True),
+        (9, "forbid", True, False),
+        (8, "forbid", True, True),
+        (8, "forbid", False, False),
+    ],
+)
+def test_a_run_for_a_past_time_warns_if_it_can_collide_with_the_next_run(
+    admin, cluster, protocol, concurrency, is_backfill, warns
+):
+    cluster.protocol = protocol
+    cluster.add_job("a", concurrency=concurrency)
+    if is_backfill:
+        recorded(cluster, scheduled_wall_us=NOW_US)
+    job = admin("POST", "/v1/jobs/a/run-as-of", {"time": TIME}).json
+    assert job.get("warnings") == ([OVERLAP_WARNINGS[concurrency]] if warns else None)
+
+
+def test_a_repeat_keeps_the_logical_time_and_an_execution_shows_it(admin, cluster):
+    logical = {LOGICAL_TIME: "2029-12-30T18:30:00-05:00"}
+    cluster.add_job("a")
+    admin("POST", recorded(cluster, env=logical))
+    assert started(cluster) == [(logical | TIMED, ())]
+    assert [one["logical_time"] for one in admin("GET", "/v1/executions/a").json] == [logical[LOGICAL_TIME]] * 2
+
+
+def test_the_forecast_of_a_childs_repeat_compares_logical_times(cluster):
+    """The child has failed for 30 December after midnight, and succeeded for the same time on another machine."""
+    service, caller, env = cluster.service(), Caller("admin", "id", "anna"), {LOGICAL_TIME: "2029-12-30T23:30:00+00:00"}
+    cluster.add_job("a")
+    run = cluster.add_execution("a", Status.FAILED, scheduled_wall_us=NOW_US - DAY_US, env=PARENT | env)
+    plan = plan_rerun(service, caller, run.run_id)
+    assert (plan.is_backfill, asyncio.run(repeated_successes(service, plan))) == (False, [])
+    cluster.add_execution("a", agent="agent2", node_id="node-2", env=PARENT | env)
+    plan = plan_rerun(service, caller, run.run_id)
+    assert (plan.is_backfill, asyncio.run(repeated_successes(service, plan))) == (False, ["agent2"])
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,93 @@
+"""The records of one job, indexed by their times, and the time from which pruning has left all of them."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import AsyncIterator, Iterable
+from itertools import count
+
+from meshcron.domain.commands import JobView
+from meshcron.domain.constants import DAY_US, SECOND_US
+from meshcron.domain.model import Execution
+from meshcron.domain.reasons import MERGED
+from meshcron.domain.run_variables import logical_us, whole_second_us
+from meshcron.formats.pending import WaitingRun
+from meshcron.pacing import paced
+from meshcron.service.service import Service
+
+PAGE_SIZE = 100
+"""How many executions are read at once. That takes about a millisecond."""
+
+Record = Execution | WaitingRun
+
+
+class JobRecords:
+    """What the history and the open runs say about a job."""
+
+    def __init__(self, view: JobView) -> None:
+        self.view = view
+        self.by_time: defaultdict[int, list[Record]] = defaultdict(list)
+        self.by_parent_run: defaultdict[str, list[Record]] = defaultdict(list)
+        self.ranges: list[Execution] = []
+        """The records that cover several times."""
+        self.complete_from_us = 0
+        """A run that was due earlier may have been pruned."""
+        self.cut_run = ""
+        """The ID of a run of which only some executions may be left."""
+
+    async def read(self, service: Service, since_us: int, unfinished: Iterable[Record]) -> None:
+        """Keeps the records from a logical time on."""
+        view, oldest, kept = self.view, None, 0
+        for record in unfinished:
+            if record.uid == view.uid:
+                self._add(record)
+        first_index = service.tables.complete_from(view.uid)
+        async for one in history_of(service, view.uid):
+            if one.status.final and one.index >= first_index:  # older ones were kept only because they failed
+                oldest, kept = one, kept + 1
+            if one.reason.startswith(MERGED):  # only the counts of its runs are known
+                self._pruned_until(one.until_wall_us)
+            elif max(one.scheduled_wall_us, one.until_wall_us) >= since_us:
+                self._add(one)
+        if (aged_us := service.cluster.cluster_wall_us() - view.job.history.days * DAY_US) > view.created_wall_us:
+            self._pruned_until(aged_us)
+        if oldest and kept >= view.job.history.runs:
+            self.cut_run = oldest.run_id
+            self._pruned_until(max(oldest.scheduled_wall_us, oldest.until_wall_us, oldest.started_wall_us))
+        elif service.tables.has_pruned_successes(view.uid):  # by age, or before a limit was raised
+            before_us = oldest.scheduled_wall_us - SECOND_US if oldest else view.last_success_wall_us
+            self._pruned_until(min(before_us, view.last_success_wall_us))
+
+    def covering(self, wall_us: int) -> list[Execution]:
+        """The records of several times that include this one."""
+        return [one for one in self.ranges if one.scheduled_wall_us <= wall_us <= one.until_wall_us]
+
+    def _add(self, one: Record) -> None:
+        if isinstance(one, Execution) and is_range(one):
+            self.ranges.append(one)
+        else:
+            self.by_time[logical_us(one)].append(one)
+            self.by_parent_run[parent_run_of(one)].append(one)
+
+    def _pruned_until(self, wall_us: int) -> None:
+        self.complete_from_us = max(self.complete_from_us, whole_second_us(wall_us) + SECOND_US)
+
+
+def is_range(one: Execution) -> bool:
+    """Whether a record covers several times."""
+    return one.count != 1 or one.until_wall_us > one.scheduled_wall_us
+
+
+def parent_run_of(one: Record) -> str:
+    """The ID of the run that has triggered a run; "" if none has."""
+    return (one.env or {}).get("MESHCRON_PARENT_RUN", "")
+
+
+async def history_of(service: Service, uid: int, since_us: int = 0) -> AsyncIterator[Execution]:
+    """A job's executions, the newest record first."""
+    async for offset in paced(count(0, PAGE_SIZE)):
+        page = service.tables.history(filters={"uid": uid, "since_wall_us": since_us}, offset=offset, limit=PAGE_SIZE)
+        for one in page:
+            yield one
+        if len(page) < PAGE_SIZE:
+            return
