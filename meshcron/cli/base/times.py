@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from contextlib import suppress
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, date, datetime, timedelta
 from pathlib import Path
 
 from meshcron.cli.base.failures import USAGE, Failure
@@ -65,6 +65,31 @@ def day_and_time(text: str, now: datetime, *, ahead: bool) -> datetime:
     Raises ValueError or OverflowError for anything else.
     """
     return datetime.fromisoformat(text) if _DATE.match(text) else _named(text.lower(), now, ahead=ahead)
+
+
+def names_day(text: str) -> bool:
+    """Whether a valid typed time has a date or a named day, and no offset."""
+    if _DATE.match(text):
+        return datetime.fromisoformat(text).tzinfo is None
+    return text.lower().partition(" ")[0] in {*DAYS, *WEEKDAYS}
+
+
+def days(option: str, text: str, today: date) -> tuple[date, date]:
+    """Parse `DAY` or `DAY..DAY`. A weekday is the latest one up to `today`. Raises Failure."""
+    try:
+        first, last = (_day(one.lower(), today) for one in (text.split("..") if ".." in text else (text, text)))
+    except ValueError:
+        example = "yesterday, tuesday, 2030-01-31 or 2030-01-28..2030-01-31"
+        raise Failure(f'{option}: "{text}" is not a day. Try: {example}', USAGE) from None
+    if first > last:
+        raise Failure(f'{option}: "{text}" begins on {first}, after its end on {last}', USAGE)
+    return first, last
+
+
+def _day(text: str, today: date) -> date:
+    if text in WEEKDAYS:
+        return today - timedelta((today.weekday() - WEEKDAYS.index(text)) % len(WEEKDAYS))
+    return today + timedelta(DAYS[text]) if text in DAYS else date.fromisoformat(text if _DATE.match(text) else "")
 
 
 def length_us(text: str) -> int | None:

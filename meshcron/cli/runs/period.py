@@ -1,9 +1,8 @@
-"""`run --since`: runs a job for each scheduled time of a past period, one time after the other."""
+"""`run --day` and `run --since`: run a job for each scheduled time of a past period, one time after the other."""
 
 from __future__ import annotations
 
 import os
-import shlex
 import sys
 import time
 from collections.abc import Callable, Iterable
@@ -15,100 +14,80 @@ from typing import Any
 import click
 
 from meshcron.cli.base.client import LEADER_WAIT_SECONDS, RETRY_SECONDS, ApiResponse, Client, url_path
-from meshcron.cli.base.failures import INTERRUPTED, NO_AGENT, NOT_FOUND, USAGE, Failure
+from meshcron.cli.base.failures import INTERRUPTED, JOB_FAILED, NO_AGENT, NOT_FOUND, USAGE, ApiFailure, Failure
 from meshcron.cli.base.options import needs_route
 from meshcron.cli.base.screen import Screen, progress, reason_text
-from meshcron.cli.base.times import absolute, instant, read
-from meshcron.cli.jobs.jobs import Job, find_job, get_job
+from meshcron.cli.jobs.jobs import find_job
 from meshcron.cli.runs.executions import OPEN, Execution
+from meshcron.cli.runs.period_plan import AS_OF_PROTOCOL, Plan, Time, run_command
 from meshcron.cli.status.state import with_warning
 from meshcron.domain.exit_codes import exit_code, first_failure, last_attempts
 from meshcron.domain.reasons import PARENT_NOT_NEEDED, SEVERAL_PARENTS, waiting_text
 from meshcron.formats.api_constants import OVER
 
-AS_OF_PROTOCOL = 8
-"""Equals `Change.RERUNS`, whose module would slow down the start of `run`."""
-
 EXPECTED_SKIPS = (PARENT_NOT_NEEDED, SEVERAL_PARENTS)
 """The reasons with which a descendant is skipped although nothing went wrong."""
 
-Time = dict[str, Any]
-"""A scheduled time as the API lists it. It gets a `run_id` at its start, and `executions` at its end."""
-
 
 class Period:
-    """The times of one command. `body` has the variables and machines of each run."""
+    """Runs the times of a plan."""
 
-    def __init__(self, client: Client, screen: Screen, name: str, body: dict[str, Any]) -> None:
-        self._client, self._screen, self._name, self._body = client, screen, name, body
+    def __init__(self, client: Client, screen: Screen, plan: Plan) -> None:
+        self._client, self._screen, self._plan, self._name, self._body = client, screen, plan, plan.name, plan.body
         self._warn_once = cache(screen.warning)
-        self._say = screen.note if screen.as_json else screen.line
+        self._say, self._shown = plan.say, plan.shown
 
-    def run(self, since: str, until: str | None, *, dry_run: bool, yes: bool) -> None:
-        """List the times, ask, and run them. Raises Failure at the first that does not succeed."""
-        times = self._plan(since, until)
+    def run(self, times: list[Time], *, dry_run: bool, yes: bool) -> None:
+        """Ask, and run the times. Raises Failure at the first that does not succeed, or if one is partly done."""
         if dry_run:
             self._screen.result(times, "Nothing was started.")
             return
-        if not yes and (sys.stdin is None or not sys.stdin.isatty()):
+        chosen = self._plan.chosen(times)
+        if chosen and not yes and (sys.stdin is None or not sys.stdin.isatty()):
             raise Failure("nothing was started: without a terminal, confirm the plan with --yes", USAGE)
-        if not yes and not click.confirm("Start?", err=True):
+        if chosen and not yes and not click.confirm("Start?", err=True):
             raise Failure("nothing was started", INTERRUPTED)
         try:
-            for done, one in enumerate(times):
+            for done, one in enumerate(chosen):
+                label = f"[{done + 1}/{len(chosen)}] {self._shown(one)}"
                 try:
-                    self._run_time(one, f"[{done + 1}/{len(times)}] {self._shown(one)}")
+                    if not (self._is_gap(chosen[done:]) and self._start(one)):
+                        self._say(f"{label}: not started, {self._plan.state_text(one)}")
+                        continue
+                    self._finish(one, label)
                 except KeyboardInterrupt:
-                    raise self._stopped(Failure("interrupted", INTERRUPTED), times[done:]) from None
+                    raise self._stopped(Failure("interrupted", INTERRUPTED), chosen[done:]) from None
                 except Failure as failure:
-                    raise self._stopped(failure, times[done:]) from None
+                    raise self._stopped(failure, chosen[done:]) from None
         finally:
             self._screen.result(times)
+        if self._plan.only_failed and (partial := [one for one in times if one["state"] == "partial"]):
+            message = f"partly done: {len(partial)} of {len(times)} times. Complete them with the commands above"
+            raise Failure(message, JOB_FAILED)
 
-    def _plan(self, since: str, until: str | None) -> list[Time]:
-        screen, name, given = self._screen, self._name, {"since": since, "until": until}
-        query = {key: instant(f"--{key}", text, screen.now_us, utc=screen.utc) for key, text in given.items() if text}
-        job = get_job(self._client, name)
-        if job.get("ephemeral"):
-            raise Failure(f'"{name}" is ephemeral, so its first success removes it; use --as-of for one time', USAGE)
-        with needs_route(self._client, "--since", AS_OF_PROTOCOL):
-            times: list[Time] = self._client.get(url_path("jobs", name, "times"), query)
-        if not times:
-            period = " ".join(f"{key} {screen.when(text)}" for key, text in query.items())
-            remedy = "run its parent" if job.get("parent_job") else "check the period"
-            raise Failure(f'"{name}" has no past scheduled time {period}; {remedy}, or use --as-of', NOT_FOUND)
-        self._say(f'"{name}" will run for each of these times ({len(times)}):')
-        for one in times:
-            self._say(f"  {self._shown(one)}{'  already succeeded; runs again' if one['succeeded'] else ''}")
-        if children := self._descendants(job):
-            self._say(f"Child jobs: {', '.join(children)}")
-            if "env" in self._body:
-                self._say("A child gets a variable of --env only with --parameter NAME --inherit-parameters.")
-        return times
+    def _is_gap(self, left: list[Time]) -> bool:
+        """Whether to start the first of these times. With --only-failed, all their states are read again."""
+        if self._plan.only_failed:
+            self._plan.refresh(left, self._call)
+        return not self._plan.only_failed or left[0]["state"] == "gap"
 
-    def _descendants(self, job: Job) -> list[str]:
-        """The jobs that a run can start, as the plan names them."""
-        found, queue = dict[str, str](), [job]
-        for parent in queue:
-            for name in parent.get("dependent_jobs") or ():
-                if name not in found and not (child := get_job(self._client, name))["disabled"]:
-                    has_several = len(set(child.get("parent_jobs") or ())) > 1
-                    found[name] = f"{name} (has several parents, so a backfill skips it)" if has_several else name
-                    queue.append(child)
-        return list(found.values())
-
-    def _shown(self, one: Time) -> str:
-        """A time, also in UTC if that differs. The job gets UTC, in which no hour repeats."""
-        local = absolute(read(one["at"]) or 0, utc=self._screen.utc)
-        return local if one["at"].replace("T", " ").startswith(local) else f"{local} ({one['at']})"
-
-    def _run_time(self, one: Time, label: str) -> None:
+    def _start(self, one: Time) -> bool:
+        """Request a run. With --only-failed, return False if another request for its time was faster."""
         path, key = url_path("jobs", self._name, "run-as-of"), {"Idempotency-Key": os.urandom(16).hex()}
-        with needs_route(self._client, "--since", AS_OF_PROTOCOL):
-            response = self._call("POST", path, body={**self._body, "time": one["at"]}, headers=key)
+        try:
+            with needs_route(self._client, "--since", AS_OF_PROTOCOL):
+                response = self._call("POST", path, body={**self._body, "time": one["at"]}, headers=key)
+        except ApiFailure as error:
+            if not (self._plan.only_failed and error.code == "conflict" and error.reason.startswith("time:")):
+                raise
+            one["state"] = "open"
+            return False
         one.update(run_id=response.headers["X-Meshcron-Run"], backfill=response.value["backfill"])
         for text in response.value.get("warnings", ()):
             self._warn_once(text)
+        return True
+
+    def _finish(self, one: Time, label: str) -> None:
         with progress(label) as update:
             chain = self._wait(one["run_id"], lambda text: update(f"{label}: {text}"))
         one["executions"] = [each for _, run in groupby(chain, itemgetter("run_id")) for each in last_attempts(run)]
@@ -160,7 +139,9 @@ class Period:
         """Print how to resume, and return `failure`. `left` begins with the time at which the period has stopped."""
         run, check = f"The run for {self._shown(left[0])}", f'"meshcron history {self._name}"'
         is_unfinished = "run_id" in left[0] and "executions" not in left[0]
-        if is_unfinished and failure.exit_code == NOT_FOUND:
+        if self._plan.only_failed:
+            pass  # the resumed command finds the state of that time
+        elif is_unfinished and failure.exit_code == NOT_FOUND:
             self._screen.note(f"{run} is repeated if you resume. First wait until its child jobs have ended.")
         elif is_unfinished:
             self._screen.note(f"{run} continues. Check with {check} that it succeeds, and wait for its child jobs.")
@@ -168,15 +149,10 @@ class Period:
         elif "run_id" not in left[0] and failure.exit_code in {INTERRUPTED, NO_AGENT}:
             self._screen.note(f"{run} may have started. Check {check} before you resume.")
         if left:
-            args = ["meshcron", "run", self._name, "--since", left[0]["at"], "--until", left[-1]["at"]]
-            args += [f"--env={key}={value}" for key, value in self._body.get("env", {}).items()]
-            args += [f"--on={machine}" for machine in self._body.get("agents", ())]
-            given = click.get_current_context().params
-            args += [
-                f"--{key.replace('_', '-')}={given[key]}" for key in ("url", "token_file", "data_dir") if given[key]
-            ]
-            args += ["--yes"] if given["yes"] else []
-            click.echo(f"To resume: {shlex.join(args)}", err=True)  # `note` would replace a line break in a variable
+            args = [self._name, "--since", left[0]["at"], "--until", left[-1]["at"], *self._plan.options]
+            args += ["--only-failed"] if self._plan.only_failed else []
+            resume = run_command(*args) + " --yes" * click.get_current_context().params["yes"]
+            click.echo(f"To resume: {resume}", err=True)  # `note` would replace a line break in a variable
         return failure
 
 

@@ -26,11 +26,13 @@ from meshcron.cli.base.times import instant, read
 from meshcron.cli.jobs.jobs import Job, with_nearest
 from meshcron.cli.runs.executions import OPEN, Execution, is_asleep
 from meshcron.cli.runs.ids import run_to_repeat
-from meshcron.cli.runs.period import AS_OF_PROTOCOL, Period
+from meshcron.cli.runs.job_zone import warn_of_other_day, zone_note
+from meshcron.cli.runs.period import Period
+from meshcron.cli.runs.period_plan import AS_OF_PROTOCOL, Plan
 from meshcron.cli.runs.terminal import Cleaner
 from meshcron.cli.status.state import SKIPPED, with_warning
 from meshcron.domain.constants import REBOOT_TIMEOUT_US, SECOND_US
-from meshcron.domain.exit_codes import exit_code, last_attempts
+from meshcron.domain.exit_codes import exit_code, is_deleted_by_success, last_attempts
 from meshcron.domain.reasons import (
     WAITING,
     WAITING_FOR_CHECK,
@@ -50,12 +52,15 @@ UNDECIDED = frozenset({WAITING_TO_START, WAITING_FOR_CHECK, WAITING_FOR_TURN})
 DECISION_POLLS = 20
 """How often `run` looks whether a run with conditions starts or waits, before it reports the last state."""
 
-NEEDS = {"--only-failed": "--again", "--until": "--since", "--dry-run": "--since", "--yes": "--since"}
+PERIODS = ("--day", "--since")
+
+NEEDS = {"--only-failed": ("--again", *PERIODS), "--until": ("--since",), "--dry-run": PERIODS, "--yes": PERIODS}
 
 CONFLICTS = (
-    ("--again", ("--as-of", "--since", "--env", "--on"), "repeats the time, variables and machines of a run"),
-    ("--as-of", ("--since",), "starts a single run"),
-    ("--since", ("--wait", "--raw"), "always waits, and prints results instead of output"),
+    ("--again", ("--as-of", *PERIODS, "--env", "--on"), "repeats the time, variables and machines of a run"),
+    ("--as-of", PERIODS, "starts a single run"),
+    ("--day", ("--since",), "is a period by itself"),
+    *((one, ("--wait", "--raw"), "always waits, and prints results instead of output") for one in PERIODS),
 )
 """An option, the options that it excludes, and why."""
 
@@ -66,13 +71,14 @@ CONFLICTS = (
 @RAW
 @click.option("--env", metavar="K=V", multiple=True, callback=pair, help="Set an environment variable (repeatable).")
 @ON
+@click.option("--day", metavar="DAY[..DAY]", callback=filled, help="Run for each scheduled time of these days.")
 @click.option("--again", metavar="ID", callback=filled, help="Repeat a run, with its time and variables.")
-@click.option("--only-failed", is_flag=True, help="With --again: only on the machines where it failed.")
+@click.option("--only-failed", is_flag=True, help="Only the gaps of a period, or the failed machines of --again.")
 @click.option("--as-of", metavar="TIME", callback=filled, help='Run for a past time, such as "tuesday 03:00".')
 @click.option("--since", metavar="TIME", callback=filled, help="Run for each scheduled time since then, in order.")
 @click.option("--until", metavar="TIME", callback=filled, help="With --since: the end of the period (default: now).")
-@click.option("--dry-run", is_flag=True, help="With --since: only list the times.")
-@click.option("--yes", is_flag=True, help="With --since: do not ask for confirmation.")
+@click.option("--dry-run", is_flag=True, help="With a period: only list the times.")
+@click.option("--yes", is_flag=True, help="With a period: do not ask for confirmation.")
 @with_screen
 @with_client
 @click.pass_context
@@ -94,13 +100,16 @@ def run(
     the job: 124 after a timeout, 128 + n if signal n killed it, and 1 if it was lost or skipped (but 0 with
     --otherwise skip). With several machines, the first non-zero code is used.
 
-    The job gets a past time in MESHCRON_SCHEDULED_AT. --since waits for each run and its child jobs, and stops at the
-    first failure. A day without a time means 00:00.
+    The job gets a past time in MESHCRON_LOGICAL_TIME and MESHCRON_LOGICAL_DATE. A period (--day or --since) waits for
+    each run and its child jobs, and stops at the first failure. A DAY, such as yesterday, tuesday or 2030-01-31, is in
+    the job's time zone. A TIME is in that of the terminal, and a day without a time means 00:00.
     """
     _check_options(ctx)
     body = {key: value for key, value in (("env", env), ("agents", agents)) if value}
-    if past["since"]:
-        Period(client, screen, name, body).run(past["since"], past["until"], dry_run=past["dry_run"], yes=past["yes"])
+    if past["day"] or past["since"]:
+        plan = Plan(client, screen, name, body, only_failed=past["only_failed"])
+        times = plan.make(past["day"], past["since"], past["until"])
+        Period(client, screen, plan).run(times, dry_run=past["dry_run"], yes=past["yes"])
         return
     try:
         response = _start(client, screen, name, body, past)
@@ -110,6 +119,9 @@ def run(
     if read(as_of := response.value.get("as_of")):
         backfill = " It is a backfill, so it does not change the job's status." if response.value["backfill"] else ""
         screen.hint(f"This run is for {screen.when(as_of)}: MESHCRON_SCHEDULED_AT={as_of}.{backfill}")
+        if note := zone_note(screen, response.value, as_of):
+            screen.hint(note)
+        warn_of_other_day(screen, response.value, "--as-of", past["as_of"], as_of)
     for text in response.value.get("warnings", ()):
         screen.warning(text)
     if not wait:
@@ -131,8 +143,8 @@ def _check_options(ctx: click.Context) -> None:
     """Raise UsageError if an option would have no effect."""
     given = {one.opts[0] for one in ctx.command.params if ctx.params.get(one.name or "")}
     for option, needed in NEEDS.items():
-        if option in given and needed not in given:
-            raise click.UsageError(f"{option} needs {needed}", ctx)
+        if option in given and given.isdisjoint(needed):
+            raise click.UsageError(f"{option} needs {' or '.join(needed)}", ctx)
     for option, others, why in CONFLICTS:
         if option in given and (found := given.intersection(others)):
             raise click.UsageError(f"{option} {why}, so it cannot be combined with {min(found)}", ctx)
@@ -211,12 +223,15 @@ def follow(client: Client, screen: Screen, job: Job, run_id: str, *, raw: bool, 
     deadline = 0.0
     while True:
         try:
-            executions, over = _poll(client, printer, run_id)
+            executions, over = _poll(client, printer, run_id, is_ephemeral=bool(job.get("ephemeral")))
             deadline = 0.0
         except Failure as failure:
-            if failure.exit_code == NOT_FOUND and job.get("ephemeral"):
+            outcome = failure.outcome if isinstance(failure, ApiFailure) else ""
+            if failure.exit_code == NOT_FOUND and is_deleted_by_success(outcome, job):
                 screen.note(f'"{job["name"]}" was removed: an ephemeral job is removed after it succeeds')
                 return []
+            if outcome:
+                raise Failure(f'the result is unknown: "{job["name"]}" or its history was deleted', NOT_FOUND) from None
             if job.get("reboots") and not deadline:  # the agent's own machine may be rebooting
                 deadline = time.monotonic() + REBOOT_TIMEOUT_US / SECOND_US
             deadline = _wait_for_agent(client, failure, deadline, job["name"])
@@ -226,7 +241,7 @@ def follow(client: Client, screen: Screen, job: Job, run_id: str, *, raw: bool, 
         time.sleep(POLL_SECONDS)
 
 
-def _poll(client: Client, printer: _Printer, run_id: str) -> tuple[list[Execution], bool]:
+def _poll(client: Client, printer: _Printer, run_id: str, *, is_ephemeral: bool) -> tuple[list[Execution], bool]:
     """Print the new output of a run. Returns its executions, and whether the run is over."""
     response = client.call("GET", url_path("runs", run_id), wait_for_leader=False)
     executions: list[Execution] = response.value
@@ -236,9 +251,10 @@ def _poll(client: Client, printer: _Printer, run_id: str) -> tuple[list[Executio
     except ApiFailure as error:
         is_name_refused = error.status in {HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND}
         now = client.get(url_path("runs", run_id), {"output_size_limit": 0}) if is_name_refused else []
-        if all(each["job_name"] == executions[0]["job_name"] for each in now):
+        is_renamed = any(each["job_name"] != executions[0]["job_name"] for each in now)
+        if not is_renamed and not (is_name_refused and is_ephemeral):  # only the run's own error has its outcome
             raise
-        return executions, False  # the job was renamed just now
+        return executions, False
     # For an older agent, a scheduled run is over even while it waits for a condition.
     return executions, response.headers.get(OVER) == "true" and not any(map(awaits_condition, executions))
 

@@ -38,8 +38,10 @@ CONFIG_MODULES = set(
 )
 """What a command may also import if it has to look up the data directory in the configuration."""
 
-RUN_MODULES = {f"meshcron.cli.runs{name}" for name in ("", ".executions", ".ids", ".period", ".run", ".terminal")} | {
-    "meshcron.domain.excerpts"
+RUN_MODULES = {
+    *(f"meshcron.cli.runs{name}" for name in ("", ".executions", ".ids", ".run", ".terminal")),
+    *(f"meshcron.cli.runs.{name}" for name in ("job_zone", "period", "period_plan")),
+    *("meshcron.domain.env_digest", "meshcron.domain.excerpts"),
 }
 
 SLOW_STANDARD_MODULES = {"asyncio", "logging", "random", "sqlite3", "ssl", "subprocess", "zoneinfo"}

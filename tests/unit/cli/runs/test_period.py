@@ -10,7 +10,7 @@ import pytest
 
 from meshcron.cli.base import client
 from meshcron.cli.runs import period
-from meshcron.cli.runs.period import AS_OF_PROTOCOL
+from meshcron.cli.runs.period_plan import AS_OF_PROTOCOL, STATES_PROTOCOL
 from meshcron.formats.protocol import Change
 from tests.unit.cli.conftest import Reply, make_execution, make_job, refused
 
@@ -173,7 +173,8 @@ def test_an_empty_period_and_an_ephemeral_job_are_errors(cli, agent):
     "options",
     [
         *(f"--again=1 {other}" for other in ("--as-of=1d", "--since=1d", "--env=A=1", "--on=one", "--agent=one")),
-        *(f"--since=1d {other}" for other in ("--as-of=1d", "--wait", "--raw", "--only-failed", "--until=")),
+        *(f"--since=1d {other}" for other in ("--as-of=1d", "--wait", "--raw", "--day=today", "--until=")),
+        *(f"--day=today {other}" for other in ("--again=1", "--as-of=1d", "--wait", "--raw", "--until=1d")),
         *(
             f"{one} {other}"
             for one in ("", "--again=1", "--as-of=1d")
@@ -228,5 +229,5 @@ def test_history_shows_the_time_of_a_backfill_only_on_a_terminal(cli, agent, ter
     assert "backfill for 2026-01-01 03:00:00Z" in terminal("history", "--utc")
 
 
-def test_the_command_line_asks_for_the_protocol_that_introduced_reruns():
-    assert AS_OF_PROTOCOL == Change.RERUNS
+def test_the_command_line_asks_for_the_protocols_that_introduced_its_options():
+    assert (AS_OF_PROTOCOL, STATES_PROTOCOL) == (Change.RERUNS, Change.LOGICAL_TIMES)

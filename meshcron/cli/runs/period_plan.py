@@ -1,0 +1,195 @@
+"""The plan of `run --day` and `run --since`: the times of a period, their states, and what a user must know first."""
+
+from __future__ import annotations
+
+import shlex
+import time
+from collections import Counter
+from collections.abc import Callable
+from datetime import date, datetime, timedelta
+from typing import Any
+
+import click
+
+from meshcron.cli.base.client import ApiResponse, Client, Query, url_path
+from meshcron.cli.base.failures import NOT_FOUND, USAGE, Failure
+from meshcron.cli.base.options import needs_route, needs_upgrade, require_protocol
+from meshcron.cli.base.screen import Screen
+from meshcron.cli.base.times import absolute, days, instant, iso, length_us, local, read
+from meshcron.cli.jobs.jobs import Job, get_job
+from meshcron.cli.runs.job_zone import logical_zone, warn_of_other_day, zone_note
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.env_digest import env_digest
+
+AS_OF_PROTOCOL = 8
+STATES_PROTOCOL = 9
+"""These equal `Change.RERUNS` and `Change.LOGICAL_TIMES`, whose module would slow down the start of `run`."""
+
+MIDNIGHT = datetime.min.time()
+
+STATES = {"done": "already succeeded", "open": "still running or waiting", "partial": "partly done"}
+
+STARTABLE = ("gap", "open")
+"""An open time becomes a gap if its run fails."""
+
+Time = dict[str, Any]
+"""A scheduled time as the API lists it. It gets a `run_id` at its start, and `executions` at its end."""
+
+
+class Plan:
+    """The period of one command. `body` has the variables and machines of each run."""
+
+    def __init__(self, client: Client, screen: Screen, name: str, body: dict[str, Any], *, only_failed: bool) -> None:
+        self._client, self._screen, self.name, self.body, self.only_failed = client, screen, name, body, only_failed
+        self.say = screen.note if screen.as_json else screen.line
+        self.options = [f"--env={key}={value}" for key, value in body.get("env", {}).items()]
+        self.options += [f"--on={machine}" for machine in body.get("agents", ())]
+        self._variables = {"env_sha256": env_digest(body["env"])} if "env" in body else {}
+        self._read_us = screen.now_us
+        """When the states were last read."""
+
+    def make(self, day: str | None, since: str | None, until: str | None) -> list[Time]:
+        """Print the plan, and return its times. Raises Failure."""
+        screen, name, typed = self._screen, self.name, {"since": since, "until": until}
+        query = {key: instant(f"--{key}", text, screen.now_us, utc=screen.utc) for key, text in typed.items() if text}
+        job = get_job(self._client, name)
+        if job.get("ephemeral"):
+            raise Failure(f'"{name}" is ephemeral, so its first success removes it; use --as-of for one time', USAGE)
+        for key, at in query.items():
+            warn_of_other_day(screen, job, f"--{key}", typed[key], at)
+        if day:
+            first, last = days("--day", day, local(screen.now_us, logical_zone(job)).date())
+            times = self._list(_around(job, first, last), "--day")
+            times = [one for one in times if first <= datetime.fromisoformat(one["logical_time"]).date() <= last]
+            period = f"on {first}" if first == last else f"from {first} to {last}"
+        else:
+            times = self._list(query, "--only-failed" * self.only_failed)
+            period = " ".join(f"{key} {screen.when(text)}" for key, text in query.items())
+        if not times:
+            remedy = "run its parent" if job.get("parent_job") else "check the period"
+            raise Failure(f'"{name}" has no past scheduled time {period}; {remedy}, or use --as-of', NOT_FOUND)
+        if self.only_failed and (pruned := [at for at, one in enumerate(times) if "history_from" in one]):
+            raise self._pruned(times[pruned[-1]], times[pruned[-1] + 1 :])
+        self._print(job, times)
+        return times
+
+    def chosen(self, times: list[Time]) -> list[Time]:
+        """The times that may start."""
+        return [one for one in times if not self.only_failed or one["state"] in STARTABLE]
+
+    def refresh(self, left: list[Time], call: Callable[..., ApiResponse]) -> None:
+        """Read the states of some times again. Raises Failure if one is no longer known.
+
+        The period's own runs prune the history. That hides no success while it reaches back to the previous reading.
+        """
+        query, before_us = {"since": left[0]["at"], "until": left[-1]["at"], **self._variables}, self._read_us
+        self._read_us = time.time_ns() // 1000
+        found = {one["at"]: one for one in call("GET", url_path("jobs", self.name, "times"), query=query).value}
+        if left[0]["at"] not in found:
+            raise Failure(f'{self.shown(left[0])} is no longer a scheduled time of "{self.name}"', NOT_FOUND)
+        for one in left:
+            new = found.get(one["at"], one)
+            if "history_from" not in new or (one["state"] in STARTABLE and new["state"] != "gap"):
+                one.update(new)
+            elif one["state"] == "open" or (one["state"] == "gap" and (read(new["history_from"]) or 0) > before_us):
+                raise self._pruned(new, [])
+
+    def shown(self, one: Time) -> str:
+        """A time, also in UTC if that differs, because no hour repeats there."""
+        here = absolute(read(one["at"]) or 0, utc=self._screen.utc)
+        return here if one["at"].replace("T", " ").startswith(here) else f"{here} ({one['at']})"
+
+    def state_text(self, one: Time) -> str:
+        """Why --only-failed does not start a time, and the commands that complete it."""
+        commands = [
+            run_command(each["job"], "--again", each["run_id"], *["--only-failed"] * each["only_failed"])
+            if each["run_id"]
+            else run_command(self.name, "--as-of", one["at"], *self.options)
+            for each in (one["repeats"] if one["state"] == "partial" else ())
+        ]
+        return STATES[one["state"]] + (f". Run: {'; '.join(dict.fromkeys(commands))}" if commands else "")
+
+    def _list(self, query: dict[str, str], needs_states: str) -> list[Time]:
+        """`needs_states` is an option that an older agent would get wrong, or ""."""
+        with needs_route(self._client, "--since", AS_OF_PROTOCOL):
+            times: list[Time] = self._client.get(url_path("jobs", self.name, "times"), query | self._variables)
+        if needs_states and not all("state" in one for one in times):
+            require_protocol(self._client, needs_states, STATES_PROTOCOL)
+            raise needs_upgrade(needs_states, self._client.get(url_path(""))["mesh"]["leader"])
+        return times
+
+    def _pruned(self, one: Time, usable: list[Time]) -> Failure:
+        why = f"the history no longer covers {self.shown(one)}, so --only-failed cannot know whether it is a gap"
+        earliest = usable[0]["at"] if usable else one["history_from"]
+        return Failure(f"{why}. The earliest usable time is --since {earliest}", NOT_FOUND)
+
+    def _print(self, job: Job, times: list[Time]) -> None:
+        chosen = self.chosen(times)
+        if self.only_failed:
+            gaps = sum(one["state"] == "gap" for one in times)
+            self.say(f'"{self.name}" will run for the gaps among these times ({gaps} of {len(times)}):')
+        else:
+            self.say(f'"{self.name}" will run for each of these times ({len(times)}):')
+        for one in times:
+            mark = "  already succeeded; runs again" if one["succeeded"] else ""
+            if self.only_failed:
+                mark = "  gap" if one["state"] == "gap" else f"  {self.state_text(one)}"
+            self.say(f"  {self.shown(one)}{mark}")
+        if note := next(filter(None, (zone_note(self._screen, job, one["at"]) for one in times)), ""):
+            self.say(note)
+        if chosen:
+            self._print_effects(job, len(chosen))
+
+    def _print_effects(self, job: Job, count: int) -> None:
+        children = self._descendants(job)
+        if children:
+            self.say(f"Child jobs: {', '.join(map(_child_text, children))}")
+        if any(child.get("blackout") or child.get("skip") for child in children):
+            self.say("For a child's blackout or calendar only today's date counts, not the date that it runs for.")
+        if "env" in self.body:
+            if children:
+                self.say("A child gets a variable of --env only with --parameter NAME --inherit-parameters.")
+            self.say("A run with --env can resolve a failure of the job, like any other run.")
+        for each in (job, *(child for child in children if child.get("when") != "failure")):
+            if (kept := each.get("history", {}).get("runs")) and self._records_after(each, count) > kept:
+                self.say(f'Older records of "{each["name"]}" will be pruned, because its history.runs is {kept}.')
+
+    def _descendants(self, job: Job) -> list[Job]:
+        """The jobs that a run can start."""
+        found, queue = dict[str, Job](), [job]
+        for parent in queue:
+            for name in parent.get("dependent_jobs") or ():
+                if name not in found and not (child := get_job(self._client, name))["disabled"]:
+                    found[name] = child
+                    queue.append(child)
+        return list(found.values())
+
+    def _records_after(self, job: Job, count: int) -> int:
+        """An estimate of the length of a job's history after `count` more runs."""
+        query: Query = {"_start": 0, "_end": 100, "_order": "DESC", "output_size_limit": 0}
+        response = self._client.call("GET", url_path("jobs", job["name"], "executions"), query=query)
+        machines = Counter(one["run_id"] for one in response.value if one["attempt"] == 1)
+        named = len(self.body.get("agents", ())) if job["name"] == self.name else 0
+        return int(response.headers["X-Total-Count"]) + count * (named or max(machines.values(), default=1))
+
+
+def run_command(*args: str) -> str:
+    """A `meshcron run` command that reaches the same agent as this one."""
+    given = click.get_current_context().params
+    agent = [f"--{key.replace('_', '-')}={given[key]}" for key in ("url", "token_file", "data_dir") if given[key]]
+    return shlex.join(["meshcron", "run", *args, *agent])
+
+
+def _around(job: Job, first: date, last: date) -> dict[str, str]:
+    """The period in which the times of these logical dates are due. Jitter can delay them into the next day."""
+    zone, after = local(0, logical_zone(job)).tzinfo, min(last, date(9000, 1, 1)) + timedelta(1)
+    start_us, end_us = (int(datetime.combine(day, MIDNIGHT, zone).timestamp()) * SECOND_US for day in (first, after))
+    end_us += (length_us(job.get("jitter") or "") or 0) - SECOND_US
+    return {"since": iso(max(0, min(start_us, end_us))), "until": iso(max(0, end_us))}
+
+
+def _child_text(child: Job) -> str:
+    notes = ["has several parents, so a backfill skips it"] * (len(set(child.get("parent_jobs") or ())) > 1)
+    notes += [f"blackout {one}" for one in child.get("blackout") or ()]
+    notes += [f"calendar {one}" for one in child.get("skip") or ()]
+    return f"{child['name']} ({'; '.join(notes)})" if notes else str(child["name"])

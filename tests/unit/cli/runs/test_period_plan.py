@@ -1,0 +1,198 @@
+"""The plan of a period: --day, --only-failed, time zones, and what the plan says before its question."""
+
+from __future__ import annotations
+
+import json
+from datetime import date
+
+import pytest
+
+from meshcron.cli.base.failures import Failure
+from meshcron.cli.base.times import days
+from meshcron.domain.env_digest import env_digest
+from tests.unit.cli.conftest import Reply, make_execution, make_job, refused
+
+DAYS = [f"2026-01-0{day}T03:00:00Z" for day in (1, 2, 3)]
+START, TIMES = "/v1/jobs/export/run-as-of", "/v1/jobs/export/times"
+SINCE = ("run", "export", "--since", "2026-01-01", "--utc")
+GAPS = (*SINCE, "--only-failed", "--yes")
+NEW_YORK = {"schedule": "30 23 * * *", "timezone": "America/New_York"}
+REPEAT = {"job": "load", "run_id": "2-c1", "only_failed": True}
+
+
+def time(at, state="gap", **more):
+    repeats = [REPEAT] * (state == "partial")
+    return {"at": at, "logical_time": at, "state": state, "succeeded": state == "done", "repeats": repeats, **more}
+
+
+def listings(agent, *states):
+    """Each argument is one response, with the states of the last days. `STATE@TIME` sets `history_from`."""
+
+    def one(at, text):
+        state, _, history_from = text.partition("@")
+        return time(at, state, **({"history_from": history_from} if history_from else {}))
+
+    agent.will_respond("GET", TIMES, *(Reply(200, [*map(one, DAYS[-len(s.split()) :], s.split())]) for s in states))
+
+
+def started(agent):
+    return [one.body["time"] for one in agent.requests if one.method == "POST"]
+
+
+@pytest.fixture(autouse=True)
+def export(agent):
+    agent.jobs["export"] = make_job("export", schedule="0 3 * * *")
+    listings(agent, "gap gap gap")
+    job = make_job("export", as_of="2026-01-01T00:00:00Z", backfill=True, **NEW_YORK)
+    agent.will_respond("POST", START, Reply(200, job, {"X-Meshcron-Run": "r"}))
+    chain = Reply(200, [make_execution("export", "1-one")], {"X-Meshcron-Over": "true"})
+    agent.will_respond("GET", "/v1/runs/r/chain", chain)
+
+
+@pytest.mark.parametrize(
+    ("text", "first", "last"),
+    [
+        ("yesterday", 6, 6),
+        ("Tuesday", 6, 6),
+        ("wednesday", 7, 7),
+        ("thursday..today", 1, 7),
+        ("2026-01-02..monday", 2, 5),
+    ],
+)
+def test_a_day_is_a_date_or_the_latest_of_that_name(text, first, last):
+    assert days("--day", text, date(2026, 1, 7)) == (date(2026, 1, first), date(2026, 1, last))
+
+
+@pytest.mark.parametrize(
+    "text", ["2d", "tuesday 03:00", "2026-02-30", "20260101", "monday..", "..", "today..today..today", "monday..friday"]
+)
+def test_anything_else_is_not_a_day(text):
+    with pytest.raises(Failure, match="--day"):
+        days("--day", text, date(2026, 1, 7))
+
+
+def test_a_day_is_a_logical_date_in_the_jobs_zone(cli, agent):
+    """Jitter has delayed the times of both days into the next one."""
+    agent.jobs["export"] |= NEW_YORK | {"jitter": "1h0m0s"}
+    logical = [time(f"2026-01-0{day + 1}T05:10:00Z", logical_time=f"2026-01-0{day}T23:30:00-05:00") for day in (1, 2)]
+    agent.will_respond("GET", TIMES, Reply(200, logical))
+    result = cli("run", "export", "--day", "2026-01-02", "--yes", "--utc")
+    assert (result.exit_code, started(agent), result.stderr) == (0, ["2026-01-03T05:10:00Z"], "")
+    period = {"since": ["2026-01-02T05:00:00Z"], "until": ["2026-01-03T05:59:59Z"]}
+    assert [one.query for one in agent.requests if one.path == TIMES] == [period]
+
+
+@pytest.mark.parametrize("day", ["0001-01-01", "9999-12-31", "2025-12-31"])
+def test_a_day_without_a_time_is_an_error(cli, day):
+    result = cli("run", "export", "--day", day, "--yes")
+    assert (result.exit_code, f"has no past scheduled time on {day}" in result.stderr) == (3, True)
+
+
+@pytest.mark.parametrize("options", [("--day", "2026-01-01"), ("--since", "2026-01-01", "--only-failed")])
+def test_an_agent_that_reports_no_states_is_named(cli, agent, options):
+    agent.will_respond("GET", TIMES, Reply(200, [{"at": DAYS[0], "succeeded": False}]))
+    result = cli("run", "export", *options, "--yes")
+    assert (result.exit_code, started(agent)) == (2, [])
+    assert "needs a newer version of meshcron on one;" in result.stderr
+
+
+def test_only_failed_starts_the_gaps_and_names_a_partly_done_time(cli, agent):
+    listings(agent, "done partial gap", "gap")
+    result = cli(*GAPS)
+    assert (result.exit_code, started(agent)) == (1, DAYS[2:])
+    assert result.stdout == (
+        '"export" will run for the gaps among these times (1 of 3):\n'
+        "  2026-01-01 03:00:00Z  already succeeded\n"
+        "  2026-01-02 03:00:00Z  partly done. Run: meshcron run load --again 2-c1 --only-failed\n"
+        "  2026-01-03 03:00:00Z  gap\n"
+        "[1/1] 2026-01-03 03:00:00Z, backfill: export succeeded\n"
+    )
+
+
+@pytest.mark.parametrize(("states", "code"), [("done done done", 0), ("done partial done", 1)])
+def test_without_a_gap_nothing_needs_a_confirmation(cli, agent, states, code):
+    listings(agent, states)
+    result = cli(*SINCE, "--only-failed", "--json")
+    assert (result.exit_code, started(agent), len(json.loads(result.stdout))) == (code, [], 3)
+
+
+@pytest.mark.parametrize(
+    ("planned", "now", "starts", "code"),
+    [
+        ("gap", "done", 0, 0),
+        ("gap", "open", 0, 0),
+        ("gap", "partial", 0, 1),
+        ("open", "gap", 1, 0),
+        pytest.param("gap", "gap@2026-01-04T00:00:00Z", 1, 0, id="old records were pruned"),
+        pytest.param("gap", "gap@2999-01-01T00:00:00Z", 0, 3, id="new records were pruned"),
+        pytest.param("open", "gap@2026-01-04T00:00:00Z", 0, 3, id="its own record was pruned"),
+    ],
+)
+def test_only_failed_checks_a_time_again_before_its_start(cli, agent, planned, now, starts, code):
+    listings(agent, f"done done {planned}", now)
+    assert (cli(*GAPS).exit_code, len(started(agent))) == (code, starts)
+
+
+@pytest.mark.parametrize(("field", "code"), [("time", 0), ("concurrency", 2)])
+def test_only_failed_leaves_a_time_to_a_faster_request(cli, agent, field, code):
+    listings(agent, "gap gap gap", "gap gap gap", "gap gap", "gap")
+    agent.will_respond("POST", START, *[refused(409, "conflict", "another run", name=field)] * 3)
+    result = cli(*GAPS)
+    assert (result.exit_code, result.stdout.count("not started, still running")) == (code, 0 if code else 3)
+
+
+@pytest.mark.parametrize(
+    ("states", "earliest"),
+    [("gap@2026-01-01T09:00:00Z gap gap", DAYS[1]), ("gap gap gap@2026-01-05T00:00:00Z", "2026-01-05T00:00:00Z")],
+)
+def test_only_failed_starts_nothing_if_the_history_does_not_cover_a_time(cli, agent, states, earliest):
+    listings(agent, states)
+    result = cli(*GAPS)
+    assert (result.exit_code, started(agent)) == (3, [])
+    assert result.stderr.endswith(f"The earliest usable time is --since {earliest}\n")
+
+
+def test_the_resume_command_keeps_only_failed_and_no_url_has_a_variable(cli, agent):
+    listings(agent, "gap gap gap", "gap gap gap")
+    failed = make_execution("export", "1-one", status="failed", exit_code=7)
+    agent.will_respond("GET", "/v1/runs/r/chain", Reply(200, [failed], {"X-Meshcron-Over": "true"}))
+    result = cli(*GAPS, "--env", "A=1")
+    resume = f"To resume: meshcron run export --since {DAYS[0]} --until {DAYS[2]} --env=A=1 --only-failed --yes\n"
+    assert (result.exit_code, resume in result.stderr) == (7, True)
+    assert "A run with --env can resolve a failure" in result.stdout
+    assert [one.query["env_sha256"] for one in agent.requests if one.path == TIMES] == [[env_digest({"A": "1"})]] * 2
+
+
+def test_the_plan_names_the_blackouts_and_calendars_of_children(cli, agent):
+    agent.jobs["export"]["dependent_jobs"] = ["load"]
+    agent.jobs["load"] = make_job("load", blackout=["Sat,Sun"], skip=["holidays"])
+    assert cli(*SINCE, "--dry-run").stdout.splitlines()[4:-1] == [
+        "Child jobs: load (blackout Sat,Sun; calendar holidays)",
+        "For a child's blackout or calendar only today's date counts, not the date that it runs for.",
+    ]
+
+
+@pytest.mark.parametrize(("runs", "is_pruned"), [(8, False), (7, True)])
+def test_the_plan_says_if_records_will_be_pruned(cli, agent, runs, is_pruned):
+    agent.jobs["export"]["history"] = {"runs": runs, "days": 30}
+    on_two_machines = [make_execution("export", name) for name in ("1-one", "1-two")]
+    agent.will_respond("GET", "/v1/jobs/export/executions", Reply(200, on_two_machines, {"X-Total-Count": "2"}))
+    assert ('Older records of "export" will be pruned' in cli(*SINCE, "--dry-run").stdout) == is_pruned
+
+
+@pytest.mark.parametrize("option", ["--as-of", "--since"])
+@pytest.mark.parametrize(
+    ("typed", "warns"), [("2026-01-01", True), ("2026-01-01T00:00Z", False), ("1d", False), ("00:00", False)]
+)
+def test_run_names_the_jobs_zone_and_warns_if_a_typed_day_is_another_day_there(cli, agent, option, typed, warns):
+    agent.jobs["export"] |= NEW_YORK
+    result = cli("run", "export", option, typed, "--utc", *["--dry-run"] * (option == "--since"))
+    warning = f"""warning: {option} "2026-01-01" is on 2025-12-31 in the job's time zone, America/New_York;"""
+    assert "The job's time zone is America/New_York, where 2026-01-01 0" in result.output
+    assert (warning in result.stderr, result.stderr.count("warning")) == (warns, warns)
+
+
+@pytest.mark.parametrize("here", ["America/New_York"], indirect=True)
+def test_the_zone_is_not_named_if_it_is_that_of_the_terminal(cli, agent, here):
+    agent.jobs["export"] |= NEW_YORK
+    assert "zone" not in cli("run", "export", "--since", "2026-01-01", "--dry-run").output
