@@ -163,6 +163,13 @@ UNATTENDED = {
 REFUSED = "umask nice reboots on_parent grace standalone fail_on_output warning_exit_codes"
 
 
+def test_a_command_in_a_container_gets_the_logical_time_and_date(machines):
+    machine = machine_with(machines, "docker")
+    add(machine, "day", "--container db --tz America/New_York", "echo $MESHCRON_LOGICAL_TIME $MESHCRON_LOGICAL_DATE")
+    output = machine.run("meshcron run day --as-of 2025-01-02T03:00Z --wait")
+    assert "2025-01-01T22:00:00-05:00 2025-01-01" in output.splitlines()
+
+
 @pytest.mark.parametrize("engine", engines.ENGINES)
 def test_pipe_to_works_with_every_compatible_job_option(machines, engine):
     tried = " ".join([*OPTIONS, *UNATTENDED, REFUSED, "container pipe_to"]).split()
