@@ -94,6 +94,7 @@ def test_a_late_success_deletes_the_job_only_if_it_was_not_moved(is_moved):
 def test_a_job_that_is_moved_to_just_before_its_creation_runs(desk):
     desk.advance_to(20)
     desk.put("job", at(100))
+    desk.put("other", at(22))  # its run writes the time into the log
     desk.advance_to(25)
     desk.edit(schedule=at(15))
     desk.succeed_until(110)
