@@ -96,9 +96,9 @@ def test_a_job_that_is_moved_to_just_before_its_creation_runs(desk):
     desk.put("job", at(100))
     desk.put("other", at(22))  # its run writes the time into the log
     desk.advance_to(25)
-    desk.edit(schedule=at(15))
+    desk.edit(schedule=at(12))
     desk.succeed_until(110)
-    assert desk.times() == [15]
+    assert desk.times() == [12]
 
 
 # The same time again
