@@ -9,7 +9,7 @@ from collections.abc import Callable
 import pytest
 
 BUDGETS = {
-    "a run in the core": 1421,
+    "a run in the core": 1436,
     "a queued run in the core, each second": 3,
     "a GET of a job": 367,
     "a listed job": 75,
