@@ -222,6 +222,8 @@ class Scheduler:
         """Return the pause, blackout or calendar day that suppresses the run at `tick` on all its machines, or None."""
         if quiet := self._quiet.of_job(state, tick):
             return quiet
+        if self._state.paused and state.job.runs_once:  # its time precedes the pause, but the catalog starts nothing
+            return Quiet("paused", tick + 1)
         held = self._intents.held_of(state.job, tick)
         if not held or not all(held):
             return None

@@ -182,6 +182,14 @@ def test_a_skip_of_the_only_run_is_missed(desk, how, skipped_at, standalone):
     assert "pause" in reason or "blackout" in reason
 
 
+def test_a_time_before_the_pause_in_which_it_is_stored_is_missed(desk):
+    desk.advance_to(20)
+    desk.ask(commands.SetPaused(paused=True, until_wall_us=second(60)))
+    desk.put("job", at(10))
+    desk.succeed_until(70)
+    assert (desk.times(), desk.events()) == ([], ["missed"])
+
+
 def test_an_overlap_with_the_run_for_the_previous_time_is_missed(desk):
     desk.put("job", at(10), concurrency="forbid")
     desk.advance_to(11)
