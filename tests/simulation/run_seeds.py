@@ -15,6 +15,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).parents[2]))
 
 from tests.simulation import backfill_seeds, cluster_seeds, combinations, health_seeds, room_seeds, test_seeds
+from tests.simulation.outcomes import seeds as stories
 
 PROGRESS_S = 30
 CHUNK = 10
@@ -44,6 +45,9 @@ def run_some(first: int, count: int, *, wanted: argparse.Namespace) -> tuple[lis
         try:
             if wanted.alone:
                 events += test_seeds.run_and_check_seed(seed).events
+            elif wanted.stories:
+                if report := stories.failure_of(seed, with_record=whole):
+                    failed.append((seed, f"its shrunk story is\n{report}\n"))
             elif wanted.rooms:
                 events += room_seeds.run_room_seed(seed, on_etcd=on_etcd).events
             else:
@@ -67,14 +71,16 @@ def main() -> int:
     kinds = parser.add_mutually_exclusive_group()
     kinds.add_argument("--alone", action="store_true")
     kinds.add_argument("--rooms", action="store_true")
+    kinds.add_argument("--stories", action="store_true")
     parser.add_argument("count", type=int, nargs="?", default=10_000)
     parser.add_argument("first", type=int, nargs="?", default=0)
     wanted = parser.parse_args()
     on_etcd = wanted.ledger == "etcd"
-    if wanted.alone and on_etcd:
-        parser.error("--alone simulates only the embedded log; use --alone or --ledger etcd")
+    options = [f"--{kind}" for kind in ("alone", "rooms", "stories") if getattr(wanted, kind)]
+    if on_etcd and (wanted.alone or wanted.stories):
+        parser.error(f"{options[0]} simulates only the embedded log; use {options[0]} or --ledger etcd")
     processes = len(os.sched_getaffinity(0))
-    options = ["--alone"] * wanted.alone + ["--rooms"] * wanted.rooms + ["--ledger", "etcd"] * on_etcd
+    options += ["--ledger", "etcd"] * on_etcd
     print(f"{wanted.count} seeds from {wanted.first} on, {processes} at a time", flush=True)
     began = shown = time.monotonic()
     done = events = 0
@@ -98,7 +104,7 @@ def main() -> int:
     if failed:
         print(f"replay: {' '.join(['scripts/seeds', *options, '1', str(min(failed)[0])])}")
     took = time.monotonic() - began
-    print(f"{done} seeds, {len(failed)} failed, {events:,} events, {took:.0f} s")
+    print(f"{done} seeds, {len(failed)} failed, {f'{events:,} events, ' if events else ''}{took:.0f} s")
     return 1 if failed else 0
 
 

@@ -1,0 +1,87 @@
+"""Every exception that the check allows, each with the sentence of the manual that tells the user to expect it.
+
+Never add one only because the product behaves that way. `excuses.py` and `rules.py` say when each applies.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+
+class Citation(NamedTuple):
+    page: str
+    sentence: str
+
+
+EXCEPTIONS = {
+    # A run does not start, or does not finish, and nobody is notified.
+    "disabled": Citation("jobs.md", "`meshcron disable JOB` stops the schedule until `meshcron enable JOB`."),
+    "disabled while waiting": Citation(
+        "jobs.md", "Disabling a job also cancels its waiting runs and retries, without an alert."
+    ),
+    "paused": Citation("operating.md", "Runs that are due during a pause are skipped, and not caught up."),
+    "blackout": Citation(
+        "schedules.md",
+        "A tick in a blackout or on a day of a calendar is recorded as skipped, with the reason, and is not caught up. "
+        "A run after a parent is skipped too.",
+    ),
+    "not caught up": Citation(
+        "operating.md", "`--catch-up latest` starts the last missed run, `all` up to 100 of them, and `skip` none."
+    ),
+    "paused child": Citation(
+        "job-rules.md",
+        "**`catch_up` limits how many scheduled and child runs wait**, also while a child is paused. With `latest`, "
+        "a new run replaces the waiting one.",
+    ),
+    "forbid": Citation("jobs.md", "| `forbid` | is skipped |"),
+    "queue is full": Citation("jobs.md", "Only one run waits; further runs are skipped"),
+    "replaced": Citation("jobs.md", "kills the previous run once nothing else is in its way, and starts"),
+    "one run waits for a lock": Citation(
+        "job-rules.md",
+        "While another job holds the lock, up to 100 runs wait with `concurrency: allow`, and one with any other "
+        "value.",
+    ),
+    "jitter edited": Citation(
+        "schedules.md",
+        "So jitter that is added just after a run can repeat that run, and jitter that is removed during the "
+        "delay drops the run. The edit then gets a warning that names the time.",
+    ),
+    "one-shot job moved": Citation(
+        "job-rules.md",
+        "**A new `@at` time replaces the old one.** The scheduled attempts that have not started are cancelled, "
+        "including retries, and the response says so.",
+    ),
+    "one-shot job enabled too late": Citation(
+        "schedules.md", "A job that is enabled after its time does not run, and `enable` warns."
+    ),
+    "one-shot job run manually": Citation(
+        "job-rules.md", "So is an overlap, unless the other run is a manual run of the job."
+    ),
+    "ephemeral job deleted": Citation("job-fields.md", "Delete the job after its first successful run."),
+    # The child of several parents does not run for a round, or runs with other results.
+    "late parent": Citation(
+        "job-rules.md", "A parent that ends after the other parent's next run costs their child a round."
+    ),
+    "late result": Citation(
+        "job-rules.md",
+        "The child can then start with the late result and the other parent's newer one, under the newer logical time.",
+    ),
+    "round completed manually": Citation(
+        "job-rules.md", "Until the next round begins, a manual run or a late result can complete the old round."
+    ),
+    "child enabled between its parents": Citation(
+        "job-rules.md",
+        "The first round begins when the child is added or enabled. If that is between the runs of its parents, they "
+        "stay paired in that order.",
+    ),
+    # A run starts although the user has withdrawn it.
+    "already dispatched": Citation(
+        "how-it-works.md", "An edit of the job does not affect it. If you postpone the job, this run still starts."
+    ),
+    # A job needs no attention although its latest time has failed.
+    "failure cleared by an older run": Citation(
+        "job-rules.md",
+        "With `concurrency: allow`, a scheduled run that succeeds after a newer one has failed clears that failure.",
+    ),
+    "disabled job needs no attention": Citation("api.md", "It needs no attention, even if it has failed"),
+}

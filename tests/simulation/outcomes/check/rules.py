@@ -1,0 +1,198 @@
+"""The outcome check: each scheduled time runs once, under its own date, or somebody is notified.
+
+This directory imports nothing from meshcron, and reads no history. It must not follow the product's code.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from itertools import pairwise
+from typing import NamedTuple
+
+from tests.simulation.outcomes.check import rounds
+from tests.simulation.outcomes.check.exceptions import EXCEPTIONS
+from tests.simulation.outcomes.check.excuses import excuse_of, has_jitter_warning
+from tests.simulation.outcomes.check.reports import Reports
+from tests.simulation.outcomes.check.runs import Run
+from tests.simulation.outcomes.check.timeline import SLACK, Span, moment, touches_any
+from tests.simulation.outcomes.check.work import Task, Work
+from tests.simulation.outcomes.clock import rfc3339, time_of_day
+from tests.simulation.outcomes.record import Record, Status
+
+RULES = {
+    "never": "did not succeed, and nobody was notified",
+    "twice": "ran twice",
+    "date": "ran under a wrong logical time or date",
+    "mixed": "combined results of different rounds",
+    "unwanted": "ran although the user had withdrawn or stopped it",
+    "green": "failed or was missed, but the job needs no attention",
+    "error": "could not be changed or started, although the cluster had a leader",
+    "busy loop": "never became idle",
+}
+
+
+class Violation(NamedTuple):
+    rule: str
+    job: str
+    time: float
+
+    def __str__(self) -> str:
+        return f"{self.rule}: {self.job} for {time_of_day(self.time)} {RULES[self.rule]}"
+
+
+class Verdict(NamedTuple):
+    violations: list[Violation]
+    exceptions: Counter[str]
+    """How often each exception was needed."""
+
+
+def judge(record: Record) -> Verdict:
+    if record.busy_loop is not None:
+        return Verdict([Violation("busy loop", "the agent", record.busy_loop)], Counter())
+    for one in record.processes:
+        if not {"MESHCRON_LOGICAL_TIME", "MESHCRON_LOGICAL_DATE"} <= one.variables.keys():
+            return Verdict([Violation("date", one.job, one.at)], Counter())
+    check = _Check(Work(record))
+    check.run()
+    return Verdict(sorted(check.violations, key=lambda one: (one.time, one)), check.exceptions)
+
+
+class _Problem(NamedTuple):
+    """A task that has failed or was missed, and when the user was notified."""
+
+    task: Task
+    since: float
+
+
+class _Check:
+    def __init__(self, work: Work) -> None:
+        self.violations: set[Violation] = set()
+        self.exceptions = Counter[str]()
+        self._work, self._timeline = work, work.timeline
+        self._reports = Reports(work)
+        self._problems: list[_Problem] = []
+
+    def run(self) -> None:
+        for task in self._work.tasks:
+            self._check_done(task)
+            self._check_once(task)
+            self._check_wanted(task)
+        for run in self._work.runs:
+            self._check_date(run)
+            self._check_repeat(run)
+        for status in self._work.record.statuses:
+            self._check_status(status)
+        self.violations |= {
+            Violation("error", one.job, one.at) for one in self._work.record.requests if one.status >= 500
+        }
+
+    def _violate(self, rule: str, subject: Task | Run) -> None:
+        self.violations.add(Violation(rule, subject.job, subject.time))
+
+    def _allow(self, name: str) -> None:
+        assert name in EXCEPTIONS, name
+        self.exceptions[name] += 1
+
+    def _check_done(self, task: Task) -> None:
+        """A task succeeds, or an exception applies, or the user is notified. A repeat can do the work of its time."""
+        if any(one.has_succeeded for one in task.runs):
+            return
+        alert = self._reports.of_failure(task)
+        if not alert and (name := excuse_of(self._work, task)):
+            self._allow(name)
+        elif alert := alert or self._reports.claim(task):
+            self._problems.append(_Problem(task, alert.at))
+        elif not any(
+            one.time == task.time and one.has_succeeded and self._work.active(one).end >= task.due.start - SLACK
+            for one in self._work.runs_of(task.job)
+        ):
+            self._violate("never", task)
+
+    def _check_once(self, task: Task) -> None:
+        """A task has one run, and only a failed process is followed by another."""
+        if any(one.result != "failed" for run in task.runs for one in run.processes[:-1]):
+            self._violate("twice", task)
+        if len(task.runs) > 1:
+            if task.kind == "recurring" and has_jitter_warning(self._work, task):
+                self._allow("jitter edited")
+            else:
+                self._violate("twice", task)
+
+    def _check_repeat(self, run: Run) -> None:
+        """A repeat that is requested after a success is deliberate. One that is accepted earlier doubles the work."""
+        if not (run.request and run.origin == "repeat" and run.has_succeeded):
+            return
+        for other in self._work.runs_of(run.job):
+            if other is not run and other.time == run.time and other.has_succeeded and other.origin != "run":
+                asked = other.request.at if other.request else other.parent.ended if other.parent else other.time
+                if asked <= run.request.at < other.ended:
+                    self._violate("twice", run)
+
+    def _check_wanted(self, task: Task) -> None:
+        """A scheduled time does not run if it was due while the job was stopped, or after the job got another time."""
+        timeline, job = self._timeline, task.job
+        if task.kind == "recurring" and task.runs:
+            stops = (*timeline.disabled(job), *timeline.paused(job), *timeline.blackouts(job))
+            if any(one.surrounds(task.due) for one in stops):
+                self._violate("unwanted", task)
+        if task.kind != "one-shot":
+            return
+        current = [span for span, time in timeline.values(job, "at") if time == task.time]
+        for run in task.runs:
+            for before, process in pairwise([None, *run.processes]):
+                waited = Span(before.ended if before else task.due.start, process.at)
+                moved = max(one.end for one in current)
+                if process.at <= moved or (before and waited.start > moved - SLACK):
+                    continue
+                if process.at <= timeline.noticed(moved + SLACK) + SLACK:
+                    self._allow("already dispatched")
+                else:
+                    self._violate("unwanted", task)
+
+    def _check_date(self, run: Run) -> None:
+        """Each process of a run has the logical time of its task, with the offset and the date of the job's zone."""
+        text = rfc3339(run.time)
+        found = {
+            (one.variables["MESHCRON_LOGICAL_TIME"], one.variables["MESHCRON_LOGICAL_DATE"]) for one in run.processes
+        }
+        if found != {(text, text[:10])}:
+            self._violate("date", run)
+        elif run.parent and len(self._work.parents(run.job)) > 1:
+            self._check_round(run)
+        elif not any(run in one.runs and self._is_time_of(run, one) for one in self._work.tasks):
+            self._violate("date", run)
+
+    @staticmethod
+    def _is_time_of(run: Run, task: Task) -> bool:
+        if run.request and run.origin == "run":  # the request takes a moment
+            return 0 <= run.time - task.time <= 1
+        return run.time == task.time and run.began >= task.time - 1
+
+    def _check_round(self, run: Run) -> None:
+        """The child of several parents combines the results of one round, and has the latest of their times."""
+        combinations = rounds.combinations(self._work, run)
+        if any(run.time == max(one.time for one in some) for some in combinations):
+            return
+        if rounds.is_shifted(self._work, run.job, run.parent.ended):
+            self._allow("child enabled between its parents")
+        elif run.origin == "schedule" and rounds.has_late_result(self._work, run.job, run.time):
+            self._allow("late result")
+        else:
+            self._violate("date" if combinations and run.time < run.parent.time + 1 else "mixed", run)
+
+    def _check_status(self, status: Status) -> None:
+        """A job needs attention until a run for the time of its problem, or for a later time, has ended."""
+        ended = [one for one in self._work.runs_of(status.job) if one.ended <= status.at]
+        for task, since in () if status.needs_attention else self._problems:
+            if task.job != status.job or not task.is_live or since > status.at:
+                continue
+            others = [one for one in ended if one not in task.runs]
+            failed = task.runs[-1].ended if task.runs else task.due.start
+            if any(one.time >= task.time for one in others):
+                continue
+            if touches_any(moment(status.at), self._timeline.disabled(task.job)):
+                self._allow("disabled job needs no attention")
+            elif any(one.origin == "schedule" and self._work.active(one).end >= failed for one in others):
+                self._allow("failure cleared by an older run")
+            else:
+                self._violate("green", task)

@@ -1,0 +1,142 @@
+"""Lists the work that the user expects: one run for each scheduled time, each request and each success of a parent."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from itertools import product
+
+from tests.simulation.outcomes.check.runs import Run, runs_of
+from tests.simulation.outcomes.check.timeline import Span, Timeline, end_of_wait, moment
+from tests.simulation.outcomes.clock import PERIOD, PERIODS
+from tests.simulation.outcomes.record import Record
+from tests.simulation.outcomes.story import parents_of
+
+
+@dataclass(eq=False)
+class Task:
+    """One run that the user expects."""
+
+    job: str
+    time: int
+    """Its logical time."""
+    kind: str
+    """`recurring`, `one-shot`, `request`, `child`, or `round` for the child of several parents."""
+    origin: str
+    """As for a `Run`."""
+    due: Span
+    """The earliest and the latest moment at which it becomes due."""
+    runs: list[Run]
+    """The runs that have started for it."""
+
+    @property
+    def is_live(self) -> bool:
+        """Whether it is for the present, unlike a repeat and its descendants."""
+        return self.origin != "repeat"
+
+
+class Work:
+    """The expected and the actual runs of a record."""
+
+    def __init__(self, record: Record) -> None:
+        self.record = record
+        self.timeline = Timeline(record)
+        self.runs = runs_of(record, self.timeline)
+        self.tasks = sorted((one for job in self.timeline.jobs for one in self._tasks(job)), key=lambda one: one.due)
+
+    def runs_of(self, job: str) -> list[Run]:
+        return [one for one in self.runs if one.job == job]
+
+    def tasks_of(self, job: str) -> list[Task]:
+        return [one for one in self.tasks if one.job == job]
+
+    def parents(self, job: str) -> list[str]:
+        return parents_of(self.timeline.options(job))
+
+    def limits_overlap(self, job: str) -> bool:
+        return self.timeline.options(job).get("concurrency", "allow") != "allow"
+
+    def expects_retry(self, run: Run) -> bool:
+        return run.result == "failed" and len(run.processes) <= self.timeline.options(run.job).get("retries", 0)
+
+    def active(self, run: Run) -> Span:
+        """Return the period from the start of a run to its end, or to the time of a retry that has not started."""
+        delay = self.timeline.options(run.job).get("retry_delay", 0) if self.expects_retry(run) else 0
+        return Span(run.began, self.timeline.noticed(run.ended) + delay)
+
+    def open(self, task: Task) -> Span:
+        """Return the longest period in which a task may have been waiting or running."""
+        if not task.runs:
+            return Span(task.due.start, end_of_wait(task.due.end, self._obstacles(task)))
+        end = self.active(task.runs[-1]).end
+        return Span(
+            task.due.start, end_of_wait(end, self._obstacles(task)) if self.expects_retry(task.runs[-1]) else end
+        )
+
+    def lock_holders(self, job: str) -> list[Span]:
+        """Return the periods in which other jobs held the lock of a job."""
+        options = self.timeline.options
+        sharing = {one for one in self.timeline.jobs if options(one).get("lock", "") == options(job).get("lock")}
+        return [self.active(one) for one in self.runs if one.job in sharing - {job}]
+
+    def _obstacles(self, task: Task) -> list[Span]:
+        job, timeline = task.job, self.timeline
+        is_exclusive = self.limits_overlap(job) or "lock" in timeline.options(job)
+        own = [self.active(one) for one in self.runs_of(job) if is_exclusive and one not in task.runs]
+        return [*timeline.outages, *timeline.paused(job), *self.lock_holders(job), *own]
+
+    def _tasks(self, job: str) -> Iterator[Task]:
+        options, parents = self.timeline.options(job), self.parents(job)
+        yield from self._requested(job)
+        if "second" in options:
+            yield from self._recurring(job)
+        if "at" in options:
+            yield from self._one_shot(job)
+        if parents:
+            yield from self._rounds(job, parents) if parents[1:] else self._after(job, parents[0])
+
+    def _requested(self, job: str) -> Iterator[Task]:
+        for request in self.timeline.requests:
+            if request.job == job and request.run:
+                runs = [one for one in self.runs if one.request is request]
+                time = int(request.at // 1) if request.time is None else request.time
+                yield Task(job, time, "request", request.action, moment(request.at), runs)
+
+    def _scheduled(self, job: str, time: int) -> list[Run]:
+        return [one for one in self.runs_of(job) if one.time == time and not one.request and not one.parent]
+
+    def _recurring(self, job: str) -> Iterator[Task]:
+        jitters = self.timeline.values(job, "jitter")
+        for time in range(self.timeline.options(job)["second"], PERIODS * PERIOD, PERIOD):
+            delay = max((most for span, most in jitters if most and span.touches(Span(time, time + most))), default=0)
+            yield Task(job, time, "recurring", "schedule", Span(time, time + delay), self._scheduled(job, time))
+
+    def _one_shot(self, job: str) -> Iterator[Task]:
+        for time, span in {time: span for span, time in self.timeline.values(job, "at")}.items():
+            yield Task(job, time, "one-shot", "schedule", moment(max(time, span.start)), self._scheduled(job, time))
+
+    def _after(self, job: str, parent: str) -> Iterator[Task]:
+        for run in self.runs_of(parent):
+            if run.has_succeeded:
+                runs = [one for one in self.runs_of(job) if one.parent is run]
+                yield Task(job, run.time, "child", run.origin, self._after_end([run]), runs)
+
+    def _rounds(self, job: str, parents: list[str]) -> Iterator[Task]:
+        """A round is the scheduled runs of all parents in one minute."""
+        for number in range(PERIODS):
+            successes = (
+                [
+                    one
+                    for one in self.runs_of(parent)
+                    if one.has_succeeded and one.origin == "schedule" and one.time // PERIOD == number
+                ][:1]
+                for parent in parents
+            )
+            for results in product(*successes):
+                time = max(one.time for one in results)
+                runs = [one for one in self.runs_of(job) if one.time == time and one.origin == "schedule"]
+                yield Task(job, time, "round", "schedule", self._after_end(results), runs)
+
+    def _after_end(self, runs) -> Span:
+        ended = max(one.ended for one in runs)
+        return Span(ended, self.timeline.noticed(ended))

@@ -1,0 +1,161 @@
+"""Tests that each scheduled time runs once, under its own date, or somebody is notified. See outcomes/."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from tests.simulation.outcomes.check.exceptions import EXCEPTIONS
+from tests.simulation.outcomes.check.rules import judge
+from tests.simulation.outcomes.generator import story_of
+from tests.simulation.outcomes.player import play
+from tests.simulation.outcomes.record import Record
+from tests.simulation.outcomes.seeds import failure_of, report, violations
+from tests.simulation.outcomes.shrinking import shrunk
+from tests.simulation.outcomes.story import parse
+from tests.simulation.replay import replayed
+
+ROOT = Path(__file__).parents[2]
+
+STORED = sorted((Path(__file__).parent / "outcomes" / "stories").glob("*.txt"))
+
+SEEDS = 100
+QUICK_SEEDS = 4
+"""The others have the marker `slow`."""
+
+
+@pytest.mark.parametrize(
+    "seed", [pytest.param(seed, marks=[pytest.mark.slow] * (seed >= QUICK_SEEDS)) for seed in range(SEEDS)]
+)
+def test_a_random_story_has_the_outcome_that_its_user_expects(seed):
+    with replayed(seed, f"scripts/seeds --stories 1 {seed}"):
+        failure = failure_of(seed)
+        assert not failure, f"\n{failure}"
+
+
+@pytest.mark.parametrize("path", STORED, ids=lambda path: path.stem)
+def test_a_stored_story_has_the_outcome_that_its_user_expects(path):
+    story = parse(path.read_text())
+    assert not violations(story), f"\n{report(story)}"
+
+
+def test_the_check_imports_nothing_from_meshcron():
+    modules = ", ".join(
+        f"tests.simulation.outcomes.check.{path.stem}" for path in ROOT.glob("tests/simulation/outcomes/check/*.py")
+    )
+    code = f"import sys, {modules}; print(*(name for name in sys.modules if name.startswith('meshcron')))"
+    assert subprocess.check_output([sys.executable, "-c", code], cwd=ROOT, text=True).split() == []
+
+
+@pytest.mark.parametrize("name", EXCEPTIONS)
+def test_the_manual_has_the_sentence_that_an_exception_cites(name):
+    page, sentence = EXCEPTIONS[name]
+    assert len(sentence.split()) >= 5
+    assert sentence in " ".join((ROOT / "docs" / page).read_text().split())
+
+
+def test_a_story_is_the_same_after_it_was_stored_as_text():
+    for seed in range(SEEDS):
+        assert parse(str(story_of(seed))) == story_of(seed)
+
+
+def test_a_story_is_shrunk_to_the_jobs_options_and_steps_that_its_failure_needs():
+    story = parse(
+        """
+        job a second=10 lock=db lasts=15
+        job child parents=a concurrency=forbid
+        23:58:05 fail child
+        23:58:20 pause a 30
+        23:59:00 crash 10
+        """
+    )
+    smallest = shrunk(story, lambda one: "lock=db" in str(one) and "pause" in str(one))
+    assert str(smallest) == "job a second=10 lock=db\n23:58:20 pause a 30"
+
+
+# The check must notice a wrong outcome. Each function falsifies the record of this story.
+
+CORRECT = """
+job a second=10
+job b second=30
+job child parents=a,b
+job once at=23:58:20
+23:58:05 move once 23:58:40
+00:01:20 fail b
+"""
+
+
+@pytest.fixture(scope="module")
+def correct() -> Record:
+    record = play(parse(CORRECT))
+    assert judge(record).violations == []
+    return record
+
+
+def processes(record, job):
+    return [one for one in record.processes if one.job == job]
+
+
+def with_variables(process, **variables):
+    return replace(process, variables=process.variables | {f"MESHCRON_{key}": text for key, text in variables.items()})
+
+
+def with_process(record, old, *new):
+    kept = [one for one in record.processes if one is not old]
+    return replace(record, processes=sorted([*kept, *new], key=lambda one: one.at))
+
+
+def drop_a_scheduled_run(record):
+    return with_process(record, processes(record, "a")[-1])
+
+
+def drop_a_child_run(record):
+    return with_process(record, processes(record, "child")[1])
+
+
+def drop_the_notification(record):
+    return replace(record, notifications=[])
+
+
+def double_a_run(record):
+    return with_process(record, None, with_variables(processes(record, "once")[0], RUN="another"))
+
+
+def use_the_date_in_utc(record):
+    process = processes(record, "a")[0]
+    return with_process(record, process, with_variables(process, LOGICAL_DATE="2027-01-16"))
+
+
+def pair_with_the_previous_round(record):
+    process = processes(record, "child")[1]
+    return with_process(record, process, with_variables(process, PARENT_RUN=processes(record, "b")[0].run))
+
+
+def run_the_old_time_too(record):
+    old = with_variables(processes(record, "once")[0], RUN="old", LOGICAL_TIME="2027-01-15T23:58:20-05:00")
+    return with_process(record, None, old)
+
+
+def hide_the_failure(record):
+    return replace(record, statuses=[replace(one, needs_attention=False) for one in record.statuses])
+
+
+@pytest.mark.parametrize(
+    ("falsify", "rule", "job"),
+    [
+        (drop_a_scheduled_run, "never", "a"),
+        (drop_a_child_run, "never", "child"),
+        (drop_the_notification, "never", "b"),
+        (double_a_run, "twice", "once"),
+        (use_the_date_in_utc, "date", "a"),
+        (pair_with_the_previous_round, "mixed", "child"),
+        (run_the_old_time_too, "unwanted", "once"),
+        (hide_the_failure, "green", "b"),
+    ],
+)
+def test_the_check_notices_a_wrong_outcome(correct, falsify, rule, job):
+    assert {(one.rule, one.job) for one in judge(falsify(correct)).violations} == {(rule, job)}
