@@ -133,9 +133,15 @@ def ok(value: object, headers: dict[str, str]) -> ForwardedResponse:
     return ForwardedResponse(200, headers, json.dumps(value).encode())
 
 
+def unknown_run(outcome: str = "") -> ForwardedResponse:
+    """The leader's error. Before protocol 9, it has no outcome."""
+    error = {"code": "unknown_execution"} | ({"outcome": outcome} if outcome else {})
+    return ForwardedResponse(404, {}, json.dumps({"error": error}).encode())
+
+
 def test_a_lagging_follower_does_not_report_a_run_as_unknown(start: Serve) -> None:
     """For an ephemeral job, a client would take 404 for a success."""
-    leader = ScriptedLeader(ok([], {"X-Meshcron-Over": "false"}), None, ForwardedResponse(404, {}, b""))
+    leader = ScriptedLeader(ok([], {"X-Meshcron-Over": "false"}), None, unknown_run())
     leader.holds_log_here = True
     client = Client(start(SETTINGS, leader), SECRETS["viewer"])
     assert [client("GET", "/v1/runs/r/result").status for _ in range(3)] == [200, 503, 404]
@@ -165,13 +171,16 @@ def test_a_machine_that_has_yet_to_catch_up_does_not_hide_a_failure(
     assert Client(start(SETTINGS, leader), SECRETS["admin"])("POST", "/v1/jobs/a?wait=50").json["status"] == "failed"
 
 
-@pytest.mark.parametrize(("ephemeral", "status"), [(True, "success"), (False, "")])
-def test_a_deleted_job_has_succeeded_only_if_it_is_ephemeral(
-    start: Serve, admin: Client, cluster: FakeCluster, ephemeral: bool, status: str
+@pytest.mark.parametrize(
+    ("outcome", "ephemeral", "status"),
+    [("success", False, "success"), ("unknown", True, ""), ("", True, "success"), ("", False, "")],
+)
+def test_a_deleted_job_has_succeeded_if_the_leader_says_so_or_else_if_it_is_ephemeral(
+    start: Serve, admin: Client, cluster: FakeCluster, outcome: str, ephemeral: bool, status: str
 ) -> None:
     cluster.add_job("a", ephemeral=ephemeral)
     started = ok(admin("GET", "/v1/jobs/a").json | {"status": "failed"}, {"X-Meshcron-Run": "r"})
-    client = Client(start(SETTINGS, ScriptedLeader(started, ForwardedResponse(404, {}, b""))), SECRETS["admin"])
+    client = Client(start(SETTINGS, ScriptedLeader(started, unknown_run(outcome))), SECRETS["admin"])
     assert client("POST", "/v1/jobs/a?wait=50").json["status"] == status
 
 
