@@ -38,7 +38,7 @@ class Period:
         self._say, self._shown = plan.say, plan.shown
 
     def run(self, times: list[Time], *, dry_run: bool, yes: bool) -> None:
-        """Ask, and run the times. Raises Failure at the first that does not succeed, or if one is partly done."""
+        """Ask, and run the times. Raises Failure at the first that does not succeed, or if one is left undone."""
         if dry_run:
             self._screen.result(times, "Nothing was started.")
             return
@@ -64,6 +64,9 @@ class Period:
         if self._plan.only_failed and (partial := [one for one in times if one["state"] == "partial"]):
             message = f"partly done: {len(partial)} of {len(times)} times. Complete them with the commands above"
             raise Failure(message, JOB_FAILED)
+        if unknown := [one for one in chosen if one.get("state") == "open" and "run_id" not in one]:
+            message = f"the result of {len(unknown)} of {len(times)} times is unknown, because their runs are open"
+            raise Failure(f"{message}. Repeat this command when they have ended", JOB_FAILED)
 
     def _is_gap(self, left: list[Time]) -> bool:
         """Whether to start the first of these times. With --only-failed, all their states are read again."""

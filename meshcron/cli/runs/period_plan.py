@@ -134,7 +134,8 @@ class Plan:
             mark = "  already succeeded; runs again" if one["succeeded"] else ""
             if self.only_failed:
                 mark = "  gap" if one["state"] == "gap" else f"  {self.state_text(one)}"
-            self.say(f"  {self.shown(one)}{mark}")
+            shown, day = self.shown(one), one.get("logical_time", "")[:10]
+            self.say(f"  {shown}{'' if shown.startswith(day) else f' for {day}'}{mark}")
         if note := next(filter(None, (zone_note(self._screen, job, one["at"]) for one in times)), ""):
             self.say(note)
         if chosen:

@@ -120,7 +120,7 @@ def test_without_a_gap_nothing_needs_a_confirmation(cli, agent, states, code):
     ("planned", "now", "starts", "code"),
     [
         ("gap", "done", 0, 0),
-        ("gap", "open", 0, 0),
+        ("gap", "open", 0, 1),
         ("gap", "partial", 0, 1),
         ("open", "gap", 1, 0),
         pytest.param("gap", "gap@2026-01-04T00:00:00Z", 1, 0, id="old records were pruned"),
@@ -133,12 +133,12 @@ def test_only_failed_checks_a_time_again_before_its_start(cli, agent, planned, n
     assert (cli(*GAPS).exit_code, len(started(agent))) == (code, starts)
 
 
-@pytest.mark.parametrize(("field", "code"), [("time", 0), ("concurrency", 2)])
+@pytest.mark.parametrize(("field", "code"), [("time", 1), ("concurrency", 2)])
 def test_only_failed_leaves_a_time_to_a_faster_request(cli, agent, field, code):
     listings(agent, "gap gap gap", "gap gap gap", "gap gap", "gap")
     agent.will_respond("POST", START, *[refused(409, "conflict", "another run", name=field)] * 3)
     result = cli(*GAPS)
-    assert (result.exit_code, result.stdout.count("not started, still running")) == (code, 0 if code else 3)
+    assert (result.exit_code, result.stdout.count("not started, still running")) == (code, 3 if field == "time" else 0)
 
 
 @pytest.mark.parametrize(
