@@ -64,6 +64,9 @@ OVERLAP = "overlap: the last run is still open"
 OVERLAP_WAITING = "overlap: one run waits already"
 MISSED = "missed: nobody could run it in time"
 DELAYED_BY_PAST = f"{MISSED}; a run for a past time has delayed the job"
+ONLY_RUN_SKIPPED = f"{MISSED}; its only run was skipped"
+"""These begin with MISSED, so that older agents also take them for a problem."""
+
 NO_FREE_SLOT = "late: no free slot in time"
 NOT_NEEDED = "not needed"
 PARENT_FAILED = "parent failed"
@@ -102,6 +105,8 @@ class Reason(Enum):
     NO_EXIT_STATUS = auto()
     NO_MATCHING_AGENT = auto()
     MISSED = auto()
+    LEFT_UNDONE = auto()
+    """The run was missed although the cluster was up."""
     MISSED_SUPERSEDED = auto()
     """The cluster was down, and a later tick catches up instead."""
     CLUSTER_RECOVERED = auto()
@@ -135,6 +140,8 @@ _PREFIXES = {
     MACHINE_RESTARTED: Reason.MACHINE_RESTARTED,
     NO_EXIT_STATUS: Reason.NO_EXIT_STATUS,
     "no agent matches its tags": Reason.NO_MATCHING_AGENT,
+    DELAYED_BY_PAST: Reason.LEFT_UNDONE,
+    ONLY_RUN_SKIPPED: Reason.LEFT_UNDONE,
     MISSED: Reason.MISSED,
     "missed": Reason.MISSED_SUPERSEDED,
     "recovered": Reason.CLUSTER_RECOVERED,
@@ -229,6 +236,8 @@ def explained(text: str) -> str:
 
 def reworded(text: str) -> str:
     """Like `explained`, but in today's terms. Not for piped output, which scripts may parse."""
+    if reason_of(text) is Reason.LEFT_UNDONE:
+        return text.replace(f"{MISSED};", "missed:")
     first, *rest = explained(text).split("; ")
     return "; ".join([_reworded(first), *(_reworded(part) if part.startswith(WAS_LOST) else part for part in rest)])
 

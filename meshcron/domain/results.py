@@ -20,6 +20,7 @@ UNINTENDED = frozenset(
         Reason.NO_MATCHING_AGENT,
         Reason.NOT_A_MEMBER,
         Reason.MISSED,
+        Reason.LEFT_UNDONE,
         Reason.CLUSTER_RECOVERED,
         Reason.LATE,
         Reason.LOCK,

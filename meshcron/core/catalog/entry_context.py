@@ -17,7 +17,7 @@ from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.meta_rows import description_key, json_text
 from meshcron.core.catalog.state.state import LoggedClock, State
 from meshcron.domain.model import Execution, Status, Token, Trigger, execution_id, is_manual_run
-from meshcron.domain.reasons import MISSED, NO_RETRY, Reason, reason_of, reworded
+from meshcron.domain.reasons import NO_RETRY, ONLY_RUN_SKIPPED, Reason, reason_of, reworded
 from meshcron.domain.results import problem_of
 from meshcron.domain.run_variables import LOGICAL_TIME, inheritable, logical_us
 from meshcron.domain.standalone import merged_counts
@@ -328,7 +328,7 @@ class EntryContext:
             return
         if final.status is Status.SKIPPED and self._loses_only_run(state, final):
             final = replace(
-                final, reason=f"{MISSED}; its only run was skipped ({reason_of(final.reason).name.lower()})"
+                final, reason=f"{ONLY_RUN_SKIPPED} ({reason_of(final.reason).name.lower()})"
             )
         if not origin.is_result and (merged := merged_counts(final.reason)):
             counters.count_merged(state, merged, final.until_wall_us)

@@ -20,7 +20,7 @@ def of_write(service: Service, job: Job) -> Iterator[Advice]:
     if not job.runs_once:
         return
     if service.schedules.has_already_run(job):
-        yield Advice("schedule", ALREADY_RUN, ("delete the job, or choose another time",))
+        yield Advice("schedule", ALREADY_RUN, ("to run it again, choose another time",))
     if _cancels(service, job):
         yield Advice("schedule", "the new time cancels the attempts for the previous time that had not started")
 
