@@ -83,5 +83,8 @@ EXCEPTIONS = {
         "job-rules.md",
         "With `concurrency: allow`, a scheduled run that succeeds after a newer one has failed clears that failure.",
     ),
+    "missed run cleared by an older run": Citation(
+        "web-ui.md", "The job stays on the list until you acknowledge it, or until a later run ends on that machine."
+    ),
     "disabled job needs no attention": Citation("api.md", "It needs no attention, even if it has failed"),
 }
