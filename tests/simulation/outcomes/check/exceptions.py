@@ -59,6 +59,7 @@ EXCEPTIONS = {
     ),
     "ephemeral job deleted": Citation("job-fields.md", "Delete the job after its first successful run."),
     # The child of several parents does not run for a round, or runs with other results.
+    "disabled parent": Citation("job-rules.md", "A disabled or expired parent keeps the child from running."),
     "late parent": Citation(
         "job-rules.md", "A parent that ends after the other parent's next run costs their child a round."
     ),

@@ -214,6 +214,7 @@ EXCUSES: dict[str, tuple[tuple[str, ...], Callable[[Work, Task], bool]]] = {
     "queue is full": ((*REPEATED, "request"), _is_queue_full),
     "one run waits for a lock": ((*REPEATED, "request"), _is_second_at_lock),
     "replaced": (ALL, _is_replaced),
+    "disabled parent": (("round",), rounds.has_disabled_parent),
     "late parent": (("round",), rounds.has_late_parent),
     "late result": (("round",), lambda work, task: rounds.has_late_result(work, task.job, task.time)),
     "round completed manually": (("round",), rounds.is_completed_manually),

@@ -5,7 +5,7 @@ from __future__ import annotations
 from itertools import product
 
 from tests.simulation.outcomes.check.runs import Run
-from tests.simulation.outcomes.check.timeline import SLACK, Span
+from tests.simulation.outcomes.check.timeline import SLACK, Span, touches_any
 from tests.simulation.outcomes.check.work import Task, Work
 from tests.simulation.outcomes.clock import PERIOD
 
@@ -43,6 +43,11 @@ def _is_late(work: Work, job: str, number: int, later: int) -> bool:
         late.job != other.job and work.open(late).end >= other.due.start - SLACK
         for late, other in product(_tasks(work, job, number), _tasks(work, job, later))
     )
+
+
+def has_disabled_parent(work: Work, task: Task) -> bool:
+    spans = [span for parent in work.parents(task.job) for span in work.timeline.disabled(parent)]
+    return not task.runs and touches_any(task.due, spans)
 
 
 def is_completed_manually(work: Work, task: Task) -> bool:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from itertools import product
 
 from tests.simulation.outcomes.check.runs import Run, runs_of
-from tests.simulation.outcomes.check.timeline import Span, Timeline, end_of_wait, moment
+from tests.simulation.outcomes.check.timeline import Span, Timeline, end_of_wait, moment, touches_any
 from tests.simulation.outcomes.clock import PERIOD, PERIODS
 from tests.simulation.outcomes.record import Record
 from tests.simulation.outcomes.story import parents_of
@@ -80,10 +80,17 @@ class Work:
         return [self.active(one) for one in self.runs if one.job in sharing - {job}]
 
     def _obstacles(self, task: Task) -> list[Span]:
+        """Return what a task may have to wait for. After an outage, late runs start in the order of their times."""
         job, timeline = task.job, self.timeline
         is_exclusive = self.limits_overlap(job) or "lock" in timeline.options(job)
         own = [self.active(one) for one in self.runs_of(job) if is_exclusive and one not in task.runs]
-        return [*timeline.outages, *timeline.paused(job), *self.lock_holders(job), *own]
+        outages = [one for one in timeline.outages if one.touches(task.due)]
+        earlier = [
+            self.active(one)
+            for one in self.runs
+            if one.time <= task.due.end and touches_any(moment(one.began), outages)
+        ]
+        return [*timeline.outages, *timeline.paused(job), *self.lock_holders(job), *own, *earlier]
 
     def _tasks(self, job: str) -> Iterator[Task]:
         options, parents = self.timeline.options(job), self.parents(job)
@@ -113,7 +120,18 @@ class Work:
 
     def _one_shot(self, job: str) -> Iterator[Task]:
         for time, span in {time: span for span, time in self.timeline.values(job, "at")}.items():
-            yield Task(job, time, "one-shot", "schedule", moment(max(time, span.start)), self._scheduled(job, time))
+            due = Span(max(time, span.start), max(time, span.start, self._created_again(job, span)))
+            yield Task(job, time, "one-shot", "schedule", due, self._scheduled(job, time))
+
+    def _created_again(self, job: str, period: Span) -> float:
+        """Return when an ephemeral job was last stored again in a period, after a manual run had deleted it."""
+        stores = [one.at for one in self.timeline.edits(job) if one.at < period.end]
+        successes = [one.ended for one in self.runs_of(job) if one.request and one.has_succeeded]
+        deletions = successes if self.timeline.options(job).get("ephemeral") else []
+        return max(
+            (min((at for at in stores if at > ended), default=period.start) for ended in deletions),
+            default=period.start,
+        )
 
     def _after(self, job: str, parent: str) -> Iterator[Task]:
         for run in self.runs_of(parent):
