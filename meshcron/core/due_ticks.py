@@ -96,7 +96,9 @@ class DueTicks:
             return "schedule"
         found = self._decide_missed(state, tick, wall_us)
         if found == "catch_up" and (quiet := quiet_now(state, wall_us)):
-            return replace(quiet, until_wall_us=tick + 1)
+            if quiet.pause:
+                return replace(quiet, until_wall_us=tick + 1)
+            return self.skip(state, tick, f"{MISSED}; it could not catch up during {quiet.reason}")
         return found
 
     def _decide_missed(self, state: JobState, tick: int, wall_us: int) -> Trigger | Skip:
