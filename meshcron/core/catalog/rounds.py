@@ -78,8 +78,8 @@ class Rounds:
         join, round_ = self._current(child)
         expected, ends = dict(round_.expected or {}), dict(round_.ends)
         if expected_us := expected.pop(parent, 0):
-            margin_us = (ends.get(parent, (0, 0))[0] - round_.after_wall_us) // 2  # for jitter and daylight saving time
-            lost_us = lost_us if lost_us > expected_us + margin_us else 0
+            length_us = round_.after_wall_us and ends.get(parent, (0, 0))[0] - round_.after_wall_us
+            lost_us = lost_us if lost_us > expected_us + length_us // 2 else 0  # jitter or summer time can move it
             if expected_us > self._context.now.wall_us:
                 ends.pop(parent, None)
             self._store(replace(join, round=replace(round_, ends=ends, expected=expected or UNSET)))
@@ -90,8 +90,9 @@ class Rounds:
         parent = self._state.named(name)
         if parent is None:
             return False
-        if parent.job.disabled:
-            return True
+        if parent.job.disabled:  # a run that has started still ends
+            running = self._state.live_running(parent) if self._state.protocol >= Change.ENABLED_PARENTS else []
+            return all(is_manual_run(one.run_id) for one in running)
         return self._state.protocol >= Change.STOPPED_PARENTS and is_stopped(self._state, parent, wall_us)
 
     def has_triggered(self, child: JobState, parent: str) -> bool:

@@ -93,7 +93,8 @@ class Decisions:
         """Return the reason for skipping a run that its job does not let wait; otherwise an empty string."""
         job = state.job
         if run.is_triggered and (quiet := self._obstacles.quiet_time(state, run, None, now)):
-            return "" if quiet.pause and (job.catch_up != "skip" or not run.catches_up) else quiet.reason
+            may_wait = job.catch_up != "skip" or not run.catches_up or self._state.is_for_past(run)
+            return "" if quiet.pause and may_wait else quiet.reason
         if run.awaits_agent and not _may_wait(job, run):
             return not_caught_up(run.reason)
         if run.trigger == "reboot":  # the tags that the machine has booted with may not be known yet

@@ -40,6 +40,27 @@ def test_the_child_runs_in_each_round_in_which_both_parents_ran(a_second, enable
     assert desk.times("child") == times
 
 
+def test_a_parent_that_loses_the_first_two_times_does_not_shift_the_rounds():
+    desk = Desk()
+    desk.put("a", minutely(10))
+    desk.put("b", minutely(30))
+    desk.put("child", "@manually", parent_jobs=("a", "b"))
+    desk.edit("a", disabled=True)
+    desk.succeed_until(80)
+    desk.edit("a", disabled=False)
+    desk.succeed_until(220)
+    assert desk.times("child") == [150, 210]
+
+
+def test_a_parent_that_is_disabled_during_its_run_completes_that_round():
+    desk = chain(30)
+    desk.advance_to(91)
+    desk.edit("a", disabled=True)
+    desk.finish("b")
+    desk.succeed_until(160)
+    assert desk.times("child") == [30, 90]
+
+
 def test_a_parent_that_is_renamed_while_it_is_disabled_takes_part():
     desk = chain(40)
     desk.edit("a", disabled=True)

@@ -125,6 +125,14 @@ def test_the_children_of_repeats_wait_for_a_live_child():
     assert desk.times("child") == [10, 1, 2]
 
 
+def test_a_paused_child_waits_with_its_repeat_even_if_it_does_not_catch_up():
+    desk = failed_once()
+    desk.put("child", "@manually", parent_jobs=("job",), catch_up="skip", paused_until=second(65))
+    desk.repeat(10)
+    desk.succeed_until(68)
+    assert desk.times("child") == [10]
+
+
 @pytest.mark.parametrize("options", [{"retries": 1, "retry_delay_us": 30 * SECOND_US}, {}], ids=["retry", "running"])
 def test_a_time_that_is_open_is_refused_unless_the_variables_differ(options):
     desk = Desk()
