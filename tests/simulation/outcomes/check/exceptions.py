@@ -28,6 +28,7 @@ EXCEPTIONS = {
     "not caught up": Citation(
         "operating.md", "`--catch-up latest` starts the last missed run, `all` up to 100 of them, and `skip` none."
     ),
+    "late run replaced": Citation("job-rules.md", "With `latest`, a new run replaces the waiting one."),
     "paused child": Citation(
         "job-rules.md",
         "**`catch_up` limits how many scheduled and child runs wait**, also while a child is paused. With `latest`, "
@@ -58,6 +59,11 @@ EXCEPTIONS = {
         "job-rules.md", "So is an overlap, unless the other run is a manual run of the job."
     ),
     "ephemeral job deleted": Citation("job-fields.md", "Delete the job after its first successful run."),
+    "ephemeral job stored again": Citation(
+        "job-rules.md",
+        "If you store the same name and time after a success has deleted the job, it has no next run, and you get a "
+        "warning.",
+    ),
     # The child of several parents does not run for a round, or runs with other results.
     "disabled parent": Citation("job-rules.md", "A disabled or expired parent keeps the child from running."),
     "late parent": Citation(
@@ -82,7 +88,8 @@ EXCEPTIONS = {
     # A job needs no attention although its latest time has failed.
     "failure cleared by an older run": Citation(
         "job-rules.md",
-        "With `concurrency: allow`, a scheduled run that succeeds after a newer one has failed clears that failure.",
+        "With `concurrency: allow`, a scheduled or manual run that succeeds after a newer one has failed clears that "
+        "failure.",
     ),
     "missed run cleared by an older run": Citation(
         "web-ui.md", "The job stays on the list until you acknowledge it, or until a later run ends on that machine."

@@ -92,6 +92,13 @@ def _is_not_caught_up(work: Work, task: Task) -> bool:
     )
 
 
+def _is_late_run_replaced(work: Work, task: Task) -> bool:
+    """After an outage it has waited for an earlier run, until the job's next time."""
+    later = [one.due for one in _rivals(work, task) if one.kind == "recurring" and one.time > task.time]
+    is_late = not task.runs and touches_any(task.due, work.timeline.outages)
+    return is_late and _option(work, task, "catch_up", "latest") == "latest" and touches_any(work.open(task), later)
+
+
 def _is_paused_child_dropped(work: Work, task: Task) -> bool:
     if task.runs or not task.is_live or _option(work, task, "catch_up") == "all":
         return False
@@ -194,6 +201,15 @@ def _is_deleted_by_manual_run(work: Work, task: Task) -> bool:
     )
 
 
+def _is_stored_with_warning(work: Work, task: Task) -> bool:
+    """A manual run was open at this time and has deleted the job, and the response to storing it again has warned."""
+    manual = [work.open(one) for one in work.tasks_of(task.job) if one.origin == "run"]
+    warnings = (
+        text for one in work.timeline.edits(task.job) if one.options["at"] == task.time for text in one.warnings
+    )
+    return touches_any(moment(task.time), manual) and any("will not run again" in text for text in warnings)
+
+
 CHILDREN = ("child", "round")
 REPEATED = ("recurring", *CHILDREN)
 ALL = (*REPEATED, "one-shot", "request")
@@ -203,11 +219,13 @@ EXCUSES: dict[str, tuple[tuple[str, ...], Callable[[Work, Task], bool]]] = {
     "one-shot job enabled too late": (("one-shot",), _is_enabled_too_late),
     "ephemeral job deleted": (("one-shot", "request"), _is_deleted),
     "one-shot job run manually": (("one-shot",), _overlaps_own_manual_run),
+    "ephemeral job stored again": (("one-shot",), _is_stored_with_warning),
     "disabled": ((*REPEATED, "one-shot"), _is_disabled),
     "disabled while waiting": (ALL, _is_disabled_while_waiting),
     "paused": (("recurring",), _is_paused),
     "blackout": (REPEATED, _is_blacked_out),
     "not caught up": (("recurring",), _is_not_caught_up),
+    "late run replaced": (("recurring",), _is_late_run_replaced),
     "paused child": (CHILDREN, _is_paused_child_dropped),
     "jitter edited": (("recurring",), has_jitter_warning),
     "forbid": ((*REPEATED, "request"), _is_forbidden),

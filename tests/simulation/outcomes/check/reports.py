@@ -19,11 +19,12 @@ class Reports:
         """The alerts about runs that never started, once for each such run."""
 
     def of_failure(self, task: Task) -> Notification | None:
-        """Return the alert about the run of a task. One that is combined with a later one names only the later run."""
+        """Return the alert about the run of a task. One that is combined with another names only one of the runs."""
         for run in task.runs:
             end = self._work.open(task).end
             for one in self._alerts:
-                is_combined = run.has_failed and one.event == "failure" and run.ended <= one.at <= self._limit(end)
+                is_alike = run.result == "lost" or (run.result, one.event) == ("failed", "failure")
+                is_combined = is_alike and one.at <= self._limit(end)
                 if one.job == task.job and one.at >= run.ended and (one.run == run.id or is_combined):
                     return one
         return None

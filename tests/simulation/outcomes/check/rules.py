@@ -188,14 +188,14 @@ class _Check:
                 continue
             others = [one for one in ended if one not in task.runs]
             failed = task.runs[-1].ended if task.runs else task.due.start
-            afterwards = [one for one in others if self._work.active(one).end >= failed]
+            afterwards = [one for one in others if one.origin != "repeat" and self._work.active(one).end >= failed]
             if any(one.time >= task.time for one in others):
                 continue
             if touches_any(moment(status.at), self._timeline.disabled(task.job)):
                 self._allow("disabled job needs no attention")
-            elif not task.runs and any(one.origin != "repeat" for one in afterwards):
+            elif not task.runs and afterwards:
                 self._allow("missed run cleared by an older run")
-            elif not self._work.limits_overlap(task.job) and any(one.origin == "schedule" for one in afterwards):
+            elif not self._work.limits_overlap(task.job) and afterwards:
                 self._allow("failure cleared by an older run")
             else:
                 self._violate("green", task)

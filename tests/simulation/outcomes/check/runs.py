@@ -42,10 +42,6 @@ class Run:
     def has_succeeded(self) -> bool:
         return self.result == "success"
 
-    @property
-    def has_failed(self) -> bool:
-        return self.result in ("failed", "lost")
-
 
 def runs_of(record: Record, timeline: Timeline) -> list[Run]:
     """Return the runs in the order of their starts."""

@@ -86,9 +86,7 @@ class Work:
         own = [self.active(one) for one in self.runs_of(job) if is_exclusive and one not in task.runs]
         outages = [one for one in timeline.outages if one.touches(task.due)]
         earlier = [
-            self.active(one)
-            for one in self.runs
-            if one.time <= task.due.end and touches_any(moment(one.began), outages)
+            self.active(one) for one in self.runs if one.time <= task.due.end and touches_any(self.active(one), outages)
         ]
         return [*timeline.outages, *timeline.paused(job), *self.lock_holders(job), *own, *earlier]
 
