@@ -102,6 +102,7 @@ class Schedules:
         old_us, new_us = (job_schedule(job, created_us).next_after(plain_us - 1) or 0 for job in (old, new))
         job, due_us = (old, old_us) if old_us > new_us else (new, new_us)
         is_due = not new.disabled and next_tick(job_schedule(job, created_us), job, cursor_us) == due_us
+        is_due |= state.cursor_wall_us == new_us > old_us  # the stored edit has already dispatched it
         is_quiet = QuietTimes(self._agent.state).of_job(replace(state, job=new), due_us)
         return (plain_us, old_us, new_us) if is_due and not is_quiet and min(old_us, new_us) <= cursor_us else None
 
