@@ -327,9 +327,7 @@ class EntryContext:
             self.applied.touched.add(state.uid)
             return
         if final.status is Status.SKIPPED and self._loses_only_run(state, final):
-            final = replace(
-                final, reason=f"{ONLY_RUN_SKIPPED} ({reason_of(final.reason).name.lower()})"
-            )
+            final = replace(final, reason=f"{ONLY_RUN_SKIPPED} ({reason_of(final.reason).name.lower()})")
         if not origin.is_result and (merged := merged_counts(final.reason)):
             counters.count_merged(state, merged, final.until_wall_us)
         last_success_wall_us, is_late = state.last_success_wall_us, origin is Origin.LATE_RESULT

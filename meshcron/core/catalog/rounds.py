@@ -50,7 +50,8 @@ class Rounds:
         if is_over and at_us > (over_us := max(first_us for first_us, _ in ends.values())):
             step_us = at_us - ends[parent][0] if ends[parent][0] else 0
             ends = {name: (last_us, last_us) for name, (_, last_us) in ends.items() if last_us > over_us}
-            done, round_ = done & ends.keys(), replace(round_, after_wall_us=over_us)
+            lost = (time_us for time_us in (round_.expected or {}).values() if time_us < at_us)
+            done, round_ = done & ends.keys(), replace(round_, after_wall_us=max([over_us, *lost]))
         first_us, last_us = ends.get(parent, (at_us, at_us))
         if self._state.protocol >= Change.LOGICAL_TIMES:  # a later time may have been skipped while this run was open
             first_us = min(first_us, at_us)
@@ -78,10 +79,13 @@ class Rounds:
         join, round_ = self._current(child)
         expected, ends = dict(round_.expected or {}), dict(round_.ends)
         if expected_us := expected.pop(parent, 0):
-            length_us = round_.after_wall_us and ends.get(parent, (0, 0))[0] - round_.after_wall_us
-            lost_us = lost_us if lost_us > expected_us + length_us // 2 else 0  # jitter or summer time can move it
-            if expected_us > self._context.now.wall_us:
-                ends.pop(parent, None)
+            assumed_us, _ = ends.pop(parent, (0, 0))
+            margin_us = round_.after_wall_us and (assumed_us - round_.after_wall_us) // 2  # for jitter and summer time
+            is_covered = lost_us <= expected_us + margin_us
+            if expected_us <= self._context.now.wall_us:
+                end_us = max(assumed_us, lost_us if is_covered else 0)
+                ends = dict(sorted((ends | {parent: (end_us, end_us)}).items()))
+            lost_us = 0 if is_covered else lost_us
             self._store(replace(join, round=replace(round_, ends=ends, expected=expected or UNSET)))
         if lost_us and self._has_rounds(child):
             self._end(child, parent, lost_us)

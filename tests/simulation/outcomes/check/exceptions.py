@@ -81,6 +81,10 @@ EXCEPTIONS = {
         "The first round begins when the child is added or enabled. If that is between the runs of its parents, they "
         "stay paired in that order.",
     ),
+    "repeat before the first round": Citation(
+        "job-rules.md",
+        "A parent that you repeat before the first round has begun counts for that round, whatever its time.",
+    ),
     # A run starts although the user has withdrawn it.
     "already dispatched": Citation(
         "how-it-works.md", "An edit of the job does not affect it. If you postpone the job, this run still starts."

@@ -236,6 +236,10 @@ EXCUSES: dict[str, tuple[tuple[str, ...], Callable[[Work, Task], bool]]] = {
     "late parent": (("round",), rounds.has_late_parent),
     "late result": (("round",), lambda work, task: rounds.has_late_result(work, task.job, task.time)),
     "round completed manually": (("round",), rounds.is_completed_manually),
+    "repeat before the first round": (
+        ("round",),
+        lambda work, task: rounds.has_early_repeat(work, task.job, task.time),
+    ),
     "child enabled between its parents": (
         ("round",),
         lambda work, task: rounds.is_shifted(work, task.job, task.due.end),

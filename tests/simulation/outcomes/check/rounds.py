@@ -75,6 +75,18 @@ def is_shifted(work: Work, job: str, at: float) -> bool:
     return False
 
 
+def has_early_repeat(work: Work, job: str, time: int) -> bool:
+    """Whether a parent was repeated after the child was enabled, and before the first scheduled run of this round."""
+    results = [one for parent in work.parents(job) for one in work.runs_of(parent)]
+    for enabled in (one.end for one in work.timeline.disabled(job)):
+        later = sorted((one for one in results if one.ended > enabled), key=lambda one: one.ended)
+        first = next((one for one in later if one.origin == "schedule"), None)
+        early = later[: later.index(first)] if first and first.time // PERIOD == time // PERIOD else []
+        if any(one.origin == "repeat" and one.has_succeeded for one in early):
+            return True
+    return False
+
+
 def _tasks(work: Work, job: str, number: int) -> list[Task]:
     """Return the scheduled tasks of a job's parents in one round."""
     parents = work.parents(job)

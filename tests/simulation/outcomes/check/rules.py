@@ -175,6 +175,8 @@ class _Check:
             return
         if rounds.is_shifted(self._work, run.job, run.parent.ended):
             self._allow("child enabled between its parents")
+        elif rounds.has_early_repeat(self._work, run.job, run.time):
+            self._allow("repeat before the first round")
         elif run.origin == "schedule" and rounds.has_late_result(self._work, run.job, run.time):
             self._allow("late result")
         else:
