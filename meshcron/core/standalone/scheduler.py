@@ -79,9 +79,7 @@ class LocalScheduler:
                 undecided.append(hold)
                 is_blocked = True
                 continue
-            keeps_waiting = hold in self._waiting and (is_busy or self._awaits_turn(hold, wall_us))
-            if is_busy and self._runner.has_past_run(hold.mark.uid):
-                keeps_waiting = self._awaits_past_run(hold, turn)
+            keeps_waiting = self._keeps_waiting(hold, turn, is_busy=is_busy)
             running = len(hold.mark.running)
             if not keeps_waiting and self._decide(hold, turn, is_busy=is_busy):
                 self._waiting.discard(hold)
@@ -97,6 +95,16 @@ class LocalScheduler:
             self._shortage = wall_us, slots.note()
             slots.warn_of_wait(turn)
         self._due += reversed(undecided)
+
+    def _keeps_waiting(self, hold: Hold, turn: Turn, *, is_busy: bool) -> bool:
+        """Whether a due tick is not decided yet. That ends at its deadline, when the leader expects a report."""
+        wall_us = turn.now.wall_us
+        if not is_busy:
+            return hold in self._waiting and self._awaits_turn(hold, wall_us)
+        if wall_us > (deadline_us := _tick_of(hold) + hold.state.job.start_deadline_us):
+            return False
+        self.next_wall_us = min(self.next_wall_us, deadline_us + 1)
+        return self._awaits_past_run(hold, turn) if self._runner.has_past_run(hold.mark.uid) else hold in self._waiting
 
     def _awaits_turn(self, hold: Hold, wall_us: int) -> bool:
         """Whether a catch-up waits for earlier runs. If so, the next look is arranged."""
@@ -168,6 +176,9 @@ class LocalScheduler:
         found = self.rules.decide(state, wall_us, hold.quiet, hold.quiet)
         if isinstance(found, Quiet):
             self._skip(hold, self.rules.skip_quiet(state, found, wall_us), turn)
+        elif isinstance(found, Skip) and is_busy and hold in self._waiting:  # it has waited until its deadline
+            reason = DELAYED_BY_PAST if self._runner.has_past_run(hold.mark.uid) else OVERLAP
+            self._skip(hold, self.rules.skip(state, state.next_wall_us, reason), turn)
         elif isinstance(found, Skip):
             self._skip(hold, self._with_shortage(hold, found, turn), turn)
         elif found == "catch_up" and self._awaits_turn(hold, wall_us):
