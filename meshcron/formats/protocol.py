@@ -193,6 +193,8 @@ class Change:
     ONE_SHOTS = 9
     """A new time of an `@at` job cancels the runs of its old one, and a skip of its only run is missed. The catalog
     remembers the ephemeral jobs that a success has deleted."""
+    SKIPPED_RERUNS = 9
+    """The late success of a lost execution starts its child jobs, also if its rerun was given up."""
     ENABLED_PARENTS = 9
     """A parent that is enabled before its time takes part in the current round. Otherwise it waits for the next."""
 

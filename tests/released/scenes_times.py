@@ -58,3 +58,16 @@ def one_shots():
     site.edit(moved, schedule=_at(site, 8))
     site.run(20)
     return whole_log(led(site.world))
+
+
+def skipped_rerun():
+    """A run is lost, its rerun finds the machine offline, and then its success arrives."""
+    site = Site()
+    put(site.world, "job", "@manually", tags=WORKERS, on_lost="rerun")
+    put(site.world, "child", "@manually", parent_jobs=("job",), tags={"at": "0"})
+    site.lasts = 20
+    site.do(commands.RunJob("job"))
+    site.lasts = 0.01
+    site.cut_off(200)
+    site.heal(10)
+    return whole_log(led(site.world))

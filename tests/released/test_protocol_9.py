@@ -23,6 +23,7 @@ EFFECTS = {
     "ENABLED_PARENTS": "two_parents",
     "PAST_RUNS": "past_run",
     "ONE_SHOTS": "one_shots",
+    "SKIPPED_RERUNS": "skipped_rerun",
 }
 """Changes of protocol 9, each with the scenario in `scenes.py` whose log depends on it."""
 

@@ -24,7 +24,7 @@ from meshcron.domain.reasons import (
 )
 from meshcron.domain.results import FAILURES, is_shutdown, problem_of
 from meshcron.domain.run_variables import Variables, inherited
-from meshcron.formats.pending import Progress, WaitingRun
+from meshcron.formats.pending import LateResult, Progress, WaitingRun
 from meshcron.formats.protocol import Change
 from meshcron.formats.rows import ExecutionRow
 from meshcron.text.durations import spaced
@@ -178,7 +178,7 @@ class Children:
         if may_repeat and lowest_count(job.tags) > 1:
             progress = replace(progress, targets=(*progress.targets, final.node_id))
         if final.status in (Status.SKIPPED, Status.LOST) and self._is_followed(ended.job, final.run_id):
-            progress = _with_record(progress, final)
+            progress = self._with_rerun(progress, final) or _with_record(progress, final)
         if is_backfill and not progress.is_notified and problem_of(ended.failure or final):
             self._context.failed_backfills.append(ended)
             progress = replace(progress, is_notified=True)
@@ -186,6 +186,17 @@ class Children:
             self._unneeded[final.run_id] = final.scheduled_wall_us
         if progress != before or final.run_id in self._unneeded:
             self._changed[final.run_id] = progress
+
+    def _with_rerun(self, run: Progress, skip: Execution) -> Progress | None:
+        """Note that the rerun of a lost execution was given up, so that its result counts. None for other records."""
+        if self._state.protocol < Change.SKIPPED_RERUNS or (skip.trigger, skip.status) != ("retry", Status.SKIPPED):
+            return None
+        late = (one for one in self._state.pending_for(skip.uid) if isinstance(one, LateResult) and one.is_counted)
+        wanted = skip.run_id, skip.node_id, skip.attempt - 1
+        lost = next((one.lost for one in late if (one.run_id, one.lost.node_id, one.lost.attempt) == wanted), None)
+        if lost is None:
+            return None
+        return _with_last(replace(run, lost=(*run.lost, lost.id)), replace(skip, status=Status.FAILED))
 
     def _is_unneeded_parent(self, ended: Ended) -> bool:
         if self._state.protocol < Change.STOPPED_PARENTS or not self._state.children.get(ended.job.job.name):

@@ -1,0 +1,20 @@
+"""The child of a lost run whose rerun could not start follows the real result, when that arrives."""
+
+import pytest
+
+from meshcron.domain import commands
+from tests.simulation.scenes import put
+from tests.simulation.standalone_scenes import WORKERS, Site
+
+
+@pytest.mark.parametrize(("fails", "statuses"), [(False, ["skipped", "success"]), (True, ["skipped"])])
+def test_a_late_success_starts_the_child_although_the_rerun_was_given_up(fails, statuses):
+    site = Site()
+    put(site.world, "job", "@manually", tags=WORKERS, on_lost="rerun")
+    child = put(site.world, "child", "@manually", parent_jobs=("job",), tags={"at": "0"})
+    site.lasts, site.fails = 20, lambda host: fails and host is site.worker
+    site.do(commands.RunJob("job"))
+    site.lasts = 0.01
+    site.cut_off(200)
+    site.heal(10)
+    assert [one.status.value for one in site.records(child)] == statuses
