@@ -212,7 +212,12 @@ class Obstacles:
         quiet = rules.of_job(state, wall_us)
         if quiet and quiet.pause:
             return quiet
-        return (rules.of_machine(machine, wall_us) if machine else self._intents.held(run.node_id, wall_us)) or quiet
+        if machine:
+            return rules.of_machine(machine, wall_us) or quiet
+        held = [self._intents.held(node_id, wall_us) for node_id in run.node_id.split()]
+        if not held and run.trigger == "parent":  # its machines are not chosen yet
+            held = self._intents.held_of(state.job, wall_us)
+        return held[0] if held and all(held) else quiet
 
     def _quiet(self, state: JobState, run: WaitingRun, machine: Candidate | None, now: Instant) -> Obstacle | None:
         """A retry and a queued run are part of a run that was allowed, so they wait only for a pause."""
