@@ -34,3 +34,16 @@ jobs:
           name: logs
           path: .ci/out
           include-hidden-files: true
+
+  stories:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.14"
+      - name: Play 1,000 stories that no earlier run has played
+        run: scripts/seeds --stories 1000 "$((1000000 + 1000 * GITHUB_RUN_NUMBER))"

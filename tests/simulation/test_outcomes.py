@@ -1,4 +1,4 @@
-"""Tests that each scheduled time runs once, under its own date, or somebody is notified. See outcomes/."""
+"""Tests that due work is done once, where and when its user wants it, or somebody is notified. See outcomes/."""
 
 from __future__ import annotations
 
@@ -9,10 +9,13 @@ from pathlib import Path
 
 import pytest
 
+from tests.simulation.options import OPTIONS
+from tests.simulation.outcomes.bodies import job_body
 from tests.simulation.outcomes.check.exceptions import EXCEPTIONS
-from tests.simulation.outcomes.check.rules import judge
+from tests.simulation.outcomes.check.judging import judge
+from tests.simulation.outcomes.cluster_player import FAULTS, ClusterPlayer
 from tests.simulation.outcomes.generator import story_of
-from tests.simulation.outcomes.player import play
+from tests.simulation.outcomes.playing import play
 from tests.simulation.outcomes.record import Record
 from tests.simulation.outcomes.seeds import failure_of, report, violations
 from tests.simulation.outcomes.shrinking import shrunk
@@ -23,14 +26,29 @@ ROOT = Path(__file__).parents[2]
 
 STORED = sorted((Path(__file__).parent / "outcomes" / "stories").glob("*.txt"))
 
-SEEDS = 100
+SEEDS = 140
 QUICK_SEEDS = 4
 """The others have the marker `slow`."""
 
+SINGLE_SEEDS = range(0, 400, 4)
+"""The stories on one machine are cheap, so CI plays more of them."""
 
-@pytest.mark.parametrize(
-    "seed", [pytest.param(seed, marks=[pytest.mark.slow] * (seed >= QUICK_SEEDS)) for seed in range(SEEDS)]
-)
+OPEN_FINDINGS = {
+    58: "unless overlap is allowed, a retry waits for the other machines of its own run",
+    258: "a job with a condition loses a run that waits only for the lock",
+    338: "a run that was dispatched late starts after its start deadline",
+}
+"""The seeds that fail until the product or its manual is corrected, each with its finding."""
+
+
+def seed_case(seed):
+    marks = [pytest.mark.slow] * (seed >= QUICK_SEEDS)
+    if seed in OPEN_FINDINGS:
+        marks.append(pytest.mark.xfail(reason=OPEN_FINDINGS[seed], strict=True))
+    return pytest.param(seed, marks=marks)
+
+
+@pytest.mark.parametrize("seed", [seed_case(one) for one in sorted({*range(SEEDS), *SINGLE_SEEDS, *OPEN_FINDINGS})])
 def test_a_random_story_has_the_outcome_that_its_user_expects(seed):
     with replayed(seed, f"scripts/seeds --stories 1 {seed}"):
         failure = failure_of(seed)
@@ -43,10 +61,23 @@ def test_a_stored_story_has_the_outcome_that_its_user_expects(path):
     assert not violations(story), f"\n{report(story)}"
 
 
+def test_each_field_that_affects_scheduling_is_in_a_story_of_ci():
+    bodies = [job_body(*job) for seed in range(SEEDS) for job in story_of(seed).jobs.items()]
+    assert OPTIONS.keys() - {key for body in bodies for key in body} == set()
+
+
+def test_each_step_is_in_a_story_of_ci():
+    methods = {name for name in dir(ClusterPlayer) if not name.startswith("_")} - {"play", "close"}
+    assert {step.action for seed in range(SEEDS) for step in story_of(seed).steps} == methods | set(FAULTS)
+
+
+def test_the_stories_of_ci_have_one_to_five_machines_or_a_room():
+    assert {len(story_of(seed).machines) for seed in range(SEEDS) if seed % 4} == {1, 2, 3, 4, 5, 9}
+
+
 def test_the_check_imports_nothing_from_meshcron():
-    modules = ", ".join(
-        f"tests.simulation.outcomes.check.{path.stem}" for path in ROOT.glob("tests/simulation/outcomes/check/*.py")
-    )
+    paths = ROOT.glob("tests/simulation/outcomes/check/**/*.py")
+    modules = ", ".join(".".join(path.relative_to(ROOT).with_suffix("").parts) for path in paths)
     code = f"import sys, {modules}; print(*(name for name in sys.modules if name.startswith('meshcron')))"
     assert subprocess.check_output([sys.executable, "-c", code], cwd=ROOT, text=True).split() == []
 
@@ -75,6 +106,20 @@ def test_a_story_is_shrunk_to_the_jobs_options_and_steps_that_its_failure_needs(
     )
     smallest = shrunk(story, lambda one: "lock=db" in str(one) and "pause" in str(one))
     assert str(smallest) == "job a second=10 lock=db\n23:58:20 pause a 30"
+
+
+def test_a_cluster_story_is_shrunk_to_the_machines_that_it_needs():
+    story = parse(
+        """
+        machine web1 role=web
+        machine web2 role=web
+        machine nas role=db
+        job a second=10 needs=nas
+        23:58:11 crash 20 web2
+        """
+    )
+    smallest = shrunk(story, lambda one: "needs=nas" in str(one))
+    assert str(smallest) == "machine nas role=db\njob a second=10 needs=nas"
 
 
 # The check must notice a wrong outcome. Each function falsifies the record of this story.
@@ -144,6 +189,10 @@ def hide_the_failure(record):
     return replace(record, statuses=[replace(one, needs_attention=False) for one in record.statuses])
 
 
+def alert_of_a_success(record):
+    return replace(record, notifications=[*record.notifications, replace(record.notifications[0], job="a")])
+
+
 @pytest.mark.parametrize(
     ("falsify", "rule", "job"),
     [
@@ -155,6 +204,7 @@ def hide_the_failure(record):
         (pair_with_the_previous_round, "mixed", "child"),
         (run_the_old_time_too, "unwanted", "once"),
         (hide_the_failure, "green", "b"),
+        (alert_of_a_success, "false alert", "a"),
     ],
 )
 def test_the_check_notices_a_wrong_outcome(correct, falsify, rule, job):

@@ -60,7 +60,8 @@ class SimulatedApi:
         request = ask_inside(self._app[1], method, path, headers, content, most=RESPONSE_BYTES_MAX)
         response = self._loop.run_until_complete(request)
         assert response is not None
-        return Response(response.status, response.headers, json.loads(response.body))
+        is_json = not path.startswith("/ping/") or response.status >= 400
+        return Response(response.status, response.headers, json.loads(response.body) if is_json else None)
 
     def _app_of(self, host: Host) -> Api:
         service = Service(

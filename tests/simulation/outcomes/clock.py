@@ -18,6 +18,11 @@ PERIOD = 60
 PERIODS = 4
 """The number of scheduled times of a recurring job."""
 
+MIDNIGHT = 2 * PERIOD
+
+SPEEDUP = 4
+"""In a cluster story, the waits that the manual gives in minutes are this many times shorter."""
+
 
 def rfc3339(second: float) -> str:
     """Format a time with the offset of the jobs' zone, such as `2027-01-15T23:58:00-05:00`."""

@@ -1,17 +1,24 @@
-"""Stands in for the commands of a story's jobs, and records each process that really starts."""
+"""Stands in for the commands and checks of a story's jobs, and records each process that really starts."""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable
 
+from msgspec.structs import replace
+
 from meshcron.core import effects
 from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import Launch
 from tests.simulation.cluster import Cluster
 from tests.simulation.conditions import Conditions
+from tests.simulation.host import Host
 from tests.simulation.outcomes.record import Process, Record
 
 USUAL_SECONDS = 2
+
+CHECK = "check"
+"""The command of `only_if`."""
 
 
 class Commands(Conditions):
@@ -23,30 +30,51 @@ class Commands(Conditions):
         """By job: the duration of only the next process."""
         self.failures = Counter[str]()
         """By job: how many of the next processes fail."""
+        self.on_success: Callable[[Host, str], None] = lambda _host, _job: None
         self._record, self._now = record, now
-        self._variables: dict[str, dict[str, str]] = {}
-        self._running: dict[str, Process] = {}
+        self._launches: dict[str, Launch] = {}
+        self._running: dict[str, tuple[Host, Process]] = {}
+        self._printing_errors: set[str] = set()
+        """The executions that fail by their output, and exit with 0."""
         world.conditions = self
 
     def see(self, effect: effects.Effect) -> None:
         if isinstance(effect, effects.StartProcess):
-            self._variables[effect.launch.execution_id] = dict(effect.launch.env)
+            self._launches[effect.launch.execution_id] = effect.launch
 
     def started(self, host, execution_id):
-        process = self._running[execution_id] = Process(self._now(), host.name, self._variables[execution_id])
+        launch = self._launches[execution_id]
+        process = Process(self._now(), host.name, dict(launch.env))
+        self._running[execution_id] = host, process
+        if launch.command == CHECK:
+            self._record.checks.append(process)
+            return int(not self.passes(host)), self.check_us()
         self._record.processes.append(process)
         fails = self.failures[process.job] > 0
         self.failures[process.job] -= fails
+        if fails and launch.fail_on_output:
+            self._printing_errors.add(execution_id)
         seconds = self.next_seconds.pop(process.job, self.seconds.get(process.job, USUAL_SECONDS))
-        return int(fails), seconds * SECOND_US
+        return int(fails and not launch.fail_on_output), seconds * SECOND_US
 
     def ended(self, execution_id, code):
-        self._end(execution_id, "killed" if code is None else "failed" if code else "success")
+        host, process = self._running[execution_id]
+        has_error = code == 0 and execution_id in self._printing_errors
+        self.output_problem = lambda: "the output matches" * has_error
+        if has_error:  # the simulator does not search the output for an agent that was down
+            host.ended[execution_id] = replace(host.ended[execution_id], exit_code=1)
+        self._end(execution_id, "killed" if code is None else "failed" if code or has_error else "success")
+        if process.result == "success" and self._launches[execution_id].command != CHECK:
+            self.on_success(host, process.job)
 
-    def lose_power(self, host) -> None:
+    def lose_power(self, host: Host) -> None:
+        """End the processes of a machine without a result. The next start of its agent follows a boot."""
         for execution_id in host.processes:
             self._end(execution_id, "lost")
+        host.processes.clear()
+        host.barriers.waiting.clear()
+        host.boot_start = host.starts_taken + 1
 
     def _end(self, execution_id: str, result: str) -> None:
-        process = self._running.pop(execution_id)
+        _, process = self._running.pop(execution_id)
         process.ended, process.result = self._now(), result

@@ -6,6 +6,7 @@ import random
 from collections.abc import Iterator
 
 from tests.simulation.outcomes.clock import PERIOD, PERIODS
+from tests.simulation.outcomes.cluster_generator import cluster_story
 from tests.simulation.outcomes.story import Options, Step, Story, Time, parents_of
 
 SHAPES = (
@@ -38,6 +39,11 @@ RECURRING_ACTIONS = (*ACTIONS, "jitter", "repeat", "repeat", "repeat", "again", 
 
 
 def story_of(seed: int) -> Story:
+    """Every fourth story has one machine. The others are cluster stories."""
+    return cluster_story(seed) if seed % 4 else single_story(seed // 4)
+
+
+def single_story(seed: int) -> Story:
     rng = random.Random(seed)
     shape = rng.choice(SHAPES)
     jobs = {name: _options(rng, name, parents, is_pair="b" in shape) for name, parents in shape.items()}

@@ -2,20 +2,17 @@
 
 from __future__ import annotations
 
-from contextlib import closing
-from math import floor
-
-import pytest
+from math import floor, inf
 
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.notices import Receiver
 from tests.simulation.cluster import Cluster
-from tests.simulation.health_seeds import SHORT_TIMES_US
 from tests.simulation.outcomes.api import Response, SimulatedApi
-from tests.simulation.outcomes.clock import PERIOD, PERIODS, START, ZONE, from_rfc3339, rfc3339, time_of_day
+from tests.simulation.outcomes.bodies import job_body
+from tests.simulation.outcomes.clock import PERIOD, PERIODS, START, from_rfc3339, rfc3339
 from tests.simulation.outcomes.commands import USUAL_SECONDS, Commands
-from tests.simulation.outcomes.record import Notification, Outage, Record, Request, Status
-from tests.simulation.outcomes.story import Options, Story, parents_of
+from tests.simulation.outcomes.record import Notification, Outage, Record, Request, Status, first_name
+from tests.simulation.outcomes.story import Options, Story
 from tests.simulation.scenes import add_receiver, led
 
 FIRST_REQUEST = -5
@@ -34,50 +31,17 @@ LOCK_HOLDER = "other"
 """The job that the step `lock` starts."""
 
 
-class _BusyLoop(BaseException):
+class BusyLoop(BaseException):
     """Aborts a story at the time in its argument. It is no Exception, so that the API does not catch it."""
 
 
-def play(story: Story) -> Record:
-    with pytest.MonkeyPatch.context() as patch:
-        for target, us in SHORT_TIMES_US.items():
-            if "noti" in target:  # the delays between notifications must be short beside a story's minute
-                patch.setattr(target, us)
-        with closing(Player(story)) as player:
-            try:
-                player.play()
-            except _BusyLoop as error:
-                player.record.busy_loop = error.args[0]
-    return player.record
-
-
-def job_body(name: str, options: Options) -> dict[str, object]:
-    """Return a job as the API takes it."""
-    body = {key: value for key, value in options.items() if key not in ("second", "at", "parents", "lasts")}
-    body |= {"name": name, "command": "work", "timezone": ZONE, "schedule": "@manually"}
-    if "second" in options:
-        times = (time_of_day(minute * PERIOD + options["second"]) for minute in range(PERIODS))
-        body["schedule"] = "; ".join(" ".join((*reversed(one.split(":")), "* * *")) for one in times)
-    if "at" in options:
-        body["schedule"] = f"@at {rfc3339(options['at'])}"
-    if "parents" in options:
-        body["parent_jobs"] = parents_of(options)
-    if "blackout" in options:
-        body["blackout"] = [f"{time_of_day(options['blackout'])[:5]}-{time_of_day(options['blackout'] + 60)[:5]}"]
-    return body
-
-
 class Player:
-    def __init__(self, story: Story) -> None:
-        self.record = Record()
-        self._story = story
-        self._world = Cluster(1)
-        self._run_until(FIRST_REQUEST - 10)
+    def __init__(self, story: Story, world: Cluster) -> None:
+        self.record = Record(machines=story.machines)
+        self._story, self._world = story, world
         self._commands = Commands(self._world, self.record, lambda: self._now)
-        self._events_limit = EVENTS_MAX
+        self._events_limit = inf
         self._world.tap = self._see
-        self._host = self._world.add()
-        self._host.start()
         self._api = SimulatedApi(self._world)
         self._jobs: dict[str, Options] = {}
         """The options of each job after the last accepted request."""
@@ -89,6 +53,10 @@ class Player:
         self._api.close()
 
     def play(self) -> None:
+        self._run_until(FIRST_REQUEST - 10)
+        self._events_limit = EVENTS_MAX
+        self._host = self._world.add()
+        self._host.start()
         self._add_jobs()
         steps = sorted(self._story.steps, key=lambda one: one.at)
         for second in range(FIRST_REQUEST + 1, LAST_SECOND):
@@ -113,7 +81,7 @@ class Player:
 
     def _see(self, _host, effect) -> bool:
         if self._world.events > self._events_limit:
-            raise _BusyLoop(self._now)
+            raise BusyLoop(self._now)
         self._commands.see(effect)
         return False
 
@@ -150,7 +118,17 @@ class Player:
             if message.id not in self._messages:
                 self._messages.add(message.id)
                 self.record.notifications += (
-                    Notification(self._now, one.job, one.event, one.run_id, one.count, one.reason)
+                    Notification(
+                        self._now,
+                        first_name(one.job),
+                        one.event,
+                        one.run_id,
+                        one.count,
+                        one.reason,
+                        one.agent,
+                        one.status,
+                        has_paused=bool(one.paused_after),
+                    )
                     for one in message.notices
                 )
 
@@ -158,7 +136,9 @@ class Player:
         response = self._api.send("GET", "/v1/jobs")
         assert response.status == 200, response
         for job in response.body:
-            self.record.statuses.append(Status(self._now, job["name"], job["health"]["needs_attention"]))
+            health = job["health"]
+            text = f"{health['status']}: {health['reason']}"
+            self.record.statuses.append(Status(self._now, first_name(job["name"]), health["needs_attention"], text))
 
     def _send(self, action: str, job: str, method: str, path: str, body: object = None, **more) -> Request:
         at, response = self._now, self._api.send(method, path, body)
@@ -172,10 +152,14 @@ class Player:
             self._jobs[job] = request.options
         return request
 
+    def _name(self, job: str) -> str:
+        """Return the name that a job has now."""
+        return job
+
     def _edit(self, action: str, job: str, key: str, **changes) -> Request:
         options = self._jobs[job] | changes
         patch = {key: job_body(job, options)[key]}
-        return self._send(action, job, "PATCH", f"/v1/jobs/{job}", patch, options=options)
+        return self._send(action, job, "PATCH", f"/v1/jobs/{self._name(job)}", patch, options=options)
 
     def _with_pause(self, job: str, options: Options) -> dict[str, object]:
         """Return a body that replaces a job without ending its pause."""
@@ -217,7 +201,7 @@ class Player:
 
     def pause(self, job: str, seconds: int) -> None:
         until = floor(self._now) + seconds
-        body = {"until": rfc3339(until)} | ({"jobs": [job]} if job else {})
+        body = {"until": rfc3339(until)} | ({"jobs": [self._name(job)]} if job else {})
         if not self._send("pause", job, "POST", "/v1/pause", body, time=until).error:
             self._paused_until[job] = until
 
@@ -225,7 +209,7 @@ class Player:
         self.pause("", seconds)
 
     def run(self, job: str) -> None:
-        self._send("run", job, "POST", f"/v1/jobs/{job}/run")
+        self._send("run", job, "POST", f"/v1/jobs/{self._name(job)}/run")
 
     def repeat(self, job: str, time: int) -> None:
         """`meshcron run JOB --as-of TIME`."""
@@ -263,14 +247,11 @@ class Player:
     def power_cut(self, seconds: int) -> None:
         """Switch the machine off for this time. Its processes leave no result."""
         self._commands.lose_power(self._host)
-        self._host.processes.clear()
-        self._host.barriers.waiting.clear()
-        self._host.boot_start = self._host.starts_taken + 1
         self.crash(seconds)
 
 
 def _warnings(response: Response) -> tuple[str, ...]:
-    if isinstance(response.body, str):  # as Dkron responds to a restore
+    if not isinstance(response.body, dict):  # as Dkron responds to a restore
         return tuple(filter(None, [response.headers.get("X-Meshcron-Warning")]))
     parts = (response.body, *response.body.get("changes", ()))
     return tuple(text for part in parts for text in part.get("warnings", ()))

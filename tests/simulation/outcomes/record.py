@@ -8,6 +8,14 @@ from math import inf
 from tests.simulation.outcomes.clock import time_of_day
 from tests.simulation.outcomes.story import Options
 
+RENAMED = "-renamed"
+"""The step `rename` adds this suffix to the name of a job, or removes it."""
+
+
+def first_name(job: str) -> str:
+    """Return the name that a job has in its story and in the record."""
+    return job.removesuffix(RENAMED)
+
 
 @dataclass(frozen=True)
 class Request:
@@ -25,12 +33,17 @@ class Request:
     error: str = ""
     """Why it was refused; "" = it was accepted."""
     status: int = 200
+    target: str = ""
+    """The tag that it pauses, the run that it kills, or the machine that it names."""
+    role: str = ""
+    """The tag `role` that it assigns to a machine."""
 
     def __str__(self) -> str:
-        return "; ".join(filter(None, (f"{self.action} {self.job} {self.run}".strip(), self.error, *self.warnings)))
+        summary = " ".join(filter(None, (self.action, self.job, self.run, self.target, self.role)))
+        return "; ".join(filter(None, (summary, self.error, *self.warnings)))
 
 
-@dataclass
+@dataclass(eq=False)
 class Process:
     at: float
     machine: str
@@ -41,7 +54,7 @@ class Process:
 
     @property
     def job(self) -> str:
-        return self.variables["MESHCRON_JOB"]
+        return first_name(self.variables["MESHCRON_JOB"])
 
     @property
     def run(self) -> str:
@@ -61,9 +74,14 @@ class Notification:
     count: int
     """The number of consecutive occurrences that it reports."""
     reason: str
+    machine: str = ""
+    status: str = ""
+    has_paused: bool = False
+    """Whether it says that the failure has paused the job."""
 
     def __str__(self) -> str:
-        return f"notification: {self.event} of {self.job} {self.run}, count {self.count} {self.reason}".strip()
+        details = filter(None, (self.machine, self.status, self.reason, "paused" * self.has_paused))
+        return ", ".join((f"notification: {self.event} of {self.job} {self.run}", f"count {self.count}", *details))
 
 
 @dataclass(frozen=True)
@@ -73,16 +91,22 @@ class Status:
     at: float
     job: str
     needs_attention: bool
+    text: str = ""
 
 
-@dataclass(frozen=True)
+@dataclass
 class Outage:
     at: float
     machine: str
+    """Empty for the whole cluster."""
     until: float
+    kind: str = "down"
+    """Of a machine: its agent is `down`, or it is `off`, `asleep`, `cut off` from the leader, `unready` for the
+    checks of jobs, or `without the container`. Of the cluster: it is `without a leader`, or `losing packets`."""
 
     def __str__(self) -> str:
-        return f"{self.machine} is down until {time_of_day(self.until)}"
+        until = f"until {time_of_day(self.until)}" if self.until < inf else "from now on"
+        return f"{self.machine or 'the cluster'} is {self.kind} {until}"
 
 
 @dataclass
@@ -92,6 +116,13 @@ class Record:
     notifications: list[Notification] = field(default_factory=list)
     statuses: list[Status] = field(default_factory=list)
     outages: list[Outage] = field(default_factory=list)
+    machines: dict[str, Options] = field(default_factory=dict)
+    """Those of a cluster story."""
+    checks: list[Process] = field(default_factory=list)
+    """The processes of `only_if`."""
+    ended: float = inf
+    broken_invariant: str = ""
+    """The assertion of the simulator that has aborted the story."""
     busy_loop: float | None = None
     """When the story was aborted, because an agent never became idle."""
 

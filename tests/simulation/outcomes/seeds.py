@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from tests.simulation.outcomes.check.rules import Violation, judge
+from tests.simulation.outcomes.check.judging import judge
+from tests.simulation.outcomes.check.verdict import Violation
 from tests.simulation.outcomes.generator import story_of
-from tests.simulation.outcomes.player import play
+from tests.simulation.outcomes.playing import play
 from tests.simulation.outcomes.shrinking import shrunk
 from tests.simulation.outcomes.story import Story
 

@@ -5,7 +5,7 @@
     23:58:05 fail dump
     23:59:02 repeat dump 23:58:10
 
-A job has one of these options:
+A job has at least one of these options:
 
     second=N       it is due at this second of each of the story's minutes
     at=TIME        it is due once
@@ -13,13 +13,25 @@ A job has one of these options:
 
 `lasts=N` is the duration of its command, and `blackout=TIME` excludes the minute from that time. Any other option is a
 field of the job, with durations in seconds. Each step is a method of `player.Player`. A comment starts with `#`.
+
+That story has one machine. A *cluster story* names its machines, and its steps are those of `ClusterPlayer`:
+
+    machine web1 role=web container
+    machine laptop role=pc sometimes_offline worker
+    job backup second=10 also=40 tags=role=web:1 needs=laptop
+    23:58:11 power_cut 30 backup
+
+A machine has the tag `role`, and may run the container `db`. `on=NAME` is the tag of one machine, `also=N` is a second
+schedule, and `skip` names the calendar `today` or `tomorrow`. The target of a fault is a machine, a tag, `leader`, or a
+job, which stands for the machine that has last started it.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from math import inf
 
-from tests.simulation.outcomes.clock import from_time_of_day, time_of_day
+from tests.simulation.outcomes.clock import PERIOD, PERIODS, from_time_of_day, time_of_day
 
 
 class Time(int):
@@ -48,29 +60,48 @@ class Story:
     jobs: dict[str, Options]
     """By name. A parent precedes its children."""
     steps: tuple[Step, ...]
+    machines: dict[str, Options] = field(default_factory=dict)
+    """By name, in the order in which they join. Only a cluster story has any."""
 
     def __str__(self) -> str:
-        jobs = (" ".join(("job", name, *map(_option_text, options.items()))) for name, options in self.jobs.items())
-        return "\n".join((*jobs, *map(str, self.steps)))
+        definitions = (
+            " ".join((kind, name, *map(_option_text, options.items())))
+            for kind, named in (("machine", self.machines), ("job", self.jobs))
+            for name, options in named.items()
+        )
+        return "\n".join((*definitions, *map(str, self.steps)))
 
 
 def parse(text: str) -> Story:
-    jobs, steps = {}, []
+    jobs, machines, steps = {}, {}, []
     for line in text.splitlines():
         match line.partition("#")[0].split():
             case []:
                 pass
             case ["job", name, *options]:
                 jobs[name] = dict(map(_option, options))
+            case ["machine", name, *options]:
+                machines[name] = dict(map(_option, options))
             case [at, action, *arguments]:
                 steps.append(Step(from_time_of_day(at), action, tuple(map(_value, arguments))))
             case _:
                 raise ValueError(f"neither a job nor a step: {line}")
-    return Story(jobs, tuple(steps))
+    return Story(jobs, tuple(steps), machines)
 
 
 def parents_of(options: Options) -> list[str]:
-    return str(options["parents"]).split(",") if "parents" in options else []
+    return names_in(options, "parents")
+
+
+def scheduled_times(options: Options) -> list[int]:
+    seconds = [options[key] for key in ("second", "also") if key in options]
+    times = [time for second in seconds for time in range(second, PERIODS * PERIOD, PERIOD)]
+    times += [options["at"]] if "at" in options else []
+    return sorted(one for one in times if options.get("starts_at", -inf) <= one <= options.get("expires_at", inf))
+
+
+def names_in(options: Options, key: str) -> list[str]:
+    return str(options[key]).split(",") if key in options else []
 
 
 def _option(text: str) -> tuple[str, Value]:

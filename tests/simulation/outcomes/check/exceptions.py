@@ -1,6 +1,6 @@
 """Every exception that the check allows, each with the sentence of the manual that tells the user to expect it.
 
-Never add one only because the product behaves that way. `excuses.py` and `rules.py` say when each applies.
+Never add one only because the product behaves that way. The rules say when each applies.
 """
 
 from __future__ import annotations
@@ -63,6 +63,55 @@ EXCEPTIONS = {
         "job-rules.md",
         "If you store the same name and time after a success has deleted the job, it has no next run, and you get a "
         "warning.",
+    ),
+    "paused after dispatch": Citation(
+        "how-it-works.md", "Disabling or pausing the job skips it, even if you undo that before the run is due."
+    ),
+    "deleted": Citation("jobs.md", "`meshcron rm JOB` deletes the job and its history."),
+    "killed": Citation("jobs.md", "`meshcron history` shows a run that waits, and `meshcron kill JOB ID` cancels it."),
+    "tags changed": Citation("configuration.md", "Jobs select machines by their tags."),
+    "not needed": Citation(
+        "jobs.md", "An exit code from 1 to 125 then skips the machine as `not needed`, without an alert"
+    ),
+    "one manual run waits": Citation("job-rules.md", "Only one manual run waits, unless `concurrency` is `allow`."),
+    "rollout stopped": Citation("jobs.md", "The first failure skips the rest, unless the job has `--keep-going`."),
+    "late result of a lost run": Citation(
+        "how-it-works.md", "`lost` means that the result is unknown, so it is the only result that can change."
+    ),
+    "missed run with an age": Citation(
+        "notifications.md", "Missed runs are recorded, but cause no alert and need no attention"
+    ),
+    # A run, a retry or a rerun does not start, and the user is notified.
+    "start deadline": Citation("job-fields.md", "Skip a run that cannot start within this time after it was due."),
+    "no machine": Citation(
+        "notifications.md", "If no machine matches a job's tags, you get one mail and then a daily reminder."
+    ),
+    "dispatched to a machine that fails": Citation(
+        "how-it-works.md",
+        "If the machine fails, the run does not move to another one, because it could then start twice. It starts "
+        "late if the machine returns in time.",
+    ),
+    "lost": Citation("how-it-works.md", "Such a run is repeated only with `on_lost: rerun`."),
+    "retry or manual run not caught up": Citation("operating.md", "but not on retries or manual runs."),
+    "stale standalone result": Citation(
+        "standalone-jobs.md",
+        "Of the results that have waited for over 10 seconds, only the newest causes a retry and starts child jobs.",
+    ),
+    "outage ends in a blackout": Citation(
+        "schedules.md",
+        "A tick that was due during an outage is missed if the cluster returns during a blackout or on such a day.",
+    ),
+    "only run skipped": Citation(
+        "job-rules.md", "**If a pause, a blackout or a calendar skips the only run, it is missed**, with an alert."
+    ),
+    # A job runs again, or beside a run that excludes it.
+    "children start again": Citation(
+        "job-rules.md", "When the machine has caught up, the child jobs of that run start again."
+    ),
+    "lost run overlaps": Citation(
+        "how-it-works.md",
+        "The lost attempt may still be running, so the job can then run on two machines at once, despite `forbid` and "
+        "a lock.",
     ),
     # The child of several parents does not run for a round, or runs with other results.
     "disabled parent": Citation("job-rules.md", "A disabled or expired parent keeps the child from running."),

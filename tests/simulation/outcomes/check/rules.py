@@ -1,60 +1,25 @@
-"""The outcome check: each scheduled time runs once, under its own date, or somebody is notified.
-
-This directory imports nothing from meshcron, and reads no history. It must not follow the product's code.
-"""
+"""The rules for a story on one machine: each scheduled time runs once, under its own date, or somebody is notified."""
 
 from __future__ import annotations
 
-from collections import Counter
 from itertools import pairwise
 from typing import NamedTuple
 
 from tests.simulation.outcomes.check import rounds
-from tests.simulation.outcomes.check.exceptions import EXCEPTIONS
 from tests.simulation.outcomes.check.excuses import excuse_of, has_jitter_warning
 from tests.simulation.outcomes.check.reports import Reports
 from tests.simulation.outcomes.check.runs import Run
 from tests.simulation.outcomes.check.timeline import SLACK, Span, moment, touches_any
+from tests.simulation.outcomes.check.verdict import Verdict
 from tests.simulation.outcomes.check.work import Task, Work
-from tests.simulation.outcomes.clock import rfc3339, time_of_day
+from tests.simulation.outcomes.clock import rfc3339
 from tests.simulation.outcomes.record import Record, Status
 
-RULES = {
-    "never": "did not succeed, and nobody was notified",
-    "twice": "ran twice",
-    "date": "ran under a wrong logical time or date",
-    "mixed": "combined results of different rounds",
-    "unwanted": "ran although the user had withdrawn or stopped it",
-    "green": "failed or was missed, but the job needs no attention",
-    "error": "could not be changed or started, although the cluster had a leader",
-    "busy loop": "never became idle",
-}
 
-
-class Violation(NamedTuple):
-    rule: str
-    job: str
-    time: float
-
-    def __str__(self) -> str:
-        return f"{self.rule}: {self.job} for {time_of_day(self.time)} {RULES[self.rule]}"
-
-
-class Verdict(NamedTuple):
-    violations: list[Violation]
-    exceptions: Counter[str]
-    """How often each exception was needed."""
-
-
-def judge(record: Record) -> Verdict:
-    if record.busy_loop is not None:
-        return Verdict([Violation("busy loop", "the agent", record.busy_loop)], Counter())
-    for one in record.processes:
-        if not {"MESHCRON_LOGICAL_TIME", "MESHCRON_LOGICAL_DATE"} <= one.variables.keys():
-            return Verdict([Violation("date", one.job, one.at)], Counter())
+def judge_single(record: Record) -> Verdict:
     check = _Check(Work(record))
     check.run()
-    return Verdict(sorted(check.violations, key=lambda one: (one.time, one)), check.exceptions)
+    return check.verdict
 
 
 class _Problem(NamedTuple):
@@ -66,8 +31,7 @@ class _Problem(NamedTuple):
 
 class _Check:
     def __init__(self, work: Work) -> None:
-        self.violations: set[Violation] = set()
-        self.exceptions = Counter[str]()
+        self.verdict = Verdict()
         self._work, self._timeline = work, work.timeline
         self._reports = Reports(work)
         self._problems: list[_Problem] = []
@@ -82,16 +46,11 @@ class _Check:
             self._check_repeat(run)
         for status in self._work.record.statuses:
             self._check_status(status)
-        self.violations |= {
-            Violation("error", one.job, one.at) for one in self._work.record.requests if one.status >= 500
-        }
+        for job in self._timeline.jobs:
+            self._check_quiet(job)
 
     def _violate(self, rule: str, subject: Task | Run) -> None:
-        self.violations.add(Violation(rule, subject.job, subject.time))
-
-    def _allow(self, name: str) -> None:
-        assert name in EXCEPTIONS, name
-        self.exceptions[name] += 1
+        self.verdict.violate(rule, subject.job, subject.time)
 
     def _check_done(self, task: Task) -> None:
         """A task succeeds, or an exception applies, or the user is notified. A repeat can do the work of its time."""
@@ -99,7 +58,7 @@ class _Check:
             return
         alert = self._reports.of_failure(task)
         if not alert and (name := excuse_of(self._work, task)):
-            self._allow(name)
+            self.verdict.allow(name)
         elif alert := alert or self._reports.claim(task):
             self._problems.append(_Problem(task, alert.at))
         elif not any(
@@ -114,7 +73,7 @@ class _Check:
             self._violate("twice", task)
         if len(task.runs) > 1:
             if task.kind == "recurring" and has_jitter_warning(self._work, task):
-                self._allow("jitter edited")
+                self.verdict.allow("jitter edited")
             else:
                 self._violate("twice", task)
 
@@ -145,7 +104,7 @@ class _Check:
                 if process.at <= moved or (before and waited.start > moved - SLACK):
                     continue
                 if process.at <= timeline.noticed(moved + SLACK) + SLACK:
-                    self._allow("already dispatched")
+                    self.verdict.allow("already dispatched")
                 else:
                     self._violate("unwanted", task)
 
@@ -174,11 +133,11 @@ class _Check:
         if any(run.time == max(one.time for one in some) for some in combinations):
             return
         if rounds.is_shifted(self._work, run.job, run.parent.ended):
-            self._allow("child enabled between its parents")
+            self.verdict.allow("child enabled between its parents")
         elif rounds.has_early_repeat(self._work, run.job, run.time):
-            self._allow("repeat before the first round")
+            self.verdict.allow("repeat before the first round")
         elif run.origin == "schedule" and rounds.has_late_result(self._work, run.job, run.time):
-            self._allow("late result")
+            self.verdict.allow("late result")
         else:
             self._violate("date" if combinations and run.time < run.parent.time + 1 else "mixed", run)
 
@@ -194,10 +153,22 @@ class _Check:
             if any(one.time >= task.time for one in others):
                 continue
             if touches_any(moment(status.at), self._timeline.disabled(task.job)):
-                self._allow("disabled job needs no attention")
+                self.verdict.allow("disabled job needs no attention")
             elif not task.runs and afterwards:
-                self._allow("missed run cleared by an older run")
+                self.verdict.allow("missed run cleared by an older run")
             elif not self._work.limits_overlap(task.job) and afterwards:
-                self._allow("failure cleared by an older run")
+                self.verdict.allow("failure cleared by an older run")
             else:
                 self._violate("green", task)
+
+    def _check_quiet(self, job: str) -> None:
+        """A job whose tasks have all succeeded on time causes no alert, and never needs attention."""
+        if all(
+            one.runs and one.runs[0].has_succeeded and one.runs[0].began <= one.due.end + SLACK
+            for one in self._work.tasks_of(job)
+        ) and all(one.result == "success" for run in self._work.runs_of(job) for one in run.processes):
+            record = self._work.record
+            for alert in (one for one in record.notifications if one.job == job):
+                self.verdict.violate("false alert", job, alert.at)
+            for status in (one for one in record.statuses if one.job == job and one.needs_attention):
+                self.verdict.violate("red", job, status.at)

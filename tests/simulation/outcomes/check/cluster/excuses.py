@@ -1,0 +1,265 @@
+"""Decides whether an exception of `exceptions.py` explains why a duty was not done."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from tests.simulation.outcomes.check.cluster.children import STALE
+from tests.simulation.outcomes.check.cluster.duties import Duty
+from tests.simulation.outcomes.check.cluster.spans import MINUTE
+from tests.simulation.outcomes.check.cluster.tasks import Task
+from tests.simulation.outcomes.check.cluster.waits import Waits
+from tests.simulation.outcomes.check.timeline import SLACK, Span, moment, touches_any
+
+Excuses = dict[str, Callable[[Waits, Duty], bool]]
+
+
+def excuses_of(waits: Waits, duty: Duty, excuses: Excuses) -> list[str]:
+    return [name for name, applies in excuses.items() if applies(waits, duty)]
+
+
+def kills_of(waits: Waits, task: Task) -> list[float]:
+    """Return when a task can have been killed. The user has not seen the ID of a run without a process."""
+    known = {run for one in waits.tasks for run in one.runs}
+    kills = task.job.requests("kill")
+    return [one.at for one in kills if one.target in task.runs or (not task.runs and one.target not in known)]
+
+
+def _arrival(waits: Waits, duty: Duty) -> Span:
+    """Return when a duty was found to be due."""
+    if duty.task.is_local:
+        return duty.wait
+    return Span(duty.due.start, waits.fleet.decided(duty.due.end))
+
+
+def _since_due(duty: Duty) -> Span:
+    """Return the period in which a request can have cancelled a duty."""
+    return Span(duty.previous.process.at if duty.previous else duty.due.start, duty.wait.end)
+
+
+def _on_machines(duty: Duty, spans: list[Span]) -> list[Span]:
+    return spans + [span for one in duty.machines for span in duty.task.job.possible_on(one, spans)]
+
+
+def _is_start_of(duty: Duty, *kinds: str) -> bool:
+    return duty.kind == "start" and duty.task.kind in kinds
+
+
+# The user has stopped the job
+
+
+def _is_disabled(waits: Waits, duty: Duty) -> bool:
+    return _is_start_of(duty, "scheduled", "child") and touches_any(
+        duty.due, _on_machines(duty, duty.task.job.disabled)
+    )
+
+
+def _is_disabled_while_waiting(waits: Waits, duty: Duty) -> bool:
+    return touches_any(_since_due(duty), (moment(one.start) for one in duty.task.job.disabled))
+
+
+def _is_deleted(waits: Waits, duty: Duty) -> bool:
+    return touches_any(_since_due(duty), _on_machines(duty, duty.task.job.deleted))
+
+
+def _is_killed(waits: Waits, duty: Duty) -> bool:
+    return any(duty.task.due.start - SLACK <= at <= duty.wait.end + SLACK for at in kills_of(waits, duty.task))
+
+
+def _pauses(waits: Waits, duty: Duty) -> list[Span]:
+    own = _on_machines(duty, [span for one in duty.machines for span in waits.fleet.paused(one)])
+    is_everywhere = all(
+        touches_any(_arrival(waits, duty), duty.task.job.possible_on(one, waits.fleet.paused(one)))
+        for one in duty.machines
+    )
+    return [*_on_machines(duty, duty.task.job.possibly_paused), *own * is_everywhere]
+
+
+def _is_paused(waits: Waits, duty: Duty) -> bool:
+    is_recurring = _is_start_of(duty, "scheduled") and not duty.task.job.has("at")
+    return is_recurring and touches_any(_arrival(waits, duty), _pauses(waits, duty))
+
+
+def _is_paused_after_dispatch(waits: Waits, duty: Duty) -> bool:
+    """The run had a choice of machines, and the one that it was sent to was paused in the last seconds."""
+    machines = duty.task.candidates(waits.fleet, duty.due) * bool(duty.task.count)
+    requests = [moment(span.start) for one in machines for span in waits.fleet.paused(one)]
+    return _is_start_of(duty, "scheduled") and touches_any(duty.due, requests)
+
+
+def _is_excluded(waits: Waits, duty: Duty) -> bool:
+    job = duty.task.job
+    return _is_start_of(duty, "scheduled", "child") and not job.has("at") and touches_any(duty.due, job.excluded)
+
+
+def _has_lost_its_tag(waits: Waits, duty: Duty) -> bool:
+    task = duty.task
+    is_by_tags = task.machines is None or task.is_local
+    span = Span(task.due.start, duty.wait.end)
+    return is_by_tags and not task.count and not all(task.job.matches(one, span) for one in duty.machines)
+
+
+# Waiting runs
+
+
+def _is_not_caught_up(waits: Waits, duty: Duty) -> bool:
+    job = duty.task.job
+    return _is_start_of(duty, "scheduled", "child") and job.catch_up == "skip" and touches_any(duty.wait, duty.blocks)
+
+
+def _is_replaced_while_waiting(waits: Waits, duty: Duty) -> bool:
+    task = duty.task
+    if not _is_start_of(duty, "scheduled", "child") or task.job.catch_up == "all":
+        return False
+    turns = [span for one in (task, *waits.rivals(task)) for span in waits.busy(one)] * task.job.has("max_parallel")
+    newer = [one.due for one in waits.rivals(task) if one.kind != "manual" and one.due.end >= task.due.start]
+    return touches_any(duty.wait, [*duty.blocks, *turns]) and touches_any(duty.wait, newer)
+
+
+def _is_second_manual_run(waits: Waits, duty: Duty) -> bool:
+    if not _is_start_of(duty, "manual") or duty.task.job.concurrency == "allow":
+        return False
+    others = [one for task in waits.rivals(duty.task) if task.kind == "manual" for one in waits.duties[task]]
+    return any(one.wait.touches(duty.wait) for one in others) and touches_any(duty.wait, duty.blocks)
+
+
+def _is_not_needed(waits: Waits, duty: Duty) -> bool:
+    unready = [waits.fleet.outages(one, "unready") for one in duty.machines]
+    return duty.task.job.has("otherwise") and any(touches_any(duty.wait, spans) for spans in unready)
+
+
+# Overlap
+
+
+def _waiting_rivals(waits: Waits, duty: Duty) -> list[Span]:
+    others = [one for task in waits.rivals(duty.task) for one in waits.duties[task] if one.kind == "start"]
+    return [one.wait for one in others if one.process or (one.due.start <= duty.due.end and one.due != duty.due)]
+
+
+def _is_forbidden(waits: Waits, duty: Duty) -> bool:
+    task, job = duty.task, duty.task.job
+    if duty.kind != "start" or job.concurrency != "forbid" or (task.legs and not job.has("otherwise")):
+        return False
+    spans = [span for one in waits.rivals(task) for span in waits.busy(one)]
+    spans += _waiting_rivals(waits, duty) * (job.has("lock") or job.has_conditions)
+    return touches_any(_arrival(waits, duty), spans)
+
+
+def _finds_a_waiting_run(waits: Waits, duty: Duty) -> bool:
+    return (
+        duty.kind == "start" and not duty.task.legs and touches_any(_arrival(waits, duty), _waiting_rivals(waits, duty))
+    )
+
+
+def _is_queue_full(waits: Waits, duty: Duty) -> bool:
+    return duty.task.job.concurrency == "queue" and _finds_a_waiting_run(waits, duty)
+
+
+def _is_second_at_lock(waits: Waits, duty: Duty) -> bool:
+    job = duty.task.job
+    is_held = touches_any(_arrival(waits, duty), waits.lock_holders(job))
+    return is_held and job.concurrency != "allow" and _finds_a_waiting_run(waits, duty)
+
+
+def replacements(waits: Waits, task: Task) -> list[Span]:
+    """Return when another run can have replaced a task."""
+    others = [one for rival in waits.rivals(task) for one in waits.duties[rival] if one.kind == "start"]
+    return [one.wait for one in others if one.wait.end >= task.due.start - SLACK] * (task.job.concurrency == "replace")
+
+
+def _is_replaced(waits: Waits, duty: Duty) -> bool:
+    return touches_any(_since_due(duty), replacements(waits, duty.task))
+
+
+# Failures elsewhere, which have their own alert
+
+
+def _is_rollout_stopped(waits: Waits, duty: Duty) -> bool:
+    task = duty.task
+    if not task.job.has("max_parallel", "reboots") or task.job.has("keep_going") or duty.kind != "start":
+        return False
+    has_failed = any(not leg.has_succeeded or any(one.loss for one in leg.attempts) for leg in task.legs)
+    return has_failed or any(waits.may_be_lost_unseen(one) for one in waits.duties[task] if one is not duty)
+
+
+def _has_late_result(waits: Waits, duty: Duty) -> bool:
+    """A lost attempt has succeeded, or has reported its result before the cluster gave it up or could repeat it."""
+    previous = duty.previous
+    if duty.kind != "rerun" or previous.result == "lost":
+        return False
+    return not previous.is_given_up or duty.free + SLACK + MINUTE >= previous.reported or len(duty.machines) == 1
+
+
+# Exceptions that need an alert
+
+
+def _is_too_late(waits: Waits, duty: Duty) -> bool:
+    return duty.free + SLACK >= duty.deadline.start
+
+
+def _has_no_machine(waits: Waits, duty: Duty) -> bool:
+    span = Span(duty.task.due.start, duty.wait.end)
+    return duty.task.machines is None and not any(duty.task.job.matches(one, span) for one in duty.machines)
+
+
+def _is_offline(waits: Waits, duty: Duty) -> bool:
+    """Retries and manual runs are not caught up."""
+    fleet = waits.fleet
+    if _is_start_of(duty, "scheduled", "child") or (
+        duty.task.job.has("wake") and all(map(fleet.sleeps, duty.machines))
+    ):
+        return False
+    span = Span(duty.previous.end.start, duty.wait.end) if duty.previous else duty.wait
+    return all(touches_any(span, fleet.silences(one) + fleet.outages("", "losing packets")) for one in duty.machines)
+
+
+def _is_stale(waits: Waits, duty: Duty) -> bool:
+    return (
+        duty.task.is_local
+        and duty.kind == "retry"
+        and duty.previous.reported - duty.previous.process.ended > STALE - SLACK
+    )
+
+
+def _waits_into_a_blackout(waits: Waits, duty: Duty) -> bool:
+    return _is_start_of(duty, "scheduled", "child") and touches_any(duty.wait, duty.task.job.excluded)
+
+
+def _is_only_run_skipped(waits: Waits, duty: Duty) -> bool:
+    return duty.task.job.has("at") and touches_any(_arrival(waits, duty), _pauses(waits, duty))
+
+
+SILENT: Excuses = {
+    "disabled": _is_disabled,
+    "disabled while waiting": _is_disabled_while_waiting,
+    "deleted": _is_deleted,
+    "killed": _is_killed,
+    "paused": _is_paused,
+    "paused after dispatch": _is_paused_after_dispatch,
+    "blackout": _is_excluded,
+    "tags changed": _has_lost_its_tag,
+    "not needed": _is_not_needed,
+    "forbid": _is_forbidden,
+    "queue is full": _is_queue_full,
+    "one run waits for a lock": _is_second_at_lock,
+    "one manual run waits": _is_second_manual_run,
+    "replaced": _is_replaced,
+    "rollout stopped": _is_rollout_stopped,
+    "late result of a lost run": _has_late_result,
+}
+"""The user has asked for these, so they cause no alert."""
+
+OPTIONAL: Excuses = {"not caught up": _is_not_caught_up, "late run replaced": _is_replaced_while_waiting}
+"""These may cause an alert."""
+
+REPORTED: Excuses = {
+    "start deadline": _is_too_late,
+    "no machine": _has_no_machine,
+    "dispatched to a machine that fails": Waits.may_be_lost_unseen,
+    "lost": lambda _, duty: duty.kind == "retry" and duty.previous.loss is not None,
+    "retry or manual run not caught up": _is_offline,
+    "stale standalone result": _is_stale,
+    "outage ends in a blackout": _waits_into_a_blackout,
+    "only run skipped": _is_only_run_skipped,
+}
+"""These must cause an alert."""

@@ -1,0 +1,83 @@
+"""The machines of a story: their tags, their pauses, and when they could not work."""
+
+from __future__ import annotations
+
+from itertools import pairwise
+from math import inf
+
+from tests.simulation.outcomes.check.cluster.spans import DETECTION, RECOVERY, merged, padded, surrounded
+from tests.simulation.outcomes.check.timeline import Span, end_of_wait, touches_any
+from tests.simulation.outcomes.record import Record
+
+STOPPED = ("down", "off", "asleep")
+
+
+class Fleet:
+    def __init__(self, record: Record) -> None:
+        self._record = record
+        self._requests = [one for one in record.requests if not one.error]
+        self.names = list(record.machines)
+        self.leaderless = padded(self.outages("", "without a leader", "losing packets"), RECOVERY)
+        """When the cluster was possibly unable to decide anything."""
+        self._unreachable = {name: [*padded(self.away(name), RECOVERY), *self.leaderless] for name in self.names}
+
+    def sleeps(self, machine: str) -> bool:
+        return "sometimes_offline" in self._record.machines.get(machine, ())
+
+    def outages(self, machine: str, *kinds: str) -> list[Span]:
+        return merged(
+            Span(one.at, one.until) for one in self._record.outages if one.machine == machine and one.kind in kinds
+        )
+
+    def away(self, machine: str) -> list[Span]:
+        """Return when a machine had no contact with the leader."""
+        return self.outages(machine, *STOPPED, "cut off")
+
+    def offline(self, machine: str) -> list[Span]:
+        """Return when the cluster certainly knew that a machine was away."""
+        known = (Span(self.decided(one.start) + DETECTION, one.end) for one in self.away(machine))
+        return [one for one in known if one.start < one.end]
+
+    def unreachable(self, machine: str) -> list[Span]:
+        """Return when a machine was possibly unable to get an order or to report a result."""
+        return self._unreachable.get(machine, self.leaderless)
+
+    def silences(self, machine: str) -> list[Span]:
+        """Return the longest periods for which the leader can have heard nothing of a machine."""
+        away = self.away(machine)
+        return [one for one in merged(self.unreachable(machine)) if touches_any(one, away)]
+
+    def decided(self, at: float) -> float:
+        """Return by when the cluster has acted on an event."""
+        return end_of_wait(at, self.leaderless)
+
+    def reported(self, machine: str, at: float) -> float:
+        """Return by when the cluster knows of an event on a machine, and the machine of one in the cluster."""
+        return end_of_wait(at, self.unreachable(machine))
+
+    def selected(self, machine: str, selector: str) -> list[Span]:
+        """Return when a name or a tag stood for a machine. The empty selector stands for all."""
+        if "=" not in selector:
+            return [Span(-inf, inf)] * (selector in ("", machine))
+        roles = [(-inf, self._record.machines[machine]["role"])]
+        roles += [(one.at, one.role) for one in self._requests if one.action == "tag" and one.target == machine]
+        periods = pairwise([*roles, (inf, "")])
+        return merged(Span(start, end) for (start, role), (end, _) in periods if selector == f"role={role}")
+
+    def paused(self, machine: str) -> list[Span]:
+        """Return the pauses of a machine and of its tag. A new pause replaces the previous one of its target."""
+        pauses = [one for one in self._requests if one.action == "pause_machines"]
+        spans = []
+        for one in pauses:
+            end = min([one.time, *(new.at for new in pauses if new.target == one.target and new.at > one.at)])
+            spans += [
+                Span(max(one.at, tagged.start), min(end, tagged.end)) for tagged in self.selected(machine, one.target)
+            ]
+        return [one for one in spans if one.start < one.end]
+
+    def is_offline(self, machine: str, span: Span) -> bool:
+        return surrounded(span, self.offline(machine))
+
+    def awake_seconds(self, machine: str, span: Span) -> float:
+        asleep = (min(span.end, one.end) - max(span.start, one.start) for one in self.outages(machine, "asleep"))
+        return span.end - span.start - sum(max(0, one) for one in asleep)

@@ -1,0 +1,91 @@
+"""The rules for processes that must not run together: locks, `concurrency`, rollouts and reboots."""
+
+from __future__ import annotations
+
+from itertools import pairwise, permutations
+
+from tests.simulation.outcomes.check.cluster.legs import Attempt
+from tests.simulation.outcomes.check.cluster.tasks import Task
+from tests.simulation.outcomes.check.cluster.waits import Waits
+from tests.simulation.outcomes.check.timeline import SLACK, Span, moment, touches_any
+from tests.simulation.outcomes.check.verdict import Verdict
+
+
+def check_overlaps(waits: Waits, verdict: Verdict) -> None:
+    attempts = [(task, one) for task in waits.tasks for one in task.attempts if one.machine]
+    for (task, attempt), (other, earlier) in permutations(attempts, 2):
+        is_beside = earlier.process.at <= attempt.process.at < earlier.process.ended - 0.01
+        if is_beside and task is not other and (why := _exclusion(waits, task, attempt, other, earlier)):
+            if _is_abandoned(waits, other, earlier, attempt.process.at):
+                verdict.allow("lost run overlaps")
+            else:
+                verdict.violate("overlap", task.job.name, task.time, why)
+    for task, attempt in attempts:
+        _check_rollout(waits, task, attempt, verdict)
+        _check_retry_delays(waits, task, attempt, verdict)
+
+
+def _exclusion(waits: Waits, task: Task, attempt: Attempt, other: Task, earlier: Attempt) -> str:
+    """Return what keeps an attempt from starting while an earlier one of another task runs."""
+    job = task.job
+    if job.has("lock") and other.job.has("lock"):
+        return f"{other.job.name} holds the lock"
+    uses = earlier.machine == attempt.machine or attempt.machine in other.job.needs
+    if job.has("reboots") and other.job is not job and uses and not other.job.is_standalone:
+        return f"{other.job.name} uses the machine"
+    if (
+        other.job is not job
+        or job.concurrency == "allow"
+        or touches_any(Span(other.due.start, attempt.process.at), job.deleted)
+    ):
+        return ""
+    is_separate = job.is_standalone or (
+        waits.fleet.sleeps(earlier.machine) and _was_away(waits, earlier, attempt.process.at)
+    )
+    return "" if is_separate and earlier.machine != attempt.machine else f"concurrency: {job.concurrency}"
+
+
+def _was_away(waits: Waits, attempt: Attempt, until: float) -> bool:
+    return touches_any(Span(attempt.process.at, until), waits.fleet.silences(attempt.machine))
+
+
+def _is_abandoned(waits: Waits, task: Task, attempt: Attempt, at: float) -> bool:
+    """Whether the cluster can have given an attempt up: it was lost, or was killed while its machine was away."""
+    is_killed = task.job.concurrency == "replace" or any(one.target in task.runs for one in task.job.requests("kill"))
+    return bool(attempt.loss and attempt.loss.start <= at) or (is_killed and _was_away(waits, attempt, at))
+
+
+def _check_rollout(waits: Waits, task: Task, attempt: Attempt, verdict: Verdict) -> None:
+    job, at = task.job, attempt.process.at
+    if not job.has("max_parallel") or touches_any(Span(task.due.start - 120, at), job.deleted):
+        return
+    running = [
+        one
+        for other in (task, *waits.rivals(task))
+        for one in other.attempts
+        if one.process.at <= at < one.process.ended - 0.01 and not _is_abandoned(waits, other, one, at)
+        if not (waits.fleet.sleeps(one.machine) and _was_away(waits, one, at))
+    ]
+    if len(running) > job.options["max_parallel"]:
+        verdict.violate("overlap", job.name, task.time, "max_parallel")
+    failed = [leg.last for leg in task.legs if leg.last.result == "failed" and not leg.may_continue]
+    is_first = any(leg.attempts[0] is attempt for leg in task.legs)
+    is_heard = not touches_any(Span(task.due.start, at), waits.fleet.unreachable(attempt.machine))
+    if (
+        is_first
+        and not job.has("keep_going")
+        and any(one.reported + SLACK * (not is_heard or job.options["max_parallel"] > 1) < at for one in failed)
+    ):
+        verdict.violate("condition", job.name, task.time, "the rollout continues after a failure")
+
+
+def _check_retry_delays(waits: Waits, task: Task, attempt: Attempt, verdict: Verdict) -> None:
+    """A run holds its lock between its attempts, unless it waits for a pause, a machine or a condition."""
+    for other in waits.tasks if task.job.has("lock") else ():
+        if other is task or not other.job.has("lock"):
+            continue
+        blocks = [span for one in waits.duties[other] for span in one.blocks]
+        for before, after in (pair for leg in other.legs for pair in pairwise(leg.attempts)):
+            delay = Span(before.process.ended, after.process.at)
+            if delay.surrounds(moment(attempt.process.at)) and not touches_any(delay, blocks):
+                verdict.violate("overlap", task.job.name, task.time, f"{other.job.name} holds the lock for its retry")

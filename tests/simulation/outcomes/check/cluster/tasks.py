@@ -1,0 +1,109 @@
+"""The runs that the user expects of a job's schedule and requests, each with the legs that have started for it."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+
+from tests.simulation.outcomes.check.cluster.fleet import Fleet
+from tests.simulation.outcomes.check.cluster.jobs import Job
+from tests.simulation.outcomes.check.cluster.legs import Attempt, Leg, legs_of
+from tests.simulation.outcomes.check.timeline import Span, moment
+from tests.simulation.outcomes.clock import from_rfc3339
+from tests.simulation.outcomes.record import Process
+from tests.simulation.outcomes.story import scheduled_times
+
+
+@dataclass(eq=False)
+class Task:
+    """One run that the user expects, or allows."""
+
+    job: Job
+    time: int
+    """Its logical time."""
+    kind: str
+    """`scheduled`, `manual` or `child`."""
+    due: Span
+    """The earliest and the latest moment at which it becomes due."""
+    machines: list[str] | None = None
+    """The machines that it is for; None = the job's tags choose them."""
+    is_required: bool = True
+    """False if the record does not show whether a parent has triggered it."""
+    is_by_request: bool = False
+    """Whether a request has started the first run of its chain."""
+    done: list[str] = field(default_factory=list)
+    """The machines on which an earlier run for the same parent has done its work."""
+    legs: list[Leg] = field(default_factory=list)
+    runs: set[str] = field(default_factory=set)
+    """Its IDs, as far as the user has seen them."""
+
+    @property
+    def count(self) -> int:
+        """On how many machines it runs; 0 = on each of them."""
+        return self.job.count if self.machines is None else 0
+
+    @property
+    def is_local(self) -> bool:
+        """Whether its machine starts it without the cluster."""
+        return self.job.is_standalone and self.kind == "scheduled"
+
+    @property
+    def attempts(self) -> list[Attempt]:
+        return [one for leg in self.legs for one in leg.attempts]
+
+    def candidates(self, fleet: Fleet, span: Span) -> list[str]:
+        """Return the machines that it can have been for in a period."""
+        if self.machines is not None and not self.is_local:
+            return self.machines
+        return (
+            []
+            if self.job.is_monitor
+            else [one for one in self.machines or fleet.names if self.job.may_match(one, span)]
+        )
+
+    def leg_on(self, machine: str) -> Leg | None:
+        return next((leg for leg in self.legs if leg.first.machine == machine), None)
+
+    def add(self, fleet: Fleet, processes: list[Process]) -> Task:
+        may_move = self.machines is None and (self.count > 0 or self.job.has("retry_on"))
+        self.legs += legs_of(self.job, fleet, processes, may_move=may_move)
+        self.runs |= {one.run for one in processes}
+        return self
+
+
+def logical_time(process: Process) -> int:
+    return from_rfc3339(process.variables["MESHCRON_LOGICAL_TIME"])
+
+
+def by_run(processes: list[Process]) -> list[list[Process]]:
+    runs = defaultdict(list)
+    for one in processes:
+        runs[one.run].append(one)
+    return list(runs.values())
+
+
+def is_child(process: Process) -> bool:
+    return "MESHCRON_PARENT_RUN" in process.variables
+
+
+def own_tasks(job: Job, fleet: Fleet, processes: list[Process]) -> Iterator[Task]:
+    """A standalone job has a scheduled run on each machine."""
+    requests = job.requests("run")
+    for one in requests:
+        task = Task(
+            job, int(one.at // 1), "manual", moment(one.at), [one.target] if one.target else None, is_by_request=True
+        )
+        task.runs.add(one.run)
+        yield task.add(fleet, [process for process in processes if process.run == one.run])
+    scheduled = [one for one in processes if not is_child(one) and all(one.run != request.run for request in requests)]
+    for time in scheduled_times(job.options):
+        due = Span(time, time + job.options.get("jitter", 0))
+        found = [one for one in scheduled if logical_time(one) == time]
+        if not job.is_standalone:
+            yield Task(job, time, "scheduled", due).add(fleet, found)
+            continue
+        for machine in fleet.names:
+            own = [one for one in found if one.machine == machine]
+            if own or job.may_match(machine, due):
+                yield Task(job, time, "scheduled", due, [machine]).add(fleet, own)

@@ -1,0 +1,189 @@
+"""Finds out for how long each duty can have waited, by listing everything that the manual lets it wait for."""
+
+from __future__ import annotations
+
+from math import inf
+
+from tests.simulation.outcomes.check.cluster.duties import Duty, duties_of
+from tests.simulation.outcomes.check.cluster.fleet import STOPPED, Fleet
+from tests.simulation.outcomes.check.cluster.jobs import Job
+from tests.simulation.outcomes.check.cluster.legs import loss_of
+from tests.simulation.outcomes.check.cluster.spans import DETECTION, MINUTE, RECOVERY, padded
+from tests.simulation.outcomes.check.cluster.tasks import Task
+from tests.simulation.outcomes.check.timeline import SLACK, Span, end_of_wait, touches_any
+
+WAKING = 12
+"""The seconds in which a machine is woken, once the cluster knows that it is offline."""
+
+ROUNDS_MAX = 8
+"""Tasks wait for each other, so their waits are computed repeatedly until they no longer grow."""
+
+
+class Waits:
+    def __init__(self, tasks: list[Task], fleet: Fleet) -> None:
+        self.tasks, self.fleet = tasks, fleet
+        self.duties = {task: duties_of(task, fleet) for task in tasks}
+        for duty in self.all_duties():
+            duty.free, duty.limit = duty.due.end, self._limit(duty)
+        self.stranded: dict[Duty, list[tuple[str, Span]]] = {}
+        """For each duty, the outages of machines that can have failed just when they got its order."""
+        self._busy: dict[Task, list[Span]] = {}
+        for _ in range(ROUNDS_MAX):
+            before = [one.free for one in self.all_duties()]
+            self.stranded = {one: self._stranded(one) for one in self.all_duties()}
+            self._busy = {task: self._busy_spans(task) for task in tasks}
+            for duty in self.all_duties():
+                duty.blocks = [span for one in duty.machines for span in self._blocks(duty, one)]
+                duty.free = min((self._free(duty, one) for one in duty.machines), default=fleet.decided(duty.due.end))
+            if before == [one.free for one in self.all_duties()]:
+                break
+
+    def all_duties(self) -> list[Duty]:
+        return [one for duties in self.duties.values() for one in duties]
+
+    def rivals(self, task: Task) -> list[Task]:
+        """Return the other tasks of a job. Those of a standalone job on other machines are none."""
+        others = [one for one in self.tasks if one.job is task.job and one is not task]
+        return [one for one in others if not (task.is_local and one.is_local) or one.machines == task.machines]
+
+    def busy(self, task: Task) -> list[Span]:
+        """Return when a task was possibly in progress."""
+        return self._busy[task]
+
+    def open(self, task: Task) -> Span:
+        """Return the longest period in which a task can have been waiting or running."""
+        ends = [one.wait.end for one in self.duties[task]] + [one.end for one in self._busy[task]]
+        return Span(task.due.start, max([task.due.end, *ends]))
+
+    def lock_holders(self, job: Job) -> list[Span]:
+        sharing = [one for one in self.tasks if one.job is not job and one.job.has("lock") and job.has("lock")]
+        return [span for one in sharing for span in self._busy[one]]
+
+    def may_be_lost_unseen(self, duty: Duty) -> bool:
+        """Whether a duty can have become lost on a machine that never started it."""
+        job = duty.task.job
+        return any(loss_of(job, self.fleet, machine, span) for machine, span in self.stranded[duty])
+
+    def _limit(self, duty: Duty) -> float:
+        at = duty.deadline.end
+        return max(
+            [self.fleet.decided(at), *(self.fleet.reported(one, at) for one in duty.machines if duty.task.is_local)]
+        )
+
+    def _stranded(self, duty: Duty) -> list[tuple[str, Span]]:
+        if duty.task.is_local and duty.kind == "start":
+            return []
+        wait = duty.wait
+        machines = duty.task.candidates(self.fleet, wait) if duty.task.count else duty.machines
+        return [
+            (machine, silence)
+            for machine in machines
+            for silence in self.fleet.silences(machine)
+            if silence.touches(wait)
+            and not self.fleet.is_offline(machine, Span(wait.start, min(wait.end, silence.end - RECOVERY - SLACK - 1)))
+        ]
+
+    def _busy_spans(self, task: Task) -> list[Span]:
+        spans = [
+            Span(one.process.at, one.reported if one is leg.last and leg.may_continue else one.end.end)
+            for leg in task.legs
+            for one in leg.attempts
+        ]
+        for duty in self.duties[task]:
+            spans += [Span(max(duty.due.start, span.start), span.end) for _, span in self.stranded[duty]]
+            if duty.previous:
+                spans.append(Span(duty.previous.end.start, duty.wait.end))
+        return spans
+
+    def _free(self, duty: Duty, machine: str) -> float:
+        blocks = self._blocks(duty, machine)
+        obstacles = [
+            *blocks,
+            *self._other_runs(duty, machine),
+            *(span for _, span in self.stranded[duty] if duty.task.count),
+        ]
+        free = end_of_wait(duty.due.end, obstacles)
+        if touches_any(Span(duty.due.start, free), blocks):
+            obstacles += self._earlier_late_runs(duty, machine)
+            obstacles += duty.task.job.excluded
+        if duty.task.job.has("wake"):
+            obstacles = self._with_waking(duty, machine, obstacles)
+        return end_of_wait(duty.due.end, obstacles)
+
+    def _blocks(self, duty: Duty, machine: str) -> list[Span]:
+        """Return when a machine, a condition or a pause can have held a duty back."""
+        task, job, fleet = duty.task, duty.task.job, self.fleet
+        pauses = [*job.possibly_paused, *fleet.paused(machine)]
+        if task.is_local and duty.kind == "start":
+            return [*padded(fleet.outages(machine, *STOPPED), RECOVERY), *job.possible_on(machine, pauses)]
+        spans = [span for one in (machine, *job.needs) for span in fleet.unreachable(one)]
+        spans += pauses * (task.kind != "manual" or duty.kind != "start")
+        spans += padded(fleet.outages(machine, "unready"), MINUTE) * job.has("only_if")
+        if job.has("container"):
+            spans += padded(fleet.outages(machine, "without the container"), MINUTE)
+        if job.has("container"):  # a fault can hide the container until the next inquiry
+            spans += padded(
+                (span for one in task.candidates(fleet, duty.due) for span in fleet.unreachable(one)), MINUTE
+            )
+        if job.has("reboots"):
+            spans += padded((span for one in fleet.names for span in fleet.unreachable(one)), DETECTION)
+        for other in self.tasks:
+            if (
+                other.job.has("reboots")
+                and other is not task
+                and {machine, *job.needs} & set(other.candidates(fleet, other.due))
+            ):
+                spans += [self.open(other)] if other.job is not job else self._busy[other]
+        return spans
+
+    def _other_runs(self, duty: Duty, machine: str) -> list[Span]:
+        task, job = duty.task, duty.task.job
+        spans = self.lock_holders(job)
+        for other in self.rivals(task):
+            if job.has("lock", "max_parallel") or job.concurrency in ("forbid", "queue"):
+                spans += self._busy[other]
+            elif job.concurrency == "replace":  # the previous run must be killed first
+                spans += [span for one in other.attempts for span in self.fleet.unreachable(one.machine)]
+                spans += [span for one in self.duties[other] for _, span in self.stranded[one]]
+        if job.has("max_parallel", "reboots"):
+            spans += [
+                Span(one.process.at, one.reported)
+                for one in task.attempts
+                if one.process is not duty.process and one.machine != machine
+            ]
+            spans += [span for one in self.duties[task] if one is not duty for _, span in self.stranded[one]]
+            spans += [
+                Span(one.previous.end.start, one.wait.end)
+                for one in self.duties[task]
+                if one.previous and one.leg is not duty.leg
+            ]
+        if job.has("reboots"):
+            spans += [span for one in self.tasks if one.job is not job for span in self._busy[one]]
+        return spans
+
+    def _earlier_late_runs(self, duty: Duty, machine: str) -> list[Span]:
+        """The late runs of a machine start in the order of their times."""
+        return [
+            Span(one.due.start, max([one.wait.end, *(span.end for span in self._busy[one.task])]))
+            for one in self.all_duties()
+            if one.task is not duty.task and one.kind == "start" and machine in one.machines
+            if one.due.start <= duty.due.end and touches_any(one.wait, one.blocks)
+        ]
+
+    def _with_waking(self, duty: Duty, machine: str, obstacles: list[Span]) -> list[Span]:
+        """A machine that sleeps is in the way only until it has been woken. The job's own machine comes first."""
+        fleet, wakeable = self.fleet, []
+        for one in (machine, *duty.task.job.needs):
+            asleep = fleet.outages(one, "asleep", "off") if fleet.sleeps(one) else []
+            is_cut = [
+                span for span in asleep if touches_any(span, [*fleet.outages(one, "cut off"), *fleet.paused(one)])
+            ]
+            wakeable.append([span for span in padded(asleep, RECOVERY) if not touches_any(span, is_cut)])
+        firm = [one for one in obstacles if not any(one in spans for spans in wakeable)]
+        at = duty.due.end
+        for spans in wakeable * 2:
+            at = end_of_wait(at, firm)
+            for one in spans:
+                if one.touches(Span(at, at)):
+                    at = min(max(at, one.end), max(at, one.start + DETECTION) + WAKING + RECOVERY)
+        return [*firm, Span(-inf, at)]
