@@ -59,11 +59,18 @@ class Rounds:
         expected = {name: time_us + step_us for name, time_us in (round_.expected or {}).items() if name != parent}
         for name in child.job.parent_jobs:
             if name not in ends and self._leaves_no_records(name, at_us):
-                ends[name] = at_us, at_us
+                end_us = max(at_us, self._running_us(name))
+                ends[name] = end_us, end_us
                 if tick_us := self._disabled_tick_us(name):
                     expected[name] = max(expected.get(name, 0), tick_us)
         round_ = replace(round_, ends=dict(sorted(ends.items())), expected=dict(sorted(expected.items())) or UNSET)
         self._store(Join(child.uid, tuple(sorted(done)), round_))
+
+    def _running_us(self, name: str) -> int:
+        """Return the time of a stopped parent's run that has started, and can still end in this round; 0 = none."""
+        parent = self._state.named(name) if self._state.protocol >= Change.ENABLED_PARENTS else None
+        running = self._state.live_running(parent) if parent else []
+        return max((logical_in(one.env) for one in running if not is_manual_run(one.run_id)), default=0)
 
     def _disabled_tick_us(self, name: str) -> int:
         """Return the first scheduled time that a disabled parent loses; 0 = unknown, or it is not disabled."""
@@ -94,9 +101,8 @@ class Rounds:
         parent = self._state.named(name)
         if parent is None:
             return False
-        if parent.job.disabled:  # a run that has started still ends
-            running = self._state.live_running(parent) if self._state.protocol >= Change.ENABLED_PARENTS else []
-            return all(is_manual_run(one.run_id) for one in running)
+        if parent.job.disabled:
+            return True
         return self._state.protocol >= Change.STOPPED_PARENTS and is_stopped(self._state, parent, wall_us)
 
     def has_triggered(self, child: JobState, parent: str) -> bool:
