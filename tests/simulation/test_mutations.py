@@ -585,7 +585,7 @@ MUTATIONS = (
         "a run's parameters are not published",
         dispatch.Dispatch,
         "opened",
-        "len(theirs) < PUBLISH_MIN or theirs[0].env",
+        "len(theirs) < PUBLISH_MIN or (theirs[0].env or {}).keys() - {LOGICAL_TIME}",
         "len(theirs) < PUBLISH_MIN",
         orders.test_the_parameters_of_a_run_are_sent_only_to_the_agents_that_execute_it,
         "a run's parameters are published",
