@@ -33,11 +33,7 @@ QUICK_SEEDS = 4
 SINGLE_SEEDS = range(0, 400, 4)
 """The stories on one machine are cheap, so CI plays more of them."""
 
-OPEN_FINDINGS = {
-    58: "unless overlap is allowed, a retry waits for the other machines of its own run",
-    258: "a job with a condition loses a run that waits only for the lock",
-    338: "a run that was dispatched late starts after its start deadline",
-}
+OPEN_FINDINGS = {19: "a leader that resumes gives up the retry of a machine that was never offline"}
 """The seeds that fail until the product or its manual is corrected, each with its finding."""
 
 

@@ -9,134 +9,35 @@ from meshcron.domain.job_fields import ALL_FIELDS, MONITOR_KEYS, default_of
 from tests.simulation.cluster import seeded_rng
 from tests.simulation.options import NEEDS_THE_CLUSTER, OPTIONS, accepted
 from tests.simulation.outcomes.bodies import FIELDS, job_body
+from tests.simulation.outcomes.choices import (
+    ACTIONS,
+    AIMED,
+    AIMED_CHANCE,
+    CHILD_FEATURES,
+    FEATURES,
+    OUTAGES,
+    ROOM_EVERY,
+    ROOT_FEATURES,
+    SHAPES,
+    SIZES,
+    SMOOTH_CHANCE,
+    THEME_PLACEMENTS,
+    THEMES,
+    VALUES,
+)
 from tests.simulation.outcomes.clock import PERIOD, PERIODS
-from tests.simulation.outcomes.commands import CHECK, USUAL_SECONDS
-from tests.simulation.outcomes.machines import CONTAINER
+from tests.simulation.outcomes.commands import USUAL_SECONDS
 from tests.simulation.outcomes.story import Options, Step, Story, Time, names_in, parents_of
-
-SIZES = (1, 2, 2, 2, 3, 3, 3, 3, 4, 4, 5)
-
-ROOM_EVERY = 25
-"""One seed in so many has servers and a room of PCs."""
-
-SHAPES = (
-    {"a": ""},
-    {"a": "", "b": ""},
-    {"a": "", "b": ""},
-    {"a": "", "child": "a"},
-    {"a": "", "child": "a"},
-    {"a": "", "child": "a"},
-    {"a": "", "b": "", "child": "a"},
-    {"a": "", "child": "a", "grandchild": "child"},
-    {"a": "", "b": "", "child": "a,b"},
-)
-
-VALUES = {
-    "blackout": [Time(minute * PERIOD) for minute in range(PERIODS)],
-    "container": [CONTAINER],
-    "expires_at": [Time(130), Time(190)],
-    "grace": [15],
-    "jitter": [10],
-    "only_if": [CHECK],
-    "overdue_after": [90, 90, "never"],
-    "paused_until": [Time(50), Time(110)],
-    "retry_delay": [10, 20],
-    "skip": ["today", "tomorrow"],
-    "standalone": [True],
-    "start_deadline": [25, 45],
-    "starts_at": [Time(50), Time(110)],
-    "timeout": [10, 30],
-}
-"""The values that replace those of `OPTIONS`, which suit a faster clock. `tags` and `needs` depend on the machines."""
-
-FEATURES = (
-    (0.4, "concurrency"),
-    (0.35, "retries retry_delay? retry_backoff? retry_on?"),
-    (0.3, "on_lost"),
-    (0.3, "catch_up"),
-    (0.3, "start_deadline"),
-    (0.2, "timeout"),
-    (0.15, "max_parallel keep_going?"),
-    (0.05, "reboots max_parallel?"),
-    (0.1, "needs wake?"),
-    (0.12, "only_if otherwise?"),
-    (0.06, "container"),
-    (0.12, "wake"),
-    (0.08, "pause_after"),
-    (0.08, "overdue_after"),
-    (0.06, "fail_on_output"),
-    (0.05, "blackout"),
-    (0.04, "skip"),
-    (0.03, "disabled"),
-    (0.03, "paused_until"),
-)
-"""The chance that a job has some fields. One with a question mark is left out half of the time."""
-
-ROOT_FEATURES = (
-    (0.15, "standalone"),
-    (0.07, "executor grace"),
-    (0.1, "jitter"),
-    (0.05, "starts_at"),
-    (0.05, "expires_at"),
-)
-CHILD_FEATURES = ((0.35, "when"), (0.35, "on_parent"))
-
-OUTAGES = (
-    "crash",
-    "crash",
-    "restart",
-    "power_cut",
-    "power_cut",
-    "power_cut",
-    "suspend",
-    "suspend",
-    "partition",
-    "partition",
-)
-ACTIONS = (
-    *("outage",) * 12,
-    *("fail",) * 5,
-    *("slow", "slow", "slow", "run", "run", "run_on", "kill", "kill", "lose_packets"),
-    *(
-        "pause",
-        "pause_all",
-        "pause_machines",
-        "pause_machines",
-        "disable",
-        "rename",
-        "delete",
-        "tag",
-        "tag",
-        "acknowledge",
-    ),
-)
-
-AIMED = {
-    "only_if": ("unready", "unready"),
-    "container": ("move_container",),
-    "needs": ("outage",),
-    "wake": ("outage",),
-    "on_lost": ("outage",),
-    "standalone": ("outage",),
-    "retries": ("fail",),
-    "when": ("fail",),
-    "max_parallel": ("fail",),
-    "fail_on_output": ("fail",),
-    "pause_after": ("fail", "resume"),
-    "timeout": ("slow",),
-    "concurrency": ("slow",),
-    "executor": ("silence", "fail"),
-}
-"""The steps that put a field to use."""
-
-AIMED_CHANCE = 0.7
-SMOOTH_CHANCE = 0.05
-"""The chance that nothing goes wrong."""
 
 
 def cluster_story(seed: int) -> Story:
     rng = seeded_rng(seed, "story")
-    return _Generator(rng, _room(rng) if seed % ROOM_EVERY == 7 else _machines(rng)).story()
+    if seed % ROOM_EVERY == 7:
+        return _Generator(rng, _room(rng)).story()
+    if seed % 4 == 3:
+        machines = {f"host{number}": {"role": "web"} for number in range(rng.choice((2, 3)))}
+        return _Generator(rng, machines).sparse_story(THEMES[seed // 4 % len(THEMES)])
+    return _Generator(rng, _machines(rng)).story()
 
 
 def _machines(rng: Random) -> dict[str, Options]:
@@ -169,14 +70,36 @@ class _Generator:
             self._jobs[name] = _accepted(
                 name, self._trigger(parents) | self._placement() | lock | self._fields(parents)
             )
-        if any("container" in options for options in self._jobs.values()):
-            self._machines[rng.choice(list(self._machines))]["container"] = True
+        self._equip_machines()
         plan = [(rng.choice(ACTIONS), rng.choice(list(self._jobs))) for _ in range(rng.randint(2, 5))]
-        for job, options in self._jobs.items():
-            plan += [(one, job) for key in options for one in AIMED.get(key, ()) if rng.random() < AIMED_CHANCE]
-        plan = [] if rng.random() < SMOOTH_CHANCE else plan
+        plan += [one for one in self._aimed() if rng.random() < AIMED_CHANCE]
+        return self._with_steps([] if rng.random() < SMOOTH_CHANCE else plan)
+
+    def sparse_story(self, theme: str) -> Story:
+        """Return a story with a parent and a child, and with few steps besides those that their fields need."""
+        rng, (placement, *keys) = self._rng, theme.split()
+        first, *_, last = self._machines
+        parent = {"second": rng.randrange(5, PERIOD)} | THEME_PLACEMENTS.get(placement, {"on": last})
+        parent = self._jobs["a"] = _accepted("a", parent | self._values(keys))
+        child = rng.choice(({"on": first}, {"on": first}, {"on": first, "when": "always"}, {"on_parent": True}))
+        self._jobs["child"] = {"parents": "a"} | ({"on": first} if "executor" in parent else child)
+        self._equip_machines()
+        return self._with_steps([*dict.fromkeys(self._aimed()), (rng.choice(ACTIONS), "a"), ("outage", "a")][:4])
+
+    def _equip_machines(self) -> None:
+        if any("container" in options for options in self._jobs.values()):
+            self._machines[self._rng.choice(list(self._machines))]["container"] = True
+        for job in (name for name, options in self._jobs.items() if "wake" in options):
+            for machine in [one for one in self._users(job) if one != "host0"][-1:]:
+                self._machines[machine]["sometimes_offline"] = True
+
+    def _aimed(self) -> list[tuple[str, str]]:
+        return [(one, job) for job, options in self._jobs.items() for key in options for one in AIMED.get(key, ())]
+
+    def _with_steps(self, plan: list[tuple[str, str]]) -> Story:
         steps = [step for action, job in plan for step in self._steps(action, job)]
-        steps += [Step(rng.randrange(150), "enable", (job,)) for job, one in self._jobs.items() if "disabled" in one]
+        disabled = [job for job, options in self._jobs.items() if "disabled" in options]
+        steps += [Step(self._rng.randrange(150), "enable", (job,)) for job in disabled]
         return Story(self._jobs, tuple(sorted(steps, key=lambda one: one.at)), self._machines)
 
     # Jobs
@@ -192,18 +115,22 @@ class _Generator:
 
     def _placement(self) -> Options:
         tags = [{"tags": f"role={one['role']}"} for one in OPTIONS["tags"] if "role" in one]
-        named = {"on": self._rng.choice(list(self._machines))}
+        names = list(self._machines)
+        named = {"on": self._rng.choice(names + names[1:] * 2)}  # the first machine is often the only voter
         return self._rng.choice([{}, named, named, *tags, {"tags": "role=web:1"}])
 
     def _fields(self, parents: str) -> Options:
         rng = self._rng
         features = (*FEATURES, *(CHILD_FEATURES if parents else ROOT_FEATURES))
-        keys = [key for chance, text in features if rng.random() < chance for key in text.split()]
-        keys = [key.rstrip("?") for key in keys if not key.endswith("?") or rng.random() < 0.5]
-        values = VALUES | {"needs": list(self._machines)}
-        options = {key: rng.choice(values.get(key) or OPTIONS[key]) for key in keys}
+        options = self._values([key for chance, text in features if rng.random() < chance for key in text.split()])
         if parents and "executor" in self._jobs[parents.partition(",")[0]]:
             options.pop("on_parent", None)  # a monitor runs on no machine
+        return options
+
+    def _values(self, keys: list[str]) -> Options:
+        rng, values = self._rng, VALUES | {"needs": list(self._machines)}
+        keys = [key.rstrip("?") for key in keys if not key.endswith("?") or rng.random() < 0.5]
+        options = {key: rng.choice(values.get(key) or OPTIONS[key]) for key in keys}
         return options | ({"lasts": rng.choice((8, 20))} if rng.random() < 0.5 else {})
 
     # Steps
@@ -225,13 +152,19 @@ class _Generator:
                 targets = (machine, machine, machine, "leader", *(job,) * 3 * (at == during))
                 is_room = "pc0" in self._machines and rng.random() < 0.7
                 yield Step(at, fault, (seconds, "role=web" if is_room else rng.choice(targets)))
+            case "long outage" if "executor" not in options:  # it interrupts a long run, and crosses the next time
+                due %= (PERIODS - 1) * PERIOD
+                yield Step(max(0, due - 4), "slow", (job, rng.choice((40, 70, 90, 90))))
+                fault = rng.choice(("suspend", "suspend", "suspend", "partition", rng.choice(OUTAGES)))
+                since = rng.randrange(12, 35)
+                yield Step(due + since, fault, (PERIOD - since + rng.choice((3, 8, 8, 35)), job))
             case "fail":
                 for _ in range(rng.choice((1, 1, 2, 3))):
                     yield Step(max(0, due - 4), action, (job,))
                 if rng.random() < 0.15:
                     yield Step(due + lasts + 15, "acknowledge", (job,))
             case "slow" if "executor" not in options:
-                yield Step(max(0, due - 4), action, (job, rng.choice((40, 70, 90))))
+                yield Step(max(0, due - 4), action, (job, rng.choice((40, 70, 70, 90, 190))))
             case "unready" | "pause_machines":
                 yield Step(before, action, (seconds, rng.choice((machine, "role=web"))))
             case "move_container":

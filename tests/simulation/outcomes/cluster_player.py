@@ -28,7 +28,17 @@ PATIENT_SECONDS = 100
 STATUS_SECONDS = 20
 """How often the user reads the list of jobs."""
 
-FAULTS = ("crash", "restart", "power_cut", "suspend", "partition", "lose_packets", "unready", "move_container")
+FAULTS = (
+    "crash",
+    "restart",
+    "power_cut",
+    "shut_down",
+    "suspend",
+    "partition",
+    "lose_packets",
+    "unready",
+    "move_container",
+)
 """The methods of `Machines` that are steps."""
 
 WITHOUT_REQUEST = (*FAULTS, "fail", "slow", "silence")

@@ -63,7 +63,8 @@ class Commands(Conditions):
         self.output_problem = lambda: "the output matches" * has_error
         if has_error:  # the simulator does not search the output for an agent that was down
             host.ended[execution_id] = replace(host.ended[execution_id], exit_code=1)
-        self._end(execution_id, "killed" if code is None else "failed" if code or has_error else "success")
+        signalled = "interrupted" if execution_id in host.launcher.interrupted else "killed"
+        self._end(execution_id, signalled if code is None else "failed" if code or has_error else "success")
         if process.result == "success" and self._launches[execution_id].command != CHECK:
             self.on_success(host, process.job)
 

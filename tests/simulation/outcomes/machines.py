@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from math import inf
 
 from msgspec.structs import replace
@@ -26,6 +27,7 @@ TIMING = replace(SLOW, pause_us=2 * SECOND_US, stable_us=2 * SECOND_US, lost_us=
 
 CONTAINER = "db"
 REBOOT_SECONDS = 8
+SHUTDOWN_SECONDS = 5
 WAKE_SECONDS = 2
 PACKET_LOSS = 0.15
 
@@ -76,7 +78,7 @@ class Machines:
         [host] = (one for one in self._world.hosts if Lan.mac(one) == mac)
         for kind in ("asleep", "off") if SOMETIMES_OFFLINE in host.facts else ():
             if outage := self._open.get((host.name, kind)):
-                self._end_later(outage, WAKE_SECONDS, host.resume if kind == "asleep" else host.start)
+                self._end_later(outage, WAKE_SECONDS, host.resume if kind == "asleep" else partial(self._boot, host))
         return True
 
     def select(self, target: str) -> list[Host]:
@@ -104,6 +106,13 @@ class Machines:
     def power_cut(self, seconds: int, target: str) -> None:
         for host in self._running(target):
             self._power_off(host, seconds)
+
+    def shut_down(self, seconds: int, target: str) -> None:
+        """Power the machine off as systemd does. Its processes get TERM."""
+        for host in self._running(target):
+            self._world.silent_chance, self._calm_from = 0, self._now() + SHUTDOWN_SECONDS
+            host.shut_down()
+            self._begin(host.name, "off", seconds, partial(self._boot, host))
 
     def suspend(self, seconds: int, target: str) -> None:
         for host in self._running(target):
@@ -148,6 +157,13 @@ class Machines:
 
         self._calm_from = self._now() + 4
         host.sleep.later(SECOND_US // 10, stop)
+
+    def _boot(self, host: Host) -> None:
+        """A magic packet that arrives during a shutdown takes effect after it."""
+        if host.is_up:
+            self._begin(host.name, "off", 1, partial(self._boot, host))
+        else:
+            host.start()
 
     def _stop(self, host: Host) -> None:
         self._world.silent_chance, self._calm_from = 0, self._now() + 4

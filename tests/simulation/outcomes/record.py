@@ -50,7 +50,8 @@ class Process:
     variables: dict[str, str]
     ended: float = inf
     result: str = ""
-    """`success`, `failed`, `killed` by a signal, or `lost` with its machine's power; "" = it still runs."""
+    """`success`, `failed`, `killed` by a signal, `interrupted` by a shutdown, or `lost` with its machine's power;
+    "" = it still runs."""
 
     @property
     def job(self) -> str:

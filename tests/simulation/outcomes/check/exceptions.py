@@ -67,6 +67,9 @@ EXCEPTIONS = {
     "paused after dispatch": Citation(
         "how-it-works.md", "Disabling or pausing the job skips it, even if you undo that before the run is due."
     ),
+    "child on a paused machine": Citation(
+        "operating.md", "If only some of its machines are paused, a child job runs on the others, and skips those."
+    ),
     "deleted": Citation("jobs.md", "`meshcron rm JOB` deletes the job and its history."),
     "killed": Citation("jobs.md", "`meshcron history` shows a run that waits, and `meshcron kill JOB ID` cancels it."),
     "tags changed": Citation("configuration.md", "Jobs select machines by their tags."),
@@ -103,6 +106,22 @@ EXCEPTIONS = {
     ),
     "only run skipped": Citation(
         "job-rules.md", "**If a pause, a blackout or a calendar skips the only run, it is missed**, with an alert."
+    ),
+    # A run starts late, or gives way to a newer one.
+    "retry waits for other machines": Citation(
+        "job-rules.md",
+        "Unless `concurrency` is `allow`, a retry waits until the job runs on no other machine, and a queued run can "
+        "start before it.",
+    ),
+    "conditions at a lock": Citation("job-rules.md", "If the job has conditions, its `catch_up` limits them instead."),
+    "rollout's turn": Citation("jobs.md", "The limit applies to all runs of the job together."),
+    "late runs in order": Citation(
+        "job-rules.md",
+        "The late runs of a machine start in the order of their scheduled times, whether they waited for the machine, "
+        "`needs` or `only_if`.",
+    ),
+    "reboot in the way": Citation(
+        "job-rules.md", "**New runs go elsewhere if they can, or wait**, including manual runs and retries."
     ),
     # A job runs again, or beside a run that excludes it.
     "children start again": Citation(

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from tests.simulation.outcomes.check.cluster.children import STALE
 from tests.simulation.outcomes.check.cluster.duties import Duty
-from tests.simulation.outcomes.check.cluster.spans import MINUTE
+from tests.simulation.outcomes.check.cluster.results import STALE
+from tests.simulation.outcomes.check.cluster.spans import MINUTE, surrounded
 from tests.simulation.outcomes.check.cluster.tasks import Task
 from tests.simulation.outcomes.check.cluster.waits import Waits
 from tests.simulation.outcomes.check.timeline import SLACK, Span, moment, touches_any
@@ -87,6 +87,16 @@ def _is_paused_after_dispatch(waits: Waits, duty: Duty) -> bool:
     return _is_start_of(duty, "scheduled") and touches_any(duty.due, requests)
 
 
+def _is_child_on_a_paused_machine(waits: Waits, duty: Duty) -> bool:
+    """Another of its machines has run it, or can have been free to."""
+    task, fleet = duty.task, waits.fleet
+    if not _is_start_of(duty, "child") or task.count:
+        return False
+    others = [one for one in task.candidates(fleet, duty.wait) if one not in duty.machines]
+    is_paused = any(touches_any(duty.wait, fleet.paused(one)) for one in duty.machines)
+    return is_paused and (bool(task.legs) or any(not surrounded(duty.due, fleet.paused(one)) for one in others))
+
+
 def _is_excluded(waits: Waits, duty: Duty) -> bool:
     job = duty.task.job
     return _is_start_of(duty, "scheduled", "child") and not job.has("at") and touches_any(duty.due, job.excluded)
@@ -113,6 +123,7 @@ def _is_replaced_while_waiting(waits: Waits, duty: Duty) -> bool:
         return False
     turns = [span for one in (task, *waits.rivals(task)) for span in waits.busy(one)] * task.job.has("max_parallel")
     newer = [one.due for one in waits.rivals(task) if one.kind != "manual" and one.due.end >= task.due.start]
+    turns += waits.lock_holders(task.job) * task.job.has_conditions  # "conditions at a lock"
     return touches_any(duty.wait, [*duty.blocks, *turns]) and touches_any(duty.wait, newer)
 
 
@@ -124,8 +135,9 @@ def _is_second_manual_run(waits: Waits, duty: Duty) -> bool:
 
 
 def _is_not_needed(waits: Waits, duty: Duty) -> bool:
-    unready = [waits.fleet.outages(one, "unready") for one in duty.machines]
-    return duty.task.job.has("otherwise") and any(touches_any(duty.wait, spans) for spans in unready)
+    job = duty.task.job
+    failed = [moment(one.at) for one in job.checks if one.result == "failed" and one.machine in duty.machines]
+    return job.has("otherwise") and touches_any(duty.wait, failed)
 
 
 # Overlap
@@ -209,6 +221,8 @@ def _is_offline(waits: Waits, duty: Duty) -> bool:
         duty.task.job.has("wake") and all(map(fleet.sleeps, duty.machines))
     ):
         return False
+    if duty.previous and duty.previous.process.result == "interrupted" and not duty.previous.loss:
+        return False  # the retry waits for the boot
     span = Span(duty.previous.end.start, duty.wait.end) if duty.previous else duty.wait
     return all(touches_any(span, fleet.silences(one) + fleet.outages("", "losing packets")) for one in duty.machines)
 
@@ -236,6 +250,7 @@ SILENT: Excuses = {
     "killed": _is_killed,
     "paused": _is_paused,
     "paused after dispatch": _is_paused_after_dispatch,
+    "child on a paused machine": _is_child_on_a_paused_machine,
     "blackout": _is_excluded,
     "tags changed": _has_lost_its_tag,
     "not needed": _is_not_needed,

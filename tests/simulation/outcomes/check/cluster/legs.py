@@ -8,7 +8,7 @@ from math import inf
 from tests.simulation.outcomes.check.cluster.fleet import Fleet
 from tests.simulation.outcomes.check.cluster.jobs import Job
 from tests.simulation.outcomes.check.cluster.spans import DETECTION, MINUTE, RECOVERY, surrounded
-from tests.simulation.outcomes.check.timeline import SLACK, Span, moment
+from tests.simulation.outcomes.check.timeline import SLACK, Span, moment, touches_any
 from tests.simulation.outcomes.record import Process
 
 REBOOT_AFTER_FAILURE = 70 * MINUTE / 60
@@ -20,7 +20,7 @@ class Attempt:
 
     process: Process
     result: str
-    """As for the process, but `failed` after its timeout."""
+    """As for the process, but `failed` after its timeout or a shutdown."""
     reported: float
     """By when the cluster knows its result."""
     loss: Span | None
@@ -114,6 +114,12 @@ def _attempt(job: Job, fleet: Fleet, process: Process) -> Attempt:
     if result == "killed" and span.end - span.start >= timeout - 1:
         result = "failed"
     loss = loss_of(job, fleet, machine, span)
+    if result == "interrupted":  # its agent reports that before the machine is off, unless it cannot reach the leader
+        is_heard = not touches_any(moment(span.end), [*fleet.outages(machine, "cut off"), *fleet.leaderless])
+        was_present = not touches_any(Span(span.start, span.end - SLACK - 1), fleet.silences(machine))
+        result, loss = "lost" if job.has("reboots") else "failed", None if is_heard and was_present else loss
+        if not job.has("reboots"):
+            return Attempt(process, result, reported, loss, is_given_up=False)
     if job.has("reboots"):
         reported = fleet.reported(machine, process.ended + (REBOOT_AFTER_FAILURE if result == "failed" else 0))
         is_overdue = reported >= process.at + timeout - SLACK

@@ -76,7 +76,9 @@ class Problems:
             self._verdict.violate(
                 "dropped", task.job.name, task.time, f"its {duty.kind} on {' or '.join(duty.machines)}"
             )
-        if self._is_stopped(duty) or not (optional or reported or duty.previous or "tags changed" in silent):
+        if (duty.kind == "start" and task.is_stopped(self._fleet)) or not (
+            optional or reported or duty.previous or "tags changed" in silent
+        ):
             return
         is_certain = task.is_required and not (silent or optional or is_unfinished)
         if duty.previous and duty.previous.result == "success":
@@ -86,14 +88,6 @@ class Problems:
             is_certain = False
         since = duty.previous.end.start if duty.previous else duty.due.start
         yield Problem(task, _machine(duty), ANY, self._until_end(task, since), is_certain)
-
-    def _is_stopped(self, duty: Duty) -> bool:
-        """Whether a duty was certainly skipped at the user's request."""
-        task, job = duty.task, duty.task.job
-        if duty.kind != "start" or task.kind == "manual" or job.has("at") or task.is_local:
-            return False
-        stops = [*job.disabled, *job.deleted, *job.paused * (task.kind == "scheduled")]
-        return surrounded(Span(task.due.start, self._fleet.decided(task.due.end)), stops)
 
     def _of_leg(self, task: Task, leg: Leg) -> Iterator[Problem]:
         last, waits = leg.last, self._waits
@@ -114,7 +108,9 @@ class Problems:
                 not touches_any(Span(task.due.start, span.end), withdrawn) and span.end + 2 * SLACK < self._record.ended
             )
             is_certain = is_certain and not any(one.result == "success" for one in leg.attempts[:-1])
-            yield Problem(task, last.machine * (not task.count), ("failure",), span, is_certain)
+            is_unseen = last.may_be_lost and touches_any(moment(last.process.at), self._fleet.unreachable(last.machine))
+            events = ANY if is_unseen else ("failure",)  # nobody knows whether such a lost run has started
+            yield Problem(task, last.machine * (not task.count), events, span, is_certain)
         elif last.result == "killed" and (
             len(leg.attempts) > 1
             or last.reported > last.process.ended

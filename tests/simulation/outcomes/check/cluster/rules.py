@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
-from tests.simulation.outcomes.check.cluster.alerts import Alerts
+from tests.simulation.outcomes.check.cluster.alerts import check_alerts
 from tests.simulation.outcomes.check.cluster.children import Children
 from tests.simulation.outcomes.check.cluster.fleet import Fleet
 from tests.simulation.outcomes.check.cluster.jobs import Job
+from tests.simulation.outcomes.check.cluster.overdue import check_overdue
 from tests.simulation.outcomes.check.cluster.overlaps import check_overlaps
 from tests.simulation.outcomes.check.cluster.problems import Problems
+from tests.simulation.outcomes.check.cluster.reports import JobReport
 from tests.simulation.outcomes.check.cluster.starts import Starts
+from tests.simulation.outcomes.check.cluster.streaks import check_streaks
 from tests.simulation.outcomes.check.cluster.tasks import Task, own_tasks
 from tests.simulation.outcomes.check.cluster.waits import Waits
 from tests.simulation.outcomes.check.timeline import Timeline
@@ -29,5 +32,8 @@ def judge_cluster(record: Record) -> Verdict:
     check_overlaps(waits, verdict)
     problems = list(Problems(record, waits, verdict).find())
     for job in jobs:
-        Alerts(job, problems, record, waits, verdict).check()
+        report = JobReport(job, problems, record, waits, verdict)
+        check_alerts(report)
+        check_overdue(report)
+        check_streaks(report)
     return verdict

@@ -130,7 +130,8 @@ class Starts:
         is_paused_child = task.kind == "child" and touches_any(
             duty.wait, [*job.possibly_paused, *fleet.paused(process.machine)]
         )
-        if process.at > duty.deadline.end + SLACK and not is_extended and not is_paused_child:
+        is_rerun = job.has("on_lost") and self._waits.may_be_lost_unseen(duty)  # it has a deadline of its own
+        if process.at > duty.deadline.end + SLACK and not is_rerun and not is_extended and not is_paused_child:
             self._violate("condition", task, "after its start deadline")
         absences = fleet.outages(process.machine, *STOPPED) if task.is_local else fleet.offline(process.machine)
         for absence in (

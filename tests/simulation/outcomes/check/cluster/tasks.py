@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from tests.simulation.outcomes.check.cluster.fleet import Fleet
 from tests.simulation.outcomes.check.cluster.jobs import Job
 from tests.simulation.outcomes.check.cluster.legs import Attempt, Leg, legs_of
+from tests.simulation.outcomes.check.cluster.spans import surrounded
 from tests.simulation.outcomes.check.timeline import Span, moment
 from tests.simulation.outcomes.clock import from_rfc3339
 from tests.simulation.outcomes.record import Process
@@ -61,6 +62,14 @@ class Task:
             if self.job.is_monitor
             else [one for one in self.machines or fleet.names if self.job.may_match(one, span)]
         )
+
+    def is_stopped(self, fleet: Fleet) -> bool:
+        """Whether it was certainly skipped at the user's request."""
+        job = self.job
+        if self.kind == "manual" or job.has("at") or self.is_local:
+            return False
+        stops = [*job.disabled, *job.deleted, *job.paused * (self.kind == "scheduled")]
+        return surrounded(Span(self.due.start, fleet.decided(self.due.end)), stops)
 
     def leg_on(self, machine: str) -> Leg | None:
         return next((leg for leg in self.legs if leg.first.machine == machine), None)

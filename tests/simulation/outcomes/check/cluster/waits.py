@@ -1,7 +1,11 @@
-"""Finds out for how long each duty can have waited, by listing everything that the manual lets it wait for."""
+"""Finds out for how long each duty can have waited, by listing everything that the manual lets it wait for.
+
+A name in quotes is that of an exception in `exceptions.py`.
+"""
 
 from __future__ import annotations
 
+from itertools import pairwise
 from math import inf
 
 from tests.simulation.outcomes.check.cluster.duties import Duty, duties_of
@@ -99,7 +103,7 @@ class Waits:
         blocks = self._blocks(duty, machine)
         obstacles = [
             *blocks,
-            *self._other_runs(duty, machine),
+            *self._other_runs(duty),
             *(span for _, span in self.stranded[duty] if duty.task.count),
         ]
         free = end_of_wait(duty.due.end, obstacles)
@@ -125,9 +129,12 @@ class Waits:
             spans += padded(
                 (span for one in task.candidates(fleet, duty.due) for span in fleet.unreachable(one)), MINUTE
             )
+        if task.count:  # the machine can have lost its tag
+            tagged = [Span(-inf, -inf), *fleet.selected(machine, job.selector), Span(inf, inf)]
+            spans += [Span(one.end, later.start) for one, later in pairwise(tagged) if one.end < later.start]
         if job.has("reboots"):
             spans += padded((span for one in fleet.names for span in fleet.unreachable(one)), DETECTION)
-        for other in self.tasks:
+        for other in self.tasks:  # "reboot in the way"
             if (
                 other.job.has("reboots")
                 and other is not task
@@ -136,33 +143,34 @@ class Waits:
                 spans += [self.open(other)] if other.job is not job else self._busy[other]
         return spans
 
-    def _other_runs(self, duty: Duty, machine: str) -> list[Span]:
+    def _other_runs(self, duty: Duty) -> list[Span]:
+        """Return when other processes can have kept a duty from its lock or its turn."""
         task, job = duty.task, duty.task.job
+        is_lone_retry = duty.previous and job.concurrency != "allow"  # "retry waits for other machines"
         spans = self.lock_holders(job)
         for other in self.rivals(task):
-            if job.has("lock", "max_parallel") or job.concurrency in ("forbid", "queue"):
+            if job.has("lock", "max_parallel") or job.concurrency in ("forbid", "queue") or is_lone_retry:
                 spans += self._busy[other]
             elif job.concurrency == "replace":  # the previous run must be killed first
                 spans += [span for one in other.attempts for span in self.fleet.unreachable(one.machine)]
                 spans += [span for one in self.duties[other] for _, span in self.stranded[one]]
-        if job.has("max_parallel", "reboots"):
-            spans += [
-                Span(one.process.at, one.reported)
-                for one in task.attempts
-                if one.process is not duty.process and one.machine != machine
-            ]
-            spans += [span for one in self.duties[task] if one is not duty for _, span in self.stranded[one]]
-            spans += [
-                Span(one.previous.end.start, one.wait.end)
-                for one in self.duties[task]
-                if one.previous and one.leg is not duty.leg
-            ]
+        if job.has("max_parallel", "reboots") or is_lone_retry:  # "rollout's turn"
+            spans += self._other_legs(duty)
         if job.has("reboots"):
             spans += [span for one in self.tasks if one.job is not job for span in self._busy[one]]
         return spans
 
+    def _other_legs(self, duty: Duty) -> list[Span]:
+        attempts = [one for leg in duty.task.legs if leg is not duty.leg for one in leg.attempts]
+        others = [one for one in self.duties[duty.task] if one is not duty]
+        return [
+            *(Span(one.process.at, one.reported) for one in attempts),
+            *(span for one in others for _, span in self.stranded[one]),
+            *(Span(one.previous.end.start, one.wait.end) for one in others if one.previous and one.leg is not duty.leg),
+        ]
+
     def _earlier_late_runs(self, duty: Duty, machine: str) -> list[Span]:
-        """The late runs of a machine start in the order of their times."""
+        """The late runs of a machine start in the order of their times: "late runs in order"."""
         return [
             Span(one.due.start, max([one.wait.end, *(span.end for span in self._busy[one.task])]))
             for one in self.all_duties()
