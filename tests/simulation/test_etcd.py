@@ -283,7 +283,7 @@ def test_agents_that_lost_their_data_restore_the_newest_run_records_from_etcd() 
         members_become(world, world.hosts, 15)
         kept = [one for one in before if one in runs_of(world, uid)]
         assert RECORDS_KEPT <= len(kept) < len(before)
-        assert set(before[-RECORDS_KEPT + 3 :]) <= set(kept)
+        assert all(one in kept for one in before[-RECORDS_KEPT + 3 :])
         finish(world)
 
 
