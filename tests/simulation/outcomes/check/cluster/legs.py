@@ -121,7 +121,9 @@ def _attempt(job: Job, fleet: Fleet, process: Process) -> Attempt:
         if not job.has("reboots"):
             return Attempt(process, result, reported, loss, is_given_up=False)
     if job.has("reboots"):
-        reported = fleet.reported(machine, process.ended + (REBOOT_AFTER_FAILURE if result == "failed" else 0))
+        reported = fleet.reported(
+            machine, process.ended + (REBOOT_AFTER_FAILURE if result in ("failed", "killed") else 0)
+        )
         is_overdue = reported >= process.at + timeout - SLACK
         loss = Span(min(process.at + timeout, process.ended), reported) if is_overdue or result == "lost" else loss
         return Attempt(process, "success" if result == "lost" else result, reported, loss, is_given_up=False)

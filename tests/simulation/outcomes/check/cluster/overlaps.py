@@ -80,9 +80,9 @@ def _check_rollout(waits: Waits, task: Task, attempt: Attempt, verdict: Verdict)
 
 
 def _check_retry_delays(waits: Waits, task: Task, attempt: Attempt, verdict: Verdict) -> None:
-    """A run holds its lock between its attempts, unless it waits for a pause, a machine or a condition."""
+    """A run holds its lock between its attempts, unless it waits for a pause or a machine, or has conditions."""
     for other in waits.tasks if task.job.has("lock") else ():
-        if other is task or not other.job.has("lock"):
+        if other is task or not other.job.has("lock") or other.job.has_conditions:
             continue
         blocks = [span for one in waits.duties[other] for span in one.blocks]
         for before, after in (pair for leg in other.legs for pair in pairwise(leg.attempts)):

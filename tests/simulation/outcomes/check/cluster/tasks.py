@@ -47,7 +47,7 @@ class Task:
     @property
     def is_local(self) -> bool:
         """Whether its machine starts it without the cluster."""
-        return self.job.is_standalone and self.kind == "scheduled"
+        return self.job.is_standalone and self.kind == "scheduled" and self.machines is not None
 
     @property
     def attempts(self) -> list[Attempt]:
@@ -112,6 +112,8 @@ def own_tasks(job: Job, fleet: Fleet, processes: list[Process]) -> Iterator[Task
         if not job.is_standalone:
             yield Task(job, time, "scheduled", due).add(fleet, found)
             continue
+        if not any(job.matches(one, due) for one in fleet.names):  # it is missed if it has no machine
+            yield Task(job, time, "scheduled", due, is_required=not any(job.may_match(one, due) for one in fleet.names))
         for machine in fleet.names:
             own = [one for one in found if one.machine == machine]
             if own or job.may_match(machine, due):

@@ -149,9 +149,10 @@ class Waits:
         is_lone_retry = duty.previous and job.concurrency != "allow"  # "retry waits for other machines"
         spans = self.lock_holders(job)
         for other in self.rivals(task):
-            if job.has("lock", "max_parallel") or job.concurrency in ("forbid", "queue") or is_lone_retry:
+            replaces = job.concurrency == "replace" and other.due.start <= task.due.end  # only a previous run
+            if job.has("lock", "max_parallel") or (job.concurrency != "allow" and not replaces) or is_lone_retry:
                 spans += self._busy[other]
-            elif job.concurrency == "replace":  # the previous run must be killed first
+            elif replaces:  # the previous run must be killed first
                 spans += [span for one in other.attempts for span in self.fleet.unreachable(one.machine)]
                 spans += [span for one in self.duties[other] for _, span in self.stranded[one]]
         if job.has("max_parallel", "reboots") or is_lone_retry:  # "rollout's turn"
