@@ -50,7 +50,8 @@ def seed_case(seed):
 @pytest.mark.parametrize("seed", [seed_case(one) for one in sorted({*range(SEEDS), *SINGLE_SEEDS, *OPEN_FINDINGS})])
 def test_a_random_story_has_the_outcome_that_its_user_expects(seed):
     with replayed(seed, f"scripts/seeds --stories 1 {seed}"):
-        failure = failure_of(seed)
+        # shrinking can take minutes, and an open finding needs none
+        failure = violations(story_of(seed)) if seed in OPEN_FINDINGS else failure_of(seed)
         assert not failure, f"\n{failure}"
 
 
