@@ -122,6 +122,11 @@ def planned(job, rng, earlier):
     return Run(job, attempts, retries, warned)
 
 
+def yearly(due):
+    """A recurring schedule with this time. An `@at` job would miss its run on a paused machine."""
+    return f"{due:%S %M %H %d %m} *"
+
+
 def start(cluster, run, rng):
     """Configure and start a planned run. Random delays vary the order in which the machines finish."""
     hang = "exec sleep 120"
@@ -134,7 +139,7 @@ def start(cluster, run, rng):
     due = datetime.now(UTC) + timedelta(seconds=5)
     job = {
         "command": f"case $MESHCRON_AGENT-$MESHCRON_ATTEMPT in {' '.join(cases)} esac",
-        "schedule": f"@at {due:%FT%TZ}" if run.has("skipped") else "@manually",
+        "schedule": yearly(due) if run.has("skipped") else "@manually",
         "timeout": "4s" if run.has("timeout") else None,
         "retries": run.retries,
     }
@@ -754,7 +759,7 @@ def cause_hidden_problems(server, marker):
     for _ in range(2):
         server.call("POST", "/v1/jobs/split/run?wait=30")
     server.call("POST", "/v1/pause", {"tag": "meshcron.host=nas"})
-    run_on_schedule(server, "split")
+    run_on_schedule(server, "split", schedule=yearly(datetime.now(UTC) + timedelta(seconds=5)))
     run_on_schedule(server, "missed", tags={"role": "none"})
     wait_for(lambda: server.call("GET", "/v1/jobs/split")["last_run"]["status"] == "success", "split", WAIT_SECONDS)
     for name in ("overdue", "overdue-then-failed"):
