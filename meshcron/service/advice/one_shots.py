@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from msgspec.structs import replace
+
 from meshcron.domain.model import Job, Status, is_scheduled_run
 from meshcron.domain.reasons import RESCHEDULED
 from meshcron.service.advice.remedies import Advice
+from meshcron.service.advice.timing import first_tick
 from meshcron.service.service import Service
 
 ALREADY_RUN = "an ephemeral job with this name has already run for this time, so it will not run again"
@@ -32,7 +35,8 @@ def _cancels(service: Service, job: Job) -> bool:
     armed = [one for one in catalog.open.values() if one.uid == view.uid and one.status is Status.ARMED]
     if view.job.schedule != job.schedule:
         run_ids = [one.run_id for one in armed] + [one.run_id for one in catalog.waiting_for(view.uid)]
-        return any(map(is_scheduled_run, run_ids))
+        old, new = (replace(one, jitter=0, starts_at_wall_us=0, expires_at_wall_us=0) for one in (view.job, job))
+        return any(map(is_scheduled_run, run_ids)) and first_tick(service, old, 0) != first_tick(service, new, 0)
     records = service.tables.history(filters={"uid": view.uid}, offset=0, limit=RECORDS_MAX)
     cancelled = (*armed, *(one for one in records if one.revision == view.revision))
     return any(one.reason == RESCHEDULED + job.schedule for one in cancelled)

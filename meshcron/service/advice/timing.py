@@ -44,11 +44,11 @@ def _changed_delay(service: Service, old: Job, new: Job) -> Iterator[Advice]:
 
 def passed_time(service: Service, job: Job) -> Iterator[Advice]:
     """A warning if an `@at` job is enabled after its time, and has not run since."""
-    is_once = "@at" in job.schedule.lower().split() and not (job.disabled or job.parent_jobs)
+    is_once = job.runs_once and not (job.disabled or job.parent_jobs)
     view = service.find_job(job.name) if is_once else None
     if view is None or view.next_wall_us or view.job.schedule != job.schedule:
         return
-    at_us = _first_tick(service, job, 0)
+    at_us = first_tick(service, job, 0)
     if not at_us or (view.job.disabled and at_us > service.cluster.cluster_wall_us()):
         return
     if view.last_success_wall_us < at_us and not _has_run(service, view.uid, at_us, INDEFINITE_US):
@@ -61,7 +61,7 @@ def late_first_run(service: Service, job: Job) -> Iterator[Advice]:
     if not job.starts_at_wall_us or job.is_monitor or "@every" not in job.schedule.lower().split():
         return
     view, now_us = service.find_job(job.name), service.cluster.cluster_wall_us()
-    first_us = _first_tick(service, job, (view.created_wall_us if view else now_us) + SECOND_US)
+    first_us = first_tick(service, job, (view.created_wall_us if view else now_us) + SECOND_US)
     if now_us < job.starts_at_wall_us + DAY_US <= first_us:
         text = f"@every counts from the job's creation, not from starts_at, so it first runs at {time_words(first_us)}"
         yield Advice("starts_at", text, ("a cron expression; for every second Monday, '0 3 * * MON' with weeks 2",))
@@ -82,7 +82,7 @@ def unset_variables(service: Service, job: Job) -> Iterator[Advice]:
         yield Advice("", f"{subject} unset until all machines are upgraded, and have run that version for ten minutes")
 
 
-def _first_tick(service: Service, job: Job, since_us: int) -> int:
+def first_tick(service: Service, job: Job, since_us: int) -> int:
     """A job's first tick from `since_us` on, even if it will be skipped; 0 = none."""
     return next(service.schedules.between(replace(job, blackout=(), skip=()), since_us, INDEFINITE_US), 0) or 0
 

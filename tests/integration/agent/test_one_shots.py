@@ -39,6 +39,9 @@ def test_a_new_time_says_that_it_cancels_the_retry(agent, way):
     path = f"/v1/jobs/{job['name']}/executions"
     wait_for(lambda: [one["status"] for one in agent.call("GET", path)] == ["failed"], "the first attempt")
 
+    same_time = {"schedule": job["schedule"].replace("Z", "+00:00")}
+    dry_run = agent.call("POST", "/v1/apply", {"jobs": [job | same_time], "dry_run": True})
+    assert (dry_run["changes"][0]["action"], "the new time cancels" in str(dry_run)) == ("change", False)
     assert "the new time cancels" in edited(agent, way, job, {"schedule": "@at 2098-01-01T00:00:00Z"})
     assert "the new time cancels" not in edited(agent, way, job, {"schedule": "@at 2099-01-01T00:00:00Z"})
     assert sorted(one["status"] for one in agent.call("GET", path)) == ["failed", "skipped"]
