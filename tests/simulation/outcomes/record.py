@@ -102,7 +102,7 @@ class Outage:
     """Empty for the whole cluster."""
     until: float
     kind: str = "down"
-    """Of a machine: its agent is `down`, or it is `off`, `asleep`, `cut off` from the leader, `unready` for the
+    """The agent is `down`, or its machine is `off`, `asleep`, `cut off` from the leader, `unready` for the
     checks of jobs, or `without the container`. Of the cluster: it is `without a leader`, or `losing packets`."""
 
     def __str__(self) -> str:

@@ -12,7 +12,7 @@ from tests.simulation.outcomes.check.cluster.tasks import Task
 from tests.simulation.outcomes.check.timeline import SLACK, Span, moment, touches_any
 
 STALE = 10
-"""Of the standalone results that have waited for so long, only the newest causes a retry and starts child jobs."""
+"""Only the newest standalone result that has waited for this long causes a retry and starts child jobs."""
 
 
 class Trigger(NamedTuple):
