@@ -222,7 +222,7 @@ class LeaderTerm:
     def _list_candidates(self, turn: Turn) -> None:
         heard = [pair for pair in self._candidates.values() if pair[0].is_heard]
         unheard = [pair for pair in self._candidates.values() if not pair[0].is_heard]
-        early = turn.now.boot_us < max(self._ring.started_boot_us + HEARING_US, self._led_boot_us + HEARING_NEW_US)
+        early = turn.now.boot_us < max(self._ring.listening_boot_us + HEARING_US, self._led_boot_us + HEARING_NEW_US)
         self._cold = early and bool(unheard)
         listed = heard if early else heard + unheard
         self._reported = [reported for reported, _ in listed]

@@ -81,12 +81,14 @@ class Ring:
         self.was_reached = False
         """Whether, since it started, this agent has been the leader or a leader has confirmed a connection to it."""
         self.started_boot_us = 0
+        self.listening_boot_us = 0
+        """The start of this agent, plus the time for which it was stalled. Waits for first heartbeats begin here."""
         self._woke_boot_us = 0
         self._detected_boot_us = 0
         self._overloaded_until_boot_us = 0
 
     def start(self, now_boot_us: int) -> None:
-        self.started_boot_us = self._woke_boot_us = now_boot_us
+        self.started_boot_us = self.listening_boot_us = self._woke_boot_us = now_boot_us
 
     # Inputs
 
@@ -130,6 +132,7 @@ class Ring:
         pause_us = now_boot_us - self._woke_boot_us - 2 * self._timing.beat_us
         self._woke_boot_us = now_boot_us
         if pause_us > 0:
+            self.listening_boot_us += pause_us
             for one in self._heard.values():
                 one.last_boot_us = min(now_boot_us, one.last_boot_us + pause_us)
             for waiting in (self._suspected_boot_us, self._awaited_boot_us):
@@ -266,7 +269,7 @@ class Ring:
         if node_id in self._failed:
             return True  # until this leader hears it, because a new witness suspects nobody yet
         if node_id not in self._heard:
-            return now_boot_us - max(led_boot_us, self.started_boot_us) > UNHEARD_US
+            return now_boot_us - max(led_boot_us, self.listening_boot_us) > UNHEARD_US
         if node_id not in confirmed:
             return False
         if self.is_overloaded(now_boot_us):

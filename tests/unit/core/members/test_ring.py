@@ -66,6 +66,17 @@ def test_a_member_that_announces_a_longer_heartbeat_interval_does_not_count_as_l
     assert ring.late_us("b", 100 * MS) == (0 if pause_ms > 250 else 100 * MS)
 
 
+def test_a_leader_waits_for_a_first_heartbeat_for_ten_seconds_in_which_it_was_not_stalled():
+    ring = Ring("a", LAN)
+    ring.start(0)
+    failed_at_ms = []
+    for at_ms in (0, 250, *range(25_000, 36_000, 250)):
+        ring.discount_own_pause(at_ms * MS)
+        ring.detect_failures(frozenset("ab"), VOTERS, 0, at_ms * MS)
+        failed_at_ms += [at_ms] * len(ring.failed)
+    assert failed_at_ms[0] == 34_500
+
+
 def beat_of(node_id, **fields):
     return replace(beat(0), profile=replace(beat(0).profile, node_id=node_id), **fields)
 
