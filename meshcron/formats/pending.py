@@ -212,7 +212,8 @@ class Progress(Struct, frozen=True, kw_only=True):
     targets: tuple[str, ...] = ()
     """The machines that are done with it, if a retry must avoid them. This and the next fields need protocol 5."""
     lost: tuple[str, ...] = ()
-    """The executions that count as failed until their result arrives."""
+    """The executions that count as failed until their result arrives. Since protocol 9, one that never started is
+    replaced by its node id until that machine has caught up."""
     missed_wall_us: int = 0
     """Its scheduled time, if a machine has missed it."""
     reported: Literal["", "failed", "success"] = ""

@@ -195,6 +195,8 @@ class Change:
     remembers the ephemeral jobs that a success has deleted."""
     SKIPPED_RERUNS = 9
     """The late success of a lost execution starts its child jobs, also if its rerun was given up."""
+    UNSTARTED_LOSSES = 9
+    """A lost execution that never started fails its run only until its machine has caught up."""
     ENABLED_PARENTS = 9
     """A parent that is enabled before its time takes part in the current round. Otherwise it waits for the next."""
 

@@ -71,3 +71,22 @@ def skipped_rerun():
     site.cut_off(200)
     site.heal(10)
     return whole_log(led(site.world))
+
+
+def lose_an_order(site, **fields):
+    """Add an hourly job, and cut its machine off so shortly before the run that the leader still sends it there."""
+    due = (int(site.now) // 10 + 2) * 10
+    uid = put(site.world, "job", f"{due % 60} {due // 60 % 60} * * * *", tags=WORKERS, **fields)
+    site.run(due - 3.2 - site.now)
+    site.cut_off()
+    return uid
+
+
+def unstarted_loss():
+    """A run is lost before it has started, and then catches up."""
+    site = Site()
+    lose_an_order(site)
+    put(site.world, "child", "@manually", parent_jobs=("job",), tags={"at": "0"})
+    site.run(200)
+    site.heal(10)
+    return whole_log(led(site.world))

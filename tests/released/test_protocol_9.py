@@ -24,6 +24,7 @@ EFFECTS = {
     "PAST_RUNS": "past_run",
     "ONE_SHOTS": "one_shots",
     "SKIPPED_RERUNS": "skipped_rerun",
+    "UNSTARTED_LOSSES": "unstarted_loss",
 }
 """Changes of protocol 9, each with the scenario in `scenes.py` whose log depends on it."""
 

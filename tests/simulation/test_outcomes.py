@@ -34,14 +34,7 @@ QUICK_SEEDS = 4
 SINGLE_SEEDS = range(0, 400, 4)
 """The stories on one machine are cheap, so CI plays more of them."""
 
-OPEN_FINDINGS = {
-    19: "a leader that resumes gives up the retry of a machine that was never offline",
-    1159: "a run that catches up after it was lost and its rerun was given up starts no child",
-}
-"""The seeds that fail until the product or its manual is corrected, each with its finding. CI leaves them out."""
-
-
-CI_SEEDS = sorted({*range(SEEDS), *SINGLE_SEEDS} - OPEN_FINDINGS.keys())
+CI_SEEDS = sorted({*range(SEEDS), *SINGLE_SEEDS})
 
 
 @pytest.mark.parametrize(

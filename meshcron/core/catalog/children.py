@@ -78,7 +78,9 @@ class Children:
     def _with_result(self, state: JobState, final: Execution, cluster_us: int) -> Progress:
         progress, has_run = self._progress(final), final.status is not Status.SKIPPED
         has_caught_up = bool(progress.reported) and has_run and not state.job.has_conditions
-        if has_caught_up:
+        if has_run and final.node_id in progress.lost:
+            progress = replace(progress, lost=tuple(one for one in progress.lost if one != final.node_id))
+        elif has_caught_up:
             progress = self._reopened(progress, final)
         if is_shutdown(final):
             return _after_shutdown(progress, final, cluster_us)
@@ -115,8 +117,8 @@ class Children:
             return not final.is_check
         return final.status is not Status.SKIPPED  # `_with_record` decides what a skip means
 
-    def corrected(self, final: Execution, cluster_us: int, *, is_awaited: bool) -> None:
-        """Handle the real result of a lost execution. `is_awaited`: it never started, and its run waits for it."""
+    def corrected(self, job: Job, final: Execution, cluster_us: int, *, waits: bool) -> None:
+        """Handle the real result of a lost execution. `waits`: it never started, and gets another attempt."""
         progress = self._progress(final)
         if final.id not in progress.lost:
             return
@@ -125,7 +127,11 @@ class Children:
             progress = _after_shutdown(progress, final, cluster_us)
         elif final.status is Status.SUCCESS:
             progress = _with_last(progress, final)
-        elif not is_awaited:
+        elif waits and job.has_conditions:
+            pass  # the run is open again
+        elif waits and self._state.protocol >= Change.UNSTARTED_LOSSES:
+            progress = replace(progress, lost=(*progress.lost, final.node_id))
+        else:
             progress = replace(progress, has_failed=True)
         self._changed[final.run_id] = progress
 

@@ -227,7 +227,7 @@ class LostExecutions:
             ended = self._away.record(state, final, item, cluster_us)
             is_stored = ended and (self._state.has_health or (ended.is_gap and self._state.has_one_waiting_model))
             final = ended if ended and is_stored else final
-            self._children.corrected(final, cluster_us, is_awaited=ended is None and state.job.has_conditions)
+            self._children.corrected(state.job, final, cluster_us, waits=ended is None)
         else:  # another attempt has already followed
             self._context.rows.append(ExecutionRow(final))
         rerun = self._state.waiting.get(retry_key(lost.id))
