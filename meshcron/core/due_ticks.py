@@ -115,11 +115,12 @@ class DueTicks:
             too_old = job.catch_up != "skip" and last < wall_us - job.start_deadline_us
             if job.catch_up == "latest" and not too_old:  # the latest tick is recent enough to run normally
                 return self.skip(state, older, _SUPERSEDED)
-            limit = f"; start_deadline is {spaced(job.start_deadline_us)}" if too_old else ""
-            return self.skip(state, older, MISSED + limit)
+            return self.skip(state, older, _too_late(job) if too_old else MISSED)
         if catch_up_ticks[0] == tick:
             return "catch_up"
         before = schedule.latest_before(catch_up_ticks[0] - 1, tick - 1) or tick
+        if job.catch_up == "all" and before < wall_us - job.start_deadline_us:  # no later run does their work
+            return self.skip(state, before, _too_late(job))
         return self.skip(state, before, _SUPERSEDED)
 
     def skip_quiet(self, state: JobState, quiet: Quiet, wall_us: int) -> Skip:
@@ -187,6 +188,10 @@ def _skip(state: JobState, last: int, count: int, reason: str, next_wall_us: int
         reason=reason,
         next_wall_us=next_wall_us,
     )
+
+
+def _too_late(job: Job) -> str:
+    return f"{MISSED}; start_deadline is {spaced(job.start_deadline_us)}"
 
 
 def _recent_us(job: Job, schedule: Schedule) -> int:

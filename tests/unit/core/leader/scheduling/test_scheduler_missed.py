@@ -110,6 +110,11 @@ def test_catch_up_all_runs_at_most_a_hundred_ticks() -> None:
     assert {one.trigger for one in lab.executions()[2:]} == {"catch_up"}
 
 
+def test_with_catch_up_latest_the_ticks_past_their_deadline_are_replaced_by_the_last_one() -> None:
+    lab = after_down_time(10 * MINUTE_S + 15, catch_up="latest", start_deadline_us=2 * MINUTE_S * SECOND_US)
+    assert later_records(lab)[0] == (120, "skipped", CATCH_UP_TRIGGERS, 9)
+
+
 def test_the_catch_up_policy_all_runs_only_the_first_missed_tick_if_runs_may_not_overlap() -> None:
     """A job with `catch_up: all` and `concurrency: forbid` misses three ticks. The first one runs. The other two would
     overlap with it, so they are skipped."""
@@ -172,7 +177,7 @@ def test_the_catch_up_policy_all_skips_ticks_that_are_past_the_start_deadline() 
     skipped, with one record for all three."""
     lab = after_down_time(5 * MINUTE_S + 15, catch_up="all", start_deadline_us=150 * SECOND_US)
     assert later_records(lab) == [
-        (120, "skipped", CATCH_UP_TRIGGERS, 3),
+        (120, "skipped", f"{MISSED}; start_deadline is 2 min 30 s", 3),
         (300, "running", "", 1),
         (360, "armed", "waiting for an earlier run", 1),
     ]
