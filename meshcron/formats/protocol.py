@@ -197,6 +197,8 @@ class Change:
     """The late success of a lost execution starts its child jobs, also if its rerun was given up."""
     UNSTARTED_LOSSES = 9
     """A lost execution that never started fails its run only until its machine has caught up."""
+    EDITED_ORDERS = 9
+    """An order that never started is replaced only by a later run, and not by an edit of its job."""
     ENABLED_PARENTS = 9
     """A parent that is enabled before its time takes part in the current round. Otherwise it waits for the next."""
 

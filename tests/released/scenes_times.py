@@ -90,3 +90,14 @@ def unstarted_loss():
     site.run(200)
     site.heal(10)
     return whole_log(led(site.world))
+
+
+def edited_order():
+    """A job is edited while its order waits on a machine that is cut off."""
+    site = Site()
+    uid = lose_an_order(site)
+    site.run(20)
+    site.edit(uid, command="other")
+    site.run(130)
+    site.heal(10)
+    return whole_log(led(site.world))

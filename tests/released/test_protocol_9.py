@@ -25,6 +25,7 @@ EFFECTS = {
     "ONE_SHOTS": "one_shots",
     "SKIPPED_RERUNS": "skipped_rerun",
     "UNSTARTED_LOSSES": "unstarted_loss",
+    "EDITED_ORDERS": "edited_order",
 }
 """Changes of protocol 9, each with the scenario in `scenes.py` whose log depends on it."""
 

@@ -39,6 +39,7 @@ from meshcron.domain.reasons import (
     WAITING_FOR_TURN,
     WAITING_TO_START,
 )
+from meshcron.domain.run_variables import logical_us
 from meshcron.formats.entries import Intent
 from meshcron.formats.messages import AGENT_WAS_AWAY, ORDER_TOO_LATE, ResultItem
 from meshcron.formats.pending import WaitingRun, check_key, execution_key
@@ -427,12 +428,21 @@ class WaitingStore:
         """Return why it is too late to order an execution again; "" if it is not."""
         is_limited = state.job.catch_up == "latest" and unstarted.trigger in CATCH_UP_TRIGGERS
         is_limited = is_limited and not self._state.is_for_past(unstarted)
-        is_replaced = is_limited and state.cursor_wall_us > unstarted.scheduled_wall_us
+        is_replaced = is_limited and self._has_later_run(state, unstarted)
         if is_replaced and self._is_done_elsewhere(state, unstarted):
             return REPLACED
         if cluster_us >= self._counts_from(unstarted) + state.job.start_deadline_us:
             return self._expired(state.job, unstarted)
         return REPLACED if is_replaced else ""
+
+    def _has_later_run(self, state: JobState, unstarted: Execution) -> bool:
+        """Whether a job has had a run since an order. Its cursor does not show that, because an edit moves it too."""
+        has_passed = state.cursor_wall_us > unstarted.scheduled_wall_us
+        if not has_passed or self._state.protocol < Change.EDITED_ORDERS:
+            return has_passed
+        times = [logical_us(one) for one in self._state.unfinished(state) if one.trigger != "manual"]
+        times += [one.latest_wall_us for one in self._state.health.of(state.uid)]
+        return max(times, default=0) > logical_us(unstarted)
 
     def _is_done_elsewhere(self, state: JobState, unstarted: Execution) -> bool:
         """Whether a job for any one machine has succeeded since an order was due."""
