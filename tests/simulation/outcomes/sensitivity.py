@@ -19,14 +19,10 @@ from tests.simulation.test_outcomes import CI_SEEDS, ROOT, STORED
 
 
 def print_first_violation() -> None:
-    """Play the stories until the check objects. An assertion of the simulator does not count."""
+    """Play the stories until one fails, by the check or by an invariant of the simulator."""
     stories = {path.stem: parse(path.read_text()) for path in STORED} | {seed: story_of(seed) for seed in CI_SEEDS}
     for name, story in stories.items():
-        try:
-            found = violations(story)
-        except AssertionError:
-            continue
-        if found:
+        if found := violations(story):
             print(f"story {name}: {found[0]}")
             return
 

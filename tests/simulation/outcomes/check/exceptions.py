@@ -100,6 +100,14 @@ EXCEPTIONS = {
         "standalone-jobs.md",
         "Of the results that have waited for over 10 seconds, only the newest causes a retry and starts child jobs.",
     ),
+    "manual run of a disabled job": Citation("jobs.md", "A manual run of a disabled job is not retried."),
+    "retry used up": Citation(
+        "job-rules.md",
+        "An attempt that is lost, or whose machine fails just before its start, uses up one of the `retries`.",
+    ),
+    "standalone retry overlaps": Citation(
+        "standalone-jobs.md", "With `forbid`, a retry is given up if the machine has meanwhile started the next run."
+    ),
     "outage ends in a blackout": Citation(
         "schedules.md",
         "A tick that was due during an outage is missed if the cluster returns during a blackout or on such a day.",
@@ -112,6 +120,21 @@ EXCEPTIONS = {
         "job-rules.md",
         "Unless `concurrency` is `allow`, a retry waits until the job runs on no other machine, and a queued run can "
         "start before it.",
+    ),
+    "retry waits for a check": Citation(
+        "job-rules.md", "With `--retry-on other`, a retry waits for the check of the machine that it has moved to"
+    ),
+    "queued child": Citation("jobs.md", "| `queue` | waits, a scheduled run until its `start_deadline`."),
+    "one machine is woken": Citation("sleeping-machines.md", "A job for one of several machines wakes one"),
+    "catching up replaces nothing": Citation(
+        "job-rules.md", "With `replace`, a run that catches up waits for the previous one instead of killing it"
+    ),
+    "replacement repeats its check": Citation(
+        "job-rules.md", "**A run that replaces another can start a minute after the kill**, if its check has failed"
+    ),
+    "conditions in a blackout": Citation(
+        "job-rules.md",
+        "can start during a blackout, because it was allowed when it was due, unless its job has conditions",
     ),
     "conditions at a lock": Citation("job-rules.md", "If the job has conditions, its `catch_up` limits them instead."),
     "rollout's turn": Citation("jobs.md", "The limit applies to all runs of the job together."),
@@ -156,6 +179,11 @@ EXCEPTIONS = {
     # A run starts although the user has withdrawn it.
     "already dispatched": Citation(
         "how-it-works.md", "An edit of the job does not affect it. If you postpone the job, this run still starts."
+    ),
+    # An alert has no cause.
+    "standalone job leaves during a run": Citation(
+        "standalone-jobs.md",
+        "If a job leaves a machine during a run, you get `no report` when that run outlasts the next scheduled time",
     ),
     # A job needs no attention although its latest time has failed.
     "failure cleared by an older run": Citation(

@@ -120,13 +120,16 @@ class Children:
             self._verdict.allow("late result")
             time, at = logical_time(run[0]), run[0].at
             for parent in self._job.parents:
-                results = [
-                    one for one in self._results if one.task.job.name == parent and one.possible(at) & self._wanted
-                ]
+                results = [one for one in self._results if one.task.job.name == parent and self._was_wanted(one, at)]
                 if sum(1 + one.late_results() for one in results) <= number:
                     self._verdict.violate("mixed", name, time, f"without {parent}")
             yield Task(self._job, time, "child", Span(min(since, time), at), is_required=False).add(self._fleet, run)
         yield Task(self._job, since, "child", Span(since, self._ended), is_required=False)
+
+    def _was_wanted(self, result: Result, until: float) -> bool:
+        """Whether a result can have triggered the child by a time. A late result can have changed it since."""
+        ends = [one.process.ended for one in result.task.attempts if one.process.ended < until]
+        return any(result.possible(at) & self._wanted for at in (*ends, until))
 
     def _is_regular(self, results: list[Result]) -> bool:
         """Whether each parent has one run in a round, with a known result, and before the next round begins."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from tests.simulation.outcomes.check.cluster.duties import Duty
+from tests.simulation.outcomes.check.cluster.legs import number_of
 from tests.simulation.outcomes.check.cluster.results import STALE
 from tests.simulation.outcomes.check.cluster.spans import MINUTE, surrounded
 from tests.simulation.outcomes.check.cluster.tasks import Task
@@ -67,10 +68,10 @@ def _is_killed(waits: Waits, duty: Duty) -> bool:
 
 
 def _pauses(waits: Waits, duty: Duty) -> list[Span]:
-    own = _on_machines(duty, [span for one in duty.machines for span in waits.fleet.paused(one)])
+    machines = duty.machines or duty.task.candidates(waits.fleet, duty.due)
+    own = _on_machines(duty, [span for one in machines for span in waits.fleet.paused(one)])
     is_everywhere = all(
-        touches_any(_arrival(waits, duty), duty.task.job.possible_on(one, waits.fleet.paused(one)))
-        for one in duty.machines
+        touches_any(_arrival(waits, duty), duty.task.job.possible_on(one, waits.fleet.paused(one))) for one in machines
     )
     return [*_on_machines(duty, duty.task.job.possibly_paused), *own * is_everywhere]
 
@@ -135,8 +136,10 @@ def _is_second_manual_run(waits: Waits, duty: Duty) -> bool:
 
 
 def _is_not_needed(waits: Waits, duty: Duty) -> bool:
-    job = duty.task.job
-    failed = [moment(one.at) for one in job.checks if one.result == "failed" and one.machine in duty.machines]
+    """A machine that is not needed still counts as one of several."""
+    task, job = duty.task, duty.task.job
+    machines = waits.fleet.names if task.count and task.legs and duty.kind == "start" else duty.machines
+    failed = [moment(one.at) for one in job.checks if one.result == "failed" and one.machine in machines]
     return job.has("otherwise") and touches_any(duty.wait, failed)
 
 
@@ -235,6 +238,23 @@ def _is_stale(waits: Waits, duty: Duty) -> bool:
     )
 
 
+def _is_not_retried(waits: Waits, duty: Duty) -> bool:
+    return duty.previous is not None and touches_any(duty.previous.end, duty.task.job.disabled)
+
+
+def _is_used_up(waits: Waits, duty: Duty) -> bool:
+    if duty.kind != "retry" or number_of(duty.previous.process) <= duty.task.job.options["retries"]:
+        return False
+    earlier = [one for one in waits.duties[duty.task] if one.leg is duty.leg and one is not duty]
+    return any(one.kind == "rerun" or waits.stranded[one] for one in earlier)
+
+
+def _meets_the_next_local_run(waits: Waits, duty: Duty) -> bool:
+    if not (duty.task.is_local and duty.kind == "retry" and duty.task.job.concurrency == "forbid"):
+        return False
+    return touches_any(duty.wait, (span for one in waits.rivals(duty.task) for span in waits.busy(one)))
+
+
 def _waits_into_a_blackout(waits: Waits, duty: Duty) -> bool:
     return _is_start_of(duty, "scheduled", "child") and touches_any(duty.wait, duty.task.job.excluded)
 
@@ -274,6 +294,9 @@ REPORTED: Excuses = {
     "lost": lambda _, duty: duty.kind == "retry" and duty.previous.loss is not None,
     "retry or manual run not caught up": _is_offline,
     "stale standalone result": _is_stale,
+    "manual run of a disabled job": _is_not_retried,
+    "retry used up": _is_used_up,
+    "standalone retry overlaps": _meets_the_next_local_run,
     "outage ends in a blackout": _waits_into_a_blackout,
     "only run skipped": _is_only_run_skipped,
 }

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from math import inf
 
 from tests.simulation.outcomes.check.cluster.fleet import Fleet
-from tests.simulation.outcomes.check.cluster.jobs import Job
+from tests.simulation.outcomes.check.cluster.jobs import HOUR, Job
 from tests.simulation.outcomes.check.cluster.spans import DETECTION, MINUTE, RECOVERY, surrounded
 from tests.simulation.outcomes.check.timeline import SLACK, Span, moment, touches_any
 from tests.simulation.outcomes.record import Process
@@ -79,11 +79,13 @@ def legs_of(job: Job, fleet: Fleet, processes: list[Process], *, may_move: bool)
     legs: list[Leg] = []
     for process in processes:
         earlier = [
-            one for one in legs if _number(one.last.process) < _number(process) and may_move and one.may_continue
+            one for one in legs if number_of(one.last.process) < number_of(process) and may_move and one.may_continue
         ]
         same = [one for one in legs if one.last.machine == process.machine]
         # of several legs that can continue, the one that has waited longest does
-        earlier.sort(key=lambda one: (_number(one.last.process) != _number(process) - 1, one not in same, one.last.end))
+        earlier.sort(
+            key=lambda one: (number_of(one.last.process) != number_of(process) - 1, one not in same, one.last.end)
+        )
         attempt = _attempt(job, fleet, process)
         if found := earlier or same:
             found[0].attempts.append(attempt)
@@ -104,8 +106,15 @@ def loss_of(job: Job, fleet: Fleet, machine: str, span: Span) -> Span | None:
     return None
 
 
-def _number(process: Process) -> int:
+def number_of(process: Process) -> int:
     return int(process.variables["MESHCRON_ATTEMPT"])
+
+
+def _wait_for_boot(job: Job, result: str) -> float:
+    """Return how long the result of a command with `reboots` waits for a boot that does not come."""
+    if result == "failed" and job.has("fail_on_output"):
+        return job.options.get("timeout", HOUR)
+    return REBOOT_AFTER_FAILURE if result in ("failed", "killed") else 0
 
 
 def _attempt(job: Job, fleet: Fleet, process: Process) -> Attempt:
@@ -121,9 +130,7 @@ def _attempt(job: Job, fleet: Fleet, process: Process) -> Attempt:
         if not job.has("reboots"):
             return Attempt(process, result, reported, loss, is_given_up=False)
     if job.has("reboots"):
-        reported = fleet.reported(
-            machine, process.ended + (REBOOT_AFTER_FAILURE if result in ("failed", "killed") else 0)
-        )
+        reported = fleet.reported(machine, process.ended + _wait_for_boot(job, result))
         is_overdue = reported >= process.at + timeout - SLACK
         loss = Span(min(process.at + timeout, process.ended), reported) if is_overdue or result == "lost" else loss
         return Attempt(process, "success" if result == "lost" else result, reported, loss, is_given_up=False)

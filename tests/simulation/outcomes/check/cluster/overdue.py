@@ -30,7 +30,8 @@ def may_be_overdue(report: JobReport, at: float) -> bool:
         return False
     for successes in _successes(report):
         last = max((one.start for one in successes if report.notified(one.end) < at), default=_added(report))
-        times = sorted({one.due.start for one in report.tasks if one.kind != "manual" and one.due.end > last})
+        due = {(one.due.start, one.time) for one in report.tasks if one.kind != "manual" and one.due.end > last}
+        times = sorted(start for start, _ in due)
         limit = last + age if age else [*times, inf, inf][1] + job.deadline
         if at >= limit - SLACK:
             return True

@@ -54,6 +54,7 @@ class Problems:
                 yield from self._of_started(duty) if duty.process else self._of_undone(duty)
             for leg in task.legs:
                 yield from self._of_leg(task, leg)
+            yield from self._of_shortfall(task)
             yield from self._of_silence(task)
 
     def _until_end(self, task: Task, since: float) -> Span:
@@ -124,6 +125,12 @@ class Problems:
                 is_certain=False,
             )
 
+    def _of_shortfall(self, task: Task) -> Iterator[Problem]:
+        """A run has had fewer machines than its count. It can have waited for each of the others."""
+        if 0 < len(task.legs) < task.count:
+            ends = [self._fleet.reported(one, self._waits.open(task).end) for one in self._fleet.names]
+            yield Problem(task, "", ("missed",), Span(task.due.start, max(ends)), is_certain=False)
+
     def _of_silence(self, task: Task) -> Iterator[Problem]:
         """The machine of a standalone job has not reported a run by its start deadline."""
         if not task.is_local:
@@ -133,6 +140,9 @@ class Problems:
         reported = self._fleet.reported(machine, task.due.end)
         if reported >= deadline.start - SLACK:
             yield Problem(task, machine, ("no report",), Span(deadline.start, reported), is_certain=False)
+        for one in task.attempts:  # "standalone job leaves during a run"
+            if one.reported > deadline.start and not job.matches(machine, Span(one.process.at, one.reported)):
+                yield Problem(task, machine, ("no report",), Span(deadline.start, one.reported), is_certain=False)
 
     def _of_monitor(self, task: Task) -> Iterator[Problem]:
         job, fleet = task.job, self._fleet

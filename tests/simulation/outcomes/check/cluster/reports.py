@@ -69,7 +69,7 @@ class JobReport:
         if not legs or not is_whole or not all(one.has_succeeded and one.last.reported + SLACK < at for one in legs):
             return False
         if task is problem.task:
-            return not self.job.has("reboots") and not any(leg.may_continue for leg in legs)
+            return len(legs) >= task.count and not (self.job.has("reboots") or any(leg.may_continue for leg in legs))
         is_elsewhere = task.machines is not None and task.kind == "manual" and not machine
         is_later = task.due.start > problem.task.due.end and min(one.first.at for one in legs) > problem.span.end
         return is_later and not is_elsewhere

@@ -42,12 +42,15 @@ class Starts:
         self._verdict.violate(rule, task.job.name, task.time, detail)
 
     def _check_once(self, task: Task) -> None:
-        """A task is one run, on no more machines than it asks for. Only a failed or lost attempt is repeated."""
+        """A task is one run, on no more machines than it asks for. Only a failed or lost attempt is repeated,
+        and a lost one only until its success is known."""
         if len(task.runs) > 1 or len(task.legs) > (task.count or len(self._fleet.names)):
             self._violate("twice", task)
         for leg in task.legs:
-            for attempt, _ in pairwise(leg.attempts):
-                if not (leg.may_retry(attempt) or leg.may_rerun(attempt)):
+            for attempt, following in pairwise(leg.attempts):
+                ordered = self._fleet.reported(following.machine, attempt.reported)
+                is_done = attempt.result == "success" and ordered + SLACK < following.process.at
+                if is_done or not (leg.may_retry(attempt) or leg.may_rerun(attempt)):
                     self._violate("twice", task, f"again after {attempt.machine}")
 
     def _check_date(self, task: Task, attempt: Attempt) -> None:
@@ -132,7 +135,11 @@ class Starts:
         )
         is_rerun = job.has("on_lost") and self._waits.may_be_lost_unseen(duty)  # it has a deadline of its own
         if process.at > duty.deadline.end + SLACK and not is_rerun and not is_extended and not is_paused_child:
-            self._violate("condition", task, "after its start deadline")
+            previous = [span for one in self._waits.rivals(task) for span in self._waits.busy(one)]
+            if task.kind == "child" and job.concurrency == "queue" and touches_any(task.due, previous):
+                self._verdict.allow("queued child")
+            else:
+                self._violate("condition", task, "after its start deadline")
         absences = fleet.outages(process.machine, *STOPPED) if task.is_local else fleet.offline(process.machine)
         for absence in (
             one for one in absences if one.surrounds(task.due) and one.end <= process.at and not task.count

@@ -69,7 +69,9 @@ class Waits:
         return any(loss_of(job, self.fleet, machine, span) for machine, span in self.stranded[duty])
 
     def _limit(self, duty: Duty) -> float:
-        at = duty.deadline.end
+        job = duty.task.job
+        pauses = [*job.possibly_paused, *(span for one in duty.machines for span in self.fleet.paused(one))]
+        at = end_of_wait(duty.due.end, pauses * (duty.task.kind == "child")) + job.deadline
         return max(
             [self.fleet.decided(at), *(self.fleet.reported(one, at) for one in duty.machines if duty.task.is_local)]
         )
@@ -106,11 +108,13 @@ class Waits:
             *self._other_runs(duty),
             *(span for _, span in self.stranded[duty] if duty.task.count),
         ]
+        obstacles += duty.task.job.excluded * duty.task.job.has_conditions  # "conditions in a blackout"
         free = end_of_wait(duty.due.end, obstacles)
         if touches_any(Span(duty.due.start, free), blocks):
             obstacles += self._earlier_late_runs(duty, machine)
             obstacles += duty.task.job.excluded
-        if duty.task.job.has("wake"):
+        may_wake_another = duty.task.count and not all(map(self.fleet.sleeps, duty.machines))  # "one machine is woken"
+        if duty.task.job.has("wake") and not may_wake_another:
             obstacles = self._with_waking(duty, machine, obstacles)
         return end_of_wait(duty.due.end, obstacles)
 
@@ -122,7 +126,10 @@ class Waits:
             return [*padded(fleet.outages(machine, *STOPPED), RECOVERY), *job.possible_on(machine, pauses)]
         spans = [span for one in (machine, *job.needs) for span in fleet.unreachable(one)]
         spans += pauses * (task.kind != "manual" or duty.kind != "start")
-        spans += padded(fleet.outages(machine, "unready"), MINUTE) * job.has("only_if")
+        checked = duty.machines if duty.previous else [machine]  # "retry waits for a check"
+        spans += padded((span for one in checked for span in fleet.outages(one, "unready")), MINUTE) * job.has(
+            "only_if"
+        )
         if job.has("container"):
             spans += padded(fleet.outages(machine, "without the container"), MINUTE)
         if job.has("container"):  # a fault can hide the container until the next inquiry
@@ -155,11 +162,23 @@ class Waits:
             elif replaces:  # the previous run must be killed first
                 spans += [span for one in other.attempts for span in self.fleet.unreachable(one.machine)]
                 spans += [span for one in self.duties[other] for _, span in self.stranded[one]]
+            if replaces:
+                spans += self._before_replacing(duty, other)
         if job.has("max_parallel", "reboots") or is_lone_retry:  # "rollout's turn"
             spans += self._other_legs(duty)
         if job.has("reboots"):
             spans += [span for one in self.tasks if one.job is not job for span in self._busy[one]]
         return spans
+
+    def _before_replacing(self, duty: Duty, previous: Task) -> list[Span]:
+        """Return when a duty can have waited although its job has `concurrency: replace`."""
+        job = duty.task.job
+        if not job.has_conditions:  # "catching up replaces nothing"
+            is_late = any(touches_any(duty.due, self.fleet.silences(one)) for one in duty.machines)
+            return self._busy[previous] * is_late
+        failed = [one for one in job.checks if one.result == "failed" and one.run in duty.task.runs]
+        checks = [Span(one.at, one.ended + MINUTE) for one in failed]  # "replacement repeats its check"
+        return [one for one in checks if touches_any(Span(one.start, one.start), self._busy[previous])]
 
     def _other_legs(self, duty: Duty) -> list[Span]:
         attempts = [one for leg in duty.task.legs if leg is not duty.leg for one in leg.attempts]
