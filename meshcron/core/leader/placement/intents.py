@@ -205,26 +205,20 @@ class IntentBuilder:
         return any(one.node_id == node_id and one.is_heard and not matches(job.tags, one) for one in self.candidates)
 
     def _selected(self, state: JobState, trigger: Trigger, node_id: str, paused: Mapping[int, Quiet]) -> Selected:
-        """Select the members for a run. Paused members are treated as failed, so that others are preferred."""
+        """Select the members for a run. Paused members come last, because even an offline one can catch up."""
         if trigger == "reboot":
             # The agent has just started, so ignore the failure detector, whose result may be older.
             return Selected(tuple(one.number for one in self._alone(node_id)), ())
         candidates, cost = self.candidates, self._cost(state)
         if paused:
-            candidates = [replace(one, failed=True) if one.number in paused else one for one in candidates]
+            candidates = [
+                replace(one, failed=True, is_paused=True) if one.number in paused else one for one in candidates
+            ]
         if state.job.wake:  # among offline machines, prefer one that may be woken
-            return select(
-                state.job.tags, candidates, lambda one: self._wake_cost(one, paused) if one.failed else cost(one)
-            )
+            obstacle = self.neighbors.obstacle
+            return select(state.job.tags, candidates, lambda one: bool(obstacle(one)) if one.failed else cost(one))
         # A run in a container has one execution, which moves to the right machine while it waits.
         return select(state.job.tags, candidates, cost, at_most=1 if state.job.container else None)
-
-    def _wake_cost(self, one: Candidate, paused: Mapping[int, Quiet]) -> int:
-        """Rank an offline machine: a pause weighs more than an obstacle to waking it."""
-        cost = 2 if one.number in paused else 0
-        if self.neighbors.obstacle(one):
-            cost += 1
-        return cost
 
     def _named(self, node_ids: str) -> Selected:
         """Select the members that a user chose by name. `node_ids` is a space-separated list."""

@@ -22,6 +22,7 @@ class Candidate(Struct, frozen=True):
     """False if no heartbeat of the member has arrived, so its tags are the last known ones."""
     stopping: bool = False
     """True if the member's agent is shutting down."""
+    is_paused: bool = False
 
 
 class Selected(NamedTuple):
@@ -42,14 +43,16 @@ def select(
 
     A count, as in `"web:2"` or `at_most`, limits the number of members, and the lowest count applies. Online members
     with the smallest `load` are preferred, then those with the lowest numbers. Members that are shutting down,
-    and then failed ones, are selected only if there are too few others.
+    then failed ones and then paused ones are selected only if there are too few others.
     """
     wanted = without_counts(tags)
     matching = [one for one in candidates if has_tags(wanted, one.tags, one.facts)]
     counts = [count for count in (at_most, *(tag_and_count(value)[1] for value in (tags or {}).values())) if count]
     most = min(counts, default=len(matching))
     if most < len(matching):
-        matching = sorted(matching, key=lambda one: (one.failed, one.stopping, load(one), one.number))[:most]
+        matching = sorted(matching, key=lambda one: (one.is_paused, one.failed, one.stopping, load(one), one.number))[
+            :most
+        ]
     targets = tuple(sorted(one.number for one in matching if not one.failed))
     return Selected(targets, tuple(sorted(one.number for one in matching if one.failed)))
 
