@@ -118,6 +118,8 @@ class Host:
             lambda delay_us, event: self.later(delay_us, lambda: self.give(event)),
             lambda launch: self.launcher.spawn(launch.execution_id, launch.env),
         )
+        self.output_problems: dict[str, str] = {}
+        """The results of the search for `fail_on_output`, which continues while the agent is down."""
         self.ended: dict[str, Ending] = {}
         self.connected: effects.Connect | None = None
         self.connections = Connections(self)

@@ -95,7 +95,7 @@ class Launcher:
         host.ended[execution_id] = ending
         world.local.ended(host, execution_id)
         world.conditions.ended(execution_id, code)
-        problem = world.conditions.output_problem()
+        problem = host.output_problems[execution_id] = world.conditions.output_problem()
         why = MACHINE_RESTARTED if execution_id in self.interrupted else ""
         host.later(400, lambda: host.give(events.ProcessEnded(execution_id, ending, why=why, output_problem=problem)))
 
@@ -109,6 +109,7 @@ class Launcher:
             host.give(events.ProcessStarted(execution_id, process.pid, process.start, host.now().wall_us))
         elif execution_id in host.ended:
             why = MACHINE_RESTARTED if execution_id in self.interrupted else ""
-            host.give(events.ProcessEnded(execution_id, host.ended[execution_id], host.now().wall_us, why))
+            ending, problem = host.ended[execution_id], host.output_problems.get(execution_id)
+            host.give(events.ProcessEnded(execution_id, ending, host.now().wall_us, why, output_problem=problem))
         else:
             host.give(events.ProcessLost(execution_id, MACHINE_RESTARTED if rebooted else NO_EXIT_STATUS))

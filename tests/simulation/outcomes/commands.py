@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 
-from msgspec.structs import replace
-
 from meshcron.core import effects
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Launch
@@ -61,8 +59,6 @@ class Commands(Conditions):
         host, process = self._running[execution_id]
         has_error = code == 0 and execution_id in self._printing_errors
         self.output_problem = lambda: "the output matches" * has_error
-        if has_error:  # the simulator does not search the output for an agent that was down
-            host.ended[execution_id] = replace(host.ended[execution_id], exit_code=1)
         signalled = "interrupted" if execution_id in host.launcher.interrupted else "killed"
         self._end(execution_id, signalled if code is None else "failed" if code or has_error else "success")
         if process.result == "success" and self._launches[execution_id].command != CHECK:

@@ -78,8 +78,8 @@ class Children:
                 ends = {leg.last.machine: leg.last.process.ended for leg in trigger.legs}
                 task.done = [one.machine for other in spare for one in other if one.at >= ends.get(one.machine, inf)]
             yield task.add(self._fleet, run)
-        may_be_unseen = not triggers and result.possible(inf) & self._wanted
-        for run in spare or ([[]] if may_be_unseen else []):
+        may_be_unseen = (result.late_results() or not (triggers or spare)) and result.possible(inf) & self._wanted
+        for run in [*spare, []] if may_be_unseen else spare:
             latest = run[0].at if run else min(result.latest_end(), self._ended)
             machines = list(dict.fromkeys([one.machine for one in result.task.attempts] + result.absent))
             task = self._task(result, Span(min(result.earliest_end(), latest), latest), machines)

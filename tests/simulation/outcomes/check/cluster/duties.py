@@ -25,12 +25,18 @@ class Duty:
     process: Process | None
     leg: Leg | None = None
     previous: Attempt | None = None
+    is_optional: bool = False
+    """True if its machine was possibly left out of a run with a count."""
     free: float = 0
     """The first moment at which nothing was possibly in its way. `waits.py` sets this and the following."""
     limit: float = 0
     """By when the cluster has given it up at its deadline."""
     blocks: list[Span] = field(default_factory=list)
     """When it can have waited for a machine, a condition or the end of a pause."""
+
+    @property
+    def is_required(self) -> bool:
+        return self.task.is_required and not self.is_optional
 
     @property
     def deadline(self) -> Span:
@@ -75,6 +81,9 @@ def _counted(task: Task, fleet: Fleet) -> Iterator[Duty]:
     ready = [one for one in fleet.names if task.job.matches(one, span) and is_ready(task, fleet, one, span)]
     if len(task.legs) < min(task.count, len(ready)):
         yield Duty(task, "start", [one for one in ready if not task.leg_on(one)], task.due, None)
+    elif len(task.legs) < task.count:
+        for one in (one for one in task.candidates(fleet, span) if not task.leg_on(one)):
+            yield Duty(task, "start", [one], task.due, None, is_optional=True)
 
 
 def is_ready(task: Task, fleet: Fleet, machine: str, span: Span) -> bool:

@@ -54,7 +54,6 @@ class Problems:
                 yield from self._of_started(duty) if duty.process else self._of_undone(duty)
             for leg in task.legs:
                 yield from self._of_leg(task, leg)
-            yield from self._of_shortfall(task)
             yield from self._of_silence(task)
 
     def _until_end(self, task: Task, since: float) -> Span:
@@ -73,7 +72,7 @@ class Problems:
         is_unfinished = duty.wait.end + 2 * SLACK > self._record.ended
         if names := silent or optional or reported:
             self._verdict.allow(names[0])
-        elif task.is_required and not is_unfinished:
+        elif duty.is_required and not is_unfinished:
             self._verdict.violate(
                 "dropped", task.job.name, task.time, f"its {duty.kind} on {' or '.join(duty.machines)}"
             )
@@ -81,7 +80,7 @@ class Problems:
             optional or reported or duty.previous or "tags changed" in silent
         ):
             return
-        is_certain = task.is_required and not (silent or optional or is_unfinished)
+        is_certain = duty.is_required and not (silent or optional or is_unfinished)
         if duty.previous and duty.previous.result == "success":
             is_certain = False
         if is_certain and not duty.previous and isinstance(task.job.options.get("overdue_after"), int):
@@ -124,12 +123,6 @@ class Problems:
                 self._until_end(task, leg.first.at),
                 is_certain=False,
             )
-
-    def _of_shortfall(self, task: Task) -> Iterator[Problem]:
-        """A run has had fewer machines than its count. It can have waited for each of the others."""
-        if 0 < len(task.legs) < task.count:
-            ends = [self._fleet.reported(one, self._waits.open(task).end) for one in self._fleet.names]
-            yield Problem(task, "", ("missed",), Span(task.due.start, max(ends)), is_certain=False)
 
     def _of_silence(self, task: Task) -> Iterator[Problem]:
         """The machine of a standalone job has not reported a run by its start deadline."""

@@ -73,7 +73,8 @@ class Starts:
             self._violate("machine", task, f"the retry moved to {machine}")
         used = {one.machine for one in task.attempts}
         others = [one for one in duty.machines if one not in used and is_ready(task, self._fleet, one, span)]
-        if machine == duty.previous.machine and job.has("retry_on") and others:
+        may_wait = task.count > 1 and job.concurrency != "allow"  # another machine is only preferred
+        if machine == duty.previous.machine and job.has("retry_on") and others and not may_wait:
             self._violate("machine", task, f"the retry stayed on {machine}")
 
     def _check_conditions(self, task: Task, attempt: Attempt) -> None:
