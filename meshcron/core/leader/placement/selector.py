@@ -50,9 +50,8 @@ def select(
     counts = [count for count in (at_most, *(tag_and_count(value)[1] for value in (tags or {}).values())) if count]
     most = min(counts, default=len(matching))
     if most < len(matching):
-        matching = sorted(matching, key=lambda one: (one.is_paused, one.failed, one.stopping, load(one), one.number))[
-            :most
-        ]
+        matching.sort(key=lambda one: (one.is_paused, one.failed, one.stopping, load(one), one.number))
+        del matching[most:]
     targets = tuple(sorted(one.number for one in matching if not one.failed))
     return Selected(targets, tuple(sorted(one.number for one in matching if one.failed)))
 

@@ -149,7 +149,7 @@ class Obstacles:
         return (
             self._earlier_runs(state.job, run, machine, now)
             or self._overlap(state, run)
-            or self._lock(state, run)
+            or (None if self._leaves_lock(state, run, now) else self._lock(state, run))
             or self._rollout_step(state, run, now, is_next=is_next)
             or self._last_listing(state, run, machine)
         )
@@ -314,6 +314,10 @@ class Obstacles:
             return None
         self.locks.wait(state.job.lock, run.key)
         return Obstacle(WAITING_FOR_LOCK + state.job.lock)
+
+    def _leaves_lock(self, state: JobState, run: WaitingRun, now: Instant) -> bool:
+        """Whether a reboot must not reserve a free lock yet. Two would take turns at it, and flood the log."""
+        return state.job.lock not in self._state.locks.holders and bool(self.rollouts.obstacle(state, run, now))
 
     def _rollout_step(self, state: JobState, run: WaitingRun, now: Instant, *, is_next: bool) -> Obstacle | None:
         if not state.job.is_rollout:
