@@ -150,6 +150,9 @@ EXCEPTIONS = {
     "children start again": Citation(
         "job-rules.md", "When the machine has caught up, the child jobs of that run start again."
     ),
+    "older run catches up too": Citation(
+        "job-rules.md", "If the cluster had no leader when the next run was due, an older waiting run can start too"
+    ),
     "lost run overlaps": Citation(
         "how-it-works.md",
         "The lost attempt may still be running, so the job can then run on two machines at once, despite `forbid` and "

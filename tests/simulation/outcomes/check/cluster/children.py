@@ -88,7 +88,11 @@ class Children:
 
     def _task(self, result: Result, due: Span, machines: list[str]) -> Task:
         inherited = machines if self._job.has("on_parent") else None
-        return Task(self._job, result.task.time, "child", due, inherited, is_by_request=result.task.is_by_request)
+        parent, job = result.task, result.task.job
+        task = Task(self._job, parent.time, "child", due, inherited, is_by_request=parent.is_by_request)
+        stops = [*job.excluded, *job.disabled, *job.possibly_paused]
+        task.is_after_stray_ping = job.is_monitor and touches_any(parent.due, stops)
+        return task
 
     # Several parents
 

@@ -114,7 +114,7 @@ class Result:
         if task.kind == "scheduled" and surrounded(task.due, self._fleet.paused(machine)):
             return not touches_any(task.due, unreachable)
         checks = [one for one in self._job.checks if one.run in task.runs and one.machine == machine]
-        if not (checks and self._job.has("otherwise") and checks[-1].result == "failed"):
+        if not (task.legs and checks and self._job.has("otherwise") and checks[-1].result == "failed"):
             return False
         ended = checks[-1].ended
         return ended <= end_of(task.legs).start and not touches_any(Span(task.due.start, ended), unreachable)

@@ -57,7 +57,7 @@ class Starts:
         process = attempt.process
         time = logical_time(process)
         found = process.variables["MESHCRON_LOGICAL_TIME"], process.variables["MESHCRON_LOGICAL_DATE"]
-        is_after_ping = not task.is_required and task.kind == "child"
+        is_after_ping = task.is_after_stray_ping or (not task.is_required and task.kind == "child")
         leeway = SLACK if is_after_ping else task.is_by_request  # a request takes a moment
         if found != (rfc3339(time), rfc3339(time)[:10]) or not 0 <= time - task.time <= leeway:
             self._violate("date", task)
@@ -73,8 +73,8 @@ class Starts:
             self._violate("machine", task, f"the retry moved to {machine}")
         used = {one.machine for one in task.attempts}
         others = [one for one in duty.machines if one not in used and is_ready(task, self._fleet, one, span)]
-        may_wait = task.count > 1 and job.concurrency != "allow"  # another machine is only preferred
-        if machine == duty.previous.machine and job.has("retry_on") and others and not may_wait:
+        failed = [one for one in task.attempts if one.result == "failed"]  # several retries can compete for a machine
+        if machine == duty.previous.machine and job.has("retry_on") and others and (task.count < 2 or len(failed) < 2):
             self._violate("machine", task, f"the retry stayed on {machine}")
 
     def _check_conditions(self, task: Task, attempt: Attempt) -> None:
@@ -153,7 +153,10 @@ class Starts:
             ):
                 self._violate("unwanted", task, "it catches up despite catch_up: skip")
             newer = [
-                one for one in self._waits.rivals(task) if one.due.start > task.due.end and absence.surrounds(one.due)
+                one
+                for one in self._waits.rivals(task)
+                if one.due.start > task.due.end and absence.surrounds(one.due)
+                if not touches_any(one.due, fleet.leaderless)  # "older run catches up too"
             ]
             if (
                 job.catch_up == "latest"

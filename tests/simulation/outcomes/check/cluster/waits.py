@@ -194,8 +194,8 @@ class Waits:
         return [
             Span(one.due.start, max([one.wait.end, *(span.end for span in self._busy[one.task])]))
             for one in self.all_duties()
-            if one.task is not duty.task and one.kind == "start" and machine in one.machines
-            if one.due.start <= duty.due.end and touches_any(one.wait, one.blocks)
+            if one.task is not duty.task and machine in one.machines
+            if one.task.due.start <= duty.due.end and touches_any(one.wait, one.blocks)
         ]
 
     def _with_waking(self, duty: Duty, machine: str, obstacles: list[Span]) -> list[Span]:
