@@ -94,9 +94,13 @@ class Children:
         is_interrupted = final.status is Status.FAILED and final.reason == MACHINE_RESTARTED
         if is_interrupted and self._state.protocol >= Change.CHILDREN_AFTER_BOOT:
             progress = replace(progress, interrupted=(*progress.interrupted, final.node_id))
+        return self._with_machine(state, progress, final)
+
+    def _with_machine(self, state: JobState, run: Progress, final: Execution) -> Progress:
+        """Note the last execution of a run, and its machine if a child job runs there."""
         if any(child.job.on_parent for child in self._children(state)):
-            progress = replace(progress, node_ids=(*progress.node_ids, final.node_id))
-        return _with_last(progress, final)
+            run = replace(run, node_ids=(*run.node_ids, final.node_id))
+        return _with_last(run, final)
 
     def _reopened(self, before: Progress, final: Execution) -> Progress:
         """Return the progress of a run that a machine has caught up on. That undoes no failure on another machine."""
@@ -184,7 +188,7 @@ class Children:
         if may_repeat and lowest_count(job.tags) > 1:
             progress = replace(progress, targets=(*progress.targets, final.node_id))
         if final.status in (Status.SKIPPED, Status.LOST) and self._is_followed(ended.job, final.run_id):
-            progress = self._with_rerun(progress, final) or _with_record(progress, final)
+            progress = self._with_rerun(ended.job, progress, final) or _with_record(progress, final)
         if is_backfill and not progress.is_notified and problem_of(ended.failure or final):
             self._context.failed_backfills.append(ended)
             progress = replace(progress, is_notified=True)
@@ -193,7 +197,7 @@ class Children:
         if progress != before or final.run_id in self._unneeded:
             self._changed[final.run_id] = progress
 
-    def _with_rerun(self, run: Progress, skip: Execution) -> Progress | None:
+    def _with_rerun(self, state: JobState, run: Progress, skip: Execution) -> Progress | None:
         """Note that the rerun of a lost execution was given up, so that its result counts. None for other records."""
         if self._state.protocol < Change.SKIPPED_RERUNS or (skip.trigger, skip.status) != ("retry", Status.SKIPPED):
             return None
@@ -202,7 +206,7 @@ class Children:
         lost = next((one.lost for one in late if (one.run_id, one.lost.node_id, one.lost.attempt) == wanted), None)
         if lost is None:
             return None
-        return _with_last(replace(run, lost=(*run.lost, lost.id)), replace(skip, status=Status.FAILED))
+        return self._with_machine(state, replace(run, lost=(*run.lost, lost.id)), replace(skip, status=Status.FAILED))
 
     def _is_unneeded_parent(self, ended: Ended) -> bool:
         if self._state.protocol < Change.STOPPED_PARENTS or not self._state.children.get(ended.job.job.name):
