@@ -121,6 +121,9 @@ EXCEPTIONS = {
         "Unless `concurrency` is `allow`, a retry waits until the job runs on no other machine, and a queued run can "
         "start before it.",
     ),
+    "chosen before the check": Citation(
+        "job-rules.md", "With a count above 1, a machine whose check fails keeps its place in the run."
+    ),
     "retry waits for a check": Citation(
         "job-rules.md", "With `--retry-on other`, a retry waits for the check of the machine that it has moved to"
     ),

@@ -79,7 +79,8 @@ def _counted(task: Task, fleet: Fleet) -> Iterator[Duty]:
         yield Duty(task, "start", task.candidates(fleet, span), task.due, None)
         return
     ready = [one for one in fleet.names if task.job.matches(one, span) and is_ready(task, fleet, one, span)]
-    if len(task.legs) < min(task.count, len(ready)):
+    is_checked = task.job.has("only_if") and len(ready) < len(task.candidates(fleet, span))  # "chosen before the check"
+    if len(task.legs) < min(task.count, len(ready)) and not is_checked:
         yield Duty(task, "start", [one for one in ready if not task.leg_on(one)], task.due, None)
     elif len(task.legs) < task.count:
         for one in (one for one in task.candidates(fleet, span) if not task.leg_on(one)):

@@ -6,8 +6,8 @@ from itertools import pairwise
 from math import inf
 
 from tests.simulation.outcomes.check.cluster.reports import JobReport
-from tests.simulation.outcomes.check.cluster.spans import DETECTION, MINUTE
-from tests.simulation.outcomes.check.timeline import SLACK, Span, moment, touches_any
+from tests.simulation.outcomes.check.cluster.spans import DETECTION, MINUTE, padded
+from tests.simulation.outcomes.check.timeline import SLACK, Span, end_of_wait, moment, touches_any
 
 HEARING = 30
 """A new leader waits for so long before it calls a job overdue."""
@@ -68,7 +68,8 @@ def _check_age(report: JobReport, age: int) -> None:
         for last, following in pairwise([moment(_added(report)), *successes, moment(report.record.ended)]):
             due = fleet.decided(last.end + age)
             has_new_leader = touches_any(Span(last.start, due + MINUTE), fleet.leaderless)
-            latest = report.notified(due + DETECTION + (age + HEARING) * has_new_leader)
+            noticed = due + DETECTION + (age + HEARING) * has_new_leader
+            latest = report.notified(end_of_wait(noticed, padded(fleet.leaderless, HEARING)))
             if latest < following.start and not any(one.at <= latest for one in report.alerts):
                 report.violate("never", due, "it is overdue")
 

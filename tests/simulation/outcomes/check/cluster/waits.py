@@ -157,6 +157,7 @@ class Waits:
         spans = self.lock_holders(job)
         for other in self.rivals(task):
             replaces = job.concurrency == "replace" and other.due.start <= task.due.end  # only a previous run
+            replaces &= not job.has_conditions or any(one.process.at < task.due.start for one in other.attempts)
             if job.has("lock", "max_parallel") or (job.concurrency != "allow" and not replaces) or is_lone_retry:
                 spans += self._busy[other]
             elif replaces:  # the previous run must be killed first
