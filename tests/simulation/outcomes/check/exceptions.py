@@ -156,6 +156,10 @@ EXCEPTIONS = {
     "older run catches up too": Citation(
         "job-rules.md", "If the cluster had no leader when the next run was due, an older waiting run can start too"
     ),
+    "rerun waits for a condition": Citation(
+        "job-rules.md",
+        "**A late success cancels a rerun that has not started**, unless that rerun already waits for a condition",
+    ),
     "lost run overlaps": Citation(
         "how-it-works.md",
         "The lost attempt may still be running, so the job can then run on two machines at once, despite `forbid` and "

@@ -80,7 +80,8 @@ class Children:
             yield task.add(self._fleet, run)
         may_be_unseen = (result.late_results() or not (triggers or spare)) and result.possible(inf) & self._wanted
         for run in [*spare, []] if may_be_unseen else spare:
-            latest = run[0].at if run else min(result.latest_end(), self._ended)
+            known = max((one.due.end for one in triggers), default=result.latest_end())
+            latest = run[0].at if run else min(known, self._ended)
             machines = list(dict.fromkeys([one.machine for one in result.task.attempts] + result.absent))
             task = self._task(result, Span(min(result.earliest_end(), latest), latest), machines)
             task.is_required = False

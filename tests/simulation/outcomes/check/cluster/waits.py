@@ -48,6 +48,7 @@ class Waits:
     def rivals(self, task: Task) -> list[Task]:
         """Return the other tasks of a job. Those of a standalone job on other machines are none."""
         others = [one for one in self.tasks if one.job is task.job and one is not task]
+        others = [one for one in others if one.legs or one.is_required or one.time != task.time]  # else it is this one
         return [one for one in others if not (task.is_local and one.is_local) or one.machines == task.machines]
 
     def busy(self, task: Task) -> list[Span]:
