@@ -53,7 +53,7 @@ EXCEPTIONS = {
         "including retries, and the response says so.",
     ),
     "one-shot job enabled too late": Citation(
-        "schedules.md", "A job that is enabled after its time does not run, and `enable` warns."
+        "schedules.md", "A job that is enabled after its time does not run, and `enable` warns unless it has run since."
     ),
     "one-shot job run manually": Citation(
         "job-rules.md", "So is an overlap, unless the other run is a manual run of the job."

@@ -161,11 +161,11 @@ def _is_moved(work: Work, task: Task) -> bool:
 
 
 def _is_enabled_too_late(work: Work, task: Task) -> bool:
-    """The response has warned, or the user has meanwhile run the job manually."""
+    """The response has warned, or the job has meanwhile run."""
     ends = [one.end for one in work.timeline.disabled(task.job) if one.touches(work.open(task))]
     warnings = (text for one in work.timeline.edits(task.job) if one.at in ends for text in one.warnings)
     has_run = any(
-        one.request and task.time <= work.active(one).end and one.began <= end
+        (one.request or one.has_succeeded) and task.time <= work.active(one).end and one.began <= end
         for one in work.runs_of(task.job)
         for end in ends
     )

@@ -92,7 +92,7 @@ class Children:
         parent, job = result.task, result.task.job
         task = Task(self._job, parent.time, "child", due, inherited, is_by_request=parent.is_by_request)
         stops = [*job.excluded, *job.disabled, *job.possibly_paused]
-        task.is_after_stray_ping = job.is_monitor and touches_any(parent.due, stops)
+        task.is_after_stray_ping = parent.is_after_stray_ping or (job.is_monitor and touches_any(parent.due, stops))
         return task
 
     # Several parents

@@ -123,7 +123,10 @@ def _is_replaced_while_waiting(waits: Waits, duty: Duty) -> bool:
     if not _is_start_of(duty, "scheduled", "child") or task.job.catch_up == "all":
         return False
     turns = [span for one in (task, *waits.rivals(task)) for span in waits.busy(one)] * task.job.has("max_parallel")
-    newer = [one.due for one in waits.rivals(task) if one.kind != "manual" and one.due.end >= task.due.start]
+    rivals = [one.due for one in waits.rivals(task) if one.kind != "manual"]
+    if task.job.has_conditions and any(abs(one.start - task.due.start) < 1 for one in rivals):
+        return True  # a run with conditions always waits for a moment
+    newer = [one for one in rivals if one.end >= task.due.start]
     turns += waits.lock_holders(task.job) * task.job.has_conditions  # "conditions at a lock"
     return touches_any(duty.wait, [*duty.blocks, *turns]) and touches_any(duty.wait, newer)
 

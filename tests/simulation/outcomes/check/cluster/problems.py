@@ -57,7 +57,8 @@ class Problems:
             yield from self._of_silence(task)
 
     def _until_end(self, task: Task, since: float) -> Span:
-        return Span(since, self._fleet.decided(max(since, self._waits.open(task).end)))
+        reporter = task.machines[0] if task.is_local else ""
+        return Span(since, self._fleet.reported(reporter, max(since, self._waits.open(task).end)))
 
     def _of_started(self, duty: Duty) -> Iterator[Problem]:
         task = duty.task

@@ -34,7 +34,7 @@ class Task:
     is_by_request: bool = False
     """Whether a request has started the first run of its chain."""
     is_after_stray_ping: bool = False
-    """Whether its parent is a monitor that possibly expected no ping. It then has the time of the ping."""
+    """Whether its chain began with a ping that was possibly not expected. It then has the time of that ping."""
     done: list[str] = field(default_factory=list)
     """The machines on which an earlier run for the same parent has done its work."""
     legs: list[Leg] = field(default_factory=list)
