@@ -29,12 +29,12 @@ class Rollouts:
     def add(self, run: WaitingRun, machine: str) -> None:
         """Queue an execution on the machine with this name.
 
-        One that drains its machine goes first, then one whose check has passed, then the older runs. In a run, the
-        voters go last, and the leader last of all.
+        One that drains its machine goes first, then one whose check has passed, then a retry, then the older runs. In a
+        run, the voters go last, and the leader last of all.
         """
         is_leader, is_voter = run.node_id == self._availability.leader, self._availability.is_voter(run.node_id)
         is_recent = not predates_step(self._state, run.scheduled_wall_us, run.due_cluster_us)
-        rank = 0 if run.draining_us else 1 if run.passed_us else 2
+        rank = 0 if run.draining_us else 1 if run.passed_us else 2 if run.trigger == "retry" else 3
         sort_key = rank, is_recent, run.scheduled_wall_us, run.run_id, is_leader, is_voter, machine
         self._queues.setdefault(run.uid, {})[run.key] = sort_key
 
