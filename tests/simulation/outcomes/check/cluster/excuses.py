@@ -126,7 +126,7 @@ def _is_replaced_while_waiting(waits: Waits, duty: Duty) -> bool:
     rivals = [one.due for one in waits.rivals(task) if one.kind != "manual"]
     if task.job.has_conditions and any(abs(one.start - task.due.start) < 1 for one in rivals):
         return True  # a run with conditions always waits for a moment
-    newer = [one for one in rivals if one.end >= task.due.start]
+    newer = [one for one in rivals if one.end >= task.due.start - SLACK]
     turns += waits.lock_holders(task.job) * task.job.has_conditions  # "conditions at a lock"
     return touches_any(duty.wait, [*duty.blocks, *turns]) and touches_any(duty.wait, newer)
 

@@ -66,7 +66,16 @@ def _check_rollout(waits: Waits, task: Task, attempt: Attempt, verdict: Verdict)
         if one.process.at <= at < one.process.ended - 0.01 and not _is_abandoned(waits, other, one, at)
         if not (waits.fleet.sleeps(one.machine) and _was_away(waits, one, at))
     ]
-    if len(running) > job.options["max_parallel"]:
+    retries = [
+        one
+        for one in waits.duties[task]
+        if one.kind == "retry" and one.process and not one.previous.loss and not touches_any(one.wait, one.blocks)
+        if one.previous.reported + SLACK < at < one.process.at - SLACK / 4
+    ]  # a machine keeps its place while it waits only for the delay of its retry
+    if (
+        len(running) + len(retries) * (attempt.process in (leg.first for leg in task.legs))
+        > job.options["max_parallel"]
+    ):
         verdict.violate("overlap", job.name, task.time, "max_parallel")
     failed = [leg.last for leg in task.legs if leg.last.result == "failed" and not leg.may_continue]
     is_first = any(leg.attempts[0] is attempt for leg in task.legs)

@@ -148,6 +148,8 @@ class Problems:
             end = task.time + job.options["grace"]
             span = Span(end, fleet.decided(end + job.options["grace"] * (fleet.decided(end) > end)))
             is_expected = not touches_any(Span(task.time, span.end), stops) and not touches_any(task.due, job.excluded)
+            pings = [moment(one.at) for one in self._record.processes if one.job == job.name]
+            is_expected &= not touches_any(Span(task.time, span.end), pings)  # "ping after an outage"
             yield Problem(task, "", ("missed",), span, is_certain=is_expected)
 
 

@@ -73,6 +73,7 @@ class Waits:
         job = duty.task.job
         pauses = [*job.possibly_paused, *(span for one in duty.machines for span in self.fleet.paused(one))]
         at = end_of_wait(duty.due.end, pauses * (duty.task.kind == "child")) + job.deadline
+        at = end_of_wait(at, job.possibly_paused)  # nothing is given up while the cluster is paused
         return max(
             [self.fleet.decided(at), *(self.fleet.reported(one, at) for one in duty.machines if duty.task.is_local)]
         )
@@ -123,6 +124,7 @@ class Waits:
         """Return when a machine, a condition or a pause can have held a duty back."""
         task, job, fleet = duty.task, duty.task.job, self.fleet
         pauses = [*job.possibly_paused, *fleet.paused(machine)]
+        pauses += fleet.paused(duty.previous.machine) if duty.previous else []  # also for a retry that could move
         if task.is_local and duty.kind == "start":
             return [*padded(fleet.outages(machine, *STOPPED), RECOVERY), *job.possible_on(machine, pauses)]
         spans = [span for one in (machine, *job.needs) for span in fleet.unreachable(one)]
@@ -161,6 +163,7 @@ class Waits:
             replaces &= not job.has_conditions or any(one.process.at < task.due.start for one in other.attempts)
             if job.has("lock", "max_parallel") or (job.concurrency != "allow" and not replaces) or is_lone_retry:
                 spans += self._busy[other]
+                spans += [self.open(other)] * (job.concurrency != "allow" and job.has_conditions and bool(other.legs))
             elif replaces:  # the previous run must be killed first
                 spans += [span for one in other.attempts for span in self.fleet.unreachable(one.machine)]
                 spans += [span for one in self.duties[other] for _, span in self.stranded[one]]
