@@ -441,7 +441,8 @@ class WaitingStore:
         if not has_passed or self._state.protocol < Change.EDITED_ORDERS:
             return has_passed
         times = [logical_us(one) for one in self._state.unfinished(state) if one.trigger != "manual"]
-        times += [one.latest_wall_us for one in self._state.health.of(state.uid)]
+        if lowest_count(state.job.tags):  # a later run can have ended on another machine
+            times += [one.latest_wall_us for one in self._state.health.of(state.uid)]
         return max(times, default=0) > logical_us(unstarted)
 
     def _is_done_elsewhere(self, state: JobState, unstarted: Execution) -> bool:
