@@ -21,11 +21,12 @@ from tests.simulation.outcomes.record import Record
 from tests.simulation.outcomes.seeds import failure_of, report, violations
 from tests.simulation.outcomes.shrinking import shrunk
 from tests.simulation.outcomes.story import parse
+from tests.simulation.outcomes.typos import typos
 from tests.simulation.replay import replayed
 
 ROOT = Path(__file__).parents[2]
 
-STORED = sorted((Path(__file__).parent / "outcomes" / "stories").glob("*.txt"))
+STORED = sorted((Path(__file__).parent / "outcomes" / "stories").iterdir())
 
 SEEDS = 140
 QUICK_SEEDS = 4
@@ -49,7 +50,13 @@ def test_a_random_story_has_the_outcome_that_its_user_expects(seed):
 @pytest.mark.parametrize("path", STORED, ids=lambda path: path.stem)
 def test_a_stored_story_has_the_outcome_that_its_user_expects(path):
     story = parse(path.read_text())
+    assert typos(story) == []
     assert not violations(story), f"\n{report(story)}"
+
+
+def test_a_typo_in_a_stored_story_is_found():
+    story = parse("machine web role=web wroker\njob a second=5 retrys=1 on=wbe\n23:58:05 fail b\n00:59:05 fail a")
+    assert typos(story) == ["wroker", "retrys", "wbe", "b", "00:59:05 fail a"]
 
 
 def test_each_field_that_affects_scheduling_is_in_a_story_of_ci():

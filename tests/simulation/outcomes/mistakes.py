@@ -13,7 +13,7 @@ class Mistake(NamedTuple):
 
 
 MISTAKES = {
-    "a count selects one more machine": Mistake("leader/placement/selector.py", "[:most]", "[: most + 1]"),
+    "a count selects one more machine": Mistake("leader/placement/selector.py", "[most:]", "[most + 1 :]"),
     "a retry moves to a machine that has run": Mistake(
         "leader/placement/intents.py", "{node_id, *self._state.machines_of(run_id)}", "{node_id}"
     ),

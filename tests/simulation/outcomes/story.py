@@ -74,18 +74,18 @@ class Story:
 
 def parse(text: str) -> Story:
     jobs, machines, steps = {}, {}, []
-    for line in text.splitlines():
+    for line in text.removeprefix("\ufeff").splitlines():
         match line.partition("#")[0].split():
             case []:
                 pass
-            case ["job", name, *options]:
+            case ["job", name, *options] if name not in jobs:
                 jobs[name] = dict(map(_option, options))
-            case ["machine", name, *options]:
+            case ["machine", name, *options] if name not in machines:
                 machines[name] = dict(map(_option, options))
-            case [at, action, *arguments]:
+            case [at, action, *arguments] if at.count(":") == 2:
                 steps.append(Step(from_time_of_day(at), action, tuple(map(_value, arguments))))
             case _:
-                raise ValueError(f"neither a job nor a step: {line}")
+                raise ValueError(f"expected a new job, a new machine or a step: {line}")
     return Story(jobs, tuple(steps), machines)
 
 

@@ -53,7 +53,7 @@ EXCEPTIONS = {
         "including retries, and the response says so.",
     ),
     "one-shot job enabled too late": Citation(
-        "schedules.md", "A job that is enabled after its time does not run, and `enable` warns unless it has run since."
+        "schedules.md", "A job that is enabled after its time does not run, and `enable` warns"
     ),
     "one-shot job run manually": Citation(
         "job-rules.md", "So is an overlap, unless the other run is a manual run of the job."
@@ -82,7 +82,7 @@ EXCEPTIONS = {
         "how-it-works.md", "`lost` means that the result is unknown, so it is the only result that can change."
     ),
     "ping after an outage": Citation(
-        "monitors.md", "They count as missing unless the sender retries, or the next ping arrives as soon as"
+        "monitors.md", "They count as missing unless the sender retries, or the next ping arrives within"
     ),
     "missed run with an age": Citation(
         "notifications.md", "Missed runs are recorded, but cause no alert and need no attention"
@@ -125,7 +125,7 @@ EXCEPTIONS = {
         "start before it.",
     ),
     "chosen before the check": Citation(
-        "job-rules.md", "With a count above 1, a machine whose check fails keeps its place in the run."
+        "job-rules.md", "With a count above 1, the run waits for a machine whose check fails, and chooses no other."
     ),
     "retry waits for a check": Citation(
         "job-rules.md", "With `--retry-on other`, a retry waits for the check of the machine that it has moved to"
@@ -196,7 +196,7 @@ EXCEPTIONS = {
     # An alert has no cause.
     "standalone job leaves during a run": Citation(
         "standalone-jobs.md",
-        "If a job leaves a machine during a run, you get `no report` when that run outlasts the next scheduled time",
+        "If an edit or a tag takes a job off a machine during a run, you get `no report`",
     ),
     # A job needs no attention although its latest time has failed.
     "failure cleared by an older run": Citation(

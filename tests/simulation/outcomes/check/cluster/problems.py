@@ -112,7 +112,7 @@ class Problems:
             is_unseen = last.may_be_lost and touches_any(moment(last.process.at), self._fleet.unreachable(last.machine))
             events = ANY if is_unseen else ("failure",)  # nobody knows whether such a lost run has started
             yield Problem(task, last.machine * (not task.count), events, span, is_certain)
-        elif last.result == "killed" and (
+        elif (last.result == "killed" or kills_of(waits, task)) and (
             len(leg.attempts) > 1
             or last.reported > last.process.ended
             or touches_any(Span(last.process.at, last.process.ended), self._fleet.silences(last.machine))

@@ -169,6 +169,9 @@ class Waits:
                 spans += [span for one in self.duties[other] for _, span in self.stranded[one]]
             if replaces:
                 spans += self._before_replacing(duty, other)
+                spans += [
+                    Span(one.process.at, one.reported) for one in other.attempts if one.process.at >= task.due.start
+                ]
         if job.has("max_parallel", "reboots") or is_lone_retry:  # "rollout's turn"
             spans += self._other_legs(duty)
         if job.has("reboots"):
