@@ -84,6 +84,7 @@ EXCEPTIONS = {
     "ping after an outage": Citation(
         "monitors.md", "They count as missing unless the sender retries, or the next ping arrives within"
     ),
+    "disabled while lost": Citation("job-rules.md", "**A run stays `lost` if you disable its job** before the result"),
     "missed run with an age": Citation(
         "notifications.md", "Missed runs are recorded, but cause no alert and need no attention"
     ),

@@ -73,7 +73,8 @@ def _counted(task: Task, fleet: Fleet) -> Iterator[Duty]:
     """A run starts on one machine as soon as one is ready, and on as many as are ready then, up to its count."""
     span = Span(task.due.start, max([task.due.end, *(leg.first.at for leg in task.legs)]))
     for leg in task.legs:
-        others = [one for one in fleet.names if leg is task.legs[0] and task.job.matches(one, span)]
+        has_choice = leg is task.legs[0] and not (task.count > 1 and task.job.has("only_if"))
+        others = [one for one in fleet.names if has_choice and task.job.matches(one, span)]
         yield Duty(task, "start", list(dict.fromkeys([leg.first.machine, *others])), task.due, leg.first, leg)
     if not task.legs:
         yield Duty(task, "start", task.candidates(fleet, span), task.due, None)

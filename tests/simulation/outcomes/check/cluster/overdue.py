@@ -28,9 +28,11 @@ def may_be_overdue(report: JobReport, at: float) -> bool:
     job, age = report.job, report.job.options.get("overdue_after")
     if age == "never":
         return False
+    rounds = [one for one in report.waits.tasks if len(job.parents) > 1 and one.job.name in job.parents]
+    tasks = [*report.tasks, *rounds]  # a round counts even if a disabled parent keeps it from completing
     for successes in _successes(report):
         last = max((one.start for one in successes if report.notified(one.end) < at), default=_added(report))
-        due = {(one.due.start, one.time) for one in report.tasks if one.kind != "manual" and one.due.end > last}
+        due = {(one.due.start, one.time) for one in tasks if one.kind != "manual" and one.due.end > last}
         times = sorted(start for start, _ in due)
         limit = last + age if age else [*times, inf, inf][1] + job.deadline
         if at >= limit - SLACK:

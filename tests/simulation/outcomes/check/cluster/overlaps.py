@@ -69,7 +69,10 @@ def _check_rollout(waits: Waits, task: Task, attempt: Attempt, verdict: Verdict)
     retries = [
         one
         for one in waits.duties[task]
-        if one.kind == "retry" and one.process and not one.previous.loss and not touches_any(one.wait, one.blocks)
+        if one.kind == "retry"
+        and one.process
+        and not one.previous.loss
+        and not touches_any(one.wait, [*one.blocks, *job.excluded])
         if one.previous.reported + SLACK < at < one.process.at - SLACK / 4
     ]  # a machine keeps its place while it waits only for the delay of its retry
     if (

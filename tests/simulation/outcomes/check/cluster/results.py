@@ -84,6 +84,7 @@ class Result:
         span = Span(task.due.start, end_of(task.legs).end)
         stops = [*job.deleted, *(moment(one.at) for one in job.requests("kill"))]
         stops += [*job.disabled, *job.possibly_paused] * job.is_monitor
+        stops += job.disabled * any(one.loss is not None for one in task.attempts)  # "disabled while lost"
         is_open = any(leg.may_continue and not leg.has_succeeded for leg in task.legs)
         has_two_results = any(one.loss and one.result != "lost" for leg in task.legs for one in leg.attempts[:-1])
         return not (touches_any(span, stops) or is_open or has_two_results or self._is_stale(span.end))
