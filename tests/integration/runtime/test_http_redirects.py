@@ -5,13 +5,12 @@ from __future__ import annotations
 import json
 import os
 import subprocess
-import sys
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 
-from meshcron.runtime.processes import http_request
+from meshcron.runtime.processes.launch import HTTP_REQUEST
 from tests.integration.api.nginx import reserved
 
 LOCATIONS = """
@@ -85,7 +84,7 @@ def nginx(server, tmp_path_factory):
 def run(method, url, body="", **config):
     """Runs the program as the agent does. Returns its exit code and the lines of its output."""
     done = subprocess.run(
-        [sys.executable, "-I", "-S", http_request.__file__],
+        HTTP_REQUEST,
         input=json.dumps({"method": method, "url": url, "body": body, "tlsNoVerifyPeer": "true", **config}),
         env=os.environ | {"no_proxy": "*"},
         stdout=subprocess.PIPE,

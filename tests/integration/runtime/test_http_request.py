@@ -13,6 +13,7 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 
 import pytest
 
+from meshcron.runtime.processes import http_request
 from meshcron.runtime.processes.http_request import why_failed
 
 FORM, JSON = "application/x-www-form-urlencoded", "application/json"
@@ -76,6 +77,13 @@ def send():
 def test_the_default_content_type_depends_on_the_body(send, monkeypatch, body, headers, media_type):
     monkeypatch.setenv("NUMBER", "7")
     assert send(body=body, headers=headers).headers.get_all("Content-Type") == [media_type]
+
+
+@pytest.mark.parametrize("url", ["http://HOST/", "${URL}"])
+def test_plain_http_loads_no_certificates(send, monkeypatch, url):
+    monkeypatch.setenv("URL", f"http://{send.host}/")
+    monkeypatch.setattr(http_request, "client_context", lambda **_: pytest.fail("the CAs were loaded"))
+    assert send(url).path == "/"
 
 
 @pytest.mark.slow
