@@ -9,19 +9,25 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 
 from tests.integration.agent.real_agent import RealAgent
+from tests.integration.runtime.http_paths import path_of
 
 
 class Site(BaseHTTPRequestHandler):
     """A test web server. `/STATUS?LOCATION` responds with that status and location, `/hang` never responds, `/short`
-    sends a truncated body, and `/echo` returns the request. All other paths return 200."""
+    sends a truncated body, `/held` waits for the server's `release`, and `/echo` returns the request. All other paths
+    return 200. If the server `traces`, its `paths` say how each request was sent (http_paths.py)."""
 
     def do_GET(self):
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        if self.server.traces:
+            self.server.paths.append(path_of(self.client_address[1]))
         self.server.asked.append((self.command, self.path, self.headers.get("Authorization"), body.decode()))
         path, _, location = self.path[1:].partition("?")
         if path == "hang":
             self.rfile.read(1)  # block until the client disconnects
             return
+        if path == "held":
+            self.server.release.wait()
         self.send_response(int(path) if path.isdigit() else 200)
         self.send_header("Location", location or self.path)
         content = " ".join(self.server.asked[-1]).encode() if path.startswith("echo") else b"done"
@@ -42,9 +48,13 @@ def serving(tls=None):
         if tls:
             server.socket = tls.wrap_socket(server.socket, server_side=True)
         server.asked, server.url = [], f"http{'s' if tls else ''}://127.0.0.1:{server.server_port}"
+        server.traces, server.paths, server.release = False, [], threading.Event()
         threading.Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
-        yield server
-        server.shutdown()
+        try:
+            yield server
+        finally:
+            server.release.set()
+            server.shutdown()
 
 
 @pytest.fixture

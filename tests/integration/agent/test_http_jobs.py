@@ -1,10 +1,11 @@
-"""Jobs with the executor `http`, on a real agent and against a real server."""
+"""Jobs with the executor `http`, on a real agent and against a real server. Each test runs on both paths."""
 
 from __future__ import annotations
 
 import re
 import ssl
 import subprocess
+from functools import partial
 
 import psutil
 import pytest
@@ -12,8 +13,21 @@ import pytest
 from meshcron.domain.excerpts import excerpt_of
 from tests.integration.agent.http_site import agent, serving, site
 from tests.integration.agent.real_agent import ROOT, meshcron, wait_for
+from tests.integration.runtime.http_paths import ENV, FORK, PATHS, PROGRAM
 
 __all__ = ["agent", "site"]
+
+
+@pytest.fixture(autouse=True, params=PATHS)
+def sent_by(request, agent, site, monkeypatch):
+    """Make the test's jobs take one path, and check that the requests to `site` came that way."""
+    if request.param == FORK:
+        outcome(agent, url=site.url)
+        site.asked.clear()
+    monkeypatch.setattr(agent, "add", partial(agent.add, env=ENV[request.param]))
+    site.traces = True
+    yield request.param
+    assert set(site.paths) == {request.param}
 
 
 def outcome(agent, **config):
@@ -23,10 +37,11 @@ def outcome(agent, **config):
     return last["status"], last["output"].strip().rpartition("\n")[2]
 
 
-def test_the_http_job_example_in_the_manual_works(agent, site, tmp_path):
+def test_the_http_job_example_in_the_manual_works(agent, site, tmp_path, sent_by):
     """The example in docs/http-jobs.md sends its secret in a header, and `meshcron show` prints the job's URL."""
     text = re.search(r"```yaml\n(.*?)```", (ROOT / "docs/http-jobs.md").read_text(), re.DOTALL)[1]
-    (tmp_path / "job.yaml").write_text(text.replace("https://shop.example.org", site.url) + "disabled: true\n")
+    more = f"disabled: true\nenv: {ENV[sent_by]}\n"
+    (tmp_path / "job.yaml").write_text(text.replace("https://shop.example.org", site.url) + more)
     agent.call("PUT", "/v1/secrets/API_TOKEN", {"value": "open-sesame"})
     assert meshcron("apply", "-f", tmp_path / "job.yaml", "--data-dir", agent.directory).returncode == 0
     agent.call("POST", "/v1/jobs/refresh?wait=20")
@@ -36,6 +51,7 @@ def test_the_http_job_example_in_the_manual_works(agent, site, tmp_path):
         [("POST", "/refresh", "Bearer open-sesame", f'{{"run": "{ran["run_id"]}"}}')],
     )
     assert f"{site.url}/refresh" in meshcron("show", "refresh", "--data-dir", agent.directory).stdout
+    agent.call("DELETE", "/v1/jobs/refresh")
 
 
 @pytest.mark.parametrize(
@@ -80,22 +96,31 @@ def test_a_hanging_http_job_can_be_killed_and_hides_its_password_from_ps(agent, 
     assert "http_request.py" in lines
     assert "sesame" not in lines
     agent.call("POST", f"/v1/runs/{run_id}/kill")
-    wait_for(lambda: agent.executions("hangs")[0]["status"] == "killed")
+    wait_for(lambda: agent.executions("hangs")[-1]["status"] == "killed")
     assert site.asked == [("GET", "/hang", "Basic bWU6c2VzYW1l", "")]
 
 
-def test_an_http_job_refuses_a_self_signed_certificate_by_default(agent, tmp_path):
+def test_an_http_job_refuses_a_self_signed_certificate_by_default(agent, site, tmp_path):
     """A self-signed certificate is accepted only with `tlsRootCAsFile` or `tlsNoVerifyPeer`."""
     key, certificate = tmp_path / "key", tmp_path / "certificate"
     args = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=site -addext subjectAltName=IP:127.0.0.1".split()
     subprocess.run([*args, "-keyout", key, "-out", certificate], check=True, capture_output=True)
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(certificate, key)
-    with serving(tls) as site:
-        assert outcome(agent, url=site.url)[1].endswith("Try: tlsRootCAsFile")
-        assert outcome(agent, url=site.url, tlsRootCAsFile=str(certificate)) == ("success", "done")
-        assert outcome(agent, url=site.url, tlsNoVerifyPeer=True) == ("success", "done")
-        assert outcome(agent, url=site.url, tlsRootCAsFile="/nothing")[1].startswith("Cannot read the certificates")
+    with serving(tls) as secure:
+        secure.traces, secure.paths = True, site.paths
+        assert outcome(agent, url=secure.url)[1].endswith("Try: tlsRootCAsFile")
+        assert outcome(agent, url=secure.url, tlsRootCAsFile=str(certificate)) == ("success", "done")
+        assert site.paths.pop() == PROGRAM
+        assert outcome(agent, url=secure.url, tlsNoVerifyPeer=True) == ("success", "done")
+        assert outcome(agent, url=secure.url, tlsRootCAsFile="/nothing")[1].startswith("Cannot read the certificates")
+
+
+def test_fail_on_output_searches_the_response(agent, site):
+    for pattern, status in (("d.ne", "failed"), ("error", "success")):
+        agent.add("searched", "", executor="http", executor_config={"url": site.url}, fail_on_output=pattern)
+        agent.call("POST", "/v1/jobs/searched?wait=20")
+        assert agent.executions("searched")[-1]["status"] == status
 
 
 def test_an_http_job_warns_of_a_placeholder_without_a_secret(agent, site):

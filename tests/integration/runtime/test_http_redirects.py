@@ -4,14 +4,19 @@ from __future__ import annotations
 
 import json
 import os
-import subprocess
 import threading
+from contextlib import ExitStack, closing
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 
+from meshcron.runtime.processes.forks.client import ForkServer
+from meshcron.runtime.processes.forks.offer import ASK, Offer
+from meshcron.runtime.processes.host.libc_spawn import FileActions, posix_spawn
+from meshcron.runtime.processes.host.syscalls import memory_file_with
 from meshcron.runtime.processes.launch import HTTP_REQUEST
 from tests.integration.api.nginx import reserved
+from tests.integration.runtime.http_paths import FORK, PATHS
 
 LOCATIONS = """
     location /invoices/ {{ proxy_pass {application}; }}
@@ -81,18 +86,32 @@ def nginx(server, tmp_path_factory):
             yield proxy
 
 
-def run(method, url, body="", **config):
-    """Runs the program as the agent does. Returns its exit code and the lines of its output."""
-    done = subprocess.run(
-        HTTP_REQUEST,
-        input=json.dumps({"method": method, "url": url, "body": body, "tlsNoVerifyPeer": "true", **config}),
-        env=os.environ | {"no_proxy": "*"},
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        text=True,
-        check=False,
-    )
-    return done.returncode, done.stdout.splitlines()
+@pytest.fixture(scope="module", params=PATHS)
+def run(request):
+    """Sends a request on one path, and returns the exit code and the lines of the output. A fork has no fallback."""
+    server = ForkServer()
+
+    def send(method, url, body="", **config):
+        payload = json.dumps({"method": method, "url": url, "body": body, "tlsNoVerifyPeer": "true", **config}).encode()
+        reading, writing = os.pipe()
+        with ExitStack() as stack, FileActions() as actions:
+            stdin = memory_file_with("payload", payload)
+            stack.callback(os.close, stdin)
+            stack.callback(os.close, writing)
+            for number, fd in enumerate((stdin, writing, writing)):
+                actions.dup2(fd, number)
+            argv = HTTP_REQUEST
+            if request.param == FORK:
+                offer = stack.enter_context(closing(Offer(server)))
+                offer.connect({"no_proxy": "*"}, payload, writing, stack, actions)
+                argv = ("/bin/sh", "-c", ASK, "sh", "/bin/echo", "no sender")
+            pid = posix_spawn(argv, ["no_proxy=*"], actions)
+        with os.fdopen(reading) as output:
+            lines = output.read().splitlines()
+        return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]), lines
+
+    yield send
+    server.close()
 
 
 @pytest.mark.parametrize(
@@ -111,7 +130,7 @@ def run(method, url, body="", **config):
     ],
 )
 def test_a_request_fails_at_a_redirect_that_only_corrects_its_url(
-    nginx, application, method, url, body, status, remedy
+    run, nginx, application, method, url, body, status, remedy
 ):
     """The application has not seen the request, and an empty GET would not do its work."""
     code, output = run(method, url.format(**nginx.origins), body)
@@ -133,7 +152,7 @@ def test_a_request_fails_at_a_redirect_that_only_corrects_its_url(
         ("{application}/self", "a=1", 302),
     ],
 )
-def test_other_redirects_continue_with_a_get_and_say_so_after_the_response(nginx, application, url, body, status):
+def test_other_redirects_continue_with_a_get_and_say_so_after_the_response(run, nginx, application, url, body, status):
     """A server may redirect after it has done the work."""
     note = f"The server redirected the POST with {status}, so the request continued as a GET"
     assert run("POST", url.format(**nginx.origins), body) == (0, ["HTTP 200 OK", "done", note])
@@ -141,17 +160,17 @@ def test_other_redirects_continue_with_a_get_and_say_so_after_the_response(nginx
 
 
 @pytest.mark.parametrize(("method", "status", "body"), [("POST", 308, "a=1"), ("GET", 301, "")])
-def test_a_redirect_that_keeps_the_request_is_followed_without_a_note(nginx, application, method, status, body):
+def test_a_redirect_that_keeps_the_request_is_followed_without_a_note(run, nginx, application, method, status, body):
     assert run(method, f"{nginx.origins['http']}/secure/{status}", body) == (0, ["HTTP 200 OK", "done"])
     assert application.received == [(method, body)]
 
 
-def test_an_expected_redirect_is_a_success(nginx, application):
+def test_an_expected_redirect_is_a_success(run, nginx, application):
     code, output = run("POST", f"{nginx.url}/invoices", "a=1", expectCode="301")
     assert (code, output[0], application.received) == (0, "HTTP 301 Moved Permanently", [])
 
 
-def test_the_error_stays_the_last_line_after_a_change_of_method(nginx, application):
+def test_the_error_stays_the_last_line_after_a_change_of_method(run, nginx, application):
     code, output = run("POST", f"{nginx.url}/form", "a=1", expectBody="saved")
     assert (code, output[-2:]) == (
         1,
@@ -175,7 +194,7 @@ def test_the_error_stays_the_last_line_after_a_change_of_method(nginx, applicati
     ],
 )
 def test_the_final_response_decides_unless_an_interim_one_is_expected(
-    application, interim, final, expected, code, first_line
+    run, application, interim, final, expected, code, first_line
 ):
     headers = json.dumps([f"Interim: {interim}", f"Final: {final}"])
     result, output = run("POST", application.url, "a=1", headers=headers, expectCode=expected)

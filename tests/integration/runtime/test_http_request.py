@@ -6,6 +6,7 @@ import base64
 import json
 import ssl
 import subprocess
+import sys
 import threading
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -84,6 +85,12 @@ def test_plain_http_loads_no_certificates(send, monkeypatch, url):
     monkeypatch.setenv("URL", f"http://{send.host}/")
     monkeypatch.setattr(http_request, "client_context", lambda **_: pytest.fail("the CAs were loaded"))
     assert send(url).path == "/"
+
+
+def test_the_program_runs_as_the_script_that_an_older_agent_starts(send):
+    request = json.dumps({"method": "POST", "url": f"http://{send.host}/"})
+    output = subprocess.check_output([sys.executable, "-I", "-S", http_request.__file__], input=request, text=True)
+    assert output == "HTTP 204 No Content\n"
 
 
 @pytest.mark.slow

@@ -6,7 +6,6 @@ import asyncio
 import json
 import os
 import signal
-from contextlib import suppress
 from pathlib import Path
 from typing import Any
 from uuid import uuid4
@@ -18,12 +17,13 @@ from meshcron.core.events import ProcessCancelled, ProcessEnded, ProcessLost, Pr
 from meshcron.domain.model import SealedSecret
 from meshcron.domain.reasons import MACHINE_RESTARTED
 from meshcron.runtime.processes.barrier import OPENED_FD, boot_us
-from meshcron.runtime.processes.host.table import Table, children
+from meshcron.runtime.processes.host.table import Table
 from meshcron.runtime.processes.launch import RunAsPolicy
 from meshcron.runtime.processes.secrets import directory_of, files_root
 from meshcron.vault import Vault
 from tests.integration.runtime.conftest import Play, Stage, wall_us
-from tests.integration.runtime.job_processes import barrier
+from tests.integration.runtime.http_paths import ENV, PATHS, path_of
+from tests.integration.runtime.job_processes import barrier, open_the_barrier, timers
 
 pytestmark = pytest.mark.slow
 
@@ -34,22 +34,6 @@ def status(stage: Stage, execution_id: str = "a") -> list[str]:
 
 async def spawned(stage: Stage, execution_id: str = "a") -> None:
     await stage.until(lambda: execution_id in stage.processes._running)
-
-
-def timers() -> list[int]:
-    found = []
-    for child in children():
-        with suppress(OSError):
-            if "timerfd" in str(Path(f"/proc/{child.pid}/fd/0").readlink()):
-                found.append(child.pid)
-    return found
-
-
-def open_the_barrier() -> None:
-    """Store a measurement in place of the barrier's timer process, and end that process."""
-    [timer] = timers()
-    Path(f"/proc/{timer}/fd/1").write_bytes(bytes(8))
-    os.kill(timer, signal.SIGKILL)
 
 
 @pytest.fixture(autouse=True)
@@ -291,12 +275,15 @@ def test_an_execution_that_was_at_the_start_barrier_during_a_reboot_is_lost(play
     play(scenario)
 
 
-def test_an_http_job_sends_its_request_when_the_barrier_opens(play: Play) -> None:
+@pytest.mark.parametrize("path", PATHS)
+def test_an_http_job_sends_its_request_when_the_barrier_opens(play: Play, path: str) -> None:
     async def scenario(stage: Stage) -> None:
         requests_us: list[int] = []
+        paths: list[str] = []
 
         async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             requests_us.append(boot_us())
+            paths.append(path_of(writer.get_extra_info("peername")[1]))
             await reader.readuntil(b"\r\n\r\n")
             writer.write(b"HTTP/1.0 200 OK\r\n\r\n")
             writer.close()
@@ -305,8 +292,8 @@ def test_an_http_job_sends_its_request_when_the_barrier_opens(play: Play) -> Non
             config = json.dumps({"url": f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}/", "method": "GET"})
             stage.launch("", "late", executor="http", payload=config, barrier=barrier(0.1, 0.05))
             await stage.event(ProcessCancelled, "late")
-            await stage.output("", executor="http", payload=config, barrier=(at := barrier(0.8)))
-        assert len(requests_us) == 1
+            await stage.output("", executor="http", payload=config, env=ENV[path], barrier=(at := barrier(0.8)))
+        assert paths == [path]
         assert requests_us[0] >= at.opens_boot_us
 
     play(scenario)

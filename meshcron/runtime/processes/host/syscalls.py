@@ -79,6 +79,22 @@ def memory_file(name: str) -> int:
     return fd
 
 
+def memory_file_with(name: str, data: bytes) -> int:
+    """Create an anonymous in-memory file with `data`, positioned at its start.
+
+    The data may be secret, so no disk is used.
+    """
+    fd = memory_file(name)
+    try:
+        written = 0
+        while written < len(data):  # a file object would make four more system calls
+            written += os.pwrite(fd, data[written:], written)
+    except OSError:
+        os.close(fd)
+        raise
+    return fd
+
+
 def microsecond_timer(boot_us: int) -> int:
     """Create a timer that ticks every microsecond from `boot_us` (CLOCK_BOOTTIME) on. Raises OSError.
 
