@@ -27,6 +27,7 @@ import http_get
 import http_post
 import idle
 import instant
+import kinds
 import lateness
 import limits
 import loss
@@ -75,7 +76,7 @@ BY_NAME: dict[str, Measure] = {
     "arrival": standalone.measure_arrival,
 }
 """These figures are measured only if the command line names them."""
-ALONE: dict[str, Measure] = {"starting": starting.measure}
+ALONE: dict[str, Measure] = {"starting": starting.measure, "kinds": kinds.measure}
 TOGETHER: dict[str, Measure] = {
     "forming": forming.measure,
     "failover": failover.measure,

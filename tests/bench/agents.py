@@ -50,6 +50,8 @@ class Agent:
         self._source = source
         self._flags = flags
         self._process: subprocess.Popen[str] | None = None
+        self.prefix: list[str] = []
+        """A program that prepares the agent's process, and then execs the agent."""
         self.url = ""
         self.token = ""
         self._opener = urllib.request.build_opener()
@@ -69,7 +71,7 @@ class Agent:
 
     def _command_line(self) -> list[str]:
         """The command line that starts the agent."""
-        up = [sys.executable, "-m", "meshcron", "up"]
+        up = [*self.prefix, sys.executable, "-m", "meshcron", "up"]
         return [*up, "--name", self.name, "--data-dir", str(self.directory), "--http", "127.0.0.1:0", *self._flags]
 
     def spawn(self) -> None:

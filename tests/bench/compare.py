@@ -10,6 +10,7 @@ from __future__ import annotations
 import json
 import os
 import shlex
+import statistics
 import subprocess
 import sys
 import time
@@ -26,6 +27,7 @@ import http_get
 import http_post
 import idle
 import instant
+import kinds
 import lateness
 import page
 import sustained
@@ -36,7 +38,7 @@ from block_device import why_not
 from burst import RUN_SECONDS, post
 from counting import StartLog
 from failed import Failed
-from goals import TWO_MACHINES
+from goals import KIND_RATIOS, TWO_MACHINES
 from load import CONNECTIONS, LoadSpec, generate
 from machine import cpu_ns
 from pairs import Builds, Pair, Row, in_turns
@@ -193,6 +195,22 @@ def overloaded(builds: Builds) -> Iterator[Row]:
     yield replace(builds.row("sustained recorded runs, per second", rates, limit=limit), goal="", met=None)
     yield replace(builds.row("- the leader's CPU ms for each", costs), goal="", met=None)
     yield Row("- elections in all turns", *(str(sum(side)) for side in zip(*elections, strict=True)))
+
+
+def each_kind(builds: Builds) -> Iterator[Row]:
+    """Compare the cost of each kind of job. The goals for the ratios to `true` apply to this checkout."""
+    measured = kinds.costs(builds.both, builds.long_turns)
+    for name, pairs in measured.items():
+        yield builds.row(f"a run with its processes, {name}, CPU ms", pairs)
+        if name != "`true`":
+            ratios = kinds.ratios(measured, name)
+            row = replace(builds.row("- times `true`", ratios), goal="", met=None)
+            if goal := KIND_RATIOS.get(name):
+                ours = statistics.median(pair[1] for pair in ratios)
+                row = replace(row, goal=f"this checkout <= {goal:g}", met=ours <= goal)
+            yield row
+    if "https" not in measured:
+        yield Row(f"https: not measured: {kinds.NO_HTTPS}")
 
 
 def listing(builds: Builds) -> Iterator[Row]:
@@ -387,6 +405,7 @@ FIGURES: dict[str, Callable[[Builds], Iterator[Row]]] = {
     "post": posts,
     "instant": at_once,
     "sustained": overloaded,
+    "kinds": each_kind,
     "ls": listing,
     "starting": starting,
     "idle": idling,
@@ -396,7 +415,7 @@ FIGURES: dict[str, Callable[[Builds], Iterator[Row]]] = {
     "events": streams,
     "page": overviews,
 }
-ALONE = frozenset({"ls", "starting", "events", "page"})
+ALONE = frozenset({"kinds", "ls", "starting", "events", "page"})
 """The figures that are measured only with one agent."""
 
 

@@ -74,6 +74,9 @@ TWO_MACHINES = replace(
 RESPONSE_S, RUN_S = 0.8, 1.0
 """From `up` of one agent to its first API response, and to its first run."""
 
+KIND_RATIOS = {"http": 5, "https": 7, "http with a secret": 8}
+"""The CPU time of a run with all its processes, divided by that of `true` in the same agent."""
+
 MEMBERS_S, VOTERS_S = 3.0, 15.0
 """From the start of three agents until each reports three online members, and three voters."""
 

@@ -4,18 +4,51 @@ from __future__ import annotations
 
 import os
 import platform
+import signal
 import time
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+from failed import Failed
+
 PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
+JIFFY_NS = 10**9 // os.sysconf("SC_CLK_TCK")
 SAMPLE_SECONDS = 1.0
 """How long the machine's background load is sampled."""
+RETRY_SECONDS = 0.1
+"""The pause before a process tree that has changed is read again."""
 
 
 def cpu_ns(pid: int) -> int:
     """User and system time of the current threads of a process, without its children."""
     return sum(int(task.read_text().split()[0]) for task in Path(f"/proc/{pid}/task").glob("*/schedstat"))
+
+
+def tree(pid: int) -> dict[int, int]:
+    """A process and its descendants, each with the jiffies of the children that it has reaped."""
+    stats: dict[int, list[bytes]] = {}
+    for file in Path("/proc").glob("[0-9]*"):
+        with suppress(FileNotFoundError, ProcessLookupError):
+            stats[int(file.name)] = (file / "stat").read_bytes().rpartition(b")")[2].split()
+    found = [pid]
+    for parent in found:
+        found += [one for one, fields in stats.items() if int(fields[1]) == parent]  # the loop continues with them
+        if int(stats[parent][30]) >> (signal.SIGCHLD - 1) & 1:
+            raise Failed(f"process {parent} ignores SIGCHLD, so the kernel discards the CPU time of its children")
+    return {one: int(stats[one][13]) + int(stats[one][14]) for one in found}
+
+
+def tree_cpu_ns(pid: int) -> int:
+    """User and system time of a process and all its descendants, running or reaped. An agent adopts its orphans."""
+    while True:
+        before = tree(pid)
+        with suppress(OSError):
+            # This is the clock of clock_getcpuclockid(3). Unlike `cpu_ns`, it includes the threads that have exited.
+            own = sum(time.clock_gettime_ns(~one << 3 | 2) for one in before)
+            if tree(pid) == before:  # a process that was reaped meanwhile would count twice, or not at all
+                return own + sum(before.values()) * JIFFY_NS
+        time.sleep(RETRY_SECONDS)
 
 
 def rss_bytes(pid: int) -> int:

@@ -74,13 +74,15 @@ class Builds:
         return Row(name, theirs, ours, f"{ratio:.3f}", spread, wanted, met, "" if limit is None else f"{limit:,.1f}")
 
 
-def in_turns(measure: Callable[[int, int], Result], turns: int, warm_up: int = 1) -> list[Sequence[Result]]:
+def in_turns(
+    measure: Callable[[int, int], Result], turns: int, warm_up: int = 1, sides: int = 2
+) -> list[Sequence[Result]]:
     """Call `measure(side, turn)` for the other commit (side 0) and for this checkout (side 1). They take turns to go
-    first. `warm_up` more pairs at the beginning do not count."""
+    first. `warm_up` more pairs at the beginning do not count. With one side, only one build is measured."""
     pairs: list[Sequence[Result]] = []
     for turn in range(turns + warm_up):
         step = -1 if turn % 2 else 1
-        pairs.append([measure(side, turn) for side in (0, 1)[::step]][::step])
+        pairs.append([measure(side, turn) for side in range(sides)[::step]][::step])
     return pairs[warm_up:]
 
 
