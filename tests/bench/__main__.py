@@ -24,6 +24,7 @@ import failover
 import followers
 import forming
 import http_get
+import http_instant
 import http_post
 import idle
 import instant
@@ -83,12 +84,13 @@ TOGETHER: dict[str, Measure] = {
     "cut": cut.measure,
     "loss": loss.measure,
 }
+ALONE_BY_NAME: dict[str, Measure] = {"http": http_instant.measure}
 COLUMNS: dict[str, tuple[Goals, dict[str, Measure]]] = {
-    "one": (ONE_AGENT, SHARED | ALONE | BY_NAME),
+    "one": (ONE_AGENT, SHARED | ALONE | BY_NAME | ALONE_BY_NAME),
     "two": (TWO_MACHINES, {"idle": idle.measure}),
     "three": (THREE_VOTERS, SHARED | TOGETHER | BY_NAME),
 }
-FIGURES = SHARED | ALONE | TOGETHER | BY_NAME
+FIGURES = SHARED | ALONE | TOGETHER | BY_NAME | ALONE_BY_NAME
 
 
 def arguments() -> argparse.Namespace:
@@ -137,12 +139,12 @@ def measured(name: str, measure: Measure, bench: Bench) -> list[Figure]:
 
 
 def column(name: str, chosen: Sequence[str], directory: Path) -> list[Figure]:
-    """Measure and print one column: the chosen figures, or by default all except those in BY_NAME."""
+    """Measure and print one column: the chosen figures, or by default all except those that must be named."""
     began, before = time.perf_counter(), background_load()
     goals, known = COLUMNS[name]
     bench = Bench(directory / name, directory / "bytecode", goals)
     bench.directory.mkdir()
-    wanted = chosen or known.keys() - BY_NAME.keys()
+    wanted = chosen or known.keys() - BY_NAME.keys() - ALONE_BY_NAME.keys()
     figures = [row for one in known if one in wanted for row in measured(one, known[one], bench)]
     print(f"{goals.column}: {description()}")
     print(f"machine before: {before}; after: {background_load()}; took {time.perf_counter() - began:.0f} s\n")

@@ -24,6 +24,7 @@ from pathlib import Path
 import disk
 import followers
 import http_get
+import http_instant
 import http_post
 import idle
 import instant
@@ -211,6 +212,13 @@ def each_kind(builds: Builds) -> Iterator[Row]:
             yield row
     if "https" not in measured:
         yield Row(f"https: not measured: {kinds.NO_HTTPS}")
+
+
+def http_at_once(builds: Builds) -> Iterator[Row]:
+    """Compare the delays that many HTTP jobs cause. Each build runs them once, alone, because that can take minutes."""
+    old, new = (http_instant.delays_ms(one) for one in builds.both)
+    for name in new:
+        yield builds.row(f"{name}, ms", [(old[name], new[name])])
 
 
 def listing(builds: Builds) -> Iterator[Row]:
@@ -406,6 +414,7 @@ FIGURES: dict[str, Callable[[Builds], Iterator[Row]]] = {
     "instant": at_once,
     "sustained": overloaded,
     "kinds": each_kind,
+    "http": http_at_once,
     "ls": listing,
     "starting": starting,
     "idle": idling,
@@ -415,7 +424,7 @@ FIGURES: dict[str, Callable[[Builds], Iterator[Row]]] = {
     "events": streams,
     "page": overviews,
 }
-ALONE = frozenset({"kinds", "ls", "starting", "events", "page"})
+ALONE = frozenset({"kinds", "http", "ls", "starting", "events", "page"})
 """The figures that are measured only with one agent."""
 
 
