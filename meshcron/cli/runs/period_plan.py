@@ -18,6 +18,7 @@ from meshcron.cli.base.screen import Screen
 from meshcron.cli.base.times import absolute, days, instant, iso, length_us, local, read
 from meshcron.cli.jobs.jobs import Job, get_job
 from meshcron.cli.runs.job_zone import logical_zone, warn_of_other_day, zone_note
+from meshcron.domain.children import ParentResult, can_start
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.env_digest import env_digest
 
@@ -151,7 +152,7 @@ class Plan:
             if children:
                 self.say("A child gets a variable of --env only with --parameter NAME --inherit-parameters.")
             self.say("A run with --env can resolve a failure of the job, like any other run.")
-        for each in (job, *(child for child in children if child.get("when") != "failure")):
+        for each in (job, *(child for child in children if _follows(child, "success"))):
             if (kept := each.get("history", {}).get("runs")) and self._records_after(each, count) > kept:
                 self.say(f'Older records of "{each["name"]}" will be pruned, because its history.runs is {kept}.')
 
@@ -160,7 +161,7 @@ class Plan:
         found, queue = dict[str, Job](), [job]
         for parent in queue:
             for name in parent.get("dependent_jobs") or ():
-                if name not in found and not (child := get_job(self._client, name))["disabled"]:
+                if name not in found and _follows(child := get_job(self._client, name), "any"):
                     found[name] = child
                     queue.append(child)
         return list(found.values())
@@ -187,6 +188,10 @@ def _around(job: Job, first: date, last: date) -> dict[str, str]:
     start_us, end_us = (int(datetime.combine(day, MIDNIGHT, zone).timestamp()) * SECOND_US for day in (first, after))
     end_us += (length_us(job.get("jitter") or "") or 0) - SECOND_US
     return {"since": iso(max(0, min(start_us, end_us))), "until": iso(max(0, end_us))}
+
+
+def _follows(child: Job, after: ParentResult) -> bool:
+    return can_start(child.get("when") or "success", after, disabled=child["disabled"])
 
 
 def _child_text(child: Job) -> str:

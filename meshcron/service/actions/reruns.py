@@ -9,27 +9,23 @@ from msgspec.structs import replace
 
 from meshcron.domain.commands import JobResponse, JobView
 from meshcron.domain.model import Execution, Job, Status, is_named_run, uid_of_run
-from meshcron.domain.pauses import pausing_failures
 from meshcron.domain.reasons import ROLLOUT_FAILED
-from meshcron.domain.results import FAILURES
 from meshcron.domain.run_variables import (
     LOGICAL_TIME,
     PARENT,
     PARENT_NODES,
     SCHEDULED_AT,
-    given,
     logical_in,
     time_of,
     time_variable,
     whole_second_us,
 )
-from meshcron.errors import Conflict, InvalidRequest, MeshcronError, UnknownExecution
+from meshcron.errors import Conflict, InvalidRequest, UnknownExecution
 from meshcron.formats.backfills import is_backfill_time
 from meshcron.formats.protocol import Change
-from meshcron.pacing import paced
 from meshcron.service.actions.runs import check_run, run_job, variable_warnings
 from meshcron.service.caller import Caller
-from meshcron.service.health.status import Statuses
+from meshcron.service.edits import is_changed_for_rerun
 from meshcron.service.reads.executions import definitions, searched_definition
 from meshcron.service.reads.job_records import is_range
 from meshcron.service.reads.periods import succeeded_on
@@ -40,8 +36,6 @@ from meshcron.text.times import instant_text
 REVISIONS_MAX = 50
 """How many linked revisions of a job are searched for an edit."""
 
-RUNNING = "already running, or waiting to start"
-PAUSED = "paused by a user"
 CHANGED = "the job has changed since that run; its current definition runs"
 MAY_HAVE_CHANGED = "the job may have changed since that run; its current definition runs"
 TIME_IS_NOW = f"{SCHEDULED_AT} is now, not the time of that run, until the upgrade of all machines is complete"
@@ -88,43 +82,6 @@ def plan_rerun(
     has_time = not asks or service.cluster.agent_view().protocol >= Change.RERUNS
     warnings = _edit_warnings(service, view, first.revision) + (TIME_IS_NOW,) * (not has_time)
     return _checked(service, caller, Rerun(view.job.name, env, on, time_of(first) if has_time else 0, False, warnings))
-
-
-def plan_newest_failure(service: Service, caller: Caller, statuses: Statuses, name: str) -> tuple[str, Rerun] | str:
-    """The run id and the plan of a job's newest failure, or why it is not repeated together with other jobs."""
-    attrs = service.catalog.named(name)
-    if attrs is None or attrs.job.disabled:
-        return "disabled or deleted"
-    run_id = next((one.run_id for one in statuses.of(attrs).problems if one.status in FAILURES), None)
-    if run_id is None:
-        return "no longer failing"
-    if attrs.job.paused_until > service.cluster.cluster_wall_us() and not pausing_failures(attrs.job):
-        return PAUSED
-    if attrs.open_ids or any(not one.awaits_agent for one in service.catalog.waiting_for(attrs.uid)):
-        return RUNNING
-    try:
-        plan = plan_rerun(service, caller, run_id, asks=True)
-    except MeshcronError as error:
-        return "a monitor, which runs outside the cluster" if attrs.job.is_monitor else str(error)
-    if given(plan.env):
-        return "started manually with variables"
-    if pausing_failures(attrs.job):
-        plan = replace(plan, warnings=(*plan.warnings, "its schedule stays paused until you resume the job"))
-    return "a later run exists, so a repeat would be a backfill" if plan.is_backfill else (run_id, plan)
-
-
-async def started_by(service: Service, names: Sequence[str]) -> set[str]:
-    """The descendants that start if these jobs succeed. A child needs each parent that has not triggered it yet."""
-    queue, succeeding, started = list(names), set(names), set[str]()
-    async for parent in paced(map(service.find_job, queue)):
-        for child in service.jobs(parent.dependents if parent else ()):
-            job, join = child.job, service.catalog.joins.get(child.uid)
-            awaited = set(job.parent_jobs).difference(join.parents if join else ())
-            if job.name not in started and not job.disabled and job.when != "failure" and awaited <= succeeding:
-                started.add(job.name)
-                succeeding.add(job.name)
-                queue.append(job.name)
-    return started
 
 
 def plan_as_of(
@@ -253,5 +210,4 @@ def _edit_warnings(service: Service, view: JobView, since_revision: int) -> tupl
     old = old or searched_definition(service, view, since_revision)
     if old is None:
         return (MAY_HAVE_CHANGED,)
-    ignored = {name: getattr(view.job, name) for name in ("paused_until", "paused_by", "disabled", "metadata")}
-    return () if replace(old, **ignored) == view.job else (CHANGED,)
+    return (CHANGED,) if is_changed_for_rerun(old, view.job) else ()

@@ -20,8 +20,9 @@ from meshcron.service.advice.remedies import Advice
 from meshcron.service.advice.review import Review
 from meshcron.service.advice.writes import managed_by_apply, runs_of_deleted
 from meshcron.service.caller import Caller
-from meshcron.service.job_metadata import is_managed, keep_marks
-from meshcron.service.reads.changes import KEPT, Step, obstacle, steps
+from meshcron.service.edits import with_current_state
+from meshcron.service.job_metadata import is_managed
+from meshcron.service.reads.changes import Step, obstacle, steps
 from meshcron.service.reads.executions import definition_of, with_edit
 from meshcron.service.schema.job_files import compact
 from meshcron.service.service import Service
@@ -121,19 +122,15 @@ async def _definition_before(service: Service, view: JobView, own: Sequence[Step
         if not (step.old and step.new):
             raise Conflict("name", f"the later change {step.record.index} was too large for the audit log", remedy)
         job = with_edit(job, step.new, step.old)
-    job = _with_current_state(job, view.job)
+    job = with_current_state(job, view.job)
     if await definition_of(service, view, target.record.index):
         return job
     replayed = own[-1].new if own[-1].action == "create" else None
     async for step in paced(reversed(own[count:-1])):
         replayed = replayed and step.old and step.new and with_edit(replayed, step.old, step.new)
-    if replayed is None or _with_current_state(replayed, view.job) != job:
+    if replayed is None or with_current_state(replayed, view.job) != job:
         raise Conflict("name", f"the audit log has a gap: a later revision of {job.name!r} has no record", remedy)
     return job
-
-
-def _with_current_state(job: Job, current: Job) -> Job:
-    return keep_marks(replace(job, **{name: getattr(current, name) for name in KEPT}), current)
 
 
 def _validate(service: Service, job: Job, future_parents: Sequence[str]) -> None:

@@ -14,6 +14,7 @@ from meshcron.domain.run_variables import Variables, given, inherited
 from meshcron.errors import Conflict, Forbidden, InvalidRequest, UnknownExecution, UnknownJob
 from meshcron.service.actions.jobs import NO_JOB, delete_job, save_job
 from meshcron.service.caller import Caller
+from meshcron.service.reads.descendants import follows
 from meshcron.service.service import Service
 
 INTERPRETED = re.compile(
@@ -84,12 +85,15 @@ def variable_warnings(service: Service, name: str, env: Variables) -> list[str]:
         f"the child job {child.job.name} starts without {', '.join(lost)}; "
         "a child takes only its own parameters, and only with inherit_parameters"
         for child, offered in _offers(service, name, env)
-        if not child.job.disabled and (lost := sorted(offered.keys() - inherited(child.job, offered)))
+        if follows(child, "any") and (lost := sorted(offered.keys() - inherited(child.job, offered)))
     ]
 
 
 def _offers(service: Service, name: str, env: Variables) -> Iterator[tuple[JobView, dict[str, str]]]:
-    """Yields each descendant whose parent's run will have some of the given variables, with those variables."""
+    """Yields each descendant whose parent's run will have some of the given variables, with those variables.
+
+    This includes the jobs that cannot start now: a permission must still hold if one is enabled during the run.
+    """
     parents = [(view, given(env)) for view in service.jobs([name])]
     for parent, offered in parents:
         for child in service.jobs(parent.dependents) if offered else ():

@@ -14,6 +14,7 @@ from meshcron.domain.model import Job
 from meshcron.formats.audit import Record
 from meshcron.pacing import paced
 from meshcron.service.caller import Caller
+from meshcron.service.edits import NOT_EDITS
 from meshcron.service.reads.audit import entry_of, records_before
 from meshcron.service.reads.executions import DISK_POLL_SECONDS
 from meshcron.service.schema import fields
@@ -22,9 +23,6 @@ from meshcron.service.schema.query import INDEX_MAX, Query
 from meshcron.service.service import Service
 
 ACTIONS = ("create", "change", "rename", "delete")
-
-KEPT = ("name", "disabled", "paused_until", "paused_by")
-"""The fields that a revert leaves as they are, besides the marks in the metadata."""
 
 DISK_WAIT_SECONDS = 2.0
 """How long to wait for the newest records to reach the disk."""
@@ -108,7 +106,7 @@ def obstacle(step: Step) -> str:
         return "the values were too large for the audit log. Use an export or a backup instead"
     if step.new and not step.job.uid:
         return "the job was deleted later. Revert the deletion, and then edit the job"
-    if step.new and entry_of(step.record).fields.keys() <= set(KEPT):
+    if step.new and entry_of(step.record).fields.keys() <= NOT_EDITS:
         return "a revert does not enable, disable, pause or resume a job. Do that directly"
     return ""
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from itertools import chain
 
 from msgspec.structs import replace
 
@@ -12,6 +13,7 @@ from meshcron.domain.model import Execution, Status, uid_of_run
 from meshcron.domain.run_variables import LOGICAL_TIME, logical_in, logical_us, time_of
 from meshcron.errors import InvalidRequest
 from meshcron.pacing import paced
+from meshcron.service.reads.descendants import descendants
 from meshcron.service.reads.job_records import JobRecords, Record, history_of, parent_run_of
 from meshcron.service.reads.time_states import PastTime, decide
 from meshcron.service.service import Service
@@ -28,13 +30,10 @@ async def past_times(service: Service, view: JobView, since_us: int, until_us: i
             times.append(_past_time(service, view, at_us))
         if len(times) > TIMES_MAX:
             raise InvalidRequest("since", f"the period has more than {TIMES_MAX:,} scheduled times", "shorten it")
-    unfinished, jobs, queue = _unfinished(service), dict[str, JobRecords](), [view]
-    for each in queue:
-        if each.job.name not in jobs:
-            jobs[each.job.name] = JobRecords(each)
-            await jobs[each.job.name].read(service, since_us - view.job.jitter, unfinished)
-            children = service.jobs(each.dependents)
-            queue += [one for one in children if not one.job.disabled and one.job.when != "failure"]
+    unfinished, jobs = _unfinished(service), dict[str, JobRecords]()
+    for each in chain([view], descendants(service, view, "success")):
+        jobs[each.job.name] = JobRecords(each)
+        await jobs[each.job.name].read(service, since_us - view.job.jitter, unfinished)
     async for one in paced(times):
         decide(service, jobs, view.job.name, one, digest)
     return times

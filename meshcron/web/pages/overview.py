@@ -7,10 +7,12 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from itertools import islice
 from typing import ClassVar
 
 from msgspec import Struct, structs
 
+from meshcron.domain.commands import JobView
 from meshcron.domain.constants import DAY_US, INDEFINITE_US
 from meshcron.domain.model import Execution, Job, Status
 from meshcron.domain.notices import failing_receivers
@@ -26,6 +28,7 @@ from meshcron.service.cluster_views import ALIVE, FAILED
 from meshcron.service.health.groups import FailedJob
 from meshcron.service.health.status import JobStatus
 from meshcron.service.job_cache import JobCache
+from meshcron.service.reads.descendants import descendants
 from meshcron.service.reads.upcoming import Tick, next_ticks
 from meshcron.service.sources import JobAttributes
 from meshcron.service.timeline import run_of, usual_us
@@ -282,7 +285,7 @@ class UpcomingPage(Page):
         async for tick in paced(ticks[:UPCOMING_MAX]):
             if view := service.catalog.job_view(tick.name):  # it may have been deleted meanwhile
                 schedule = schedule_words(job_cache.ahead(view.job, 0).words, view.job)
-                rows.append(Due(tick.at_us, view.job, schedule, self._followers(view.dependents)))
+                rows.append(Due(tick.at_us, view.job, schedule, self._followers(view)))
         self.show_page(
             "upcoming.html",
             "Upcoming",
@@ -292,14 +295,8 @@ class UpcomingPage(Page):
             where=where,
         )
 
-    def _followers(self, children: Sequence[str]) -> list[str]:
-        found, waiting = list[str](), list(children)
-        while waiting and len(found) < FOLLOWERS_MAX:
-            view = self.context.service.catalog.job_view(waiting.pop(0))
-            if view and not view.job.disabled and view.job.name not in found:
-                found.append(view.job.name)
-                waiting += view.dependents
-        return found
+    def _followers(self, view: JobView) -> list[str]:
+        return [one.job.name for one in islice(descendants(self.context.service, view, "any"), FOLLOWERS_MAX)]
 
 
 async def _upcoming(job_cache: JobCache, now_us: int) -> tuple[list[Tick], bool]:

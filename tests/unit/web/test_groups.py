@@ -12,9 +12,8 @@ from meshcron.domain.model import MONITOR, Status
 from meshcron.domain.reasons import MISSED
 from meshcron.errors import OutcomeUnknown
 from meshcron.formats.pending import Join
-from meshcron.service.actions.reruns import RUNNING
+from meshcron.service.actions.groups import NEWER, RUNNING
 from meshcron.web import group_actions
-from meshcron.web.group_actions import NEWER
 from meshcron.web.pages import overview
 from tests.unit.api.api_fake import NOW_US
 from tests.unit.web.reading import EVIL, page, text, words
