@@ -1,4 +1,4 @@
-"""Builds the wheel in a directory, and checks that it has every file of the package except the design pages."""
+"""Builds the wheel in a directory, and checks that it has the manual, and the package without its design pages."""
 
 from __future__ import annotations
 
@@ -15,6 +15,8 @@ def main(out: Path) -> str | None:
     ours = {str(file) for file in files if not any(part.startswith((".", "__pycache__")) for part in file.parts)}
     ours |= {"meshcron/conf/meshcron.service", "meshcron/conf/meshcron.toml"}  # rglob does not follow the link
     [wheel] = out.glob("meshcron-*.whl")
+    data = "-".join(wheel.name.split("-")[:2]) + ".data/data/share/meshcron"
+    ours |= {f"{data}/{file}" for file in Path("docs").rglob("[!.]*") if file.is_file()}
     with zipfile.ZipFile(wheel) as archive:
         missing = ours - set(archive.namelist())
     return f"the wheel lacks {sorted(missing)}" if missing else None

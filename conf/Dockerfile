@@ -10,8 +10,9 @@ RUN apt-get update \
 
 FROM python AS build
 RUN apt-get update && apt-get install -y --no-install-recommends python3-venv
-COPY LICENSE README.md pyproject.toml setup.py /src/
+COPY CHANGELOG.md LICENSE README.md SECURITY.md pyproject.toml setup.py /src/
 COPY conf /src/conf
+COPY docs /src/docs
 COPY meshcron /src/meshcron
 COPY scripts /src/scripts
 # EXTRAS=notify includes Apprise.

@@ -144,6 +144,14 @@ class Root(Group):
                 formatter.write_dl([(name, COMMANDS[name].help) for name in names])
         click.Command.format_options(self, ctx, formatter)
 
+    def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """End with the path of the manual, which is never wrapped, so that it can be copied."""
+        from meshcron.cli.base import manual  # noqa: PLC0415 - only the help pays for this
+
+        super().format_epilog(ctx, formatter)
+        if index := manual.index():
+            formatter.write(f"\n  Manual: {index}\n")
+
     def main(
         self,
         args: Sequence[str] | None = None,

@@ -28,6 +28,8 @@ inside quotes other than backticks, and a redirection is one argument with the r
 IN_BRACKETS = re.compile(QUOTED + r"|\\?.", re.DOTALL)
 BRACKETS = {"(": ")", "[": "]", "{": "}"}
 
+ONE_OFF_RECIPE = 'The recipe "Run a one-off container" in the manual replaces it; "meshcron --help" shows its path'
+
 
 class Labelled(NamedTuple):
     """The labels of one job."""
@@ -58,7 +60,7 @@ def job_body(job: Labelled, default_user: str) -> dict[str, Any]:
     """The fields of a job that does the same. Raises ValueError with the reason why there is none."""
     values = job.values
     if job.kind != EXEC:
-        recipe = '. The recipe "Run a one-off container" in the manual replaces it' if job.kind == "job-run" else ""
+        recipe = f". {ONE_OFF_RECIPE}" if job.kind == "job-run" else ""
         raise ValueError(f"it is a {job.kind}, and only {EXEC} is imported{recipe}")
     if missing := [key for key in ("schedule", "command") if not values.get(key, "").strip()]:
         raise ValueError(f"the label ofelia.{EXEC}.{job.name}.{missing[0]} is missing")

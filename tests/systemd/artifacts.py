@@ -35,11 +35,13 @@ def wait_until(machine, condition):
 
 def check_scripts(machine, program="/opt/meshcron"):
     """Check that exactly the scripts of docs/scripts.md are installed, that every user may execute them, and that they
-    reach the agent."""
+    reach the agent. The manual is beside them, where the help says, and every user may read it."""
     scripts = f"{program}/share/meshcron/scripts"
     documented = re.findall(r"^\| `([a-z-]+)[ `]", (layers.CHECKOUT / "docs/scripts.md").read_text(), re.MULTILINE)
     installed = machine.run(f"cd {scripts} && stat -c '%n %U %a' *").splitlines()
     assert set(installed) == {f"{name} root 755" for name in documented}, f"{scripts} contains {installed}"
+    index = machine.run("meshcron --help").rpartition("Manual: ")[2].strip()
+    machine.run(f"[ '{index}' -ef {scripts}/../docs/README.md ] && runuser -u nobody -- test -r '{index}'")
     machine.run(f"{scripts}/smoke-test")
     page = machine.run(f"{scripts}/api GET /ui")
     assert "<html" in page, f"the web UI responded with {page!r}"

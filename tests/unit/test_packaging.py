@@ -1,7 +1,8 @@
-"""The pinned versions, and the licence notices of the Debian package and the image."""
+"""The pinned versions, the installed manual, and the licence notices of the Debian package and the image."""
 
 from __future__ import annotations
 
+import re
 import subprocess
 import tomllib
 import venv
@@ -11,7 +12,10 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
+from meshcron.cli.base import manual
+
 ROOT = Path(__file__).parents[2]
+DATA_FILES = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]["data-files"]
 
 
 def test_each_dependency_is_pinned_within_its_range() -> None:
@@ -33,6 +37,46 @@ def test_each_installer_uses_the_pinned_versions(installer: str) -> None:
     """This test only reads the installers' text. The tests in tests/systemd run them."""
     tokens = (ROOT / installer).read_text().replace('"', "").split()
     assert tokens[tokens.index("--constraint") + 1].endswith("/conf/constraints.txt")
+
+
+def test_the_wheel_has_every_file_of_the_manual_at_the_place_that_links_expect() -> None:
+    installed = {
+        Path(directory, file.name): file.relative_to(ROOT)
+        for directory, patterns in DATA_FILES.items()
+        for pattern in patterns
+        for file in ROOT.glob(pattern)
+    }
+    assert {file.relative_to(ROOT) for file in ROOT.glob("docs/**/[!.]*") if file.is_file()} <= {*installed.values()}
+    assert list(installed) == ["share/meshcron" / source for source in installed.values()]
+
+
+@pytest.mark.parametrize(
+    ("installer", "copying"),
+    [
+        ("scripts/install", r"^cp -R .*"),
+        ("scripts/upgrade-rolling", r"tar -czf .*\n.*"),
+        ("conf/Dockerfile", r"^COPY .* /src/.*"),
+        (".dockerignore", r"^!.*"),
+    ],
+)
+def test_each_installer_that_builds_from_a_copy_copies_all_data_files(installer: str, copying: str) -> None:
+    """If the directory docs were missing, the build would succeed without the manual."""
+    lines = re.findall(copying, (ROOT / installer).read_text(), re.MULTILINE)
+    needed = {pattern.partition("/")[0] for patterns in DATA_FILES.values() for pattern in patterns}
+    assert needed - set(re.findall(r"[\w.]+", " ".join(lines))) == set()
+
+
+@pytest.mark.parametrize(
+    "package",
+    ["lib/python3.11/site-packages/meshcron", "python/lib/python3.13/site-packages/meshcron"],
+    ids=["virtual environment", "bundle"],
+)
+def test_an_installed_program_finds_its_manual_unless_it_was_deleted(tmp_path: Path, package: str) -> None:
+    assert manual.index(tmp_path / package) is None
+    index = tmp_path / "share/meshcron/docs/README.md"
+    index.parent.mkdir(parents=True)
+    index.touch()
+    assert manual.index(tmp_path / package) == index
 
 
 def notices(directory: Path, files: dict[str, str]) -> subprocess.CompletedProcess[str]:

@@ -38,6 +38,19 @@ def test_each_link_in_the_documentation_points_to_an_existing_file_and_heading()
     assert broken == []
 
 
+def test_the_index_of_the_manual_lists_every_page() -> None:
+    docs = ROOT / "docs"
+    rows = re.findall(r"(?m)^\|.*", (docs / "README.md").read_text(encoding="utf-8"))
+    listed = {file for row in rows for file, _ in LINK.findall(row) if not file.startswith("../")}
+    assert listed == {str(page.relative_to(docs)) for page in docs.rglob("*.md")} - {"README.md"}
+
+
+def test_each_page_that_a_file_in_conf_cites_exists() -> None:
+    texts = [file.read_text(encoding="utf-8") for file in (ROOT / "conf").rglob("*") if file.is_file()]
+    cited = {page for text in texts for page in re.findall(r"\bdocs/([\w/-]+\.md)", text)}
+    assert {page for page in cited if not (ROOT / "docs" / page).is_file()} == set()
+
+
 def test_each_documentation_section_cited_in_the_code_exists() -> None:
     """A citation such as "api.md, Permissions" must match a heading of that page."""
     missing = []

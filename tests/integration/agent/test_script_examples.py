@@ -17,7 +17,8 @@ from tests.programs import needs
 @needs("curl")
 def test_each_installed_script_has_an_example_that_works(agent: RealAgent, tmp_path: Path) -> None:
     setuptools = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]
-    [(directory, patterns)] = setuptools["data-files"].items()
+    directory = "share/meshcron/scripts"
+    patterns = setuptools["data-files"][directory]
     scripts = [script for pattern in patterns for script in ROOT.glob(pattern)]
     (tmp_path / directory).mkdir(parents=True)
     for script in scripts:

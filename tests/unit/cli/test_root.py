@@ -182,3 +182,7 @@ def test_the_help_begins_with_the_everyday_commands(cli: Any) -> None:
     assert " ".join(list(listed.values())[:10]) == "status ls add set run history output notify ui doctor"
     assert list(listed)[9] < 24
     assert sorted(listed.values()) == sorted(COMMANDS)
+
+
+def test_the_help_ends_with_the_path_of_the_manual(cli: Any) -> None:
+    assert cli("--help").stdout.splitlines()[-1] == f"  Manual: {Path(__file__).parents[3] / 'docs/README.md'}"

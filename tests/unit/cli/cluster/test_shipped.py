@@ -73,9 +73,10 @@ def string_literals(source: str) -> set[str]:
 
 
 def test_no_message_refers_to_a_file_in_the_source_repository() -> None:
-    """A user who installed the package does not have docs/ or scripts/, so messages name commands instead. The only
-    exception is `scripts/install`, which sets up a new machine or repairs an installation whose Python is gone."""
-    files = sorted((ROOT / "meshcron").rglob("*.py"))
+    """An installation has no checkout, and the place of its manual varies, so messages name commands instead. The only
+    exception is `scripts/install`, which sets up a new machine or repairs an installation whose Python is gone. The
+    paths in manual.py are no messages: that module finds the manual."""
+    files = set((ROOT / "meshcron").rglob("*.py")) - {ROOT / "meshcron/cli/base/manual.py"}
     texts = set[str]().union(*(string_literals(file.read_text()) for file in files))
     assert any("meshcron up --adopt-data-dir" in text for text in texts)
     named = sorted(text for text in texts if re.search(r"\.md\b|\b(docs|scripts|tests)/", text))
