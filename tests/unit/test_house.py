@@ -13,6 +13,7 @@ from functools import cache
 from pathlib import Path
 
 import pytest
+import yaml
 
 from meshcron.config import KEYS
 from meshcron.version import RELEASE
@@ -106,6 +107,18 @@ def test_the_version_is_defined_only_in_the_package() -> None:
     """pyproject.toml takes the version from the package, and the changelog has a section for the current release."""
     assert "version" in PROJECT["dynamic"]
     assert re.search(rf"(?m)^## {re.escape(RELEASE)} \(\d{{4}}-\d\d-\d\d\)$", (ROOT / "CHANGELOG.md").read_text())
+
+
+def test_the_readme_names_no_version_of_meshcron() -> None:
+    """Such a number would be out of date after the next release. The pattern does not match an IP address."""
+    assert re.findall(r"(?<![\d.])\d+\.\d+\.\d+(?!\.?\d)", (ROOT / "README.md").read_text()) == []
+
+
+def test_the_form_for_bug_reports_requires_the_version_and_the_diagnosis_and_warns_of_secrets() -> None:
+    form = yaml.safe_load((ROOT / ".github/ISSUE_TEMPLATE/bug.yml").read_text())
+    required = {one["id"]: one["attributes"]["description"] for one in form["body"] if one.get("validations")}
+    assert "`meshcron --version`" in required["version"]
+    assert re.search(r"`meshcron doctor`.*Remove secrets", required["doctor"])
 
 
 @pytest.mark.parametrize(
