@@ -44,6 +44,6 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.14"
+          python-version: "3.15"
       - name: Play 1,000 stories that no earlier run has played
         run: scripts/seeds --stories 1000 "$((1000000 + 1000 * GITHUB_RUN_NUMBER))"

@@ -15,7 +15,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        python: ["3.11", "3.14"] # the oldest and the newest supported version
+        python: ["3.11", "3.15"] # the oldest and the newest supported version
     env:
       PIP_CONSTRAINT: ${{ github.workspace }}/conf/constraints.txt # test the versions that users install
     steps:

@@ -57,7 +57,7 @@ def test_only_a_fraction_of_the_free_file_descriptors_is_granted_to_one_caller(
 def test_all_requested_file_descriptors_are_granted_if_the_open_file_limit_is_infinite(
     limits: list[tuple[int, int]],
 ) -> None:
-    """The system reports an infinite limit as -1 (`RLIM_INFINITY`). That value must not be treated as a number of
+    """An infinite limit is `RLIM_INFINITY`, which is -1 before Python 3.15. It must not be treated as a number of
     files."""
     limits.append((INFINITE, INFINITE))
     assert share(4, 2000) == 2000
