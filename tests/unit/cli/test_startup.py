@@ -41,7 +41,7 @@ CONFIG_MODULES = set(
 RUN_MODULES = {
     *(f"meshcron.cli.runs{name}" for name in ("", ".executions", ".ids", ".run", ".terminal")),
     *(f"meshcron.cli.runs.{name}" for name in ("job_zone", "period", "period_plan")),
-    *("meshcron.domain.children", "meshcron.domain.env_digest", "meshcron.domain.excerpts"),
+    *(f"meshcron.domain.{name}" for name in ("children", "env_digest", "excerpts", "terminal")),
 }
 
 SLOW_STANDARD_MODULES = {"asyncio", "logging", "random", "sqlite3", "ssl", "subprocess", "zoneinfo"}
