@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 import psutil
 import pytest
 
+from tests.integration.agent.barriers import waiting
 from tests.integration.agent.http_site import agent, site
 from tests.integration.agent.real_agent import wait_for
 from tests.integration.runtime.http_paths import FORK, PROGRAM, forks_of, is_fork
@@ -39,3 +42,32 @@ def test_the_server_dies_with_the_agent_and_the_next_agent_adopts_the_job(agent,
     [ran] = agent.executions(step)
     assert (ran["status"], ran["output"], len(site.asked)) == ("success", "HTTP 200 OK\ndone\n", 1)
     assert not forks_of(agent.process.pid)
+
+
+def test_a_sender_that_waits_at_the_start_barrier_sends_once_without_its_agent(agent, site):
+    def kill_while_a_sender_waits():
+        senders = [one for server in forks_of(agent.process.pid) for one in server.children()]
+        if not (senders and (before := waiting(agent.directory))):
+            return None
+        idle = [one for one in senders if not connections(one)]
+        agent.kill()
+        if (orphans := before.keys() & waiting(agent.directory).keys()) and idle:
+            return orphans, idle
+        return agent.start()  # the barrier has opened meanwhile
+
+    def connections(sender):
+        with suppress(psutil.Error):
+            return sender.net_connections("tcp4")
+
+    def sent():
+        return [one[1].partition("?")[2] for one in site.asked]
+
+    config = {"url": site.url + "/held?${MESHCRON_EXECUTION}"}
+    agent.add("timed", "", "@every 2s", executor="http", executor_config=config)
+    orphans, senders = wait_for(kill_while_a_sender_waits, "a waiting sender", 60)
+    wait_for(lambda: orphans <= set(sent()) and any(map(connections, senders)), "a request without the agent")
+    agent.start()
+    agent.call("PATCH", "/v1/jobs/timed", {"disabled": True})
+    site.release.set()
+    wait_for(lambda: [one["status"] for one in agent.executions("timed")].count("success") == len(sent()))
+    assert len(set(sent())) == len(sent())

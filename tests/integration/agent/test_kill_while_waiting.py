@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import re
 import time
 from collections import Counter
-from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
+from tests.integration.agent.barriers import waiting
 from tests.integration.agent.real_agent import RealAgent, wait_for
 from tests.integration.agent.ticks import Ticks
 
@@ -19,20 +18,6 @@ ON_TIME_SECONDS = 0.25
 """The allowed delay of a start. It is far less than a restart of the agent takes."""
 
 CLOCK_SECONDS = 0.02
-
-
-def waiting(root: Path) -> dict[str, float]:
-    """The executions whose process exists and has not claimed its start, with their due times."""
-    found = {}
-    for status in (path / "status" for path in list((root / "executions/open").iterdir())):
-        with suppress(OSError):
-            if line := re.search(rf"waiting {status.parent.name} \d+ (\d+)\n\Z", status.read_text()):
-                found[status.parent.name] = int(line[1]) / 1e6
-    spawned = set()
-    for arguments in Path("/proc").glob("[0-9]*/cmdline"):
-        with suppress(OSError):
-            spawned.update(re.findall(r"/open/([\w-]+)\0", arguments.read_text(errors="replace")))
-    return {execution_id: due for execution_id, due in found.items() if execution_id in spawned}
 
 
 @pytest.mark.named

@@ -3,6 +3,7 @@ step."""
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import signal
@@ -18,6 +19,7 @@ from meshcron.core.events import ProcessCancelled
 from meshcron.domain.model import Launch, Limits
 from meshcron.runtime.processes.forks import client
 from meshcron.runtime.processes.forks.offer import can_fork
+from meshcron.runtime.processes.launch import RunAsPolicy
 from tests.integration.agent.http_site import serving, site
 from tests.integration.runtime.http_paths import FORK, PROGRAM, forks_of
 from tests.integration.runtime.job_processes import alive, barrier, open_the_barrier
@@ -108,6 +110,20 @@ def test_a_job_that_a_fork_would_run_differently_is_not_forked(fields, name, is_
     assert can_fork(Launch(execution_id="a", command="", **plain | fields), {name: "1"}) == is_forked
 
 
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root: only root can become another user")
+def test_a_job_of_another_user_is_not_passed_to_the_server(play, site):
+    async def scenario(stage):
+        await warm(stage, site)
+        stage.processes._starts._planner.fork_server.submit = submitted.append
+        await stage.run("", "other", **request(site.url, run_as_user="nobody"))
+        assert not submitted
+        await stage.output("", "own", **request(site.url))
+        assert len(submitted) == 1
+
+    submitted = []
+    play(scenario, RunAsPolicy(("nobody",)))
+
+
 def test_a_sender_has_only_the_variables_of_its_job(play, site, monkeypatch):
     async def scenario(stage):
         server = await warm(stage, site)
@@ -137,6 +153,35 @@ def test_a_job_in_the_queue_of_a_failed_server_falls_back(play, site, monkeypatc
         assert (ending.exit_code, ending.output_tail, alive(server.pid)) == (0, "HTTP 200 OK\ndone\n", False)
         await stage.output("", "next", **request(site.url))
         assert site.paths == [PROGRAM, FORK]
+
+    play(scenario)
+
+
+def test_a_server_that_keeps_running_without_progress_is_killed_after_the_longer_limit(play, site, monkeypatch):
+    async def scenario(stage):
+        stage.processes._starts._planner.fork_server.count_job()
+        await spawned(stage, site.url)
+        [server] = forks_of(os.getpid())
+        await stage.until(lambda: server.cpu_times().user > client.CHECK_SECONDS)
+        monkeypatch.setattr(client, "FROZEN_SECONDS", 0)
+        await asyncio.sleep(3 * client.CHECK_SECONDS)
+        assert (site.asked, alive(server.pid)) == ([], True)
+        monkeypatch.setattr(client, "BUSY_SECONDS", 0)
+        assert ((await stage.ended()).exit_code, len(site.asked), alive(server.pid)) == (0, 1, False)
+
+    monkeypatch.setattr(client, "FROZEN_SECONDS", 600)
+    monkeypatch.setattr(client, "BUSY_SECONDS", 600)
+    monkeypatch.setattr(client, "_START", "while 'forks.server import': pass")
+    play(scenario)
+
+
+def test_an_old_server_is_replaced(play, site, monkeypatch):
+    async def scenario(stage):
+        server = await warm(stage, site)
+        monkeypatch.setattr(client, "LIFETIME_SECONDS", 0)
+        await stage.output("", **request(site.url))
+        await stage.until(lambda: not alive(server.pid))
+        assert site.paths == [FORK]
 
     play(scenario)
 
