@@ -232,7 +232,7 @@ LABELS = {
         "agent_down",
     ),
     Reason.NO_MATCHING_AGENT: "no_agent",
-    Reason.MISSED_SUPERSEDED: "missed",
+    **dict.fromkeys((Reason.MISSED_SUPERSEDED, Reason.LEFT_UNDONE), "missed"),
     Reason.CLUSTER_RECOVERED: "other",
 }
 """The metric labels that differ from the name of their reason."""

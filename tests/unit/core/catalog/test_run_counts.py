@@ -11,6 +11,7 @@ from meshcron.core.leader.placement.overlap import OVERLAP
 from meshcron.domain.commands import DeleteJob
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Status
+from meshcron.domain.reasons import DELAYED_BY_PAST
 from tests.unit.core.disk import second
 from tests.unit.core.lab import Lab
 
@@ -52,6 +53,7 @@ def test_the_metrics_count_every_skipped_tick_even_if_the_ticks_share_one_record
         (OVERLAP, "overlap"),
         ("lock db was held by backup on db1", "lock"),
         ("calendar holidays: work is paused", "calendar"),
+        (DELAYED_BY_PAST, "missed"),
         ("something new", "other"),
     ],
 )
