@@ -79,11 +79,13 @@ class RevertHandler(Handler):
     async def post(self, id_: str) -> RevertJson:
         """Restores the job's definition from before the change. This also undoes later edits."""
         service, body, late = self.context.service, self.optional_body(), list[str]()
-        refuse_unknown_keys(body, RevertInput.__annotations__)
+        unknown = {key: value for key, value in body.items() if key not in RevertInput.__annotations__}
         if fields.flag(body.get("dry_run") or False, "dry_run"):
             result = await preview(service, id_)
         else:
             refuse_ignored_dry_run(self.query, body, IN_BODY)
+            flags = {key: value for key, value in unknown.items() if value is True}  # one may ask for a preview
+            refuse_unknown_keys(flags, RevertInput.__annotations__)
             result = await revert(service, self.caller, id_, precondition(self.request.headers), self.key)
             late = dispatched_runs(service, result.job) + await undelivered(service, [service.job_uid(result.job.name)])
         if result.revision:
@@ -94,5 +96,7 @@ class RevertHandler(Handler):
             "fields": result.change.fields,
             "was_enabled": result.was_enabled,
             "missing_parents": result.missing_parents,
-            "warnings": result.warnings + late,
+            "warnings": result.warnings
+            + late
+            + ["the body has fields other than dry_run, which are ignored"] * bool(unknown),
         }

@@ -172,6 +172,13 @@ def test_a_misspelled_dry_run_reverts_nothing(agent, query, body):
     assert exported(agent, "previewed")["command"] == "date"
 
 
+def test_a_revert_with_a_comment_gets_a_warning(agent):
+    agent.add("commented")
+    result = agent.call("POST", f"/v1/changes/{edit(agent, 'commented', command='date')}/revert", {"comment": "x"})
+    assert result["warnings"] == ["the body has fields other than dry_run, which are ignored"]
+    assert exported(agent, "commented")["command"] == "true"
+
+
 def test_a_repeated_request_restores_a_job_once_and_never_replaces_it(agent):
     agent.add("twice")
     path = f"/v1/changes/{delete(agent, 'twice')}/revert"
