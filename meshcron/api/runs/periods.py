@@ -30,7 +30,7 @@ class PastTimeJson(TypedDict):
     at: Time
     logical_time: Annotated[Time, about("The MESHCRON_LOGICAL_TIME of a run for it.")]
     state: State
-    succeeded: Annotated[bool, about("Whether it is done: on all machines, and in all descendants that were due.")]
+    succeeded: Annotated[bool, about("Whether the history has a successful run for this time, with any variables.")]
     repeats: Annotated[list[RepeatJson], about("What would complete a partly done time.")]
     history_from: NotRequired[Annotated[Time, about("Set if the history covers only runs from this later time on.")]]
 
@@ -61,7 +61,7 @@ def _time_json(time: PastTime) -> PastTimeJson:
         "at": instant_text(time.at_us),
         "logical_time": time.logical_text,
         "state": time.state,
-        "succeeded": time.state == "done",
+        "succeeded": time.has_success,
         "repeats": [{"job": job, "run_id": run, "only_failed": only} for job, (run, only) in time.repeats.items()],
     }
     if time.history_from_us:

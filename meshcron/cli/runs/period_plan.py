@@ -12,7 +12,7 @@ from typing import Any
 import click
 
 from meshcron.cli.base.client import ApiResponse, Client, Query, url_path
-from meshcron.cli.base.failures import NOT_FOUND, USAGE, Failure
+from meshcron.cli.base.failures import NOT_ALLOWED, NOT_FOUND, USAGE, Failure
 from meshcron.cli.base.options import needs_route, needs_upgrade, require_protocol
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.base.times import absolute, days, instant, iso, length_us, local, read
@@ -112,8 +112,15 @@ class Plan:
 
     def _list(self, query: dict[str, str], needs_states: str) -> list[Time]:
         """`needs_states` is an option that an older agent would get wrong, or ""."""
+        path = url_path("jobs", self.name, "times")
         with needs_route(self._client, "--since", AS_OF_PROTOCOL):
-            times: list[Time] = self._client.get(url_path("jobs", self.name, "times"), query | self._variables)
+            try:
+                times: list[Time] = self._client.get(path, query | self._variables)
+            except Failure as failure:
+                if self.only_failed or not self._variables or failure.exit_code != NOT_ALLOWED:
+                    raise
+                # A viewer may see the plan, but not whether a run had these variables.
+                times = [one | {"state": "unknown"} for one in self._client.get(path, query)]
         if needs_states and not all("state" in one for one in times):
             require_protocol(self._client, needs_states, STATES_PROTOCOL)
             raise needs_upgrade(needs_states, self._client.get(url_path(""))["mesh"]["leader"])
@@ -132,7 +139,7 @@ class Plan:
         else:
             self.say(f'"{self.name}" will run for each of these times ({len(times)}):')
         for one in times:
-            mark = "  already succeeded; runs again" if one["succeeded"] else ""
+            mark = "  already succeeded; runs again" if _is_done(one) else ""
             if self.only_failed:
                 mark = "  gap" if one["state"] == "gap" else f"  {self.state_text(one)}"
             shown, day = self.shown(one), one.get("logical_time", "")[:10]
@@ -188,6 +195,11 @@ def _around(job: Job, first: date, last: date) -> dict[str, str]:
     start_us, end_us = (int(datetime.combine(day, MIDNIGHT, zone).timestamp()) * SECOND_US for day in (first, after))
     end_us += (length_us(job.get("jitter") or "") or 0) - SECOND_US
     return {"since": iso(max(0, min(start_us, end_us))), "until": iso(max(0, end_us))}
+
+
+def _is_done(one: Time) -> bool:
+    """An agent of 0.5.0 knows only whether any run has succeeded."""
+    return bool(one["state"] == "done" if "state" in one else one["succeeded"])
 
 
 def _follows(child: Job, after: ParentResult) -> bool:

@@ -25,6 +25,7 @@ from meshcron.domain.results import FAILURES, Attempt, last_attempts
 from meshcron.domain.run_variables import as_of_us, given, inherited
 from meshcron.service.reads.job_records import JobRecords, Record, is_range, parent_run_of
 from meshcron.service.service import Service
+from meshcron.service.timeline import run_of
 
 State = Literal["done", "open", "partial", "gap"]
 
@@ -38,6 +39,8 @@ class PastTime(Struct):
     next_us: int
     """The next logical time, but at most a day later. Another parent's run before then is of the same round."""
     state: State = "done"
+    has_success: bool = False
+    """Whether any run of the job itself has succeeded for it, with any variables."""
     repeats: dict[str, tuple[str, bool]] = {}
     """By job, if it is partly done: the run to repeat ("" = none can be), and whether only where it failed."""
     history_from_us: int = 0
@@ -48,6 +51,8 @@ def decide(service: Service, jobs: Mapping[str, JobRecords], name: str, time: Pa
     """Sets the state of a time. `jobs` has the job and its descendants, and `digest` selects the variables."""
     root = jobs[name]
     own = [one for at_us in {time.at_us, time.logical_us} for one in root.by_time.get(at_us, ())]
+    runs = _runs([one for one in own if isinstance(one, Execution)]).values()
+    time.has_success = any(run_of(run, time.at_us).status == "success" for run in runs)
     own = [one for one in (*own, *root.covering(time.at_us)) if env_digest(given(one.env)) == digest]
     holders = () if digest else service.catalog.holders.of(root.view.uid)
     is_open = any(0 < one.due_wall_us <= time.at_us for one in holders)  # a standalone job's machine may have run it

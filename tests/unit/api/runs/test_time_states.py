@@ -48,7 +48,7 @@ def skip(reason):
 def state(admin, query=""):
     """The state of TIME, followed by the job, the run and `only_failed` of each repeat."""
     [time] = admin("GET", PATH + query).json
-    assert (time["succeeded"], time.get("history_from")) == (time["state"] == "done", None)
+    assert "history_from" not in time
     return " ".join([time["state"], *(str(value) for one in time["repeats"] for value in one.values())])
 
 
@@ -99,6 +99,25 @@ def test_any_machines_can_do_the_work_of_a_job_with_a_count(admin, cluster, coun
     for one in records:
         record(cluster, **one)
     assert state(admin) == expected
+
+
+@pytest.mark.parametrize(
+    ("records", "expected"),
+    [
+        ([], False),
+        ([FAILED], False),
+        ([{}, SECOND | FAILED], False),
+        ([FAILED, {"attempt": 2, "trigger": "retry"}], True),
+        ([FAILED, MANUAL | {"env": PAST | {"TARGET": "nas"}}], True),
+        ([NAMED], True),
+    ],
+)
+def test_succeeded_is_true_after_any_successful_run(admin, cluster, records, expected):
+    """A client of 0.5.0 that fills a time with variables would otherwise repeat it forever."""
+    cluster.add_job("a")
+    for one in records:
+        record(cluster, **one)
+    assert [time["succeeded"] for time in admin("GET", PATH).json] == [expected]
 
 
 def test_only_an_operator_can_ask_about_variables(admin, cluster, port):

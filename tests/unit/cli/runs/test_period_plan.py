@@ -22,7 +22,14 @@ REPEAT = {"job": "load", "run_id": "2-c1", "only_failed": True}
 
 def time(at, state="gap", **more):
     repeats = [REPEAT] * (state == "partial")
-    return {"at": at, "logical_time": at, "state": state, "succeeded": state == "done", "repeats": repeats, **more}
+    return {
+        "at": at,
+        "logical_time": at,
+        "state": state,
+        "succeeded": state in {"done", "partial"},
+        "repeats": repeats,
+        **more,
+    }
 
 
 def listings(agent, *states):
@@ -161,6 +168,19 @@ def test_the_resume_command_keeps_only_failed_and_no_url_has_a_variable(cli, age
     assert (result.exit_code, resume in result.stderr) == (7, True)
     assert "A run with --env can resolve a failure" in result.stdout
     assert [one.query["env_sha256"] for one in agent.requests if one.path == TIMES] == [[env_digest({"A": "1"})]] * 2
+
+
+def test_only_a_time_that_is_done_is_marked_as_succeeded(cli, agent):
+    listings(agent, "done partial gap")
+    assert ["already succeeded" in line for line in cli(*SINCE, "--dry-run").stdout.splitlines()[1:4]] == [1, 0, 0]
+
+
+@pytest.mark.parametrize(("option", "code", "lines"), [((), 0, 3), (("--only-failed",), 5, 0)])
+def test_a_viewer_gets_the_plan_for_variables_without_states(cli, agent, option, code, lines):
+    forbidden = refused(403, "forbidden", "needs the role operator")
+    agent.will_respond("GET", TIMES, forbidden, Reply(200, [time(at, "done") for at in DAYS]))
+    result = cli(*SINCE, "--env", "A=1", "--dry-run", *option)
+    assert (result.exit_code, result.stdout.count("  2026-01-0"), "already" in result.stdout) == (code, lines, False)
 
 
 def test_the_plan_names_the_blackouts_and_calendars_of_children(cli, agent):
