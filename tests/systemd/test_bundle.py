@@ -12,7 +12,7 @@ import pytest
 from tests.integration.agent import old_kernel
 from tests.integration.agent.real_agent import wait_for
 from tests.programs import needs
-from tests.systemd import layers
+from tests.systemd import http_jobs, layers
 from tests.systemd.artifacts import check_scripts
 from tests.systemd.busybox import BusyBox
 
@@ -207,6 +207,19 @@ def test_bundle_restores_a_backup_without_systemd(machines, archive):
         assert nas.run("'my bundle/meshcron' install --no-start").splitlines()[-1].strip() == BOOT_LINE
         assert "running and ready" in nas.run("meshcron restore saved --passphrase-file words --yes")
         nas.run("meshcron run kept --wait")
+
+
+def test_bundle_forks_http_jobs_with_systemd(debian):
+    debian.run("'my bundle/meshcron' install")
+    http_jobs.check_restart(debian, debian, "systemctl restart meshcron")
+
+
+def test_bundle_forks_http_jobs_with_busybox_on_an_old_kernel(machines, archive):
+    with BusyBox(machines, "amd64") as nas:
+        shutil.copy(archive("amd64"), nas.disk / "bundle.tar.gz")
+        unpack(nas)
+        nas.run("'my bundle/meshcron' install")
+        http_jobs.check_restart(nas, nas, "meshcron service restart", PYTHON)
 
 
 @needs("qemu-aarch64-static")

@@ -8,7 +8,7 @@ import pytest
 
 from tests.integration.agent.real_agent import ROOT, wait_for
 from tests.released.releases import R_47544F77
-from tests.systemd import layers
+from tests.systemd import http_jobs, layers
 from tests.systemd.clusters import INSTALL, online
 
 pytestmark = [pytest.mark.systemd, pytest.mark.named]
@@ -74,11 +74,11 @@ class Service:
         self.machine.attempt("systemctl poweroff")
         wait_for(lambda: "is off" in self.machine.attempt("true").stderr, "the power-off", 120)
 
-    def result(self):
+    def result(self, job="backup"):
         """The status and the reason of the run, once it has ended."""
 
         def ended():
-            runs = json.loads(self.attempt("meshcron history backup --json").stdout or "[]")
+            runs = json.loads(self.attempt(f"meshcron history {job} --json").stdout or "[]")
             return [(run["status"], run["reason"]) for run in runs if run["status"] != "running"]
 
         return wait_for(ended, "the result", 60)
@@ -96,6 +96,19 @@ def test_a_shutdown_ends_a_job_before_the_file_systems_are_unmounted(service):
     assert service.log.read_text() == "started\nmounted\n"
     service.machine.boot()
     assert service.result() == [RESTARTED]
+
+
+def test_a_forked_http_request_outlives_a_restart_of_the_service(service):
+    http_jobs.check_restart(service.machine, service, f"{service.systemctl} restart meshcron")
+
+
+def test_a_shutdown_interrupts_a_forked_http_request_and_is_not_delayed_by_the_fork_server(service):
+    http_jobs.hold_request(service.machine, service)
+    service.shut_down()
+    service.machine.boot()
+    assert service.result("held") == [RESTARTED]
+    journal = service.machine.run("journalctl --no-pager | grep 'meshcron.service: '; true")
+    assert ("timed out" in journal, "Consumed" in journal or "Deactivated" in journal) == (False, True)
 
 
 @pytest.fixture
