@@ -112,6 +112,8 @@ JOBS: dict[str, dict[str, Any]] = {
     "renamed": ON_ONE | {"container": "store/files", "start_deadline": "8760h"},
     "daily": ON_ONE | PRINTS_TIME,
     "upload": PRINTS_TIME | {"parent_jobs": ["daily"], "on_parent": True, "inherit_parameters": True},
+    "month-end": ON_ONE | {"schedule": "0 6 LW 12 *; 0 6 15W 6 *", "timezone": "Europe/Berlin"},
+    "dated": ON_ONE | {"command": 'echo "$MESHCRON_LOGICAL_DATE"; exit 3', "timezone": "America/New_York"},
     "archive": ON_THREE | PRINTS_TIME | {"lock": "tape", "start_deadline": "1h"},
 }
 
@@ -122,6 +124,7 @@ STATUSES = {
     "secret": "ok",
     "partial": "ok",
     "daily": "failed",
+    "dated": "failed",
 }
 """The status that the scenario gives some jobs."""
 
@@ -193,6 +196,7 @@ def _live(
         wait_for(lambda name=name, status=status: statuses(name) == [status], name)
     _run_for_past_times(one)
     _edit_and_delete(one)
+    finished = _finish_ephemeral_job(one)
     _wait_for_containers(one)
     _outlive_a_failure(one)
     wait_for(lambda: "success" in statuses("local"), "a standalone run")
@@ -222,6 +226,7 @@ def _live(
         "executions": executions,
         "health": _health(one),
         "cookie": cookie,
+        "finished": finished,
         "certificate": served_certificate(),
     }
     one.kill()
@@ -247,6 +252,15 @@ def _edit_and_delete(one: RealAgent) -> None:
         one.add(name, "echo original", **ON_ONE)
     one.call("PATCH", "/v1/jobs/edited", {"command": "echo edited", "retries": 2})
     one.call("DELETE", "/v1/jobs/removed")
+
+
+def _finish_ephemeral_job(one: RealAgent) -> dict[str, Any]:
+    """An `@at` job is deleted by its success. Returns the job as it was posted."""
+    schedule = f"@at {datetime.now(UTC) + timedelta(seconds=5):%Y-%m-%dT%H:%M:%SZ}"
+    job = ON_ONE | {"name": "callback", "schedule": schedule, "command": "true", "ephemeral": True}
+    one.call("POST", "/v1/jobs", job)
+    wait_for(lambda: "callback" not in one.jobs(), "the deletion of the ephemeral job")
+    return job
 
 
 def _wait_for_containers(one: RealAgent) -> None:
@@ -302,6 +316,7 @@ def _fall_asleep(one: RealAgent, three: RealAgent) -> None:
 def _cause_problems(one: RealAgent) -> None:
     one.add("stale", overdue_after="1s", **ON_ONE)
     one.call("POST", "/v1/jobs/partial/run?wait=20", {"env": {"TARGET": "nas"}})
+    one.call("POST", "/v1/jobs/dated/run-as-of", {"time": TUESDAY})
     for name in ("broken", "retried"):
         one.call("POST", f"/v1/jobs/{name}/run")
     wait_for(lambda: {name: found["status"] for name, found in _health(one).items()} == STATUSES, "statuses", 60)

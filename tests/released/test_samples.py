@@ -38,7 +38,7 @@ sys.stdin.read()
 
 @pytest.fixture(
     scope="module",
-    params=[sample_of("0.2.0", 5), sample_of("0.3.0", 6), sample_of("0.4.0", 7), sample_of("0.5.0", 8)],
+    params=[sample_of(*one) for one in (("0.2.0", 5), ("0.3.0", 6), ("0.4.0", 7), ("0.5.0", 8), ("0.6.0", 9))],
     ids=str,
 )
 def sample(request):
