@@ -87,6 +87,11 @@ def test_plain_http_loads_no_certificates(send, monkeypatch, url):
     assert send(url).path == "/"
 
 
+def test_a_host_name_with_an_empty_label_is_reported_as_invalid():
+    """Since Python 3.13, the error has a `reason`, which is only "label empty". No lookup takes place."""
+    assert "the URL or a header is not valid" in why_failed({"method": "GET", "url": "http://shop..invalid/"})
+
+
 def test_the_program_runs_as_the_script_that_an_older_agent_starts(send):
     request = json.dumps({"method": "POST", "url": f"http://{send.host}/"})
     output = subprocess.check_output([sys.executable, "-I", "-S", http_request.__file__], input=request, text=True)
