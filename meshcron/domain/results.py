@@ -103,23 +103,25 @@ def decisive(executions: Iterable[Item], attempt_of: Callable[[Item], Attempt]) 
 def last_attempts(executions: Iterable[Item], attempt_of: Callable[[Item], Attempt]) -> list[Item]:
     """The executions of one run that no retry has replaced, ordered by attempt.
 
-    A retry replaces one failure of the previous attempt, preferably on its own machine.
+    A retry replaces one failure of the previous attempt, preferably on its own machine. It replaces none if that
+    attempt was lost on its machine, and has turned out to be a success.
     """
     ordered = sorted(((attempt_of(one), one) for one in executions), key=lambda pair: pair[0].number)
     failures: defaultdict[int, list[int]] = defaultdict(list)
     for at, (attempt, _) in enumerate(ordered):
         if attempt.status in FAILURES:
             failures[attempt.number].append(at)
+    succeeded = {(one.machine, one.number) for one, _ in ordered if one.status == "success"}
     replaced: set[int] = set()
     moved: list[Attempt] = []
     for retry, _ in ordered:
         earlier = failures[retry.number - 1]
         same = next((at for at in earlier if ordered[at][0].machine == retry.machine), None)
-        if same is None:
-            moved.append(retry)
-        else:
+        if same is not None:
             earlier.remove(same)
             replaced.add(same)
+        elif (retry.machine, retry.number - 1) not in succeeded:
+            moved.append(retry)
     replaced.update(failures[retry.number - 1].pop(0) for retry in moved if failures[retry.number - 1])
     return [one for at, (_, one) in enumerate(ordered) if at not in replaced]
 

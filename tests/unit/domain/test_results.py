@@ -17,6 +17,8 @@ from meshcron.domain.results import Attempt, decisive, worst
         (["1 a failed", "1 b failed", "2 c success"], "failed"),
         (["1 a failed", "1 b timeout", "2 c success", "2 a success"], "success"),
         (["1 a failed", "1 b timeout", "2 a success"], "timeout"),
+        (["1 a failed", "1 b success", "2 b success"], "failed"),  # b's success arrived after its rerun
+        (["1 a failed", "1 b success", "2 b success", "2 c success"], "success"),
         (["1 a failed", "2 a skipped"], "failed"),
         (["1 a failed", "2 a running"], "running"),
         (["1 a killed", "1 b success"], "killed"),
