@@ -182,6 +182,28 @@ def test_a_cluster_without_jobs_merges_into_a_cluster_with_jobs() -> None:
     assert used_is_lower == {False, True}, "the seeds must cover both orders of the ids"
 
 
+@pytest.mark.parametrize("is_voter", [True, False])
+def test_an_unused_cluster_merges_into_one_that_has_only_the_address_of_a_follower(is_voter: bool) -> None:
+    """There is no mDNS. Only the leader can dissolve its cluster, and `--join` does not name it."""
+    world = Cluster(23)
+    leader, member, other = (world.add(can_vote=is_voter or at != 1) for at in range(3))
+    for host in world.hosts:
+        host.has_mdns, host.keeps_ports = False, True
+    member.joins = (leader.cards[0].address,)
+    for host in (leader, other, member):
+        host.start()
+        world.run_for(5)
+    other.give(Proposed("put", commands.PutJob(Job(name="mine", schedule="@every 1h", command="true"))))
+    world.run_for(1)
+    used = other.agent.cluster
+    assert leader.agent.cluster == member.agent.cluster != used
+    other.crash()
+    other.joins = (member.cards[0].address,)
+    other.start()
+    world.run_for(60)
+    assert {host.agent.cluster for host in world.hosts} == {used}
+
+
 def test_a_cluster_that_is_merging_into_another_rejects_writes_at_once() -> None:
     """A cluster dissolves to merge into another one. Its leader runs for 3 s more, but can no longer change anything. A
     write in that time is rejected at once."""

@@ -16,7 +16,7 @@ from meshcron.core.joining.admission import GATES_MAX, Admission, outsider_pause
 from meshcron.core.joining.clones import SUSPECTED, Clones, refusal
 from meshcron.core.joining.formation import SEARCH_US
 from meshcron.core.joining.ledgers import INQUIRY, EtcdJoining
-from meshcron.core.joining.merging import Merging, Party
+from meshcron.core.joining.merging import Merging, Party, meets
 from meshcron.core.leader.leadership import Leadership
 from meshcron.core.leader.member_changes import MEMBER_TEXT_MAX
 from meshcron.core.ledger_traits import TRAITS
@@ -299,15 +299,24 @@ class Handshake:
         if theirs == ours:
             return self._reject_former_member(hello)
         if theirs:
-            why = "this is another cluster of the same key"
-            led, size = bool(self._leadership.leader), len(self._known.roster())
-            return Wait(profile, ours, why, self._state.unused, led=led, size=size)
+            return self._answer_other_cluster(profile, Party(theirs, hello.unused, hello.size))
         holder = next((one for one in self._known.roster() if one.name == hello.profile.name), None)
         if holder is not None and self._known.is_heard(holder.node_id, now):
             return Refused(f"a member named {holder.name!r} is alive; choose another name with --name")
         if not self._settings.can_vote:
             return Wait(profile, ours, "another member must admit it", self._state.unused, self._admitting_gates())
         return Wait(profile, ours, BEING_ADMITTED, self._state.unused)
+
+    def _answer_other_cluster(self, profile: Profile, theirs: Party) -> Wait:
+        """Only the leader can dissolve this cluster. Without mDNS, the other cluster may not know its address."""
+        ours, leader = (
+            Party(self._known.cluster, self._state.unused, len(self._known.roster())),
+            self._leadership.leader,
+        )
+        refers = leader and self._leadership.term is None and meets(ours, theirs) == "dissolve"
+        gates = self._admitting_gates(leader) if refers else ()
+        why = "this is another cluster of the same key"
+        return Wait(profile, ours.cluster, why, ours.unused, gates, led=bool(leader), size=ours.size)
 
     def _claimed(self, hello: Hello) -> str:
         """Return the id of the cluster that the sender of a join request claims to belong to, or "" if it claims none.
@@ -367,9 +376,9 @@ class Handshake:
             may_pause=self._ring.may_pause,
         )
 
-    def _admitting_gates(self) -> tuple[Endpoint, ...]:
-        """Return the join endpoints of the members that can admit new agents, voters first."""
-        able = [one for one in self._known.roster() if one.can_vote]
+    def _admitting_gates(self, only: str = "") -> tuple[Endpoint, ...]:
+        """Return the join endpoints of the members that can admit new agents, voters first, or those of one node id."""
+        able = [one for one in self._known.roster() if one.can_vote and only in ("", one.node_id)]
         able.sort(key=lambda one: (not one.voter, one.number))
         gates = [
             (at, replace(one.endpoint, host=host))
