@@ -157,7 +157,9 @@ class DueTicks:
             return None
         schedule, landed_wall_us = self.schedule_of(state), wall_us if has_landed else self.landed_wall_us
         existed_us = 0 if schedule.kind == "at" else existed_since(decided, state.created_wall_us, offset_us)
-        after_us = max(overtaken_until(decided.ranges, tick, wall_us), min(existed_us - 1, landed_wall_us))
+        # A range may begin just after a missed tick. To reach that tick on time, the clock need not have jumped.
+        reached_us = tick if is_late(state, wall_us) else tick + 1
+        after_us = max(overtaken_until(decided.ranges, reached_us, wall_us), min(existed_us - 1, landed_wall_us))
         if after_us < tick:
             is_fixed = schedule.follows_wall_clock
             after_us = repeated_until(decided.ranges, tick, is_fixed=is_fixed, landed_wall_us=landed_wall_us)

@@ -275,7 +275,10 @@ class LocalStarts:
         for host in (one for one in world.hosts if one.is_up and state.member_of(one.node_id)):
             for uid in sorted(self.uids & state.jobs.keys() - world.execution_checks.pruned):
                 self._check_counted(host, uid, records[uid, host.node_id])
-                self._check_covered(host, state.jobs[uid], records[uid, host.node_id], unmatched[uid])
+                others = [
+                    one for key, some in records.items() if key[0] == uid for one in some if key[1] != host.node_id
+                ]
+                self._check_covered(host, state.jobs[uid], records[uid, host.node_id], unmatched[uid], others)
             listed = state.holders.on(state.member_of(host.node_id).number)
             held = {uid for uid, hold in host.agent.standalone.holds.items() if hold.definition}
             active = {one.uid for one in listed if one.stage == "active"}
@@ -294,10 +297,11 @@ class LocalStarts:
                 assert is_known, f"36: the result of {own[id_].run_id} is not recorded"
         assert without == merged, f"36: {without} starts on {host.name} have no record, and {merged} are merged"
 
-    def _check_covered(self, host, job, records, unmatched):
+    def _check_covered(self, host, job, records, unmatched, others):
         """10: while a machine holds a job and its clock is right, each tick has one decision there.
 
-        A leader whose clock is ahead may have skipped some as `unmatched` before the machine got the job.
+        A leader whose clock is ahead may have skipped some as `unmatched` before the machine got the job. A former
+        holder whose clock was ahead may have decided some, in its records among `others`.
         """
         grants = [one[2] for one in self._granted if one[:2] == (job.uid, host.node_id)]
         if self._machines[host].is_turned or len(self._timings[job.uid]) > 1 or len(grants) != 1 or not records:
@@ -310,6 +314,11 @@ class LocalStarts:
             for one in unmatched
             for index, until_wall_us in self._unmatched[one.id]
             if index < grants[0]  # until a recovery, a grant is the index of its entry
+        ]
+        ranges += [
+            (one.scheduled_wall_us, max(one.scheduled_wall_us, one.until_wall_us))
+            for one in others
+            if one.index < grants[0]
         ]
         started = {
             tick for (uid, tick), some in self._starts.items() if uid == job.uid for one in some if one.host is host

@@ -369,6 +369,23 @@ def test_a_job_resumes_after_the_clock_jumps_a_year_and_back(jump_us: int, is_cu
     site.check_counted(uid)
 
 
+def test_each_time_that_a_fast_clock_has_missed_runs_when_it_really_comes() -> None:
+    """The clock jumps over three times, and the third catches up. It is then corrected."""
+    site = Site()
+    uid = site.add(schedule="0 0-59 0-23 * * *")
+    first = site.run_to(5, of=60) + 60
+    site.cut_off()
+    site.worker.turn_clock(180 * SECOND_US)
+    site.run(30)
+    site.worker.turn_clock(-180 * SECOND_US)
+    for _ in range(4):
+        site.run_to(-0.1, of=60)
+        site.worker.pause(110_000)  # a real timer is always a little late
+        site.run(1)
+    site.heal()
+    assert sorted(tick - first for tick in site.ticks(uid) if tick >= first) == [0, 60, 120, 180]
+
+
 def test_booting_with_a_clock_in_the_past_repeats_no_daily_run() -> None:
     """The machine has no clock battery, and boots an hour back: before the daily run that it has just finished."""
     site = Site()
