@@ -155,7 +155,7 @@ class Conditions:
             for one in others
             if one.node_id == host.node_id or (one.id in self._jobs and host.name in self._jobs[one.id].needs)
         ]
-        uses = [one for one in uses if not _runs_forever(leader.agent.state, one.uid)]
+        uses = [one for one in uses if not _runs_forever(leader.agent.state, one)]
         is_forced = reboot.reason.startswith("interrupted ")
         world.happened["interrupted"] += is_forced
         assert not uses or is_forced, f"38: {host.name} reboots while {uses[0].run_id} on {uses[0].agent} uses it"
@@ -184,6 +184,8 @@ class Conditions:
         self.world.happened["check failed"] += execution.is_check and code == 1
 
 
-def _runs_forever(state, uid):
-    job = state.job_state(uid).job
-    return state.protocol >= Change.SHUTDOWNS and (job.schedule, job.overdue_after_us) == ("@reboot", INDEFINITE_US)
+def _runs_forever(state, execution):
+    """A run that a boot has started stays such a run if its job gets another schedule."""
+    job = state.job_state(execution.uid).job
+    is_of_boot = job.schedule == "@reboot" or execution.trigger == "reboot"
+    return state.protocol >= Change.SHUTDOWNS and is_of_boot and job.overdue_after_us == INDEFINITE_US
