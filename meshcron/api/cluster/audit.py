@@ -79,12 +79,12 @@ class RevertHandler(Handler):
     async def post(self, id_: str) -> RevertJson:
         """Restores the job's definition from before the change. This also undoes later edits."""
         service, body, late = self.context.service, self.optional_body(), list[str]()
-        unknown = {key: value for key, value in body.items() if key not in RevertInput.__annotations__}
+        unknown = body.keys() - RevertInput.__annotations__.keys()
         if fields.flag(body.get("dry_run") or False, "dry_run"):
             result = await preview(service, id_)
         else:
             refuse_ignored_dry_run(self.query, body, IN_BODY)
-            flags = {key: value for key, value in unknown.items() if value is True}  # one may ask for a preview
+            flags: dict[str, object] = {key: True for key in unknown if body[key] is True}  # one may mean a preview
             refuse_unknown_keys(flags, RevertInput.__annotations__)
             result = await revert(service, self.caller, id_, precondition(self.request.headers), self.key)
             late = dispatched_runs(service, result.job) + await undelivered(service, [service.job_uid(result.job.name)])
