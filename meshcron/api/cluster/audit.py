@@ -88,6 +88,7 @@ class RevertHandler(Handler):
             refuse_unknown_keys(flags, RevertInput.__annotations__)
             result = await revert(service, self.caller, id_, precondition(self.request.headers), self.key)
             late = dispatched_runs(service, result.job) + await undelivered(service, [service.job_uid(result.job.name)])
+        ignored = ["the body has fields other than dry_run, which are ignored"] if unknown else []
         if result.revision:
             self.set_header("ETag", f'"{result.revision}"')
         return {
@@ -96,7 +97,5 @@ class RevertHandler(Handler):
             "fields": result.change.fields,
             "was_enabled": result.was_enabled,
             "missing_parents": result.missing_parents,
-            "warnings": result.warnings
-            + late
-            + ["the body has fields other than dry_run, which are ignored"] * bool(unknown),
+            "warnings": result.warnings + late + ignored,
         }

@@ -309,10 +309,8 @@ class Handshake:
 
     def _answer_other_cluster(self, profile: Profile, theirs: Party) -> Wait:
         """Only the leader can dissolve this cluster. Without mDNS, the other cluster may not know its address."""
-        ours, leader = (
-            Party(self._known.cluster, self._state.unused, len(self._known.roster())),
-            self._leadership.leader,
-        )
+        ours = Party(self._known.cluster, self._state.unused, len(self._known.roster()))
+        leader = self._leadership.leader
         refers = leader and self._leadership.term is None and meets(ours, theirs) == "dissolve"
         gates = self._admitting_gates(leader) if refers else ()
         why = "this is another cluster of the same key"
