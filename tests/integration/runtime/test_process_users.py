@@ -170,6 +170,7 @@ def test_environment_variables_of_a_job_never_affect_the_root_process_that_start
     async def scenario(stage: Stage) -> None:
         trampoline = (await stage.started("setpriv; exec sleep 30", run_as_user="nobody", env=hostile, nice=1)).pid
         await stage.until(lambda: child(trampoline, "sleep"))
+        await stage.until(lambda: any(proc(child(trampoline, "sleep"), "environ")))  # exec sets the name first
         own = {"IFS", "SHELLOPTS"}  # what shells set for themselves, whoever starts them
         wanted = {f"{name}={value}".encode() for name, value in hostile.items() if name not in own}
         assert wanted <= set(proc(child(trampoline, "sleep"), "environ"))
