@@ -56,7 +56,8 @@ def test_a_grandchild_stops_the_period_and_the_printed_command_resumes_it(agent,
     assert "both (has several parents" in stopped.stdout
     fixed.touch()
     resumed = cli(*shlex.split(stopped.stderr.splitlines()[-2].removeprefix("To resume: meshcron ")), "--json")
-    assert [one["succeeded"] for one in json.loads(resumed.stdout)] == [False, False]
+    planned = [(one["succeeded"], one["state"]) for one in json.loads(resumed.stdout)]
+    assert planned == [(True, "partial"), (False, "gap")]
     assert log.read_text().split() == [f"2025-01-0{day}T00:00:00Z" for day in (1, 2, 3)]
 
     failed = next(one for one in agent.executions("report") if one["status"] == "failed")
