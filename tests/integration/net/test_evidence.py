@@ -185,18 +185,19 @@ async def test_a_reconnection_stops_the_crash_probes(monkeypatch: pytest.MonkeyP
 
 
 async def test_a_crash_of_a_peer_is_reported_once_and_a_second_crash_only_after_a_delay(port: int) -> None:
-    """A peer is reported as crashed, reconnects, and loses its connection again at once. The second report is delayed
-    by about `TRY_SECONDS`, which limits the rate of reports."""
+    """A peer is reported as crashed, reconnects, and loses its connection again at once. The second round of probes
+    starts at least `TRY_SECONDS` after the first, which limits the rate of reports."""
     gone: list[float] = []
     loop = asyncio.get_running_loop()
     crash_evidence = Evidence(HOST, port, lambda: gone.append(loop.time()))
+    first_loss = loop.time()  # A busy machine can delay the first report, so the delay does not count from it.
     crash_evidence.connection(False)
     crash_evidence.connection(False)
     await until(lambda: len(gone) == 1)
     crash_evidence.connection(True)
     crash_evidence.connection(False)
     await until(lambda: len(gone) == 2)
-    assert gone[1] - gone[0] >= module.TRY_SECONDS - BETWEEN_SECONDS
+    assert gone[1] - first_loss >= module.TRY_SECONDS + BETWEEN_SECONDS
     crash_evidence.close()
 
 
