@@ -45,7 +45,7 @@ import virtual_members
 from bench import Bench
 from builds import check_out, compile_and_verify
 from failed import Failed
-from goals import BASELINE, ONE_AGENT, THREE_VOTERS, TWO_MACHINES, Goals, Ratios
+from goals import ONE_AGENT, THREE_VOTERS, TWO_MACHINES, Goals
 from machine import background_load, description
 from pairs import TURNS, Builds, Row
 from table import Figure, aligned, table, verdict
@@ -172,7 +172,7 @@ def against(chosen: argparse.Namespace, directory: Path) -> int:
         return theirs, Bench(directory / name / "b", directory / "bytecode-b", goals)
 
     try:
-        judged = check_out(chosen.against, directory / "source").startswith(BASELINE)
+        check_out(chosen.against, directory / "source")
         for bench in benches("first", ONE_AGENT):
             compile_and_verify(bench)
     except Failed as failure:
@@ -184,7 +184,7 @@ def against(chosen: argparse.Namespace, directory: Path) -> int:
         if not wanted:
             continue
         began, before = time.perf_counter(), background_load()
-        builds = Builds(benches(name, goals), goals.ratios if judged else Ratios(), chosen.turns or TURNS)
+        builds = Builds(benches(name, goals), chosen.turns or TURNS)
         rows = [row for one in wanted for row in compared(one, builds)]
         missed |= any(row.met is False for row in rows)
         headings = goals.column, chosen.against, "this checkout", "ratio", "middle half", "goal", "limit", "met"

@@ -10,8 +10,8 @@ from bench import Bench
 from failed import Failed
 
 
-def check_out(commit: str, directory: Path) -> str:
-    """Clone a commit of this repository into `directory`, and return its full hash. Raises Failed."""
+def check_out(commit: str, directory: Path) -> None:
+    """Clone a commit of this repository into `directory`. Raises Failed."""
 
     def git(where: Path, *args: str) -> str:
         return subprocess.run(["git", *args], cwd=where, capture_output=True, text=True, check=True).stdout.strip()
@@ -22,7 +22,6 @@ def check_out(commit: str, directory: Path) -> str:
         git(directory, "checkout", found)
     except (OSError, subprocess.CalledProcessError):
         raise Failed(f"git cannot check out {commit!r}. Try: git log --oneline") from None
-    return found
 
 
 def compile_and_verify(bench: Bench) -> None:

@@ -39,7 +39,7 @@ from block_device import why_not
 from burst import RUN_SECONDS, post
 from counting import StartLog
 from failed import Failed
-from goals import KIND_RATIOS, TWO_MACHINES
+from goals import KIND_RATIOS, TWO_MACHINES, WORST_RATIO
 from load import CONNECTIONS, LoadSpec, generate
 from machine import cpu_ns
 from pairs import Builds, Pair, Row, in_turns
@@ -278,7 +278,7 @@ def writing(builds: Builds) -> Iterator[Row]:
         yield Row(f"written for each run: not measured: {why}")
         return
     for old, new in zip(*disk.costs(builds.both), strict=True):
-        yield builds.row(f"written for each run, {new.role}, kB", [(old.kb, new.kb)], builds.goals.written)
+        yield builds.row(f"written for each run, {new.role}, kB", [(old.kb, new.kb)], WORST_RATIO)
         yield builds.row("- flushes", [(old.flushes, new.flushes)])
         yield builds.row("- with a sync after each run, kB", [(old.synced_kb, new.synced_kb)])
         name = f"- in {disk.IDLE_SECONDS} s without a run, kB"
@@ -354,12 +354,10 @@ def overviews(builds: Builds) -> Iterator[Row]:
         for errors in ERRORS:
             list(threads.map(partial(fail_jobs, errors=errors), (one.leader_agent for one in clusters)))
             jobs = f"jobs, {FAILED_JOBS:,} failed, {FAILED_JOBS // errors:,} with each error"
-            yield from repeated_overview(builds, clusters, jobs, builds.goals.failed_page)
+            yield from repeated_overview(builds, clusters, jobs)
 
 
-def repeated_overview(
-    builds: Builds, clusters: Sequence[Cluster], jobs: str, goal: float | None = None
-) -> Iterator[Row]:
+def repeated_overview(builds: Builds, clusters: Sequence[Cluster], jobs: str) -> Iterator[Row]:
     """A request without `X-Page-State` never gets the result of an earlier one."""
 
     def turn(side: int, _: int) -> tuple[float, float]:
@@ -372,8 +370,8 @@ def repeated_overview(
     time.sleep(SETTLE_SECONDS)
     pairs = in_turns(turn, builds.turns)
     times, costs = ([[one[at] for one in pair] for pair in pairs] for at in (0, 1))
-    yield builds.row(f"a repeated Overview of {page.JOBS:,} {jobs}, ms", times, goal)
-    yield builds.row("- CPU ms", costs, goal)
+    yield builds.row(f"a repeated Overview of {page.JOBS:,} {jobs}, ms", times)
+    yield builds.row("- CPU ms", costs)
 
 
 def run_posted(agent: Agent, count: int, command: str) -> None:

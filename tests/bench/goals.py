@@ -4,20 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-BASELINE = "cc49a8d4"
-"""The commit that all `Ratios` refer to. A comparison with any other commit has no goals."""
-
-
-@dataclass(frozen=True, kw_only=True)
-class Ratios:
-    """The goals of `--against`: a figure of this checkout divided by that of BASELINE. None means no goal."""
-
-    written: float | None = None
-    """The maximum for the bytes that a run writes."""
-    failed_page: float | None = None
-    """The maximum for the response time and the CPU time of a repeated Overview with many failed jobs."""
-    others: float | None = None
-    """Any other figure misses its goal if the whole middle half of its ratios is worse than this factor."""
+WORST_RATIO = 1.10
+"""The goal of `--against`: a figure of this checkout may be worse than that of the other commit by this factor."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -36,7 +24,6 @@ class Goals:
     """The traffic of all agents together; None for a single agent."""
     many_ready_s: float
     many_rss_mb: float
-    ratios: Ratios
 
 
 ONE_AGENT = Goals(
@@ -49,7 +36,6 @@ ONE_AGENT = Goals(
     idle_kb_per_second=None,
     many_ready_s=5,
     many_rss_mb=400,
-    ratios=Ratios(written=1.10, failed_page=1.2, others=1.10),
 )
 THREE_VOTERS = Goals(
     column="three voters",
@@ -61,7 +47,6 @@ THREE_VOTERS = Goals(
     idle_kb_per_second=13,
     many_ready_s=5,
     many_rss_mb=400,
-    ratios=Ratios(written=1.10, others=1.10),
 )
 TWO_MACHINES = replace(
     THREE_VOTERS,

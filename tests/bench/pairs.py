@@ -10,7 +10,7 @@ from typing import TypeVar
 
 from agents import Cluster
 from bench import Bench
-from goals import Ratios
+from goals import WORST_RATIO
 from table import MET
 
 TURNS = 21
@@ -28,7 +28,6 @@ class Builds:
     """The other commit and this checkout, in one column."""
 
     both: tuple[Bench, Bench]
-    goals: Ratios
     turns: int
 
     @property
@@ -58,17 +57,18 @@ class Builds:
         limit: float | None = None,
     ) -> Row:
         """Both medians, the median ratio, and the quartiles of the ratios. `goal` is the worst median ratio allowed;
-        without it, `Ratios.others` applies. A higher `rate` is better. `limit` is the same figure without an agent."""
+        without it, the row fails if the whole middle half is worse than WORST_RATIO. A higher `rate` is better.
+        `limit` is the same figure without an agent."""
         theirs, ours = (f"{statistics.median(side):,.1f}" for side in zip(*pairs, strict=True))
         ratios = [new / old for old, new in pairs]
         ratio, spread, wanted, met = statistics.median(ratios), "", "", None
         if len(ratios) > 1:
             low, _, high = statistics.quantiles(ratios, method="inclusive")
             spread = f"{low:.2f} to {high:.2f}"
-            if (worst := self.goals.others) and rate:
-                wanted, met = f"not all < {1 / worst:.2f}", high >= 1 / worst
-            elif worst:
-                wanted, met = f"not all > {worst:.2f}", low <= worst
+            if rate:
+                wanted, met = f"not all < {1 / WORST_RATIO:.2f}", high >= 1 / WORST_RATIO
+            else:
+                wanted, met = f"not all > {WORST_RATIO:.2f}", low <= WORST_RATIO
         if goal is not None:
             wanted, met = (f">= {goal:.2f}", ratio >= goal) if rate else (f"<= {goal:.2f}", ratio <= goal)
         return Row(name, theirs, ours, f"{ratio:.3f}", spread, wanted, met, "" if limit is None else f"{limit:,.1f}")
