@@ -126,6 +126,7 @@ def costs(benches: Sequence[Bench], rounds: int) -> dict[str, list[Sequence[floa
             rounds * len(order),
             warm_up=len(order),
             sides=len(agents),
+            cycle=len(order),
         )
     return {name: bursts[at :: len(order)] for at, name in enumerate(kinds)}
 

@@ -75,13 +75,14 @@ class Builds:
 
 
 def in_turns(
-    measure: Callable[[int, int], Result], turns: int, warm_up: int = 1, sides: int = 2
+    measure: Callable[[int, int], Result], turns: int, warm_up: int = 1, sides: int = 2, cycle: int = 1
 ) -> list[Sequence[Result]]:
     """Call `measure(side, turn)` for the other commit (side 0) and for this checkout (side 1). They take turns to go
-    first. `warm_up` more pairs at the beginning do not count. With one side, only one build is measured."""
+    first. `warm_up` more pairs at the beginning do not count. With one side, only one build is measured. If the turns
+    repeat `cycle` different loads, the builds take turns to go first at each load."""
     pairs: list[Sequence[Result]] = []
     for turn in range(turns + warm_up):
-        step = -1 if turn % 2 else 1
+        step = -1 if sum(divmod(turn, cycle)) % 2 else 1
         pairs.append([measure(side, turn) for side in range(sides)[::step]][::step])
     return pairs[warm_up:]
 
