@@ -7,7 +7,7 @@ from contextlib import suppress
 import psutil
 import pytest
 
-from tests.integration.agent.barriers import waiting
+from tests.integration.agent.barriers import closed_barrier
 from tests.integration.agent.http_site import agent, site
 from tests.integration.agent.real_agent import wait_for
 from tests.integration.runtime.http_paths import FORK, PROGRAM, forks_of, is_fork
@@ -45,16 +45,6 @@ def test_the_server_dies_with_the_agent_and_the_next_agent_adopts_the_job(agent,
 
 
 def test_a_sender_that_waits_at_the_start_barrier_sends_once_without_its_agent(agent, site):
-    def kill_while_a_sender_waits():
-        senders = [one for server in forks_of(agent.process.pid) for one in server.children()]
-        if not (senders and (before := waiting(agent.directory))):
-            return None
-        idle = [one for one in senders if not connections(one)]
-        agent.kill()
-        if (orphans := before.keys() & waiting(agent.directory).keys()) and idle:
-            return orphans, idle
-        return agent.start()  # the barrier has opened meanwhile
-
     def connections(sender):
         with suppress(psutil.Error):
             return sender.net_connections("tcp4")
@@ -62,12 +52,24 @@ def test_a_sender_that_waits_at_the_start_barrier_sends_once_without_its_agent(a
     def sent():
         return [one[1].partition("?")[2] for one in site.asked]
 
+    def statuses():
+        return [one["status"] for one in agent.executions("timed")]
+
+    agent.add("first", "", executor="http", executor_config={"url": site.url})
+    agent.call("POST", "/v1/jobs/first?wait=20")  # the jobs after it are forked
+    site.asked.clear()
     config = {"url": site.url + "/held?${MESHCRON_EXECUTION}"}
-    agent.add("timed", "", "@every 2s", executor="http", executor_config=config)
-    orphans, senders = wait_for(kill_while_a_sender_waits, "a waiting sender", 60)
+    # Without a timeout, a request that the site holds would fail after 30 s.
+    agent.add("timed", "", "@every 2s", executor="http", executor_config=config, timeout="10m")
+    with closed_barrier(agent) as orphans:
+        [server] = forks_of(agent.process.pid)
+        senders = wait_for(lambda: [one for one in server.children() if not connections(one)], "a waiting sender")
+        agent.kill()
+        wait_for(lambda: not alive(server.pid))
+        assert not orphans <= set(sent())
     wait_for(lambda: orphans <= set(sent()) and any(map(connections, senders)), "a request without the agent")
     agent.start()
     agent.call("PATCH", "/v1/jobs/timed", {"disabled": True})
     site.release.set()
-    wait_for(lambda: [one["status"] for one in agent.executions("timed")].count("success") == len(sent()))
+    wait_for(lambda: statuses().count("success") == len(sent()), "a success for each request")
     assert len(set(sent())) == len(sent())
