@@ -62,7 +62,8 @@ class Release:
     def unpack_sources(self, directory: Path) -> dict[str, str]:
         """Unpack a source tree that pip can install. Returns the environment variables that make `python -m meshcron`
         run the release."""
-        _unpack(f"packaging-{self.commit}.tar.xz", directory)
+        for archive in RELEASED.glob(f"packaging-{self.commit}*.tar.xz"):
+            _unpack(archive.name, directory)
         _unpack(f"meshcron-{self.commit}.tar.xz", directory)
         # Without PYTHONSAFEPATH, Python imports the checkout in the working directory.
         variables = {"PYTHONPATH": str(directory), "PYTHONSAFEPATH": "1"}
