@@ -51,7 +51,8 @@ def glibc(architecture):
 class BusyBox(Machine):
     """A BusyBox machine with the bridge's address. Unless emulated, it has only the system calls of Linux 3.10."""
 
-    def __init__(self, machines, architecture):
+    def __init__(self, machines, architecture, *kernel_options):
+        self.kernel_options = kernel_options
         self.name, self.machines, self.disk = "nas", machines, machines.directory / "nas"
         self.emulated = architecture == "arm64"
         for directory in ("bin", "dev/shm", "etc", "proc", "root", "run", "tmp", "var/lib"):
@@ -90,7 +91,7 @@ class BusyBox(Machine):
             self.process.wait()
 
     def attempt(self, command, stdin="", timeout=180):
-        kernel = [] if self.emulated else [sys.executable, "-I", old_kernel.__file__]
+        kernel = [] if self.emulated else [sys.executable, "-I", old_kernel.__file__, *self.kernel_options]
         enter = [shutil.which("nsenter"), "-t", str(self.init), "--net", "--mount", "--pid", "--uts", "--root", "--wd"]
         shell = ["/bin/env", "-i", "HOME=/root", "PATH=/usr/local/bin:/bin", "sh", "-c", f"cd; {command}"]
         args = [*kernel, *enter, *["--user"] * self.emulated, *shell]

@@ -1,6 +1,7 @@
 """Runs the command in its arguments with only the system calls of Linux 3.10. A seccomp filter refuses the others.
 
 With `--no-subreaper` as the first argument, it also refuses PR_SET_CHILD_SUBREAPER, as an emulator or a sandbox may.
+With `--getrandom`, it allows that call.
 """
 
 import ctypes
@@ -13,14 +14,14 @@ import sys
 FIRST_MISSING = {"x86_64": 314, "aarch64": 274}.get(platform.machine(), 424)
 """System calls are numbered in the order of their introduction. 424 is the first of Linux 5.1 everywhere."""
 
-PRCTL = {"x86_64": 157}.get(platform.machine(), 167)
+PRCTL, GETRANDOM = {"x86_64": (157, 318)}.get(platform.machine(), (167, 278))
 
 LOAD_WORD, JUMP_IF_EQUAL, JUMP_IF_AT_LEAST, RETURN = 0x20, 0x15, 0x35, 0x06
 RETURN_ERRNO, RETURN_ALLOW = 0x0005_0000, 0x7FFF_0000
 PR_SET_SECCOMP, PR_SET_CHILD_SUBREAPER, PR_SET_NO_NEW_PRIVS, SECCOMP_MODE_FILTER = 22, 36, 38, 2
 
 
-def refuse_new_calls(*, no_subreaper: bool) -> None:
+def refuse_new_calls(option: str) -> None:
     """Install the filter, which all descendants inherit (seccomp(2))."""
     subreaper = [
         (JUMP_IF_EQUAL, 0, 3, PRCTL),
@@ -30,9 +31,10 @@ def refuse_new_calls(*, no_subreaper: bool) -> None:
     ]
     instructions = [
         (LOAD_WORD, 0, 0, 0),  # the number of the call
+        *([(JUMP_IF_EQUAL, 2, 0, GETRANDOM)] if option == "--getrandom" else ()),
         (JUMP_IF_AT_LEAST, 0, 1, FIRST_MISSING),
         (RETURN, 0, 0, RETURN_ERRNO | errno.ENOSYS),
-        *(subreaper if no_subreaper else ()),
+        *(subreaper if option == "--no-subreaper" else ()),
         (RETURN, 0, 0, RETURN_ALLOW),
     ]
     code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *one) for one in instructions))
@@ -43,7 +45,6 @@ def refuse_new_calls(*, no_subreaper: bool) -> None:
 
 
 if __name__ == "__main__":
-    has_option = sys.argv[1] == "--no-subreaper"
-    refuse_new_calls(no_subreaper=has_option)
-    command = sys.argv[1 + has_option :]
+    command = sys.argv[1:]
+    refuse_new_calls(command.pop(0) if command[0] in {"--no-subreaper", "--getrandom"} else "")
     os.execv(command[0], command)
