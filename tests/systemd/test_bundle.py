@@ -22,6 +22,7 @@ HOME = "/usr/local/meshcron"
 PYTHON = f"{HOME}/current/python/bin/python3"
 BOOT_LINE = f"{HOME}/current/meshcron service start"
 LONG = "meshcron add long @yearly -- 'touch /root/began; until [ -e /root/end ]; do sleep 1; done'"
+SYSTEM_CAS = "/etc/ssl/certs/ca-certificates.crt"
 TRACES = "find /usr /etc /var/lib /var/log /run -name '*meshcron*' -prune -print"
 
 
@@ -91,7 +92,7 @@ def check_upgrade(machine, run_long):
 
 def test_bundle_installs_upgrades_and_uninstalls_with_systemd(debian):
     """The installed bundle also uses the machine's time zones, and trusts the machine's certificates in Apprise and in
-    an HTTP job."""
+    an HTTP job, until they are removed."""
     assert "boot" not in debian.run("umask 077; 'my bundle/meshcron' install")
     assert debian.run("systemctl is-enabled meshcron") == "enabled\n"
     debian.run("runuser -u nobody -- meshcron --version")
@@ -105,8 +106,11 @@ def test_bundle_installs_upgrades_and_uninstalls_with_systemd(debian):
     apprise = f"{PYTHON} -c 'import apprise, requests; requests.get(\"https://127.0.0.1:4433/\")'"
     wait_for(lambda: "CERTIFICATE_VERIFY_FAILED" in debian.attempt(apprise).stderr, "the server", 30)
     assert debian.attempt("meshcron run get --wait").returncode == 1
-    debian.run("cat cert.pem >>/etc/ssl/certs/ca-certificates.crt")
+    debian.run(f"cp {SYSTEM_CAS} cas.pem && cat cert.pem >>{SYSTEM_CAS}")
     debian.run(f"meshcron run get --wait && {apprise}")
+    debian.run(f"cp cas.pem {SYSTEM_CAS}")
+    assert debian.run(http_jobs.FORKS) == "1\n"  # it has loaded the removed certificate
+    assert debian.attempt("meshcron run get --wait").returncode == 1
 
     check_upgrade(debian, f"{LONG} && meshcron run long")
     check_scripts(debian, "/usr/local/meshcron/current")
@@ -215,7 +219,8 @@ def test_bundle_forks_http_jobs_with_systemd(debian):
 
 
 def test_bundle_forks_http_jobs_with_busybox_on_an_old_kernel(machines, archive):
-    with BusyBox(machines, "amd64") as nas:
+    # The fork server needs OpenSSL, which does without `getrandom` only if the kernel also reports an old version.
+    with BusyBox(machines, "amd64", "--getrandom") as nas:
         shutil.copy(archive("amd64"), nas.disk / "bundle.tar.gz")
         unpack(nas)
         nas.run("'my bundle/meshcron' install")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import subprocess
+import sys
 import tomllib
 import venv
 from pathlib import Path
@@ -104,3 +105,19 @@ def test_a_package_without_a_licence_file_stops_the_build(tmp_path: Path) -> Non
     """scripts/licences fails with an error that names the package."""
     done = notices(tmp_path, {})
     assert (done.returncode, done.stderr.partition(".")[0]) == (1, "sample has no licence file")
+
+
+def test_the_bundle_reports_the_ca_file_that_it_trusts() -> None:
+    """The fork server of HTTP jobs watches the reported file, so that it stops trusting a CA that was removed."""
+    program = """
+import ssl, sys
+exec(sys.stdin.read(), vars(ssl))
+ssl._system_certificates = lambda: "/system/cas.pem"
+print(ssl.get_default_verify_paths().cafile)
+"""
+    addition = (ROOT / "conf/bundle/ssl-addition.txt").read_text()
+    for variables, expected in (({}, "/system/cas.pem"), ({"SSL_CERT_FILE": __file__}, __file__)):
+        reported = subprocess.check_output(
+            [sys.executable, "-I", "-c", program], input=addition, env=variables, text=True
+        )
+        assert reported == f"{expected}\n"
