@@ -15,11 +15,11 @@ from itertools import cycle, islice
 
 HERE = "127.0.0.1"
 
-PORTS = range(10_000, 32_500)
-"""Below ip_local_port_range."""
+PORTS = range(11_000, 32_500)
+"""Above the fixed ports of the agents in tests/released, and below ip_local_port_range."""
 
 BLOCK_PORTS = 500
-"""A process uses a port again only after all others of its block. 45 processes can run at once."""
+"""A process uses a port again only after all others of its block. 43 processes can run at once."""
 
 
 def free_ports(hosts: Sequence[str], count: int) -> list[int]:

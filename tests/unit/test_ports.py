@@ -5,7 +5,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.ports import BLOCK_PORTS, free_port
+from tests.ports import BLOCK_PORTS, PORTS, free_port
+from tests.released.sample import FLAGS
 
 DRAW = "from tests.ports import *; print([free_port() for _ in range(BLOCK_PORTS)])"
 
@@ -17,3 +18,9 @@ def test_two_test_processes_never_get_the_same_port():
     theirs = json.loads(subprocess.check_output([sys.executable, "-c", DRAW], cwd=Path(__file__).parents[2]))
     assert ours.isdisjoint(theirs)
     assert max(*ours, *theirs) < int(Path("/proc/sys/net/ipv4/ip_local_port_range").read_text().split()[0])
+
+
+def test_no_test_process_gets_a_fixed_port_of_a_released_agent():
+    """Those agents also listen on ports of the test process."""
+    fixed = {int(flag) for flags in FLAGS.values() for flag in flags if flag.isdigit()}
+    assert max(fixed) < PORTS.start
