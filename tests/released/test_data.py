@@ -74,7 +74,16 @@ def statuses_of(agent: UpgradedAgent, name: str) -> list[str]:
 
 
 def results_of(agent: UpgradedAgent, name: str) -> list[tuple[str, str]]:
-    return [(one["status"], one["output"]) for one in agent.executions(name)]
+    """The status of each execution, and its output if it has exited.
+
+    The `output` of a record lacks whatever was copied over 2 s after the exit, as on a busy machine. The complete
+    output gets it later, so wait for the expected results.
+    """
+    results = []
+    for one in agent.executions(name):
+        has_exited = one["status"] in {"success", "failed"}
+        results.append((one["status"], output_of(agent, one) if has_exited else ""))
+    return results
 
 
 def permissions(client: Client, **headers: str) -> tuple[int, int]:
@@ -360,7 +369,7 @@ def test_an_upgraded_worker_reports_its_standalone_runs_from_before_the_upgrade(
         assert {(one["node_name"], one["output"]) for one in succeeded()} == {("two", before["output"])}
 
         assert_shared_page_keeps_its_certificate(voter)
-        wait_for(lambda: [one["output"] for one in voter.executions("queued")] == ["after slow\n"], "the lock", 60)
+        wait_for(lambda: results_of(voter, "queued") == [("success", "after slow\n")], "the lock", 60)
 
 
 @only_47544f77
@@ -507,8 +516,7 @@ def test_the_unfinished_runs_of_0_4_0_continue_after_an_upgrade(tmp_path: Path) 
 
         assert (statuses("sensor"), statuses("sync")) == (["killed"], ["failed", "waiting"])
         laptop.start(*LAPTOP_FLAGS)
-        wait_for(lambda: "success" in statuses("sync"), "the retry", 60)
-        assert results("sync") == [("failed", ""), ("success", "synced\n")], voter.executions("sync")
+        wait_for(lambda: results("sync") == [("failed", ""), ("success", "synced\n")], "the retry", 60)
         wait_for(lambda: statuses("sensor") == ["killed", "success"], "the run at the boot")
         wait_for(lambda: results("dump") == [("success", "rows of shop-db-1\n")], "the healthy container", 90)
         wait_for(lambda: results("moved") == [("success", "rows of store-db-1\n")], "the new container", 90)
