@@ -20,7 +20,7 @@ import click
 
 from meshcron import systemd
 from meshcron.cli.base import failures
-from meshcron.cli.base.groups import SYNONYMS, Group
+from meshcron.cli.base.groups import Group
 from meshcron.errors import MeshcronError
 from meshcron.version import version
 
@@ -106,9 +106,6 @@ COMMANDS = {name: entry for section in SECTIONS.values() for name, entry in sect
 COMMON = ("status", "ls", "add", "set", "run", "history", "output", "notify", "ui", "doctor")
 """The commands with which the help begins: the everyday ones of an installed machine."""
 
-ALIASES = [name for same in SYNONYMS for name in same if name not in COMMANDS]
-"""Alternative command names that the help does not list."""
-
 
 class Root(Group):
     """The root group. It imports commands lazily, and reports every error in one line."""
@@ -127,14 +124,6 @@ class Root(Group):
         if not isinstance(command, click.Command):
             raise TypeError(f"{entry.place} is no command")
         return command
-
-    def resolve_command(
-        self, ctx: click.Context, args: list[str]
-    ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Look up a command. For an unknown name, suggest the closest command or alias."""
-        if self.get_command(ctx, args[0]) is None and not args[0].startswith("-"):
-            raise click.exceptions.NoSuchCommand(args[0], possibilities=[*COMMANDS, *ALIASES], ctx=ctx)
-        return super().resolve_command(ctx, args)
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """List the common commands, the others by section, and then the options. No command is imported."""
@@ -179,7 +168,9 @@ class Root(Group):
             click.echo(error.format_message(), err=True)
             return failures.USAGE
         except click.UsageError as error:
-            return _print_error(failures.usage_line(error), failures.USAGE)
+            from meshcron.cli.base.usage import usage_line  # noqa: PLC0415 - only a mistake pays for this
+
+            return _print_error(usage_line(error, sys.argv[1:] if args is None else args), failures.USAGE)
         except click.ClickException as error:
             return _print_error(error.format_message(), error.exit_code)
         except failures.Failure as error:

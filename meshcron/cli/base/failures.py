@@ -5,8 +5,6 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
-import click
-
 from meshcron import errors
 from meshcron.domain import exit_codes
 
@@ -35,22 +33,6 @@ EXIT_BY_STATUS = {
     503: NO_AGENT,
 }
 """The exit code for each error status of the API. Any other status gives JOB_FAILED."""
-
-
-SUGGESTIONS = {
-    **dict.fromkeys(("create", "new"), "add"),
-    **dict.fromkeys(("change", "update", "modify"), "set"),
-    **dict.fromkeys(("jobs", "crontab"), "ls"),
-    "del": "rm",
-    **dict.fromkeys(("mv", "move"), "rename"),
-    **dict.fromkeys(("info", "cat", "inspect"), "show"),
-    **dict.fromkeys(("start", "trigger"), "run"),
-    **dict.fromkeys(("stop", "cancel"), "kill"),
-    "add": "set",
-    "continue": "resume",
-    **dict.fromkeys(("nodes", "agents"), "members"),
-}
-"""The names that other programs use for our commands. They do not work here, but the error suggests our name."""
 
 
 class Failure(Exception):
@@ -118,39 +100,9 @@ def from_error(error: errors.MeshcronError) -> Failure:
     return Failure(str(error), JOB_FAILED)
 
 
-def usage_line(error: click.UsageError) -> str:
-    """A usage error as one line, with a suggestion and a pointer to the help."""
-    path = error.ctx.command_path if error.ctx else "meshcron"
-    if isinstance(error, click.exceptions.NoSuchOption):
-        message = f'unknown option "{error.option_name}"' + did_you_mean(error.possibilities)
-        if _takes_a_command(error.ctx):
-            message += "; put -- before the command to run"
-    elif isinstance(error, click.exceptions.NoSuchCommand):
-        meant = _our_name(error)
-        message = f'unknown command "{error.command_name}"' + did_you_mean([meant] if meant else error.possibilities)
-    else:
-        message = _sentence(error.format_message())
-    return one_line(f'{message}; see "{path} --help"')
-
-
-def _our_name(error: click.exceptions.NoSuchCommand) -> str | None:
-    """The command of this group that another program knows by the typed name."""
-    group = error.ctx.command if error.ctx else None
-    names = group.list_commands(error.ctx) if error.ctx and isinstance(group, click.Group) else []
-    meant = SUGGESTIONS.get(error.command_name)
-    while meant and meant not in names:
-        meant = SUGGESTIONS.get(meant)
-    return meant
-
-
 def with_next_step(reason: str, next_step: str) -> str:
     """Join an error message and its optional hint."""
     return f"{reason}; {next_step}" if next_step else reason
-
-
-def _takes_a_command(context: click.Context | None) -> bool:
-    """True for `add`, whose last arguments are another program's command line, options included."""
-    return context is not None and any(param.name == "command" for param in context.command.params)
 
 
 def nearest(word: str, words: list[str]) -> str:
@@ -176,9 +128,3 @@ def did_you_mean(candidates: list[str] | None) -> str:
 def one_line(text: str) -> str:
     """Collapse untrusted text into one line without control characters."""
     return "".join(char if char.isprintable() else " " for char in " ".join(text.split()))
-
-
-def _sentence(message: str) -> str:
-    """Convert a click message to our style: lower case, no period, double quotes."""
-    clause = message.strip().removesuffix(".").replace("'", '"')
-    return clause[:1].lower() + clause[1:]

@@ -43,11 +43,7 @@ class Group(click.Group):
             return super().parse_args(ctx, args)
         if common and not rest and not ctx.resilient_parsing:
             ctx.fail("Missing command.")
-        try:
-            return super().parse_args(ctx, rest)  # --help, --version or a mistake: no command runs
-        except click.NoSuchOption as error:
-            known = [*COMMON_OPTIONS, *(name for param in self.get_params(ctx) for name in param.opts)]
-            raise click.NoSuchOption(error.option_name, possibilities=known, ctx=ctx) from None
+        return super().parse_args(ctx, rest)  # --help, --version or a mistake: no command runs
 
 
 def _split_common(ctx: click.Context, args: list[str]) -> tuple[list[str], list[str]]:

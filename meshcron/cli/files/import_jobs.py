@@ -119,13 +119,16 @@ def crontab(
     else:
         found = without_packaged(found) if system and not file else found
         found = [replace(one, standalone=standalone) for one in found]
-        _import_crontabs(client, screen, found, dry_run=dry_run, yes=yes, take_over=take_over, all_agents=all_agents)
+        _import_crontabs(
+            client, screen, found, file, dry_run=dry_run, yes=yes, take_over=take_over, all_agents=all_agents
+        )
 
 
 def _import_crontabs(
     client: Client,
     screen: Screen,
     found: Sequence[Crontab],
+    file: str | None,
     *,
     dry_run: bool,
     yes: bool,
@@ -150,18 +153,19 @@ def _import_crontabs(
         ask(
             "Enable these jobs in meshcron, and comment them out in the crontab?"
             if take_over
-            else "Add the new jobs as disabled?"
+            else "Add the new jobs as disabled?",
+            file,
         )
     plans, _ = _import(client, found, dry_run=False, take_over=take_over)
     if take_over:
         count = sum(_take_over(client, each, plan) for each, plan in zip(found, plans, strict=True))
         screen.note(f"{count} taken over: enabled in meshcron, and commented out in the crontab")
     else:
-        how = (
-            "--take-over on each machine, with --system or --user"
-            if all_agents
-            else "the same command with --take-over"
-        )
+        how = "the same command with --take-over"
+        if all_agents:
+            how = "--take-over on each machine, with --system or --user"
+        elif file == "-":
+            how = "--take-over with the crontab's file, --system or --user"
         screen.note(f"{new} added, disabled: cron still runs them. To let meshcron run them, use {how}")
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shlex
+import sys
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
@@ -11,6 +12,7 @@ import click
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import INTERRUPTED, USAGE, Failure
+from meshcron.cli.base.inputs import STDIN
 from meshcron.cli.base.screen import Screen, listed
 from meshcron.cli.files.apply import checked, parent_names
 from meshcron.cli.files.job_files import FileJob
@@ -25,8 +27,10 @@ NAMES_SHOWN_MAX = 10
 NAME_IN_USE = "skipped, because the cluster has another job with this name"
 
 
-def ask(question: str) -> None:
-    """Ask for confirmation. Raises Failure unless the user agrees."""
+def ask(question: str, file: str | None = None) -> None:
+    """Ask for confirmation. Raises Failure unless the user agrees. `file` is the input that was read."""
+    if file in {STDIN, "/dev/stdin"} and sys.stdin is not None and not sys.stdin.isatty():
+        raise Failure("nothing was changed. To import from standard input, confirm the plan with --yes", INTERRUPTED)
     with suppress(click.Abort):
         if click.confirm(question, default=True, err=True):
             return

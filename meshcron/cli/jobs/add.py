@@ -16,6 +16,7 @@ from meshcron.cli.base.screen import Screen, clean_lines, listed, pairs, termina
 from meshcron.cli.base.tables import INDENT
 from meshcron.cli.jobs.containers import NOT_ALL, machine_with, resolved
 from meshcron.cli.jobs.job_options import (
+    ONE_TAKES_NO_NAME,
     arguments,
     check_agent_supports,
     command_line,
@@ -71,15 +72,30 @@ EXISTS_STATUSES = frozenset({409, 412})
 AFTER_DASHES = "meshcron.after_dashes"
 """The key in click's context for the number of arguments after `--`."""
 
+AFTER_ONE = "meshcron.after_one"
+"""The key in click's context for the argument of the job's command that directly follows `--one`, or ""."""
+
 
 class _CountsArguments(LongHelp):
-    """A command that counts its arguments after `--`."""
+    """A command that notes the positions of its arguments, which click does not keep."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Count the arguments after `--`."""
+        """Count the arguments after `--`, and find the one after `--one`."""
         refuse_unquoted_pipe(args)
         ctx.meta[AFTER_DASHES] = len(args) - args.index("--") - 1 if "--" in args else 0
+        ctx.meta[AFTER_ONE] = self._after_one(ctx, args)
         return super().parse_args(ctx, args)
+
+    def _after_one(self, ctx: click.Context, args: list[str]) -> str:
+        if "--one" not in args[:-1]:
+            return ""
+        at = args.index("--one") + 1
+        if args[at].startswith("-"):
+            return ""
+        # In `add --one nas @daily ...`, the argument is the job's name. The command has not begun there.
+        parsed, _, _ = self.make_parser(ctx).parse_args(args[: at + 1])
+        has_command = isinstance(parsed["command"], tuple) and parsed["command"]
+        return args[at] if parsed.get("one") is True and has_command else ""
 
 
 @click.command(cls=_CountsArguments, examples=EXAMPLES, common=COMMON)
@@ -128,6 +144,7 @@ def add(
     refuse_command(request, has_command=bool(command))
     job |= request_fields(request, {}) if request else {"command": command_line(command)}
     complete_schedule(screen, job)
+    _refuse_machine_after_one(client, command)
     _place(client, job, one)
     if job.get("container"):
         job["container"] = resolved(client, job["container"], job.get("tags"))
@@ -165,6 +182,17 @@ def _only_name_before_dashes(command: tuple[str, ...]) -> bool:
     return count == len(command) + 1
 
 
+def _refuse_machine_after_one(client: Client, command: tuple[str, ...]) -> None:
+    """Raise Failure for `uptime --one nas`, which would run `uptime nas` on any machine."""
+    name = click.get_current_context().meta[AFTER_ONE]
+    if name and len(command) > 1 and name in _machines(client):
+        raise Failure(f"{ONE_TAKES_NO_NAME}. Try: --on {shlex.quote(name)}, or put -- before the command", USAGE)
+
+
+def _machines(client: Client) -> list[str]:
+    return [member["Name"] for member in client.get(url_path("members")) if member["Status"] != LEFT]
+
+
 def _place(client: Client, job: Job, one: bool | None) -> None:
     """Complete the tags of a new job."""
     if job.get("container") and not one:
@@ -183,7 +211,7 @@ def _place(client: Client, job: Job, one: bool | None) -> None:
 
 def _ask_where(client: Client, job: Job) -> Job:
     """Ask where a job runs if there are several machines. Returns the fields for the answer."""
-    names = [member["Name"] for member in client.get(url_path("members")) if member["Status"] != LEFT]
+    names = _machines(client)
     if len(names) < 2:
         return {}
     answers: dict[str, Job] = {name: {"tags": {HOST_TAG: name}} for name in names} | {"all": {}}
@@ -197,9 +225,9 @@ def _ask_where(client: Client, job: Job) -> Job:
     elif job.get("standalone"):
         answers["this"] = {"tags": {HOST_TAG: client.get(url_path(""))["agent"]["name"]}}
         others = "this or all"
-    else:
-        answers["one"] = {"tags": None}
-        others = "one (any machine) or all"
+    elif for_any := [word for word in ("any", "one") if word not in names]:
+        answers |= {word: {"tags": None} for word in for_any}
+        others = f"{for_any[0]} (a single machine) or all"
     question = f"run it on which machine? {listed(names)}, {others}"
     answer = click.prompt(question, type=click.Choice(list(answers)), default=default, show_choices=False, err=True)
     return {"tags": one_of(client, {})} if answers[answer] == {"tags": None} else answers[answer]

@@ -16,6 +16,7 @@ from meshcron.cli.base.screen import Screen
 from meshcron.cli.jobs.add import HOLDS_FROM
 from meshcron.cli.jobs.containers import NOT_ALL, resolved
 from meshcron.cli.jobs.job_options import (
+    ONE_TAKES_NO_NAME,
     check_agent_supports,
     command_line,
     given_fields,
@@ -70,7 +71,10 @@ def _typed_schedule(ctx: click.Context, param: click.Parameter, args: tuple[str,
     if args and (begun := ctx.params.get("schedule")) is not None:
         reject_unquoted(f"meshcron set {shlex.quote(ctx.params['name'])} --schedule", (begun, *args))
     if args:
-        raise click.UsageError(f'"{" ".join(args)}": put --schedule before a schedule, and -- before a command', ctx)
+        remedy = "put --schedule before a schedule, and -- before a command"
+        if ctx.params.get("one") is True:
+            remedy = f"{ONE_TAKES_NO_NAME}. Put --on before a machine, {remedy.removeprefix('put ')}"
+        raise click.UsageError(f'"{" ".join(args)}": {remedy}', ctx)
 
 
 @click.command("set", cls=AfterDashes, examples=EXAMPLES, common=COMMON)

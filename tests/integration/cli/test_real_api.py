@@ -231,3 +231,13 @@ def test_the_prune_option_of_apply_keeps_and_lists_jobs_that_were_created_in_oth
     cli("rm", "p-added", "p-stays", "p-imported", "p-other")
     kept = warnings.partition("apply did not create them: ")[2].partition(". ")[0].split(", ")
     assert ([name for name in kept if name.startswith("p-")], "keeps" in quiet) == (["p-added", "p-imported"], False)
+
+
+def test_the_import_of_a_piped_crontab_asks_no_question(cli):
+    args, crontab = ("import", "crontab", "-", "--tz", "UTC"), "@daily piped-task\n"
+    refused = cli(*args, typed=crontab, code=130).stderr
+    assert ("[Y/n]" in refused, "confirm the plan with --yes" in refused) == (False, True)
+    assert data(cli("ls", "piped-task", "--json")) == []
+    assert "--take-over with the crontab's file" in cli(*args, "--yes", typed=crontab).stderr
+    (job,) = data(cli("ls", "piped-task", "--json"))
+    cli("rm", job["name"])

@@ -12,7 +12,8 @@ from typing import Any
 import click
 import pytest
 
-from meshcron.cli.root import ALIASES, COMMANDS, root
+from meshcron.cli.base.groups import SYNONYMS
+from meshcron.cli.root import COMMANDS, root
 from tests.manual import cli_reference
 from tests.unit.cli.command_tree import leaves
 
@@ -29,7 +30,7 @@ def test_the_top_level_help_shows_the_same_summary_as_the_help_of_each_command(n
     assert command.get_short_help_str(200) == COMMANDS[name].help
 
 
-@pytest.mark.parametrize("name", [*COMMANDS, *ALIASES])
+@pytest.mark.parametrize("name", sorted(set(COMMANDS).union(*SYNONYMS)))
 def test_every_command_has_help(cli: Any, name: str) -> None:
     """`meshcron COMMAND --help` works for every command and alias."""
     result = cli(name, "--help")

@@ -309,7 +309,8 @@ def on_a_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize(
-    ("typed_input", "tags"), [("one\n", {"meshcron.os": "linux:1"}), ("all\n", None), ("\n", None)]
+    ("typed_input", "tags"),
+    [("any\n", {"meshcron.os": "linux:1"}), ("one\n", {"meshcron.host": "one"}), ("all\n", None), ("\n", None)],
 )
 def test_add_on_a_terminal_asks_which_machines_run_the_job(
     cli: Any, agent: Any, monkeypatch: pytest.MonkeyPatch, typed_input: str, tags: dict[str, str] | None
@@ -319,7 +320,7 @@ def test_add_on_a_terminal_asks_which_machines_run_the_job(
     on_a_terminal(monkeypatch)
     agent.members *= 2
     result = cli("add", "hello", "@daily", "--", "true", input=typed_input)
-    assert "run it on which machine? one, one (any machine) or all [all]" in result.stderr
+    assert "run it on which machine? one, any (a single machine) or all [all]" in result.stderr
     assert stored(agent).get("tags") == tags
 
 
@@ -588,3 +589,37 @@ def test_an_unquoted_command_after_the_pipe_to_option_gets_a_quoting_hint(
     result = cli(*line.split())
     assert (result.exit_code, list(agent.jobs)) == ((2, []) if meant else (0, ["x"]))
     assert result.stderr.partition("needs quotes. Try: ")[2] == (f"--pipe-to '{meant}'\n" if meant else "")
+
+
+@pytest.mark.parametrize(("machine", "offered"), [("nas", "any"), ("any", "one")])
+def test_the_answer_one_means_any_machine_if_none_has_that_name(cli, agent, monkeypatch, machine, offered):
+    on_a_terminal(monkeypatch)
+    agent.members = [make_member(machine), make_member("web")]
+    assert f"{offered} (a single machine)" in cli("add", "hello", "@daily", "--", "true", input="one\n").stderr
+    assert stored(agent)["tags"] == {"meshcron.os": "linux:1"}
+
+
+@pytest.mark.parametrize(
+    "line", ["pin @hourly uptime --one two", "pin @hourly --one two -- uptime", "two @hourly --one two df /"]
+)
+def test_the_name_of_a_machine_after_one_is_refused(cli, agent, line):
+    agent.members.append(make_member("two"))
+    result = cli("add", *line.split())
+    assert (result.exit_code, agent.jobs) == (2, {})
+    assert "Try: --on two" in result.stderr
+
+
+@pytest.mark.parametrize(
+    ("line", "command"),
+    [
+        ("two @hourly --one two", "two"),
+        ("two @hourly --one ping two", "ping two"),
+        ("two @hourly --one -- two now", "two now"),
+        ("two @hourly -- ping --one two", "ping --one two"),
+        ("--one two @hourly ping two", "ping two"),
+    ],
+)
+def test_a_command_may_contain_the_name_of_a_machine(cli, agent, line, command):
+    agent.members.append(make_member("two"))
+    assert cli("add", *line.split()).exit_code == 0
+    assert stored(agent, "two")["command"] == command

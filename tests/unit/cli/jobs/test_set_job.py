@@ -124,3 +124,7 @@ def test_set_suggests_a_corrected_command_if_the_tz_option_conflicts_with_the_sc
     advice = result.stderr.partition("Try: meshcron ")[2]
     assert advice == "set report --schedule '0 3 * * *' --tz Europe/Berlin\n"
     assert cli(*shlex.split(advice)).exit_code == 0
+
+
+def test_the_error_for_a_name_after_one_leads_to_on(cli):
+    assert "takes no name. Put --on before a machine" in cli("set", "pin", "--one", "two").stderr
