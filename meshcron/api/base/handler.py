@@ -7,6 +7,7 @@ import hashlib
 import logging
 import re
 from collections.abc import Awaitable, Iterable, Mapping, Sequence
+from functools import cached_property
 from http import HTTPStatus
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, ClassVar, cast
@@ -19,6 +20,8 @@ from tornado.iostream import StreamClosedError
 from tornado.web import HTTPError, RequestHandler
 
 from meshcron.api.access.auth import Credentials, Need
+from meshcron.api.base.dry_runs import refuse_ignored_dry_run
+from meshcron.api.base.limits import has_other_keys, refuse_ignored_limits
 from meshcron.api.base.local import LocalConnection
 from meshcron.api.base.operation import Item, Listing, Operation
 from meshcron.api.base.parameters import KEY_CHARS_MAX
@@ -130,6 +133,9 @@ class Handler(RequestHandler):
             self._authorize(need)
             if self.request.method in {"GET", "HEAD"}:
                 return None
+        operation = self.OPERATIONS.get(self.request.method or "")
+        if operation and self.request.method != "GET" and not self.TAKES_PINGS:
+            self.refuse_ignored(operation, self._arguments_in_body(operation))  # here, because the leader may be older
         forwarder = self.context.forwarder
         if is_verified and (forwarder is None or self.LOCAL or self.auth_result.via):
             return None
@@ -152,6 +158,23 @@ class Handler(RequestHandler):
             raise Forbidden(f"this needs a token with the role {need}", hint)
         operation = self.OPERATIONS.get("GET" if self.request.method == "HEAD" else self.request.method or "")
         caller.check_job(self.job_uid() if operation and operation.job_tokens else 0)
+
+    def refuse_ignored(self, operation: Operation, body: JsonObject) -> None:
+        """Raises InvalidRequest if a write would ignore a dry run or a limit."""
+        refuse_ignored_dry_run(operation, self.query, body)
+        refuse_ignored_limits(operation.limits, self.query, body)
+
+    def _arguments_in_body(self, operation: Operation) -> JsonObject:
+        """The part of the body that is addressed to the operation, and is not just data."""
+        if operation.body and not operation.fields:  # such as a member's tags, one of which may be named dry_run
+            return {}
+        try:
+            body = self.optional_body()
+        except InvalidRequest:  # the method reports it, if it reads the body
+            return {}
+        if operation.accepts_events and has_other_keys(body, operation.fields, operation.limits):
+            return {key: body[key] for key in operation.fields if key in body}
+        return body
 
     def job_uid(self) -> int:
         """The uid of the job that the request is about, or 0. By default, the first variable of the path names it."""
@@ -326,11 +349,15 @@ class Handler(RequestHandler):
         headers = self.request.headers
         if not self.request.body and "Content-Length" not in headers and "Transfer-Encoding" not in headers:
             raise HTTPError(HTTPStatus.LENGTH_REQUIRED)
-        return parse_object(self.request.body)
+        return self._parsed_body
 
     def optional_body(self) -> JsonObject:
         """The JSON object of the body; empty if there is no body."""
-        return parse_object(self.request.body) if self.request.body.strip() else {}
+        return self._parsed_body if self.request.body.strip() else {}
+
+    @cached_property
+    def _parsed_body(self) -> JsonObject:
+        return parse_object(self.request.body)
 
     def respond(self, value: object) -> Awaitable[None] | None:
         """Sends the return value of an operation. None means that the method has written its own response."""

@@ -9,7 +9,7 @@ the table of routes in docs/api.md are derived from both. A method without a dec
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from enum import StrEnum
 from functools import wraps
 from http import HTTPStatus
@@ -19,6 +19,7 @@ from typing import Any, Generic, Protocol, TypeVar
 from msgspec import Struct
 
 from meshcron.api.access.auth import Need
+from meshcron.api.base.limits import Limit
 from meshcron.api.base.parameters import Parameter
 
 JSON = "application/json"
@@ -65,6 +66,13 @@ class Operation(Struct, frozen=True):
     function: Callable[..., object]
     """The undecorated method."""
     job_tokens: bool = False
+    limits: Sequence[Limit] = ()
+    accepts_events: bool = False
+
+    @property
+    def fields(self) -> Collection[str]:
+        """The declared keys of the body. Empty if it is a map or a list, or if there is none."""
+        return self.body.__annotations__ if isinstance(self.body, type) else ()
 
 
 class Responder(Protocol):
@@ -82,6 +90,8 @@ def operation(
     statuses: tuple[int, ...] = (HTTPStatus.OK,),
     produces: Mapping[str, object] | None = None,
     job_tokens: bool = False,
+    limits: Sequence[Limit] = (),
+    accepts_events: bool = False,
 ) -> Callable[[Callable[..., Any]], Method]:
     """Declares a handler method, and sends its return value as JSON.
 
@@ -89,6 +99,9 @@ def operation(
     the success statuses: the first applies unless the method calls `set_status`. A method that returns None writes its
     own response, such as a 304 or a stream; `produces` then has a type for each media type. `job_tokens` also admits
     a token for the job that the request is about (`Handler.job_uid`).
+
+    `limits` are the names that a write refuses, because ignoring them would do more than the client has asked for.
+    `accepts_events` marks a target of webhooks, whose body may be another system's event.
     """
     status, accepted = statuses[0], body or optional_body
 
@@ -106,7 +119,18 @@ def operation(
 
         method: Method = call_async if iscoroutinefunction(function) else call
         declared = Operation(
-            section, role, summary, parameters, accepted, bool(body), statuses, produces, function, job_tokens
+            section,
+            role,
+            summary,
+            parameters,
+            accepted,
+            bool(body),
+            statuses,
+            produces,
+            function,
+            job_tokens,
+            limits,
+            accepts_events,
         )
         vars(wraps(function)(method))["operation"] = declared
         return method

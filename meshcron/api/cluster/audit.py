@@ -7,12 +7,10 @@ from typing import Annotated, Any, Literal, TypedDict
 
 from msgspec import Meta
 
-from meshcron.api.base.dry_runs import IN_BODY, refuse_ignored_dry_run
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.job_writes import precondition
 from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import ETAG, IDEMPOTENCY_KEY, IF_MATCH, Parameter
-from meshcron.api.runs.manual_runs import refuse_unknown_keys
 from meshcron.pacing import batches
 from meshcron.service.actions.delivery import undelivered
 from meshcron.service.actions.reverts import preview, revert
@@ -83,9 +81,6 @@ class RevertHandler(Handler):
         if fields.flag(body.get("dry_run") or False, "dry_run"):
             result = await preview(service, id_)
         else:
-            refuse_ignored_dry_run(self.query, body, IN_BODY)
-            flags: dict[str, object] = {key: True for key in unknown if body[key] is True}  # one may mean a preview
-            refuse_unknown_keys(flags, RevertInput.__annotations__)
             result = await revert(service, self.caller, id_, precondition(self.request.headers), self.key)
             late = dispatched_runs(service, result.job) + await undelivered(service, [service.job_uid(result.job.name)])
         ignored = ["the body has fields other than dry_run, which are ignored"] if unknown else []

@@ -6,6 +6,7 @@ from typing import Annotated, NotRequired, TypedDict
 
 from meshcron.api.base.context import Context
 from meshcron.api.base.handler import Handler
+from meshcron.api.base.limits import ENDS, Limit
 from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import IDEMPOTENCY_KEY, LOCATION, PAGE
 from meshcron.domain.constants import DAY_US, SECOND_US
@@ -15,6 +16,8 @@ from meshcron.service.schema import fields
 from meshcron.service.schema.bodies import JsonObject
 from meshcron.service.schema.json_types import Duration, Time, about
 from meshcron.text.times import instant_text
+
+END_LIMIT = Limit(ENDS, 'send {"expires_in": "1h"} in the body', ("expires_in",))
 
 
 class InvitationJson(TypedDict):
@@ -47,6 +50,7 @@ class InvitationsHandler(Handler):
         LOCATION,
         optional_body=InvitationInput,
         statuses=(201,),
+        limits=[END_LIMIT],
     )
     async def post(self) -> InvitationJson:
         uses, lifetime_us = invitation_limits(self.optional_body())

@@ -6,6 +6,7 @@ from typing import Annotated, ClassVar, TypedDict
 from urllib.parse import quote
 
 from meshcron.api.base.handler import Handler
+from meshcron.api.base.limits import HOSTS, MACHINES, NAMES, Limit
 from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import IDEMPOTENCY_KEY, PAGE
 from meshcron.domain.model import Member
@@ -15,6 +16,8 @@ from meshcron.service.cluster_views import ROLES, MemberView
 from meshcron.service.schema import fields
 from meshcron.service.schema.json_types import Named, Texts, Time, about, one_of
 from meshcron.text.times import instant_text
+
+LEAVE_LIMIT = Limit((*MACHINES, *HOSTS, *NAMES), "to remove a member by its name, use DELETE /v1/members/NAME")
 
 
 class MemberJson(TypedDict):
@@ -120,7 +123,14 @@ class LeaveHandler(Handler):
         """
         return "DELETE", f"/v1/members/{quote(self.context.settings.node_id, safe='')}"
 
-    @operation(Section.CLUSTER, "admin", "Remove this agent permanently", IDEMPOTENCY_KEY, statuses=(202,))
+    @operation(
+        Section.CLUSTER,
+        "admin",
+        "Remove this agent permanently",
+        IDEMPOTENCY_KEY,
+        statuses=(202,),
+        limits=[LEAVE_LIMIT],
+    )
     async def post(self) -> Leaving:
         """Runs only on the leader. Other agents forward the request."""
         return _leaving(await self.context.members.remove(self.caller, self.context.settings.node_id, self.key))

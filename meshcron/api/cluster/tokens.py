@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Annotated, NotRequired, TypedDict
 
 from meshcron.api.base.handler import Handler
+from meshcron.api.base.limits import ENDS, JOBS, Limit
 from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import IDEMPOTENCY_KEY, LOCATION, PAGE
 from meshcron.domain.constants import JOB_ROLE, RANKS, ROLES
@@ -13,6 +14,11 @@ from meshcron.domain.model import Token
 from meshcron.service.schema import forms
 from meshcron.service.schema.json_types import Duration, Name, Named, Time, about, one_of
 from meshcron.text.times import instant_text
+
+LIMITS = (
+    Limit(JOBS, 'send {"jobs": ["deploy"]} in the body, without a role', ("jobs",)),
+    Limit(ENDS, 'send {"expires_in": "1d"} or {"expires_at": TIME} in the body', ("expires_in", "expires_at")),
+)
 
 
 class TokenJson(Named):
@@ -39,7 +45,16 @@ class TokensHandler(Handler):
         tokens, job_names = self.context.service.catalog.tokens(), self.context.tokens.job_names
         return self.table([token_json(each, jobs=job_names(each)) for each in tokens])
 
-    @operation(Section.SECRETS, "admin", "Create a token", IDEMPOTENCY_KEY, LOCATION, body=TokenInput, statuses=(201,))
+    @operation(
+        Section.SECRETS,
+        "admin",
+        "Create a token",
+        IDEMPOTENCY_KEY,
+        LOCATION,
+        body=TokenInput,
+        statuses=(201,),
+        limits=LIMITS,
+    )
     async def post(self) -> TokenJson:
         stored, secret = await self.context.tokens.create(self.caller, forms.token_form(self.body()), self.key)
         self.set_header("Location", f"/v1/tokens/{stored.id}")

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Annotated, NotRequired, TypedDict
 
-from meshcron.api.base.dry_runs import IN_QUERY, refuse_ignored_dry_run
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Section, operation
 from meshcron.api.base.parameters import Parameter
@@ -57,7 +56,6 @@ class ImportHandler(Handler):
         plan = ImportPlan(self.context.job_cache, body, self.context.settings.agent, self.context.wall_clock_us())
         lines = await plan.lines()
         if not self.query.flag("dry_run"):
-            refuse_ignored_dry_run(self.query, body, IN_QUERY)
             lines = await plan.store(lines, self.caller)
         return {
             "lines": [

@@ -7,7 +7,6 @@ from typing import Annotated, Any, Literal, NotRequired, TypedDict
 
 from msgspec import Meta
 
-from meshcron.api.base.dry_runs import IN_BODY, refuse_ignored_dry_run
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import Parameter
@@ -80,8 +79,6 @@ class ApplyHandler(Handler):
         source = fields.line()(body.get("source") or "", "source")
         known = fields.items(body.get("known") or [], "known", fields.name)
         dry_run = fields.flag(body.get("dry_run") or False, "dry_run")
-        if not dry_run:
-            refuse_ignored_dry_run(self.query, body, IN_BODY)
         prune = fields.items(body.get("prune") or [], "prune", fields.name)
         service, names = self.context.service, {name for one in bodies if isinstance(name := one.get("name"), str)}
         jobs = JobSet(service, source, {*known, *names})

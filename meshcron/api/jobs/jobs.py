@@ -22,6 +22,7 @@ from meshcron.api.base.job_writes import (
     put,
     write_response,
 )
+from meshcron.api.base.limits import Limit
 from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import ETAG, IF_MATCH, IF_NONE_MATCH, JOB_EDIT, LOCATION, PAGE, RUN_ID, Parameter
 from meshcron.api.runs import runs
@@ -44,6 +45,8 @@ RECENT_MAX = 100
 RECENT = Parameter("recent", Annotated[int, about("Add this many recent runs to each job.", 1, RECENT_MAX)])
 RUN_ON_CREATE = Parameter("runoncreate", Annotated[Literal["true"], about("Run the job immediately.")])
 HINTS = Parameter("hints", Annotated[Literal["true"], about("Add `hints` to the response.")])
+
+RUN_LIMIT = Limit(("run", "run_id"), 'send {"run_id": ID} in the body', ("run_id",))
 
 # The status is 201 even if a job is replaced, as in Dkron.
 save_operation = operation(
@@ -171,7 +174,14 @@ class RenameHandler(Handler):
 
 
 class SeenHandler(Handler):
-    @operation(Section.JOBS, "operator", "Acknowledge the problems of a job", *JOB_EDIT, optional_body=SeenInput)
+    @operation(
+        Section.JOBS,
+        "operator",
+        "Acknowledge the problems of a job",
+        *JOB_EDIT,
+        optional_body=SeenInput,
+        limits=[RUN_LIMIT],
+    )
     async def post(self, name: str) -> JobJson:
         run_id = fields.line()(self.optional_body().get("run_id") or "", "run_id")
         name, now_us = fields.name(name, "name"), self.context.wall_clock_us()

@@ -8,6 +8,7 @@ from typing import Annotated, NotRequired, TypedDict
 from meshcron.api.base.context import Context
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.job_writes import precondition
+from meshcron.api.base.limits import ENDS, HOSTS, JOBS, MACHINES, NAMES, TAGS, Limit
 from meshcron.api.base.operation import Section, operation
 from meshcron.api.base.parameters import IDEMPOTENCY_KEY
 from meshcron.domain.constants import INDEFINITE_US
@@ -21,6 +22,16 @@ from meshcron.service.schema.bodies import JsonObject
 from meshcron.service.schema.json_types import Duration, Name, Time, about
 from meshcron.service.standalone import MachineNotes
 from meshcron.text.times import instant_text
+
+JOB_LIMIT = Limit(JOBS, 'send {"jobs": ["backup"]} in the body', ("jobs",))
+NAME_LIMIT = Limit(NAMES, JOB_LIMIT.hint, ("jobs", "tag"))
+MACHINE_LIMIT = Limit(
+    (*MACHINES, *HOSTS, *TAGS), f'send {{"tag": "role=web"}} or {{"tag": "{HOST_TAG}=NAME"}} in the body', ("tag",)
+)
+TARGET_LIMITS = (JOB_LIMIT, NAME_LIMIT, MACHINE_LIMIT)
+END_LIMIT = Limit(ENDS, 'send {"for": "2h"} or {"until": TIME} in the body', ("for", "until"))
+
+NO_JOBS = "jobs is empty, so the request applies to the whole cluster"
 
 
 class PauseTarget(TypedDict, total=False):
@@ -67,7 +78,7 @@ class PausesJson(PauseJson):
     jobs: list[JobPauseJson]
     drained: Annotated[list[DrainJson], about("The machines that were paused with drain.")]
     warnings: NotRequired[
-        Annotated[list[str], about("The machines on which the request has no effect on standalone jobs.")]
+        Annotated[list[str], about("Likely mistakes, and the machines whose standalone jobs are not affected.")]
     ]
 
 
@@ -78,7 +89,14 @@ class PauseHandler(Handler):
     def get(self) -> PausesJson:
         return _active(self.context)
 
-    @operation(Section.SCHEDULES, "operator", "Pause schedules", IDEMPOTENCY_KEY, optional_body=PauseInput)
+    @operation(
+        Section.SCHEDULES,
+        "operator",
+        "Pause schedules",
+        IDEMPOTENCY_KEY,
+        optional_body=PauseInput,
+        limits=(*TARGET_LIMITS, END_LIMIT),
+    )
     async def post(self) -> PausesJson:
         service, body = self.context.service, self.optional_body()
         until_us = until_of(body, self.context.wall_clock_us())
@@ -95,18 +113,25 @@ class PauseHandler(Handler):
             await pause_schedules(
                 service, self.caller, until_us, tag=tag, allow_new_jobs=allow, drain=drain, key=self.key
             )
-        return await _changed(self.context, jobs, tag, stops=True)
+        return await _changed(self, jobs, tag, stops=True)
 
 
 class UnpauseHandler(Handler):
-    @operation(Section.SCHEDULES, "operator", "Resume schedules", IDEMPOTENCY_KEY, optional_body=PauseTarget)
+    @operation(
+        Section.SCHEDULES,
+        "operator",
+        "Resume schedules",
+        IDEMPOTENCY_KEY,
+        optional_body=PauseTarget,
+        limits=TARGET_LIMITS,
+    )
     async def post(self) -> PausesJson:
         jobs, tag = _target(self.optional_body())
         if jobs:
             await _pause_jobs(self, jobs, 0)
         else:
             await resume_schedules(self.context.service, self.caller, tag=tag, key=self.key)
-        return await _changed(self.context, jobs, tag, stops=False)
+        return await _changed(self, jobs, tag, stops=False)
 
 
 async def _pause_jobs(handler: Handler, names: Sequence[str], until_us: int) -> None:
@@ -118,9 +143,9 @@ async def _pause_jobs(handler: Handler, names: Sequence[str], until_us: int) -> 
         await pause_job(service, handler.caller, name, until_us, precondition=required, key=key and f"{key}+{name}")
 
 
-async def _changed(context: Context, names: Sequence[str], tag: str, *, stops: bool) -> PausesJson:
+async def _changed(handler: Handler, names: Sequence[str], tag: str, *, stops: bool) -> PausesJson:
     """The active pauses, with warnings for the standalone jobs that a pause or its end does not reach."""
-    service = context.service
+    service = handler.context.service
     uids = [service.job_uid(name) for name in names] or list(service.catalog.holders.by_job)
     warnings = await undelivered(service, uids, stops=stops, tag=tag)
     notes = MachineNotes(service)
@@ -130,7 +155,9 @@ async def _changed(context: Context, names: Sequence[str], tag: str, *, stops: b
             for note in notes.of(uid)
             if note.kind == "paused"
         ]
-    result = _active(context)
+    if handler.optional_body().get("jobs") == [] and not tag:
+        warnings.append(NO_JOBS)
+    result = _active(handler.context)
     if warnings:
         result["warnings"] = warnings
     return result

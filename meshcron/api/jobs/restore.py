@@ -11,6 +11,7 @@ from msgspec import Meta
 from tornado.httputil import HTTPFile, HTTPInputError, parse_multipart_form_data
 
 from meshcron.api.base.handler import Handler
+from meshcron.api.base.limits import JOBS, Limit
 from meshcron.api.base.operation import JSON, Section, operation
 from meshcron.api.base.parameters import Parameter
 from meshcron.errors import InvalidRequest, TooLarge
@@ -41,6 +42,8 @@ WARNING = Parameter(
 HOW = "save the response of GET /v1/jobs, and send it with curl -F file=@backup.json"
 EXPORTS = "for files from meshcron export, use meshcron apply"
 
+JOB_LIMIT = Limit(JOBS, "this route restores every job in the file; remove the others from it")
+
 
 class BackupJson(TypedDict):
     file: Annotated[str, about("The response of GET /v1/jobs."), Meta(extra_json_schema={"format": "binary"})]
@@ -56,10 +59,13 @@ class RestoreHandler(Handler):
         "Restore jobs from a saved list",
         WARNING,
         body={"multipart/form-data": BackupJson, JSON: list[JobInput]},
+        limits=[JOB_LIMIT],
     )
     async def post(self) -> Restored:
         """Responds as Dkron does: with a JSON string that holds a JSON array."""
-        jobs = await self._checked(_items(_file(self.request.body)))
+        file, form = _parts(self.request.body)
+        self.refuse_ignored(self.OPERATIONS["POST"], form)
+        jobs = await self._checked(_items(file))
         service, warnings = self.context.service, list[str]()
         await restore_jobs(service, self.caller, jobs)
         for applies, text in (has_literal_operator, LITERAL_OPERATOR), (service.schedules.has_already_run, ALREADY_RUN):
@@ -83,14 +89,14 @@ class RestoreHandler(Handler):
         return jobs
 
 
-def _file(body: bytes) -> bytes:
-    """The part `file` of a form, or the whole body if it is not a form.
+def _parts(body: bytes) -> tuple[bytes, JsonObject]:
+    """The part `file` of a form, and its text fields. A body that is not a form is the file.
 
     The boundary comes from the first line, because agents forward a request without its `Content-Type`.
     """
     body = body.removeprefix(b"\r\n")
     if not body.startswith(b"--"):
-        return body
+        return body, {}
     texts: dict[str, list[bytes]] = {}
     files: dict[str, list[HTTPFile]] = {}
     try:
@@ -100,7 +106,7 @@ def _file(body: bytes) -> bytes:
     found = [file.body for file in files.get("file", ())] + texts.get("file", [])
     if len(found) != 1:
         raise InvalidRequest("file", "is given more than once" if found else "is missing", HOW)
-    return found[0]
+    return found[0], {name: values[-1].decode(errors="replace") for name, values in texts.items()}
 
 
 def _items(file: bytes) -> list[msgspec.Raw]:

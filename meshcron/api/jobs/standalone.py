@@ -7,7 +7,7 @@ from typing import Annotated, ClassVar, TypedDict
 from meshcron.api.access.auth import secret_of
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Listing, Section, operation
-from meshcron.api.jobs.pauses import PauseEnd, PauseJson, pause_json, until_of
+from meshcron.api.jobs.pauses import END_LIMIT, JOB_LIMIT, NAME_LIMIT, PauseEnd, PauseJson, pause_json, until_of
 from meshcron.domain.pauses import Paused
 from meshcron.domain.standalone import LocalJob, PauseLocally
 from meshcron.errors import NotFound, Unauthenticated
@@ -104,7 +104,13 @@ class LocalJobsHandler(_OnThisMachine):
 
 
 class LocalPauseHandler(_OnThisMachine):
-    @operation(Section.SCHEDULES, "operator", "Pause standalone jobs on this machine", optional_body=LocalPauseInput)
+    @operation(
+        Section.SCHEDULES,
+        "operator",
+        "Pause standalone jobs on this machine",
+        optional_body=LocalPauseInput,
+        limits=(JOB_LIMIT, NAME_LIMIT, END_LIMIT),
+    )
     async def post(self) -> list[LocalJobJson]:
         body, caller = self.optional_body(), self.auth_result.caller
         name = with_unix_user(caller.name if caller else LOCAL, self.unix_user)
@@ -113,7 +119,13 @@ class LocalPauseHandler(_OnThisMachine):
 
 
 class LocalUnpauseHandler(_OnThisMachine):
-    @operation(Section.SCHEDULES, "operator", "Resume standalone jobs on this machine", optional_body=LocalTarget)
+    @operation(
+        Section.SCHEDULES,
+        "operator",
+        "Resume standalone jobs on this machine",
+        optional_body=LocalTarget,
+        limits=(JOB_LIMIT, NAME_LIMIT),
+    )
     async def post(self) -> list[LocalJobJson]:
         return await self.change(self.optional_body(), None)
 

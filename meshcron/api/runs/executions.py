@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from meshcron.api.base import job_writes
 from meshcron.api.base.handler import Handler
+from meshcron.api.base.limits import HOSTS, MACHINES, Limit
 from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import END, ETAG, IDEMPOTENCY_KEY, PAGE, START, Parameter
 from meshcron.api.runs import execution_list
@@ -52,6 +53,11 @@ OUTPUT_SECONDS = 3.0
 
 STATUS = Parameter("status", ExecutionStatus)
 
+HISTORY_LIMIT = Limit(
+    (*MACHINES, *HOSTS, *"status id run_id since until before after older_than keep _start _end".split()),
+    "this route clears the whole history; to keep fewer runs, set the job's history",
+)
+
 
 class NewestFirstHandler(Handler):
     @operation(
@@ -60,7 +66,14 @@ class NewestFirstHandler(Handler):
     async def get(self, name: str) -> Listing[ExecutionJson]:
         return await _of_job(self.context.service, name, self.query, descending=True)
 
-    @operation(Section.EXECUTIONS, "editor", "Clear the history and the counters of a job", IDEMPOTENCY_KEY, ETAG)
+    @operation(
+        Section.EXECUTIONS,
+        "editor",
+        "Clear the history and the counters of a job",
+        IDEMPOTENCY_KEY,
+        ETAG,
+        limits=[HISTORY_LIMIT],
+    )
     async def delete(self, name: str) -> JobJson:
         result = await clear_history(self.context.service, self.caller, fields.name(name, "name"), key=self.key)
         return job_writes.write_response(self, result)

@@ -67,6 +67,8 @@ class RunOnHandler(WaitingHandler):
         IF_MATCH,
         body=runs.RunOnInput,
         job_tokens=True,
+        limits=[runs.TIME_LIMIT],
+        accepts_events=True,
     )
     async def post(self, name: str) -> JobJson:
         agents = agents_of(self.body().get("agents"))
@@ -126,7 +128,7 @@ def _program(command: str) -> str:
 
 
 def refuse_unknown_keys(body: JsonObject, known: Collection[str]) -> None:
-    """Raises InvalidRequest for any other key. An ignored typo could start a run on all machines, or revert a job."""
+    """Raises InvalidRequest for any other key. An ignored typo could start a run on all machines."""
     for key in body.keys() - known:
         raise InvalidRequest(printable(key), "is an unknown field", f"one of {', '.join(sorted(known))}")
 

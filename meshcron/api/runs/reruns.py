@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Annotated, NotRequired, TypedDict
 
+from meshcron.api.base.limits import MACHINES, Limit
 from meshcron.api.base.operation import Section, operation
 from meshcron.api.runs import runs
 from meshcron.api.runs.manual_runs import agents_of, refuse_unknown_keys
@@ -20,6 +21,9 @@ from meshcron.service.schema.json_types import Texts, Time, about
 from meshcron.service.service import Service
 from meshcron.text.times import instant_text
 
+RERUN_LIMIT = Limit(("only_failed", *MACHINES), 'send {"only_failed": true} in the body', ("only_failed",))
+MACHINE_LIMIT = Limit(runs.MACHINE_LIMIT.names, 'send {"agents": ["web2"]} in the body', ("agents",))
+
 
 class RerunInput(TypedDict, total=False):
     only_failed: Annotated[bool, about("Run only on the machines where the run failed.")]
@@ -32,7 +36,9 @@ class RunAsOfInput(TypedDict):
 
 
 class RerunHandler(WaitingHandler):
-    @operation(Section.RUNS, "operator", "Repeat a run", *runs.RUN_PARAMETERS, optional_body=RerunInput)
+    @operation(
+        Section.RUNS, "operator", "Repeat a run", *runs.RUN_PARAMETERS, optional_body=RerunInput, limits=[RERUN_LIMIT]
+    )
     async def post(self, run_id: str) -> JobJson:
         body = self.optional_body()
         refuse_unknown_keys(body, RerunInput.__annotations__)
@@ -41,7 +47,14 @@ class RerunHandler(WaitingHandler):
 
 
 class RunAsOfHandler(WaitingHandler):
-    @operation(Section.RUNS, "operator", "Run a job for a past time", *runs.RUN_PARAMETERS, body=RunAsOfInput)
+    @operation(
+        Section.RUNS,
+        "operator",
+        "Run a job for a past time",
+        *runs.RUN_PARAMETERS,
+        body=RunAsOfInput,
+        limits=[MACHINE_LIMIT],
+    )
     async def post(self, name: str) -> JobJson:
         body, name = self.body(), fields.name(name, "name")
         refuse_unknown_keys(body, RunAsOfInput.__annotations__)

@@ -8,6 +8,7 @@ from typing import Annotated, TypedDict
 from meshcron.api.base import job_writes
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.job_writes import check
+from meshcron.api.base.limits import HOSTS, MACHINES, TAGS, Limit
 from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import ETAG, IDEMPOTENCY_KEY, IF_MATCH, PAGE, RUN_ID, Parameter
 from meshcron.api.runs import execution_list
@@ -27,6 +28,13 @@ from meshcron.service.schema.json_types import Texts, about
 OVER_HEADER = Parameter(OVER, Annotated[bool, about("Whether the response is final.")], "response")
 EXIT_CODE = Parameter("X-Meshcron-Exit-Code", Annotated[int, about("Present once the run is over.")], "response")
 RUN_PARAMETERS = (WAIT, IDEMPOTENCY_KEY, ETAG, RUN_ID, OVER_HEADER)
+
+# Without `tag` and `host`, in which a deploy hook may send a version or its own name.
+MACHINE_LIMIT = Limit((*MACHINES, "hosts", "tags"), 'send {"agents": ["web2"]} to /v1/jobs/NAME/run-on')
+TIME_LIMIT = Limit(("time", "as_of", "day"), 'send {"time": TIME} to /v1/jobs/NAME/run-as-of')
+KILL_LIMIT = Limit(
+    (*MACHINES, *HOSTS, *TAGS, "execution", "execution_id"), "to kill one execution, use /v1/executions/NAME/ID/kill"
+)
 
 
 class RunInput(TypedDict, total=False):
@@ -52,7 +60,15 @@ class OpenRunJson(RunJson):
 
 
 run_operation = operation(
-    Section.RUNS, "operator", "Run a job now", *RUN_PARAMETERS, IF_MATCH, optional_body=RunInput, job_tokens=True
+    Section.RUNS,
+    "operator",
+    "Run a job now",
+    *RUN_PARAMETERS,
+    IF_MATCH,
+    optional_body=RunInput,
+    job_tokens=True,
+    limits=(MACHINE_LIMIT, TIME_LIMIT),
+    accepts_events=True,
 )
 
 
@@ -109,7 +125,7 @@ class RunResultHandler(WaitingHandler):
 
 
 class KillRunHandler(Handler):
-    @operation(Section.RUNS, "operator", "Kill a run", IDEMPOTENCY_KEY)
+    @operation(Section.RUNS, "operator", "Kill a run", IDEMPOTENCY_KEY, limits=[KILL_LIMIT])
     async def post(self, run_id: str) -> KilledRunJson:
         self.context.service.run(run_id)
         return kill_json(await kill_run(self.context.service, self.caller, run_id, key=self.key))

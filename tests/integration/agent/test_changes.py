@@ -164,7 +164,10 @@ def test_an_edit_after_the_preview_stops_the_command_which_says_what_is_left(age
     assert exported(agent, "raced")["retries"] == 2
 
 
-@pytest.mark.parametrize(("query", "body"), [("", {"dry-run": True}), ("", {"preview": True}), ("?dry-run=true", None)])
+@pytest.mark.parametrize(
+    ("query", "body"),
+    [("", {"dry-run": True}), ("", {"preview": True}), ("", {"preview": "true"}), ("?dry-run=true", None)],
+)
 def test_a_misspelled_dry_run_reverts_nothing(agent, query, body):
     agent.add("previewed")
     id_ = edit(agent, "previewed", command="date")
@@ -172,9 +175,10 @@ def test_a_misspelled_dry_run_reverts_nothing(agent, query, body):
     assert exported(agent, "previewed")["command"] == "date"
 
 
-def test_a_revert_with_a_comment_gets_a_warning(agent):
+@pytest.mark.parametrize("body", [{"comment": "x"}, {"confirm": True}])
+def test_a_revert_with_another_key_gets_a_warning(agent, body):
     agent.add("commented")
-    result = agent.call("POST", f"/v1/changes/{edit(agent, 'commented', command='date')}/revert", {"comment": "x"})
+    result = agent.call("POST", f"/v1/changes/{edit(agent, 'commented', command='date')}/revert", body)
     assert result["warnings"] == ["the body has fields other than dry_run, which are ignored"]
     assert exported(agent, "commented")["command"] == "true"
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import sys
 from pathlib import Path
 from typing import Any
@@ -155,7 +156,7 @@ def test_a_receiver_that_needs_apprise_gets_a_warning(admin: Client, monkeypatch
     with monkeypatch.context() as patch:
         patch.setitem(sys.modules, "apprise", None)
         [warning] = admin("POST", "/v1/notify", phone).json["warnings"]
-        assert f"{sys.executable} -m pip install apprise" in warning
+        assert f"{shlex.quote(sys.executable)} -m pip install apprise" in warning
         assert admin("PUT", "/v1/notify/phone", phone).json["warnings"] == [warning]
         assert admin("GET", "/v1/notify").json[0]["warnings"] == [warning]
         assert "warnings" not in admin("POST", "/v1/notify", HOOK).json

@@ -125,7 +125,8 @@ def test_repeating_an_exec_command_needs_the_editor_role(admin: Client, cluster:
     able to run that job again."""
     name = admin("POST", "/v1/exec", {"command": "reboot", "all": True}).json["name"]
     cluster.commands.clear()
-    path, body = f"/v1/jobs/{name}{route}", {"agents": ["agent1"]}
+    path = f"/v1/jobs/{name}{route}"
+    body = {"agents": ["agent1"]} if route == "/run-on" else {}
     refused = Client(admin.port, SECRETS["operator"])("POST", path, body)
     assert (refused.status, cluster.commands) == (403, [])
     assert "role editor" in refused.error["message"]

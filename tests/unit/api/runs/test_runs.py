@@ -109,10 +109,11 @@ def test_operator_may_set_only_variables_in_the_command_if_the_job_declares_no_p
     variables get 403: CC, for example, could run any program, and `http_proxy` could send secrets to any host."""
     cluster.add_job("a", command="make $TARGET")
     operator = Client(admin.port, SECRETS["operator"])
-    refused = operator("POST", path, {"agents": ["agent1"], "env": {name: "x", "TARGET": "all"}})
+    machines = {"agents": ["agent1"]} if path.endswith("run-on") else {}
+    refused = operator("POST", path, {**machines, "env": {name: "x", "TARGET": "all"}})
     assert (refused.status, cluster.commands) == (403, [])
     assert refused.error["message"].endswith(f"meshcron set a --parameter {name}")
-    assert operator("POST", path, {"agents": ["agent1"], "env": {"TARGET": "all"}}).status == 200
+    assert operator("POST", path, {**machines, "env": {"TARGET": "all"}}).status == 200
 
 
 def test_the_command_suggested_for_allowing_a_run_variable_keeps_the_existing_parameters(
