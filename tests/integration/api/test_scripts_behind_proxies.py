@@ -24,6 +24,8 @@ LOCATIONS = """
     location /303/ {{ return 303 {sign_in}; }}
     location /307/ {{ return 307 /v1/jobs/deploy; }}
     location /308/ {{ absolute_redirect off; return 308 /v1/jobs/deploy; }}
+    location /200/ {{ default_type "Text/HTML; charset=utf-8"; return 200 "<h1>Sign in</h1>"; }}
+    location /502/ {{ return 502; }}
     location {sign_in} {{ return 200 "Sign in"; }}
 """
 
@@ -92,6 +94,35 @@ def test_every_kind_of_redirect_fails_and_names_its_target(agent, proxy, remote,
     done = run("job-run", "deploy", **remote | {"MESHCRON_URL": f"{proxy.url}/{status}"})
     assert (done.returncode, done.stderr) == (47, redirected(target.format(url=proxy.url)) + "\n")
     assert agent.executions("deploy") == []
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        *(
+            f"{script} deploy"
+            for script in ("job-run", "job-run --wait", "job-toggle", "job-rm", "job-show", "executions")
+        ),
+        *(
+            "job-add deploy @daily false",
+            "job-list",
+            "cluster-status",
+            "smoke-test",
+            "api GET /ready",
+            "api GET /v1?pretty",
+        ),
+    ],
+)
+def test_a_sign_in_page_with_status_200_fails_each_script(proxy, remote, command):
+    done = run(*command.split(), **remote | {"MESHCRON_URL": f"{proxy.url}/200"})
+    assert done.returncode == (4 if "--wait" in command else 47)
+    assert done.stderr.startswith("the response is a web page")
+
+
+def test_a_page_of_the_agent_and_an_error_page_keep_their_exit_codes(agent, proxy, remote):
+    page = run("api", "GET", "/docs", MESHCRON_DATA_DIR=agent.directory)
+    assert (page.returncode, "<html" in page.stdout, page.stderr) == (0, True, "")
+    assert run("job-list", **remote | {"MESHCRON_URL": f"{proxy.url}/502"}).returncode == 22
 
 
 def test_a_created_job_and_an_unchanged_job_are_no_redirects(agent, remote):
