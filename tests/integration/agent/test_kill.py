@@ -39,7 +39,10 @@ def kill_scenario(
         killed = int(time.time())
         ticks.pass_by(outage)
         agent.start()
-        too_old.update(range(killed + 1, int(time.time()) + 2 - RECENT_SECONDS))
+        back = time.time()
+        # Armed ticks start before the rest of the outage is decided. A kill in between would prolong the outage.
+        wait_for(lambda back=back: max(ticks.starts()) > back, "a tick that is due after the restart")
+        too_old.update(range(killed + 1, int(time.time()) + 1 - RECENT_SECONDS))
     ticks.wait_for_more(ticks_between)
     return {tick: state for tick, state in ticks.check().items() if state != "skipped" or tick not in too_old}
 
