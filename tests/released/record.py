@@ -38,7 +38,7 @@ from meshcron.store.files import directory
 from meshcron.version import RELEASE
 from tests.fake_engine import compose_labels, fake_engine, health
 from tests.integration.agent.real_agent import ROOT, RealAgent, meshcron, wait_for
-from tests.released.releases import LAST_RELEASE
+from tests.released.releases import OUTDATED
 from tests.released.sample import (
     FLAGS,
     MONDAY,
@@ -279,12 +279,12 @@ def _outlive_a_failure(one: RealAgent) -> None:
 
 
 def _go_back(one: RealAgent, four: RealAgent, build: dict[str, str]) -> None:
-    """`four` joins, and returns with the last release, which the cluster refuses."""
+    """`four` joins, and returns with the last release that the cluster refuses."""
     four.start(**build)
     wait_for(lambda: "four" in {member["Name"] for member in one.call("GET", "/v1/members")}, "the join")
     time.sleep(1)  # until it is on the disk
     four.kill()
-    four.start(**LAST_RELEASE.unpack_sources(four.directory.with_name("last-release")))
+    four.start(**OUTDATED[-1].unpack_sources(four.directory.with_name("outdated-release")))
     wait_for(lambda: any(member["refused"] for member in one.call("GET", "/v1/members")), "the refusal", 60)
     four.kill()
 

@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 
+from meshcron.formats.protocol import UNASKED
 from tests.integration.agent.real_agent import environment
 from tests.integration.mesh.real_cluster import MeshAgent
 
@@ -132,9 +133,21 @@ R_3BABC4DC = Release(
 )
 """Version 0.5.0."""
 
-RELEASES = (R_480D0A9, R_8034C91, R_AF03D821, R_4B78B09E, R_47544F77, R_CC49A8D4, R_3BABC4DC)
+R_AF91F863 = Release(
+    commit="af91f863",
+    protocol=9,
+    catalog_modules=R_AF03D821.catalog_modules,
+    restart_at="2027-01-02T00:14:20Z",
+    needs_namespace=True,
+)
+"""Version 0.6.0."""
+
+RELEASES = (R_480D0A9, R_8034C91, R_AF03D821, R_4B78B09E, R_47544F77, R_CC49A8D4, R_3BABC4DC, R_AF91F863)
 
 LAST_RELEASE = RELEASES[-1]
+
+OUTDATED = [one for one in RELEASES if one.protocol < UNASKED]
+"""The releases that hold the protocol back, and that a cluster of the current build refuses."""
 
 
 def releases_since(first: Release) -> tuple[Release, ...]:

@@ -14,13 +14,13 @@ from tests.integration.agent.commands import cli
 from tests.integration.agent.real_agent import meshcron, wait_for
 from tests.integration.mesh.real_cluster import FORM_SECONDS, MeshAgent, RealCluster
 from tests.ledgers import EMBEDDED, ETCD
-from tests.released.releases import R_4B78B09E, R_47544F77, RELEASES, OldAgent, Release
+from tests.released.releases import OUTDATED, R_4B78B09E, R_47544F77, OldAgent, Release
 
 pytestmark = pytest.mark.slow
 
 WORKER = ("--voter", "never", "--sometimes-offline")
 
-LAST_OUTDATED = [one for one in RELEASES if one.protocol < UNASKED][-1]
+LAST_OUTDATED = OUTDATED[-1]
 """The last release that holds the protocol back."""
 
 HELD_BACK = "new features are unavailable until meshcron is upgraded on nas (offline)"
