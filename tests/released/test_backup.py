@@ -17,12 +17,19 @@ from tests.released.releases import (
     R_8034C91,
     R_47544F77,
     R_AF03D821,
+    R_AF91F863,
     R_CC49A8D4,
     OldAgent,
     Release,
     releases_since,
 )
-from tests.released.upgraded import assert_health_is_kept, known_part, upgraded
+from tests.released.upgraded import (
+    assert_ephemeral_job_is_remembered,
+    assert_health_is_kept,
+    assert_past_times_are_kept,
+    known_part,
+    upgraded,
+)
 from tests.unit.api.api_client import Client
 
 pytestmark = pytest.mark.slow
@@ -79,8 +86,13 @@ def test_a_backup_from_an_earlier_release_can_be_restored(release: Release, tmp_
             assert [one["status"] for one in agent.executions("often")] == ["failed"] + ["success"] * 100
         if release == R_3BABC4DC:
             assert_health_is_kept(agent, "daily", "upload", "db1", "db2", "db3")
+        if release in releases_since(R_3BABC4DC):
             changes = json.loads((tmp_path / "changes.json").read_bytes())
             assert known_part(agent.call("GET", "/v1/changes"), changes) == changes
+        if release == R_AF91F863:
+            assert_health_is_kept(agent, "daily", "upload", "dropped", "postponed")
+            assert_past_times_are_kept(agent)
+            assert_ephemeral_job_is_remembered(agent)
         if release == R_4B78B09E:
             assert {job["name"] for job in agent.call("GET", "/v1/standalone")} == {"snapshot", "held", "prune"}
             agent.call("POST", "/v1/unpause", {"tag": "meshcron.host=one"})

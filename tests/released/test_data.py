@@ -16,6 +16,9 @@ from urllib.parse import quote
 
 import pytest
 
+from meshcron.domain.constants import SECOND_US
+from meshcron.formats.pending import Join
+from meshcron.formats.pending_rows import value_of
 from meshcron.formats.protocol import UNASKED, Change
 from meshcron.runtime import volume
 from tests.integration.agent.real_agent import wait_for
@@ -26,13 +29,22 @@ from tests.released.releases import (
     R_8034C91,
     R_47544F77,
     R_AF03D821,
+    R_AF91F863,
     R_CC49A8D4,
     RELEASES,
     Release,
     releases_since,
 )
-from tests.released.sample import FLAGS, MONDAY, THURSDAY, TUESDAY, served_certificate
-from tests.released.upgraded import UpgradedAgent, assert_health_is_kept, known_part, stopped_agents, upgraded
+from tests.released.sample import FLAGS, MONDAY, THURSDAY, TUESDAY, load, served_certificate
+from tests.released.upgraded import (
+    UpgradedAgent,
+    assert_ephemeral_job_is_remembered,
+    assert_health_is_kept,
+    assert_past_times_are_kept,
+    known_part,
+    stopped_agents,
+    upgraded,
+)
 from tests.unit.api.api_client import Client
 
 only_8034c91 = pytest.mark.parametrize("release", [R_8034C91], indirect=True, ids=str)
@@ -41,6 +53,7 @@ only_4b78b09e = pytest.mark.parametrize("release", [R_4B78B09E], indirect=True, 
 only_47544f77 = pytest.mark.parametrize("release", [R_47544F77], indirect=True, ids=str)
 only_cc49a8d4 = pytest.mark.parametrize("release", [R_CC49A8D4], indirect=True, ids=str)
 only_3babc4dc = pytest.mark.parametrize("release", [R_3BABC4DC], indirect=True, ids=str)
+only_af91f863 = pytest.mark.parametrize("release", [R_AF91F863], indirect=True, ids=str)
 since_8034c91 = pytest.mark.parametrize("release", releases_since(R_8034C91), indirect=True, ids=str)
 before_health = pytest.mark.parametrize(
     "release", [one for one in RELEASES if one.protocol < Change.HEALTH], indirect=True, ids=str
@@ -53,7 +66,7 @@ NAS_FLAGS = [
 """The options of the sleeping machine in the data of 47544f77."""
 
 LAPTOP_FLAGS = ["laptop" if flag == "three" else flag for flag in FLAGS["sleeper"]]
-"""The options of the machine that was shut down in the data of cc49a8d4 and 3babc4dc."""
+"""The options of the machine `laptop` in the data since cc49a8d4."""
 
 
 @pytest.fixture(scope="module")
@@ -174,7 +187,7 @@ def test_an_upgraded_cluster_raises_its_protocol_automatically(release: Release,
         assert [one.name for one in tmp_path.glob("*/set-aside*")] == []
 
 
-@pytest.mark.parametrize("release", [R_8034C91, R_3BABC4DC], indirect=True, ids=str)
+@pytest.mark.parametrize("release", [R_8034C91, R_3BABC4DC, R_AF91F863], indirect=True, ids=str)
 @pytest.mark.parametrize(
     ("token", "read", "write"), [("reader", 200, 403), ("deploy", 200, 200), ("revoked", 401, 401)]
 )
@@ -537,7 +550,7 @@ def test_jobs_with_runs_for_past_times_keep_their_health_after_an_upgrade(agent:
     assert_health_is_kept(agent, "daily", "upload", "sync", "cleanup", "db1", "db2", "db3")
 
 
-@only_3babc4dc
+@pytest.mark.parametrize("release", releases_since(R_3BABC4DC), indirect=True, ids=str)
 def test_the_list_of_changes_is_kept_after_an_upgrade(agent: UpgradedAgent) -> None:
     recorded = json.loads((agent.unpacked / "changes.json").read_bytes())
     assert known_part(agent.call("GET", "/v1/changes"), recorded) == recorded
@@ -590,4 +603,87 @@ def test_the_unfinished_runs_of_0_5_0_continue_after_an_upgrade(tmp_path: Path) 
         wait_for(lambda: voter.call("GET", "/v1/")["mesh"]["protocol"] == UNASKED, "the newest protocol", 60)
         assert_health_is_kept(voter, "daily", "upload", "db1", "db2", "db3")
         assert_history_is_kept(voter, release)
+        assert list(tmp_path.glob("*/set-aside*")) == []
+
+
+def success_for(logical_time: str) -> tuple[str, str]:
+    """The result of a job of 0.6.0 that prints its logical time and date."""
+    return "success", f"{logical_time} {logical_time[:10]}\n"
+
+
+@only_af91f863
+def test_past_times_keep_their_states_after_an_upgrade(agent: UpgradedAgent) -> None:
+    assert_past_times_are_kept(agent)
+    assert_health_is_kept(agent, "daily", "upload")
+
+
+@only_af91f863
+def test_one_time_jobs_keep_their_health_after_an_upgrade(agent: UpgradedAgent) -> None:
+    """The only run of `dropped` was missed. A new time has cancelled the run of `postponed`, which is no problem."""
+    assert_health_is_kept(agent, "dropped", "postponed")
+
+
+@only_af91f863
+def test_runs_that_ended_without_an_agent_succeed_after_an_upgrade(agent: UpgradedAgent) -> None:
+    """`callback` is a forked HTTP job. The ephemeral job `moved` got a new time during its run, so it stays."""
+    wait_for(lambda: results_of(agent, "callback") == [("success", "HTTP 200 OK\ndone\n")] * 5, "the HTTP job")
+    wait_for(lambda: results_of(agent, "moved") == [("success", "done\n")], "the ephemeral job")
+    assert agent.call("GET", "/v1/jobs/moved")["next"] == "2099-01-01T00:00:00Z"
+
+
+@only_af91f863
+def test_schedules_keep_their_working_days_after_an_upgrade(agent: UpgradedAgent) -> None:
+    """The days are `LW` and `15W`. January 31 and February 28 are Saturdays, and February 15 is a Sunday."""
+
+    def days(name: str) -> list[str]:
+        times = agent.call("GET", f"/v1/jobs/{name}/times?since=2026-01-01T00:00:00Z&until=2026-03-01T00:00:00Z")
+        return [one["logical_time"][:10] for one in times]
+
+    assert days("monthly") == ["2026-01-30", "2026-02-27"]
+    assert days("payroll") == ["2026-01-15", "2026-02-16"]
+
+
+def test_a_round_of_0_6_0_keeps_the_time_at_which_a_disabled_parent_is_expected(tmp_path: Path) -> None:
+    R_AF91F863.unpack_data(tmp_path)
+    pending = map(value_of, load(tmp_path / "data").owed)
+    [join] = (one for one in pending if isinstance(one, Join))
+    first_tick = datetime.fromisoformat("2099-01-02T02:00:00+09:00")
+    assert join.round is not None
+    assert join.round.expected == {"right": int(first_tick.timestamp()) * SECOND_US}
+
+
+@pytest.mark.slow
+def test_the_unfinished_runs_of_0_6_0_continue_after_an_upgrade(tmp_path: Path) -> None:
+    """Three runs wait behind an interrupted one, an inherited run for a lock, and a child for its second parent. A
+    worker has a standalone run to report. Each keeps its logical time."""
+    with stopped_agents(R_AF91F863, tmp_path, "data", "laptop") as (voter, laptop):
+        results = partial(results_of, voter)
+        voter.module = laptop.module = "tests.soon_raised"
+        laptop.start(*LAPTOP_FLAGS)
+        recorded = json.loads((tmp_path / "local.json").read_bytes())
+        assert known_part(laptop.call("GET", "/v1/local/jobs"), recorded) == recorded
+
+        voter.start(*FLAGS["data"])
+        wait_for(lambda: voter.client("GET", "/ready").status == 200, "a ready voter")
+        wait_for(lambda: results("snapshot") == [success_for("2027-01-02T09:14:09+09:00")], "the standalone run", 60)
+        wait_for(lambda: results("update") == [success_for("2027-01-02T09:13:25+09:00")], "the inherited run", 60)
+
+        june_2, june_3, live = "2026-06-02T02:00:00+09:00", "2026-06-03T02:00:00+09:00", "2027-01-02T09:13:35+09:00"
+        expected = [success_for(time) for time in (june_2, june_3, live)]
+        wait_for(lambda: results("report")[1:] == expected, "the waiting runs", 60)
+        by_start = sorted(voter.executions("report")[1:], key=lambda one: datetime.fromisoformat(one["started_at"]))
+        assert [one["logical_time"] for one in by_start] == [live, june_2, june_3]
+        # Three notifications were waiting. The interrupted runs of `slow` and `report` add two.
+        assert [(one["waiting"], one["given_up"]) for one in voter.call("GET", "/v1/notify")] == [(5, 0)]
+
+        # A child gets the latest logical time of its round, which is that of `left`.
+        assert results("merge") == []
+        voter.call("POST", "/v1/jobs/right/run-as-of", {"time": "2027-01-02T02:00:00+09:00"})
+        wait_for(lambda: results("merge") == [success_for("2027-01-02T09:13:32+09:00")], "the child of both parents")
+
+        wait_for(lambda: voter.call("GET", "/v1/")["mesh"]["protocol"] == UNASKED, "the newest protocol", 60)
+        assert_ephemeral_job_is_remembered(voter)
+        assert_past_times_are_kept(voter)
+        assert_health_is_kept(voter, "daily", "upload", "dropped", "postponed")
+        assert_history_is_kept(voter, R_AF91F863)
         assert list(tmp_path.glob("*/set-aside*")) == []

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from contextlib import closing
 from pathlib import Path
 
@@ -28,6 +29,7 @@ def test_current_agents_report_the_result_under_an_old_leader(tmp_path: Path, ol
         cluster.heal(voters=1)
         old.add("deploy", "exit 7")
         token = job_token(cluster["follower"], "deploy")
+        editor = cluster["follower"].call("POST", "/v1/tokens", {"name": "editor", "role": "editor"})["token"]
 
         refused = run("job-run", "--wait", "deploy", MESHCRON_URL=old.url, MESHCRON_TOKEN=token)
         assert (refused.returncode, "upgrade" in refused.stderr, old.executions("deploy")) == (4, True, [])
@@ -36,4 +38,7 @@ def test_current_agents_report_the_result_under_an_old_leader(tmp_path: Path, ol
             assert done.returncode == 7, done.stderr
             response = Client(agent.client.port, token)("POST", "/v1/jobs/deploy?wait=20")
             assert (response.json["status"], response.headers["X-Meshcron-Over"]) == ("failed", "true")
+            added = run("job-add", "--short", "b", "@daily", "true", MESHCRON_URL=agent.url, MESHCRON_TOKEN=editor)
+            assert (added.returncode, json.loads(added.stdout)["name"]) == (0, "b")
+            assert Client(agent.client.port, editor)("POST", "/v1/pause", {"job": "deploy"}).status == 400
         assert cluster.leader is old

@@ -19,6 +19,7 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.runtime.containers.engine import ENGINES
+from meshcron.service.advice.one_shots import ALREADY_RUN
 from meshcron.store.files.directory import DataDirectory, machine_id
 from tests.integration.agent.real_agent import ROOT, RealAgent, environment, wait_for
 from tests.netns.network import Network, enter
@@ -123,6 +124,24 @@ def assert_health_is_kept(agent: UpgradedAgent, *names: str) -> None:
     recorded = json.loads((agent.unpacked / "health.json").read_bytes())
     expected = {name: recorded[name] for name in names}
     assert known_part({name: agent.call("GET", f"/v1/jobs/{name}")["health"] for name in names}, expected) == expected
+
+
+def assert_past_times_are_kept(agent: UpgradedAgent) -> None:
+    """Assert that the times of `daily` in the data of af91f863 are done, without a record, partly done and failed."""
+    recorded = json.loads((agent.unpacked / "times.json").read_bytes())
+    times = agent.call("GET", "/v1/jobs/daily/times?since=2026-05-31T00:00:00Z&until=2026-06-04T00:00:00Z")
+    assert known_part(times, recorded) == recorded
+
+
+def assert_ephemeral_job_is_remembered(agent: UpgradedAgent) -> None:
+    """Assert that `reminder`, which its success has deleted in af91f863, keeps its outcome and does not run again."""
+    recorded = json.loads((agent.unpacked / "reminder.json").read_bytes())
+    result = agent.client("GET", f"/v1/runs/{recorded['run_id']}/result")
+    assert (result.status, result.json["error"]["outcome"]) == (404, "success")
+    [warning] = agent.call("POST", "/v1/jobs", recorded["job"])["warnings"]
+    assert ALREADY_RUN in warning
+    agent.call("POST", "/v1/jobs/secret/run?wait=20")  # the scheduler has seen the job by now
+    assert agent.executions("reminder") == []
 
 
 def device_status(voter: UpgradedAgent, sample: Release) -> int:
