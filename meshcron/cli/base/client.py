@@ -237,7 +237,7 @@ class Client:
 
     def _open(self, path: str, query: Query) -> http.client.HTTPResponse:
         response = self._send("GET", _target(path, query), None, {"Accept": "text/plain, application/json"})
-        if response.status != http.HTTPStatus.OK:
+        if response.status != http.HTTPStatus.OK or response.headers.get_content_type() == "text/html":
             with response:
                 self._parse(response, _read(response, self.endpoint))
         return response
@@ -285,9 +285,9 @@ class Client:
 
     def _parse(self, response: http.client.HTTPResponse, content: bytes) -> ApiResponse:
         try:
-            value = json.loads(content) if content else None
+            value = json.loads(content)
         except ValueError:
-            value = content  # not JSON, so not one of our agents: the code below reports it
+            value = content  # empty or not JSON, so not one of our agents: the code below reports it
         if response.status == http.HTTPStatus.UNAUTHORIZED:
             raise local.no_token(self.endpoint)
         error = value.get("error") if isinstance(value, dict) else None

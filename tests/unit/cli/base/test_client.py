@@ -19,6 +19,7 @@ from meshcron.cli.base import client as module
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import ApiFailure, Failure
 from meshcron.cli.base.local import ApiAccess
+from tests.unit.cli.conftest import Reply
 
 
 @pytest.fixture(autouse=True)
@@ -350,3 +351,19 @@ def test_a_tls_handshake_timeout_suggests_the_http_url(monkeypatch: pytest.Monke
         f"if it is an agent without tls_cert, use --url http://{where}"
     )
     assert failure.value.exit_code == 4
+
+
+@pytest.mark.parametrize("body", [b"", b"<html>Sign in</html>"])
+@pytest.mark.parametrize(
+    ("line", "method", "path"),
+    [
+        ("ls", "GET", "/v1/jobs"),
+        ("run a", "POST", "/v1/jobs/a/run"),
+        ("output a 1800000000000000000-one", "GET", "/v1/executions/a/1800000000000000000-one/output"),
+    ],
+)
+def test_a_page_of_a_proxy_with_status_200_is_a_failure(cli, agent, line, method, path, body):
+    agent.will_respond(method, path, Reply(200, body, {"Content-Type": "text/html; charset=utf-8"}))
+    result = cli(*line.split())
+    assert (result.exit_code, result.stdout) == (4, "")
+    assert result.stderr == f"meshcron: the server at {agent.url} (200 OK) is not a meshcron agent; check --url\n"
