@@ -16,6 +16,7 @@ from meshcron.cli.base.screen import Screen, clean_lines, listed, pairs, termina
 from meshcron.cli.base.tables import INDENT
 from meshcron.cli.jobs.containers import NOT_ALL, machine_with, resolved
 from meshcron.cli.jobs.job_options import (
+    COMMON_SETTINGS,
     ONE_TAKES_NO_NAME,
     arguments,
     check_agent_supports,
@@ -59,7 +60,7 @@ meshcron add once '@at 22:00' --tz local --tag role=web -- apt-get clean
 meshcron add refresh @hourly --one --http https://example.org/refresh
 """
 
-COMMON = ("--tz", "--on", "--one", "--tag", "--timeout", "--retries", "--user", "--env", "--secret", "--run-now")
+COMMON = {**COMMON_SETTINGS, "--secret": "Pass a secret to the job.", "--run-now": "Also run the job once now."}
 """The options with which the help begins."""
 
 HOLDS_FROM = "X-Meshcron-From"

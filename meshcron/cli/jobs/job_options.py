@@ -31,6 +31,18 @@ from meshcron.formats.api_constants import NO_RECEIVERS
 
 ZONE_VARIABLE = "MESHCRON_JOB_TIMEZONE"
 
+COMMON_SETTINGS = {
+    "--tz": "The time zone of the schedule. Default: UTC.",
+    "--on": "Run on this machine only.",
+    "--one": "Run on any single machine, or on all (default).",
+    "--tag": "Run on the machines with this tag.",
+    "--timeout": "Stop a run after this time, such as 10m.",
+    "--retries": "Retry a failed run up to N times.",
+    "--user": "Run as this user.",
+    "--env": "Set an environment variable.",
+}
+"""The options in the short help of both commands. Each text fits on its line in 80 columns."""
+
 
 def _notify_rule(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) -> dict[str, Any]:
     """Click callback: builds the field `notify`. The agent validates the names."""

@@ -123,7 +123,11 @@ def _print_jobs(client: Client, screen: Screen, query: dict[str, str], jobs: lis
     without_agent = _without_agent(client, query, jobs)
     mesh = client.get(url_path("")).get("mesh", {})
     rows = [_row(screen, job, has_agent=job["name"] not in without_agent) for job in jobs]
-    screen.table(TITLES, rows, layout)
+    if layout.wide and terminal_width():
+        rows = [(*row, _command(job)) for row, job in zip(rows, jobs, strict=True)]
+        screen.table((*TITLES, "COMMAND"), rows, layout)
+    else:
+        screen.table(TITLES, rows, layout)
     if mesh.get("paused"):
         screen.warning("all schedules are paused. Try: meshcron resume")
     if not mesh.get("leader") and any("standalone_state" in job for job in jobs):
@@ -164,6 +168,15 @@ def _row(screen: Screen, job: Job, *, has_agent: bool) -> tuple[object, ...]:
         job["error_count"],
         where(job),
     )
+
+
+def _command(job: Job) -> str:
+    """The first line of a job's command, or its request."""
+    if job.get("executor") == "http":
+        request = job["executor_config"]
+        return f"{request.get('method') or 'GET'} {request['url']}"
+    first, _, rest = str(job["command"]).strip().partition("\n")
+    return f"{first} ..." if rest else first
 
 
 def when_it_runs(job: Job) -> str:

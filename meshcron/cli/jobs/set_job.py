@@ -16,6 +16,7 @@ from meshcron.cli.base.screen import Screen
 from meshcron.cli.jobs.add import HOLDS_FROM
 from meshcron.cli.jobs.containers import NOT_ALL, resolved
 from meshcron.cli.jobs.job_options import (
+    COMMON_SETTINGS,
     ONE_TAKES_NO_NAME,
     check_agent_supports,
     command_line,
@@ -48,7 +49,7 @@ meshcron set backup -- bash -o pipefail -c \\
     'pg_dumpall | zstd >/srv/db.new && mv /srv/db.new /srv/db.zst'
 """
 
-COMMON = ("--schedule", "--tz", "--on", "--one", "--tag", "--timeout", "--retries", "--user", "--env", "--clear")
+COMMON = {"--schedule": "When the job runs.", **COMMON_SETTINGS, "--clear": "Reset an option to its default."}
 """The options with which the help begins."""
 
 COMMAND = "meshcron.command"

@@ -8,10 +8,12 @@ from meshcron.cli.base.client import Client
 from meshcron.cli.base.options import NAME, with_client, with_screen
 from meshcron.cli.base.screen import Screen, pairs, terminal_width
 from meshcron.cli.jobs.jobs import Job, get_job, is_monitor, where, zone
+from meshcron.cli.runs.executions import last_error
 from meshcron.cli.status.standalone import note_text, notes_of
 from meshcron.cli.status.state import paused_job, reason, state
-from meshcron.domain.field_types import Time
+from meshcron.domain.field_types import Duration, Field, Time
 from meshcron.domain.job_fields import ALL_FIELDS, FIELDS, MONITOR_KEYS, default_of, keys_of
+from meshcron.text.durations import go_format
 from meshcron.text.times import NEVER
 
 SHOWN_ELSEWHERE = frozenset(
@@ -33,10 +35,11 @@ TRUE_BY_DEFAULT = frozenset(field.key for field in FIELDS if default_of(field) i
 def show(client: Client, screen: Screen, name: str) -> None:
     """Show the details of a job."""
     job = get_job(client, name)
-    screen.result(job, lambda: _print_job(screen, job))
+    screen.result(job, lambda: _print_job(client, screen, job))
 
 
-def _print_job(screen: Screen, job: Job) -> None:
+def _print_job(client: Client, screen: Screen, job: Job) -> None:
+    error = last_error(client, job) if terminal_width() else ""
     runs = f"{job['success_count']} succeeded, {job['error_count']} failed"
     job["timezone"] = zone(job)
     paused = paused_job(screen, job)
@@ -51,16 +54,22 @@ def _print_job(screen: Screen, job: Job) -> None:
         job = {key: value for key, value in job.items() if key in MONITOR_KEYS or key not in ALL_FIELDS} | {"tags": {}}
     description = ("\n" if terminal_width() else " ").join(job.get("description", "").strip().splitlines())
     first = [("name", job["name"]), ("description", description), ("where", where(job))]
-    screen.fields([*first, *request, *_details(screen, job), ("runs", runs)], {"health", "description"})
+    rows = [*first, *request, *_details(screen, job), ("error", error), ("runs", runs)]
+    screen.fields(rows, {"health", "description", "error"})
 
 
 def _details(screen: Screen, job: Job) -> list[tuple[str, object]]:
-    """Every key that has a value, in the order of the API: the keys that a user sets come first."""
+    """Every key that has a value, in the order of the API: the keys that a user sets come first.
+
+    A terminal gets no settings that have their default.
+    """
     rows: list[tuple[str, object]] = []
     for key, value in job.items():
         if key in TRUE_BY_DEFAULT and value is False:
             rows.append((key, "no"))
         if key in SHOWN_ELSEWHERE or _is_empty(value):
+            continue
+        if terminal_width() and key in ALL_FIELDS and _is_default(ALL_FIELDS[key], value):
             continue
         if key in TIMES:
             rows.append((key, screen.when(value)))
@@ -79,6 +88,17 @@ def _details(screen: Screen, job: Job) -> list[tuple[str, object]]:
         else:
             rows.append((key, "yes" if value is True else value))
     return rows
+
+
+def _is_default(field: Field, value: object) -> bool:
+    default = default_of(field)
+    if isinstance(field.type, Duration) and isinstance(default, int):
+        default = go_format(default)
+    elif isinstance(default, tuple):
+        default = list(default)
+    elif isinstance(value, dict) and field.members:
+        default = {one.name: default_of(one) for one in field.members}
+    return not field.required and value == default
 
 
 def _is_empty(value: object) -> bool:

@@ -1,4 +1,4 @@
-"""Commands for past and active runs: history and kill, and the choice of the run that `output` prints."""
+"""Commands for past and active runs: history and kill."""
 
 from __future__ import annotations
 
@@ -22,7 +22,6 @@ from meshcron.cli.status.state import SKIPPED, with_warning
 from meshcron.domain import results
 from meshcron.domain.constants import LEFT_RUNNING
 from meshcron.domain.excerpts import excerpt_of
-from meshcron.domain.exit_codes import last_attempts
 from meshcron.domain.reasons import MERGED, sleep_words, waiting_text
 from meshcron.text import durations
 
@@ -110,8 +109,8 @@ def history(
     if wanted or agent or since:
         empty = f"No runs match these filters. Try: meshcron history{f' {name}' if name else ''}"
     else:
-        pruned = _pruned(screen, job)
-        empty = f"No runs{f': {pruned}' if pruned else ' yet'}. {_before_first_run(job, name or 'NAME')}"
+        pruned = pruned_text(screen, job)
+        empty = f"No runs{f': {pruned}' if pruned else ' yet'}. {before_first_run(job, name or 'NAME')}"
     layout = LAYOUT._replace(wide=wide)
     may_be_stalled = terminal_width() and not screen.as_json and any(each["status"] == "running" for each in found)
     offline = offline_machines(client) if may_be_stalled else set()
@@ -119,7 +118,7 @@ def history(
     warn_of_notes(screen, job)
 
 
-def _pruned(screen: Screen, job: Job) -> str:
+def pruned_text(screen: Screen, job: Job) -> str:
     """What became of the last run of a job whose history has none; "" if the job has never run."""
     result = job.get("last_run", job).get("status", "")
     if not (job.get("success_count") or job.get("error_count") or result == "killed"):
@@ -129,7 +128,7 @@ def _pruned(screen: Screen, job: Job) -> str:
     return f"its last run{f' ({known})' if known else ''} was pruned from the history"
 
 
-def _before_first_run(job: Job, name: str) -> str:
+def before_first_run(job: Job, name: str) -> str:
     """Why the first run of a job has not started, or the command that starts it."""
     waits = job.get("wait_reason")  # older agents omit it
     return f"A run is {waiting_text(reason_text(waits))}" if waits else f"Try: meshcron run {name}"
@@ -167,11 +166,11 @@ def _row(screen: Screen, execution: Execution, offline: set[str]) -> tuple[objec
         _duration(screen, execution),
         execution["trigger"],
         execution["id"],
-        "; ".join(filter(None, (_past_time(screen, execution), _reason(execution)))),
+        "; ".join(filter(None, (past_time(screen, execution), _reason(execution)))),
     )
 
 
-def _past_time(screen: Screen, execution: Execution) -> str:
+def past_time(screen: Screen, execution: Execution) -> str:
     """On a terminal, the past time that a run is for, such as `backfill for Jan 31 03:00:00`."""
     if not terminal_width() or (as_of_us := read(execution.get("as_of"))) is None:
         return ""
@@ -192,7 +191,7 @@ def _reason(execution: Execution) -> str:
     """The reason of an execution, with the error line of a failure or the number of ticks skipped together."""
     if terminal_width() and "warning_exit_code" in execution:
         return with_warning("succeeded", execution)
-    count = 1 if _is_merged(execution) else int(execution.get("count", 1))
+    count = 1 if is_merged(execution) else int(execution.get("count", 1))
     ticks = {0: " (many ticks)", 1: ""}.get(count, f" ({count} ticks)")
     error = excerpt_of(execution.get("output", "")).error if execution["status"] in results.FAILURES else ""
     reason = reason_text(execution["reason"])
@@ -208,79 +207,23 @@ def ending(execution: Execution) -> str:
     return "" if execution.get("exit_code") is None else str(execution["exit_code"])
 
 
-def last_execution(client: Client, screen: Screen, name: str, *, follow: bool = False) -> str:
-    """The id of the newest execution of a job that has an output. Hundreds of newer ones may have none.
-
-    If a requested run has not started yet, a note says that the output is from an earlier run.
-    """
-    awaited = lost = ""
-    start, found = 0, list[Execution]()
-    while start == 0 or len(found) == PAGE_SIZE:
-        found = executions(client, name, {"_start": start, "_end": start + PAGE_SIZE, "_order": "DESC"})
-        for execution in found:
-            if _lost_before_start(execution):
-                lost = lost or execution["id"]
-            elif _has_output(execution):
-                if lost:
-                    screen.note(f"{lost} is lost, and has no recorded start; showing {execution['id']}")
-                if awaited:
-                    screen.note(f"{awaited} has not started yet; showing {execution['id']}")
-                if past := _past_time(screen, execution):
-                    screen.note(f"Output of {execution['id']}, {past}")
-                return _of_run(client, screen, execution, follow=follow)
-            if execution["trigger"] == "manual" and execution["status"] in OPEN:
-                awaited = awaited or execution["id"]
-        start += PAGE_SIZE
-    if lost:
-        raise Failure(f'"{name}" has no output: {lost} is lost. Try: meshcron history {name}', NOT_FOUND)
-    job = get_job(client, name)
-    why = f"has no output: {pruned}" if (pruned := _pruned(screen, job)) else "has not run yet"
-    raise Failure(f'"{name}" {why}. {_before_first_run(job, name)}', NOT_FOUND)
-
-
-def execution_of_run(client: Client, screen: Screen, run: list[Execution], *, follow: bool) -> str:
-    """The id of the execution to show for a run that has executions."""
-    started = [each for each in last_attempts(run) if _has_output(each)] or [*filter(_has_output, run)]
-    if started:
-        return _of_run(client, screen, started[-1], follow=follow)
-    return str(next((each for each in run if each["status"] in OPEN), run[-1])["id"])
-
-
-def _has_output(execution: Execution) -> bool:
-    return execution["status"] not in NOT_STARTED and not (_lost_before_start(execution) or _is_merged(execution))
-
-
-def _is_merged(execution: Execution) -> bool:
+def is_merged(execution: Execution) -> bool:
     """Whether a record only counts older runs of a standalone job. Its reason has their numbers."""
     return str(execution["reason"]).startswith(MERGED)
 
 
-def _lost_before_start(execution: Execution) -> bool:
-    return execution["status"] == "lost" and read(execution["started_at"]) is None
-
-
-def _of_run(client: Client, screen: Screen, newest: Execution, *, follow: bool) -> str:
-    """The id of the execution to show for a run on several agents.
-
-    Prefers a failed execution, or a running one if the output is followed, then one with a warning. A line on stderr
-    names its agent.
-    """
-    try:
-        run: list[Execution] = client.get(url_path("runs", newest["run_id"]), {"output_size_limit": 0})
-    except ApiFailure:  # its record was just removed
-        run = []
-    started = [each for each in last_attempts(run) if _has_output(each)]
-    if len(started) < 2:
-        return str(newest["id"])
-    wanted = OPEN if follow else PROBLEMS
-    fallback = next((each for each in started if "warning_exit_code" in each), newest)
-    chosen = next((each for each in started if each["status"] in wanted), fallback)
-    others = ", ".join(
-        with_warning(f"{each['node_name']} {each['status']}", each) for each in started if each["id"] != chosen["id"]
-    )
-    state = f"{chosen['node_name']} ({with_warning(chosen['status'], chosen)})"
-    screen.note(f"Output of {state}; other machines: {others}. Try: meshcron history {newest['job_name']}")
-    return str(chosen["id"])
+def last_error(client: Client, job: Job) -> str:
+    """The error line in the output of a job's last run; "" unless that run failed and is still in the history."""
+    last = job.get("last_run") or {}
+    if last.get("status") not in results.FAILURES:
+        return ""
+    with suppress(Failure):  # the job itself can be shown without its history
+        for one in executions(client, job["name"], {"_start": 0, "_end": PAGE_SIZE, "_order": "DESC"}):
+            is_on_failed_machine = one["node_name"] in last["agents"] or not one["node_name"]
+            if one["status"] == last["status"] and is_on_failed_machine and not one.get("backfill"):
+                record = client.get(url_path("executions", job["name"], one["id"]), wait_for_leader=False)
+                return excerpt_of(record.get("output", "")).error
+    return ""
 
 
 def executions(client: Client, name: str, query: dict[str, str | int]) -> list[Execution]:

@@ -2,58 +2,74 @@
 
 from __future__ import annotations
 
+import shlex
 import time
+from collections.abc import Iterator
+from itertools import count
 
 import click
 
 from meshcron.cli.base.client import RETRY_SECONDS, Client, url_path
-from meshcron.cli.base.failures import NOT_FOUND, Failure
-from meshcron.cli.base.options import ID, NAME, RAW, with_client, with_screen
-from meshcron.cli.base.screen import Screen
+from meshcron.cli.base.failures import NOT_FOUND, ApiFailure, Failure
+from meshcron.cli.base.options import ID, NAME, RAW, on_machine, with_client, with_screen
+from meshcron.cli.base.screen import Screen, listed
+from meshcron.cli.base.times import read
 from meshcron.cli.jobs.jobs import get_job
 from meshcron.cli.runs.executions import (
+    NOT_STARTED,
     OPEN,
     PAGE_SIZE,
+    PROBLEMS,
     Execution,
-    execution_of_run,
+    before_first_run,
     executions,
     is_asleep,
-    last_execution,
+    is_merged,
+    past_time,
+    pruned_text,
 )
-from meshcron.cli.runs.ids import is_id_alone, job_of_any, named_run
+from meshcron.cli.runs.ids import EXECUTION_ID, is_id_alone, job_of_any, named_run
 from meshcron.cli.runs.run import awaits_condition
 from meshcron.cli.runs.run import follow as follow_run
 from meshcron.cli.runs.terminal import Cleaner
 from meshcron.cli.status.standalone import warn_of_notes
-from meshcron.cli.status.state import SKIPPED
+from meshcron.cli.status.state import SKIPPED, with_warning
+from meshcron.domain.exit_codes import last_attempts
 
 
 @click.command()
 @NAME
 @ID
 @click.option("-f", "--follow", is_flag=True, help="Follow the output until the run finishes.")
+@on_machine("Print the output from this machine.")
 @RAW
 @with_screen
 @with_client
-def output(client: Client, screen: Screen, name: str, execution_id: str | None, follow: bool, raw: bool) -> None:
+def output(
+    client: Client, screen: Screen, name: str, execution_id: str | None, follow: bool, agent: str | None, raw: bool
+) -> None:
     """Print the output of a run.
 
     Prints the last run of the job NAME, or the run or execution with this ID. An ID alone is enough. If the run used
     several machines, a failed one is preferred. --json prints the execution with its output; with --follow, it first
-    waits until the execution has finished. A run that waits is followed on all its machines.
+    waits until the execution has finished. A run that waits is followed on all its machines, unless --on
+    names one.
     """
     if (run := named_run(client, name, execution_id)) is not None:
         if not run:
             raise Failure(f"the run {execution_id or name} is queued, and has no output yet", NOT_FOUND)
-        name, execution_id = run[0]["job_name"], execution_of_run(client, screen, run, follow=follow)
+        name, execution_id = run[0]["job_name"], _execution_of_run(client, screen, run, agent, follow=follow)
     elif is_id_alone(client, name, execution_id):
         name, execution_id = job_of_any(client, name), name
-    if follow and not screen.as_json and (run_id := _waiting_run(client, name, execution_id)):
-        follow_run(client, screen, get_job(client, name) | {"wait_reason": ""}, run_id, raw=raw)  # none is printed yet
+    if agent and run is None and EXECUTION_ID.fullmatch(execution_id or ""):
+        raise click.UsageError("the ID of an execution already names its machine; leave out --on or the ID")
+    if follow and not screen.as_json and (run_id := _waiting_run(client, name, execution_id, agent)):
+        job = get_job(client, name) | {"wait_reason": ""}  # none is printed yet
+        follow_run(client, screen, job, run_id, raw=raw, only_on=agent)
         return
     if not execution_id:
         warn_of_notes(screen, get_job(client, name))
-    chosen = execution_id or last_execution(client, screen, name, follow=follow)
+    chosen = execution_id or _last_execution(client, screen, name, agent, follow=follow)
     if follow or not screen.as_json:
         cleaner = Cleaner(raw=raw)
         for chunk in client.output(name, chosen, follow=follow, on_tail=screen.warning):
@@ -67,7 +83,7 @@ def output(client: Client, screen: Screen, name: str, execution_id: str | None, 
         screen.data(found)
 
 
-def _waiting_run(client: Client, name: str, execution_id: str | None) -> str:
+def _waiting_run(client: Client, name: str, execution_id: str | None, machine: str | None) -> str:
     """The id of the run to follow, if it waits: that of the execution, or else the job's newest. Otherwise ""."""
     try:
         found = executions(client, name, {"_start": 0, "_end": PAGE_SIZE, "_order": "DESC"})
@@ -76,5 +92,108 @@ def _waiting_run(client: Client, name: str, execution_id: str | None) -> str:
             return ""
         raise
     found = [each for each in found if each["status"] != SKIPPED and execution_id in (None, each["id"])]
+    found = [each for each in found if machine in (None, each["node_name"])]
     newest = (each for each in found if each["run_id"] == found[0]["run_id"])
     return next((str(each["run_id"]) for each in newest if awaits_condition(each) or is_asleep(each)), "")
+
+
+def _newest_first(client: Client, name: str) -> Iterator[Execution]:
+    for start in count(0, PAGE_SIZE):
+        page = executions(client, name, {"_start": start, "_end": start + PAGE_SIZE, "_order": "DESC"})
+        yield from page
+        if len(page) < PAGE_SIZE:
+            return
+
+
+def _on_machine(screen: Screen, found: Iterator[Execution], machine: str) -> Iterator[Execution]:
+    """The executions on one machine, up to its newest output. Raises Failure if only other machines have one."""
+    others: list[Execution] = []
+    for execution in found:
+        if execution["node_name"] != machine:
+            others += [execution] if _has_output(execution) else []
+            continue
+        if _has_output(execution) and others and others[0]["run_id"] != execution["run_id"]:
+            screen.note(f"The last run has no output on {machine}; showing {screen.when(execution['started_at'])}")
+        yield execution
+    if others:
+        raise _not_on(machine, f'"{others[0]["job_name"]}"', others)
+
+
+def _not_on(machine: str, subject: str, others: list[Execution]) -> Failure:
+    names = listed(sorted(each["node_name"] for each in others if each["node_name"])) or "none"
+    return Failure(f'{subject} has no output on "{machine}". Its machines: {names}', NOT_FOUND)
+
+
+def _last_execution(client: Client, screen: Screen, name: str, machine: str | None, *, follow: bool) -> str:
+    """The id of the newest execution of a job that has an output. Hundreds of newer ones may have none.
+
+    If a requested run has not started yet, a note says that the output is from an earlier run.
+    """
+    awaited = lost = ""
+    found = _newest_first(client, name)
+    for execution in _on_machine(screen, found, machine) if machine else found:
+        if _lost_before_start(execution):
+            lost = lost or execution["id"]
+        elif _has_output(execution):
+            if lost:
+                screen.note(f"{lost} is lost, and has no recorded start; showing {execution['id']}")
+            if awaited:
+                screen.note(f"{awaited} has not started yet; showing {execution['id']}")
+            if past := past_time(screen, execution):
+                screen.note(f"Output of {execution['id']}, {past}")
+            return str(execution["id"]) if machine else _of_run(client, screen, execution, name, follow=follow)
+        if execution["trigger"] == "manual" and execution["status"] in OPEN:
+            awaited = awaited or execution["id"]
+    if lost:
+        raise Failure(f'"{name}" has no output: {lost} is lost. Try: meshcron history {name}', NOT_FOUND)
+    job = get_job(client, name)
+    why = f"has no output: {pruned}" if (pruned := pruned_text(screen, job)) else "has not run yet"
+    raise Failure(f'"{name}" {why}. {before_first_run(job, name)}', NOT_FOUND)
+
+
+def _execution_of_run(
+    client: Client, screen: Screen, run: list[Execution], machine: str | None, *, follow: bool
+) -> str:
+    """The id of the execution to show for a run that has executions."""
+    run_id = run[0]["run_id"]
+    if machine:
+        own = [each for each in run if each["node_name"] == machine and each["status"] != SKIPPED]
+        if not own:
+            raise _not_on(machine, f"the run {run_id}", [*filter(_has_output, run)])
+        run = own
+    started = [each for each in last_attempts(run) if _has_output(each)] or [*filter(_has_output, run)]
+    if started:
+        return str(started[-1]["id"]) if machine else _of_run(client, screen, started[-1], run_id, follow=follow)
+    return str(next((each for each in run if each["status"] in OPEN), run[-1])["id"])
+
+
+def _has_output(execution: Execution) -> bool:
+    return execution["status"] not in NOT_STARTED and not (_lost_before_start(execution) or is_merged(execution))
+
+
+def _lost_before_start(execution: Execution) -> bool:
+    return execution["status"] == "lost" and read(execution["started_at"]) is None
+
+
+def _of_run(client: Client, screen: Screen, newest: Execution, asked: str, *, follow: bool) -> str:
+    """The id of the execution to show for a run on several agents.
+
+    Prefers a failed execution, or a running one if the output is followed, then one with a warning. A line on stderr
+    names its agent. `asked` is the job or the run that the user has named.
+    """
+    try:
+        run: list[Execution] = client.get(url_path("runs", newest["run_id"]), {"output_size_limit": 0})
+    except ApiFailure:  # its record was just removed
+        run = []
+    started = [each for each in last_attempts(run) if _has_output(each)]
+    if len(started) < 2:
+        return str(newest["id"])
+    wanted = OPEN if follow else PROBLEMS
+    fallback = next((each for each in started if "warning_exit_code" in each), newest)
+    chosen = next((each for each in started if each["status"] in wanted), fallback)
+    others = [each for each in started if each["id"] != chosen["id"]]
+    results = ", ".join(with_warning(f"{each['node_name']} {each['status']}", each) for each in others)
+    state = f"{chosen['node_name']} ({with_warning(chosen['status'], chosen)})"
+    command = shlex.join(["meshcron", "output", asked, "--on", others[0]["node_name"]])
+    screen.note(f"Output of {state}; other machines: {results}. Try: {command}")
+    return str(chosen["id"])

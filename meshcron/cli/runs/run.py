@@ -213,13 +213,15 @@ def _skipped(executions: list[Execution]) -> str:
     return ", ".join(sorted({reason_text(each["reason"]) for each in executions}))
 
 
-def follow(client: Client, screen: Screen, job: Job, run_id: str, *, raw: bool, named: bool = False) -> list[Execution]:
+def follow(
+    client: Client, screen: Screen, job: Job, run_id: str, *, raw: bool, named: bool = False, only_on: str | None = None
+) -> list[Execution]:
     """Print the output of a run until the run is over, also across a restart of the agent.
 
     Returns the last attempts, oldest first. Returns none if the job was removed after its success. With `named`,
-    each line begins with the agent's name, even if there is only one agent.
+    each line begins with the agent's name, even if there is only one agent. `only_on` omits the other machines.
     """
-    printer = _Printer(client, screen, job, raw=raw, named=named)
+    printer = _Printer(client, screen, job, raw=raw, named=named, only_on=only_on)
     deadline = 0.0
     while True:
         try:
@@ -279,9 +281,12 @@ def _wait_for_agent(client: Client, failure: Failure, deadline: float, name: str
 class _Printer:
     """Remembers how much of each execution's output was printed, and whether its end was reported."""
 
-    def __init__(self, client: Client, screen: Screen, job: Job, *, raw: bool, named: bool) -> None:
+    def __init__(
+        self, client: Client, screen: Screen, job: Job, *, raw: bool, named: bool, only_on: str | None
+    ) -> None:
         self._client = client
         self._named = named
+        self._only_on = only_on
         self._screen = screen
         self._job = job["name"]
         self._reboots = bool(job.get("reboots"))
@@ -299,7 +304,7 @@ class _Printer:
         If an agent does not show its output, the other outputs and the end of the run do not wait for it.
         """
         name = execution["id"]
-        if name in self._finished:
+        if name in self._finished or self._only_on not in (None, execution["node_name"]):
             return
         self._job = execution["job_name"] or self._job  # the job may be renamed during the run
         ended = execution["status"] not in OPEN
@@ -315,7 +320,7 @@ class _Printer:
                     raise
                 missing = True
             self._offsets[name] = offset
-        if not (several or self._named):
+        if self._only_on or not (several or self._named):
             self._screen.write(self._cleaner.clean(content) + (self._cleaner.end() if ended else b""))
         else:
             self._write_lines(execution, content, ended=ended)

@@ -91,7 +91,7 @@ def test_the_help_of_ls_names_every_status(terminal):
 )
 def test_ls_describes_built_in_tags_in_plain_language(terminal, cli, agent, fields, expected):
     agent.jobs["a"] = make_job("a", **fields)
-    assert terminal("ls", "--wide").splitlines()[1].endswith(f"  {expected}")
+    assert terminal("ls", columns=200).splitlines()[1].endswith(f"  {expected}")
     assert all(f"{key}={value}" in cli("ls").stdout for key, value in fields["tags"].items())
 
 
@@ -126,3 +126,53 @@ def test_a_terminal_shows_the_machine_name_instead_of_the_host_tag(terminal, cli
         shown = " ".join(terminal(*command.split()).split())
         assert (expected in shown, HOST_TAG in shown) == (True, False), shown
     assert all(tag in cli(*command.split()).stdout for command in ("ls", "show a", "history", "status"))
+
+
+@pytest.mark.parametrize("command", ["add", "set"])
+def test_the_help_of_a_command_with_many_options_fits_on_one_screen(terminal, cli, command):
+    lines = terminal(command, "--help").splitlines()
+    assert len(lines) < 24
+    assert max(map(len, lines)) <= COLUMNS
+    assert ("Examples:" in lines, lines[-1]) == (True, f"For all options: meshcron {command} --help-all")
+    piped = cli(command, "--help").stdout
+    assert "--on-lost" in piped
+    assert terminal(command, "--help-all") == piped
+
+
+def test_a_wide_list_has_the_commands_only_on_a_terminal(terminal, cli, agent):
+    agent.jobs = {
+        "a": make_job("a", command="df -h"),
+        "b": make_job("b", command="#!/bin/sh\ndate\n"),
+        "c": make_job("c", command="", executor="http", executor_config={"url": "http://localhost/"}),
+    }
+    commands = [line.rpartition("  ")[2] for line in terminal("ls", "--wide").splitlines()]
+    assert commands == ["COMMAND", "df -h", "#!/bin/sh ...", "GET http://localhost/"]
+    assert "COMMAND" not in terminal("ls") + cli("ls", "--wide").stdout
+
+
+def shown_fields(text):
+    return dict(line.split(maxsplit=1) for line in text.splitlines())
+
+
+def test_show_omits_default_settings_only_on_a_terminal(terminal, cli, agent):
+    defaults = {"start_deadline": "1h0m0s", "success_exit_codes": [0], "history": {"runs": 100, "days": 30}}
+    changed = {"start_deadline": "2h0m0s", "success_exit_codes": [0, 1], "history": {"runs": 5, "days": 30}}
+    agent.jobs = {"a": make_job("a", shell=True, **defaults), "b": make_job("b", shell=False, **changed)}
+    always, settings = {"name", "where", "schedule", "command", "runs"}, {"shell", *defaults}
+    assert shown_fields(terminal("show", "a")).keys() == always
+    assert shown_fields(terminal("show", "b")).keys() == always | settings
+    assert shown_fields(cli("show", "a").stdout).keys() > always | settings
+
+
+def test_show_has_the_error_of_the_last_run_only_on_a_terminal(terminal, cli, agent):
+    """A backfill does not count, and neither does an attempt on a machine whose retry has succeeded."""
+    agent.jobs["a"] = make_job("a", last_run={"status": "failed", "agents": ["one"], "others": 1})
+    agent.executions = [
+        make_execution("a", "3-one", status="failed", backfill=True, output="error: no such day\n"),
+        make_execution("a", "2-two", status="failed", node_name="two", output="error: try again\n"),
+        make_execution("a", "2-one", status="failed", output="copying\nerror: disk full\n"),
+    ]
+    assert shown_fields(terminal("show", "a"))["error"] == "error: disk full"
+    assert "error" not in cli("show", "a").stdout
+    agent.jobs["a"]["last_run"]["status"] = "success"
+    assert "error" not in terminal("show", "a")

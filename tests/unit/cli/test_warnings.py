@@ -66,7 +66,8 @@ def test_output_prefers_a_failure_and_then_a_warning(cli, agent, other, output, 
     agent.executions = [second, make_execution("backup", "1-one", **WARNING)]
     agent.outputs = {"1-one": b"file has vanished\n", "1-two": b"other\n"}
     result = cli("output", "backup")
-    assert (result.stdout, result.stderr) == (output, f"{note} Try: meshcron history backup\n")
+    other = note.partition("other machines: ")[2].split()[0]
+    assert (result.stdout, result.stderr) == (output, f"{note} Try: meshcron output backup --on {other}\n")
 
 
 def test_status_lists_successes_with_a_warning_after_the_problems(cli, agent):
