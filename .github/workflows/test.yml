@@ -16,8 +16,6 @@ jobs:
       fail-fast: false
       matrix:
         python: ["3.11", "3.15"] # the oldest and the newest supported version
-    env:
-      PIP_CONSTRAINT: ${{ github.workspace }}/conf/constraints.txt # test the versions that users install
     steps:
       - uses: actions/checkout@v5
         with:

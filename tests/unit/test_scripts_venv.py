@@ -45,7 +45,7 @@ class Machine:
     def installed(self) -> list[str]:
         """The arguments of each `pip install`, in order."""
         lines = (self._directory / "said").read_text().splitlines()
-        return [line.split()[-1].removeprefix(str(SCRIPT.parents[1])) for line in lines if " install " in line]
+        return [line.replace(str(SCRIPT.parents[1]), "").split(" ")[-1] for line in lines if " install " in line]
 
 
 @pytest.fixture
@@ -79,5 +79,6 @@ def test_a_failed_installation_is_tried_again(machine: Machine) -> None:
     failed = machine("product", pip_exit_code=1)
     assert failed.returncode == 1
     assert "It needs pypi.org" in failed.stderr
+    assert machine.installed == ["", ""]  # with the pins, and without
     assert machine("product").returncode == 0
-    assert machine.installed == ["", ""]
+    assert machine.installed == ["", "", ""]
