@@ -1,4 +1,4 @@
-"""scripts/python finds a suitable Python, or explains what is missing and how to install it."""
+"""The scripts find a suitable system and Python, or explain what is missing and how to install it."""
 
 from __future__ import annotations
 
@@ -19,6 +19,9 @@ SCRIPT = Path(__file__).parents[2] / "scripts/python"
         ({"python3": "3.9", "dnf": ""}, 1, "dnf install python3.12"),
         ({"python3": "3.10", "python3.12": "3.12 without venv"}, 1, "apt-get install python3.12-venv"),
         ({"python3": "3.11 without venv", "python3.13": "3.13"}, 0, "/python3.13\n"),
+        ({"python3": "3.9", "python3.15": "3.15"}, 0, "/python3.15\n"),
+        ({"python3": "3.9", "python3.20": "3.20"}, 0, "/python3.20\n"),
+        ({"python3": "3.12", "python3.15": "3.15"}, 0, "/python3\n"),
     ],
 )
 def test_the_script_finds_a_python_or_names_what_to_install(
@@ -33,3 +36,14 @@ def test_the_script_finds_a_python_or_names_what_to_install(
     done = subprocess.run(command, env={"PATH": str(tmp_path)}, capture_output=True, text=True, check=False)
     assert done.returncode == code
     assert expected in (done.stderr if code else done.stdout)
+
+
+@pytest.mark.parametrize("script", ["quickstart", "test"])
+@pytest.mark.parametrize("system", ["darwin24", "freebsd14.1", "msys"])
+def test_the_commands_of_the_readme_say_at_once_that_they_need_linux(tmp_path, script, system):
+    """The PATH is empty, so any program that ran first would print an error."""
+    command = [shutil.which("bash"), shutil.copy(SCRIPT.with_name(script), tmp_path)]
+    variables = {"PATH": "/nonexistent", "OSTYPE": system, "BASH_COMPAT": "3.2"}
+    done = subprocess.run(command, env=variables, capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stdout) == (1, "")
+    assert done.stderr.startswith("meshcron needs Linux")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import shlex
 import shutil
 import subprocess
 import sys
@@ -29,6 +30,12 @@ Script = Callable[..., subprocess.CompletedProcess[str]]
 
 
 @pytest.fixture
+def tmp_path(tmp_path: Path) -> Path:
+    """The checkout, whose path needs quotes."""
+    return tmp_path / "Ann's checkout"
+
+
+@pytest.fixture
 def script(tmp_path: Path) -> Iterator[Script]:
     """A function that runs a script from a copy of scripts/. Leftover agents are stopped after the test."""
     shutil.copytree(ROOT / "scripts", tmp_path / "scripts")
@@ -40,7 +47,9 @@ def script(tmp_path: Path) -> Iterator[Script]:
     module = f'-m "$([ "$1" = up ] && echo {SHORT_TIMERS} || echo meshcron)" '
     for name, args in {"python": "", "meshcron": module}.items():
         program = programs / name
-        program.write_text(f'#!/bin/sh\nPYTHONPATH={ROOT} exec {sys.executable} {args}"$@"\n')
+        program.write_text(
+            f'#!/bin/sh\nPYTHONPATH={shlex.quote(str(ROOT))} exec {shlex.quote(sys.executable)} {args}"$@"\n'
+        )
         program.chmod(0o755)
     stamp = tmp_path / ".venv/.meshcron-test"
     stamp.touch()
@@ -103,9 +112,13 @@ def test_quickstart_starts_a_three_agent_cluster_and_stops_it(script: Script, tm
 def test_the_examples_of_the_readme_can_be_pasted_after_the_quickstart(script: Script, tmp_path: Path) -> None:
     _, *examples = re.findall(r"(?ms)^```bash\n(.*?)^```", (ROOT / "README.md").read_text())
     pasted = tmp_path / "scripts/pasted"
-    pasted.write_text(f"#!/bin/bash -e\ncd {tmp_path}\n" + "printf '\\f'\n".join(examples))
+    pasted.write_text(f"#!/bin/bash -e\ncd {shlex.quote(str(tmp_path))}\n" + "printf '\\f'\n".join(examples))
     pasted.chmod(0o755)
-    assert script("quickstart").returncode == 0
+    started = script("quickstart")
+    assert started.returncode == 0, started
+    export = re.search(r"export .*", started.stdout)[0]
+    exported = subprocess.check_output(["bash", "-ec", f"{export}; printenv MESHCRON_DATA_DIR"], text=True)
+    assert exported == f"{tmp_path}/.meshcron/one\n"
     done = script("pasted")
     assert done.returncode == 0, done
     lan, api, scripts = done.stdout.split("\f")
