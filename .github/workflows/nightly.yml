@@ -45,5 +45,5 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.15"
-      - name: Play 1,000 stories that no earlier run has played
-        run: scripts/seeds --stories 1000 "$((1000000 + 1000 * GITHUB_RUN_NUMBER))"
+      - name: Play the first 1,000 stories # docs/releasing.md has the step for new ones
+        run: scripts/seeds --stories 1000 0
