@@ -9,9 +9,12 @@ import pytest
 import structlog
 from hypothesis import HealthCheck, settings
 
+from tests import user_settings
 from tests.stalls import Stalls
 
 pytest_plugins = ["tests.ledgers"]
+
+user_settings.reset()  # before a test module reads or copies the environment
 
 # A failed assertion in these helpers shows its values, as in a test.
 pytest.register_assert_rewrite(
@@ -63,6 +66,14 @@ def stalls(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stalls]:
 def prompt_recoveries(monkeypatch: pytest.MonkeyPatch) -> None:
     """Send recoveries at once. Otherwise a test that expects none could end while a false recovery is still held."""
     monkeypatch.setattr("meshcron.core.leader.notifier.RECOVERY_HOLD_US", 0)
+
+
+@pytest.fixture(autouse=True, scope="session")
+def no_home_or_proxy(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> None:
+    """Hide the user's files and proxy, unless a selected test may need them to download packages."""
+    markers = {marker.name for item in request.session.items for marker in item.iter_markers()}
+    if not markers & {"named", "systemd"}:
+        user_settings.hide_home_and_proxy(tmp_path_factory.mktemp("home"))
 
 
 @pytest.fixture(autouse=True, scope="session")

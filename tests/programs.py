@@ -3,8 +3,13 @@
 from __future__ import annotations
 
 import shutil
+import sys
+from pathlib import Path
 
 import pytest
+
+SHEBANG_PYTHON = Path(sys.executable).resolve()
+"""The Python outside the virtual environment. A `#!` line cannot quote a space in the checkout's path."""
 
 PACKAGES = {
     "busybox": "busybox-static",

@@ -21,6 +21,7 @@ PYTEST = r"""
 report=${BASH_REMATCH[1]} suite=${BASH_REMATCH[2]} clone=${0%/.venv/*} outcome=
 [[ $* =~ -n\ ([0-9]+) ]]
 echo "started $suite from ${clone##*/} in ${PWD##*/} with ${BASH_REMATCH[1]} workers"
+if [ -n "${PLACE-}${MESHCRON_DATA_DIR-}" ]; then echo "$suite sees $PLACE ${MESHCRON_DATA_DIR#"$PWD"} $(<agents)"; fi
 if [[ ${SKIPS-} == *$suite* ]]; then outcome='<skipped message="no root"/>'; fi
 if [ "${NO_REPORT-}" = "$suite" ]; then exit; fi
 case $suite in quick-agents | quick-root | newest-agents) name=shared ;; *) name=${suite/-/_} ;; esac
@@ -33,7 +34,9 @@ STUBS = {
     ".venv/bin/pytest": PYTEST,
     "scripts/venv": 'echo "$PWD/.venv/bin"',
     **dict.fromkeys([".ci/packages", ".ci/newest-python", ".venv/bin/python", "scripts/check"], ""),
-    **dict.fromkeys(["scripts/quickstart", "scripts/smoke-test", "scripts/cluster-status"], ""),
+    ".ci/laptop": 'PLACE=laptop exec "$@"',
+    "scripts/quickstart": 'echo "${1-running}" >agents',
+    **dict.fromkeys(["scripts/cluster", "scripts/smoke-test", "scripts/cluster-status"], ""),
 }
 
 SUITES = {
@@ -80,10 +83,23 @@ def run(tmp_path):
 def test_the_selected_lanes_run_once_and_the_others_are_listed(run, arguments, lanes):
     code, printed = run(f".ci/run {arguments}")
     assert code == 0, printed
-    clones = {lane: "newest" if lane == "newest" else "meshcron" for lane in lanes.split()}
+    clones = {lane: {"quick": "my laptop", "newest": "newest"}.get(lane, "meshcron") for lane in lanes.split()}
     expected = [(suite, clone, clone) for lane, clone in clones.items() for suite in SUITES[lane]]
-    assert re.findall(r"started (\S+) from (\S+) in (\S+)", printed) == expected
+    assert re.findall(r"started (\S+) from (.+) in (.+) with", printed) == expected
     assert re.findall(r"the (\w+) lane was left out", printed) == [lane for lane in SUITES if lane not in clones]
+
+
+def test_only_the_quick_lane_has_the_laptops_settings_and_the_exports_and_agents_of_the_readme(run):
+    _, printed = run(".ci/run")
+    expected = [(suite, "laptop /.meshcron/one running") for suite in SUITES["quick"]]
+    assert re.findall(r"(\S+) sees (.*)", printed) == expected
+
+
+def test_the_laptop_runs_nothing_if_its_settings_are_not_active(run, tmp_path):
+    shutil.copy(ROOT / ".ci/laptop", tmp_path / "laptop")
+    code, printed = run("HOME=. LOCPATH=/nonexistent TZDIR=/nonexistent ./laptop true")
+    assert code == 1
+    assert "is not active" in printed
 
 
 @pytest.mark.parametrize("arguments", ["quik", "quick time", "''", "'*'"])
@@ -112,7 +128,7 @@ def test_a_test_that_failed_or_ran_nowhere_fails_the_run(run, command, failure):
 def test_a_test_that_the_user_and_the_newest_python_skip_passes_if_root_runs_it(run):
     code, printed = run("SKIPS=quick-agents,newest-agents .ci/run quick newest")
     assert code == 0, printed
-    assert "started quick-root from meshcron" in printed
+    assert "started quick-root from my laptop" in printed
 
 
 @pytest.mark.parametrize(("processors", "workers"), [(1, "1 4"), (2, "2 5"), (4, "4 7"), (64, "8 11")])

@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -124,7 +125,7 @@ def test_the_page_has_an_example_of_each_route_which_returns_what_it_shows(tmp_p
     agent = RealAgent(tmp_path / "data", "--name", "db1", "--tag", "role=db")
     agent.start()
     try:
-        script = save_token.replace("sudo meshcron", f"{sys.executable} -m meshcron")
+        script = save_token.replace("sudo meshcron", f"{shlex.quote(sys.executable)} -m meshcron")
         variables = environment(HOME=str(tmp_path), MESHCRON_DATA_DIR=str(agent.directory))
         subprocess.run(["bash", "-ec", script], env=variables, check=True)
         for (request, expected_status), command, shown in zip(table, commands, responses, strict=True):

@@ -6,6 +6,7 @@ import asyncio
 import errno
 import os
 import pwd
+import shlex
 import signal as signals
 import subprocess
 import sys
@@ -360,7 +361,7 @@ def test_the_memory_of_all_processes_counts_together(play: Play) -> None:
     """Three processes of 60 MB in a job that may use 150 MB: all of them are killed, and the record says why."""
 
     async def scenario(stage: Stage) -> None:
-        hog = f'{sys.executable} -c "{HOG}" 60'
+        hog = f'{shlex.quote(sys.executable)} -c "{HOG}" 60'
         started = await stage.started(f"{hog} & {hog} & {hog}", limits=Limits(memory_bytes=150_000_000))
         over = await stage.event(ProcessEnded)
         assert over.ending.signal == signals.SIGKILL
@@ -374,7 +375,7 @@ def test_memory_that_is_only_reserved_does_not_count(play: Play) -> None:
     """A Go or Java program reserves gigabytes at startup, and must still run within a limit of 100 MB."""
 
     async def scenario(stage: Stage) -> None:
-        command = f'{sys.executable} -c "{RESERVES}"; sleep 1.5'
+        command = f'{shlex.quote(sys.executable)} -c "{RESERVES}"; sleep 1.5'
         assert await stage.output(command, limits=Limits(memory_bytes=100_000_000)) == f"{4 << 30}\n"
 
     play(scenario)
@@ -386,7 +387,7 @@ def test_shared_memory_counts_once(play: Play) -> None:
 
     async def scenario(stage: Stage) -> None:
         forks = "import os, time; held = bytearray(60_000_000); os.fork(); os.fork(); time.sleep(2.5)"
-        ending = await stage.run(f'{sys.executable} -c "{forks}"', limits=Limits(memory_bytes=150_000_000))
+        ending = await stage.run(f'{shlex.quote(sys.executable)} -c "{forks}"', limits=Limits(memory_bytes=150_000_000))
         assert ending.exit_code == 0
 
     play(scenario)

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import shutil
 import subprocess
-import sys
 from uuid import uuid4
 
 import pytest
 
 from meshcron.runtime.processes import launch, trampoline
 from tests.integration.runtime.job_processes import barrier
+from tests.programs import SHEBANG_PYTHON
 
-COUNT = f"""#!{sys.executable} -IS
+COUNT = f"""#!{SHEBANG_PYTHON} -IS
 import os, sys
 
 def has_name(pid):

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import re
 import shutil
-import sys
 from pathlib import Path
 from uuid import uuid4
 
@@ -13,10 +12,11 @@ import pytest
 
 from meshcron.runtime.processes.launch import RunAsPolicy
 from meshcron.runtime.processes.secrets import files_root
+from tests.programs import SHEBANG_PYTHON
 
 SCRIPTS = {
     "env bash": "#!/usr/bin/env bash\nif [[ a == a* ]]; then cat; fi\n",
-    "python": f"#!{sys.executable}\nimport sys\nprint(sys.stdin.read(), end='')\n",
+    "python": f"#!{SHEBANG_PYTHON}\nimport sys\nprint(sys.stdin.read(), end='')\n",
     "an option": "#! /bin/sh -e\ncat\nfalse\necho went on\n",
     "saved on Windows": "\ufeff#!/bin/bash\r\nif [[ a == a* ]]; then\r\n  cat\r\nfi\r\n",
 }

@@ -62,7 +62,6 @@ def test_any_config_value_is_read_or_refused_with_field_and_hint(value: object) 
     [
         ("path", "/var/lib/meshcron", Path("/var/lib/meshcron")),
         ("path", Path("relative"), Path.cwd() / "relative"),
-        ("path", "~/x", Path.home() / "x"),
         ("path", "", None),
         ("switch", True, True),
         ("switch", "OFF", False),
@@ -186,3 +185,8 @@ def test_only_ip_addresses_count_as_loopback() -> None:
         False,
         False,
     ]
+
+
+def test_a_tilde_in_a_path_is_the_home_directory(monkeypatch):
+    monkeypatch.setenv("HOME", "/home/alice")
+    assert values.path("there", "~/x") == Path("/home/alice/x")
