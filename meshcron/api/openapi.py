@@ -12,7 +12,7 @@ from typing import Any, Union, get_args, get_origin, get_type_hints
 
 import msgspec
 
-from meshcron.api.base.operation import JSON, Listing, Operation, Section
+from meshcron.api.base.operation import JSON, TEXT, Listing, Operation, Section
 from meshcron.api.base.parameters import Parameter
 from meshcron.api.base.router import Router
 from meshcron.service.schema.json_types import ErrorJson
@@ -132,7 +132,10 @@ class _Builder:
         response: Json = {"description": HTTPStatus(status).phrase, "headers": headers}
         if status in WITHOUT_BODY:
             return response
-        return response | {"content": self.content(operation.produces or _response_type(operation))}
+        content = self.content(operation.produces or _response_type(operation))
+        if operation.short:
+            content |= self.content({TEXT: str})
+        return response | {"content": content}
 
     def _parameter(self, parameter: Parameter) -> Json:
         found = {"name": parameter.name, "in": parameter.location, **self._schema(parameter.kind)}

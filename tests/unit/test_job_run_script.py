@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from meshcron.service.schema.views import encode
 from tests.programs import needs
 from tests.unit.test_scripts import SCRIPTS, run
 
@@ -86,6 +87,27 @@ def test_the_script_starts_one_run_and_exits_with_its_result(tmp_path: Path, res
 def test_a_failure_names_the_request_that_shows_each_machine(tmp_path):
     done, _ = run_against(tmp_path, [UNKNOWN, STARTED, FAILED])
     assert done.stderr.endswith(f"on each machine: {tmp_path}/installed/api GET '/v1/runs/1-m1?pretty'\n")
+
+
+@pytest.mark.parametrize("lines", [response(200, '[{"status":"failed"}]'), response(503), LOST])
+def test_without_error_lines_the_result_is_the_same(tmp_path, lines):
+    done, _ = run_against(tmp_path, [UNKNOWN, STARTED, FAILED, lines])
+    assert (done.returncode, done.stdout, len(done.stderr.splitlines())) == (7, "{}\n", 1)
+
+
+def test_only_the_executions_that_did_not_succeed_are_reported(tmp_path):
+    failed = "2030-01-01T00:00:00Z  failed   b  1s  success was expected"
+    lines = response(200, f"2030-01-01T00:00:00Z  success  a  1s\n{failed}\n")
+    done, _ = run_against(tmp_path, [UNKNOWN, STARTED, FAILED, lines])
+    assert done.stderr.splitlines()[:-1] == [failed]
+
+
+def test_the_warnings_of_a_run_go_to_standard_error(tmp_path):
+    job = {"command": '"warnings":["no"]', "warnings": ['use "exec"], %s \\', "\x1b[2J"], "hints": ["no"]}
+    started = response(200, encode(job).decode(), "x-meshcron-run: 1-m1")
+    done, _ = run_against(tmp_path, [UNKNOWN, started, response(200, header="x-meshcron-exit-code: 0")])
+    assert (done.returncode, done.stdout) == (0, "{}\n")
+    assert done.stderr == 'job-run: warning: use "exec"], %s \\\njob-run: warning: \\u001b[2J\n'
 
 
 def test_a_url_that_ends_with_v1_is_not_mistaken_for_an_old_agent(tmp_path):

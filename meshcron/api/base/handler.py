@@ -20,14 +20,16 @@ from tornado.iostream import StreamClosedError
 from tornado.web import HTTPError, RequestHandler
 
 from meshcron.api.access.auth import Credentials, Need
+from meshcron.api.base import short
 from meshcron.api.base.dry_runs import refuse_ignored_dry_run
 from meshcron.api.base.limits import has_other_keys, refuse_ignored_limits
 from meshcron.api.base.local import LocalConnection
 from meshcron.api.base.operation import Item, Listing, Operation
-from meshcron.api.base.parameters import KEY_CHARS_MAX
+from meshcron.api.base.parameters import KEY_CHARS_MAX, SHORT
 from meshcron.errors import Forbidden, InvalidRequest, MeshcronError, NoLeader, OutcomeUnknown
 from meshcron.formats.api_constants import UNIX_USER, without_ping_secret
 from meshcron.formats.audit import VIA
+from meshcron.pacing import paced
 from meshcron.service.caller import Caller, with_unix_user
 from meshcron.service.forwarder import ADDRESS_HEADER, USER_HEADER
 from meshcron.service.schema.bodies import JsonObject, parse_object, printable
@@ -65,6 +67,7 @@ ON_A_WORKER = "this machine is a worker, which has no such token; use another ma
 NOT_VERIFIED = "this agent could not verify the token when the request arrived; try again"
 
 JSON_HEADER = "application/json; charset=UTF-8"
+TEXT_HEADER = "text/plain; charset=UTF-8"
 
 
 class AuthResult(Struct, frozen=True):
@@ -156,7 +159,7 @@ class Handler(RequestHandler):
         if caller is None or caller.jobs is None:
             hint = ON_A_WORKER if caller and caller.role == "local" else ""
             raise Forbidden(f"this needs a token with the role {need}", hint)
-        operation = self.OPERATIONS.get("GET" if self.request.method == "HEAD" else self.request.method or "")
+        operation = self._operation
         caller.check_job(self.job_uid() if operation and operation.job_tokens else 0)
 
     def refuse_ignored(self, operation: Operation, body: JsonObject) -> None:
@@ -285,6 +288,16 @@ class Handler(RequestHandler):
         return cls.NEEDS.get("GET" if method == "HEAD" else method or "")
 
     @property
+    def _operation(self) -> Operation | None:
+        return self.OPERATIONS.get("GET" if self.request.method == "HEAD" else self.request.method or "")
+
+    @property
+    def _short_format(self) -> short.Format | None:
+        """How to format the response as lines; None for JSON. It never raises, because a write is already done."""
+        is_wanted = self.request.query_arguments.get(SHORT.name) in ([b"true"], [b""])
+        return self._operation.short if is_wanted and self._operation else None
+
+    @property
     def query(self) -> Query:
         return Query(self.request.query_arguments)
 
@@ -361,6 +374,8 @@ class Handler(RequestHandler):
 
     def respond(self, value: object) -> Awaitable[None] | None:
         """Sends the return value of an operation. None means that the method has written its own response."""
+        if format_ := self._short_format:
+            return self._send_lines(format_, value if isinstance(value, Listing) else Listing([[value]]))
         if isinstance(value, Listing):
             return self._send_list(value.slices, value.total)
         if value is not None:
@@ -386,6 +401,17 @@ class Handler(RequestHandler):
                 self.write((separator if started else opening) + encode(rows, self.pretty)[1:-1].strip(b"\n"))
                 started = True
         self.finish(closing if started else b"[]")
+
+    async def _send_lines(self, format_: short.Format, listing: Listing[Any]) -> None:
+        """Like `_send_list`, but sends lines of text."""
+        self.set_header("Content-Type", TEXT_HEADER)
+        if listing.total is not None:
+            self.set_header("X-Total-Count", str(listing.total))
+        for index, objects in enumerate(listing.slices):
+            if index and not await self.sent():
+                return
+            self.write(b"".join([short.encode(format_, one) async for one in paced(objects)]))
+        self.finish()
 
     def stream_as(self, media_type: str) -> None:
         """Sets the headers of a response that is sent as it is produced. By default nginx waits for a full buffer."""

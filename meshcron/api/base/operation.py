@@ -20,7 +20,8 @@ from msgspec import Struct
 
 from meshcron.api.access.auth import Need
 from meshcron.api.base.limits import Limit
-from meshcron.api.base.parameters import Parameter
+from meshcron.api.base.parameters import SHORT, Parameter
+from meshcron.api.base.short import Format
 
 JSON = "application/json"
 TEXT = "text/plain"
@@ -68,6 +69,7 @@ class Operation(Struct, frozen=True):
     job_tokens: bool = False
     limits: Sequence[Limit] = ()
     accepts_events: bool = False
+    short: Format | None = None
 
     @property
     def fields(self) -> Collection[str]:
@@ -92,6 +94,7 @@ def operation(
     job_tokens: bool = False,
     limits: Sequence[Limit] = (),
     accepts_events: bool = False,
+    short: Format | None = None,
 ) -> Callable[[Callable[..., Any]], Method]:
     """Declares a handler method, and sends its return value as JSON.
 
@@ -101,9 +104,12 @@ def operation(
     a token for the job that the request is about (`Handler.job_uid`).
 
     `limits` are the names that a write refuses, because ignoring them would do more than the client has asked for.
-    `accepts_events` marks a target of webhooks, whose body may be another system's event.
+    `accepts_events` marks a target of webhooks, whose body may be another system's event. `short` formats the
+    response to `?short=true`.
     """
     status, accepted = statuses[0], body or optional_body
+    if short:
+        parameters = (*parameters, SHORT)
 
     def declare(function: Callable[..., Any]) -> Method:
         def call(handler: Responder, *arguments: str) -> Awaitable[None] | None:
@@ -131,6 +137,7 @@ def operation(
             job_tokens,
             limits,
             accepts_events,
+            short,
         )
         vars(wraps(function)(method))["operation"] = declared
         return method

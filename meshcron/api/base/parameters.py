@@ -36,6 +36,8 @@ PAGE = (
 Pairs = Annotated[list[str], about("Each item is KEY=VALUE. All must match.")]
 TAGS = Parameter("tags", Pairs)
 
+SHORT = Parameter("short", Annotated[Literal["true"], about("Respond with lines of text instead of JSON.")])
+
 IDEMPOTENCY_KEY = Parameter(
     "Idempotency-Key",
     Annotated[

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Annotated, ClassVar, TypedDict
 from urllib.parse import quote
 
+from meshcron.api.base import short
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.limits import HOSTS, MACHINES, NAMES, Limit
 from meshcron.api.base.operation import Listing, Section, operation
@@ -78,7 +79,7 @@ TagChanges = Annotated[dict[str, str | None], about("The tags to assign, such as
 
 
 class MembersHandler(Handler):
-    @operation(Section.CLUSTER, "local", "List the members", *PAGE)
+    @operation(Section.CLUSTER, "local", "List the members", *PAGE, short=short.member)
     def get(self) -> Listing[MemberJson]:
         return self.table([member_json(each) for each in self.context.service.cluster.member_views()])
 

@@ -10,6 +10,7 @@ from typing import Annotated, Any, ClassVar, Literal, TypedDict
 from msgspec import to_builtins
 
 from meshcron.api.access.auth import secret_of
+from meshcron.api.base import short
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Section, operation
 from meshcron.domain.diagnosis import Diagnosis, EtcdHealth
@@ -81,7 +82,7 @@ class Health(TypedDict):
 class StatusHandler(Handler):
     LOCAL: ClassVar = True
 
-    @operation(Section.CLUSTER, "local", "Show the status of this agent")
+    @operation(Section.CLUSTER, "local", "Show the status of this agent", short=short.agent_warnings)
     def get(self) -> StatusJson:
         return status_json(self.context.service.cluster.agent_view(), self.context.service.cluster.member_views())
 

@@ -7,6 +7,7 @@ from typing import Annotated, Literal, TypedDict
 
 from msgspec.structs import replace
 
+from meshcron.api.base import short
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.job_list import QUERY
 from meshcron.api.base.job_writes import (
@@ -60,6 +61,7 @@ save_operation = operation(
     RUN_ID,
     body=JobInput,
     statuses=(201,),
+    short=short.job,
 )
 
 
@@ -72,7 +74,7 @@ class RenameInput(TypedDict):
 
 
 class JobsHandler(Handler):
-    @operation(Section.JOBS, "viewer", "List the jobs", *QUERY, RECENT, *PAGE)
+    @operation(Section.JOBS, "viewer", "List the jobs", *QUERY, RECENT, *PAGE, short=short.job)
     async def get(self) -> Listing[JobJson]:
         service, lists = self.context.service, self.context.job_lists
         recent = self.query.whole("recent", 1, RECENT_MAX) or 0

@@ -7,7 +7,7 @@ import sys
 from itertools import count
 from typing import TYPE_CHECKING
 
-from meshcron.api.base import job_writes
+from meshcron.api.base import job_writes, short
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.limits import HOSTS, MACHINES, Limit
 from meshcron.api.base.operation import Listing, Section, operation
@@ -61,7 +61,14 @@ HISTORY_LIMIT = Limit(
 
 class NewestFirstHandler(Handler):
     @operation(
-        Section.EXECUTIONS, "viewer", "List executions, newest first", *PAGE, OUTPUT_SIZE_LIMIT, STATUS, job_tokens=True
+        Section.EXECUTIONS,
+        "viewer",
+        "List executions, newest first",
+        *PAGE,
+        OUTPUT_SIZE_LIMIT,
+        STATUS,
+        job_tokens=True,
+        short=short.execution,
     )
     async def get(self, name: str) -> Listing[ExecutionJson]:
         return await _of_job(self.context.service, name, self.query, descending=True)
@@ -83,7 +90,14 @@ class OldestFirstHandler(NewestFirstHandler):
     """`/v1/executions/{name}`: the path and order of docs/reference/rest-api.md."""
 
     @operation(
-        Section.EXECUTIONS, "viewer", "List executions, oldest first", *PAGE, OUTPUT_SIZE_LIMIT, STATUS, job_tokens=True
+        Section.EXECUTIONS,
+        "viewer",
+        "List executions, oldest first",
+        *PAGE,
+        OUTPUT_SIZE_LIMIT,
+        STATUS,
+        job_tokens=True,
+        short=short.execution,
     )
     async def get(self, name: str) -> Listing[ExecutionJson]:
         return await _of_job(self.context.service, name, self.query, descending=False)

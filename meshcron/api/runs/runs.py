@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Annotated, TypedDict
 
-from meshcron.api.base import job_writes
+from meshcron.api.base import job_writes, short
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.job_writes import check
 from meshcron.api.base.limits import HOSTS, MACHINES, TAGS, Limit
@@ -97,7 +97,14 @@ class RunHandler(Handler):
         return uid_of_run(self.path_args[0])
 
     @operation(
-        Section.RUNS, "viewer", "List the executions of a run", *PAGE, OUTPUT_SIZE_LIMIT, OVER_HEADER, job_tokens=True
+        Section.RUNS,
+        "viewer",
+        "List the executions of a run",
+        *PAGE,
+        OUTPUT_SIZE_LIMIT,
+        OVER_HEADER,
+        job_tokens=True,
+        short=short.execution,
     )
     async def get(self, run_id: str) -> Listing[ExecutionJson]:
         service = self.context.service

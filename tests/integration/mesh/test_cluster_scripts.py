@@ -130,7 +130,7 @@ def test_the_examples_of_the_readme_can_be_pasted_after_the_quickstart(script: S
     assert sorted(re.findall(r"(?m)^(\w+): .* /$", lan)) == ["one", "two"]
     assert results(api) == {(name, "success", "Linux") for name in ("one", "two", "three")}
     _, listed = scripts.split('{"over":true,"status":"success","exit_code":0}\n')
-    assert results(listed) == {("one", "success", "new"), ("two", "success", "new")}
+    assert sorted(re.findall(r"(?m)^\S+  success  (\w+) .* new version$", listed)) == ["one", "two"]
     assert (tmp_path / ".meshcron/one").stat().st_mode & 0o077 == 0  # an example stores a token there
 
 

@@ -1,0 +1,81 @@
+"""The scripts with `--short` and a real agent, also with BusyBox's tools and bash's compatibility mode for 3.2."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from tests.integration.agent.real_agent import RealAgent
+from tests.programs import needs, required
+from tests.unit.test_scripts import run
+
+pytestmark = needs("curl")
+
+COMMAND = "printf '\\33[1mfatal: \"ö\"\\302\\233\\n'\n\techo \u202e; exit 3"
+COMMAND_SHOWN = "printf '\\33[1mfatal: \"ö\"\\302\\233\\n' echo \ufffd; exit 3"
+ERROR = 'exit code 3: fatal: "ö"\ufffd'
+
+
+@pytest.fixture(scope="module")
+def agent(tmp_path_factory):
+    real = RealAgent(tmp_path_factory.mktemp("agent") / "data", "--name", "db1", "--tag", "role=db")
+    real.start()
+    try:
+        yield real
+    finally:
+        assert real.stop() == 0
+
+
+@pytest.fixture(params=["gnu", "busybox"])
+def script(request, agent, tmp_path):
+    variables = {"MESHCRON_DATA_DIR": agent.directory}
+    if request.param == "busybox":
+        for program in "bash", "curl":
+            (tmp_path / program).symlink_to(required(program))
+        for program in "dirname", "grep", "readlink", "sed", "sleep", "stat":
+            (tmp_path / program).symlink_to(required("busybox"))
+        variables |= {"PATH": tmp_path, "BASH_COMPAT": "3.2"}
+    yield lambda *arguments: run(*arguments, **variables)
+    for name in agent.jobs():
+        agent.call("DELETE", f"/v1/jobs/{name}")
+
+
+def rows(done):
+    assert (done.returncode, done.stderr) == (0, "")
+    return [re.split(" {2,}", line) for line in done.stdout.splitlines()]
+
+
+def test_a_job_and_its_failure_take_one_line_whatever_their_text(script, agent):
+    added = rows(script("job-add", "--short", "a", "@manually", COMMAND))
+    assert added == [["a", "new", "@manually", "-", COMMAND_SHOWN]]
+    assert rows(script("job-list", "--short")) == added
+    assert rows(script("executions", "--short", "a")) == []
+
+    failed = script("job-run", "--wait", "a")
+    assert (failed.returncode, failed.stdout) == (3, '{"over":true,"status":"failed","exit_code":3}\n')
+    listed = script("executions", "a", "--short")
+    [(_, status, machine, _, error)] = rows(listed)
+    assert (status, machine, error) == ("failed", "db1", ERROR)
+    assert failed.stderr.startswith(listed.stdout)
+    reason = agent.call("GET", "/v1/jobs/a")["health"]["reason"]
+    assert rows(script("job-list", "--short")) == [["a", "failed", "@manually", "-", reason]]
+
+
+def test_the_warnings_of_a_job_follow_its_line(script, agent):
+    warnings = agent.add("a", tags={"role": "none"})["warnings"]
+    added = rows(script("job-add", "--short", "a", "@manually", "true", "role=none"))
+    assert added[1:] == [[f"warning: {text}"] for text in warnings]
+
+
+def test_an_option_of_an_unquoted_command_is_not_taken_for_ours(script, agent):
+    assert script("job-add", "a", "@daily", "hostname", "--short").returncode == 2
+    assert agent.jobs() == []
+
+
+def test_the_status_has_a_line_for_each_machine_and_warning(script, agent):
+    agent.call("POST", "/v1/pause")
+    machine, *warnings = rows(script("cluster-status", "--short"))
+    agent.call("POST", "/v1/unpause")
+    assert machine == ["db1", "online", "leader", "127.0.0.1", agent.call("GET", "/v1/")["agent"]["version"], "role=db"]
+    assert ["warning: the cluster is paused"] in warnings
