@@ -125,12 +125,15 @@ def _suggestions(ctx: click.Context, typed: str, args: Sequence[str], known: Seq
         for ours, names in EQUIVALENTS:
             if words in names.split(", ") and ours in known:
                 return [ours]
-    if _path(ctx) == "edit":
-        from meshcron.cli.jobs.set_job import set_  # noqa: PLC0415 - loads the table of job fields
-
-        if typed in _options(ctx, set_):
-            return [f"meshcron set NAME {typed}"]
+    if _path(ctx) == "edit" and _is_option_of_set(ctx, typed):
+        return [f"meshcron set NAME {typed}"]
     return _corrections(typed, known)
+
+
+def _is_option_of_set(ctx: click.Context, typed: str) -> bool:
+    root = ctx.find_root().command
+    command = root.get_command(ctx, "set") if isinstance(root, click.Group) else None
+    return command is not None and typed in _options(ctx, command)
 
 
 def _corrections(typed: str, known: Iterable[str]) -> list[str]:
