@@ -57,7 +57,7 @@ def admitted(port, cluster, job, headers):
         for method in handler.methods():
             if handler.need(method) == "open":
                 continue
-            body = {"agents": ["agent1"]} if method == "POST" else None
+            body = {"agents": ["agent1"]} if path.endswith("/run-on") else None
             response = Client(port)(method, f"{url}?job={job}", body, {"Origin": f"http://127.0.0.1:{port}"} | headers)
             if response.status != 403:
                 found[f"{method} {path}"] = response.status
