@@ -93,9 +93,10 @@ _HISTORY = (
         "history.runs",
         Integer(1, HISTORY_RUNS_MAX),
         Group.METADATA,
-        "Runs to keep",
-        "The maximum number of runs in the history. If both limits have their default, the job also keeps its last 20 "
-        "failed runs within 30 days, and its last run at any age.",
+        "Records to keep",
+        "The maximum number of records in the history. Each machine and attempt has one, so 10 keep about five runs on "
+        "two machines. If both limits have their default, the job also keeps its last 20 failed runs "
+        "within 30 days, and its last run at any age.",
     ),
     Field(
         "history.days",

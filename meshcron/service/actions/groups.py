@@ -7,7 +7,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from meshcron.domain.model import uid_of_run
+from meshcron.domain.model import HOST_TAG, Job, has_tags, uid_of_run, without_counts
 from meshcron.domain.pauses import pausing_failures
 from meshcron.domain.results import FAILURES
 from meshcron.domain.run_variables import given
@@ -106,4 +106,21 @@ def _plan_newest_failure(service: Service, caller: Caller, statuses: Statuses, n
         return "started manually with variables"
     if pausing_failures(attrs.job):
         plan = replace(plan, warnings=(*plan.warnings, "its schedule stays paused until you resume the job"))
+    if paused := _paused_places(service, attrs.job, plan):
+        plan = replace(plan, warnings=(*plan.warnings, f"it can run on paused machines: {listed(paused)}"))
     return "a later run exists, so a repeat would be a backfill" if plan.is_backfill else (run_id, plan)
+
+
+def _paused_places(service: Service, job: Job, plan: Rerun) -> list[str]:
+    """The paused tags and machines that a repeat may use. No pause stops a manual run."""
+    _, pauses = service.pauses()
+    active = [one for one in pauses if one.covers(service.cluster.cluster_wall_us())]
+    if not active:
+        return []
+    members = service.cluster.member_views()
+    if plan.on:
+        used = [one for one in members if one.name in plan.on]
+    else:
+        used = [one for one in members if has_tags(without_counts(job.tags), one.tags, one.facts)]
+    tags = [pause.tag for pause in active if any(pause.selects(one.tags, one.facts) for one in used)]
+    return [tag.removeprefix(f"{HOST_TAG}=") for tag in tags]

@@ -136,7 +136,8 @@ def test_a_request_fails_at_a_redirect_that_only_corrects_its_url(
     code, output = run(method, url.format(**nginx.origins), body)
     host = url.format(**nginx.origins).split("/")[2]
     error = f"The request to {host} failed: the server returned {status} instead of processing the {method}"
-    assert (code, output) == (1, [f"{error}. Correct the URL: {remedy.format(**nginx.origins)}"])
+    remedies = f"Correct the URL: {remedy.format(**nginx.origins)}. If it was processed, set expectCode to {status}"
+    assert (code, output) == (1, [f"{error}. {remedies}"])
     assert application.received == []
 
 

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from meshcron.domain.constants import DAY_US, INDEFINITE_US, PAUSED_BY_FAILURES
 from meshcron.domain.model import MONITOR, Status
+from meshcron.domain.pauses import Paused
 from meshcron.domain.reasons import MISSED
 from meshcron.errors import OutcomeUnknown
 from meshcron.formats.pending import Join
@@ -234,6 +235,15 @@ def test_run_all_again_says_that_a_job_stays_paused_after_its_failures(admin, cl
     fail(cluster, "abc")
     items = re.findall(r"(?s)<li>\s*<b>(.*?)</li>", submit(admin, page(admin, "/ui/"), do="run_all"))
     assert [(one[0], "stays paused" in one) for one in items] == [("a", False), ("b", True), ("c", False)]
+
+
+def test_run_all_again_names_the_paused_tags_that_a_job_can_use(admin, cluster):
+    cluster.add_job("b", tags={"role": "db"})
+    fail(cluster, "abc")
+    pauses = Paused("role=web"), Paused("role=mail"), Paused("meshcron.os=linux", until_wall_us=NOW_US - DAY_US)
+    cluster.paused_parts = {one.tag: one for one in pauses}
+    items = re.findall(r"(?s)<li>\s*<b>(.*?)</li>", submit(admin, page(admin, "/ui/"), do="run_all"))
+    assert [re.findall(r"paused machines: (.*?)\)", one) for one in items] == [["role=web"], [], ["role=web"]]
 
 
 FAILING = "/ui/jobs?status=failed"

@@ -72,7 +72,7 @@ def test_settings_shows_retention_limits_and_versions(visit: Visit) -> None:
         output_max_bytes=10 * 2**20, output_total_max_bytes=3 * 2**29, output_orphan_age_us=7 * 86400 * SECOND_US
     )
     shown = words(page(browser.sign_in("admin"), PATH))
-    assert "100 runs, 30 days" in shown
+    assert "100 records, 30 days" in shown
     assert "10 MiB on each machine output_max" in shown
     assert "1.5 GiB, oldest deleted first output_total_max" in shown
     assert "7 days output_orphan_age" in shown
