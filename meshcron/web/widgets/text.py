@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from datetime import UTC, datetime, tzinfo
 
 from meshcron.domain.constants import DAY_US, INDEFINITE_US, SECOND_US
@@ -18,6 +19,8 @@ KIB = 1024
 
 WITHOUT_ZONE = ("@at", "@every", "@reboot")
 """Schedules that mean the same in every time zone."""
+
+DELETION = "This permanently deletes the history. An admin can restore the definition. Runs in progress continue."
 
 WEEKDAY_US = 5 * DAY_US
 """Up to this far ahead, the weekday is enough to name a day."""
@@ -72,6 +75,11 @@ class Times:
     def zone_name(self, wall_us: int = 0) -> str:
         """Abbreviation of the zone, such as `CET`."""
         return self.local(wall_us or self.now_us).tzname() or ""
+
+    def zone_note(self, instants_us: Iterable[int]) -> str:
+        """The zone for the heading of these times: `(CET)`, or `(CET/CEST)` across a change. 0 is no time."""
+        names = dict.fromkeys(self.zone_name(wall_us) for wall_us in instants_us if wall_us)
+        return f"({'/'.join(names)})" if names else ""
 
     def when(self, wall_us: int) -> Markup:
         """`25 min ago`, `in 7 min`."""

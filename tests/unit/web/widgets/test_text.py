@@ -74,3 +74,8 @@ def test_the_description_of_a_schedule_names_its_time_zone_or_its_parent_jobs() 
     assert schedule_words("Every 10 seconds", job) == "Every 10 seconds"
     after = replace(job, schedule="@manually", parent_jobs=("backup", "dump"))
     assert schedule_words("Only when asked to", after) == "After backup, dump"
+
+
+def test_a_heading_names_the_zones_of_the_times_below_it():
+    lists = [0], [NOW_US, NOW_US + DAY_US], [NOW_US, NOW_US + 180 * DAY_US]
+    assert [BERLIN.zone_note(one) for one in lists] == ["", "(CET)", "(CET/CEST)"]
