@@ -11,11 +11,11 @@ from tornado.httputil import HTTPHeaders
 
 from meshcron.api.base.handler import Handler
 from meshcron.domain.commands import JobResponse, JobView
-from meshcron.domain.model import Job
+from meshcron.domain.model import Job, is_backfill_run
 from meshcron.errors import InvalidRequest, PreconditionFailed, UnknownJob
 from meshcron.service.actions.delivery import undelivered
 from meshcron.service.actions.jobs import NO_JOB, Precondition, edit_job, save_job
-from meshcron.service.advice import timing
+from meshcron.service.advice import one_shots, timing
 from meshcron.service.advice.review import Review
 from meshcron.service.advice.writes import dropped_fields, paused_cluster
 from meshcron.service.schema import forms
@@ -122,6 +122,8 @@ def write_response(handler: Handler, response: JobResponse, warnings: Sequence[s
         handler.set_header("X-Meshcron-Open", ",".join(map(quote, response.open_executions[:OPEN_SHOWN_MAX])))
     if response.run_id:
         handler.set_header("X-Meshcron-Run", response.run_id)
+    if response.run_id and not is_backfill_run(response.run_id):  # the plan of a rerun already has this warning
+        warnings = [*warnings, *(one for one in one_shots.of_manual_run(response.view) if one not in warnings)]
     job = job_response(handler, response.view, warnings)
     if "Idempotency-Key" in handler.request.headers:
         job.pop("health", None)  # it changes without the job, and a repeated request must get the same response
@@ -159,6 +161,8 @@ async def put(handler: Handler, body: JsonObject, name: str | None) -> JobJson:
     handler.set_header("Location", f"/v1/jobs/{quote(response.view.job.name)}")
     more += dropped_fields(body, stored.job, response.view.job) if stored else paused_cluster(service)
     more += edit_warnings(handler, stored, response) + await undelivered(service, [response.view.uid])
+    if "runoncreate" in handler.query:
+        more += one_shots.of_manual_run(response.view)
     return await advised_response(handler, response, body, more, is_patch=False)
 
 

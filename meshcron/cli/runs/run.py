@@ -231,6 +231,7 @@ def follow(
             outcome = failure.outcome if isinstance(failure, ApiFailure) else ""
             if failure.exit_code == NOT_FOUND and is_deleted_by_success(outcome, job):
                 screen.note(f'"{job["name"]}" was removed: an ephemeral job is removed after it succeeds')
+                screen.hint('Its output was deleted with it. To try a command and keep its output, use "meshcron exec"')
                 return []
             if outcome:
                 raise Failure(f'the result is unknown: "{job["name"]}" or its history was deleted', NOT_FOUND) from None

@@ -24,6 +24,7 @@ from meshcron.errors import Conflict, InvalidRequest, UnknownExecution
 from meshcron.formats.backfills import is_backfill_time
 from meshcron.formats.protocol import Change
 from meshcron.service.actions.runs import check_run, run_job, variable_warnings
+from meshcron.service.advice.one_shots import of_manual_run
 from meshcron.service.caller import Caller
 from meshcron.service.edits import is_changed_for_rerun
 from meshcron.service.reads.executions import definitions, searched_definition
@@ -134,6 +135,8 @@ def _checked(service: Service, caller: Caller, plan: Rerun) -> Rerun:
         service.catalog, job.name, time_us, now_us, requested_us=plan.as_of_us
     )
     warnings = [*plan.warnings, *variable_warnings(service, job.name, plan.env)]
+    if not is_backfill:
+        warnings += of_manual_run(service.job(job.name))
     has_next = not job.disabled and (job.parent_jobs or service.job(job.name).next_wall_us)
     can_collide = bool(time_us) and job.concurrency == "replace" if _has_logical_times(service) else is_backfill
     if can_collide and has_next and job.concurrency in OVERLAP_WARNINGS:
@@ -194,7 +197,9 @@ def _machines(service: Service, job: Job, records: Sequence[Execution]) -> tuple
 
 def _failed_machines(service: Service, view: JobView, records: Sequence[Execution]) -> tuple[str, ...]:
     if service.run_goes_on(records[0].run_id):
-        raise Conflict("run", "this run has not ended yet", "wait until it has ended")
+        raise Conflict(
+            "run", "this run has not ended yet", f"wait until it has ended, or: meshcron kill {records[0].run_id}"
+        )
     if not (names := unfinished_machines(run_of(records, service.cluster.cluster_wall_us()))):
         raise Conflict("run", "this run did not fail on any machine", "repeat the whole run")
     for child in (one.job for one in service.jobs(view.dependents)):

@@ -1,4 +1,4 @@
-"""Warnings about a write to an `@at` job whose time has already run, or whose waiting run the write cancels."""
+"""Warnings about an `@at` job whose time has already run, or whose run a write or a manual run cancels."""
 
 from __future__ import annotations
 
@@ -6,7 +6,9 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
+from meshcron.domain.commands import JobView
 from meshcron.domain.model import Job, Status, is_scheduled_run
+from meshcron.domain.pauses import time_words
 from meshcron.domain.reasons import RESCHEDULED
 from meshcron.service.advice.remedies import Advice
 from meshcron.service.advice.timing import first_tick
@@ -26,6 +28,16 @@ def of_write(service: Service, job: Job) -> Iterator[Advice]:
         yield Advice("schedule", ALREADY_RUN, ("to run it again, choose another time",))
     if _cancels(service, job):
         yield Advice("schedule", "the new time cancels the attempts for the previous time that had not started")
+
+
+def of_manual_run(view: JobView) -> list[str]:
+    """A warning if a success would delete an ephemeral job before its time. A job with children is never deleted."""
+    job = view.job
+    if not (job.ephemeral and job.runs_once and view.next_wall_us) or job.disabled or view.dependents:
+        return []
+    return [
+        f'"{job.name}" is ephemeral, so a success deletes it and cancels its run at {time_words(view.next_wall_us)}'
+    ]
 
 
 def _cancels(service: Service, job: Job) -> bool:

@@ -33,6 +33,7 @@ from meshcron.service.sources import Explained
 from meshcron.web import job_choices, job_form, saved_advice
 from meshcron.web.job_choices import CONTAINERS, PRESET, PRESETS, SCHEDULE_SHOWN, WHERE, WHERE_SHOWN, WhereChoice
 from meshcron.web.page import Page
+from meshcron.web.run_now import asks_first
 from meshcron.web.widgets import form_fields, job_yaml, links, where
 from meshcron.web.widgets.form_fields import FormFields
 from meshcron.web.widgets.job_fields import (
@@ -153,6 +154,8 @@ class JobForm(Page):
         advised = saved_advice.parameters(service, stored.job, saved.view.job)
         if form.get("do") != "run":
             self.go(links.page_url("jobs", name, **advised))
+            return
+        if asks_first(self, [name], links.page_url("jobs", name, **advised)):
             return
         try:
             started = await run_job(service, self.caller, name)

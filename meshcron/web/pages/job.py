@@ -28,11 +28,12 @@ from meshcron.web import confirmations, job_status, saved_advice
 from meshcron.web.page import Page, unknown_action
 from meshcron.web.pages.run import machines_to_retry
 from meshcron.web.problems import problems_of
+from meshcron.web.run_now import asks_first
 from meshcron.web.widgets import chain, charts, job_summary, links, where
 from meshcron.web.widgets.form_fields import FormFields
 from meshcron.web.widgets.job_fields import variables
 from meshcron.web.widgets.markup import Markup, join, tag
-from meshcron.web.widgets.text import Times, end_of_pause, schedule_words
+from meshcron.web.widgets.text import DELETION, Times, end_of_pause, schedule_words
 
 RUNS_SHOWN = 15
 NEXT_SHOWN = 5
@@ -103,6 +104,8 @@ class JobPage(Page):
         match form.get("do"):
             case "run":
                 env = forms.run_form({"env": variables(form.get("env", ""))})
+                if asks_first(self, [name], links.job_url(name), [(key, form.get(key, "")) for key in ("env", "on")]):
+                    return
                 started = await run_job(service, self.caller, name, env=env, on=(form["on"],) if form.get("on") else ())
                 self.go(links.page_url("runs", started.run_id, job=name))
             case "enable" | "disable" as action:
@@ -154,8 +157,7 @@ class JobPage(Page):
         offline = self.context.service.offline()
         if away := [one.name for one in self.context.service.catalog.holders.of(view.uid) if one.node_id in offline]:
             warning = f"Offline machines keep running the job until they are back: {where.named(away)}. {warning}"
-        effect = "The job and its history are deleted permanently."
-        self.confirm(f"Delete the job {name}?", effect, "Delete", links.job_url(name), {"do": "delete"}, warning)
+        self.confirm(f"Delete the job {name}?", DELETION, "Delete", links.job_url(name), {"do": "delete"}, warning)
 
     async def _graph(self, view: JobView, times: Times) -> Markup:
         """The dependency graph, with the state that the Jobs page shows for each job."""

@@ -27,6 +27,7 @@ from meshcron.web import confirmations, saved_advice
 from meshcron.web.group_actions import GroupAction
 from meshcron.web.job_status import ALIASES, FILTERS, RANKS, count_groups, is_in, of_all
 from meshcron.web.page import Page, unknown_action
+from meshcron.web.run_now import asks_first
 from meshcron.web.widgets import charts, links, where
 from meshcron.web.widgets.markup import Markup
 from meshcron.web.widgets.text import end_of_pause, schedule_and_zone
@@ -185,6 +186,8 @@ class JobsPage(Page):
             return
         if action not in ACTIONS:
             raise unknown_action()
+        if action == "run" and asks_first(self, names, url, [("pick", name) for name in names]):
+            return
         until_us = end_of_pause(form.get("until", ""), self.times()) if action == "pause" else 0
         failed = []
         for name in names:

@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+import html
+import re
+
 import pytest
 
 from tests.integration.agent.real_agent import wait_for
+from tests.integration.agent.test_change_warnings import signed_in
 from tests.integration.agent.test_changes import agent
 from tests.integration.agent.test_timing_warnings import WAYS, edited, passed_job
 from tests.integration.cli.agent_cli import cli
+from tests.unit.web.job_form import fields
+from tests.unit.web.reading import page
 
 __all__ = ["agent", "cli"]
 
@@ -49,5 +55,51 @@ def test_a_new_time_says_that_it_cancels_the_retry(agent, way):
 
 def test_run_wait_succeeds_if_its_run_has_deleted_the_job(agent, cli):
     agent.call("POST", "/v1/jobs", {"name": "once", "schedule": "@manually", "command": "true", "ephemeral": True})
-    cli("run", "once", "--wait")
+    assert "warning" not in cli("run", "once", "--wait").stderr
     assert is_gone(agent, "once")
+
+
+LATER = "@at 2099-01-01T00:00:00Z"
+CANCELS = "a success deletes it and cancels its run at 2099-01-01 00:00 UTC"
+
+
+def test_each_manual_run_of_an_ephemeral_job_before_its_time_warns_once(agent, cli):
+    assert cli("add", "early", LATER, "--ephemeral", "--run-now", "--", "false").stderr.count(CANCELS) == 1
+    wait_for(lambda: agent.call("GET", "/v1/jobs/early")["error_count"], "the first run")
+    (failed,) = agent.call("GET", "/v1/jobs/early/executions")
+    assert cli("run", "early", "--again", failed["run_id"], "--wait", code=1).stderr.count(CANCELS) == 1
+    assert CANCELS not in cli("run", "early", "--as-of", "2020-01-01", "--wait", code=1).stderr  # a backfill
+    assert CANCELS not in cli("set", "early", "--", "true").stderr
+    messages = cli("run", "early", "--wait").stderr
+    assert (messages.count(CANCELS), '"meshcron exec"' in messages, is_gone(agent, "early")) == (1, True, True)
+
+
+def test_a_manual_run_that_cancels_nothing_has_no_warning(cli):
+    cli("add", "kept", LATER, "--", "true")
+    cli("add", "disabled", LATER, "--ephemeral", "--disabled", "--", "true")
+    cli("add", "parent", LATER, "--ephemeral", "--", "true")
+    cli("add", "child", "--parent", "parent", "--", "true")
+    assert [cli("run", name).stderr for name in ("kept", "disabled", "parent")] == ["", "", ""]
+
+
+@pytest.mark.parametrize("path", ["/ui/jobs/asked", "/ui/jobs", "/ui/jobs/asked/edit"])
+def test_each_button_asks_before_it_runs_an_ephemeral_job_early(agent, cli, path):
+    cli("add", "asked", LATER, "--ephemeral", "--", "true")
+    browser = signed_in(agent)
+    form = fields(page(browser, "/ui/jobs/asked/edit"))
+    question = browser.post(path, **form | {"do": "run", "pick": "asked"} | ({} if "edit" in path else {"on": ""}))
+    assert CANCELS in question.body.decode()
+    assert agent.call("GET", "/v1/jobs/asked/executions") == []
+
+    url, inputs = re.findall(r'(?s)class="confirm" method="post" action="(.*?)"(.*?)</form>', question.body.decode())[0]
+    browser.post(html.unescape(url), re.findall(r'name="(\w+)" value="(.*?)"', inputs))
+    wait_for(lambda: is_gone(agent, "asked"), "the deletion")
+
+
+def test_the_refusal_to_repeat_a_run_names_the_command_that_cancels_its_retry(agent, cli):
+    agent.call("POST", "/v1/jobs", passed_job("retried", command="false", retries=1, retry_delay="1h"))
+    path = "/v1/jobs/retried/executions"
+    wait_for(lambda: [one["status"] for one in agent.call("GET", path)] == ["failed"], "the first attempt")
+    repeat = ("run", "retried", "--again", agent.call("GET", path)[0]["run_id"], "--only-failed")
+    cli(*cli(*repeat, code=2).stderr.partition("or: meshcron ")[2].split())
+    assert "Started" in cli(*repeat).stdout

@@ -154,7 +154,9 @@ def test_the_run_again_button_uses_the_machine_chosen_for_the_original_run(admin
 
 def test_deleting_a_job_needs_confirmation(admin, cluster):
     cluster.add_job("a")
-    assert words(admin.send("/ui/jobs/a", do="ask-delete").body.decode()).startswith("Delete the job a?")
+    assert words(admin.send("/ui/jobs/a", do="ask-delete").body.decode()).startswith(
+        "Delete the job a? This permanently deletes the history. An admin can restore the definition."
+    )
     assert cluster.commands == []
     assert admin.send("/ui/jobs/a", do="delete").headers["Location"] == "/ui/jobs"
     assert cluster.views == {}
