@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 import click
 
-from meshcron.cli.base.client import Client
+from meshcron.cli.base.client import Client, Query, url_path
+from meshcron.cli.base.failures import Failure
 from meshcron.cli.base.options import NAME, with_client, with_screen
 from meshcron.cli.base.screen import Screen, pairs, terminal_width
 from meshcron.cli.jobs.jobs import Job, get_job, is_monitor, where, zone
-from meshcron.cli.runs.executions import last_error
 from meshcron.cli.status.standalone import note_text, notes_of
 from meshcron.cli.status.state import paused_job, reason, state
+from meshcron.domain.excerpts import excerpt_of
 from meshcron.domain.field_types import Duration, Field, Time
 from meshcron.domain.job_fields import ALL_FIELDS, FIELDS, MONITOR_KEYS, default_of, keys_of
+from meshcron.domain.results import FAILURES
 from meshcron.text.durations import go_format
 from meshcron.text.times import NEVER
 
@@ -27,6 +31,9 @@ TIMES = keys_of(Time) - {"paused_until"} | {"next", "last_success", "last_error"
 TRUE_BY_DEFAULT = frozenset(field.key for field in FIELDS if default_of(field) is True)
 """Boolean keys that `show` also prints when they are false."""
 
+RECORDS_MAX = 100
+"""How many of a job's newest records are searched for its last failure."""
+
 
 @click.command()
 @NAME
@@ -39,7 +46,7 @@ def show(client: Client, screen: Screen, name: str) -> None:
 
 
 def _print_job(client: Client, screen: Screen, job: Job) -> None:
-    error = last_error(client, job) if terminal_width() else ""
+    error = _last_error(client, job) if terminal_width() else ""
     runs = f"{job['success_count']} succeeded, {job['error_count']} failed"
     job["timezone"] = zone(job)
     paused = paused_job(screen, job)
@@ -56,6 +63,21 @@ def _print_job(client: Client, screen: Screen, job: Job) -> None:
     first = [("name", job["name"]), ("description", description), ("where", where(job))]
     rows = [*first, *request, *_details(screen, job), ("error", error), ("runs", runs)]
     screen.fields(rows, {"health", "description", "error"})
+
+
+def _last_error(client: Client, job: Job) -> str:
+    """The error line in the output of a job's last run; "" unless that run failed and is still in the history."""
+    last = job.get("last_run") or {}
+    if last.get("status") not in FAILURES:
+        return ""
+    query: Query = {"_start": 0, "_end": RECORDS_MAX, "_order": "DESC", "output_size_limit": 0}
+    with suppress(Failure):  # the job itself can be shown without its history
+        for one in client.get(url_path("jobs", job["name"], "executions"), query):
+            is_on_failed_machine = one["node_name"] in last["agents"] or not one["node_name"]
+            if one["status"] == last["status"] and is_on_failed_machine and not one.get("backfill"):
+                record = client.get(url_path("executions", job["name"], one["id"]), wait_for_leader=False)
+                return excerpt_of(record.get("output", "")).error
+    return ""
 
 
 def _details(screen: Screen, job: Job) -> list[tuple[str, object]]:

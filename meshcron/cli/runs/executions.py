@@ -58,10 +58,6 @@ SHOWN = 20
 
 SHOWN_MAX = 1000
 
-
-PAGE_SIZE = 100
-"""How many executions are read at once to find the last one that started. It is usually among the first few."""
-
 MS_US = 1000
 
 
@@ -210,20 +206,6 @@ def ending(execution: Execution) -> str:
 def is_merged(execution: Execution) -> bool:
     """Whether a record only counts older runs of a standalone job. Its reason has their numbers."""
     return str(execution["reason"]).startswith(MERGED)
-
-
-def last_error(client: Client, job: Job) -> str:
-    """The error line in the output of a job's last run; "" unless that run failed and is still in the history."""
-    last = job.get("last_run") or {}
-    if last.get("status") not in results.FAILURES:
-        return ""
-    with suppress(Failure):  # the job itself can be shown without its history
-        for one in executions(client, job["name"], {"_start": 0, "_end": PAGE_SIZE, "_order": "DESC"}):
-            is_on_failed_machine = one["node_name"] in last["agents"] or not one["node_name"]
-            if one["status"] == last["status"] and is_on_failed_machine and not one.get("backfill"):
-                record = client.get(url_path("executions", job["name"], one["id"]), wait_for_leader=False)
-                return excerpt_of(record.get("output", "")).error
-    return ""
 
 
 def executions(client: Client, name: str, query: dict[str, str | int]) -> list[Execution]:

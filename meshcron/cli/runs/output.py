@@ -18,7 +18,6 @@ from meshcron.cli.jobs.jobs import get_job
 from meshcron.cli.runs.executions import (
     NOT_STARTED,
     OPEN,
-    PAGE_SIZE,
     PROBLEMS,
     Execution,
     before_first_run,
@@ -35,6 +34,9 @@ from meshcron.cli.runs.terminal import Cleaner
 from meshcron.cli.status.standalone import warn_of_notes
 from meshcron.cli.status.state import SKIPPED, with_warning
 from meshcron.domain.exit_codes import last_attempts
+
+PAGE_SIZE = 100
+"""How many executions are read at once to find the last one that started. It is usually among the first few."""
 
 
 @click.command()

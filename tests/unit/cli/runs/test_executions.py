@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 
 from meshcron.cli.base.times import iso
-from meshcron.cli.runs.executions import OPEN, PAGE_SIZE, STATUSES, kill_lines
+from meshcron.cli.runs.executions import OPEN, STATUSES, kill_lines
+from meshcron.cli.runs.output import PAGE_SIZE
 from meshcron.domain.model import Status
 from meshcron.service.schema.execution_json import WAITING
 from tests.unit.cli.conftest import make_job
