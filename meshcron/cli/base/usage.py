@@ -27,7 +27,7 @@ EQUIVALENTS = (
     ("rename", "mv, move"),
     ("show", "info, cat, inspect, describe, view"),
     ("run", "start, trigger"),
-    ("kill", "stop, cancel"),
+    ("kill", "cancel"),
     ("pause", "suspend"),
     ("resume", "continue"),
     ("disable", "mask"),
@@ -63,7 +63,7 @@ BY_COMMAND: dict[str, dict[str, tuple[str, ...]]] = {
     "": {
         "help": ("meshcron COMMAND --help",),
         "version, -v, -V": ("meshcron --version",),
-        "-l, crontab -l, list-timers, list-units, list-jobs": ("meshcron ls",),
+        "-l, crontab -l, get jobs, get cronjobs, list-timers, list-units, list-jobs": ("meshcron ls",),
         "-e, crontab -e": ("meshcron edit NAME", ADD_USAGE),
         "-r, crontab -r": ("meshcron rm NAME",),
         "crontab": ("meshcron ls", "meshcron import crontab"),
@@ -72,6 +72,9 @@ BY_COMMAND: dict[str, dict[str, tuple[str, ...]]] = {
         "get node, get nodes, describe node": ("meshcron members",),
         "get secret, get secrets": ("meshcron secret ls",),
         "create secret": ("meshcron secret set NAME",),
+        "get job, describe job, describe cronjob": ("meshcron show NAME",),
+        "create job, create cronjob": (ADD_USAGE,),
+        "stop": ("kill", "disable"),
         "info": ("meshcron status", "meshcron show NAME"),
         "restart": ("meshcron run NAME", "meshcron service restart"),
         "drain": ("meshcron pause --on MACHINE --wait",),
@@ -80,12 +83,14 @@ BY_COMMAND: dict[str, dict[str, tuple[str, ...]]] = {
     },
     "add": {
         "--name, --schedule, --cron, --command, --cmd": (ADD_USAGE,),
-        "--once": ("meshcron add NAME '@at TIME' -- COMMAND",),
+        "--every, --interval": ("meshcron add NAME '@every 5m' -- COMMAND",),
+        "--once, --at": ("meshcron add NAME '@at TIME' -- COMMAND",),
     },
     "set": {
         "--command, --cmd": ("meshcron set NAME -- COMMAND",),
         "--name": ("meshcron rename OLD NEW",),
-        "--once": ("--schedule '@at TIME'",),
+        "--every, --interval": ("--schedule '@every 5m'",),
+        "--once, --at": ("--schedule '@at TIME'",),
     },
     "ls": {"--failed": ("--status failed",), "-o yaml": ("meshcron export",)},
     "show": {"-o yaml": ("meshcron export NAME",)},
@@ -100,12 +105,15 @@ BY_COMMAND: dict[str, dict[str, tuple[str, ...]]] = {
 def usage_line(error: click.UsageError, args: Sequence[str]) -> str:
     """A usage error as one line, with a suggestion and a pointer to the help. `args` is the whole command line."""
     ctx, message = error.ctx, _sentence(error.format_message())
+    if isinstance(error, click.BadOptionUsage) and error.option_name == "--one":
+        message += _question(["--on"])
     if ctx is None:
         return one_line(f'{message}; see "meshcron --help"')
     if isinstance(error, click.exceptions.NoSuchOption):
         meant = _suggestions(ctx, error.option_name, args, _options(ctx, ctx.command))
         message = f'unknown option "{error.option_name}"{_question(meant)}'
-        if any(param.name == "command" for param in ctx.command.params):  # as in `add db @daily pg_dump --host db1`
+        takes_command = any(param.name == "command" for param in ctx.command.params)
+        if takes_command and "--" not in args:  # as in `add db @daily pg_dump --host db1`
             message += " If it belongs to the command, " if meant else "; "
             message += "put -- before the command to run"
     elif isinstance(error, click.exceptions.NoSuchCommand):

@@ -132,7 +132,7 @@ def add(
             raise click.UsageError('missing argument "SCHEDULE"')
         schedule = MANUALLY
     schedule, command = _with_time_argument(schedule, command)
-    refuse_without_name((name, schedule, *command))
+    refuse_without_name((name, schedule, *command), click.get_current_context().meta[AFTER_DASHES])
     if fields["parent_jobs"] and _only_name_before_dashes(command) and not is_schedule(schedule):
         schedule, command = MANUALLY, (schedule, *command)
     if command:
@@ -187,7 +187,8 @@ def _refuse_machine_after_one(client: Client, command: tuple[str, ...]) -> None:
     """Raise Failure for `uptime --one nas`, which would run `uptime nas` on any machine."""
     name = click.get_current_context().meta[AFTER_ONE]
     if name and len(command) > 1 and name in _machines(client):
-        raise Failure(f"{ONE_TAKES_NO_NAME}. Try: --on {shlex.quote(name)}, or put -- before the command", USAGE)
+        remedy = f"--on {shlex.quote(name)}. If the name belongs to the command, put it after --"
+        raise Failure(f"{ONE_TAKES_NO_NAME}. Try: {remedy}", USAGE)
 
 
 def _machines(client: Client) -> list[str]:

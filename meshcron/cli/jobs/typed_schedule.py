@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import shlex
+import shutil
 from datetime import timedelta
 from pwd import getpwnam
 from typing import Any, NoReturn
@@ -79,12 +80,17 @@ def reject_unquoted(command: str, args: tuple[str, ...]) -> NoReturn:
     raise Failure(f"put the schedule in quotes. Try: {command} {meant}", USAGE)
 
 
-def refuse_without_name(args: tuple[str, ...]) -> None:
-    """Raise Failure if the first argument is a schedule instead of a job name."""
+def refuse_without_name(args: tuple[str, ...], after_dashes: int) -> None:
+    """Raise Failure if the first argument is a schedule instead of a job name. `after_dashes` arguments follow `--`."""
     schedule, *rest = args
     if not is_schedule(schedule) and not has_informal_time(schedule):
         return
-    name, command = (rest[0], rest[1:]) if len(rest) > 1 and JOB_NAME.fullmatch(rest[0]) else ("NAME", rest)
+    name, command = "NAME", rest
+    if len(rest) > 1 and JOB_NAME.fullmatch(rest[0]):
+        # `@daily backup -- tar` has a name in the wrong place, and `@daily echo hello` has none.
+        is_name_next = len(rest) > after_dashes if after_dashes else not shutil.which(rest[0])
+        if is_name_next:
+            name, *command = rest
     typed = command[0] if len(command) == 1 else shlex.join(command)
     raise Failure(f"the name of the job comes first. Try: {_right_line(name, schedule, typed or 'COMMAND')}", USAGE)
 

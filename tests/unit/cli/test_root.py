@@ -165,11 +165,11 @@ def test_the_table_of_json_output_lists_exactly_the_commands_that_accept_json() 
     assert listed == {name for name, command in leaves(root) if any("--json" in one.opts for one in command.params)}
 
 
-@pytest.mark.parametrize(("typed", "suggested"), [("del", "rm"), ("jobs", "ls"), ("change", "set"), ("stop", "kill")])
+@pytest.mark.parametrize(("typed", "suggested"), [("del", "rm"), ("jobs", "ls"), ("change", "set"), ("cancel", "kill")])
 def test_typing_a_command_of_another_tool_suggests_the_equivalent_meshcron_command(
     cli: Any, typed: str, suggested: str
 ) -> None:
-    """The suggested command has the same meaning, such as `kill` for `stop`, rather than the most similar spelling."""
+    """The suggested command has the same meaning, such as `kill` for `cancel`, not the most similar spelling."""
     assert (
         cli(typed, "x").stderr
         == f'meshcron: unknown command "{typed}", did you mean "{suggested}"?; see "meshcron --help"\n'

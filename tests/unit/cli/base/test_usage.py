@@ -34,7 +34,10 @@ def suggestions(cli, line):
         ("help add", "meshcron COMMAND --help"),
         ("version", "meshcron --version"),
         ("describe a", "show"),
-        ("get jobs", "ls"),
+        ("get jobs", "meshcron ls"),
+        ("describe job a", "meshcron show NAME"),
+        ("add a @daily true --one=two", "--on"),
+        ("add a --every 5m -- true", "meshcron add NAME '@every 5m' -- COMMAND"),
         ("--json get nodes", "meshcron members"),
         ("drain two", "meshcron pause --on MACHINE --wait"),
         ("edit a --schedule @daily", "meshcron set NAME --schedule"),
@@ -51,7 +54,8 @@ def test_the_error_names_our_spelling(cli, line, meant):
     assert suggestions(cli, line) == [meant]
 
 
-def test_the_edit_option_of_crontab_leads_to_edit_and_add(cli):
+def test_a_name_with_two_meanings_leads_to_both(cli):
+    assert suggestions(cli, "stop a") == ["kill", "disable"]
     assert suggestions(cli, "-e") == ["meshcron edit NAME", "meshcron add NAME SCHEDULE -- COMMAND"]
 
 
@@ -77,6 +81,7 @@ def test_a_name_with_another_meaning_is_not_suggested(cli, line):
 def test_a_suggestion_allows_that_the_option_belongs_to_the_command_of_the_job(cli):
     error = cli("add", "db", "@daily", "pg_dump", "--host", "db1").stderr
     assert '"--on"? If it belongs to the command, put -- before the command to run' in error
+    assert "put --" not in cli("add", "db", "@daily", "--host", "db1", "--", "pg_dump").stderr
 
 
 def test_every_suggested_name_exists():

@@ -623,3 +623,16 @@ def test_a_command_may_contain_the_name_of_a_machine(cli, agent, line, command):
     agent.members.append(make_member("two"))
     assert cli("add", *line.split()).exit_code == 0
     assert stored(agent, "two")["command"] == command
+
+
+@pytest.mark.parametrize(
+    ("line", "meant"),
+    [
+        ("@daily echo hi", "NAME @daily -- 'echo hi'"),
+        ("@daily -- my-tool hi", "NAME @daily -- 'my-tool hi'"),
+        ("@daily my-job uptime", "my-job @daily -- uptime"),
+        ("@daily sync -- uptime", "sync @daily -- uptime"),
+    ],
+)
+def test_the_hint_for_a_missing_name_keeps_the_whole_command(cli, line, meant):
+    assert cli("add", *line.split()).stderr.replace(" --tz local", "").endswith(f"Try: meshcron add {meant}\n")

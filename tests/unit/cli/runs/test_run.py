@@ -173,8 +173,10 @@ def test_the_removal_of_an_ephemeral_job_counts_as_success(cli: Any, agent: Any)
     result = cli("run", "hello", "--wait")
     assert (result.exit_code, result.stderr) == (
         0,
-        '"hello" was removed: an ephemeral job is removed after it succeeds\n'
-        'Its output was deleted with it. To try a command and keep its output, use "meshcron exec"\n',
+        (
+            '"hello" was removed: an ephemeral job is removed after it succeeds\n'
+            'Its output was deleted with it. To try a command and keep its output, use "meshcron exec"\n'
+        ),
     )
 
 
