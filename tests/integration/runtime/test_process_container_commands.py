@@ -5,6 +5,7 @@ command runs in a session of its own there, and outlives its client.
 """
 
 import os
+import shlex
 import signal
 import subprocess
 
@@ -55,7 +56,7 @@ def client(tmp_path, monkeypatch):
         assert container.stdout.readline() == b"\n"
         (tmp_path / "first").write_text(str(container.pid))
         fake_engine(tmp_path / "docker", {"db": {}}, details={"db": {"state": {"Pid": container.pid}}})
-        prefix = f"PATH={os.environ['PATH']}; cd {tmp_path}\n"
+        prefix = f"PATH={shlex.quote(os.environ['PATH'])}; cd {tmp_path}\n"
         (tmp_path / "docker.api").write_text(prefix + API)
         monkeypatch.setenv("PATH", str(tmp_path))
         yield lambda rest, start=START + UNTIL_SEEN: (tmp_path / "docker.exec").write_text(prefix + start + rest)
