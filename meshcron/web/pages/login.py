@@ -10,6 +10,7 @@ from urllib.parse import urlencode
 from meshcron.api.access.auth import secret_of
 from meshcron.api.access.session import LINK_US, ROLE_LINK_US, SESSION_US, Ticket
 from meshcron.api.base.handler import Handler
+from meshcron.api.base.limits import Limit
 from meshcron.api.base.operation import Section, operation
 from meshcron.domain.constants import ROLES, SECOND_US
 from meshcron.domain.model import Token
@@ -270,7 +271,12 @@ class LoginLinks(TokenKeeper):
     """`POST /v1/login-links`: creates the one-time link for `meshcron ui`."""
 
     @operation(
-        Section.SECRETS, "viewer", "Create a one-time sign-in link", optional_body=LoginLinkInput, statuses=(201,)
+        Section.SECRETS,
+        "viewer",
+        "Create a one-time sign-in link",
+        optional_body=LoginLinkInput,
+        statuses=(201,),
+        limits=[Limit(("role",), 'send {"role": "viewer"} in the body', ("role",))],
     )
     def post(self) -> LoginLink:
         """Answers with a path that signs in its first visitor with the token of this request."""

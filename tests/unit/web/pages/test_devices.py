@@ -396,3 +396,8 @@ def test_a_cluster_on_an_older_protocol_does_not_offer_to_remember_devices(
     assert "Remember this device" not in page(browser, "/ui/login")
     assert (remember(browser).status, browser.cookie) == (409, "")
     assert browser.get(link(browser)).headers["Location"] == "/ui/"
+
+
+def test_a_role_in_the_query_is_refused_instead_of_ignored(browser):
+    response = Client(browser._client.port, SECRETS["admin"])("POST", "/v1/login-links?role=viewer")
+    assert (response.status, response.json["error"]["field"]) == (400, "role")
