@@ -29,6 +29,9 @@ MANUALLY = "@manually"
 MEMBER_STATUS = {1: "alive", 2: "leaving", 3: "left", 4: "failed"}
 """The names of Serf's member status numbers."""
 
+MEMBER_STATES = {"alive": "online", "failed": "offline"}
+"""The words for users, where they differ from Serf's."""
+
 RECEIVER_KINDS = ("mail", "webhook", "ping", "apprise")
 
 NO_RECEIVERS = "none"

@@ -12,6 +12,7 @@ from typing import Any
 from meshcron.domain.excerpts import excerpt_of, last_line
 from meshcron.domain.reasons import reworded
 from meshcron.domain.results import FAILURES, warning_words
+from meshcron.formats.api_constants import MEMBER_STATES
 from meshcron.service.schema.bodies import printable
 from meshcron.text import durations
 from meshcron.text.times import NEVER
@@ -24,8 +25,6 @@ EMPTY = "-"
 
 COMMAND_CHARS_MAX = 60
 """A command may be a whole script."""
-
-MEMBER_STATES = {"alive": "online", "failed": "offline"}
 
 
 def encode(format_: Format, shown: Json) -> bytes:

@@ -25,7 +25,7 @@ from meshcron.cli.status.standalone import Json, note_text, optional_list, point
 from meshcron.domain.diagnosis import EtcdHealth
 from meshcron.domain.model import DEFAULT_UMASK, has_tags, without_counts
 from meshcron.domain.versions import refused_warning
-from meshcron.formats.api_constants import MEMBER_STATUS
+from meshcron.formats.api_constants import MEMBER_STATES, MEMBER_STATUS
 from meshcron.text.clocks import offset, wrong_clock
 from meshcron.text.cron.cron_environment import UMASK, lacks_umask
 
@@ -35,7 +35,6 @@ Member = dict[str, Any]
 
 LAYOUT = Layout(optional=("CLOCK", "RUNNING", "VERSION", "ADDRESS"))
 
-TERMS = {"alive": "online", "failed": "offline"}
 
 SKEW_MS_NOTED = 2000
 """The clock difference above which the agent warns."""
@@ -378,7 +377,7 @@ def _term(member: Member) -> str:
     word = _state(member)
     if not terminal_width():
         return word
-    return "asleep" if member.get("asleep") else TERMS.get(word, word)
+    return "asleep" if member.get("asleep") else MEMBER_STATES.get(word, word)
 
 
 def _clock(skew_ms: int) -> str:
