@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import http.server
+import shlex
 import shutil
 import threading
 from pathlib import Path
@@ -86,7 +87,8 @@ def test_the_script_starts_one_run_and_exits_with_its_result(tmp_path: Path, res
 
 def test_a_failure_names_the_request_that_shows_each_machine(tmp_path):
     done, _ = run_against(tmp_path, [UNKNOWN, STARTED, FAILED])
-    assert done.stderr.endswith(f"on each machine: {tmp_path}/installed/api GET '/v1/runs/1-m1?pretty'\n")
+    command = shlex.split(done.stderr.partition("on each machine: ")[2])
+    assert command == [f"{tmp_path}/installed/api", "GET", "/v1/runs/1-m1?pretty"]
 
 
 @pytest.mark.parametrize("lines", [response(200, '[{"status":"failed"}]'), response(503), LOST])
