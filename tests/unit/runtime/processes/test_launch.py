@@ -76,7 +76,8 @@ def test_a_job_that_runs_as_another_user_gets_its_command_and_environment_from_a
     """The agent runs as root, and switches to the job's user with `setpriv`. The job's variables, such as `LD_PRELOAD`,
     must not reach `setpriv`. They are set by a script that runs after the switch."""
     planner = Planner(RunAsPolicy(("bob",)), ROOT, TOOLS)
-    plan = planner.plan(launch("echo $LD_PRELOAD", run_as_user="bob", env={"LD_PRELOAD": "x.so"}, cwd=""), DIRECTORY)
+    as_bob = launch("echo $LD_PRELOAD", run_as_user="bob", env={"LD_PRELOAD": "x.so"}, cwd="")
+    plan = planner.plan(as_bob, DIRECTORY, User.named("bob"))
     assert plan.argv[0] == TOOLS.setpriv
     assert {"--reuid=1001", "--regid=1002", "--init-groups"} < set(plan.argv)
     assert plan.argv[-4:] == ["/bin/sh", "-c", f"umask 077; {ON_HOST}", DIRECTORY]
@@ -119,7 +120,7 @@ def test_a_job_that_cannot_run_as_the_requested_user_is_refused_with_a_remedy(
     not installed."""
     planner = Planner(RunAsPolicy(("bob", "ghost")), own, tools)
     with pytest.raises(InvalidRequest) as raised:
-        planner.plan(launch(run_as_user=user), DIRECTORY)
+        planner.plan(launch(run_as_user=user), DIRECTORY, User.named(user))
     assert expected in str(raised.value)
     assert raised.value.field == "run_as_user"
 
