@@ -19,6 +19,7 @@ HTTP_BASE = {
     "api.access",
     "api.base.context",
     "api.base.handler",
+    "api.base.limits",
     "api.base.operation",
     "api.base.router",
     "api.openapi",
