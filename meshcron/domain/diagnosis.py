@@ -9,6 +9,8 @@ from msgspec import Struct
 
 TRY_DOCTOR = "Try: meshcron doctor"
 
+SLOW_LINK_REMEDY = 'on a slow link, set timing = "slow" on every machine'
+
 QUOTA_WARNING_PERCENT = 70
 """The use of etcd's quota that causes a warning. At one run a second, the rest of the default 2 GiB lasts a week."""
 
@@ -17,7 +19,7 @@ COMPACT_ETCD = 'etcd must compact its history: start it with --auto-compaction-r
 PortState = Literal["open", "wrong_key", "silent", "refused", "timeout", "unreachable", "unknown_host", "failed"]
 """The result of a connection attempt, ordered from best to worst.
 
-`silent`: the connection is accepted, but there is no response. `failed`: the cause is unknown.
+`silent`: the connection is accepted, but the handshake times out. `failed`: the cause is unknown.
 """
 
 Subject = Literal["configuration", "disk", "key", "clocks", "ledger", "receivers", "jobs"]

@@ -16,6 +16,8 @@ import structlog
 from zeroconf import Error, IPVersion, ServiceStateChange, Zeroconf
 from zeroconf.asyncio import AsyncServiceBrowser, AsyncServiceInfo, AsyncZeroconf
 
+from meshcron.net.interfaces import local_addresses, without_shared
+
 SERVICE = "_meshcron._tcp.local."
 PROTOCOL = "1"
 
@@ -26,7 +28,7 @@ INSTANCES_MAX = 1000
 """Maximum number of remembered announcements, since any host can forge them. A new one evicts the oldest."""
 
 ADDRESSES_MAX = 8
-"""Maximum number of addresses used from one announcement."""
+"""Maximum number of addresses in an announcement. mDNS loses their order, so the sender must choose the best."""
 
 NODE_ID = re.compile(rb"[0-9a-z]{1,64}")
 FINGERPRINT = re.compile(rb"[0-9a-f]{16}")
@@ -62,6 +64,7 @@ class Discovery:
         """Partly random: a cloned disk has the same node ID and incarnation, and mDNS keeps one record for a name."""
         self._gate_port = gate_port
         self._addresses = list(addresses)
+        self._local: frozenset[str] = frozenset()
         self._found = found
         self._is_known = is_known
         self._starting = asyncio.Lock()
@@ -142,6 +145,7 @@ class Discovery:
             log.warning("cannot withdraw the mDNS announcement", why=str(error))
 
     async def _start(self) -> None:
+        self._local = local_addresses()
         # A dual-stack socket fails if the kernel has no IPv6.
         versions = IPVersion.All if any(":" in one for one in self._addresses) else IPVersion.V4Only
         self._zeroconf = AsyncZeroconf(interfaces=self._addresses, ip_version=versions)
@@ -163,7 +167,7 @@ class Discovery:
             port=self._gate_port,
             properties={"fp": self._fingerprint, "id": self._node_id, "v": PROTOCOL},
             server=f"{instance}.local.",
-            parsed_addresses=self._addresses,
+            parsed_addresses=self._addresses[:ADDRESSES_MAX],
         )
 
     def _changed(self, zeroconf: Zeroconf, service_type: str, name: str, state_change: ServiceStateChange) -> None:
@@ -193,7 +197,8 @@ class Discovery:
             properties = service.properties if complete else {}
         except (Error, ValueError):
             return frozenset()
-        hosts = [host for host in service.parsed_addresses() if _reachable(host)][:ADDRESSES_MAX]
+        hosts = [host for host in service.parsed_addresses() if _reachable(host)]
+        hosts = without_shared(hosts, self._local)[:ADDRESSES_MAX]
         if not hosts or not service.port:
             return frozenset()
         node_id = self._other(properties)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 import socket
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from ipaddress import IPv6Address
 from pathlib import Path
 
@@ -113,6 +113,23 @@ def own_addresses(names_or_addresses: Sequence[str] = ()) -> list[OwnAddress]:
 def interface_addresses(names_or_addresses: Sequence[str]) -> list[str]:
     """Like `own_addresses`, but return only the IP addresses, without duplicates."""
     return list(dict.fromkeys(one.host for one in own_addresses(names_or_addresses)))
+
+
+def local_addresses() -> frozenset[str]:
+    """Return the addresses of all interfaces, including those that the agent does not use."""
+    try:
+        return frozenset(one.host for some in _addresses_by_interface().values() for one in some)
+    except OSError:  # a sandbox may forbid the query
+        return frozenset()
+
+
+def without_shared(hosts: Sequence[str], local: Collection[str]) -> list[str]:
+    """Return the addresses of one agent, without those that lead back to this machine, such as that of `docker0`.
+
+    If all of them are `local`, that agent runs on this machine, and all are kept.
+    """
+    remote = [host for host in hosts if host not in local]
+    return remote or list(hosts)
 
 
 def _addresses_by_interface() -> dict[str, list[OwnAddress]]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Mapping
 from contextlib import ExitStack
 
@@ -14,14 +13,12 @@ from meshcron.net.address import endpoint
 from meshcron.net.codec import JOIN_RESPONSES, Header, Kind, Malformed, decode, encode
 from meshcron.net.keys import CurvePair
 from meshcron.net.sockets.curve import SocketTimeouts, harden
+from meshcron.net.sockets.handshake import HandshakeTimer
 from meshcron.net.sockets.monitor import HANDSHAKE_FAILED, Monitor
 from meshcron.net.sockets.reader import Reader
 
 IPV4_IN_IPV6 = "::ffff:"
 """The prefix of an IPv4-mapped address, as reported by a dual-stack socket."""
-
-TIMED_OUT = 0.9
-"""A connection that closes after this part of the handshake timeout has timed out. libzmq's timers are not exact."""
 
 
 def peer_address(frame: zmq.Frame) -> str:
@@ -41,6 +38,8 @@ class JoinConnection:
         self.refused = 0
         """1 if the port accepted the connection but the handshake failed: the gate has another key, or it is not a
         gate. A handshake that times out does not count."""
+        self.timed_out = False
+        """Whether the port accepted the connection, and the handshake timed out."""
         self.malformed = 0
         """1 if the response could not be decoded."""
         self._context = context
@@ -48,7 +47,7 @@ class JoinConnection:
         self._gate_key = gate_key
         self._timeouts = timeouts
         self._answer: asyncio.Future[Message | None]
-        self._began = 0.0
+        self._timer: HandshakeTimer
 
     async def ask(self, address: str, port: int, hello: Hello) -> GateMessage | None:
         """Send a join request, and return the response or None. See `exchange` for timeouts and errors."""
@@ -65,12 +64,12 @@ class JoinConnection:
         because an offline host never responds. Raises ZMQError for an invalid address.
         """
         self._answer = asyncio.get_running_loop().create_future()
-        self._began = time.monotonic()
+        self._timer = HandshakeTimer(self._timeouts)
         with ExitStack() as opened:
             socket = self._context.socket(zmq.DEALER)
             opened.callback(socket.close)
             harden(socket, self._client, self._gate_key, self._timeouts)
-            monitor = Monitor(self._context, socket, HANDSHAKE_FAILED, self._failed)
+            monitor = Monitor(self._context, socket, HANDSHAKE_FAILED | zmq.EVENT_CONNECTED, self._happened)
             opened.callback(monitor.close)
             monitor.start()
             reader = Reader(socket, lambda parts: self._take(parts, responses))
@@ -81,10 +80,14 @@ class JoinConnection:
             reader.start()
             return await self._answer
 
-    def _failed(self, event: int, _value: int, _endpoint: str) -> None:
-        # libzmq gives no detail for a wrong server key, nor for a timeout on either side. Only the time differs.
-        is_late = time.monotonic() - self._began >= TIMED_OUT * self._timeouts.handshake_ms / 1000
-        self.refused = int(not (is_late and event == zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL))
+    def _happened(self, event: int, _value: int, _endpoint: str) -> None:
+        if event == zmq.EVENT_CONNECTED:
+            self._timer.connected()
+            return
+        if self._answer.done():  # libzmq has reconnected in the meantime
+            return
+        self.timed_out = self._timer.is_timeout(event)
+        self.refused = int(not self.timed_out)
         self._settle(None)
 
     def _take(self, parts: list[zmq.Frame], responses: Mapping[str, Kind]) -> None:

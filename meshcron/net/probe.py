@@ -15,6 +15,7 @@ from meshcron.domain.diagnosis import PortState, best_state
 from meshcron.net.address import endpoint, resolve
 from meshcron.net.keys import CurvePair
 from meshcron.net.sockets.curve import SLOW, harden
+from meshcron.net.sockets.handshake import HandshakeTimer
 from meshcron.net.sockets.monitor import HANDSHAKE_FAILED, Monitor
 
 HANDSHAKE_SECONDS = 4.0
@@ -26,7 +27,7 @@ It is shorter than the socket's own timeout, which libzmq reports like a wrong k
 CONNECT_SECONDS = 2.0
 """Timeout of the TCP connect: long enough for the kernel to retransmit a lost SYN once."""
 
-WATCHED = HANDSHAKE_FAILED | zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_CONNECT_RETRIED
+WATCHED = HANDSHAKE_FAILED | zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_CONNECT_RETRIED | zmq.EVENT_CONNECTED
 
 
 async def probe(
@@ -52,6 +53,7 @@ async def _probe(
         return "unknown_host"
     events: asyncio.Queue[int] = asyncio.Queue()
     event = 0
+    timer = HandshakeTimer(SLOW)
     with ExitStack() as opened, suppress(TimeoutError, zmq.ZMQError):
         socket = context.socket(kind)
         opened.callback(socket.close)
@@ -61,7 +63,11 @@ async def _probe(
         monitor.start()
         socket.setsockopt(zmq.IPV6, int(":" in address))
         socket.connect(endpoint(address, port))
-        event = await asyncio.wait_for(events.get(), HANDSHAKE_SECONDS)
+        async with asyncio.timeout(HANDSHAKE_SECONDS):
+            while (event := await events.get()) == zmq.EVENT_CONNECTED:
+                timer.connected()
+    if timer.is_timeout(event):
+        return "silent"
     if event == zmq.EVENT_HANDSHAKE_SUCCEEDED:
         return "open"
     return "wrong_key" if event & HANDSHAKE_FAILED else await _cause(address, port)

@@ -26,6 +26,8 @@ class InvitedClient:
     """
 
     def __init__(self, credential: CurvePair, gate_key: bytes) -> None:
+        self.timed_out: set[HostPort] = set()
+        """The addresses at which a handshake has timed out."""
         self._credential = credential
         self._gate_key = gate_key
         self._context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
@@ -54,6 +56,8 @@ class InvitedClient:
         except (OSError, UnicodeError, zmq.ZMQError):  # as in Gate.request_join
             pass
         self._rejections[place] = self._rejections.get(place, 0) + 1 if connection.refused else 0
+        if connection.timed_out:
+            self.timed_out.add(place)
         return response
 
     def close(self) -> None:

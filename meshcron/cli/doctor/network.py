@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from meshcron.cli.base.screen import listed
 from meshcron.cli.doctor.findings import Finding, counted, from_warnings
-from meshcron.domain.diagnosis import Diagnosis, MachineReport, PortResult, PortState, tcp_ports
+from meshcron.domain.diagnosis import SLOW_LINK_REMEDY, Diagnosis, MachineReport, PortResult, PortState, tcp_ports
 from meshcron.runtime.doctor.survey import Neighbor, Survey
 
 PORTS = 3
@@ -17,7 +17,7 @@ CAUSES: dict[PortState, str] = {
     "refused": "connection refused",
     "unreachable": "no route to host",
     "unknown_host": "the name does not resolve",
-    "silent": "the connection is accepted, but no agent responds",
+    "silent": "the connection is accepted, but the handshake timed out",
     "wrong_key": "the handshake is refused",
     "failed": "its heartbeats report no connection",
 }
@@ -110,7 +110,7 @@ def _cannot_connect(target: str, name: str, ports: Sequence[int], state: PortSta
         return Finding("ports", "problem", message, "correct the name, or add it to DNS or /etc/hosts")
     if state not in FIREWALL:
         remedy = f"check that the agent on {name} runs and has these ports, and that this machine is still a member"
-        return Finding("ports", "problem", message, remedy)
+        return Finding("ports", "problem", message, _with_timing(remedy, state))
     if is_running:
         cause = "That agent is running, so a firewall blocks the connection"
         return Finding("ports", "problem", f"{message}. {cause}", allow)
@@ -130,7 +130,12 @@ def _inbound(members: Sequence[MachineReport]) -> Iterator[Finding]:
             remedy = f"allow {tcp_ports(ports)} inbound on this machine and outbound on {listed(who)}"
             yield Finding("ports", "problem", f"{message}. A firewall blocks the connection", remedy)
         else:
-            yield Finding("ports", "problem", message, "set advertise to an address that the other machines can reach")
+            remedy = "set advertise to an address that the other machines can reach"
+            yield Finding("ports", "problem", message, _with_timing(remedy, state))
+
+
+def _with_timing(remedy: str, state: PortState) -> str:
+    return f"{SLOW_LINK_REMEDY}. Otherwise {remedy}" if state == "silent" else remedy
 
 
 def check_multicast(report: Diagnosis | None, survey: Survey, *, has_join: bool, on_etcd: bool = False) -> Finding:

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import psutil
 from msgspec import Struct
+from msgspec.structs import replace
 
 from meshcron.config import Config
 from meshcron.domain.diagnosis import Diagnosis, PortState
@@ -67,7 +68,11 @@ def survey(
     own = [
         at for one in (report.machines if report else ()) if one.own for at in clones.own_gates(data_dir, one.addresses)
     ]
-    return asyncio.run(_survey(key, report.id if report else "", own, join, interfaces))
+    found = asyncio.run(_survey(key, report.id if report else "", own, join, interfaces))
+    # All machines may share one `join` list. That our own agent accepts our key proves nothing.
+    own_joins = clones.own_gates(data_dir, [host for host, _ in join]) if report else []
+    itself = {Neighbor("", (host,), port, "open") for host, port in own_joins}
+    return replace(found, neighbors=tuple(one for one in found.neighbors if one not in itself))
 
 
 async def _survey(

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from contextlib import closing
 
+from meshcron.config import GATE_PORT
+from meshcron.domain.diagnosis import SLOW_LINK_REMEDY, tcp_ports
 from meshcron.errors import StartRefused
 from meshcron.formats.invitation_code import InvitationCode
 from meshcron.formats.messages import ADDRESSES_MAX, Granted, Message, Redeem, RedeemPending, Refused
+from meshcron.net.interfaces import local_addresses, without_shared
 from meshcron.net.redeem import InvitedClient
 from meshcron.net.sockets.dial import HostPort
 from meshcron.runtime.tasks import Tasks
@@ -32,6 +35,11 @@ LOOK_SECONDS = 0.02
 GATES_MAX = 3 * ADDRESSES_MAX
 """Maximum number of addresses to contact: those in the invitation code, plus those of two leaders."""
 
+DEFAULT_PORTS = range(GATE_PORT, GATE_PORT + 3)
+"""The defaults of the three ports are consecutive. An invitation contains only the join port."""
+
+PORTS_OPEN = f"no firewall blocks any of its three ports (by default, {tcp_ports(DEFAULT_PORTS)})"
+
 
 class Redemption:
     """Redeems an invitation by polling the join ports of several agents in parallel.
@@ -44,6 +52,7 @@ class Redemption:
         """Every address that was tried."""
         self._client = client
         self._request = request
+        self._local = local_addresses()
         self._tasks = Tasks()
         self._answer: Granted | Refused | None = None
         self._leader: set[HostPort] | None = None
@@ -71,7 +80,15 @@ class Redemption:
         return self._answer
 
     def _timeout_seconds(self) -> float:
-        return REJECTED_SECONDS if self._leader is None and self._client.rejecting else TIMEOUT_SECONDS
+        return REJECTED_SECONDS if self._leader is None and self._rejecting() else TIMEOUT_SECONDS
+
+    def _rejecting(self) -> set[HostPort]:
+        return self._client.rejecting & self._without_shared(self._leader or self.gates)
+
+    def _without_shared(self, places: Collection[HostPort]) -> set[HostPort]:
+        """Select the addresses that an error may blame. All are tried, because one voter may run on this machine."""
+        hosts = without_shared([host for host, _ in places], self._local)
+        return {(host, port) for host, port in places if host in hosts}
 
     def _ask_at(self, places: Iterable[HostPort]) -> None:
         for place in places:
@@ -92,18 +109,22 @@ class Redemption:
             self._ask_at(response.gates)
 
     def _timeout_message(self) -> str:
-        rejecting, again = self._client.rejecting, "then run this command again"
+        rejecting, again = self._rejecting(), "then run this command again"
         if rejecting and (self._leader is None or self._leader & rejecting):
             return (
                 f"the agent at {_listed(rejecting)} does not accept this invitation: it was revoked, it has expired, "
                 'or the cluster key has changed; run "meshcron invite" in the cluster for a new one'
             )
+        slow = self._client.timed_out
+        if slow and (self._leader is None or self._leader & slow):
+            return f"the handshake with the agent at {_listed(slow)} timed out; {SLOW_LINK_REMEDY}, {again}"
         if self._leader is None:
-            where = _listed(self.gates)
-            return f"no agent responds at {where}; check that it is running and no firewall blocks the port, {again}"
+            where = _listed(self._without_shared(self.gates))
+            return f"no agent responds at {where}; check that it is running and {PORTS_OPEN}, {again}"
         if self._leader:
-            where = _listed(self._leader)
-            return f'the leader at {where} did not confirm the invitation; run "meshcron doctor" there, {again}'
+            where = _listed(self._without_shared(self._leader))
+            remedy = f'check that {PORTS_OPEN}, run "meshcron doctor" there'
+            return f"the leader at {where} did not confirm the invitation; {remedy}, {again}"
         return f'the cluster has no leader; run "meshcron status" on one of its machines, {again}'
 
 

@@ -461,3 +461,10 @@ def test_doctor_summarizes_a_mistake_that_many_jobs_share_and_repeats_none_of_it
     advice += [{"job": "h", "field": field, "text": field} for field in ("tags", "needs", "wake", "reboots")]
     agent.will_respond("GET", "/v1/advice", Reply(200, [one | {"level": "warning", "remedy": ""} for one in advice]))
     assert doctor()[1]["jobs"][:2] == ("warning", "the same applies to 2 more jobs: f, g")
+
+
+@pytest.mark.parametrize("direction", ["outbound", "inbound"])
+def test_a_handshake_timeout_names_the_timing_setting(direction):
+    (finding,) = network.check_ports(with_peer(**{direction: ports(gate="silent")}), None)
+    assert finding.message.endswith("the handshake timed out")
+    assert 'timing = "slow"' in finding.remedy
