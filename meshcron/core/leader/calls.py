@@ -24,6 +24,9 @@ from meshcron.formats import entries
 RETRY_TIMEOUT_US = 4 * SECOND_US
 """How long a request may be deferred or retried, while due runs are processed or the state keeps changing."""
 
+HEARING_MAX_US = 3 * SECOND_US
+"""How long a manual run waits for the first heartbeat of a member. The member then counts as offline."""
+
 
 class WriteRequest(Struct):
     """A client's write request that is waiting for a response. `key` is its idempotency key."""
@@ -49,6 +52,9 @@ class WriteRequests:
         self._again: list[WriteRequest] = []
         self.stepping = False
         """True while a ClockStep entry is uncommitted. Requests wait, or their entries would carry the old time."""
+        self.hearing_until_boot_us = 0
+        """Until when manual runs wait for first heartbeats; 0 = none has waited. They share this deadline, or a
+        request that runs several jobs would time out."""
 
     def end(self, turn: Turn) -> None:
         """Fail all outstanding requests when the term ends. Those already in the log may or may not take effect."""
@@ -74,6 +80,11 @@ class WriteRequests:
         if self.stepping or self._proposals.undecided_tick(call.command, turn.now) or self._may_repeat(call.command):
             self._defer(call, turn)
             return
+        if self._proposals.awaits_member(call.command):
+            self.hearing_until_boot_us = self.hearing_until_boot_us or call.asked_boot_us + HEARING_MAX_US
+            if turn.now.boot_us < self.hearing_until_boot_us:
+                self._again.append(call)
+                return
         try:
             self._check_unchanged(call.command)
             wanted = self._proposals.entries_for(call.command, turn.now, call.call_id, once)

@@ -164,6 +164,8 @@ class LeaderTerm:
             return wakeups[0]
         if self._member_changes.roster_due_boot_us:
             wakeups.append(self._member_changes.roster_due_boot_us)
+        if self._calls.hearing_until_boot_us > now.boot_us:
+            wakeups.append(self._calls.hearing_until_boot_us)
         if (reports := self._reports.next_wakeup()) is not None:
             wakeups.append(reports)
         if (repeat := self._dispatch.next_wakeup()) is not None:
@@ -227,6 +229,7 @@ class LeaderTerm:
         listed = heard if early else heard + unheard
         self._reported = [reported for reported, _ in listed]
         self._intents.candidates = [assigned for _, assigned in listed]
+        self._intents.awaited = [assigned for _, assigned in unheard] if early else []
         self._intents.failed = self._ring.failed.union(self._state.asleep)
 
     def _candidate(self, member: Member) -> tuple[Candidate, Candidate]:
@@ -239,8 +242,10 @@ class LeaderTerm:
             )
         elif profile := beat.profile if beat else self._member_changes.newcomer(node_id):
             stopping = beat is not None and beat.stopping
+            failed = node_id in self._ring.failed
+            is_cut_off = not failed and self._ring.is_cut_off(node_id)
             one = Candidate(
-                number, profile.tags, profile.facts, node_id in self._ring.failed, node_id, stopping=stopping
+                number, profile.tags, profile.facts, failed, node_id, stopping=stopping, is_cut_off=is_cut_off
             )
         else:
             one = self._unheard(member)

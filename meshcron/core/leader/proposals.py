@@ -262,6 +262,13 @@ class Proposals:
             raise Conflict("new_name", f"a job named {command.new_name!r} already exists", "choose another name")
         return entries.JobRename(state.uid, state.revision, command.new_name, call)
 
+    def awaits_member(self, command: commands.Command) -> bool:
+        """Whether `command` is a manual run whose tags select a member that this leader has yet to hear."""
+        if not self._intents.awaited or not isinstance(command, commands.RunJob) or command.on:
+            return False
+        state = self._state.named(command.name)
+        return state is not None and self._intents.selects_awaited(state)
+
     def undecided_tick(self, command: commands.Command, now: Instant) -> bool:
         """Whether `command` is a job update that must wait until the scheduler has caught up with the job.
 

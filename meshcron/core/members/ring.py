@@ -40,6 +40,9 @@ CUT_OFF_BEATS = 20
 """How many heartbeat intervals a connection must be down before the agent reports it (5 s). A busy machine can be
 silent for a second or two, and a lost connection is retried within a second."""
 
+LASTING_US = 10_000_000
+"""How long two agents must disagree about whom they hear before that counts as a property of the network. They also
+disagree briefly whenever a machine starts or stops."""
 
 OVERLOADED_BEATS = 12
 """For this many heartbeat intervals after a late check, the leader counts itself as overloaded (3 s)."""
@@ -76,6 +79,7 @@ class Ring:
         self.long_failed: frozenset[str] = frozenset()
         """The members that have been in `failed` for LONG_FAILED_US, as far as this agent has seen."""
         self.cut_off_us = CUT_OFF_BEATS * timing.beat_us
+        self.lasting_us = max(LASTING_US, self.cut_off_us)
         self.may_pause = False
         """Whether the leader has found that all members support the longer heartbeat interval."""
         self.was_reached = False
@@ -151,6 +155,13 @@ class Ring:
         if found is None or found.misses_us_boot_us is None:
             return False
         return found.last_boot_us - found.misses_us_boot_us >= self.cut_off_us
+
+    def is_cut_off(self, node_id: str) -> bool:
+        """Whether a member's heartbeat is overdue, or says that the member cannot send to this agent."""
+        found = self._heard.get(node_id)
+        if found is None:
+            return False
+        return self._node_id in found.beat.unreached or self._is_silent(found, self._woke_boot_us)
 
     def silent_us(self, node_id: str, now_boot_us: int) -> int:
         """Return the time since a member's last heartbeat, or since this agent started if none has arrived."""

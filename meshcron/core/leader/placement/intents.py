@@ -54,6 +54,8 @@ class IntentBuilder:
         self._clock = clock
         self.candidates: list[Candidate] = []
         """The members that may be selected. The leader keeps the list up to date."""
+        self.awaited: list[Candidate] = []
+        """The members that are no candidates yet, because a new leader waits for their first heartbeat."""
         self.failed: frozenset[str] = frozenset()
         """The node ids of the failed members, including those that never sent this leader a heartbeat."""
         self.quiet = QuietTimes(state)
@@ -99,7 +101,9 @@ class IntentBuilder:
 
     def least_busy(self, job: Job, candidates: Iterable[Candidate]) -> Candidate | None:
         """Return the candidate with the smallest load, preferably one that the job does not avoid."""
-        return min(candidates, key=lambda one: (avoids(job, one), self._load(one), one.number), default=None)
+        return min(
+            candidates, key=lambda one: (one.is_cut_off, avoids(job, one), self._load(one), one.number), default=None
+        )
 
     def entry(self, now: Instant, intents: list[Intent], call: str = "", *, named: bool = False) -> entries.Intents:
         clocks = self._clock.cluster_us(now), now.wall_us, self._clock.offset_us
@@ -204,12 +208,19 @@ class IntentBuilder:
         """Whether a machine is known to match no longer, because its tags or the job's have changed."""
         return any(one.node_id == node_id and one.is_heard and not matches(job.tags, one) for one in self.candidates)
 
+    def selects_awaited(self, state: JobState) -> bool:
+        """Whether a manual run would select a member whose first heartbeat may still arrive."""
+        down = self._selected(state, "manual", "", {}).down if self.awaited else ()
+        return any(one.number in down for one in self.awaited)
+
     def _selected(self, state: JobState, trigger: Trigger, node_id: str, paused: Mapping[int, Quiet]) -> Selected:
         """Select the members for a run. Paused members come last, because even an offline one can catch up."""
         if trigger == "reboot":
             # The agent has just started, so ignore the failure detector, whose result may be older.
             return Selected(tuple(one.number for one in self._alone(node_id)), ())
         candidates, cost = self.candidates, self._cost(state)
+        if self.awaited:  # only manual runs are decided meanwhile
+            candidates = candidates + self.awaited
         if paused:
             candidates = [
                 replace(one, failed=True, is_paused=True) if one.number in paused else one for one in candidates

@@ -23,6 +23,8 @@ class Candidate(Struct, frozen=True):
     stopping: bool = False
     """True if the member's agent is shutting down."""
     is_paused: bool = False
+    is_cut_off: bool = False
+    """True if the member has no connection with the leader. It has not failed while other members hear it."""
 
 
 class Selected(NamedTuple):
@@ -43,14 +45,14 @@ def select(
 
     A count, as in `"web:2"` or `at_most`, limits the number of members, and the lowest count applies. Online members
     with the smallest `load` are preferred, then those with the lowest numbers. Members that are shutting down,
-    then failed ones and then paused ones are selected only if there are too few others.
+    then those cut off, failed ones and paused ones are selected only if there are too few others.
     """
     wanted = without_counts(tags)
     matching = [one for one in candidates if has_tags(wanted, one.tags, one.facts)]
     counts = [count for count in (at_most, *(tag_and_count(value)[1] for value in (tags or {}).values())) if count]
     most = min(counts, default=len(matching))
     if most < len(matching):
-        matching.sort(key=lambda one: (one.is_paused, one.failed, one.stopping, load(one), one.number))
+        matching.sort(key=lambda one: (one.is_paused, one.failed, one.is_cut_off, one.stopping, load(one), one.number))
         del matching[most:]
     targets = tuple(sorted(one.number for one in matching if not one.failed))
     return Selected(targets, tuple(sorted(one.number for one in matching if one.failed)))
