@@ -111,7 +111,7 @@ def test_9_10_a_leader_that_cannot_send_or_cannot_receive_is_replaced(
 
 
 @pytest.mark.parametrize("led_by_the_middle", [True, False], ids=["middle-leads", "end-leads"])
-def test_11_a_partial_partition_does_not_change_the_leader(
+def test_11_a_short_partial_partition_does_not_change_the_leader(
     trio: Lan, ticks: Everywhere, stalls: Stalls, led_by_the_middle: bool
 ) -> None:
     """A reaches B and C, but B and C cannot reach each other. The leader and its term stay the same, whether A or B

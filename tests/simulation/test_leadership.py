@@ -61,16 +61,20 @@ def test_a_leader_steps_down_in_a_one_way_partition(deaf: bool) -> None:
 
 
 @pytest.mark.parametrize("middle_leads", [True, False])
-def test_a_broken_link_between_two_of_three_voters_causes_no_election(middle_leads: bool) -> None:
-    """Two voters cannot reach each other, but both reach the third. The leader and its term stay the same, both while
-    the link is broken and after it is repaired."""
+def test_a_broken_link_between_two_of_three_voters_leaves_the_third_as_leader(middle_leads: bool) -> None:
+    """Two voters cannot reach each other, but both reach the third. It leads after at most one transfer, and stays the
+    leader after the link is repaired."""
     world = formed_cluster(13)
     leader = led(world)
     one, other = (host for host in world.hosts if host is not leader)
     ends = (one, other) if middle_leads else (leader, other)
     world.cuts |= {ends, ends[::-1]}
     term = leader.agent.ledger.term
-    world.run_for(30)
+    world.run_for(10)
+    assert max(host.agent.ledger.term for host in world.hosts) == term, f"terms rise\n{world.describe()}"
+    if not middle_leads:
+        leader, term = one, term + 1
+    world.run_for(20)
     assert leader.agent.leading
     assert max(host.agent.ledger.term for host in world.hosts) == term, f"terms rise\n{world.describe()}"
     world.heal()

@@ -877,7 +877,9 @@ MUTATIONS = (
         "_start_pre_vote",
         'raft.become("asking")',
         "return self._campaign(turn)",
-        partial(leadership.test_a_broken_link_between_two_of_three_voters_causes_no_election, middle_leads=False),
+        partial(
+            leadership.test_a_broken_link_between_two_of_three_voters_leaves_the_third_as_leader, middle_leads=False
+        ),
         "terms rise",
     ),
     Mutation(

@@ -14,6 +14,7 @@ from meshcron.core.catalog.entry_context import Applied, DecideAgain
 from meshcron.core.catalog.members import NAME_TAKEN
 from meshcron.core.leader.etcd_voters import etcd_voters
 from meshcron.core.leader.placement.selector import Candidate
+from meshcron.core.leader.reach import Reach
 from meshcron.core.ledger.interface import VoterHealth
 from meshcron.core.ledger.voters import barred_from_voting, is_ready, next_voters, preferred_learners
 from meshcron.core.settings import Settings
@@ -65,6 +66,7 @@ class MemberChanges:
         self._ledger = shared.ledger
         self._ring = shared.ring
         self._descriptions = shared.descriptions
+        self._reach = Reach(shared)
         self._watch_us = watch_us
         self.roster_due_boot_us = 0
         """When to check the voter set ahead of the next periodic check, or 0 if no early check is needed."""
@@ -102,6 +104,7 @@ class MemberChanges:
     # Periodic checks
 
     def watch(self, turn: Turn) -> None:
+        self._reach.watch(turn.now.boot_us)
         self._watch_settings(turn)
         self._watch_roster(turn)
 
@@ -197,11 +200,21 @@ class MemberChanges:
         last_us, hold_us = self._state.hand_over
         if self._clock.cluster_us(turn.now) < last_us + hold_us:
             return
-        priorities = {member.node_id: member.priority for member in self._state.members.values()}
-        better = self._ledger.hand_over_to(priorities, health, HAND_OVER_STABLE_US)
-        if better:
+        if better := self._better_leader(health, turn.now.boot_us):
             self._proposing = True
             self._ledger.propose(entries.HandOver(better, self._clock.cluster_us(turn.now)), turn)
+
+    def _better_leader(self, health: dict[str, VoterHealth], now_us: int) -> str:
+        """Return a voter that reaches more members, or else one of higher priority that loses none; or ""."""
+        priorities = {member.node_id: member.priority for member in self._state.members.values()}
+        wider = [one for one in self._reach.better_voters(now_us) if one in health and self._ledger.lag(one) == 0]
+        if wider:
+            return max(wider, key=lambda one: (priorities[one], one))
+        higher = [
+            one for one in self._ledger.voters & health.keys() if priorities[one] > priorities[self._settings.node_id]
+        ]
+        able = {one: health[one] for one in higher if self._reach.is_as_good(one, now_us)}
+        return self._ledger.hand_over_to(priorities, able, HAND_OVER_STABLE_US)
 
     def preferred_learners(self) -> frozenset[str]:
         """Return the members that get the log because they would make the best voters."""
