@@ -24,6 +24,7 @@ from meshcron.core.leader.leadership import Leadership
 from meshcron.core.ledger.factory import create_ledger
 from meshcron.core.ledger.interface import Committed, LedgerMessage
 from meshcron.core.ledger_host import AgentHost
+from meshcron.core.members.broken_links import BrokenLinks
 from meshcron.core.members.descriptions import Descriptions
 from meshcron.core.members.members import KnownMembers
 from meshcron.core.members.outages import Outages
@@ -125,6 +126,7 @@ class Agent:
         self._handshake: Handshake = Handshake(self.shared, self.leadership, self._merging)
         self._no_quorum = NoQuorum(self.shared, self.leadership)
         self._cluster_log = ClusterLog(self.shared)
+        self.broken_links = BrokenLinks(settings.node_id, self.known, self.ring)
         self._watched_boot_us = 0
         self._persists = 0
         self._durable = 0
@@ -306,6 +308,7 @@ class Agent:
         if turn.now.boot_us >= self._watched_boot_us + WATCH_US:
             self._watched_boot_us = turn.now.boot_us
             self._cluster_log.watch(leader, turn)
+            self.broken_links.watch(turn.now)
             self._no_quorum.watch(turn, is_refused=bool(self.refused))
 
     def next_wakeup(self, now: Instant) -> int:
@@ -346,6 +349,8 @@ class Agent:
                 self.runner.process(event, turn)
             case _ if isinstance(event, events.EtcdResponse):
                 self.ledger.responded(event, turn)
+            case events.AddressesReported():
+                self.known.learn(event.profile)
             case events.HigherGeneration():
                 if self.can_vote(event.sender):
                     self._merging.outlived(event.generation, turn)

@@ -12,7 +12,7 @@ from meshcron.domain.notices import SendResult
 from meshcron.domain.standalone import PauseLocally
 from meshcron.formats.containers import MachineContainers
 from meshcron.formats.etcd_values import Head, LeaderRecord, StoredSnapshot
-from meshcron.formats.messages import Endpoint, GateMessage, Hello, Message
+from meshcron.formats.messages import Endpoint, GateMessage, Hello, Message, Profile
 from meshcron.formats.rows import Loaded, LogRow
 
 
@@ -51,6 +51,12 @@ class MessageReceived(Struct, frozen=True):
 
     sender: str
     message: Message
+
+
+class AddressesReported(Struct, frozen=True):
+    """A member that this agent cannot subscribe to has sent its addresses. That does not make it online."""
+
+    profile: Profile
 
 
 class HigherGeneration(Struct, frozen=True):
@@ -295,6 +301,7 @@ Event = (
     | ProposedBatch
     | Persisted
     | MessageReceived
+    | AddressesReported
     | HigherGeneration
     | PeerGone
     | Found

@@ -225,7 +225,20 @@ class AgentStatus:
         if self._agent.is_replica:
             yield "receivers", unreached(self._agent.state.deliveries())
             yield "jobs", self._calendars_running_out()
-        yield "configuration", [self._name_conflict(), self._idle_warning(), self._still_a_worker()]
+        yield (
+            "configuration",
+            [self._name_conflict(), self._idle_warning(), self._still_a_worker(), self._broken_link()],
+        )
+
+    def _broken_link(self) -> str:
+        pairs = self._agent.broken_links.lasting(self._now())
+        if not pairs:
+            return ""
+        names = "; ".join(" and ".join(pair) for pair in pairs)
+        return (
+            f"these voters have no connection with each other: {names}. While one of them leads, the other runs no "
+            "jobs. Try: connect them, or give the highest priority to a voter that reaches all machines"
+        )
 
     def _version_warnings(self) -> Iterator[str]:
         """Yield the warnings about outdated machines. An older `doctor` could not read a new `Subject` for them."""

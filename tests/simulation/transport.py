@@ -53,7 +53,10 @@ class Transport:
                 return  # a machine with a new disk has new keys
             if generation == target.connected.generation:
                 heard = normalized_heartbeat(message) if isinstance(message, messages.Heartbeat) else message
-                target.give(events.MessageReceived(sender, heard))
+                if isinstance(heard, messages.Heartbeat) and not (published or target.connections.reaches(source)):
+                    target.give(events.AddressesReported(heard.profile))
+                else:
+                    target.give(events.MessageReceived(sender, heard))
             elif generation > target.connected.generation:
                 target.give(events.HigherGeneration(sender, generation))
 

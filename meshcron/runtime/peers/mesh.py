@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from meshcron.core.effects import Connect, InstallSnapshot, SendJoinRequest, SendMagicPackets, SendSnapshot
 from meshcron.core.events import (
+    AddressesReported,
     EndpointChanged,
     Event,
     Found,
@@ -507,8 +508,15 @@ class Mesh:
                 self._snapshots.wanted(sender, message)
             case Run() | Standing() if self._fingerprint in message.retired_keys:
                 pass  # its secrets need the new key; the leader sends that key, and then resends the message
+            case Heartbeat():
+                self._heard_heartbeat(sender, normalized_heartbeat(message))
             case _:
-                if isinstance(message, Heartbeat):
-                    self.calls.met(sender, message.profile.incarnation)
-                    message = normalized_heartbeat(message)
                 self._core.handle(MessageReceived(sender, message))
+
+    def _heard_heartbeat(self, sender: str, beat: Heartbeat) -> None:
+        """A worker that is missed sends a heartbeat directly, for its addresses. Only `publish` adds a condition."""
+        self.calls.met(sender, beat.profile.incarnation)
+        if beat.condition is not None or self._transport.subscribed(sender):
+            self._core.handle(MessageReceived(sender, beat))
+        elif beat.profile.node_id == sender:
+            self._core.handle(AddressesReported(beat.profile))
