@@ -22,7 +22,7 @@ _CLOCK = re.compile(r"(\d\d?):(\d\d)(?::(\d\d))?")
 DAYS = {"yesterday": -1, "today": 0, "tomorrow": 1}
 WEEKDAYS = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
 
-_ZONE = re.compile(r"[A-Z][A-Za-z_]+(/[A-Za-z0-9_+-]+)+")
+_ZONE = re.compile(r"UTC|[A-Z][A-Za-z_]+(/[A-Za-z0-9_+-]+)+")
 
 LOCALTIME = Path("/etc/localtime")
 """A link to the file of the machine's zone (localtime(5))."""

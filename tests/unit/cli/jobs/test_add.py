@@ -636,3 +636,9 @@ def test_a_command_may_contain_the_name_of_a_machine(cli, agent, line, command):
 )
 def test_the_hint_for_a_missing_name_keeps_the_whole_command(cli, line, meant):
     assert cli("add", *line.split()).stderr.replace(" --tz local", "").endswith(f"Try: meshcron add {meant}\n")
+
+
+@pytest.mark.parametrize(("variable", "zone"), [("UTC", "UTC"), (":UTC", "UTC"), ("Etc/UTC", "Etc/UTC"), ("UTC+2", "")])
+def test_the_local_zone_can_be_utc_but_not_an_offset(cli, agent, variable, zone):
+    cli("add", "hello", "@daily", "--tz", "local", "--", "true", env={"TZ": variable})
+    assert [job["timezone"] for job in agent.jobs.values()] == ([zone] if zone else [])
