@@ -119,6 +119,8 @@ class MachineReport(Struct, frozen=True, kw_only=True):
     """The highest protocol version that it supports; 0 = unknown."""
     refused: bool = False
     """True if the cluster has refused it, because its version is too old."""
+    closed: bool = False
+    """True if it runs jobs but cannot get a vote, because the leader cannot connect to it."""
     addresses: tuple[str, ...] = ()
     clock_ahead_ms: int | None = None
     """How far the member's clock is ahead of the reporting agent's clock; None = the member is unreachable."""

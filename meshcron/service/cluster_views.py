@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping
 
 from msgspec import Struct
 
+from meshcron.domain.closed_machines import Candidate
 from meshcron.domain.diagnosis import EtcdHealth
 from meshcron.domain.model import Condition, has_tags, without_counts
 from meshcron.domain.notices import is_sometimes_offline
@@ -57,6 +58,8 @@ class MemberView(Struct, frozen=True, kw_only=True):
     """False for a worker, which can never become a voter or the leader."""
     stays_on: str = ""
     """Why it will not run its `when_idle` command; "" = it will, or has none."""
+    closed_ports: tuple[int, ...] = ()
+    """Its three ports, if it is online but cannot get a vote, because the leader cannot connect to it."""
 
     def uptime_us(self, now_us: int) -> int:
         """How long its agent has run, even if its clock is wrong; 0 = unknown."""
@@ -77,6 +80,12 @@ def fitting(tags: Mapping[str, str] | None, members: Iterable[MemberView]) -> li
     """The online members that have the tags of a job."""
     wanted = without_counts(tags)
     return [one for one in members if one.status == ALIVE and has_tags(wanted, one.tags, one.facts)]
+
+
+def vote_candidates(members: Iterable[MemberView]) -> list[Candidate]:
+    """The members that vote, or that could with open ports."""
+    able = (one for one in members if one.voter or (one.can_vote and one.status == ALIVE))
+    return [Candidate(one.name, one.voter, is_sometimes_offline(one.facts), one.closed_ports) for one in able]
 
 
 def available_protocol(agent: AgentView, members: Iterable[MemberView]) -> int:

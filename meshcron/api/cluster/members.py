@@ -40,6 +40,7 @@ class MemberJson(TypedDict):
     asleep: Annotated[bool, about("It is offline and has sometimes_offline, which is no warning.")]
     refused: Annotated[bool, about("The cluster has refused it, because its version is too old.")]
     stays_on: Annotated[str, about("Why it will not run its when_idle command. Empty if it will, or has none.")]
+    closed_ports: Annotated[list[int], about("The ports to open, if it runs jobs but cannot get a vote without them.")]
     voter: bool
     leader: bool
     role: Annotated[str, one_of(*ROLES)]
@@ -180,6 +181,7 @@ def member_json(member: MemberView) -> MemberJson:
         "asleep": member.is_asleep,
         "refused": member.is_refused,
         "stays_on": member.stays_on,
+        "closed_ports": list(member.closed_ports),
         "voter": member.voter,
         "leader": member.leader,
         "role": member.role,

@@ -17,6 +17,7 @@ from meshcron.cli.base.groups import Group
 from meshcron.cli.base.options import WIDE, filled, machine_names, with_client, with_optional_client, with_screen
 from meshcron.cli.base.screen import Screen, listed, pairs, terminal_width
 from meshcron.cli.base.tables import Layout
+from meshcron.cli.cluster.closed_machines import explain_closed
 from meshcron.cli.cluster.reassign import reassign
 from meshcron.cli.jobs.jobs import offline_machines
 from meshcron.cli.jobs.pauses import paused_members, paused_parts
@@ -336,6 +337,7 @@ def _print_members(client: Client, screen: Screen, found: list[Member], layout: 
             screen.note(refused_warning(member["Name"]))
         if member.get("stays_on"):
             screen.note(f"{member['Name']} stays on when it is idle: {member['stays_on']}.")
+    explain_closed(screen, found)
     if len(found) == 1:
         screen.note('The cluster has one machine. Add another with "meshcron invite".')
     voters = [member["Name"] for member in found if member.get("voter")]

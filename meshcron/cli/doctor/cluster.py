@@ -172,7 +172,7 @@ def _no_failover(machines: Sequence[MachineReport]) -> Finding | None:
 def _sleeping_voters(machines: Sequence[MachineReport]) -> Iterator[Finding]:
     """Warn of voters that are sometimes offline, while another machine could have their votes."""
     sleeping = sorted(one.name for one in machines if one.voter and one.sometimes_offline)
-    always_on = [one.name for one in machines if one.can_vote and not one.sometimes_offline]
+    always_on = [one.name for one in machines if one.can_vote and not (one.sometimes_offline or one.closed)]
     if sleeping and always_on:
         message = (
             f"sometimes offline, but still voting: {listed(sleeping)}. Only standalone jobs start without a majority"

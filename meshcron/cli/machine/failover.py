@@ -9,11 +9,9 @@ from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import Failure
 from meshcron.cli.base.local import ConnectionOptions, find
 from meshcron.cli.cluster.cluster import Member
+from meshcron.domain.closed_machines import VOTERS_MIN
 from meshcron.domain.notices import is_sometimes_offline
 from meshcron.formats.api_constants import MEMBER_STATUS
-
-VOTERS_MIN = 3
-"""The smallest number of voters that survives the loss of one."""
 
 REPLICAS_MIN = 2
 """The smallest number of replicas that survives the loss of one on etcd, where each replica can lead."""
@@ -48,7 +46,8 @@ def failover_warning(data_dir: Path, pending: Mapping[str, object]) -> str:
 
 
 def _may_vote(member: Member) -> bool:
-    return member.get("role") != "worker" and MEMBER_STATUS.get(member["Status"]) != "leaving"
+    is_staying = MEMBER_STATUS.get(member["Status"]) != "leaving"
+    return is_staying and member.get("role") != "worker" and not member.get("closed_ports")
 
 
 def _has_failover(sleeps: Sequence[bool], *, on_etcd: bool) -> bool:

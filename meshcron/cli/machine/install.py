@@ -16,6 +16,7 @@ from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import JOB_FAILED, USAGE, Failure
 from meshcron.cli.base.options import with_screen
 from meshcron.cli.base.screen import Screen, progress
+from meshcron.cli.cluster.closed_machines import explain_closed
 from meshcron.cli.machine import bundle, join, launcher, layout, service, unit
 from meshcron.cli.machine.boot import control
 from meshcron.version import version
@@ -178,7 +179,8 @@ def _print_boot_line(screen: Screen) -> None:
 
 def _report(screen: Screen, client: Client) -> None:
     """Confirm that the service runs this version, and print the next steps."""
-    overview, machines = client.get(url_path("")), len(client.get(url_path("members")))
+    overview, members = client.get(url_path("")), client.get(url_path("members"))
+    machines = len(members)
     name, started = overview["agent"]["name"], overview["agent"]["version"]
     if started != version():
         message = f"the service runs meshcron {started}, not {version()}: its ExecStart points to another program"
@@ -187,6 +189,7 @@ def _report(screen: Screen, client: Client) -> None:
     screen.result({"version": started, "ready": True, "name": name, "machines": machines} | _boot_line())
     cluster = "the only machine of its cluster" if machines == 1 else f"one of {machines} machines in its cluster"
     screen.line(f"Installed meshcron {started}. {name} is ready, and is {cluster}.")
+    explain_closed(screen, members)
     for warning in service.waits_for():
         screen.warning(warning)
     steps = [

@@ -17,6 +17,7 @@ from meshcron.cli.base.local import recorded
 from meshcron.cli.base.options import with_screen
 from meshcron.cli.base.screen import Screen, progress, warn
 from meshcron.cli.cluster.agent import load, option
+from meshcron.cli.cluster.closed_machines import explain_closed
 from meshcron.cli.machine import service
 from meshcron.errors import InvalidRequest
 from meshcron.files import SAVE_AS_UTF_8, saved_text
@@ -53,6 +54,7 @@ def join(screen: Screen, /, code: str, **flags: Any) -> None:
         {"name": name, "member": True, "machines": machines},
         f"{name} is a member of the cluster, which has {machines} machine{'s' * (machines != 1)}.",
     )
+    explain_closed(screen, client.get(url_path("members")))
 
 
 def read_code(argument: str) -> InvitationCode:

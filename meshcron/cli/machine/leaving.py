@@ -9,6 +9,7 @@ from meshcron.cli.base.client import RETRY_SECONDS, Client, url_path
 from meshcron.cli.base.failures import NO_AGENT, TIMED_OUT, ApiFailure, Failure
 from meshcron.cli.base.screen import progress
 from meshcron.cli.cluster.cluster import Member, why_not_ready
+from meshcron.domain.diagnosis import tcp_ports
 from meshcron.formats.api_constants import MEMBER_STATUS
 from meshcron.formats.messages import REMOVED
 
@@ -26,6 +27,10 @@ def is_last(client: Client, name: str) -> bool:
     if staying and "alive" not in others.values():
         message = f"no other machine is online to take over. Start {', '.join(staying)}"
         raise Failure(f'{message}, or remove each with "meshcron members rm NAME". {FORCE}', NO_AGENT)
+    online = [one for one in members if others.get(one["Name"]) == "alive"]
+    if online and all(one.get("closed_ports") for one in online):
+        remedy = f"Allow inbound {tcp_ports(online[0]['closed_ports'])} on {online[0]['Name']}"
+        raise Failure(f"no other machine accepts connections, so none can take over. {remedy}. {FORCE}", NO_AGENT)
     return not staying
 
 

@@ -64,9 +64,9 @@ class ClusterLog:
             self._watch_failures(leader, turn)
 
     def _watch_failures(self, leader: str, turn: Turn) -> None:
-        failed = self._ring.failed if leader else self._known.missing(turn.now)
+        failed = self._ring.failed if leader else self._known.missing(turn.now) - self._known.out_of_reach(turn.now)
         for node_id in sorted((failed & self._names.keys()) | self._offline):
-            is_heard = self._known.is_heard(node_id, turn.now)
+            is_heard = self._known.is_heard(node_id, turn.now) or self._known.is_heard_by(leader, node_id, turn.now)
             if node_id not in self._offline and not is_heard and not self._may_be_connecting(node_id, turn):
                 self._offline.add(node_id)
                 beat = self._ring.beat_of(node_id)

@@ -6,7 +6,7 @@ Nothing can be committed without a leader, so the notification bypasses the log.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -32,6 +32,10 @@ from meshcron.formats.messages import Heartbeat, MemberInfo
 
 PAUSE_US = 5 * SECOND_US
 """A longer gap between two checks means that this agent was suspended. The leaderless time is then measured again."""
+
+OUT_OF_REACH_US = 3600 * SECOND_US
+"""How long to wait for each replica of higher rank with which no connection is possible. It has probably sent the
+notification, but it may have failed together with the leader."""
 
 ON_ETCD = (
     "The cluster runs on etcd, where any one machine can lead. Check etcd first: `meshcron status` shows the error."
@@ -85,8 +89,15 @@ class NoQuorum:
             own = _rank(self._settings.facts, self._settings.priority, self._settings.node_id)
             others = (beat.profile for beat in peers)
             place = sum(_rank(one.facts, one.priority, one.node_id) > own for one in others)
-            if now_us - self._since_boot_us >= (1 + place) * self._settings.down_after_us:
+            unseen = sum(rank > own for rank in self._ranks_out_of_reach(turn.now))
+            if now_us - self._since_boot_us >= (1 + place) * self._settings.down_after_us + unseen * OUT_OF_REACH_US:
                 self._send(turn)
+
+    def _ranks_out_of_reach(self, now: Instant) -> Iterator[tuple[bool, int, str]]:
+        for node_id in self._known.out_of_reach(now) & self._known.log_holders():
+            member = self._known.member(node_id)
+            if member and not member.leaving and not self._is_sometimes_offline(member):
+                yield _rank({}, member.priority, node_id)
 
     def _peers(self, now: Instant) -> list[Heartbeat]:
         """Return the last heartbeats of the other replicas that are online."""
@@ -122,7 +133,8 @@ class NoQuorum:
                 turn.after_writes(Deliver(sending.message, receiver))
 
     def _compose(self, receiver: str, now: Instant) -> OutageDelivery:
-        staying = (one for one in self._known.roster() if not one.leaving)
+        unknown = self._known.out_of_reach(now)
+        staying = (one for one in self._known.roster() if not one.leaving and (one.voter or one.node_id not in unknown))
         listed = sorted(staying, key=lambda one: (not one.voter, one.name))
         offline = tuple(one.name for one in listed if not self._known.is_heard(one.node_id, now))[:NAMES_MAX]
         since_wall_us = now.wall_us - (now.boot_us - self._since_boot_us)

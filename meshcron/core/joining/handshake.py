@@ -212,6 +212,8 @@ class Handshake:
             if unled and len(asked) < QUERIED_MAX:
                 asked.add(node_id)
                 return False
+            if not unled and node_id in self._ring.closed:
+                return True
             return self._known.is_in_touch(node_id, turn.now) or self._is_connecting(node_id, turn.now)
 
         def is_outsider(node_id: str) -> bool:

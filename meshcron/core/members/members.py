@@ -11,7 +11,7 @@ from meshcron.core.effects import Connect
 from meshcron.core.ledger.interface import Voting
 from meshcron.core.ledger.voters import SMALL, log_holders
 from meshcron.core.members.places import Places, hosts_of
-from meshcron.core.members.ring import Ring, to_hear
+from meshcron.core.members.ring import Ring, misses_heartbeats, to_hear
 from meshcron.core.members.roster_changes import changed
 from meshcron.core.settings import Settings
 from meshcron.core.turn import Turn
@@ -19,6 +19,7 @@ from meshcron.domain.model import Instant, LedgerKind, effective_tags
 from meshcron.domain.notices import is_sometimes_offline
 from meshcron.formats.ledger_messages import Fence
 from meshcron.formats.messages import ADDRESSES_MAX, Endpoint, MemberInfo, Profile, RosterChange, RosterNews
+from meshcron.formats.protocol import Change
 
 EXPIRED_ROSTER = 1
 """The index given to a member list from an earlier generation, so that any list of the new generation replaces it."""
@@ -198,6 +199,13 @@ class KnownMembers:
         """Whether a member's heartbeats are arriving on time. Always true for this agent itself."""
         return node_id == self._settings.node_id or self._ring.is_heard(node_id, now.boot_us)
 
+    def is_heard_by(self, other: str, node_id: str, now: Instant) -> bool:
+        """Whether the current heartbeat of the replica `other` shows that it hears a member."""
+        beat = self._ring.beat_of(other)
+        if beat is None or not self.is_heard(other, now) or beat.profile.protocol < Change.PULSES:
+            return False
+        return beat.roster_index >= self.roster_index and not misses_heartbeats(beat, node_id)
+
     def is_away(self, now: Instant) -> bool:
         """Whether this machine has `sometimes_offline` and hears no other member, like a laptop on a journey."""
         others = (one.node_id for one in self.roster() if one.node_id != self._settings.node_id)
@@ -244,6 +252,11 @@ class KnownMembers:
         everyone = frozenset(one.node_id for one in members) - {own}
         listens = everyone if self.is_replica else to_hear(own, members, "")
         return frozenset(one for one in listens if self._ring.is_missing(one, now.boot_us))
+
+    def out_of_reach(self, now: Instant) -> frozenset[str]:
+        """Return the members whose silence means nothing, because neither they nor this agent accept connections."""
+        closed = self._ring.closed if self._settings.node_id in self._ring.closed else ()
+        return frozenset(one for one in closed if not self.is_heard(one, now))
 
     def _is_lost(self, node_id: str, now: Instant) -> bool:
         """Whether to search for a member's address: it never sent a heartbeat, its process exited, or it is long

@@ -57,6 +57,9 @@ RECONNECT_MAX_MS = 1000
 A restarted agent is reached quickly; a dead one costs one SYN per second.
 """
 
+BACKED_OFF_MS = 30_000
+"""That limit for a peer that is online, but accepts no connections. Its firewall may log every attempt."""
+
 BACKLOG = 512
 """The listen backlog. It is large because all members of a cluster may reconnect at the same moment."""
 

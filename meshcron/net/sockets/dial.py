@@ -11,6 +11,7 @@ from contextlib import suppress
 import zmq
 
 from meshcron.net.address import endpoint
+from meshcron.net.sockets.curve import BACKED_OFF_MS, RECONNECT_MAX_MS
 from meshcron.net.sockets.monitor import HANDSHAKE_FAILED, Monitor
 
 TCP_THIN_LINEAR_TIMEOUTS = 16
@@ -88,6 +89,7 @@ class Dial:
         """The retry timers of the addresses that rejected the handshake."""
         self._delays: dict[HostPort, float] = {}
         self._next: asyncio.TimerHandle | None = None
+        self._is_backed_off = False
 
     def start(self) -> None:
         """Start monitoring the socket. Connecting begins with `dial`."""
@@ -103,6 +105,18 @@ class Dial:
             for place in set(self._tried.values()) - set(places):
                 self._leave(place)
             self._try_next()
+
+    def back_off(self, *, is_closed: bool) -> None:
+        """Set whether the attempts become rare. Call this periodically: it waits while a connection works."""
+        if is_closed == self._is_backed_off or self.connected is not None:
+            return
+        self._is_backed_off = is_closed
+        self._socket.setsockopt(zmq.RECONNECT_IVL_MAX, BACKED_OFF_MS if is_closed else RECONNECT_MAX_MS)
+        self._cancel()
+        self._delays.clear()
+        for place in list(self._tried.values()):  # libzmq reads its options only at `connect`
+            self._leave(place)
+        self._try_next()
 
     def hurry(self) -> None:
         """Retry rejected handshakes now, because the peer has shown that it knows our key."""
@@ -187,7 +201,7 @@ class Dial:
         known_there = event == zmq.EVENT_HANDSHAKE_FAILED_AUTH or len(self._places) == 1
         delay = self._delays.get(place, self._redial_seconds)
         most = max(REDIAL_GROWTH_MAX * self._redial_seconds, 0 if known_there else ELSEWHERE_SECONDS_MAX)
-        self._delays[place] = min(2 * delay, most)
+        self._delays[place] = min(2 * delay, BACKED_OFF_MS / 1000 if self._is_backed_off else most)
         self._redials[place] = asyncio.get_running_loop().call_later(delay, self._connect, place)
         if place == self.connected:
             self.connected = None

@@ -94,9 +94,10 @@ class Inventory:
 
     async def _ask(self, node_id: str) -> MachineContainers:
         beat = self._agent.ring.beat_of(node_id)
-        if beat is None or node_id in self._agent.ring.failed:
+        is_known = beat is not None or self._calls.needs_relay(node_id)
+        if not is_known or node_id in self._agent.ring.failed:
             return MachineContainers("", error="offline")
-        if beat.profile.protocol < Change.CONTAINERS:
+        if beat and beat.profile.protocol < Change.CONTAINERS:
             return MachineContainers("", error="its version of meshcron is too old")
         response = await self._calls.ask(node_id, CONTAINERS, "/", {})
         return msgspec.json.decode(response.body if response else b"", type=MachineContainers)

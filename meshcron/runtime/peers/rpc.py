@@ -61,6 +61,11 @@ CONTAINERS = "CONTAINERS"
 LOCAL_TOKEN = "TOKEN"  # noqa: S105 - no secret
 """The RPC method that makes the leader check or register the caller's local token (local_token.py)."""
 
+RELAY = "RELAY"
+"""The RPC method that makes the leader call the member in the header `to`, with the header `method` (relay.py)."""
+
+RELAYED = frozenset({OUTPUT, CONTAINERS})
+
 DIRECT_SECONDS: Mapping[str, float] = MappingProxyType(
     {OUTPUT: CALL_SECONDS, TEST_RECEIVER: 25.0, PROBE: 8.0, KEY: 3.0, CONTAINERS: LATE_LISTING_SECONDS}
 )
@@ -112,7 +117,7 @@ CALL_DIGITS = 16
 KEY_HEADER = "Idempotency-Key"
 """A write with this header takes effect once, even if the leader changes (core/catalog/state/idempotency.py)."""
 
-READS = frozenset({"GET", "HEAD", OUTPUT, PROBE, KEY, CONTAINERS})
+READS = frozenset({"GET", "HEAD", OUTPUT, PROBE, KEY, CONTAINERS, RELAY})
 """The methods that are safe to repeat."""
 
 OPEN_MAX = 256
@@ -150,6 +155,8 @@ class RemoteCalls:
         self._incarnations: dict[str, int] = {}
         self._leader = ""
         self._tracker = CallTracker()
+        self.needs_relay: Callable[[str], bool] = lambda _: False
+        """Whether the leader has a connection with a member, and this agent has none."""
 
     # Outgoing calls
 
@@ -184,6 +191,8 @@ class RemoteCalls:
         """
         if len(body) > BODY_BYTES_MAX:
             raise TooLarge("body", f"is larger than {BODY_BYTES_MAX} bytes", "send it to the leader itself")
+        if method in RELAYED and self.needs_relay(to):
+            return await self.ask(self._leader, RELAY, path, {**headers, "to": to, "method": method})
         if method not in DIRECT_SECONDS and self._leader not in {"", to}:
             return None
         call_id = f"{self._incarnation:0{CALL_DIGITS}x}{next(self._numbers):0{CALL_DIGITS}x}"

@@ -72,7 +72,8 @@ def recover(data_dir: Path, key_file: Path | None, join: Sequence[Address], inte
         raise StartRefused(describe_error(error, data_dir)) from error
     finally:
         store.close()
-    return "\n".join(_recovered_lines(ours, responses))
+    *lines, next_step = _recovered_lines(ours, responses)
+    return "\n".join([*lines, *_closed_survivors(ours, responses, data_dir), next_step])
 
 
 def _recover_copy(
@@ -135,9 +136,24 @@ async def _ask_survivors(
     return responses
 
 
+def _silent(ours: Held, responses: Sequence[GateMessage]) -> set[str]:
+    reached = {one.profile.node_id for one in responses if isinstance(one, Welcome)}
+    return ours.names.keys() - reached - {ours.node_id}
+
+
+def _closed_survivors(ours: Held, responses: Sequence[GateMessage], data_dir: Path) -> list[str]:
+    """Warn of the silent members that may have a copy of the log without a vote, as closed machines do."""
+    names = sorted(ours.names[one] for one in _silent(ours, responses) & ours.standbys)
+    warning = (
+        f"warning: {', '.join(names)} may run behind a firewall or NAT, with newer data. Before you start this agent, "
+        f'run "meshcron status --json" there. If applied_index is above {ours.last[1]}, delete '
+        f"{data_dir / RECOVERED_FILE}, open the ports of that machine, and recover there instead"
+    )
+    return [warning] if names else []
+
+
 def _recovered_lines(ours: Held, responses: Sequence[GateMessage]) -> list[str]:
-    reached = {ours.node_id, *(one.profile.node_id for one in responses if isinstance(one, Welcome))}
-    silent = sorted(name for node_id, name in ours.names.items() if node_id not in reached)
+    silent = sorted(ours.names[one] for one in _silent(ours, responses))
     number = generation_number(ours.next_generation)
     lines = [
         f"generation {number}: the cluster continues from this agent alone, with its log up to entry {ours.last[1]}"

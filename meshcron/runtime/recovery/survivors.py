@@ -49,6 +49,8 @@ class Held(Struct, frozen=True):
     names: dict[str, str]
     """Names of the members, by node id."""
     ledger: LedgerKind = "embedded"
+    standbys: frozenset[str] = frozenset()
+    """The members that are eligible to vote, but do not."""
 
     @property
     def has_log(self) -> bool:
@@ -75,6 +77,7 @@ def held(loaded: Loaded, node_id: str) -> Held:
         (ledger.last_term, ledger.last_index),
         {one.node_id: one.name for one in state.members.values()},
         ledger_of(loaded),
+        frozenset(one.node_id for one in state.members.values() if one.can_vote) - ledger.voters,
     )
 
 

@@ -257,6 +257,13 @@ def test_the_machine_pages_say_why_a_machine_stays_on_without_a_warning(admin, c
         assert (words(page(admin, path)).count("online stays on: it is a voter"), warnings(admin, path)) == (1, [])
 
 
+def test_the_machine_pages_explain_closed_ports_without_a_warning(admin, cluster, monkeypatch):
+    server, nas = cluster.member_views()
+    monkeypatch.setattr(cluster, "member_views", lambda: [server, replace(nas, closed_ports=(1, 2, 3))])
+    for path in ("/ui/machines", "/ui/machines/nas"):
+        assert (words(page(admin, path)).count("runs jobs, but cannot get a vote"), warnings(admin, path)) == (1, [])
+
+
 def test_the_machine_pages_show_that_a_refused_machine_needs_an_upgrade(admin, cluster, monkeypatch):
     cluster.failed = {"nas"}
     server, nas = cluster.member_views()

@@ -61,6 +61,32 @@ def test_doctor_reports_ports_that_it_did_not_probe_as_not_checked(report):
     assert [one.status for one in network.check_ports(report, Survey())] == ["not_checked"]
 
 
+BLOCKED = ports("timeout", "timeout", "timeout")
+
+
+@pytest.mark.parametrize(
+    ("changes", "statuses"),
+    [
+        ({"closed": True}, ["ok"]),
+        ({"voter": True}, ["problem"]),
+        ({"closed": True, "clock_ahead_ms": None}, ["problem", "ok"]),
+        ({"closed": True, "inbound": ports(gate="timeout")}, ["problem", "ok"]),
+    ],
+)
+def test_closed_ports_are_a_problem_only_for_a_voter_or_on_the_way_to_a_voter(changes, statuses):
+    assert [one.status for one in network.check_ports(with_peer(outbound=BLOCKED, **changes), None)] == statuses
+
+
+def test_doctor_finds_nothing_wrong_on_a_machine_behind_nat():
+    own = replace(OWN, voter=False, leader=False, closed=True)
+    other = MachineReport(id="3", name="three", closed=True, outbound=ports("wrong_key", "wrong_key", "wrong_key"))
+    report = replace(ALONE, machines=(own, replace(PEER, voter=True, inbound=BLOCKED), other))
+    note = "the leader cannot connect to one, three. They run jobs, but cannot get a vote"
+    assert results(network.check_ports(report, None)) == [("ok", note)]
+    assert network.check_multicast(report, Survey(hears_itself=True), has_join=False).status == "not_checked"
+    assert [one.status for one in network.check_key("ab", report, None)] == ["ok"]
+
+
 def test_a_wrong_key_fails_the_key_check_but_not_the_port_check():
     report = with_peer(outbound=ports(gate="wrong_key"), inbound=ports(gate="wrong_key"))
     assert [one.status for one in network.check_ports(report, None)] == ["ok"]

@@ -1,4 +1,4 @@
-"""What a refused `salvage` command leaves in the data directory."""
+"""What a refused `salvage` command leaves in the data directory, and what `recover` warns of."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from meshcron.errors import StartRefused
 from meshcron.files import NODE_FILE
 from meshcron.runtime.recovery import commands, marker
 from meshcron.runtime.recovery.marker import RECOVERED_FILE, Recovery
+from meshcron.runtime.recovery.survivors import Held
 
 
 @pytest.fixture
@@ -39,3 +40,10 @@ def test_a_refused_salvage_keeps_the_marker_file_of_an_earlier_unfinished_recove
     with pytest.raises(StartRefused, match="nothing to salvage"):
         commands.salvage(directory)
     assert marker.recovery(directory) == Recovery("salvaged")
+
+
+@pytest.mark.parametrize(("standbys", "expected"), [("a", []), ("ac", ["warning: nas may run behind a firewall"])])
+def test_recover_warns_of_a_silent_standby_which_may_have_newer_data(directory, standbys, expected):
+    names = {"a": "laptop", "b": "server", "c": "nas"}
+    ours = Held("a", "cluster", 0, frozenset("b"), (1, 9), names, standbys=frozenset(standbys))
+    assert [one.partition(" or NAT")[0] for one in commands._closed_survivors(ours, [], directory)] == expected

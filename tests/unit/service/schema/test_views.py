@@ -40,7 +40,7 @@ EXECUTION_KEYS = (
 MEMBER_KEYS = (
     "Name Addr Port Tags Status ProtocolMin ProtocolMax ProtocolCur DelegateMin DelegateMax DelegateCur id statusText"
     " voter leader role version clock_skew_ms running url facts slots load cpus heard_ms started_at assigned_tags"
-    " asleep refused stays_on"
+    " asleep refused stays_on closed_ports"
 ).split()
 """The keys of a member; see "The cluster" in api.md."""
 

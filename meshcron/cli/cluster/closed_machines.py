@@ -1,0 +1,26 @@
+"""Explains the machines that accept no connections, for `members`, `install` and `join`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from meshcron.cli.base.screen import Screen
+from meshcron.domain.closed_machines import Candidate, closed_note, lost_votes_warning
+from meshcron.domain.notices import is_sometimes_offline
+from meshcron.formats.api_constants import MEMBER_STATUS
+
+
+def explain_closed(screen: Screen, members: Sequence[Mapping[str, Any]]) -> None:
+    """`members` is the response of `GET /v1/members`. An older agent reports no closed ports."""
+    note = closed_note([one["Name"] for one in members if one.get("closed_ports")])
+    if not note:
+        return
+    screen.note(f"{note[0].upper()}{note[1:]}.")
+    candidates = [
+        Candidate(one["Name"], one["voter"], is_sometimes_offline(one["facts"]), one["closed_ports"])
+        for one in members
+        if one["voter"] or (one["role"] != "worker" and MEMBER_STATUS.get(one["Status"]) == "alive")
+    ]
+    if warning := lost_votes_warning(candidates):
+        screen.warning(warning)

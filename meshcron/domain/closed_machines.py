@@ -1,0 +1,53 @@
+"""What users are told about machines that accept no connections, on every page and command."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from meshcron.domain.diagnosis import tcp_ports
+
+VOTERS_MIN = 3
+"""The smallest number of voters that survives the loss of one."""
+
+NAMES_MAX = 5
+"""Further machines are counted, and not named."""
+
+
+class Candidate(NamedTuple):
+    """A voter, or an online member that is neither a worker nor leaving."""
+
+    name: str
+    is_voter: bool
+    sometimes_offline: bool
+    closed_ports: Sequence[int]
+
+
+def closed_note(names: Sequence[str]) -> str:
+    """Explain the machines that have `closed_ports`; "" if there are none."""
+    if not names:
+        return ""
+    who = "It runs" if len(names) == 1 else "They run"
+    return f"the leader cannot connect to {_listed(names)}. {who} jobs, but cannot get a vote"
+
+
+def lost_votes_warning(candidates: Sequence[Candidate]) -> str:
+    """Warn if only closed ports keep the cluster from having three voters; otherwise return ""."""
+    if sum(one.is_voter for one in candidates) >= VOTERS_MIN:
+        return ""
+    # A laptop gets no vote beside a server, whatever its firewall does.
+    able = [one for one in candidates if not one.sometimes_offline] or candidates
+    closed = [one for one in able if one.closed_ports]
+    if not len(able) - len(closed) < VOTERS_MIN <= len(able):
+        return ""
+    names = _listed([one.name for one in closed])
+    ports = tcp_ports(sorted({port for one in closed for port in one.closed_ports}))
+    return (
+        f"the cluster has fewer than {VOTERS_MIN} voters, because the leader cannot connect to {names}. "
+        f'Try: allow inbound {ports} there, or set voter = "never" there to end this warning'
+    )
+
+
+def _listed(names: Sequence[str]) -> str:
+    shown = ", ".join(sorted(names)[:NAMES_MAX])
+    return f"{shown} and {len(names) - NAMES_MAX} more" if len(names) > NAMES_MAX else shown

@@ -1,0 +1,97 @@
+"""What machines that accept no connections know, log and send, although they have no connection with each other."""
+
+from __future__ import annotations
+
+from itertools import permutations
+
+import pytest
+
+from meshcron.core import effects
+from meshcron.core.alerts import no_quorum
+from meshcron.domain.constants import SECOND_US
+from meshcron.formats.messages import RosterNews
+from meshcron.service.cluster_views import ALIVE, FAILED
+from tests.simulation.scenes import OPS, add_receiver, formed_cluster, put, run_now, standing
+
+
+@pytest.fixture
+def world():
+    """One voter, and two closed machines of falling priority."""
+    world = formed_cluster(1, 1)
+    closed = [world.add({"at": str(at)}, priority=90 - at) for at in (1, 2)]
+    world.undiallable |= {pair for pair in permutations(world.hosts, 2) if pair[1] in closed}
+    world.rewired += 1
+    for host in closed:
+        host.down_after_us = 12 * SECOND_US
+        host.start()
+    world.run_for(15)
+    return world
+
+
+def effects_of(world, hosts):
+    found = []
+    world.tap = lambda host, effect: host in hosts and bool(found.append(effect))
+    return found
+
+
+def view(host, other):
+    return next(one for one in standing(host).member_views() if one.name == other.name)
+
+
+def test_a_closed_machine_shows_another_as_the_leader_does(world):
+    hub, one, other = world.hosts
+    world.lasts_us = 60 * SECOND_US
+    put(world, "long", "@manually")
+    run_now(world, "long")
+    world.run_for(4)
+    expected = ALIVE, {"at": "2"}, other.agent.known.profile().version, 1, other.ports
+    for shown in (view(hub, other), view(one, other)):
+        assert (shown.status, shown.tags, shown.version, shown.running, shown.closed_ports) == expected
+    for host in world.hosts:
+        (warning,) = standing(host).warnings()
+        assert f"fewer than 3 voters, because the leader cannot connect to {one.name}, {other.name}." in warning.text
+
+
+def test_a_closed_machine_logs_the_failure_and_the_return_of_another(world):
+    _, one, other = world.hosts
+    found = effects_of(world, [one])
+    other.crash()
+    world.run_for(10)
+    assert (view(one, other).status, view(one, other).closed_ports) == (FAILED, ())
+    other.start()
+    world.run_for(10)
+    assert [each for each in found if isinstance(each, effects.LogLine)] == [
+        effects.LogLine("machine is offline", other.name, is_warning=True),
+        effects.LogLine("machine is back online", other.name),
+    ]
+
+
+def test_join_requests_and_address_updates_for_closed_machines_end(world):
+    world.run_for(15)
+    found = effects_of(world, world.hosts)
+    world.run_for(31)
+    sent = {type(one.message if isinstance(one, effects.Send) else one) for one in found}
+    assert sent & {effects.Publish, effects.SendJoinRequest, RosterNews} == {effects.Publish}
+
+
+def notified(world, seconds):
+    world.run_for(seconds)
+    return [(one.event, one.agent, one.offline) for message in world.notified for one in message.notices]
+
+
+def test_one_closed_machine_reports_the_loss_of_the_only_voter(world):
+    hub, first, _ = world.hosts
+    add_receiver(world, "ops", OPS)
+    world.run_for(2)
+    hub.crash()
+    assert notified(world, 60) == [("no_quorum", first.name, (hub.name,))]
+
+
+def test_the_next_closed_machine_reports_it_later_because_the_first_may_have_failed_too(world, monkeypatch):
+    monkeypatch.setattr(no_quorum, "OUT_OF_REACH_US", 30 * SECOND_US)
+    hub, first, second = world.hosts
+    add_receiver(world, "ops", OPS)
+    world.run_for(2)
+    hub.crash()
+    first.crash()
+    assert notified(world, 50) == [("no_quorum", second.name, (hub.name,))]

@@ -1,0 +1,60 @@
+"""When commands explain a machine that accepts no connections, and when they warn."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from meshcron.cli.base.failures import Failure
+from meshcron.cli.machine import leaving
+from meshcron.domain.notices import SOMETIMES_OFFLINE
+from tests.unit.cli.conftest import make_member
+
+OPEN = {"voter": False, "role": "standby", "closed_ports": [], "facts": {}}
+VOTER = OPEN | {"voter": True, "role": "voter"}
+CLOSED = OPEN | {"closed_ports": [8946, 8947, 8948]}
+LAPTOP = {"facts": {SOMETIMES_OFFLINE: "true"}}
+
+
+def members(*kinds):
+    return [make_member(name, **kind) for name, kind in zip("abcd", kinds, strict=False)]
+
+
+def test_members_names_the_ports_that_would_give_three_voters_without_changing_the_table(cli, agent):
+    agent.members = members(VOTER, OPEN, OPEN)
+    table = cli("members").stdout
+    agent.members = members(VOTER, OPEN, CLOSED)
+    result = cli("members")
+    assert result.stdout == table
+    assert result.stderr.splitlines() == [
+        "The leader cannot connect to c. It runs jobs, but cannot get a vote.",
+        (
+            "warning: the cluster has fewer than 3 voters, because the leader cannot connect to c. Try: allow inbound "
+            'TCP ports 8946, 8947 and 8948 there, or set voter = "never" there to end this warning'
+        ),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("kinds", "warns"),
+    [
+        pytest.param([VOTER, CLOSED, CLOSED], True, id="three servers"),
+        pytest.param([VOTER | LAPTOP, CLOSED | LAPTOP, CLOSED | LAPTOP], True, id="only laptops"),
+        pytest.param([VOTER, CLOSED], False, id="two servers"),
+        pytest.param([VOTER, VOTER, VOTER, CLOSED], False, id="three voters"),
+        pytest.param([VOTER, OPEN, OPEN, CLOSED], False, id="three voters soon"),
+        pytest.param([VOTER, OPEN, CLOSED | {"role": "worker"}], False, id="worker"),
+        pytest.param([VOTER, CLOSED | LAPTOP, CLOSED | LAPTOP], False, id="laptops beside a server"),
+        pytest.param([VOTER, OPEN | {"Status": 4}, CLOSED], False, id="offline server"),
+    ],
+)
+def test_members_always_explains_but_warns_only_of_lost_failover(cli, agent, kinds, warns):
+    agent.members = members(*kinds)
+    stderr = cli("members").stderr
+    assert ("but cannot get a vote" in stderr, "warning" in stderr) == (True, warns)
+
+
+def test_uninstall_does_not_wait_for_a_closed_machine_to_take_over():
+    client = SimpleNamespace(get=lambda _: members(VOTER, CLOSED))
+    with pytest.raises(Failure, match=r"none can take over\. Allow inbound TCP ports 8946, 8947 and 8948 on b\."):
+        leaving.is_last(client, "a")
+    assert not leaving.is_last(client, "b")
