@@ -6,18 +6,14 @@ import os
 import shutil
 from pathlib import Path
 
-import msgspec
 import pytest
 
-from meshcron.store.files.directory import _check, _NodeFile
 from tests.integration.agent.real_agent import contents, refusal, wait_for
+from tests.integration.mesh.copies import TRANSIENT_FILES, disguise_copy
 from tests.integration.mesh.real_cluster import MeshAgent, RealCluster, Watch
 
 PAIR_SECONDS = 20.0
 """The timeout for two agents that start simultaneously to form one cluster. It normally takes 3 s."""
-
-TRANSIENT_FILES = shutil.ignore_patterns("agent.json", "lock", "executions", "*.new")
-"""A copy leaves out the files of the running agent, because they may vanish while they are copied."""
 
 
 def pair_scenario(directory: Path, rounds: int, ledger: str) -> None:
@@ -108,16 +104,6 @@ def copy_while_paused(agent: MeshAgent, target: Path) -> None:
         shutil.copytree(agent.directory, target, ignore=TRANSIENT_FILES)
     finally:
         agent.resume()
-
-
-def disguise_copy(directory: Path) -> None:
-    """Rewrite the node.json of a copied directory, so that the start checks cannot detect that it is a copy."""
-    file = directory / "node.json"
-    kept = msgspec.json.decode(file.read_bytes(), type=_NodeFile)
-    there = directory.stat()
-    place = msgspec.structs.replace(kept.place, st_dev=there.st_dev, st_ino=there.st_ino)
-    kept = msgspec.structs.replace(kept, place=place)
-    file.write_bytes(msgspec.json.encode(msgspec.structs.replace(kept, check=_check(kept))))
 
 
 @pytest.mark.slow
