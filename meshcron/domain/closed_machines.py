@@ -44,7 +44,7 @@ def lost_votes_warning(candidates: Sequence[Candidate]) -> str:
     ports = tcp_ports(sorted({port for one in closed for port in one.closed_ports}))
     return (
         f"the cluster has fewer than {VOTERS_MIN} voters, because the leader cannot connect to {names}. "
-        f'Try: allow inbound {ports} there, or set voter = "never" there to end this warning'
+        f'Try: allow inbound {ports} there, or end this warning with voter = "never" there, which is permanent'
     )
 
 

@@ -120,7 +120,7 @@ class MachineReport(Struct, frozen=True, kw_only=True):
     refused: bool = False
     """True if the cluster has refused it, because its version is too old."""
     closed: bool = False
-    """True if it runs jobs but cannot get a vote, because the leader cannot connect to it."""
+    """True if it has no vote, and the latest leader reached it only through its own connections."""
     addresses: tuple[str, ...] = ()
     clock_ahead_ms: int | None = None
     """How far the member's clock is ahead of the reporting agent's clock; None = the member is unreachable."""

@@ -85,6 +85,7 @@ def test_one_closed_machine_reports_the_loss_of_the_only_voter(world):
     world.run_for(2)
     hub.crash()
     assert notified(world, 60) == [("no_quorum", first.name, (hub.name,))]
+    assert view(first, first).closed_ports == ()  # it runs no jobs now
 
 
 def test_the_next_closed_machine_reports_it_later_because_the_first_may_have_failed_too(world, monkeypatch):

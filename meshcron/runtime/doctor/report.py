@@ -99,7 +99,7 @@ class Reporter:
                 version=one.version,
                 protocol=one.protocol,
                 refused=one.is_refused,
-                closed=bool(one.closed_ports),
+                closed=one.node_id in agent.ring.closed and not one.voter,
                 addresses=addresses[one.node_id],
                 clock_ahead_ms=one.clock_skew_ms if one.node_id in ahead_us else None,
                 clock_error_ms=wrong_ms.get(one.node_id, 0),

@@ -29,7 +29,7 @@ def test_members_names_the_ports_that_would_give_three_voters_without_changing_t
         "The leader cannot connect to c. It runs jobs, but cannot get a vote.",
         (
             "warning: the cluster has fewer than 3 voters, because the leader cannot connect to c. Try: allow inbound "
-            'TCP ports 8946, 8947 and 8948 there, or set voter = "never" there to end this warning'
+            'TCP ports 8946, 8947 and 8948 there, or end this warning with voter = "never" there, which is permanent'
         ),
     ]
 

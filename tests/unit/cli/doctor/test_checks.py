@@ -85,6 +85,13 @@ def test_doctor_finds_nothing_wrong_on_a_machine_behind_nat():
     assert results(network.check_ports(report, None)) == [("ok", note)]
     assert network.check_multicast(report, Survey(hears_itself=True), has_join=False).status == "not_checked"
     assert [one.status for one in network.check_key("ab", report, None)] == ["ok"]
+    assert not results(network.check_ports(replace(report, why_no_writes="no leader"), None))
+
+
+@pytest.mark.parametrize(("inbound", "is_suspected"), [((), True), (ports(), False)])
+def test_a_voter_that_nobody_reaches_suspects_its_own_firewall(inbound, is_suspected):
+    finding = next(network.check_ports(with_peer(outbound=BLOCKED, inbound=inbound), None))
+    assert finding.remedy.endswith(network.OWN_PORTS) == is_suspected
 
 
 def test_a_wrong_key_fails_the_key_check_but_not_the_port_check():
