@@ -350,7 +350,7 @@ def simulate_seed(seed: int, *, on_etcd: bool = False) -> Cluster:
     while world.now_us < ends:
         world.run_for(rng.random() * 2)
         faults.strike()
-    _quiet(world, faults)
+    quiet(world, faults)
     return world
 
 
@@ -390,7 +390,7 @@ def _two_hours(seed: int, *, on_etcd: bool) -> Cluster:
         if late.random() < 0.7:
             world.weather = NetworkFaults(straggle=0.02, straggle_us=HOUR_US)
         world.run_for(rng.random() * 600)
-    _quiet(world, faults)
+    quiet(world, faults)
     return world
 
 
@@ -400,7 +400,7 @@ def repair(world: Cluster, faults: Faults) -> None:
     assert world.run_until(lambda: world.leader() is not None, LED_S), f"18: no leader\n{world.describe()}"
 
 
-def _quiet(world: Cluster, faults: Faults) -> None:
+def quiet(world: Cluster, faults: Faults) -> None:
     """Repair all faults, and require that every run due until then is decided and finished in bounded time."""
     repair(world, faults)
     world.healed_us = world.now_us

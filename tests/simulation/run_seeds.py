@@ -14,7 +14,15 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parents[2]))
 
-from tests.simulation import backfill_seeds, cluster_seeds, combinations, health_seeds, room_seeds, test_seeds
+from tests.simulation import (
+    backfill_seeds,
+    cluster_seeds,
+    combinations,
+    health_seeds,
+    network_seeds,
+    room_seeds,
+    test_seeds,
+)
 from tests.simulation.outcomes import seeds as stories
 
 PROGRESS_S = 30
@@ -48,6 +56,8 @@ def run_some(first: int, count: int, *, wanted: argparse.Namespace) -> tuple[lis
             elif wanted.stories:
                 if report := stories.failure_of(seed, with_record=whole):
                     failed.append((seed, f"its shrunk story is\n{report}\n"))
+            elif wanted.networks:
+                events += network_seeds.run_network_seed(seed, on_etcd=on_etcd).events
             elif wanted.rooms:
                 events += room_seeds.run_room_seed(seed, on_etcd=on_etcd).events
             else:
@@ -70,13 +80,14 @@ def main() -> int:
     parser.add_argument("--ledger", choices=("embedded", "etcd"), default="embedded")
     kinds = parser.add_mutually_exclusive_group()
     kinds.add_argument("--alone", action="store_true")
+    kinds.add_argument("--networks", action="store_true")
     kinds.add_argument("--rooms", action="store_true")
     kinds.add_argument("--stories", action="store_true")
     parser.add_argument("count", type=int, nargs="?", default=10_000)
     parser.add_argument("first", type=int, nargs="?", default=0)
     wanted = parser.parse_args()
     on_etcd = wanted.ledger == "etcd"
-    options = [f"--{kind}" for kind in ("alone", "rooms", "stories") if getattr(wanted, kind)]
+    options = [f"--{kind}" for kind in ("alone", "networks", "rooms", "stories") if getattr(wanted, kind)]
     if on_etcd and (wanted.alone or wanted.stories):
         parser.error(f"{options[0]} simulates only the embedded log; use {options[0]} or --ledger etcd")
     processes = len(os.sched_getaffinity(0))
