@@ -27,7 +27,7 @@ from tests.checker import (
     read_records,
     read_starts,
 )
-from tests.integration.agent.real_agent import wait_for
+from tests.integration.agent.real_agent import READY_SECONDS, wait_for
 from tests.netns.machines import Lan, Machine
 
 SETTLED_SECONDS = 30.0
@@ -105,9 +105,10 @@ class Everywhere:
         miss the ticks that the leader has already decided."""
         decided = int(time.time()) + horizon_seconds(on_etcd=self._lan.etcd is not None)
         self._down += [Down(one.name, self._away.pop(one.name), decided * SECOND_US) for one in machines]
-        self._wait_until_together(decided)
+        self.wait_until_together(decided)
 
-    def _wait_until_together(self, since: int) -> None:
+    def wait_until_together(self, since: float, seconds: float = READY_SECONDS) -> None:
+        """Wait until a tick after the Unix time `since` has started on every machine."""
         names = {one.name for one in self._lan.machines}
 
         def together() -> bool:
@@ -115,7 +116,7 @@ class Everywhere:
             later = {tick for tick, _ in starts if tick > since}
             return any(all((tick, name) in starts for name in names) for tick in later)
 
-        wait_for(together, f"a tick of {self.name} on {sorted(names)}")
+        wait_for(together, f"a tick of {self.name} on {sorted(names)}", seconds)
 
     def pass_by(self, seconds: float, watch: Callable[[], object] = bool) -> None:
         """Wait for `seconds`, and call `watch` repeatedly meanwhile."""

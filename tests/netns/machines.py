@@ -83,6 +83,8 @@ class Machine:
         """The module to run as the agent."""
         self.flags: Sequence[str] = ()
         """The flags for every start."""
+        self.build: dict[str, str] = {}
+        """The environment variables that select a release, from `Release.unpack_sources`."""
 
     @property
     def running(self) -> bool:
@@ -105,8 +107,17 @@ class Machine:
         (self.directory / "agent.json").unlink(missing_ok=True)
         up = (sys.executable, "-m", self.module, "up", "--data-dir", str(self.directory), "--name", self.name)
         args = [*self._network.inside(self.name), *before, *up, "--http", "127.0.0.1:0", *self.flags, *flags]
+        variables = environment(MESHCRON_KEY=self._key, **self.build)
         with self._log.open("ab") as log:
-            self._process = subprocess.Popen(args, env=environment(MESHCRON_KEY=self._key), stdout=log, stderr=log)
+            self._process = subprocess.Popen(args, env=variables, stdout=log, stderr=log)
+
+    def command(self, *args: str, exit_code: int = 0) -> str:
+        """Run a meshcron command on this machine, check its exit code, and return its output."""
+        meshcron = (sys.executable, "-m", "meshcron", *args, "--data-dir", str(self.directory))
+        inside = [*self._network.inside(self.name), *meshcron]
+        done = subprocess.run(inside, env=environment(), capture_output=True, text=True, check=False, timeout=60)
+        assert done.returncode == exit_code, done
+        return done.stdout
 
     def wait(self) -> None:
         """Wait until the agent has started and written agent.json."""
