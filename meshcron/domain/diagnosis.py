@@ -9,6 +9,9 @@ from msgspec import Struct
 
 TRY_DOCTOR = "Try: meshcron doctor"
 
+BROKEN_LINK = "these voters have no connection with each other"
+"""While a warning begins with this, counting voters does not show which failures the cluster survives."""
+
 SLOW_LINK_REMEDY = 'on a slow link, set timing = "slow" on every machine'
 
 QUOTA_WARNING_PERCENT = 70

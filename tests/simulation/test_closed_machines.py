@@ -10,6 +10,7 @@ from meshcron.core import effects
 from meshcron.core.alerts import no_quorum
 from meshcron.domain.constants import SECOND_US
 from meshcron.formats.messages import RosterNews
+from meshcron.runtime.status import MAY_BE_BLOCKED
 from meshcron.service.cluster_views import ALIVE, FAILED
 from tests.simulation.scenes import OPS, add_receiver, formed_cluster, put, run_now, standing
 
@@ -96,3 +97,16 @@ def test_the_next_closed_machine_reports_it_later_because_the_first_may_have_fai
     hub.crash()
     first.crash()
     assert notified(world, 50) == [("no_quorum", second.name, (hub.name,))]
+
+
+@pytest.mark.parametrize("is_gate_open", [False, True])
+def test_a_new_machine_names_the_firewall_if_it_cannot_reach_the_only_voter(is_gate_open):
+    world = formed_cluster(1, 1)
+    voter, new = world.hosts[0], world.add()
+    if is_gate_open:
+        world.hold = lambda *_: True
+    else:
+        world.undiallable.add((new, voter))
+    new.start()
+    world.run_for(35)
+    assert standing(new).why_no_writes().endswith(MAY_BE_BLOCKED)

@@ -12,7 +12,7 @@ from meshcron.cli.cluster.cluster import two_machines_warning
 from meshcron.cli.doctor.findings import Finding, counted, from_text, from_warnings, without_own_name
 from meshcron.cli.doctor.network import others
 from meshcron.domain.backups import BACKUP_AGE_US_MAX
-from meshcron.domain.diagnosis import Diagnosis, EtcdHealth, MachineReport
+from meshcron.domain.diagnosis import BROKEN_LINK, Diagnosis, EtcdHealth, MachineReport
 from meshcron.domain.notices import SWITCHED_OFF_VOTERS
 from meshcron.domain.reasons import sleep_words
 from meshcron.domain.versions import refused_warning
@@ -126,6 +126,8 @@ def check_quorum(report: Diagnosis, *, has_other_problem: bool) -> Iterator[Find
     asleep = [one.name for one in absent if one.name not in offline]
     candidates = [one for one in machines if (one.can_vote if on_etcd else one.voter)]
     spare = sum(one.online for one in candidates) - (1 if on_etcd else len(candidates) // 2 + 1)
+    if any(one.text.startswith(BROKEN_LINK) for one in report.warnings):
+        spare = 0
     noun = "machine" if on_etcd else "voter"
     leader = next((one.name for one in machines if one.leader), "unknown")
     state = f"{len(machines) - len(absent)} of {counted(len(machines), 'machine')} online"

@@ -32,9 +32,6 @@ SMALL = 8
 """In a cluster of up to this many members, every member that may vote is a replica. In a larger cluster, only the
 voters and a few learners are."""
 
-CROWD_MEMBERS = 16
-"""In a cluster with more members, most connections are pinged and retried less often, and voters get more CPU time."""
-
 LEARNERS = 3
 
 

@@ -8,6 +8,7 @@ from math import cos, pi, sin
 from typing import ClassVar
 
 from meshcron.domain.constants import DAY_US, MINUTE_US
+from meshcron.domain.diagnosis import BROKEN_LINK
 from meshcron.domain.model import FACT_PREFIX, Execution, Status
 from meshcron.domain.pauses import Paused
 from meshcron.domain.results import FAILURES
@@ -58,6 +59,10 @@ class MachinesPage(Page):
         )
         window = Window(times.now_us - DAY_US, times.now_us + MARGIN_US)
         issued = self.context.members.invitations() if self.may("admin") else ()
+        has_standalone = bool(service.catalog.holders.by_job)
+        words = summary(members, problem, on_etcd=agent.ledger == "etcd", has_standalone=has_standalone)
+        if not problem and any(one.startswith(BROKEN_LINK) for one in agent.warnings):
+            words["outlook"] = "The cluster may not survive the loss of a voter."
         self.show_page(
             "machines.html",
             "Machines",
@@ -69,9 +74,7 @@ class MachinesPage(Page):
             activity={one.name: self._row(one, window, times) async for one in paced(members)},
             axis=day.axis(times, window),
             grid=day.grid(times, window),
-            **summary(
-                members, problem, on_etcd=agent.ledger == "etcd", has_standalone=bool(service.catalog.holders.by_job)
-            ),
+            **words,
             **machine_states(service, times.now_us),
         )
 

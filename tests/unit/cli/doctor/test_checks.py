@@ -13,7 +13,15 @@ from meshcron.cli.base import times
 from meshcron.cli.doctor import cluster, network
 from meshcron.cli.doctor.findings import CHECKS
 from meshcron.domain.constants import DAY_US
-from meshcron.domain.diagnosis import AgentWarning, Diagnosis, EtcdEndpoint, EtcdHealth, MachineReport, PortResult
+from meshcron.domain.diagnosis import (
+    BROKEN_LINK,
+    AgentWarning,
+    Diagnosis,
+    EtcdEndpoint,
+    EtcdHealth,
+    MachineReport,
+    PortResult,
+)
 from meshcron.domain.notices import Receiver
 from meshcron.formats.protocol import PROTOCOL
 from meshcron.runtime.doctor.survey import Neighbor, Survey
@@ -92,6 +100,14 @@ def test_doctor_finds_nothing_wrong_on_a_machine_behind_nat():
 def test_a_voter_that_nobody_reaches_suspects_its_own_firewall(inbound, is_suspected):
     finding = next(network.check_ports(with_peer(outbound=BLOCKED, inbound=inbound), None))
     assert finding.remedy.endswith(network.OWN_PORTS) == is_suspected
+
+
+@pytest.mark.parametrize(("warning", "survives"), [("another warning", True), (f"{BROKEN_LINK}: two and three", False)])
+def test_doctor_promises_no_failover_between_voters_without_a_connection(warning, survives):
+    machines = OWN, replace(PEER, voter=True), replace(PEER, id="3", name="three", voter=True)
+    report = replace(ALONE, machines=machines, warnings=(AgentWarning("configuration", warning),))
+    (finding,) = cluster.check_quorum(report, has_other_problem=False)
+    assert ("survives" in finding.message) == survives
 
 
 def test_a_wrong_key_fails_the_key_check_but_not_the_port_check():
