@@ -1255,7 +1255,7 @@ MUTATIONS = (
         "a member that does not hear others is told where they are",
         Heartbeats,
         "_send_addresses",
-        "if now_us < due_us:",
+        "if now_us < due_us or is_futile:",
         "if True:",
         addresses.test_the_member_list_is_sent_again_if_a_restarted_member_did_not_receive_it,
         "not all reach each other",
