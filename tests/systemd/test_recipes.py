@@ -371,7 +371,8 @@ def test_second_site_joins_through_a_wireguard_tunnel(machines, tmp_path):
     time.sleep(30)
     measured = (transferred() - before) / (time.monotonic() - start) / 1000
     print(f"idle traffic: {measured:.1f} kB/s")
-    assert measured == pytest.approx(int(re.search(r"(\d+) kB/s", section("Add a second site"))[1]), rel=0.25)
+    documented = re.search(r"(\d+) kB/s", (ROOT / "docs/networks.md").read_text())[1]
+    assert measured == pytest.approx(int(documented), rel=0.25)
 
 
 def test_tailscale_recipe_gives_each_signed_in_user_the_configured_role(web1):
