@@ -302,11 +302,19 @@ class EtcdElection:
 
     def _note_owner(self, read: EtcdRead, now: Instant) -> None:
         owner = (read.leader.node_id, read.leader.term) if read.leader else None
+        if owner is None and self._evict is None and self._was_cut_off(now):
+            self._timeout_boot_us = now.boot_us + SLOW_POLL_US  # the leader may have left the key to a successor
         if owner != self._owner or self._owner_boot_us is None:
             self._owner, self._owner_boot_us = owner, now.boot_us
         self._evict = None
         self._own_terms = {term for term in self._own_terms if read.head is None or term >= read.head.term}
         self._etcd_ahead_us = read.etcd_wall_us - now.wall_us if read.etcd_wall_us else None
+
+    def _was_cut_off(self, now: Instant) -> bool:
+        """Whether an owner that this agent does not hear has kept the key for longer than a dead one could."""
+        if self._owner is None or self._owner_boot_us is None or self._owner[0] == self._raft.node_id:
+            return False
+        return now.boot_us - self._owner_boot_us >= self._raft.timing.etcd_lease_us + UNREACHABLE_US
 
     def _close(self, read: EtcdRead, why: str, turn: Turn) -> None:
         """Close a head that is out of date. A leader on it would start runs again that have already run."""
