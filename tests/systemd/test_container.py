@@ -80,13 +80,19 @@ def test_containerized_agent_joins_runs_jobs_and_keeps_its_identity(machines):
     assert {one["Name"]: one["id"] for one in host.json(f"{MESHCRON} members --json")} == members
 
 
-def start_with_docker(machines, *more_layers):
-    """A machine whose agent was started from conf/compose.yaml, with the lines for container jobs enabled."""
+def machine_with_image(machines, *more_layers):
+    """A machine with Docker, Compose and the image of conf/Dockerfile."""
     host = engines.add_machine(
         machines, "docker", engines.compose_layer(), podman_layer(), base_image.layer(), *more_layers
     )
     build_image(host)
     host.run("podman save meshcron | docker load && docker tag localhost/meshcron meshcron", timeout=600)
+    return host
+
+
+def start_with_docker(machines, *more_layers):
+    """A machine whose agent was started from conf/compose.yaml, with the lines for container jobs enabled."""
+    host = machine_with_image(machines, *more_layers)
     host.run(f"{ENABLE_LINES} && cat >/src/conf/compose.override.yaml", OVERRIDE)
     host.run("cd /src/conf && docker compose up -d")
     wait_for(lambda: host.attempt("docker exec meshcron meshcron status").returncode == 0, "the agent", 120)

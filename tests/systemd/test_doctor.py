@@ -99,6 +99,13 @@ def not_ready(machine, reason):
     assert "meshcron status" not in done.stdout + done.stderr
 
 
+def check_runs_jobs(leader, machine):
+    """Restart an agent, so that no connection predates its firewall, and run a command on it."""
+    machine.run(RESTART)
+    wait_for(lambda: machine.attempt("meshcron status").returncode == 0, "the agent", 60)
+    assert leader.run(f"meshcron exec --on {machine.name} -- 'echo $((6 * 7))'").endswith("42\n")
+
+
 def test_doctor_finds_no_problem_in_a_healthy_cluster(network, cluster):
     """`doctor` runs on every machine, and reports its checks as ok. Its test connections cause no handshake errors in
     the agents' logs."""
@@ -119,8 +126,8 @@ def test_doctor_finds_no_problem_in_a_healthy_cluster(network, cluster):
 def test_doctor_reports_blocked_inbound_ports_on_the_blocked_machine_and_on_its_peer(cluster, verdict):
     (first, _, third), error = cluster, VERDICTS[verdict]
     with firewall(third, "input", f"tcp dport 8946-8948 {verdict}"):
-        not_ready(third, "the leader (m1) cannot connect to this machine on TCP ports 8947 and 8948")
-        both = "m1, m2 cannot connect to this machine on TCP ports 8947 and 8948"
+        check_runs_jobs(first, third)
+        both = f"m1, m2 cannot connect to this machine on {ALL_PORTS}: {error}"
         wait_for(lambda: both in messages(doctor(third), "ports"), "m2's report, which can follow the leader's", 30)
         cause = f"{ALL_PORTS}: {error}. That agent is running, so a firewall blocks the connection"
         assert messages(doctor(first), "ports") == f"this machine cannot connect to m3 ({third.address}) on {cause}"
@@ -130,7 +137,7 @@ def test_doctor_reports_blocked_inbound_ports_on_the_blocked_machine_and_on_its_
 def test_doctor_reports_blocked_outbound_ports(cluster, verdict):
     (first, _, third), error = cluster, VERDICTS[verdict]
     with firewall(third, "output", f"tcp dport 8946-8948 {verdict}"):
-        not_ready(third, "this machine cannot connect to the leader (m1) on TCP port")
+        check_runs_jobs(first, third)
         cause = f"{ALL_PORTS}: {error}. That agent is running, so a firewall blocks the connection"
         assert f"this machine cannot connect to m1 ({first.address}) on {cause}" in messages(doctor(third), "ports")
 
@@ -140,7 +147,7 @@ def test_doctor_blames_a_firewall_when_connections_are_rejected_with_icmp_errors
     limits its ICMP errors. `doctor` must blame the firewall in both cases."""
     first, _, third = cluster
     with firewall(third, "input", "tcp dport 8946-8948 reject"):
-        not_ready(third, "the leader (m1) cannot connect to this machine")
+        check_runs_jobs(first, third)
         lines = messages(doctor(first), "ports").splitlines()
     assert sorted(re.findall(r"\b894\d\b", " ".join(lines))) == ["8946", "8947", "8948"]
     assert all(line.endswith("That agent is running, so a firewall blocks the connection") for line in lines)
@@ -164,18 +171,27 @@ def test_doctor_reports_blocked_outbound_ports_before_a_machine_joins(cluster, n
     assert not messages(findings, "key", "ok")
 
 
-@pytest.mark.parametrize(("port", "voter"), [(8947, "auto"), (8947, "never"), (8948, "never")])
-def test_doctor_reports_a_blocked_inbound_port_on_a_new_machine(newcomer, port, voter):
-    """A firewall on a new machine blocks a port that the leader must connect to. The machine never becomes ready, and
-    `doctor` names the blocked port."""
+@pytest.mark.parametrize("voter", ["auto", "never"])
+def test_a_blocked_mesh_port_is_no_problem_on_a_machine_without_a_vote(cluster, newcomer, voter):
     write(newcomer, EXTRA_CONFIG, f'voter = "{voter}"\n')
-    with firewall(newcomer, "input", f"tcp dport {port} drop"):
-        newcomer.run(RESTART)
-        # The machine is admitted, but it cannot check tokens without the leader.
-        not_ready(newcomer, f"the leader (m1) cannot connect to this machine on TCP port {port};")
-        assert f"cannot connect to this machine on TCP port {port}:" in messages(doctor(newcomer), "ports")
-        this_start = "_SYSTEMD_INVOCATION_ID=$(systemctl show --value -p InvocationID meshcron)"
-        assert "ready at" not in newcomer.run(f"journalctl -o cat {this_start}")
+    with firewall(newcomer, "input", "tcp dport 8947 drop"):
+        check_runs_jobs(cluster[0], newcomer)
+        for machine in (cluster[0], newcomer):
+            assert "cannot connect to m4. It runs jobs" in messages(doctor(machine, 0), "ports", "ok")
+
+
+def test_a_worker_with_a_blocked_publish_port_runs_jobs(cluster, newcomer):
+    write(newcomer, EXTRA_CONFIG, 'voter = "never"\n')
+    with firewall(newcomer, "input", "tcp dport 8948 drop"):
+        check_runs_jobs(cluster[0], newcomer)
+
+
+def test_doctor_reports_a_voter_that_is_blocked_in_both_directions(cluster):
+    first, _, third = cluster
+    rule = "tcp dport 8946-8948 drop"
+    with firewall(third, "input", rule), firewall(third, "output", rule):
+        not_ready(third, "no majority of the voters")
+        assert f"cannot connect to m1 ({first.address}) on {ALL_PORTS}" in messages(doctor(third), "ports")
 
 
 def test_doctor_warns_if_multicast_is_dropped_between_members(cluster):
