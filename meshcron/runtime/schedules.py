@@ -24,7 +24,9 @@ from meshcron.domain.constants import INDEFINITE_US
 from meshcron.domain.model import Instant, Job
 from meshcron.domain.notices import Message, Notice
 from meshcron.errors import InvalidRequest
+from meshcron.formats.protocol import Change
 from meshcron.runtime.calendars.reader import CalendarReader
+from meshcron.runtime.job_rounds import JobRounds
 from meshcron.service.sources import Explained
 
 LOOKS_MAX = 1000
@@ -110,6 +112,16 @@ class Schedules:
         """Return the logical time that a run of a job gets if it is requested for `wall_us`."""
         stored = self._agent.state.named(job.name)
         return logical_text(job, stored.created_wall_us if stored else wall_us, wall_us)
+
+    def rounds(self, job: Job) -> JobRounds | None:
+        """Return the rounds of a job, which need not be saved yet. None: it has no two parents, or protocol 9 rules."""
+        state = self._agent.state
+        if sum(state.named(name) is not None for name in set(job.parent_jobs)) < 2:
+            return None
+        if state.protocol < Change.SCHEDULED_ROUNDS:
+            return None
+        stored = state.named(job.name)
+        return JobRounds(state, replace(stored, job=job) if stored else self._draft(job), self._now().wall_us)
 
     def has_already_run(self, job: Job) -> bool:
         """Return whether an ephemeral job with this name and `@at` time has run, and was deleted."""

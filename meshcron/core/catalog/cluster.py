@@ -86,6 +86,11 @@ class Cluster:
         """Apply a manual recovery: make one member the only voter, and record all unfinished executions as lost."""
         for _, run in sorted(self._state.waiting.items()):
             self._lose_pending(run)  # before members are removed, so that the records have their names
+        for join in [self._state.joins[uid] for uid in sorted(self._state.unpaired)]:
+            self._context.add_pending(replace(join, arrivals=()))
+            for one in (join.arrivals or ())[-1:]:  # a lost entry may have paired it, and started the job
+                self._context.add_pending(one.run)
+                self._lose_pending(one.run)
         self._alone(entry.member)
         self._drop_invitations()  # the lost entries may include a use or a revocation
         self._drop_devices()

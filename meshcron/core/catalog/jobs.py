@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from meshcron.core.catalog.children import note_disabled_parent, note_edited_parent, rename_parent
 from meshcron.core.catalog.entry_context import DecideAgain, EntryContext
+from meshcron.core.catalog.joins import note_edited_child
 from meshcron.core.catalog.revisions import retire, revise
 from meshcron.core.catalog.secrets import check_stored
 from meshcron.core.catalog.state.finished import Finished
@@ -59,6 +60,8 @@ class Jobs:
         if state.job.disabled and not was_disabled:  # later runs are manual, and an edit does not cancel them
             self._stops.stop_armed(state)
             self._stops.drop_pending_of(state)
+        if old:
+            note_edited_child(self._context, old.job, state, entry.wall_us)
         if entry.has_new_time:
             self._stops.reschedule(state)
         if entry.lost_wall_us or (was_disabled and not state.job.disabled):

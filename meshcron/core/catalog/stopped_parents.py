@@ -50,12 +50,15 @@ def loses_round(state: State, child: JobState, parent: JobState, wall_us: int) -
     """
     if child.job.when == "failure" or has_own_schedule(child.job, child.next_wall_us):
         return False
-    round_end_us = max(wall_us + 1, next_run_us(state, parent))
-    for name in set(child.job.parent_jobs).difference(state.joins[child.uid].parents):
+    round_end_us, is_waiting = max(wall_us + 1, next_run_us(state, parent)), False
+    for name in set(child.job.parent_jobs) - {parent.job.name}:
         other = state.named(name)
+        if state.joins[child.uid].has_result(name, other.uid if other else 0, wall_us):
+            continue
         if other is None or not is_stopped(state, other, wall_us):
             return False
         health = state.health.get(other.uid)
         if other.job.disabled and health and health.disabled_tick_wall_us >= round_end_us:
             return False
-    return True
+        is_waiting = True
+    return is_waiting

@@ -28,10 +28,13 @@ def descendants(service: Service, parent: JobView, after: ParentResult) -> Itera
 async def started_by(service: Service, names: Sequence[str]) -> set[str]:
     """The descendants that start if these jobs succeed. A child needs each parent that has not triggered it yet."""
     queue, succeeding, started = list(names), set(names), set[str]()
+    now_us = service.cluster.cluster_wall_us()
     async for parent in paced(map(service.find_job, queue)):
         for child in service.jobs(parent.dependents if parent else ()):
             job, join = child.job, service.catalog.joins.get(child.uid)
-            awaited = set(job.parent_jobs).difference(join.parents if join else ())
+            others = service.jobs(job.parent_jobs) if join else ()
+            present = {one.job.name for one in others if join and join.has_result(one.job.name, one.uid, now_us)}
+            awaited = set(job.parent_jobs) - present
             if job.name not in started and follows(child, "success") and awaited <= succeeding:
                 started.add(job.name)
                 succeeding.add(job.name)

@@ -509,6 +509,9 @@ class FakeCluster(FakeNotifications):
     def moved_tick(self, old: Job, new: Job) -> tuple[int, int, int] | None:
         return None
 
+    def rounds(self, job: Job) -> None:
+        return None
+
     def logical_text(self, job: Job, wall_us: int) -> str:
         return logical_text(job, 0, wall_us)
 

@@ -1,0 +1,48 @@
+"""Stores the runs of several parents for the leader, which alone may evaluate schedules. Since protocol 10."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from meshcron.core.catalog.entry_context import DecideAgain, EntryContext
+from meshcron.core.catalog.state.job_state import JobState
+from meshcron.domain.model import Execution, Job, is_manual_run
+from meshcron.domain.run_variables import LOGICAL_TIME, as_of_us, logical_in
+from meshcron.formats.entries import Paired
+from meshcron.formats.pending import Arrival, Join, ParentRun, WaitingRun
+from meshcron.formats.protocol import Change
+
+
+def arrive(context: EntryContext, parent: Job, final: Execution, run: WaitingRun, age_us: int) -> None:
+    """Queue the parent's run that has ended with `final`. `run` is the run of the child that it may start."""
+    text = (run.env or {}).get(LOGICAL_TIME, "")
+    time_us = logical_in(run.env) or as_of_us(run.env) or final.scheduled_wall_us
+    parent_run = ParentRun(final.uid, text, time_us, run.scheduled_wall_us, "schedule", final.is_backfill)
+    if as_of_us(run.env):
+        parent_run = replace(parent_run, origin="repeat")
+    elif is_manual_run(final.run_id):
+        parent_run = replace(parent_run, origin="manual")
+    elif parent.parent_jobs:
+        parent_run = replace(parent_run, origin="parent")
+    join = context.state.joins.get(run.uid) or Join(run.uid, ())
+    context.add_pending(replace(join, arrivals=(*(join.arrivals or ()), Arrival(parent_run, run, age_us))))
+
+
+def take_arrival(context: EntryContext, entry: Paired) -> Arrival:
+    """Store the runs that remain after a decision, and return the arrival that it is about. Raises DecideAgain."""
+    join = context.state.joins.get(entry.uid)
+    if not (join and join.arrivals and join.arrivals[0].run.run_id == entry.run_id):
+        raise DecideAgain("the run was paired or dropped meanwhile")
+    kept = (one for at, one in enumerate(join.runs or ()) if at not in entry.dropped)
+    context.add_pending(replace(join, parents=(), round=None, arrivals=join.arrivals[1:], runs=(*kept, *entry.added)))
+    return join.arrivals[0]
+
+
+def note_edited_child(context: EntryContext, old: Job, child: JobState, wall_us: int) -> None:
+    """Remember when an existing job began to wait for several parents. That can decide which one begins its rounds."""
+    if context.state.protocol >= Change.SCHEDULED_ROUNDS and _has_rounds(child.job) and not _has_rounds(old):
+        context.add_pending(Join(child.uid, (), since_wall_us=wall_us))
+
+
+def _has_rounds(job: Job) -> bool:
+    return len(set(job.parent_jobs)) > 1 and not job.disabled

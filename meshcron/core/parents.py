@@ -1,0 +1,74 @@
+"""Which results of its parents start a job with several parents. The leader, plans and hints share these rules.
+
+The catalog stores only the results that are unused, so a change of the rules needs no new protocol.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from meshcron.core.catalog.state.job_state import JobState
+from meshcron.core.catalog.state.state import State
+from meshcron.core.schedule.job_schedule import job_schedule
+from meshcron.core.schedule.rounds import Span, rounds_of, shortest_interval_us
+from meshcron.core.schedule.schedule import Schedule
+from meshcron.formats.pending import Join, ParentRun
+
+
+class Parents:
+    """The parents of one job, and their rounds."""
+
+    def __init__(self, state: State, child: JobState, wall_us: int) -> None:
+        self._wall_us = wall_us
+        self.join = state.joins.get(child.uid) or Join(child.uid, ())
+        self.roots = {one.uid: _roots(state, one) for one in filter(None, map(state.named, child.job.parent_jobs))}
+        """By the uid of each parent: the jobs whose schedules give it its logical times, by their uids."""
+        schedules = frozenset(one for roots in self.roots.values() for one in roots.values())
+        self.rounds = rounds_of(schedules, self.join.since_wall_us or child.created_wall_us)
+        slowest = self.rounds.slowest
+        self.frequent = {uid for uid, roots in self.roots.items() if slowest and slowest.isdisjoint(roots.values())}
+        """The parents that run more often than once in a round."""
+
+    def siblings(self, parent: int) -> set[int]:
+        """Return the other branches of a diamond: the parents that descend from the same job, and from no other."""
+        own = self.roots[parent].keys()
+        if len(own) > 1 or parent in self.frequent:
+            return set()
+        return {uid for uid, roots in self.roots.items() if uid != parent and roots.keys() == own}
+
+    def time_us(self, run: ParentRun) -> int:
+        """Return the time that decides the round of a run. A run of 02:00 follows its schedule to 02:30."""
+        if run.origin != "schedule":
+            return run.time_us
+        ticks = (one.next_after(run.time_us - 1) for one in self.roots[run.parent].values())
+        near = (tick for tick in ticks if tick and 4 * (tick - run.time_us) < self.rounds.interval_us)
+        return min(near, default=run.time_us)
+
+    def counting(self, runs: Iterable[ParentRun], span: Span) -> list[ParentRun]:
+        """Return the runs that count for a round."""
+        previous_us = self.rounds.previous_us(span)
+        return [one for one in runs if one.parent in self.roots and self._counts(one, span, previous_us)]
+
+    def _counts(self, run: ParentRun, span: Span, previous_us: int) -> bool:
+        if run.time_us < previous_us:
+            return False
+        if run.parent not in self.frequent:
+            return run.time_us < span.end_us and span.begin_us <= self.time_us(run) < span.end_us
+        # Only its newest run is kept. That run stands for the earlier ones, when a past round is completed.
+        is_new = run.time_us >= span.begin_us or not run.is_used
+        return is_new and run.time_us <= max(span.end_us, self._wall_us)
+
+
+def _roots(state: State, job: JobState) -> dict[int, Schedule]:
+    """Return a job's own schedule if it recurs, or else those of its ancestors."""
+    found, queue, seen = {}, [job], {job.job.name}
+    for one in queue:
+        schedule = job_schedule(replace(one.job, jitter=0), one.created_wall_us)
+        if shortest_interval_us(schedule) or not one.job.parent_jobs:
+            found[one.uid] = schedule
+            continue
+        queue += filter(None, (state.named(name) for name in one.job.parent_jobs if name not in seen))
+        seen.update(one.job.parent_jobs)
+    return found

@@ -1,0 +1,103 @@
+"""Tells plans, hints and pages how a job with several parents combines their runs."""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+from meshcron.core.catalog.state.job_state import JobState
+from meshcron.core.catalog.state.state import State
+from meshcron.core.parents import Parents
+from meshcron.core.schedule.rounds import SAMPLE_TICKS
+from meshcron.core.schedule.wall_clock import wall_clock
+from meshcron.domain.constants import DAY_US, SECOND_US
+
+WITHOUT_ROUNDS = "Runs when each parent has triggered it since its last start"
+
+
+class JobRounds:
+    """A read-only view of the rounds of one job."""
+
+    def __init__(self, state: State, child: JobState, wall_us: int) -> None:
+        self._parents = Parents(state, child, wall_us)
+        self._state = state
+        self._wall_us = wall_us
+
+    def period(self, logical_us: int) -> range | None:
+        """Return the logical times of the round that includes this one; None if the job has no rounds."""
+        rounds = self._parents.rounds
+        return range(*rounds.at(logical_us)) if rounds.slowest else None
+
+    def times(self, logical_us: int) -> dict[str, int]:
+        """Return the logical time of each parent in that round, except for the more frequent ones.
+
+        It is empty if there are no rounds, or the job is not due because a parent has no time, as at a weekend.
+        """
+        return {name: tick for tick, name, _ in self._ticks(logical_us)}
+
+    def missing(self, logical_us: int) -> list[str]:
+        """Return the parents that have no unused result for that round."""
+        parents = self._parents
+        present = {one.parent for one in parents.counting(parents.join.runs or (), parents.rounds.at(logical_us))}
+        return sorted({self._name(uid) for uid in parents.roots.keys() - present} - set(parents.join.parents))
+
+    def describe(self) -> str:
+        """Return a sentence such as "Runs after sync (02:30), with dump of 02:00 that day"."""
+        parents, ticks = self._parents, self._example()
+        first = min(parents.roots)
+        if parents.siblings(first) | {first} == parents.roots.keys():
+            (root,) = parents.roots[first]
+            names = _listed(sorted(map(self._name, parents.roots)))
+            return f"Runs after {names}, for the same run of {self._name(root)}"
+        if not ticks:
+            return WITHOUT_ROUNDS
+        last_us, last, zone = ticks.pop()
+        at = _local(last_us, zone)
+        others = [f"{name} of {_relative(_local(tick, zone), at)}" for tick, name, _ in ticks]
+        others += [f"a run of {name} since the previous round" for name in sorted(map(self._name, parents.frequent))]
+        example = "for example " if 2 * parents.rounds.interval_us <= DAY_US else ""
+        named_zone = f" {zone}" if any(other != zone for *_, other in ticks) else ""
+        return f"Runs after {last} ({example}{_clock(at)}{named_zone}), with {_listed(others)}"
+
+    def _example(self) -> list[tuple[int, str, str]]:
+        """Return the ticks of the next round that has all parents. The choice changes at most once a day."""
+        rounds, at_us = self._parents.rounds, self._wall_us - self._wall_us % DAY_US - 1
+        at_us = rounds.at(at_us).end_us - 1
+        for _ in range(SAMPLE_TICKS if rounds.slowest else 0):
+            at_us = max(one.next_after(at_us) or at_us for one in rounds.slowest)
+            if ticks := self._ticks(at_us):
+                return ticks
+        return []
+
+    def _ticks(self, logical_us: int) -> list[tuple[int, str, str]]:
+        """Return the time, name and zone of each parent in a round, in the order of time."""
+        parents, rounds = self._parents, self._parents.rounds
+        span = rounds.at(logical_us)
+        due = {one: one.next_after(span.begin_us - 1) or span.end_us for one in rounds.slowest}
+        if not due or max(due.values()) >= span.end_us:
+            return []
+        found = []
+        for uid in parents.roots.keys() - parents.frequent:
+            tick, zone = max((due[one], one.timezone) for one in parents.roots[uid].values() if one in due)
+            found.append((tick, self._name(uid), zone))
+        return sorted(found)
+
+    def _name(self, uid: int) -> str:
+        return self._state.jobs[uid].job.name
+
+
+def _local(tick: int, zone: str) -> datetime:
+    return datetime.fromisoformat(wall_clock(zone).text(tick // SECOND_US))
+
+
+def _clock(time: datetime) -> str:
+    return time.strftime("%H:%M:%S" if time.second else "%H:%M")
+
+
+def _relative(time: datetime, later: datetime) -> str:
+    days = (later.date() - time.date()).days
+    return _clock(time) + {0: " that day", 1: " the day before"}.get(days, f", {days} days before")
+
+
+def _listed(items: list[str]) -> str:
+    *others, last = items
+    return f"{', '.join(others)} and {last}" if others else last

@@ -1,0 +1,118 @@
+"""Which runs of several parents start their child. A minute stands for a day."""
+
+import pytest
+
+from meshcron.core.leader.scheduling import pairing
+from meshcron.domain import commands
+from tests.unit.core.desk import Desk, minutely
+
+
+def family(a, b):
+    desk = Desk()
+    desk.put("a", a)
+    desk.put("b", b)
+    desk.put("child", "@manually", parent_jobs=("a", "b"))
+    return desk
+
+
+def diamond():
+    """`a` follows `root` through `middle`, and `b` follows it directly. Nothing has a schedule."""
+    desk = Desk()
+    for name, parents in {"root": "", "middle": "root", "a": "middle", "b": "root", "child": "a b"}.items():
+        desk.put(name, "@manually", parent_jobs=tuple(parents.split()))
+    return desk
+
+
+def run(desk, name, *, at):
+    desk.advance_to(at)
+    desk.ask(commands.RunJob(name, {}))
+    desk.finish(name, at=at + 1)
+
+
+def test_a_parent_that_overruns_completes_its_own_round_and_shifts_no_other():
+    desk = family(minutely(10), minutely(20))
+    desk.finish("b", at=21)
+    desk.finish("b", at=81)
+    desk.finish("a", at=90)
+    desk.succeed_until(135)
+    assert desk.times("child") == [20, 80]
+    desk.succeed_until(145)
+    assert desk.times("child") == [20, 80, 140]
+
+
+def test_a_run_counts_once_so_a_finished_round_needs_a_repeat_of_each_parent():
+    desk = family(minutely(10), minutely(20))
+    desk.succeed_until(85)
+    desk.repeat(10, "a")
+    desk.succeed_until(90)
+    assert desk.times("child") == [20, 80]
+    desk.repeat(20, "b")
+    desk.succeed_until(95)
+    assert desk.times("child") == [20, 80, 20]
+
+
+def test_a_waiting_result_stays_in_its_round_if_its_schedule_moves_a_little():
+    desk = family(minutely(10), minutely(20))
+    desk.succeed_until(15)
+    desk.edit("a", schedule=minutely(13))
+    desk.succeed_until(85)
+    assert desk.times("child") == [20, 80]
+
+
+@pytest.mark.parametrize(("enabled", "times"), [(5, [40, 100]), (20, [70])])
+def test_distant_parents_are_paired_from_the_one_that_is_first_due_after_the_child_is_enabled(enabled, times):
+    desk = family(minutely(10), minutely(40))
+    desk.edit("child", disabled=True)
+    desk.succeed_until(enabled)
+    desk.edit("child", disabled=False)
+    desk.succeed_until(45)
+    desk.edit("child", parent_jobs=("b", "a"))
+    desk.succeed_until(105)
+    assert desk.times("child") == times
+
+
+def test_the_repair_of_an_old_round_keeps_its_time_and_leaves_the_frequent_parent_for_the_next():
+    desk = family("5,35 * * * * *", minutely(20))
+    desk.finish("b", code=1, at=21)
+    desk.succeed_until(130)
+    desk.repeat(20, "b")
+    desk.succeed_until(145)
+    assert desk.times("child") == [80, 20, 140]
+
+
+def test_a_diamond_does_not_combine_two_runs_of_its_first_job():
+    desk = diamond()
+    run(desk, "root", at=10)
+    desk.finish("middle", code=1)
+    desk.finish("b")
+    run(desk, "root", at=20)
+    desk.finish("b", code=1)
+    desk.succeed_until(25)
+    assert desk.times("child") == []
+    run(desk, "root", at=30)
+    desk.succeed_until(35)
+    run(desk, "a", at=40)
+    assert desk.times("child") == [30]
+
+
+@pytest.mark.parametrize("repaired", ["middle", "a"])
+def test_a_manual_run_in_the_failed_branch_completes_a_diamond(repaired):
+    desk = diamond()
+    run(desk, "root", at=10)
+    desk.finish("middle", code=1)
+    desk.finish("b")
+    run(desk, repaired, at=20)
+    desk.succeed_until(25)
+    assert desk.times("child") == [20]
+
+
+def test_the_oldest_unused_results_are_dropped(monkeypatch):
+    monkeypatch.setattr(pairing, "RUNS_PER_PARENT_MAX", 2)
+    desk = family(minutely(10), minutely(20))
+    desk.edit("b", disabled=True)
+    desk.succeed_until(145)
+    desk.edit("b", disabled=False)
+    for time in (20, 80):
+        desk.repeat(time, "b")
+    desk.succeed_until(150)
+    assert desk.times("child") == [80]
