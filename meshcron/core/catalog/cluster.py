@@ -132,6 +132,8 @@ class Cluster:
         state = self._state.jobs.get(run.uid)
         if state is None or run.is_checking:  # its check has the record
             return
+        if self._state.protocol >= Change.RECOVERED_WAITS and not run.awaits_agent:
+            self._context.add_pending(replace(self._context.progress_of(run), has_failed=True))
         self._context.record_pending(state, run, "recovered", Status.LOST)
         self._context.rows.append(state.state_row())
 

@@ -16,10 +16,11 @@ from meshcron.core.catalog.state.idempotency import expire_responses
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.meta_rows import description_key, json_text
 from meshcron.core.catalog.state.state import LoggedClock, State
+from meshcron.domain.health import Problem
 from meshcron.domain.model import Execution, Status, Token, Trigger, execution_id, is_manual_run
 from meshcron.domain.reasons import NO_RETRY, ONLY_RUN_SKIPPED, Reason, reason_of, reworded
 from meshcron.domain.results import problem_of
-from meshcron.domain.run_variables import LOGICAL_TIME, inheritable, logical_us
+from meshcron.domain.run_variables import LOGICAL_TIME, inheritable, logical_us, whole_second_us
 from meshcron.domain.standalone import merged_counts
 from meshcron.errors import MeshcronError
 from meshcron.formats.entries import Described, Entry, JobPut
@@ -236,6 +237,14 @@ class EntryContext:
             env = {name: value for name, value in env.items() if name == LOGICAL_TIME}
         return Progress(uid=run.uid, run_id=run.run_id, env=env or None)
 
+    def note_move(self, run_id: str, old: str, new: str) -> None:
+        """Note that the machine `new` takes over the part of `old` in a run, so that its result replaces a loss."""
+        run = self.state.progress.get(run_id)
+        if run and old != new and self.state.protocol >= Change.MOVED_LOSSES:
+            lost = tuple(new if one == old else one for one in run.lost)
+            node_ids = tuple(new if one == old else one for one in run.node_ids)
+            self.add_pending(replace(run, lost=lost, node_ids=node_ids))
+
     def number_after(self, run: WaitingRun | None) -> int:
         """Return the number of a new record. The first one of a run that has waited takes over the number of the record
         that showed it, so that the ID which users have seen stays valid."""
@@ -346,7 +355,13 @@ class EntryContext:
         if not self.state.is_for_past(final):
             return True
         problems = (one for record in self.state.health.of(final.uid) for one in record.problems)
-        return not final.is_backfill and all(one.as_of_wall_us <= logical_us(final) for one in problems)
+        return not final.is_backfill and all(self._precedes(one, final) for one in problems)
+
+    def _precedes(self, problem: Problem, final: Execution) -> bool:
+        """Whether a problem is no later than a run for a past time. A plain manual run is for no particular time."""
+        is_plain = is_manual_run(problem.run_id) and problem.as_of_wall_us == whole_second_us(problem.due_wall_us)
+        had_ended = self.state.protocol >= Change.MANUAL_FAILURES and problem.ended_wall_us < final.scheduled_wall_us
+        return (is_plain and had_ended) or problem.as_of_wall_us <= logical_us(final)
 
     def _loses_only_run(self, state: JobState, skip: Execution) -> bool:
         """Whether a skip leaves the work of an `@at` job undone. A manual run that it overlaps does that work."""

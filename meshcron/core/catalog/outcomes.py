@@ -151,6 +151,7 @@ class Outcomes:
             return
         id_ = self._context.next_id(old.run_id, member.node_id, old.attempt, old.id)
         new = replace(old, id=id_, node_id=member.node_id, agent=member.name)
+        self._context.note_move(old.run_id, old.node_id, new.node_id)
         self._state.remove_open(old)
         self._state.add_open(new)
         self._context.rows += [Drop("executions", (old.id,)), ExecutionRow(new)]

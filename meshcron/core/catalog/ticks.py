@@ -124,6 +124,8 @@ class Ticks:
         self._context.applied.touched.add(state.uid)
 
     def _launch(self, state: JobState, item: Intent, run_id: str, pending: WaitingRun | None) -> None:
+        if pending and item.targets and (target := self._state.members.get(item.targets[0])):
+            self._context.note_move(run_id, pending.node_id, target.node_id)
         if pending is not None and pending.has_machine:
             self._away.decided(state, item, pending)
             return

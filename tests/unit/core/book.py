@@ -18,6 +18,7 @@ from meshcron.formats import entries
 from meshcron.formats.entries import UNCHANGED, Entry, Intent
 from meshcron.formats.messages import ResultItem, ResultKind
 from meshcron.formats.pending import Pending, WaitingRun
+from meshcron.formats.protocol import FIRST
 from meshcron.formats.rows import Row
 from tests.unit.core.disk import CLUSTER, START_WALL_US, TOKEN, Disk, contents, ending, member, second, shown
 
@@ -25,7 +26,7 @@ from tests.unit.core.disk import CLUSTER, START_WALL_US, TOKEN, Disk, contents, 
 class Book:
     """A catalog with its rows on a fake disk. The test applies entries to it, as the replicated log would."""
 
-    def __init__(self, members: int = 1) -> None:
+    def __init__(self, members: int = 1, protocol: int = FIRST) -> None:
         self.disk = Disk()
         self.state = ReadableState()
         self.index = 0
@@ -36,6 +37,8 @@ class Book:
         """The rows of each entry, encoded and sorted."""
         self._catalog = Catalog(self.state)
         self.apply(entries.Formed(CLUSTER, member(1), (TOKEN,)))
+        if protocol > FIRST:
+            self.apply(entries.ProtocolVersion(protocol))
         for number in range(2, members + 1):
             self.apply(entries.MemberPut(member(number)))
 

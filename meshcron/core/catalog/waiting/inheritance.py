@@ -36,4 +36,5 @@ def give_waiting_runs(context: EntryContext, runs: list[WaitingRun], new: Member
         key = execution_key(execution_id(context.state.cluster, run.run_id, new.node_id, run.attempt))
         moved = replace(run, key=key, node_id=new.node_id, passed_us=0)
         context.add_pending(moved)
+        context.note_move(run.run_id, run.node_id, new.node_id)
         context.rows.append(ExecutionRow(waiting_execution(context.state, moved)))
