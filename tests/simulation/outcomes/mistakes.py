@@ -66,7 +66,9 @@ MISTAKES = {
     "a disabled child is triggered": Mistake(
         "catalog/children.py", "self._children(state) if not one.job.disabled)", "self._children(state))"
     ),
-    "one parent completes a round": Mistake("catalog/rounds.py", "done == parents, None", "bool(done), None"),
+    "one parent completes a round": Mistake(
+        "leader/scheduling/pairing.py", " and chosen.keys() == self._parents.roots.keys()", ""
+    ),
     "catch_up all keeps one run": Mistake(
         "catalog/waiting/store.py", 'if job.catch_up == "all" else', 'if job.catch_up == "skip" else'
     ),

@@ -169,27 +169,6 @@ EXCEPTIONS = {
         "The lost attempt may still be running, so the job can then run on two machines at once, despite `forbid` and "
         "a lock.",
     ),
-    # The child of several parents does not run for a round, or runs with other results.
-    "disabled parent": Citation("job-rules.md", "A disabled or expired parent keeps the child from running."),
-    "late parent": Citation(
-        "job-rules.md", "A parent that ends after the other parent's next run costs their child a round."
-    ),
-    "late result": Citation(
-        "job-rules.md",
-        "The child can then start with the late result and the other parent's newer one, under the newer logical time.",
-    ),
-    "round completed manually": Citation(
-        "job-rules.md", "Until the next round begins, a manual run or a late result can complete the old round."
-    ),
-    "child enabled between its parents": Citation(
-        "job-rules.md",
-        "The first round begins when the child is added or enabled. If that is between the runs of its parents, they "
-        "stay paired in that order.",
-    ),
-    "repeat before the first round": Citation(
-        "job-rules.md",
-        "A parent that you repeat before the first round has begun counts for that round, whatever its time.",
-    ),
     # A run starts although the user has withdrawn it.
     "already dispatched": Citation(
         "how-it-works.md", "An edit of the job does not affect it. If you postpone the job, this run still starts."

@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 
-from tests.simulation.outcomes.check import rounds
 from tests.simulation.outcomes.check.timeline import SLACK, Span, end_of_wait, moment, touches_any
 from tests.simulation.outcomes.check.work import Task, Work
 from tests.simulation.outcomes.clock import time_of_day
@@ -232,17 +231,5 @@ EXCUSES: dict[str, tuple[tuple[str, ...], Callable[[Work, Task], bool]]] = {
     "queue is full": ((*REPEATED, "request"), _is_queue_full),
     "one run waits for a lock": ((*REPEATED, "request"), _is_second_at_lock),
     "replaced": (ALL, _is_replaced),
-    "disabled parent": (("round",), rounds.has_disabled_parent),
-    "late parent": (("round",), rounds.has_late_parent),
-    "late result": (("round",), lambda work, task: rounds.has_late_result(work, task.job, task.time)),
-    "round completed manually": (("round",), rounds.is_completed_manually),
-    "repeat before the first round": (
-        ("round",),
-        lambda work, task: rounds.has_early_repeat(work, task.job, task.time),
-    ),
-    "child enabled between its parents": (
-        ("round",),
-        lambda work, task: rounds.is_shifted(work, task.job, task.due.end),
-    ),
 }
 """By the name of the exception: the kinds of tasks to which it can apply, and when it does."""

@@ -5,7 +5,6 @@ from __future__ import annotations
 from itertools import pairwise
 from typing import NamedTuple
 
-from tests.simulation.outcomes.check import rounds
 from tests.simulation.outcomes.check.excuses import excuse_of, has_jitter_warning
 from tests.simulation.outcomes.check.reports import Reports
 from tests.simulation.outcomes.check.runs import Run
@@ -129,17 +128,14 @@ class _Check:
 
     def _check_round(self, run: Run) -> None:
         """The child of several parents combines the results of one round, and has the latest of their times."""
-        combinations = rounds.combinations(self._work, run)
-        if any(run.time == max(one.time for one in some) for some in combinations):
-            return
-        if rounds.is_shifted(self._work, run.job, run.parent.ended):
-            self.verdict.allow("child enabled between its parents")
-        elif rounds.has_early_repeat(self._work, run.job, run.time):
-            self.verdict.allow("repeat before the first round")
-        elif run.origin == "schedule" and rounds.has_late_result(self._work, run.job, run.time):
-            self.verdict.allow("late result")
-        else:
-            self._violate("date" if combinations and run.time < run.parent.time + 1 else "mixed", run)
+        joins = self._work.joins(run.job)
+        combinations = joins.combinations(run)
+        if not combinations:
+            self._violate("mixed", run)
+        elif all(run.time != max(one.time for one in some) for some in combinations):
+            self._violate("date", run)
+        elif joins.counts_twice([one for one in self._work.runs_of(run.job) if one.began <= run.began]):
+            self._violate("twice", run)
 
     def _check_status(self, status: Status) -> None:
         """A job needs attention until a run for the time of its problem, or for a later time, has ended."""

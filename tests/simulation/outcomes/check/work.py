@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from itertools import product
 
+from tests.simulation.outcomes.check.joins import Joins
 from tests.simulation.outcomes.check.runs import Run, runs_of
 from tests.simulation.outcomes.check.timeline import Span, Timeline, end_of_wait, moment, touches_any
 from tests.simulation.outcomes.clock import PERIOD, PERIODS
@@ -53,6 +53,9 @@ class Work:
     def parents(self, job: str) -> list[str]:
         return parents_of(self.timeline.options(job))
 
+    def joins(self, job: str) -> Joins:
+        return Joins(job, self.timeline, self.runs)
+
     def limits_overlap(self, job: str) -> bool:
         return self.timeline.options(job).get("concurrency", "allow") != "allow"
 
@@ -98,7 +101,7 @@ class Work:
         if "at" in options:
             yield from self._one_shot(job)
         if parents:
-            yield from self._rounds(job, parents) if parents[1:] else self._after(job, parents[0])
+            yield from self._rounds(job) if parents[1:] else self._after(job, parents[0])
 
     def _requested(self, job: str) -> Iterator[Task]:
         for request in self.timeline.requests:
@@ -137,21 +140,11 @@ class Work:
                 runs = [one for one in self.runs_of(job) if one.parent is run]
                 yield Task(job, run.time, "child", run.origin, self._after_end([run]), runs)
 
-    def _rounds(self, job: str, parents: list[str]) -> Iterator[Task]:
-        """A round is the scheduled runs of all parents in one minute."""
-        for number in range(PERIODS):
-            successes = (
-                [
-                    one
-                    for one in self.runs_of(parent)
-                    if one.has_succeeded and one.origin == "schedule" and one.time // PERIOD == number
-                ][:1]
-                for parent in parents
-            )
-            for results in product(*successes):
-                time = max(one.time for one in results)
-                runs = [one for one in self.runs_of(job) if one.time == time and one.origin == "schedule"]
-                yield Task(job, time, "round", "schedule", self._after_end(results), runs)
+    def _rounds(self, job: str) -> Iterator[Task]:
+        for results in self.joins(job).completed():
+            runs = [one for one in self.runs_of(job) if one.parent in results]
+            time = max(one.time for one in results)
+            yield Task(job, time, "round", results[-1].origin, self._after_end(results), runs)
 
     def _after_end(self, runs) -> Span:
         ended = max(one.ended for one in runs)

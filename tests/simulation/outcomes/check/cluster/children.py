@@ -7,11 +7,11 @@ from math import inf
 
 from tests.simulation.outcomes.check.cluster.fleet import Fleet
 from tests.simulation.outcomes.check.cluster.jobs import Job
-from tests.simulation.outcomes.check.cluster.results import Result, Trigger, end_of
+from tests.simulation.outcomes.check.cluster.results import Result, Trigger
 from tests.simulation.outcomes.check.cluster.tasks import Task, by_run, is_child, logical_time
+from tests.simulation.outcomes.check.rounds import Rounds
 from tests.simulation.outcomes.check.timeline import SLACK, Span, touches_any
 from tests.simulation.outcomes.check.verdict import Verdict
-from tests.simulation.outcomes.clock import PERIOD, PERIODS
 from tests.simulation.outcomes.record import Process, Record, first_name
 
 Run = list[Process]
@@ -30,7 +30,8 @@ class Children:
 
     def tasks(self) -> Iterator[Task]:
         if len(self._job.parents) > 1:
-            yield from self._rounds()
+            for rounds in self._job.rounds():
+                yield from self._rounds(rounds)
             return
         for result in self._results:
             runs = [run for run in self._runs if self._cause_of(run) is result]
@@ -89,61 +90,73 @@ class Children:
 
     def _task(self, result: Result, due: Span, machines: list[str]) -> Task:
         inherited = machines if self._job.has("on_parent") else None
-        parent, job = result.task, result.task.job
+        parent = result.task
         task = Task(self._job, parent.time, "child", due, inherited, is_by_request=parent.is_by_request)
-        stops = [*job.excluded, *job.disabled, *job.possibly_paused]
-        task.is_after_stray_ping = parent.is_after_stray_ping or (job.is_monitor and touches_any(parent.due, stops))
+        task.is_after_stray_ping = parent.is_after_stray_ping or _may_be_stray_ping(result)
         return task
 
     # Several parents
 
-    def _rounds(self) -> Iterator[Task]:
-        """A round is the scheduled runs of all parents in one minute. An irregular one can shift all later pairs."""
-        spare = list(self._runs)
-        for number in range(PERIODS):
-            results = [
-                one for one in self._results if one.task.kind == "scheduled" and one.task.time // PERIOD == number
-            ]
-            if not self._is_regular(results):
-                yield from self._irregular(number * PERIOD, spare)
-                return
-            time = max(one.task.time for one in results)
-            runs = [run for run in spare if self._cause_of(run) in results]
-            spare = [run for run in spare if run not in runs]
-            is_triggered = all(map(self._triggers, results))
-            if len(runs) > is_triggered:
-                self._verdict.violate("twice" if is_triggered else "mixed", self._job.name, time)
-            if is_triggered or runs:
-                due = end_of([leg for one in results for leg in one.task.legs])
-                yield Task(self._job, time, "child", due).add(self._fleet, runs[0] if runs else [])
-        yield from self._irregular(PERIODS * PERIOD, spare) if spare else ()
+    def _rounds(self, rounds: Rounds) -> Iterator[Task]:
+        """Each round is judged by itself, because nothing that happens in one may affect another."""
+        started = [run for run in self._runs if rounds.valid.start <= run[0].at < rounds.valid.end]
+        for begin in sorted({rounds.begin_of(one.time) for one in self._results}):
+            results = [one for one in self._results if rounds.begin_of(one.time) == begin]
+            runs = [run for run in started if rounds.begin_of(logical_time(run[0])) == begin]
+            self._check_round(results, runs)
+            due = self._completion(results, rounds)
+            if due and len(results) == len(self._job.parents) and not any(one.late_results() for one in results):
+                task = Task(self._job, max(one.time for one in results), "child", due)
+                task.is_after_stray_ping = any(map(_may_be_stray_ping, results))
+                yield task.add(self._fleet, runs[0] if runs else [])
+            else:
+                yield from self._uncertain(results, runs, due)
 
-    def _irregular(self, since: int, runs: list[Run]) -> Iterator[Task]:
-        """Each run still needs a result of each parent, and a trigger of its own."""
-        name = self._job.name
+    def _check_round(self, results: list[Result], runs: list[Run]) -> None:
+        """Each run needs a result of its own from each parent."""
         for number, run in enumerate(runs):
-            self._verdict.allow("late result")
-            time, at = logical_time(run[0]), run[0].at
-            for parent in self._job.parents:
-                results = [one for one in self._results if one.task.job.name == parent and self._was_wanted(one, at)]
-                if sum(1 + one.late_results() for one in results) <= number:
-                    self._verdict.violate("mixed", name, time, f"without {parent}")
-            yield Task(self._job, time, "child", Span(min(since, time), at), is_required=False).add(self._fleet, run)
-        yield Task(self._job, since, "child", Span(since, self._ended), is_required=False)
+            for parent, own in self._by_parent(results).items():
+                count = sum(1 + one.late_results() for one in own if self._was_wanted(one, run[0].at))
+                if count <= number:
+                    rule = "twice" if count else "mixed"
+                    self._verdict.violate(rule, self._job.name, logical_time(run[0]), f"without {parent}")
+
+    def _completion(self, results: list[Result], rounds: Rounds) -> Span | None:
+        """Return when each parent had certainly triggered the child. Disabling the child discards their results."""
+        dues = [[each.due for one in own for each in self._triggers(one)] for own in self._by_parent(results).values()]
+        if not all(dues):
+            return None
+        firsts = list(map(min, dues))
+        due = Span(max(one.start for one in firsts), max(one.end for one in firsts))
+        waited = Span(min(firsts).start, due.end)
+        is_discarded = touches_any(waited, [*self._job.disabled, *self._job.deleted])
+        return due if rounds.valid.surrounds(waited) and not is_discarded else None
+
+    def _uncertain(self, results: list[Result], runs: list[Run], due: Span | None) -> Iterator[Task]:
+        """The record does not show which results have started the child, as after a lost run or a manual one."""
+        wanted = [one for one in results if self._was_wanted(one, inf)]
+        by_parent = self._by_parent(wanted).values()
+        if not all(by_parent):
+            return
+        earliest = max(min(one.earliest_end() for one in own) for own in by_parent)
+        time = max(one.time for one in wanted)
+        for run in runs:
+            span = Span(min(earliest, run[0].at), run[0].at)
+            yield Task(self._job, logical_time(run[0]), "child", span, is_required=False).add(self._fleet, run)
+        if due and not runs:
+            yield Task(self._job, time, "child", Span(min(earliest, due.start), due.end))
+        latest = min(max(one.latest_end() for one in wanted), self._ended)
+        yield Task(self._job, time, "child", Span(min(earliest, latest), latest), is_required=False)
+
+    def _by_parent(self, results: list[Result]) -> dict[str, list[Result]]:
+        return {name: [one for one in results if one.task.job.name == name] for name in self._job.parents}
 
     def _was_wanted(self, result: Result, until: float) -> bool:
         """Whether a result can have triggered the child by a time. A late result can have changed it since."""
         ends = [one.process.ended for one in result.task.attempts if one.process.ended < until]
         return any(result.possible(at) & self._wanted for at in (*ends, until))
 
-    def _is_regular(self, results: list[Result]) -> bool:
-        """Whether each parent has one run in a round, with a known result, and before the next round begins."""
-        if sorted(one.task.job.name for one in results) != sorted(self._job.parents):
-            return False
-        end = min(one.task.time for one in results) + PERIOD
-        requests = [one.task.due for one in self._results if one.task.kind == "manual"]
-        jobs = (self._job, *(one.task.job for one in results))
-        stops = [span for job in jobs for span in (*job.disabled, *job.deleted)]
-        return not touches_any(Span(-inf, end), [*requests, *stops]) and all(
-            one.triggers() and not one.late_results() and end_of(one.task.legs).end < end - SLACK for one in results
-        )
+
+def _may_be_stray_ping(result: Result) -> bool:
+    job = result.task.job
+    return job.is_monitor and touches_any(result.task.due, [*job.excluded, *job.disabled, *job.possibly_paused])

@@ -8,6 +8,7 @@ from math import inf
 from tests.simulation.outcomes.check.cluster.fleet import Fleet
 from tests.simulation.outcomes.check.cluster.spans import RECOVERY, merged, surrounded
 from tests.simulation.outcomes.check.reports import DELAY
+from tests.simulation.outcomes.check.rounds import Rounds, rounds_of
 from tests.simulation.outcomes.check.timeline import Span, Timeline, touches_any
 from tests.simulation.outcomes.clock import MIDNIGHT
 from tests.simulation.outcomes.record import Record, Request
@@ -45,6 +46,9 @@ class Job:
 
     def requests(self, *actions: str) -> list[Request]:
         return [one for one in self._timeline.requests if one.job == self.name and one.action in actions]
+
+    def rounds(self) -> list[Rounds]:
+        return rounds_of(self._timeline, self.name)
 
     def retry_delay(self, failures: int) -> float:
         return self.options.get("retry_delay", 0) * self.options.get("retry_backoff", 1) ** max(0, failures - 1)

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from tests.simulation.outcomes.check.cluster.fleet import Fleet
 from tests.simulation.outcomes.check.cluster.legs import Leg, loss_of
 from tests.simulation.outcomes.check.cluster.spans import DETECTION, surrounded
-from tests.simulation.outcomes.check.cluster.tasks import Task
+from tests.simulation.outcomes.check.cluster.tasks import Task, logical_time
 from tests.simulation.outcomes.check.timeline import SLACK, Span, moment, touches_any
 
 STALE = 10
@@ -29,6 +29,8 @@ class Result:
     def __init__(self, task: Task, siblings: list[Task], fleet: Fleet) -> None:
         """`siblings` are all tasks of its job."""
         self.task, self._job, self._siblings, self._fleet = task, task.job, siblings, fleet
+        self.time = logical_time(task.attempts[0].process) if task.attempts else task.time
+        """Its logical time. That of a manual run can be a second after the request."""
         self.absent = self._absent()
         """The machines that can have been part of the task, and have started nothing."""
         self._missing = [one for one in self.absent if not self._is_left_out(one)]
