@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from meshcron.core.agent import Agent
 from meshcron.core.settings import Settings
 from meshcron.formats import entries
-from meshcron.formats.protocol import FIRST, ProtocolSchema
+from meshcron.formats.protocol import FIRST, PROTOCOL_SCHEMA, ProtocolSchema
 from meshcron.formats.rows import Loaded
 from tests.simulation.host import Host
 
@@ -17,6 +17,17 @@ def install(host: Host, build: type[Agent]) -> None:
     host.crash()
     host.build = build
     host.start()
+
+
+def release(protocol: int) -> type[Agent]:
+    """Return a build that supports no newer protocol."""
+
+    class Release(Agent):
+        def __init__(self, settings: Settings, loaded: Loaded) -> None:
+            schema = replace(PROTOCOL_SCHEMA, protocol=protocol, unasked=protocol)
+            super().__init__(replace(settings, protocol_schema=schema), loaded)
+
+    return Release
 
 
 class Older(Agent):

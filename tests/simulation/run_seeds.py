@@ -23,6 +23,7 @@ from tests.simulation import (
     room_seeds,
     test_seeds,
 )
+from tests.simulation.healing import check as healing
 from tests.simulation.outcomes import seeds as stories
 
 PROGRESS_S = 30
@@ -53,6 +54,9 @@ def run_some(first: int, count: int, *, wanted: argparse.Namespace) -> tuple[lis
         try:
             if wanted.alone:
                 events += test_seeds.run_and_check_seed(seed).events
+            elif wanted.healing:
+                if report := healing.failure_of(seed, with_record=whole):
+                    failed.append((seed, f"its story is\n{report}\n"))
             elif wanted.stories:
                 if report := stories.failure_of(seed, with_record=whole):
                     failed.append((seed, f"its shrunk story is\n{report}\n"))
@@ -83,13 +87,16 @@ def main() -> int:
     kinds.add_argument("--networks", action="store_true")
     kinds.add_argument("--rooms", action="store_true")
     kinds.add_argument("--stories", action="store_true")
+    kinds.add_argument("--healing", action="store_true")
     parser.add_argument("count", type=int, nargs="?", default=10_000)
     parser.add_argument("first", type=int, nargs="?", default=0)
     wanted = parser.parse_args()
     on_etcd = wanted.ledger == "etcd"
-    options = [f"--{kind}" for kind in ("alone", "networks", "rooms", "stories") if getattr(wanted, kind)]
+    options = [f"--{kind}" for kind in ("alone", "networks", "rooms", "stories", "healing") if getattr(wanted, kind)]
     if on_etcd and (wanted.alone or wanted.stories):
         parser.error(f"{options[0]} simulates only the embedded log; use {options[0]} or --ledger etcd")
+    if on_etcd and wanted.healing:
+        parser.error("each healing story chooses its own ledger; remove --ledger etcd")
     processes = len(os.sched_getaffinity(0))
     options += ["--ledger", "etcd"] * on_etcd
     print(f"{wanted.count} seeds from {wanted.first} on, {processes} at a time", flush=True)

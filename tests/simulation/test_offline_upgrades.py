@@ -7,15 +7,13 @@ from msgspec.structs import replace
 
 from meshcron.core.agent import Agent
 from meshcron.core.members.descriptions import KEY
-from meshcron.core.settings import Settings
 from meshcron.domain.commands import JobResponse, PutJob, PutResource, RemoveMember
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Job, Resource
 from meshcron.domain.rotation import Rotation
 from meshcron.errors import Conflict
-from meshcron.formats.protocol import PROTOCOL_SCHEMA, UNASKED
-from meshcron.formats.rows import Loaded
-from tests.simulation.builds import install
+from meshcron.formats.protocol import UNASKED
+from tests.simulation.builds import install, release
 from tests.simulation.cluster import SHORT, Cluster
 from tests.simulation.host import Host
 from tests.simulation.scenes import ask, led, put, standing, voters_are
@@ -23,17 +21,6 @@ from tests.simulation.scenes import ask, led, put, standing, voters_are
 TRIAL_SECONDS = 30
 
 DESCRIBED = PutJob(Job(name="backup", schedule="@daily", command="true", description="Needs protocol 6"))
-
-
-def release(protocol: int) -> type[Agent]:
-    """Return a build that supports no newer protocol."""
-
-    class Release(Agent):
-        def __init__(self, settings: Settings, loaded: Loaded) -> None:
-            schema = replace(PROTOCOL_SCHEMA, protocol=protocol, unasked=protocol)
-            super().__init__(replace(settings, protocol_schema=schema), loaded)
-
-    return Release
 
 
 def upgraded_without_worker(protocol: int = 5, voters: int = 1, *, on_etcd: bool = False) -> tuple[Cluster, Host]:

@@ -15,6 +15,7 @@ from meshcron.domain.model import HOST_TAG
 from meshcron.domain.notices import SOMETIMES_OFFLINE
 from meshcron.formats.wake import MAC_TAG, interfaces_of
 from tests.simulation.cluster import NetworkFaults
+from tests.simulation.etcd_faults import run_recover
 from tests.simulation.host import Host
 from tests.simulation.outcomes.clock import SPEEDUP
 from tests.simulation.outcomes.commands import Commands
@@ -113,6 +114,18 @@ class Machines:
             self._world.silent_chance, self._calm_from = 0, self._now() + SHUTDOWN_SECONDS
             host.shut_down()
             self._begin(host.name, "off", seconds, partial(self._boot, host))
+
+    def recover(self, seconds: int) -> None:
+        """Kill all agents for this time, and run `meshcron recover` on the last machine."""
+        hosts = self._world.hosts
+        if not all(self._running(one.name) for one in hosts):
+            return
+        for host in hosts:
+            self.crash(seconds, host.name)
+        if self._world.etcd:
+            run_recover(self._world, hosts[-1])
+        else:
+            hosts[-1].recovers = True
 
     def suspend(self, seconds: int, target: str) -> None:
         for host in self._running(target):

@@ -1,0 +1,73 @@
+"""Tests that a disturbance leaves no lasting trace. See healing/."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from tests.simulation.healing.check import failure_of, undisturbed, violations
+from tests.simulation.healing.player import HealingPlayer
+from tests.simulation.healing.stories import ACTIONS, OLD_PROTOCOL, story_of
+from tests.simulation.outcomes.playing import play
+from tests.simulation.outcomes.story import parse
+from tests.simulation.replay import replayed
+
+SEEDS = range(40)
+
+OVERRUN = """
+machine m1 role=web
+job a each=10
+job b each=20
+job r parents=a,b
+23:59:00 slow a 80
+"""
+
+OLD_OVERRUN = OVERRUN.replace("role=web", f"role=web protocol={OLD_PROTOCOL}")
+
+
+def broken_rules(story, record):
+    return {one.partition(":")[0] for one in violations(story, record)}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", SEEDS)
+def test_a_random_disturbance_leaves_no_trace(seed):
+    with replayed(seed, f"scripts/seeds --healing 1 {seed}"):
+        failure = failure_of(seed)
+        assert not failure, f"\n{failure}"
+
+
+def test_the_stories_of_ci_have_each_disturbance_and_recover_and_upgrade_on_both_ledgers():
+    steps = {(step.action, "etcd" in story.machines["m1"]) for story in map(story_of, SEEDS) for step in story.steps}
+    assert {action for action, _ in steps} == {*ACTIONS, "enable", "upgrade"}
+    assert steps >= {("recover", False), ("recover", True), ("upgrade", False), ("upgrade", True)}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("text", "rules"),
+    [
+        pytest.param(OVERRUN, set(), id="new rounds"),
+        pytest.param(OLD_OVERRUN, {"starts"}, id="old rounds"),
+        pytest.param(f"{OLD_OVERRUN}00:01:45 upgrade m1", set(), id="upgraded afterwards"),
+    ],
+)
+def test_one_slow_run_shifts_only_the_rounds_of_the_old_protocol(text, rules):
+    story = parse(text)
+    assert broken_rules(story, play(story, HealingPlayer)) == rules
+
+
+@pytest.mark.slow
+def test_the_check_notices_a_job_that_still_needs_attention():
+    story = parse(OVERRUN)
+    record = undisturbed(story)
+    statuses = [replace(one, needs_attention=True) for one in record.statuses]
+    assert broken_rules(story, replace(record, statuses=statuses)) == {"statuses"}
+
+
+@pytest.mark.slow
+def test_the_check_notices_a_child_that_starts_before_a_parent_has_succeeded():
+    story = parse(OVERRUN)
+    record = undisturbed(story)
+    assert broken_rules(story, replace(record, processes=record.processes[1:])) == {"early"}
