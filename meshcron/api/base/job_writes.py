@@ -114,6 +114,12 @@ def job_response(handler: Handler, view: JobView, warnings: Sequence[str] = ()) 
     return job | {"warnings": warnings} if warnings else job
 
 
+def pairing(handler: Handler, job: Job) -> JsonObject:
+    """The key that says how a job combines the runs of several parents. It is too slow for lists."""
+    rounds = handler.context.service.schedules.rounds(job)
+    return {"pairing": rounds.describe()} if rounds else {}
+
+
 def write_response(handler: Handler, response: JobResponse, warnings: Sequence[str] = ()) -> JobJson:
     """The response to a write. Its headers say when the change takes effect and which executions are open."""
     if response.holds_from_wall_us:
@@ -141,6 +147,7 @@ async def advised_response(
     for one in review.of_write(job, body if is_patch else None):
         (hints if one.level == "hint" else warnings).append(one.message(job.name, "command"))
     result = write_response(handler, response, warnings + more)
+    result |= pairing(handler, job) if "hints" in handler.query else {}
     return result | {"hints": hints} if hints else result
 
 

@@ -50,14 +50,16 @@ def print_saved(screen: Screen, verb: str, job: Job, holds_from: str = "") -> No
     if job.get("parent_jobs") and job["schedule"] == MANUALLY:
         screen.line(f'{verb} job "{job["name"]}": {when_it_runs(job)}')
         screen.line(f"Runs on {_machines(job)}" + (", disabled" if job["disabled"] else ""))
-        return
-    option = "--on NAME" if job.get("standalone") else "--one"
-    place = _machines(job) + (f" (use {option} for a single machine)" if where(job) == EVERY_AGENT else "")
-    state = "disabled" if job["disabled"] else f"next {screen.when(job['next'])}"
-    since = f"; the change takes effect at {screen.when(holds_from)}" if holds_from not in {"", job["next"]} else ""
-    screen.line(f'{verb} job "{job["name"]}": {_when(screen, job)}')
-    screen.line(f"Runs on {place}, {state}{since}")
-    _print_standalone(screen, job)
+    else:
+        option = "--on NAME" if job.get("standalone") else "--one"
+        place = _machines(job) + (f" (use {option} for a single machine)" if where(job) == EVERY_AGENT else "")
+        state = "disabled" if job["disabled"] else f"next {screen.when(job['next'])}"
+        since = f"; the change takes effect at {screen.when(holds_from)}" if holds_from not in {"", job["next"]} else ""
+        screen.line(f'{verb} job "{job["name"]}": {_when(screen, job)}')
+        screen.line(f"Runs on {place}, {state}{since}")
+        _print_standalone(screen, job)
+    if "pairing" in job:
+        screen.hint(job["pairing"])
 
 
 def _print_standalone(screen: Screen, job: Job) -> None:

@@ -62,7 +62,7 @@ def _print_job(client: Client, screen: Screen, job: Job) -> None:
     description = ("\n" if terminal_width() else " ").join(job.get("description", "").strip().splitlines())
     first = [("name", job["name"]), ("description", description), ("where", where(job))]
     rows = [*first, *request, *_details(screen, job), ("error", error), ("runs", runs)]
-    screen.fields(rows, {"health", "description", "error"})
+    screen.fields(rows, {"health", "description", "error", "pairing"})
 
 
 def _last_error(client: Client, job: Job) -> str:

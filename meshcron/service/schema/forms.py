@@ -158,7 +158,7 @@ def without_effect(job: Job) -> list[str]:
 
 
 READ_ONLY = frozenset(
-    "id success_count error_count last_success last_error status".split()
+    "id success_count error_count last_success last_error status pairing".split()
     + "skip_reason wait_reason waits_for last_run health missed next dependent_jobs seen standalone_state".split()
     + [field.key for field in FIELDS if field.read_only]
 )

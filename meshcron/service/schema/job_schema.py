@@ -163,6 +163,7 @@ class JobStateJson(TypedDict):
     last_run: LastRunJson
     next: Time
     dependent_jobs: Sequence[str]
+    pairing: NotRequired[Annotated[str, about("Which runs of several parents start the job. Not in lists.")]]
     health: NotRequired[Annotated[JobHealthJson, about("May be absent in the response to a write.")]]
     missed: NotRequired[MissedJson]
     seen: NotRequired[SeenJson]

@@ -78,6 +78,7 @@ class JobPage(Page):
             lacks_run="missing_run" in self.query,
             chain=await self._graph(view, times),
             children=view.dependents,
+            rounds=service.schedules.rounds(job),
             conditions=chain.CONDITIONS,
             upcoming=job_cache.next_ticks(attributes, times.now_us, NEXT_SHOWN),
             place=where.found(job, service.cluster.member_views()),
