@@ -22,17 +22,26 @@ class JobRounds:
         self._state = state
         self._wall_us = wall_us
 
-    def period(self, logical_us: int) -> range | None:
-        """Return the logical times of the round that includes this one; None if the job has no rounds."""
+    def period(self, parent: int, logical_us: int) -> range | None:
+        """Return the logical times of the round of a parent's run. None: that parent has no run for each round."""
         rounds = self._parents.rounds
-        return range(*rounds.at(logical_us)) if rounds.slowest else None
+        return range(*rounds.at(logical_us)) if rounds.slowest and parent not in self._parents.frequent else None
 
-    def times(self, logical_us: int) -> dict[str, int]:
-        """Return the logical time of each parent in that round, except for the more frequent ones.
+    def times(self, logical_us: int) -> dict[str, dict[str, int]]:
+        """Return, for each parent, the scheduled jobs that lead to its run of that round, with their logical times.
 
-        It is empty if there are no rounds, or the job is not due because a parent has no time, as at a weekend.
+        It is empty if the job is not due because a parent has no time, as at a weekend.
         """
-        return {name: tick for tick, name, _ in self._ticks(logical_us)}
+        rounds, found = self._parents.rounds, dict[str, dict[str, int]]()
+        span = rounds.at(logical_us)
+        for parent, roots in self._parents.roots.items():
+            for uid, one in roots.items():
+                earlier = None if one in rounds.slowest else one.latest_before(span.begin_us, rounds.previous_us(span))
+                tick = earlier or one.next_after(span.begin_us - 1)
+                if not tick or tick >= span.end_us:
+                    return {}
+                found.setdefault(self._name(parent), {})[self._name(uid)] = tick
+        return found
 
     def missing(self, logical_us: int) -> list[str]:
         """Return the parents that have no unused result for that round."""

@@ -26,12 +26,20 @@ class RepeatJson(TypedDict):
     only_failed: bool
 
 
+class MissingJson(TypedDict):
+    job: str
+    at: Time
+    only_failed: Annotated[bool, about("False if it has succeeded, but that result can no longer start the child.")]
+
+
 class PastTimeJson(TypedDict):
     at: Time
     logical_time: Annotated[Time, about("The MESHCRON_LOGICAL_TIME of a run for it.")]
     state: State
     succeeded: Annotated[bool, about("Whether the history has a successful run for this time, with any variables.")]
     repeats: Annotated[list[RepeatJson], about("What would complete a partly done time.")]
+    missing: NotRequired[Annotated[list[MissingJson], about("The times of other jobs that a descendant waits for.")]]
+    rescheduled: NotRequired[Annotated[bool, about("Set if a run of an earlier schedule may have filled this gap.")]]
     history_from: NotRequired[Annotated[Time, about("Set if the history covers only runs from this later time on.")]]
 
 
@@ -64,6 +72,10 @@ def _time_json(time: PastTime) -> PastTimeJson:
         "succeeded": time.has_success,
         "repeats": [{"job": job, "run_id": run, "only_failed": only} for job, (run, only) in time.repeats.items()],
     }
+    for job, (at_us, only) in time.missing.items():
+        shown.setdefault("missing", []).append({"job": job, "at": instant_text(at_us), "only_failed": only})
+    if time.is_rescheduled:
+        shown["rescheduled"] = True
     if time.history_from_us:
         shown["history_from"] = instant_text(time.history_from_us)
     return shown

@@ -64,7 +64,7 @@ class Period:
         if self._plan.only_failed and (partial := [one for one in times if one["state"] == "partial"]):
             message = f"partly done: {len(partial)} of {len(times)} times. Complete them with the commands above"
             raise Failure(message, JOB_FAILED)
-        if unknown := [one for one in chosen if one.get("state") == "open" and "run_id" not in one]:
+        if self._plan.only_failed and (unknown := [one for one in chosen if one["state"] == "open"]):
             message = f"the result of {len(unknown)} of {len(times)} times is unknown, because their runs are open"
             raise Failure(f"{message}. Repeat this command when they have ended", JOB_FAILED)
 
@@ -98,6 +98,9 @@ class Period:
         if failed := _first_problem(one["executions"]):
             message = f"stopped at {self._shown(one)}: {_summary([failed])}. Try: meshcron history {failed['job_name']}"
             raise Failure(message, exit_code([failed]))
+        if new := self._plan.open_round(one, self._call):
+            self._say(f"{label}: {self._plan.state_text(new)}")
+            one.update(new if self._plan.only_failed else {})
 
     def _wait(self, run_id: str, update: Callable[[str], None]) -> list[Execution]:
         """The executions of a run and its descendants, once all are over."""

@@ -28,7 +28,7 @@ from meshcron.service.advice.one_shots import of_manual_run
 from meshcron.service.caller import Caller
 from meshcron.service.edits import is_changed_for_rerun
 from meshcron.service.reads.executions import definitions, searched_definition
-from meshcron.service.reads.job_records import is_range
+from meshcron.service.reads.job_records import is_range, missed_machines
 from meshcron.service.reads.periods import succeeded_on
 from meshcron.service.service import Service
 from meshcron.service.timeline import RunSummary, run_of
@@ -200,7 +200,8 @@ def _failed_machines(service: Service, view: JobView, records: Sequence[Executio
         raise Conflict(
             "run", "this run has not ended yet", f"wait until it has ended, or: meshcron kill {records[0].run_id}"
         )
-    if not (names := unfinished_machines(run_of(records, service.cluster.cluster_wall_us()))):
+    failed = unfinished_machines(run_of(records, service.cluster.cluster_wall_us()))
+    if not (names := sorted({*failed, *missed_machines(service, view.job, records)})):
         raise Conflict("run", "this run did not fail on any machine", "repeat the whole run")
     for child in (one.job for one in service.jobs(view.dependents)):
         if child.on_parent and not child.disabled:

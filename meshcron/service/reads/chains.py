@@ -7,7 +7,8 @@ from itertools import islice
 from typing import NamedTuple
 
 from meshcron.domain.commands import JobView
-from meshcron.domain.model import Execution
+from meshcron.domain.model import Execution, Status
+from meshcron.domain.run_variables import logical_us
 from meshcron.errors import UnknownExecution
 from meshcron.pacing import paced
 from meshcron.service.service import Service
@@ -75,8 +76,8 @@ async def related_runs(service: Service, chain: Chain, run: Run) -> dict[str, Ru
 def _parent_run(service: Service, child: JobView, run: Run, parent: JobView) -> Run:
     """The run of a parent that a child's run followed.
 
-    A child records only the parent that ended last. For any other parent, it is the latest run that had ended by then
-    with the result that the child waits for.
+    A child records only the parent that ended last. For any other parent, it is the latest run of the same round that
+    had ended by then with the result that the child waits for.
     """
     if run[0].trigger != "parent":
         return ()
@@ -84,7 +85,7 @@ def _parent_run(service: Service, child: JobView, run: Run, parent: JobView) -> 
     if recorded and recorded[0] == parent.job.name:
         return _read(service, recorded[1])
     earlier = service.history(filters={"uid": parent.uid, "until_wall_us": due_us}, limit=EXECUTIONS_MAX)
-    for candidate in _runs(service, _alike(run, earlier)):
+    for candidate in _runs(service, _of_round(service, child, parent, run, earlier)):
         if len(child.job.parent_jobs) == 1:  # a skipped run records no parent, but is due when its parent ends
             if any(one.finished_wall_us == due_us for one in candidate):
                 return candidate
@@ -105,17 +106,21 @@ def _child_run(service: Service, parent: JobView, run: Run, child: JobView) -> R
     if len(child.job.parent_jobs) == 1:  # otherwise it may have waited for another parent
         filters["until_wall_us"] = max(ends)
     later = [one for one in service.history(filters=filters, limit=EXECUTIONS_MAX) if one.trigger == "parent"]
-    for candidate in _runs(service, _alike(run, reversed(later))):
+    for candidate in _runs(service, _of_round(service, child, parent, run, later[::-1])):
         if any(one.run_id == run[0].run_id for one in _parent_run(service, child, candidate, parent)):
             return candidate
-        if candidate[0].scheduled_wall_us > max(ends):
+        if candidate[0].scheduled_wall_us > max(ends) and not service.schedules.rounds(child.job):
             break
     return ()
 
 
-def _alike(run: Run, executions: Iterable[Execution]) -> Iterable[Execution]:
-    """A backfill and a live run never belong together."""
-    return (one for one in executions if one.is_backfill == run[0].is_backfill)
+def _of_round(service: Service, child: JobView, parent: JobView, run: Run, others: Run) -> Iterable[Execution]:
+    """The executions that can belong to a run. Without rounds, a backfill and a live run never do."""
+    rounds, time_us = service.schedules.rounds(child.job), logical_us(run[0])
+    if rounds and (period := rounds.period(parent.uid, time_us)):
+        found = (one for one in others if logical_us(one) in period)
+        return sorted(found, key=lambda one: (one.status is Status.SKIPPED, logical_us(one) != time_us))
+    return (one for one in others if one.is_backfill == run[0].is_backfill)
 
 
 def _runs(service: Service, executions: Iterable[Execution]) -> Iterable[Run]:

@@ -3,20 +3,24 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Iterable, Sequence
 from itertools import count
 
 from meshcron.domain.commands import JobView
 from meshcron.domain.constants import DAY_US, SECOND_US
-from meshcron.domain.model import Execution
+from meshcron.domain.model import Execution, Job, Status, is_scheduled_run, lowest_count, runs_anywhere
 from meshcron.domain.reasons import MERGED
-from meshcron.domain.run_variables import logical_us, whole_second_us
+from meshcron.domain.results import problem_of
+from meshcron.domain.run_variables import LOGICAL_TIME, logical_us, whole_second_us
 from meshcron.formats.pending import WaitingRun
 from meshcron.pacing import paced
 from meshcron.service.service import Service
 
 PAGE_SIZE = 100
 """How many executions are read at once. That takes about a millisecond."""
+
+EARLIER_MAX = 500
+"""How many executions are searched for the record of an outage."""
 
 Record = Execution | WaitingRun
 
@@ -27,6 +31,7 @@ class JobRecords:
     def __init__(self, view: JobView) -> None:
         self.view = view
         self.by_time: defaultdict[int, list[Record]] = defaultdict(list)
+        self.by_date: defaultdict[str, list[Record]] = defaultdict(list)
         self.by_parent_run: defaultdict[str, list[Record]] = defaultdict(list)
         self.ranges: list[Execution] = []
         """The records that cover several times."""
@@ -58,6 +63,10 @@ class JobRecords:
             before_us = oldest.scheduled_wall_us - SECOND_US if oldest else view.last_success_wall_us
             self._pruned_until(min(before_us, view.last_success_wall_us))
 
+    def within(self, period: range) -> list[Record]:
+        """The records with a logical time in a period."""
+        return [one for at_us, records in self.by_time.items() if at_us in period for one in records]
+
     def covering(self, wall_us: int) -> list[Execution]:
         """The records of several times that include this one."""
         return [one for one in self.ranges if one.scheduled_wall_us <= wall_us <= one.until_wall_us]
@@ -67,6 +76,7 @@ class JobRecords:
             self.ranges.append(one)
         else:
             self.by_time[logical_us(one)].append(one)
+            self.by_date[(one.env or {}).get(LOGICAL_TIME, "").partition("T")[0]].append(one)
             self.by_parent_run[parent_run_of(one)].append(one)
 
     def _pruned_until(self, wall_us: int) -> None:
@@ -76,6 +86,19 @@ class JobRecords:
 def is_range(one: Execution) -> bool:
     """Whether a record covers several times."""
     return one.count != 1 or one.until_wall_us > one.scheduled_wall_us
+
+
+def missed_machines(service: Service, job: Job, run: Sequence[Execution]) -> set[str]:
+    """The members that had to take part in a run, and missed it. For a job with a count, no particular one had to."""
+    if runs_anywhere(job) or (lowest_count(job.tags) and not job.on_parent):
+        return set()
+    records, due_us = list(run), min(one.scheduled_wall_us for one in run)
+    if is_scheduled_run(run[0].run_id):  # a longer outage has one record, apart from the runs
+        earlier = service.history(filters={"uid": run[0].uid, "until_wall_us": due_us}, limit=EARLIER_MAX)
+        records += [one for one in earlier if is_range(one) and due_us <= one.until_wall_us]
+    missed = {one.agent for one in records if problem_of(one) == "missed"}
+    missed -= {one.agent for one in run if one.status is Status.SUCCESS}
+    return missed & {one.name for one in service.cluster.member_views()}
 
 
 def parent_run_of(one: Record) -> str:

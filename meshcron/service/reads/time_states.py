@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import chain
 from typing import Literal
 
 from msgspec import Struct
+from msgspec.structs import replace
 
+from meshcron.domain.constants import DAY_US, HOUR_US, SECOND_US
 from meshcron.domain.env_digest import env_digest
 from meshcron.domain.model import (
     Execution,
@@ -16,18 +19,22 @@ from meshcron.domain.model import (
     has_tags,
     is_manual_run,
     is_named_run,
+    is_scheduled_run,
     lowest_count,
     runs_anywhere,
     without_counts,
 )
-from meshcron.domain.reasons import NOT_NEEDED, PARENT_NOT_NEEDED, Reason, reason_of
+from meshcron.domain.reasons import NOT_NEEDED, PARENT_FAILED, PARENT_NOT_NEEDED, SEVERAL_PARENTS, Reason, reason_of
 from meshcron.domain.results import FAILURES, Attempt, last_attempts
-from meshcron.domain.run_variables import as_of_us, given, inherited
-from meshcron.service.reads.job_records import JobRecords, Record, is_range, parent_run_of
+from meshcron.domain.run_variables import LOGICAL_TIME, as_of_us, given, inherited, logical_in, logical_us
+from meshcron.service.reads.descendants import follows
+from meshcron.service.reads.job_records import JobRecords, Record, is_range, missed_machines, parent_run_of
 from meshcron.service.service import Service
+from meshcron.service.sources import RoundSource
 from meshcron.service.timeline import run_of
 
 State = Literal["done", "open", "partial", "gap"]
+Jobs = Mapping[str, JobRecords]
 
 
 class PastTime(Struct):
@@ -37,20 +44,39 @@ class PastTime(Struct):
     logical_us: int
     logical_text: str
     next_us: int
-    """The next logical time, but at most a day later. Another parent's run before then is of the same round."""
+    """The next logical time, but at most a day later. Up to protocol 9, it stands for the end of the round."""
+    date: str
+    is_daily: bool
+    """Whether it is the only scheduled time of its logical date."""
+    is_rescheduled: bool = False
+    """Whether a run of an earlier schedule may have done the work of this gap."""
     state: State = "done"
     has_success: bool = False
     """Whether any run of the job itself has succeeded for it, with any variables."""
     repeats: dict[str, tuple[str, bool]] = {}
     """By job, if it is partly done: the run to repeat ("" = none can be), and whether only where it failed."""
+    missing: dict[str, tuple[int, bool]] = {}
+    """The other jobs that a descendant needs for this round: the time of each, and whether it has yet to succeed."""
     history_from_us: int = 0
     """Set if its state is uncertain, because its records may have been pruned: the time from which none were."""
 
 
-def decide(service: Service, jobs: Mapping[str, JobRecords], name: str, time: PastTime, digest: str) -> None:
-    """Sets the state of a time. `jobs` has the job and its descendants, and `digest` selects the variables."""
+def past_time(service: Service, job: Job, at_us: int) -> PastTime:
+    """A scheduled time whose state is yet to be decided."""
+    text, plain = service.schedules.logical_text(job, at_us), replace(job, jitter=0)
+    time_us, date = logical_in({LOGICAL_TIME: text}), text.partition("T")[0]
+    next_us = next(filter(None, service.schedules.between(plain, time_us + SECOND_US, time_us + DAY_US)), 0)
+    midnight_us = logical_in({LOGICAL_TIME: f"{date}T00:00:00{text[19:]}"}) - HOUR_US  # summer time may have ended
+    others = filter(None, chain([next_us], service.schedules.between(plain, midnight_us, time_us - 1)))
+    is_daily = not any(service.schedules.logical_text(plain, one).startswith(date) for one in others)
+    return PastTime(at_us, time_us, text, next_us or time_us + DAY_US, date, is_daily)
+
+
+def decide(service: Service, jobs: Jobs, name: str, time: PastTime, digest: str) -> None:
+    """Sets the state of a time. `jobs` has the job, its descendants and their parents. `digest` selects variables."""
     root = jobs[name]
     own = [one for at_us in {time.at_us, time.logical_us} for one in root.by_time.get(at_us, ())]
+    own += _of_date(root, own, time)
     runs = _runs([one for one in own if isinstance(one, Execution)]).values()
     time.has_success = any(run_of(run, time.at_us).status == "success" for run in runs)
     own = [one for one in (*own, *root.covering(time.at_us)) if env_digest(given(one.env)) == digest]
@@ -60,9 +86,9 @@ def decide(service: Service, jobs: Mapping[str, JobRecords], name: str, time: Pa
     for job, records, due_us in queue:
         if job.view.job.name in complete:
             continue
-        ended = [one for one in records if isinstance(one, Execution) and one.status.final]
+        ended = _ended(records)
         successes = [one for one in ended if one.status is Status.SUCCESS]
-        is_complete = bool(successes) and _is_complete(service, job.view.job, ended)
+        is_complete = _is_complete(service, job.view.job, ended)
         if due_us < job.complete_from_us and (not is_complete or any(one.run_id == job.cut_run for one in ended)):
             time.history_from_us = max(time.history_from_us, job.complete_from_us)
         if len(ended) < len(records):
@@ -70,36 +96,119 @@ def decide(service: Service, jobs: Mapping[str, JobRecords], name: str, time: Pa
         elif is_complete:
             complete.add(job.view.job.name)
             time.repeats.pop(job.view.job.name, None)
-            first = min(successes, key=lambda one: one.index)
-            for child in filter(None, map(jobs.get, job.view.dependents)):
-                found = _of_child(child, ended, first, time)
-                if found or child.view.created_wall_us <= max(one.finished_wall_us for one in successes):
-                    queue.append((child, found, first.finished_wall_us))
+            queue += _children(service, jobs, job, ended, time)
         elif job is root and not successes:
             time.state = "gap"
         elif not all(map(_was_not_due, ended)):
             time.repeats[job.view.job.name] = _repeat(service, job, ended)
         elif not ended and due_us < job.complete_from_us:
             time.state = "partial"
-    time.state = "open" if is_open else "partial" if time.repeats else time.state
+    if name in time.missing and time.missing[name][1]:
+        del time.missing[name]  # a branch of a diamond, which is among the repeats if it was due
+    if is_open:
+        time.state = "open"
+    elif time.repeats or time.missing:
+        time.state = "partial"
 
 
-def _of_child(child: JobRecords, parent: Sequence[Execution], first: Execution, time: PastTime) -> list[Record]:
+def _of_date(job: JobRecords, own: Sequence[Record], time: PastTime) -> list[Record]:
+    """The other runs that can do the work of a daily time, such as a manual repair or a run of an earlier schedule."""
+    scheduled = [one for one in (*own, *job.covering(time.at_us)) if is_scheduled_run(one.run_id)]
+    start_us = min((one.started_wall_us for one in _ended(scheduled) if one.started_wall_us), default=time.at_us)
+    found = []
+    for one in job.by_date[time.date] if time.is_daily else ():
+        is_plain = is_manual_run(one.run_id) and not as_of_us(one.env)
+        is_early = (scheduled or is_plain) and one.scheduled_wall_us < start_us
+        if not is_early and one not in own:
+            found.append(one)
+    return found
+
+
+def _children(
+    service: Service, jobs: Jobs, parent: JobRecords, ended: Sequence[Execution], time: PastTime
+) -> Iterator[tuple[JobRecords, list[Record], int]]:
+    """Yields each child of a job that has succeeded, with its records and the time at which it was due."""
+    successes = [one for one in ended if _is_success(one)]
+    first = min(successes, key=lambda one: one.index)
+    for child in (one for one in map(jobs.get, parent.view.dependents) if one and follows(one.view, "success")):
+        rounds = service.schedules.rounds(child.view.job)
+        period = rounds.period(parent.view.uid, time.logical_us) if rounds else None
+        alone = range(time.logical_us, time.logical_us + 1 if rounds else time.next_us)
+        found = _of_child(child, ended, first, time, period or alone)
+        if not found and child.view.created_wall_us > max(one.finished_wall_us for one in successes):
+            continue
+        if rounds and period and all(_is_skip(one, PARENT_FAILED, SEVERAL_PARENTS) for one in found):
+            is_waiting = parent.view.job.name not in rounds.missing(period.start)
+            if found or is_waiting or any(as_of_us(one.env) for one in successes):
+                found = _of_open_round(service, jobs, rounds, period, found, time)
+        elif rounds:  # such a skip is no work of its own, because the next complete round starts the child
+            found = [one for one in found if not _is_skip(one, PARENT_FAILED)]
+        yield child, found, first.finished_wall_us
+
+
+def _of_child(
+    child: JobRecords, parent: Sequence[Execution], first: Execution, time: PastTime, period: range
+) -> list[Record]:
     """The records of a child for a time. Its success counts only after `first`, the first success of its parent.
 
-    The link to the parent's run also finds records that have no logical time. A child with several parents has the time
-    of the latest one.
+    The link to the parent's run also finds records that have no logical time. `period` is the round of the time.
     """
     job, env = child.view.job, given(inherited(child.view.job, first.env))
     run_ids = {one.run_id for one in parent if not is_range(one)}
     found = [one for run_id in run_ids for one in child.by_parent_run.get(run_id, ())]
     found += [one for each in parent for one in child.covering(each.finished_wall_us) if parent_run_of(one)]
     if len(set(job.parent_jobs)) > 1:
-        alike = [one for at in child.by_time if time.logical_us <= at < time.next_us for one in child.by_time[at]]
+        moved_us = max(0, period.start - logical_us(first))  # the parent ran by an earlier schedule
+        alike = child.within(range(period.start - moved_us, period.stop - moved_us))
     else:
         alike = [one for one in child.by_time.get(time.logical_us, ()) if not parent_run_of(one)]
-    found += [one for one in alike if (parent_run_of(one) or as_of_us(one.env)) and given(one.env) == env]
+    alike = [one for one in alike if parent_run_of(one) or as_of_us(one.env)]
+    if time.is_daily:
+        manual = (one for one in child.by_date[time.date] if is_manual_run(one.run_id) and not parent_run_of(one))
+        alike += [one for one in manual if found + alike and one.scheduled_wall_us >= first.finished_wall_us]
+    found += [one for one in alike if given(one.env) == env]
     return [one for one in found if not (_is_success(one) and one.index < first.index)]
+
+
+def _of_open_round(
+    service: Service, jobs: Jobs, rounds: RoundSource, period: range, skips: list[Record], time: PastTime
+) -> list[Record]:
+    """Notes the parents that a child lacks in a round. Returns their open runs, or the skips that need a repeat."""
+    failed, used = dict[str, tuple[int, bool]](), dict[str, tuple[int, bool]]()
+    times, is_repeated = rounds.times(period.start), False
+    for name, ticks in times.items():
+        parent, due = jobs[name], {root: _due_us(service, root, tick) for root, tick in ticks.items()}
+        records = parent.within(range(min(period.start, *ticks.values()), period.stop))
+        for root in filter(due.get, due):
+            records += _of_date(parent, records, past_time(service, service.job(root).job, due[root]))
+        ended = _ended(records)
+        is_repeated |= any(as_of_us(one.env) for one in ended)
+        is_due = all(due.values()) and (name in due or follows(parent.view, "success"))
+        if not is_due or (ended and all(map(_was_not_due, ended))):
+            return []
+        if _is_complete(service, parent.view.job, ended):
+            used |= {root: (at_us, False) for root, at_us in due.items() if name in rounds.missing(period.start)}
+        elif len(ended) < len(records):
+            return records
+        else:
+            failed |= {root: (at_us, True) for root, at_us in due.items()}
+    # A success cannot start the child if it was used, or is older than the child or the upgrade to protocol 10.
+    time.missing |= failed or (used if is_repeated and not skips else {})
+    return skips if times and not failed else []
+
+
+def _due_us(service: Service, name: str, tick: int) -> int:
+    """A job's logical time with its jitter; 0 if it is in the future, or excluded by a blackout or calendar."""
+    job, now_us = service.job(name).job, service.cluster.cluster_wall_us()
+    return next(service.schedules.between(job, tick, min(tick + job.jitter, now_us)), 0) or 0
+
+
+def _ended(records: Sequence[Record]) -> list[Execution]:
+    return [one for one in records if isinstance(one, Execution) and one.status.final]
+
+
+def _is_skip(one: Record, *reasons: str) -> bool:
+    return isinstance(one, Execution) and one.reason.startswith(reasons)
 
 
 def _is_success(one: Record) -> bool:
@@ -121,6 +230,8 @@ def _is_complete(service: Service, job: Job, ended: Sequence[Execution]) -> bool
     matching = {one.name for one in members if has_tags(tags, one.tags, one.facts)}
     wanted = [*filter(None, whole.values())] or [matching]
     count = 1 if runs_anywhere(job) else 0 if job.on_parent else lowest_count(job.tags)
+    if not succeeded:
+        return False
     return any(len(succeeded) >= min(count, len(one)) if count else one <= succeeded for one in wanted)
 
 
@@ -137,8 +248,8 @@ def _repeat(service: Service, job: JobRecords, ended: Sequence[Execution]) -> tu
     may_select = not any(child.on_parent and not child.disabled for child in children)
     for run_id, run in reversed(_runs([one for one in ended if not is_range(one)]).items()):
         if not is_named_run(run_id) or any(one.agent not in succeeded for one in run):
-            has_failed = any(one.status in FAILURES and one.agent not in succeeded for one in run)
-            return run_id, may_select and has_failed and bool(succeeded)
+            failed = {one.agent for one in run if one.status in FAILURES} | missed_machines(service, job.view.job, run)
+            return run_id, may_select and bool(failed - succeeded) and bool(succeeded)
     return "", False
 
 

@@ -22,6 +22,7 @@ from meshcron.service.reads.absences import absences
 from meshcron.service.reads.audit import AuditEntry, entry_of
 from meshcron.service.reads.chains import chain_of, related_runs, triggered_by
 from meshcron.service.reads.executions import definition_of, is_over, read_output
+from meshcron.service.reads.job_records import missed_machines
 from meshcron.service.sources import OutputChunk
 from meshcron.service.timeline import RunSummary, run_of, usual_us
 from meshcron.web import run_again, saved_advice
@@ -100,6 +101,8 @@ class RunPage(Page):
         offline, usual = service.offline(), usual_us(others)
         state = states.of_run(run.status, run.parts, offline)
         is_skipped, machines = part.status == "skipped", [part.agent] if part.agent else []
+        if (retry_on := machines_to_retry(run)) and view:
+            retry_on = sorted({*retry_on, *missed_machines(service, view.job, executions)})
         last_us = max(execution.scheduled_wall_us, execution.until_wall_us)
         self.show_page(
             "run.html",
@@ -119,7 +122,7 @@ class RunPage(Page):
             is_open=service.run_goes_on(run_id),
             over=over,
             usual=usual,
-            retry_on=machines_to_retry(run),
+            retry_on=retry_on,
             trigger=TRIGGERS.get(run.trigger, run.trigger),
             started_by=self._started_by(run_id),
             parent=triggered_by(executions),

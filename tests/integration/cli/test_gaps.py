@@ -71,3 +71,27 @@ def test_the_recipe_of_the_manual_passes_the_logical_date_and_fails_without_one(
     cli("run", "export", "--day", DAYS[0], "--yes")
     assert (tmp_path / "day").read_text() == f"--day {DAYS[0]}\n"
     cli("run", "unset", "--wait", code=2)
+
+
+def test_the_printed_commands_run_a_child_of_two_parents_once_for_each_day(agent, cli, tmp_path):
+    log = f"echo $MESHCRON_LOGICAL_DATE >>{tmp_path}/$MESHCRON_JOB"
+    agent.add("export", log, "0 2 * * *", disabled=True)
+    agent.add("sync", log, "30 2 * * *", jitter="10m", disabled=True)
+    agent.add("report", log, parent_jobs=["export", "sync"])
+    for command in re.findall(r"partly done\. Run: meshcron (.*)", cli(*GAPS, code=1).stdout):
+        cli(*shlex.split(command))
+    assert cli(*GAPS).stdout.count("already succeeded") == 3
+    assert [(tmp_path / job).read_text().split() for job in ("export", "sync", "report")] == [DAYS] * 3
+
+
+def test_the_pairing_is_shown_but_is_no_part_of_the_definition(agent, cli):
+    pairing = "Runs after sync (02:30), with dump of 02:00 that day"
+    agent.add("dump", schedule="0 2 * * *")
+    agent.add("sync", schedule="30 2 * * *")
+    assert pairing in cli("add", "report", "--parent", "dump", "--parent", "sync", "--", "true").stderr
+    assert pairing in cli("set", "report", "--retries", "1").stderr
+    assert pairing in cli("show", "report").stdout
+    assert pairing in agent.client("GET", "/ui/jobs/report").body.decode()
+    assert "pairing" not in cli("export", "report").stdout + cli("ls", "--json").stdout
+    posted = agent.client("POST", "/v1/jobs", agent.call("GET", "/v1/jobs/report"))
+    assert (posted.status, "pairing" in str(posted.json)) == (201, False)

@@ -42,7 +42,7 @@ def test_the_times_follow_the_zone_and_the_exclusions_but_not_pauses(agent, cli,
 
 
 def test_a_grandchild_stops_the_period_and_the_printed_command_resumes_it(agent, cli, tmp_path):
-    """The child with two parents is skipped each day, which does not stop the period."""
+    """The child with two parents lacks its other parent, which does not stop the period."""
     fixed, log = tmp_path / "fixed", tmp_path / "log"
     agent.add("export", schedule="@daily", disabled=True)
     cli("run", "export", "--wait")  # so all earlier times are backfills

@@ -19,6 +19,61 @@ JOBS = ("export", "load", "report")
 ZONE = "America/New_York"
 
 
+def start(cluster, clock, follower):
+    for agent in cluster.agents:
+        agent.module = shared_clock.MODULE
+        agent.flags += ("--priority", "1" if agent is follower else "2")
+        agent.spawn(**{shared_clock.VARIABLE: str(clock.file)})
+    for agent in cluster.agents:
+        agent.wait()
+    cluster.heal(3, FORM_SECONDS)
+    wait_for(lambda: cluster.leader is not follower, "a leader with a higher priority", FORM_SECONDS)
+
+
+@pytest.mark.slow
+def test_one_command_completes_a_diamond_after_an_overrun_a_failed_day_and_a_kill_of_the_leader(tmp_path):
+    """The first day's `left` runs until the third day has ended and the leader is killed. The second day fails."""
+    clock, cluster = shared_clock.SharedClock(tmp_path / "clock"), RealCluster(tmp_path, ["one", "two", "three"])
+    noon = datetime.now(ZoneInfo(ZONE)).replace(hour=12, minute=0, second=0, microsecond=0)
+    times = [noon + timedelta(days=day) for day in (1, 2, 3)]
+    days, follower, fixed = [f"{one:%F}" for one in times], cluster["three"], tmp_path / "fixed"
+    day, common = "$MESHCRON_LOGICAL_DATE", {"tags": {"meshcron.host": follower.name}, "concurrency": "allow"}
+    log = f"echo {day} >>{tmp_path}/$MESHCRON_JOB"
+
+    def wait_until(job, *statuses):
+        wait_for(lambda: sorted(one["status"] for one in follower.executions(job)) == [*statuses], job, FORM_SECONDS)
+
+    try:
+        start(cluster, clock, follower)
+        daily = {"schedule": "0 12 * * *", "timezone": ZONE, "starts_at": times[0].isoformat()}
+        follower.add("export", f"test {day} != {days[1]} -o -e {fixed} && {log}", **daily, **common)
+        overrun = f"if test {day} = {days[0]}; then {until_there(fixed)}; fi"
+        follower.add("left", f"{overrun}; {log}", parent_jobs=["export"], **common)
+        follower.add("right", log, parent_jobs=["export"], **common)
+        has_both = f"grep {day} {tmp_path}/left && grep {day} {tmp_path}/right"
+        follower.add("report", f"{has_both} && {log}", parent_jobs=["left", "right"], **common)
+        wait_for(lambda: all(one.mesh["protocol"] == PROTOCOL for one in cluster.agents), "the newest protocol")
+
+        clock.jump_to(times[0].timestamp())
+        wait_until("left", "running")
+        wait_until("right", "success")
+        clock.jump_to(times[1].timestamp())
+        wait_until("export", "failed", "success")
+        clock.jump_to(times[2].timestamp())
+        wait_until("left", "running", "skipped", "success")
+        assert cluster.leader is not follower
+        cluster.leader.kill()
+        fixed.touch()
+        wait_for(lambda: follower.call("GET", "/v1/jobs/report")["success_count"] == 2, "two reports", FORM_SECONDS)
+
+        filled = cli(follower, f"run export --day {days[0]}..{days[2]} --only-failed --yes")
+        assert filled.exit_code == 0, filled.output
+        files = [tmp_path / job for job in ("export", "left", "right", "report")]
+        assert [sorted(one.read_text().split()) for one in files] == [days] * 4
+    finally:
+        cluster.close()
+
+
 @pytest.mark.slow
 def test_one_command_fills_three_gaps_across_a_live_run_and_a_kill_of_the_leader(tmp_path: Path) -> None:
     """An hourly chain with `forbid` runs from 18:00 in New York, which is across midnight in UTC. Its first job fails
@@ -44,14 +99,7 @@ def test_one_command_fills_three_gaps_across_a_live_run_and_a_kill_of_the_leader
 
     with ThreadPoolExecutor(1) as pool:
         try:
-            for agent in cluster.agents:
-                agent.module = shared_clock.MODULE
-                agent.flags += ("--priority", "1" if agent is follower else "2")
-                agent.spawn(**{shared_clock.VARIABLE: str(clock.file)})
-            for agent in cluster.agents:
-                agent.wait()
-            cluster.heal(3, FORM_SECONDS)
-            wait_for(lambda: cluster.leader is not follower, "a leader with a higher priority", FORM_SECONDS)
+            start(cluster, clock, follower)
             common = {"tags": {"meshcron.host": follower.name}, "concurrency": "forbid"}
             cluster.leader.add("export", command, "0 * * * *", timezone=ZONE, starts_at=hours[0], **common)
             cluster.leader.add("load", command, parent_jobs=["export"], **common)

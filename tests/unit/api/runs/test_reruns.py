@@ -98,6 +98,30 @@ def test_only_failed_selects_the_failed_machines_unless_a_child_follows_them(adm
     assert started(cluster) == [(TIMED, ("agent2",))]
 
 
+OUTAGE = {"run_id": "1-r", "scheduled_wall_us": NOW_US - 3 * DAY_US, "count": 2}
+
+
+@pytest.mark.parametrize(
+    ("tags", "skip", "is_selected"),
+    [
+        pytest.param({}, {}, True, id="offline"),
+        pytest.param({}, OUTAGE | {"until_wall_us": NOW_US}, True, id="offline for several times"),
+        pytest.param({}, OUTAGE | {"until_wall_us": NOW_US - 2 * DAY_US}, False, id="earlier outage"),
+        pytest.param({}, {"reason": "not needed"}, False, id="not needed"),
+        pytest.param({}, {"agent": "former"}, False, id="removed since"),
+        pytest.param({"role": "web:1"}, {}, False, id="another machine took over"),
+    ],
+)
+def test_only_failed_selects_a_machine_that_missed_the_run(admin, cluster, tags, skip, is_selected):
+    cluster.names["node-2"] = "agent2"
+    cluster.add_job("a", tags=tags)
+    path = recorded(cluster, Status.SUCCESS, run_id="1-0-1")
+    offline = {"run_id": "1-0-1", "agent": "agent2", "node_id": "node-2", "reason": "agent down"}
+    recorded(cluster, **SKIP | offline | skip)
+    status = admin("POST", path, {"only_failed": True}).status
+    assert (status, started(cluster)) == ((200, [(TIMED, ("agent2",))]) if is_selected else (409, []))
+
+
 @pytest.mark.parametrize(("edit", "warnings"), [({"cwd": "/new"}, [CHANGED]), ({"metadata": {"a": "b"}}, None)])
 def test_a_rerun_says_if_the_definition_has_changed(admin, cluster, edit, warnings):
     cluster.add_job("a")

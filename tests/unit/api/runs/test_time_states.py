@@ -70,8 +70,8 @@ def state(admin, query=""):
         pytest.param([{}, SECOND | FAILED], "partial a 1-0-1 True", id="failed on one machine"),
         pytest.param([{}, SECOND | FAILED, SECOND | NAMED], "done", id="repeated on that machine"),
         pytest.param([{}, SECOND | FAILED, NAMED], "partial a 1-0-1 True", id="repeated on the other machine"),
-        pytest.param([{}, SECOND | OFFLINE], "partial a 1-0-1 False", id="offline machine"),
-        pytest.param([{}, SECOND | OFFLINE | RANGE], "partial a 1-0-1 False", id="offline for several times"),
+        pytest.param([{}, SECOND | OFFLINE], "partial a 1-0-1 True", id="offline machine"),
+        pytest.param([{}, SECOND | OFFLINE | RANGE], "partial a 1-0-1 True", id="offline for several times"),
         pytest.param([{}, skip("not needed") | SECOND], "done", id="not needed on one machine"),
         pytest.param([NAMED], "partial a  False", id="only on a named machine"),
     ],
@@ -202,7 +202,7 @@ def test_a_grandchild_counts_and_a_success_after_the_parents_failure_does_not(ad
         ("2029-12-31T00:00:00+00:00", skip(SEVERAL_PARENTS), "partial b 2-c1 False"),
     ],
 )
-def test_a_child_with_several_parents_counts_with_the_time_of_the_latest(admin, cluster, logical, result, expected):
+def test_at_protocol_9_a_child_has_the_time_of_its_latest_parent(admin, cluster, logical, result, expected):
     cluster.add_job("a")
     add_child(cluster, parent_jobs=("a", "other"))
     record(cluster)

@@ -216,3 +216,40 @@ def test_run_names_the_jobs_zone_and_warns_if_a_typed_day_is_another_day_there(c
 def test_the_zone_is_not_named_if_it_is_that_of_the_terminal(cli, agent, here):
     agent.jobs["export"] |= NEW_YORK
     assert "zone" not in cli("run", "export", "--since", "2026-01-01", "--dry-run").output
+
+
+@pytest.mark.parametrize(
+    ("state", "options", "code"),
+    [
+        ("done", ["--only-failed"], 0),
+        ("partial", ["--only-failed"], 1),
+        ("open", ["--only-failed"], 1),
+        ("partial", [], 0),
+    ],
+)
+def test_a_period_says_if_a_child_with_several_parents_has_not_followed(cli, agent, state, options, code):
+    agent.jobs["export"]["dependent_jobs"] = ["report"]
+    agent.jobs["report"] = make_job("report", parent_jobs=["export", "sync"])
+    after = time(DAYS[0], state, repeats=[], missing=[{"job": "sync", "at": DAYS[0], "only_failed": True}])
+    agent.will_respond("GET", TIMES, *[Reply(200, [time(DAYS[0])])] * (1 + len(options)), Reply(200, [after]))
+    result = cli(*SINCE, *options, "--yes")
+    command = f"Run: meshcron run sync --since {DAYS[0]} --until {DAYS[0]} --only-failed --yes\n"
+    assert (result.exit_code, command in result.stdout) == (code, state == "partial")
+    assert '"report" did not start' in result.stderr
+
+
+def test_the_plan_warns_of_a_changed_schedule(cli, agent):
+    agent.will_respond("GET", TIMES, Reply(200, [time(DAYS[0], rescheduled=True)]))
+    assert "warning: the schedule has changed" in cli(*SINCE, "--only-failed", "--dry-run").stderr
+
+
+@pytest.mark.parametrize("parents", [["export"], ["load"], ["load", "export"]])
+def test_the_period_of_a_child_names_the_gaps_of_its_scheduled_ancestor(cli, agent, parents):
+    agent.jobs["load"] = make_job("load", schedule="@manually", parent_jobs=["export"])
+    agent.jobs["report"] = make_job("report", schedule="@manually", parent_jobs=parents)
+    agent.will_respond("GET", "/v1/jobs/report/times", Reply(200, []))
+    result = cli("run", "report", "--day", "tuesday")
+    assert (result.exit_code, result.stderr.partition("Try: ")[2]) == (
+        3,
+        "meshcron run export --day tuesday --only-failed\n",
+    )
