@@ -20,7 +20,7 @@ from meshcron.core.ledger.interface import Committed
 from meshcron.domain.model import Job
 from meshcron.formats import entries
 from meshcron.formats.entries import Entry
-from meshcron.formats.protocol import JOB_FIELDS, PROTOCOL_SCHEMA
+from meshcron.formats.protocol import FIRST, JOB_FIELDS, PROTOCOL_SCHEMA
 from tests.integration.agent.real_agent import environment
 from tests.released.releases import R_3BABC4DC, R_AF03D821, Release, last_in_ci, releases_since
 from tests.released.sample import replay
@@ -46,15 +46,15 @@ def current_rows(released: list[list[str]]) -> list[list[str]]:
 
 
 class OldBook(Book):
-    """Applies only the entries that exist in `protocol`, and records the rows of each."""
+    """Applies only the entries that exist in `protocol`, and records the rows of each. It begins at `first`."""
 
-    def __init__(self, protocol: int) -> None:
+    def __init__(self, protocol: int, first: int) -> None:
         self._protocol = protocol
         self.bodies: list[str] = []
         self.down = 0
         """The number of entries that name offline machines."""
         self.produced: list[list[list[str]]] = []
-        super().__init__(members=2)
+        super().__init__(members=2, protocol=first)
 
     def apply(self, entry: Entry) -> Applied:
         if isinstance(entry, entries.JobPut):  # reset the later fields; dropping the entry would leave hardly any job
@@ -109,7 +109,7 @@ def protocol_of(entry: Entry) -> int:
 def test_each_log_entry_produces_the_same_rows_as_in_the_release(release: Release, old_build: dict[str, str]) -> None:
     """The current build and the release apply the same random logs, which include offline machines and executions that
     never started."""
-    books = [OldBook(release.protocol) for _ in range(LOGS)]
+    books = [OldBook(release.protocol, first) for first in (FIRST, release.protocol) for _ in range(LOGS // 2)]
     for seed, book in enumerate(books):
         SeededLog(seed, book).write(STEPS)
     compare(books, release, old_build)

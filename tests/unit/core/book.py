@@ -11,6 +11,7 @@ from meshcron.core.catalog.catalog import Catalog
 from meshcron.core.catalog.entry_context import Applied
 from meshcron.core.catalog.state.readable import ReadableState
 from meshcron.core.catalog.state.state import State
+from meshcron.core.leader.scheduling.pairing import Pairing
 from meshcron.core.ledger.interface import Committed
 from meshcron.domain.constants import SECOND_US
 from meshcron.domain.model import Execution, Job, Trigger
@@ -18,15 +19,18 @@ from meshcron.formats import entries
 from meshcron.formats.entries import UNCHANGED, Entry, Intent
 from meshcron.formats.messages import ResultItem, ResultKind
 from meshcron.formats.pending import Pending, WaitingRun
-from meshcron.formats.protocol import FIRST
+from meshcron.formats.protocol import FIRST, PROTOCOL
 from meshcron.formats.rows import Row
 from tests.unit.core.disk import CLUSTER, START_WALL_US, TOKEN, Disk, contents, ending, member, second, shown
 
 
 class Book:
-    """A catalog with its rows on a fake disk. The test applies entries to it, as the replicated log would."""
+    """A catalog with its rows on a fake disk. The test applies entries to it, as the replicated log would.
 
-    def __init__(self, members: int = 1, protocol: int = FIRST) -> None:
+    It uses the newest protocol. Only a test of an upgrade, or of the replay of old logs, passes an older one.
+    """
+
+    def __init__(self, members: int = 1, protocol: int = PROTOCOL) -> None:
         self.disk = Disk()
         self.state = ReadableState()
         self.index = 0
@@ -169,6 +173,15 @@ class Book:
                 trigger="schedule" if moves else "manual",
             )
         )
+
+    def pairing(self, name: str = "child", *, at: int = 50) -> entries.Paired:
+        """Build the decision about the oldest arrival of a job with several parents, at second `at`."""
+        return Pairing(self.state, self.state.jobs[self.uid(name)], second(at)).decide()
+
+    def pair(self, name: str = "child", *, at: int = 50) -> None:
+        """Decide about all arrivals of a job with several parents."""
+        while self.uid(name) in self.state.unpaired:
+            assert self.apply(self.pairing(name, at=at)).outcome is None
 
     def intents(self, *items: Intent) -> entries.Intents:
         return entries.Intents(second(0), second(0), 0, items, "a call")

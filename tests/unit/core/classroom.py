@@ -10,8 +10,7 @@ ROOM = 30
 
 
 def classroom(protocol: int, machines: int = ROOM) -> Book:
-    book = Book()
-    book.apply(entries.ProtocolVersion(protocol))
+    book = Book(protocol=protocol)
     for number in range(2, machines + 1):
         book.apply(entries.MemberPut(Member(node_id=f"{number:02x}" * 16, name=f"agent{number}", number=number)))
     return book

@@ -15,6 +15,7 @@ from meshcron.domain.model import Execution, Resource, Token
 from meshcron.domain.notices import DEFAULT_EVENTS, NotifyRule, Receiver
 from meshcron.formats import entries
 from meshcron.formats.messages import AGENT_WAS_AWAY, ResultKind, StartedItem
+from meshcron.formats.protocol import FIRST, PROTOCOL
 from tests.unit.core.book import Book
 from tests.unit.core.disk import START_WALL_US, member, second
 
@@ -27,11 +28,11 @@ Draw = st.DataObject
 
 
 class RandomLog:
-    """Applies random entries to a `Book` with two members."""
+    """Applies random entries to a `Book` with two members. Most logs begin at the newest protocol."""
 
     def __init__(self, data: Draw) -> None:
-        self.book = Book(members=2)
         self._data = data
+        self.book = Book(members=2, protocol=self._pick((PROTOCOL, PROTOCOL, PROTOCOL, PROTOCOL - 1, FIRST)))
 
     def write(self, steps: int) -> None:
         acts = [self._put, self._launch, self._launch, self._launch_pending, self._launch_pending, self._end, self._end]
@@ -44,9 +45,10 @@ class RandomLog:
             self._resource,
             self._noop,
             self._change_roster,
+            self._pair,
         ]
-        if self._coin_flip():
-            acts = self._notification_steps()
+        if focus := self._pick((None, self._notification_steps, self._parent_steps)):
+            acts = focus()
         for _ in range(steps):
             self._pick(acts)()
 
@@ -194,8 +196,7 @@ class RandomLog:
             self.book.apply(entries.Prune(job.uid, self._pick((0, 1, 3)), clear=self._coin_flip()))
 
     def _set_protocol(self) -> None:
-        """Choose protocol 2 or 3. From protocol 3 on, a machine that was down runs what it missed."""
-        self.book.apply(entries.ProtocolVersion(self._pick((2, 3))))
+        self.book.apply(entries.ProtocolVersion(min(PROTOCOL, self.book.state.protocol + self._pick((1, 2)))))
 
     def _step_clock(self) -> None:
         offset = self.book.state.clock.offset_us
@@ -244,6 +245,32 @@ class RandomLog:
             self.book.apply(entries.ResourcePut(Resource("calendar", name, f'["{self.book.index}"]')))
         else:
             self.book.apply(entries.ResourceDelete("calendar", name))
+
+    # several parents
+
+    def _parent_steps(self) -> list[Callable[[], None]]:
+        """Set up a job with two parents, and return the steps for a log about its rounds."""
+        self.book.put("a")
+        self.book.put("b", schedule=self._pick(("* * * * * *", "*/2 * * * * *", "@manually")))
+        self.book.put("c", schedule="@manually", parent_jobs=("a", "b"))
+        acts = [self._finish_parent, self._pair] * 4
+        return [*acts, self._launch, self._launch_pending, self._end, self._put, self._set_protocol, self._recover]
+
+    def _finish_parent(self) -> None:
+        job = self.book.state.jobs[self.book.uid(self._pick(("a", "b")))]
+        for execution in self.book.launch(self._cursor(job) + 1, job.job.name).opened:
+            self.book.end(execution, success=self._pick((True, True, False)))
+
+    def _pair(self) -> None:
+        """Apply the leader's decision. Another entry may overtake it."""
+        if self.book.state.unpaired:
+            entry = self.book.pairing("c")
+            if overtake := self._pick((None, None, self._put, self._pair)):
+                overtake()
+            self.book.apply(entry)
+
+    def _recover(self) -> None:
+        self.book.apply(entries.Recovered(member(1), second(self.book.index), self.book.index))
 
     # notifications
 

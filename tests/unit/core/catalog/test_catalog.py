@@ -17,7 +17,7 @@ from meshcron.domain.rotation import Rotation
 from meshcron.errors import Conflict, NotFound, UnknownJob
 from meshcron.formats import entries
 from meshcron.formats.messages import StartedItem
-from meshcron.formats.protocol import PROTOCOL_SCHEMA
+from meshcron.formats.protocol import FIRST, PROTOCOL, PROTOCOL_SCHEMA
 from tests.unit.core.book import Book
 from tests.unit.core.disk import TOKEN, member, second
 from tests.unit.core.random_log import RandomLog
@@ -241,17 +241,17 @@ def test_pruning_drops_records_that_finished_before_the_cutoff(book: Book) -> No
 @pytest.mark.parametrize(
     ("protocol", "history", "by_count", "by_age"),
     [
-        (7, History(), [*range(3, 23), 24], [24]),
+        (PROTOCOL, History(), [*range(3, 23), 24], [24]),
         (6, History(), [24], []),
-        (7, History(runs=101), [24], []),
-        (7, History(days=31), [24], []),
+        (PROTOCOL, History(runs=101), [24], []),
+        (PROTOCOL, History(days=31), [24], []),
     ],
 )
 def test_from_protocol_7_the_default_limits_spare_20_failures_and_the_last_run(
-    book: Book, protocol: int, history: History, by_count: list[int], by_age: list[int]
+    protocol: int, history: History, by_count: list[int], by_age: list[int]
 ) -> None:
     """22 runs fail, and two succeed. The spared runs do not count toward the next pruning, and can be cleared."""
-    book.apply(entries.ProtocolVersion(protocol))
+    book = Book(protocol=protocol)
     book.put(history=history)
     for tick in range(1, 25):
         book.end(book.launch(tick).opened[0], at=tick, success=tick > 22)
@@ -294,8 +294,8 @@ def test_an_entry_of_an_unknown_type_fails_to_decode() -> None:
 def test_every_entry_advances_the_applied_index(book: Book) -> None:
     """The index advances even for an entry that changes nothing, such as the revocation of an unknown token."""
     book.apply(entries.TokenRevoke("nobody's"))
-    assert book.state.applied == (2, 1, 2)
-    assert book.disk.load().meta["applied"] == "2 1 2"
+    assert book.state.applied == (3, 1, 3)
+    assert book.disk.load().meta["applied"] == "3 1 3"
 
 
 def test_an_empty_list_of_started_executions_leaves_an_armed_execution_unchanged(book: Book) -> None:
@@ -312,7 +312,7 @@ def test_replicas_write_the_same_rows_for_the_same_log_even_if_one_restarts(data
     random_log = RandomLog(data)
     random_log.write(30)
     log, first = random_log.book.log, random_log.book.disk
-    other = Book(members=0)
+    other = Book(protocol=FIRST)
     crash_at = data.draw(st.sets(st.integers(1, len(log)), min_size=1))
     for at, entry in enumerate(log, 1):
         if at > 1:  # the formation is the first entry of every book

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from meshcron.formats import entries
+from meshcron.formats.protocol import FIRST, PROTOCOL
 from tests.unit.core.book import Book
 from tests.unit.core.disk import second
 
@@ -67,16 +68,17 @@ def test_a_child_waits_for_the_last_attempt_of_its_parent() -> None:
     assert [row.kind for row in book.pending.values()] == ["child"]
 
 
-def test_a_child_waits_until_its_parent_has_finished_on_every_agent() -> None:
+@pytest.mark.parametrize("protocol", [FIRST, PROTOCOL])
+def test_a_child_waits_until_its_parent_has_finished_on_every_agent(protocol: int) -> None:
     """A failure on one agent makes the parent's run a failure, in whatever order the executions end."""
     for order in ((0, 1, 2), (2, 1, 0), (1, 0, 2)):
-        book = Book(members=3)
+        book = Book(members=3, protocol=protocol)
         book.put()
         book.put("good", parent_jobs=("job",), when="success")
         book.put("bad", parent_jobs=("job",), when="failure")
         opened = book.launch(1, targets=(1, 2, 3)).opened
         for at, which in enumerate(order, 1):
-            assert book.pending == {}
+            assert book.waiting == []
             book.end(opened[which], success=which != 0, at=at)
         assert [row.uid for row in book.pending.values()] == [book.uid("bad")]
 
@@ -102,9 +104,9 @@ def test_a_disabled_child_does_not_run(book: Book) -> None:
     assert book.pending == {}
 
 
-def test_a_child_of_two_parents_waits_for_both() -> None:
+def test_in_the_first_protocol_a_child_of_two_parents_waits_for_both() -> None:
     """The child is triggered once both parents have finished since its last run. Then it waits for both again."""
-    book = Book()
+    book = Book(protocol=FIRST)
     book.put("left")
     book.put("right")
     book.put("child", parent_jobs=("left", "right"))
@@ -137,15 +139,17 @@ def parent_variables(book: Book) -> dict[str, str]:
     return {name.removeprefix("MESHCRON_PARENT"): value for name, value in found.items()}
 
 
-def test_a_child_gets_the_parent_result_in_its_environment(book: Book) -> None:
+def test_a_child_gets_the_parent_result_in_its_environment() -> None:
     """From protocol 3 on, a child run gets variables with the name, status, exit code and run ID of its parent. On
     older protocols it gets none."""
+    book = Book(protocol=2)
+    book.put()
     book.put("child", parent_jobs=("job",), when="always")
     first = book.launch(1).opened[0]
     book.end(first, success=False)
     assert parent_variables(book) == {}
     book.launch_pending(book.waiting[0].key)
-    book.apply(entries.ProtocolVersion(3))
+    book.apply(entries.ProtocolVersion(PROTOCOL))
     second_run = book.launch(2).opened[0]
     book.end(second_run, success=False)
     assert parent_variables(book) == {"": "job", "_STATUS": "failed", "_EXIT_CODE": "1", "_RUN": second_run.run_id}
@@ -155,7 +159,6 @@ def test_a_child_sees_a_failure_if_its_parent_failed_on_one_of_two_agents() -> N
     """The parent job fails on one agent, and then succeeds on the other. The child job's environment reports the
     parent's status as `failed`."""
     book = Book(members=2)
-    book.apply(entries.ProtocolVersion(3))
     book.put()
     book.put("child", parent_jobs=("job",), when="failure")
     one, two = book.launch(1, targets=(1, 2)).opened

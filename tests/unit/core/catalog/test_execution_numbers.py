@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import pytest
+
 from meshcron.formats import entries
+from meshcron.formats.protocol import FIRST, PROTOCOL
 from tests.unit.core.book import Book
 
 
@@ -13,15 +16,16 @@ def launch_together(book, tick, names, **how):
     return [one.public_id for one in book.disk.executions() if one.id not in before]
 
 
-def test_executions_that_are_due_at_the_same_time_have_different_ids_in_the_api():
+@pytest.mark.parametrize("protocol", [4, PROTOCOL])
+def test_executions_that_are_due_at_the_same_time_have_different_ids_in_the_api(protocol):
     """Eight jobs are due at the same instant. Each execution gets its own `public_id`, the ID that users see. This also
     holds for skipped and waiting executions, and after a restart."""
-    book, names = Book(members=2), "abcdefgh"
+    book, names = Book(members=2, protocol=FIRST), "abcdefgh"
     for name in names:
         book.put(name)
     old = launch_together(book, 1, names)
     assert len(set(old)) == 1, "released agents compute the same rows"
-    book.apply(entries.ProtocolVersion(4))
+    book.apply(entries.ProtocolVersion(protocol))
     new = launch_together(book, 2, names)
     new += launch_together(book, 3, names, targets=(), reason="no agent matches its tags")
     new += launch_together(book, 4, names, targets=(), down=(2,))
@@ -33,7 +37,6 @@ def test_executions_that_are_due_at_the_same_time_have_different_ids_in_the_api(
 
 def test_two_retries_that_move_to_one_machine_have_different_ids():
     book = Book(members=3)
-    book.apply(entries.ProtocolVersion(4))
     book.put(retries=1, retry_on="other")
     for execution in book.launch(1, targets=(1, 2)).opened:
         book.end(execution, success=False)

@@ -15,6 +15,9 @@ from meshcron.formats.messages import StartedItem
 from tests.unit.core.book import Book
 from tests.unit.core.disk import contents, second
 
+UID = 3
+"""The uid and the revision of the first job: the index of its entry."""
+
 
 @pytest.fixture
 def book() -> Book:
@@ -35,7 +38,7 @@ def test_the_response_to_creating_a_job_describes_the_new_job(book: Book) -> Non
     # The uid and the revision both equal the log index of the entry that created the job.
     created = response_of(book.put(cursor=5))
     assert created.created
-    assert (created.view.uid, created.view.revision) == (2, 2)
+    assert (created.view.uid, created.view.revision) == (UID, UID)
     assert (created.view.created_wall_us, created.view.next_wall_us) == (second(5), second(6))
     assert (created.view.last_status, created.view.open_runs) == ("", 0)
     assert book.state.job_view("job") == created.view
@@ -48,13 +51,13 @@ def test_editing_a_job_keeps_its_uid_creation_time_and_success_count(book: Book)
     book.end(book.launch(1).opened[0])
     edited = response_of(book.put(command="false", cursor=9))
     assert not edited.created
-    assert (edited.view.uid, edited.view.revision) == (2, 5)
+    assert (edited.view.uid, edited.view.revision) == (UID, book.index)
     assert edited.view.job.command == "false"
     assert (edited.view.created_wall_us, edited.view.success_count) == (second(0), 1)
     assert edited.holds_from_wall_us == second(10)
 
 
-@pytest.mark.parametrize(("seen_revision", "seen_cursor"), [(1, 0), (0, 0), (2, 3)])
+@pytest.mark.parametrize(("seen_revision", "seen_cursor"), [(1, 0), (0, 0), (UID, 3)])
 def test_a_job_edit_is_not_applied_if_the_job_has_changed_since_the_leader_read_it(
     book: Book, seen_revision: int, seen_cursor: int
 ) -> None:
@@ -71,15 +74,15 @@ def test_a_job_edit_is_not_applied_if_the_job_has_changed_since_the_leader_read_
         next_wall_us=0,
     )
     assert isinstance(book.apply(put).outcome, DecideAgain)
-    assert contents(book.state) == {**before, "applied": (3, 1, 3)}
+    assert contents(book.state) == {**before, "applied": (4, 1, 4)}
 
 
 def test_the_second_of_two_edits_of_one_revision_is_not_applied(book: Book) -> None:
-    """Two edits are both based on revision 2. The first creates revision 3, so the second is rejected as stale."""
+    """Two edits are both based on one revision. The first creates the next, so the second is rejected as stale."""
     book.put()
     put = entries.JobPut(
         job=Job(name="job", schedule="@daily"),
-        seen_revision=2,
+        seen_revision=UID,
         seen_cursor_wall_us=second(0),
         wall_us=second(1),
         cursor_wall_us=second(1),
@@ -87,16 +90,16 @@ def test_the_second_of_two_edits_of_one_revision_is_not_applied(book: Book) -> N
     )
     response_of(book.apply(put))
     assert isinstance(book.apply(put).outcome, DecideAgain)
-    assert book.state.jobs[2].revision == 3
+    assert book.state.jobs[UID].revision == UID + 1
 
 
 def test_an_edit_of_a_deleted_job_is_not_applied(book: Book) -> None:
     """An edit that is based on the revision before the deletion must not recreate the job."""
     book.put()
-    book.apply(entries.JobDelete(2, 2))
+    book.apply(entries.JobDelete(UID, UID))
     put = entries.JobPut(
         job=Job(name="job", schedule="@daily"),
-        seen_revision=2,
+        seen_revision=UID,
         seen_cursor_wall_us=second(0),
         wall_us=second(1),
         cursor_wall_us=second(1),
@@ -112,7 +115,7 @@ def test_a_job_that_is_edited_after_the_clock_was_set_back_follows_the_new_clock
     book.put()
     book.apply(entries.ClockStep(second(5), second(5), 0, -60_000_000))
     book.put(cursor=-50)
-    assert book.state.jobs[2].epoch == 1
+    assert book.state.jobs[UID].epoch == 1
 
 
 # ---- revisions that open executions use
@@ -124,13 +127,13 @@ def test_an_unfinished_execution_keeps_the_old_command_when_its_job_is_edited(bo
     book.put(command="old")
     first, other = book.launch(1).opened[0], book.launch(2).opened[0]
     book.put(command="new")
-    old = book.state.definition(2, first.revision)
+    old = book.state.definition(UID, first.revision)
     assert old is not None
     assert old.command == "old"
     book.end(first)
-    assert book.state.definition(2, first.revision) == old
+    assert book.state.definition(UID, first.revision) == old
     book.end(other)
-    assert book.state.definition(2, first.revision) is None
+    assert book.state.definition(UID, first.revision) is None
     assert len(book.disk.load().jobs) == 1
 
 
@@ -138,7 +141,7 @@ def test_every_revision_with_an_open_execution_is_kept(book: Book) -> None:
     for tick in (1, 2, 3):
         book.put(command=f"revision of {tick}", cursor=tick - 1)
         book.launch(tick)
-    named = [book.state.definition(2, one.revision) for one in book.state.open.values()]
+    named = [book.state.definition(UID, one.revision) for one in book.state.open.values()]
     assert [job.command for job in named if job] == [f"revision of {tick}" for tick in (1, 2, 3)]
 
 
@@ -184,7 +187,7 @@ def test_a_deleted_job_without_open_executions_is_removed_at_once(book: Book) ->
     """The job's history is removed too. The response shows the job as it was before the deletion."""
     book.put()
     book.end(book.launch(1).opened[0])
-    deleted = response_of(book.apply(entries.JobDelete(2, 2)))
+    deleted = response_of(book.apply(entries.JobDelete(UID, UID)))
     assert (deleted.view.job.name, deleted.view.success_count) == ("job", 1)
     assert deleted.open_executions == ()
     assert book.state.uids == {}
@@ -199,17 +202,17 @@ def test_a_deleted_job_is_kept_internally_until_its_last_execution_ends(book: Bo
     running = book.launch(1).opened[0]
     book.apply(entries.Started((StartedItem(running.id, second(1)),)))
     armed = book.launch(2).opened[0]
-    applied = book.apply(entries.JobDelete(2, 2))
+    applied = book.apply(entries.JobDelete(UID, UID))
     assert [one.id for one in applied.stopping] == [armed.id]
     assert response_of(applied).open_executions == tuple(sorted((running.public_id, armed.public_id)))
     assert book.state.named("job") is None
-    assert book.state.job_name(2) == "job"
-    assert book.state.definition(2, 2) is not None
+    assert book.state.job_name(UID) == "job"
+    assert book.state.definition(UID, UID) is not None
     book.end(armed, "skipped")
     assert book.records == [(1, "running", "")]
     book.end(running)
     assert book.records == []
-    assert book.state.job_name(2) is None
+    assert book.state.job_name(UID) is None
     assert book.disk.load().jobs == []
 
 
@@ -222,7 +225,7 @@ def test_the_response_to_deleting_a_job_lists_a_limited_number_of_its_unfinished
     monkeypatch.setattr(jobs, "OPEN_NAMED_MAX", 2)
     book.put()
     first, second_, third = (book.launch(tick).opened[0] for tick in (1, 2, 3))
-    applied = book.apply(entries.JobDelete(2, 2))
+    applied = book.apply(entries.JobDelete(UID, UID))
     assert response_of(applied).open_executions == (first.public_id, second_.public_id)
     assert {one.id for one in applied.stopping} == {first.id, second_.id, third.id}
 
@@ -233,9 +236,9 @@ def test_deleting_a_job_eventually_removes_all_its_revisions(book: Book) -> None
     first = book.launch(1).opened[0]
     book.put(command="new", cursor=1)
     second_one = book.launch(2).opened[0]
-    book.apply(entries.JobDelete(2, book.state.jobs[2].revision))
+    book.apply(entries.JobDelete(UID, book.state.jobs[UID].revision))
     book.end(second_one)
-    assert book.state.definition(2, first.revision) is not None
+    assert book.state.definition(UID, first.revision) is not None
     book.end(first)
     assert book.disk.load().jobs == []
     assert book.disk.load().job_states == []
@@ -244,7 +247,7 @@ def test_deleting_a_job_eventually_removes_all_its_revisions(book: Book) -> None
 def test_a_failed_run_of_a_deleted_job_is_not_retried(book: Book) -> None:
     book.put(retries=5)
     execution = book.launch(1).opened[0]
-    book.apply(entries.JobDelete(2, 2))
+    book.apply(entries.JobDelete(UID, UID))
     assert book.end(execution, success=False).closed[0].status == "failed"
     assert book.pending == {}
 
@@ -253,15 +256,15 @@ def test_the_name_of_a_deleted_job_can_be_reused_at_once(book: Book) -> None:
     """The new job has its own uid, and a result of the old job does not count for it."""
     book.put()
     old = book.launch(1).opened[0]
-    book.apply(entries.JobDelete(2, 2))
+    book.apply(entries.JobDelete(UID, UID))
     book.put()
     book.end(old)
     view = book.state.job_view("job")
     assert view is not None
-    assert (view.uid, view.success_count) == (5, 0)
+    assert (view.uid, view.success_count) == (UID + 3, 0)
 
 
-@pytest.mark.parametrize(("uid", "revision"), [(2, 1), (77, 77)])
+@pytest.mark.parametrize(("uid", "revision"), [(UID, 1), (77, 77)])
 def test_a_job_deletion_is_not_applied_if_the_job_has_changed_or_is_already_gone(
     book: Book, uid: int, revision: int
 ) -> None:
@@ -276,18 +279,18 @@ def test_a_job_with_children_cannot_be_deleted(book: Book) -> None:
     """The conflict names the child. The parent can be deleted after its child is."""
     book.put("parent")
     book.put("child", parent_jobs=("parent",))
-    refused = book.apply(entries.JobDelete(2, 2))
+    refused = book.apply(entries.JobDelete(UID, UID))
     assert isinstance(refused.outcome, Conflict)
     assert "child" in str(refused.outcome)
-    book.apply(entries.JobDelete(3, 3))
-    response_of(book.apply(entries.JobDelete(2, 2)))
+    book.apply(entries.JobDelete(UID + 1, UID + 1))
+    response_of(book.apply(entries.JobDelete(UID, UID)))
 
 
 def test_deleting_a_job_drops_its_pending_retry(book: Book) -> None:
     """The job's history is deleted too, so the dropped retry gets no record."""
     book.put(retries=3)
     book.end(book.launch(1).opened[0], success=False)
-    book.apply(entries.JobDelete(2, 2))
+    book.apply(entries.JobDelete(UID, UID))
     assert book.pending == {}
     assert book.records == []
 

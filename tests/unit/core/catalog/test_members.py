@@ -11,8 +11,10 @@ from meshcron.core.catalog.entry_context import DecideAgain
 from meshcron.core.catalog.members import standing
 from meshcron.core.catalog.state.state import State
 from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import AWAITS_AGENT
 from meshcron.errors import Conflict, NotFound
 from meshcron.formats import entries
+from meshcron.formats.protocol import FIRST, PROTOCOL
 from tests.unit.core.book import Book
 from tests.unit.core.disk import CLUSTER, NODE, TOKEN, member, second
 
@@ -128,20 +130,21 @@ def test_an_intent_ignores_machines_that_were_removed_from_the_cluster(book: Boo
     assert [tick for tick, _, _ in book.records] == [1]
 
 
-def test_an_offline_machine_gets_its_own_record_of_a_run(book: Book) -> None:
+@pytest.mark.parametrize(("protocol", "reason"), [(FIRST, "agent down"), (PROTOCOL, AWAITS_AGENT)])
+def test_an_offline_machine_gets_its_own_record_of_a_run(protocol, reason):
     """One of the machines selected for a run is offline. It gets a record with its name, and the run starts on the
     others (P2)."""
-    book.apply(entries.MemberPut(member(2)))
-    book.put()
+    book = Book(members=2, protocol=protocol)
+    book.put(catch_up="all")
     intent = replace(book.intent(1, targets=(1,)), down=(2,))
     assert [one.agent for one in book.apply(book.intents(intent)).opened] == ["agent1"]
     book.apply(book.intents(replace(book.intent(2, targets=()), down=(1, 2))))
     shown = sorted((one.agent, one.scheduled_wall_us, one.reason) for one in book.disk.executions())
     assert shown == [
         ("agent1", second(1), ""),
-        ("agent1", second(2), "agent down"),
-        ("agent2", second(1), "agent down"),
-        ("agent2", second(2), "agent down"),
+        ("agent1", second(2), reason),
+        ("agent2", second(1), reason),
+        ("agent2", second(2), reason),
     ]
     assert len({one.id for one in book.disk.executions()}) == 4
 
@@ -223,9 +226,9 @@ def test_every_membership_change_increases_the_version_of_the_roster(book: Book)
     ):
         book.apply(entry)
         indexes.append(book.state.roster_index)
-    assert indexes == [1, 2, 3, 4, 5]
+    assert indexes == [1, 3, 4, 5, 6]
     book.put()
-    assert book.state.roster_index == 5
+    assert book.state.roster_index == 6
 
 
 def test_leadership_transfers_are_rate_limited(book: Book) -> None:
@@ -259,7 +262,7 @@ def test_a_cluster_that_was_used_does_not_dissolve(book: Book, by: str) -> None:
     """A cluster counts as used once it has had a job or a user's token, even if that was deleted again."""
     if by == "job":
         book.put()
-        book.apply(entries.JobDelete(2, 2))
+        book.apply(entries.JobDelete(book.uid(), book.uid()))
     else:
         book.apply(entries.TokenPut(replace(TOKEN, id="t2", name="ci")))
         book.apply(entries.TokenRevoke("t2"))

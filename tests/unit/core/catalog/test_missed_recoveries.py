@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from meshcron.domain.constants import DAY_US
 from meshcron.domain.notices import NotifyRule
 from meshcron.formats import entries
-from meshcron.formats.protocol import Change
+from meshcron.formats.protocol import PROTOCOL
 from tests.unit.core.book import Book
 from tests.unit.core.catalog.notifying import add, run, waiting
 from tests.unit.core.disk import second
@@ -16,9 +16,8 @@ from tests.unit.core.disk import second
 HOUR = 3600
 
 
-def cluster(protocol: int = Change.MISSED_RECOVERIES, **fields) -> Book:
-    book = Book()
-    book.apply(entries.ProtocolVersion(protocol))
+def cluster(protocol: int = PROTOCOL, **fields) -> Book:
+    book = Book(protocol=protocol)
     add(book)
     book.put(**fields)
     return book
@@ -45,7 +44,7 @@ def deliver(book: Book, now: int) -> list[str]:
     return [one.event for one in message.notices]
 
 
-@pytest.mark.parametrize(("protocol", "expected"), [(6, ["missed"]), (7, ["missed", "recovery"])])
+@pytest.mark.parametrize(("protocol", "expected"), [(6, ["missed"]), (PROTOCOL, ["missed", "recovery"])])
 def test_the_first_success_after_a_missed_run_is_a_recovery(protocol: int, expected: list[str]) -> None:
     book = cluster(protocol)
     miss(book, 1)

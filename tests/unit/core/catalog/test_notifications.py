@@ -13,6 +13,7 @@ from meshcron.domain.results import UNINTENDED
 from meshcron.formats import entries
 from meshcron.formats.messages import AGENT_WAS_AWAY as AWAY
 from meshcron.formats.messages import ResultItem
+from meshcron.formats.protocol import PROTOCOL
 from tests.unit.core.book import Book
 from tests.unit.core.catalog.notifying import add, run, waiting
 from tests.unit.core.disk import second
@@ -20,10 +21,8 @@ from tests.unit.core.disk import second
 
 @pytest.fixture
 def book() -> Book:
-    """A cluster with two members, on protocol 3."""
-    book = Book(members=2)
-    book.apply(entries.ProtocolVersion(3))
-    return book
+    """A cluster with two members."""
+    return Book(members=2)
 
 
 def notifications(book: Book, name: str = "ops", to: str = "") -> list[tuple[str, str]]:
@@ -34,7 +33,7 @@ def notifications(book: Book, name: str = "ops", to: str = "") -> list[tuple[str
 def test_a_cluster_below_protocol_3_stores_no_notifications() -> None:
     """Such a cluster may contain older agents, which do not store notifications. All agents must compute the same
     catalog from the log, so newer agents store none either."""
-    book = Book()
+    book = Book(protocol=2)
     add(book, digest="07:00")
     book.put()
     before = set(book.disk.tables["meta"])
@@ -82,15 +81,20 @@ def test_a_run_that_succeeds_on_one_machine_and_fails_on_another_is_not_a_recove
         "it waited for lock nightly-db until it was too late to start",
     ],
 )
-def test_unintentionally_skipped_ticks_are_notified_as_missed(book: Book, reason: str) -> None:
-    """Several missed ticks in a row are merged into one notice."""
+@pytest.mark.parametrize("protocol", [3, PROTOCOL])
+def test_unintentionally_skipped_ticks_are_notified_as_missed(protocol: int, reason: str) -> None:
+    """Several missed ticks in a row are merged into one notice. Since protocol 4, only one a day counts if no
+    machine matches."""
     assert reason_of(reason) in UNINTENDED
+    book = Book(protocol=protocol)
+    book.apply(entries.Noop(second(3), second(3), 0))
+    count = 1 if protocol > 3 and reason in (NO_MATCH, NO_MEMBER) else 3
     add(book)
     book.put()
     for tick in (1, 2, 3):
         book.launch(tick, targets=(), reason=reason)
     assert [(one.event, one.count, one.at_wall_us) for one in waiting(book)["ops", ""]] == [
-        ("missed", 3, second(3)),
+        ("missed", count, second(count)),
     ]
 
 

@@ -14,6 +14,7 @@ from meshcron.domain.model import Job, Status
 from meshcron.errors import UnknownExecution
 from meshcron.formats import entries
 from meshcron.formats.messages import ResultItem, StartedItem
+from meshcron.formats.protocol import FIRST, PROTOCOL
 from tests.unit.core.book import Book
 from tests.unit.core.disk import member, second
 
@@ -205,7 +206,7 @@ def pending_on_three(**job: Any) -> Book:
 RECOVERED = entries.Recovered(member(1), second(9), 1)
 DISABLED = entries.JobPut(
     job=Job(name="job", schedule="@manually", command="true", disabled=True),
-    seen_revision=4,
+    seen_revision=5,
     seen_cursor_wall_us=second(1),
     wall_us=second(9),
     cursor_wall_us=second(1),
@@ -215,7 +216,7 @@ DISABLED = entries.JobPut(
 
 @pytest.mark.parametrize(
     ("entry", "status"),
-    [(entries.StopEntry((), ("4-0-1800000001",), kill=True), "skipped"), (DISABLED, "skipped"), (RECOVERED, "lost")],
+    [(entries.StopEntry((), ("5-0-1800000001",), kill=True), "skipped"), (DISABLED, "skipped"), (RECOVERED, "lost")],
     ids=["killed", "disabled", "recovered"],
 )
 def test_a_cancelled_retry_gets_a_record_for_each_machine(entry: entries.Entry, status: str) -> None:
@@ -401,29 +402,31 @@ def test_a_late_success_does_not_make_the_error_count_negative(between: str) -> 
     assert book.state.jobs[book.uid()].error_count == 0
 
 
-def test_a_lost_run_that_could_not_be_repeated_counts_as_a_success_if_it_later_reports_success() -> None:
+@pytest.mark.parametrize(("protocol", "status"), [(FIRST, "failed"), (PROTOCOL, "lost")])
+def test_a_lost_run_that_could_not_be_repeated_counts_as_a_success_if_it_later_reports_success(protocol, status):
     """A run is lost. It cannot be repeated, because its machine is offline, so it counts as failed. Then the original
     attempt reports success, and the job's counters are corrected."""
-    book = Book()
+    book = Book(protocol=protocol)
     book.put(on_lost="rerun")
     execution = book.launch(1).opened[0]
     book.end(execution, "lost")
     (rerun,) = book.waiting
     book.launch_pending(rerun.key, targets=(), reason="agent down")
-    assert counters(book) == (0, 1, "failed")
+    assert counters(book) == (0, 1, status)
     book.end(execution, success=True, at=90)
     assert counters(book) == (1, 0, "success")
 
 
-def test_a_late_success_corrects_a_run_whose_rerun_was_stopped() -> None:
+@pytest.mark.parametrize(("protocol", "status"), [(FIRST, "failed"), (PROTOCOL, "lost")])
+def test_a_late_success_corrects_a_run_whose_rerun_was_stopped(protocol, status):
     """A run was lost, and a user stopped its pending rerun, so the run counted as failed. Then the lost attempt reports
     success."""
-    book = Book()
+    book = Book(protocol=protocol)
     book.put(on_lost="rerun")
     execution = book.launch(1).opened[0]
     book.end(execution, "lost")
     book.apply(entries.StopEntry((), (execution.run_id,), kill=True))
-    assert counters(book) == (0, 1, "failed")
+    assert counters(book) == (0, 1, status)
     book.end(execution, success=True, at=90)
     assert counters(book) == (1, 0, "success")
 
@@ -491,14 +494,17 @@ def test_a_lost_run_does_not_block_the_next_run_of_its_job() -> None:
 # ---- Stop
 
 
-def test_a_kill_request_alone_does_not_mark_an_execution_as_finished(book: Book) -> None:
+@pytest.mark.parametrize(("protocol", "reason"), [(FIRST, ""), (PROTOCOL, "stopped")])
+def test_a_kill_request_alone_does_not_mark_an_execution_as_finished(protocol, reason):
     """A user asks to kill an execution. The catalog records the request, but the execution's status does not change
     before its agent reports."""
+    book = Book(protocol=protocol)
+    book.put()
     execution = book.launch(1).opened[0]
     applied = book.apply(entries.StopEntry((execution.id,), (execution.run_id,), kill=True, call="x"))
     assert applied.outcome == StopResponse(execution.run_id, (execution.public_id,))
     assert [(one.id, one.stop) for one in applied.stopping] == [(execution.id, "kill")]
-    assert book.records == [(1, "armed", "")]
+    assert book.records == [(1, "armed", reason)]
 
 
 @pytest.mark.parametrize(
@@ -552,11 +558,12 @@ def test_stopping_a_finished_run_returns_an_error_to_the_caller(book: Book) -> N
     assert book.records == [(1, "success", "")]
 
 
-@pytest.mark.parametrize(("protocol", "reason"), [(3, "gone"), (4, "the machine restarted; was lost: gone")])
-def test_the_record_of_a_lost_run_is_updated_when_its_machine_reports_a_reboot(book, protocol, reason):
+@pytest.mark.parametrize(("protocol", "reason"), [(3, "gone"), (PROTOCOL, "the machine restarted; was lost: gone")])
+def test_the_record_of_a_lost_run_is_updated_when_its_machine_reports_a_reboot(protocol, reason):
     """A run is recorded as `lost`. Later, its machine reports that it has restarted. From protocol 4 on, this is added
     to the reason in the record."""
-    book.apply(entries.ProtocolVersion(protocol))
+    book = Book(protocol=protocol)
+    book.put()
     execution = book.launch(1).opened[0]
     for at, why in ((5, "gone"), (9, "the machine restarted"), (10, "the machine restarted")):
         book.apply(entries.Results(second(at), (ResultItem(execution_id=execution.id, kind="lost", reason=why),)))

@@ -16,9 +16,7 @@ HOUR = 3600
 
 @pytest.fixture
 def book() -> Book:
-    found = Book()
-    found.apply(entries.ProtocolVersion(3))
-    return found
+    return Book()
 
 
 def test_an_extended_pause_does_not_end_at_its_original_end_time(book: Book) -> None:
@@ -37,7 +35,7 @@ def test_an_extended_pause_does_not_end_at_its_original_end_time(book: Book) -> 
 
 def test_the_author_and_times_of_a_pause_are_not_stored_before_protocol_3(book: Book) -> None:
     """Agents on protocol 2 do not store these details, and all agents must write the same rows."""
-    old = Book()
+    old = Book(protocol=2)
     old.apply(entries.Pause(True, second(1)))
     assert not old.state.paused_parts
 

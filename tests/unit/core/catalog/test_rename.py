@@ -11,6 +11,7 @@ from meshcron.domain import commands
 from meshcron.domain.constants import HOUR_US
 from meshcron.errors import Conflict, PreconditionFailed, UnknownJob
 from meshcron.formats import entries
+from meshcron.formats.protocol import PROTOCOL
 from tests.unit.core.book import Book
 from tests.unit.core.disk import second
 from tests.unit.core.lab import Lab
@@ -18,9 +19,7 @@ from tests.unit.core.lab import Lab
 
 @pytest.fixture
 def book():
-    book = Book(members=2)
-    book.apply(entries.ProtocolVersion(4))
-    return book
+    return Book(members=2)
 
 
 def renaming(book, old="job", new="new"):
@@ -61,16 +60,20 @@ def test_a_rename_keeps_the_history_and_the_open_and_pending_runs(book):
     assert (started.env["MESHCRON_PARENT"], book.state.revisions) == ("new", {})
 
 
-def test_a_child_job_of_two_parents_still_starts_if_the_parent_that_finished_first_is_renamed(book):
+@pytest.mark.parametrize("protocol", [4, 9, PROTOCOL])
+def test_a_child_job_of_two_parents_still_starts_if_the_parent_that_finished_first_is_renamed(protocol):
+    book = Book(protocol=protocol)
     book.put()
     book.put("other")
     book.put("child", parent_jobs=("job", "other"))
     book.end(book.launch(1).opened[0])
+    book.pair()
     book.apply(renaming(book, new="zeta"))
     assert book.state.named("child").job.parent_jobs == ("zeta", "other")
     book.put()
     assert book.state.job_view("job").dependents == ()
     book.end(book.launch(1, "other").opened[0])
+    book.pair()
     assert [row.kind for row in book.waiting] == ["child"]
 
 

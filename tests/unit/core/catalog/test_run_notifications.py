@@ -14,6 +14,7 @@ from meshcron.domain.notices import NotifyRule
 from meshcron.domain.results import FAILURES
 from meshcron.formats import entries
 from meshcron.formats.messages import AGENT_WAS_AWAY
+from meshcron.formats.protocol import PROTOCOL, Change
 from meshcron.service.last_run import summary
 from tests.unit.core.book import Book
 from tests.unit.core.catalog.notifying import add, run
@@ -23,10 +24,14 @@ OUTCOMES = ("success", "failed", "timeout", "lost", "killed", "skipped")
 
 
 @pytest.fixture
-def book() -> Book:
+def protocol() -> int:
+    return PROTOCOL
+
+
+@pytest.fixture
+def book(protocol: int) -> Book:
     """Three machines, the ping receiver `check`, and the webhook `ops`."""
-    book = Book(members=3)
-    book.apply(entries.ProtocolVersion(4))
+    book = Book(members=3, protocol=protocol)
     add(book, "check", kind="ping", on=("failure", "missed"))
     add(book, on=("recovery", "success"))
     return book
@@ -48,7 +53,8 @@ def end(book: Book, execution: Execution, outcome: str) -> None:
 
 
 @pytest.mark.parametrize(("first", "last"), list(product(OUTCOMES, repeat=2)))
-def test_notifications_agree_with_the_result_of_the_run(book: Book, first: str, last: str) -> None:
+@pytest.mark.parametrize("protocol", [4, PROTOCOL])
+def test_notifications_agree_with_the_result_of_the_run(book: Book, protocol: int, first: str, last: str) -> None:
     """A job that failed last time runs on two machines, with every combination of results. Nothing is sent until both
     have finished. The notifications then match the overall result."""
     book.put()
@@ -60,7 +66,15 @@ def test_notifications_agree_with_the_result_of_the_run(book: Book, first: str, 
     book.restart()
     end(book, two, last)
     result = summary([each for each in book.disk.executions() if each.run_id == one.run_id]).status
-    pings = {"success": ["success"], "killed": [], "": ["missed"], **{status: ["failure"] for status in FAILURES}}
+    if protocol >= Change.HEALTH and {first, last} == {"success", "skipped"}:
+        result = "withheld"  # one machine has missed the run
+    pings = {
+        "withheld": [],
+        "success": ["success"],
+        "killed": [],
+        "": ["missed"],
+        **{status: ["failure"] for status in FAILURES},
+    }
     assert [event for event, _ in sent(book)] == pings[result]
     assert [event for event, _ in sent(book, "ops")] == (["recovery"] if result == "success" else [])
     assert bool(book.state.run_results.jobs) == ("lost" in (first, last))
@@ -139,11 +153,13 @@ def test_a_healthcheck_is_notified_even_if_one_machine_goes_offline_before_the_r
     ("other", "next_run", "recovers"),
     [("success", None, True), ("failed", None, False), ("lost", None, False), ("success", (1, 0), False)],
 )
+@pytest.mark.parametrize(("protocol", "ended"), [(4, 60), (PROTOCOL, 1)])
 def test_a_late_success_of_a_lost_execution_is_notified_only_if_nothing_else_has_failed(
-    book: Book, other: str, next_run: tuple[int, ...] | None, recovers: bool
+    book: Book, ended: int, other: str, next_run: tuple[int, ...] | None, recovers: bool
 ) -> None:
     """A job runs on two machines. One execution is recorded as `lost`, but later reports success. Receivers hear that
-    the job has recovered only if the other execution succeeded too, and no later run has failed."""
+    the job has recovered only if the other execution succeeded too, and no later run has failed. Since protocol 6,
+    a run is later if it has ended later."""
     book.put()
     one, two = book.launch(1, targets=(1, 2)).opened
     end(book, one, "lost")
@@ -151,7 +167,7 @@ def test_a_late_success_of_a_lost_execution_is_notified_only_if_nothing_else_has
     if next_run:
         run(book, 2, *next_run)
     sent(book)
-    book.end(one, at=60)
+    book.end(one, at=ended)
     assert (sent(book), sent(book, "ops")) == (
         ([("success", "agent1")], [("recovery", "agent1")]) if recovers else ([], [])
     )
@@ -159,7 +175,6 @@ def test_a_late_success_of_a_lost_execution_is_notified_only_if_nothing_else_has
 
 def test_a_receiver_that_is_added_during_a_partly_failed_run_gets_no_success_notification() -> None:
     book = Book(members=2)
-    book.apply(entries.ProtocolVersion(4))
     book.put()
     one, two = book.launch(1, targets=(1, 2)).opened
     end(book, one, "failed")
@@ -262,11 +277,10 @@ def test_a_missed_run_is_notified_again_if_the_job_has_run_since_the_last_notice
     assert reminded(book, [4, 5]) == [4]
 
 
-@pytest.mark.parametrize(("protocol", "counts"), [(4, [1, 2, 3, 4, 5, 6]), (5, [1, 1, 1, 2, 2, 2])])
+@pytest.mark.parametrize(("protocol", "counts"), [(4, [1, 2, 3, 4, 5, 6]), (PROTOCOL, [1, 1, 1, 2, 2, 2])])
 def test_a_run_that_is_skipped_on_three_machines_counts_as_one_missed_run(
     book: Book, protocol: int, counts: list[int]
 ) -> None:
-    book.apply(entries.ProtocolVersion(protocol))
     book.put()
     counted = []
     for tick in (1, 2):
@@ -277,11 +291,10 @@ def test_a_run_that_is_skipped_on_three_machines_counts_as_one_missed_run(
     assert counted == counts
 
 
-@pytest.mark.parametrize(("protocol", "pings"), [(4, [("failure", "")]), (5, [])])
+@pytest.mark.parametrize(("protocol", "pings"), [(4, [("failure", "")]), (PROTOCOL, [])])
 def test_a_disabled_monitor_sends_no_notifications_in_protocol_5_and_later(
     book: Book, protocol: int, pings: list[object]
 ) -> None:
-    book.apply(entries.ProtocolVersion(protocol))
     book.put(executor="monitor", disabled=True)
     job, at = book.state.jobs[book.uid()], second(5)
     position = {"revision": job.revision, "epoch": job.epoch, "cursor_wall_us": 0, "next_wall_us": 0}
@@ -294,7 +307,6 @@ def test_a_late_success_from_before_the_first_receiver_is_notified_unless_a_late
     next_code: int | None, events: list[str]
 ) -> None:
     book = Book()
-    book.apply(entries.ProtocolVersion(4))
     book.put()
     (lost,) = book.launch(1).opened
     end(book, lost, "lost")

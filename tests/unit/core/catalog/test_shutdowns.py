@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from meshcron.domain.constants import INDEFINITE_US
 from meshcron.domain.reasons import AGENT_SILENT, MACHINE_RESTARTED, SLEPT_TOO_LONG
 from meshcron.formats import entries
-from meshcron.formats.protocol import Change
+from meshcron.formats.protocol import PROTOCOL
 from tests.unit.core.book import Book
 from tests.unit.core.catalog.notifying import add, waiting
 from tests.unit.core.disk import member, second
@@ -18,9 +18,8 @@ HOST = member(1).name
 REMEDY = "(if it runs until the shutdown: meshcron set job --overdue-after never)"
 
 
-def cluster(protocol=Change.SHUTDOWNS, **job):
-    book = Book(members=2)
-    book.apply(entries.ProtocolVersion(protocol))
+def cluster(protocol=PROTOCOL, **job):
+    book = Book(members=2, protocol=protocol)
     book.put(**{"schedule": "@reboot", **job})
     return book
 
@@ -70,7 +69,7 @@ def test_a_restart_of_the_machine_kills_the_run_and_nothing_follows(kind, trigge
 
 
 @pytest.mark.parametrize(("kind", "status"), [("ended", "failed"), ("lost", "lost")])
-@pytest.mark.parametrize(("protocol", "schedule"), [(6, "@reboot"), (7, "@daily"), (7, "@manually")])
+@pytest.mark.parametrize(("protocol", "schedule"), [(6, "@reboot"), (PROTOCOL, "@daily"), (PROTOCOL, "@manually")])
 def test_a_restart_is_a_failure_for_other_schedules_and_before_protocol_7(protocol, schedule, kind, status):
     book = cluster(protocol, schedule=schedule)
     shut_down(book, start(book, 1, trigger="manual"), 5, kind)
@@ -106,7 +105,7 @@ def test_a_shutdown_clears_an_earlier_failure_only_if_the_machine_caused_it(kind
     """The failure is from before the upgrade. If it is cleared, it no longer counts for `pause_after` either."""
     book = cluster(6, pause_after=2)
     shut_down(book, start(book, 1), 5, kind, reason)
-    book.apply(entries.ProtocolVersion(Change.SHUTDOWNS))
+    book.apply(entries.ProtocolVersion(PROTOCOL))
     shut_down(book, start(book, 10), 15)
     assert problems(book) == ([reason] if stays else [])
     shut_down(book, start(book, 20), 25, reason="exit code 2")
@@ -116,7 +115,7 @@ def test_a_shutdown_clears_an_earlier_failure_only_if_the_machine_caused_it(kind
 def test_a_shutdown_does_not_clear_the_failure_of_another_machine():
     book = cluster(6)
     shut_down(book, start(book, 1, targets=(2,)), 5)
-    book.apply(entries.ProtocolVersion(Change.SHUTDOWNS))
+    book.apply(entries.ProtocolVersion(PROTOCOL))
     shut_down(book, start(book, 10), 15)
     assert problems(book) == [MACHINE_RESTARTED]
 
@@ -156,8 +155,8 @@ def test_a_loss_that_turns_out_to_be_a_shutdown_starts_no_child_when_the_run_end
 @pytest.mark.parametrize(
     ("protocol", "schedule", "before", "after"),
     [
-        (7, "@reboot", f"job on {HOST} {REMEDY}", ""),
-        (7, "@daily", f"job on {HOST}", f"job on {HOST}"),
+        (PROTOCOL, "@reboot", f"job on {HOST} {REMEDY}", ""),
+        (PROTOCOL, "@daily", f"job on {HOST}", f"job on {HOST}"),
         (6, "@reboot", f"job on {HOST}", f"job on {HOST}"),
     ],
 )

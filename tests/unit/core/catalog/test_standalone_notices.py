@@ -10,7 +10,6 @@ from meshcron.domain.notices import Message, Notice
 from meshcron.domain.standalone import Counts
 from meshcron.formats import entries
 from meshcron.formats.messages import JobReports, Report, ResultItem
-from meshcron.formats.protocol import Change
 from meshcron.runtime.notify.text import Formatter
 from tests.unit.core.book import Book
 from tests.unit.core.catalog.notifying import add, waiting
@@ -21,7 +20,6 @@ from tests.unit.core.disk import ending, second
 def book() -> Book:
     """Two machines hold a standalone job. The receiver `ops` gets events, and `daily` gets a summary."""
     book = Book(members=2)
-    book.apply(entries.ProtocolVersion(int(Change.STANDALONE)))
     book.apply(entries.MemberTags(tuple(entries.Described(number, {}, {}) for number in (1, 2))))
     add(book)
     add(book, "daily", digest="07:00", on=())
@@ -126,7 +124,6 @@ def test_a_delayed_log_entry_does_not_move_the_cursor_of_a_standalone_job_backwa
     """Removing the machine of a standalone job advances the job's cursor. An entry for an earlier tick is committed
     afterwards. The cursor must not move back, or ticks would be handled twice."""
     book = Book(members=2)
-    book.apply(entries.ProtocolVersion(Change.FORWARD_CURSORS))
     book.apply(entries.MemberTags((entries.Described(2, {"role": "laptop"}, {}),)))
     book.put(standalone=True, tags={"role": "laptop"})
     job = book.state.named("job")

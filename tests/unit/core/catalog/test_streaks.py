@@ -21,7 +21,6 @@ BY = "meshcron after 3 failed runs in a row"
 def book():
     """Two machines, no receivers, and a job that is paused after 3 failed runs."""
     book = Book(members=2)
-    book.apply(entries.ProtocolVersion(4))
     book.put(pause_after=3)
     return book
 

@@ -5,7 +5,6 @@ from msgspec.structs import replace
 from meshcron.core.catalog.state.summaries import JobCount
 from meshcron.domain.notices import Message
 from meshcron.formats import entries
-from meshcron.formats.protocol import PROTOCOL
 from meshcron.runtime.notify.text import Formatter
 from tests.unit.core.book import Book
 from tests.unit.core.catalog.notifying import add, run
@@ -14,7 +13,6 @@ from tests.unit.core.disk import second
 
 def test_the_summary_counts_each_run_with_a_warning_once_and_as_a_success():
     book = Book(members=2)
-    book.apply(entries.ProtocolVersion(PROTOCOL))
     add(book, digest="07:00")
     book.apply(entries.SummaryDue("ops", second(0), second(0)))
     book.put(warning_exit_codes=(24,))

@@ -8,7 +8,6 @@ from meshcron.core.catalog.health.lookup import judged_records
 from meshcron.domain.acknowledgment import Acknowledgment
 from meshcron.formats import entries
 from meshcron.formats.messages import StartedItem
-from meshcron.formats.protocol import PROTOCOL
 from meshcron.service.seen import with_seen
 from tests.unit.core.book import Book
 from tests.unit.core.catalog.notifying import add
@@ -19,7 +18,6 @@ from tests.unit.core.disk import NODE, second
 def book():
     """A receiver, and a job with one running execution."""
     book = Book()
-    book.apply(entries.ProtocolVersion(PROTOCOL))
     book.apply(entries.JobsOverdue(second(0), ()))
     add(book)
     book.put()

@@ -16,7 +16,6 @@ def users(book: Book, **how: int) -> list[str]:
 
 def waiting_backup(**fields: object) -> Book:
     book = Book(members=3)
-    book.apply(entries.ProtocolVersion(5))
     book.put("backup", needs=(NAS,), **fields)
     book.launch(1, "backup")
     return book

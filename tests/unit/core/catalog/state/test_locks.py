@@ -101,6 +101,6 @@ def test_a_waiting_run_names_the_lock_holder_until_the_lock_is_free(book: Book) 
     assert book.state.wait_reasons(row.uid) == {row.run_id: "lock db is held by backup on agent1, agent2"}
     for execution in list(book.state.open.values()):
         book.end(execution)
-    assert book.state.wait_reasons(row.uid) == {}
+    assert book.state.wait_reasons(row.uid) == {row.run_id: "waiting for lock db"}
     book.launch_pending(row.key)
     assert (book.waiting, holders(book)["db"].run_id) == ([], row.run_id)

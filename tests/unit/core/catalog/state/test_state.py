@@ -88,8 +88,8 @@ def test_the_next_run_time_is_none_if_a_job_has_no_more_ticks(book: Book) -> Non
     book.put()
     book.apply(
         entries.Skip(
-            uid=2,
-            revision=2,
+            uid=book.uid(),
+            revision=book.uid(),
             epoch=0,
             from_wall_us=second(1),
             to_wall_us=second(1),
@@ -126,7 +126,7 @@ def dependents(book: Book, name: str) -> tuple[str, ...]:
 def test_a_job_counts_as_busy_while_it_runs_or_waits_for_a_retry(book: Book, retries: int) -> None:
     """A run that is only queued, and has not started, does not make its job busy."""
     book.put(retries=retries, concurrency="queue")
-    job = book.state.jobs[2]
+    job = book.state.jobs[book.uid()]
     assert not book.state.is_busy(job)
     execution = book.launch(1).opened[0]
     assert book.state.is_busy(job)

@@ -17,10 +17,9 @@ from tests.unit.core.disk import CLUSTER, member, second
 LATER = "agent down: a later run makes up for it"
 
 
-def opened(protocol: int = 3, **fields: object) -> Book:
+def opened(protocol: int = PROTOCOL, **fields: object) -> Book:
     """Return a cluster with two members and one job, whose cursor is at second 0."""
-    book = Book(members=2)
-    book.apply(entries.ProtocolVersion(protocol))
+    book = Book(members=2, protocol=protocol)
     book.put(**{"start_deadline_us": 60 * SECOND_US, **fields})
     return book
 
@@ -34,7 +33,7 @@ def waiting(book: Book) -> list[WaitingRun]:
     return [row for row in book.waiting if row.kind == "away"]
 
 
-@pytest.mark.parametrize(("protocol", "catch_up"), [(2, "latest"), (3, "skip")])
+@pytest.mark.parametrize(("protocol", "catch_up"), [(2, "latest"), (PROTOCOL, "skip")])
 def test_a_run_for_an_offline_machine_is_skipped_if_catching_up_is_disabled(protocol: int, catch_up: str) -> None:
     """A run does not wait for an offline machine if its job has `catch_up: skip`, or if the cluster uses a protocol
     older than 3. It is skipped with the reason `agent down`."""

@@ -53,7 +53,6 @@ def failed_run(*targets: int, **job: Any) -> tuple[Book, Execution]:
     """Launch a run that fails on the second of three agents, and succeeds on `targets`. The job's next tick is far
     ahead."""
     book = Book(members=3)
-    book.apply(entries.ProtocolVersion(5))
     book.put(**{"cursor": 1000, "retries": 1, "tags": {"role": "web:1"}, **job})
     two, *others = book.launch(1, targets=(2, *targets), trigger="manual", moves=False).opened
     for one in others:

@@ -19,6 +19,7 @@ from meshcron.domain.model import Instant
 from meshcron.formats import entries
 from meshcron.formats.entries import Intent
 from meshcron.formats.messages import AGENT_WAS_AWAY
+from meshcron.formats.protocol import PROTOCOL
 from tests.unit.core.book import Book
 from tests.unit.core.disk import BOOT_US, member, second
 
@@ -28,9 +29,8 @@ DEADLINE_US = 600 * SECOND_US
 class Leader:
     """A leader that takes over at second 100. The tick of second 1 waits for the second of three members."""
 
-    def __init__(self, **job: Any) -> None:
-        self.book = Book(members=3)
-        self.book.apply(entries.ProtocolVersion(3))
+    def __init__(self, protocol: int = PROTOCOL, **job: Any) -> None:
+        self.book = Book(members=3, protocol=protocol)
         self.book.put(**{"tags": {"role": "web"}, "start_deadline_us": DEADLINE_US, **job})
         self.book.launch(1, targets=(), down=(2,))
         clock = ClusterClock()
@@ -56,6 +56,13 @@ class Leader:
         offline."""
         self.intents.candidates = [replace(one, failed=one.number in down) for one in self.candidates]
         return [(one.targets, one.reason) for one in self.look(at)]
+
+    def explain(self, at: float) -> list[str]:
+        """Apply the decisions of second `at`, and return what each makes its run wait for."""
+        self.intents.candidates = self.candidates
+        decided = self.look(at)
+        self.apply(self.book.intents(*decided))
+        return [one.waits for one in decided]
 
     def look(self, at: float) -> list[Intent]:
         return [decision for _, decision in self.waiting_runs.decide(self.now(at), ())]
@@ -151,20 +158,22 @@ def test_a_run_that_waits_for_an_offline_machine_stays_there_if_its_job_runs_on_
     assert leader.decide(110, 2) == []
 
 
-def test_a_missed_run_is_not_caught_up_during_another_run_if_the_job_forbids_overlap() -> None:
-    leader = Leader(concurrency="forbid")
+@pytest.mark.parametrize(("protocol", "waits"), [(3, []), (PROTOCOL, ["waiting for the previous run"])])
+def test_a_missed_run_is_not_caught_up_during_another_run_if_the_job_forbids_overlap(protocol, waits):
+    leader = Leader(protocol, concurrency="forbid")
     leader.apply(leader.book.intents(leader.book.intent(2, targets=(1,))))
-    assert leader.decide(100) == []
+    assert leader.explain(100) == waits
     (running,) = leader.book.state.open.values()
     leader.apply(leader.book.result(running))
     assert leader.decide(101) == [((2,), "")]
 
 
-def test_a_catch_up_run_waits_for_a_lock_that_another_job_holds() -> None:
-    leader = Leader(lock="db")
+@pytest.mark.parametrize(("protocol", "waits"), [(3, []), (PROTOCOL, ["waiting for lock db"])])
+def test_a_catch_up_run_waits_for_a_lock_that_another_job_holds(protocol, waits):
+    leader = Leader(protocol, lock="db")
     leader.book.put("dump", lock="db")
     leader.apply(leader.book.intents(leader.book.intent(1, "dump", targets=(1,))))
-    assert leader.decide(100) == []
+    assert leader.explain(100) == waits
     (running,) = leader.book.state.open.values()
     leader.apply(leader.book.result(running))
     assert leader.decide(101) == [((2,), "")]
@@ -195,13 +204,14 @@ def test_the_queue_of_waiting_runs_stays_small_while_a_machine_is_offline(monkey
     assert len(leader.waiting_runs._reviews) <= 2 + 10 + 1
 
 
-def test_the_waiting_run_of_a_deleted_job_is_ignored() -> None:
+@pytest.mark.parametrize(("protocol", "is_deleted"), [(3, True), (PROTOCOL, False)])
+def test_the_waiting_run_of_a_deleted_job_is_ignored(protocol, is_deleted):
     """A job with `ephemeral` is deleted when it succeeds. Here it succeeds on one machine, just as its run on another
-    machine begins to wait. The leader must not start that waiting run."""
-    leader = Leader(ephemeral=True, catch_up="all")
+    machine begins to wait. The leader must not start that waiting run. Since protocol 5, the job stays for it."""
+    leader = Leader(protocol, ephemeral=True, catch_up="all")
     leader.book.launch(2, targets=(1, 2))
     one, two = leader.book.state.open.values()
     never = leader.book.result(two, "skipped", reason=AGENT_WAS_AWAY)
     leader.apply(entries.Results(second(50), (*never.items, *leader.book.result(one).items)))
-    assert leader.book.state.jobs == {}
-    assert leader.decide(100) == []
+    assert (leader.book.state.jobs == {}) == is_deleted
+    assert (leader.decide(100) == []) == is_deleted
