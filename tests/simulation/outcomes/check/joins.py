@@ -18,6 +18,7 @@ class Joins:
         self._parents = parents_of(timeline.options(child))
         successes = [one for one in runs if one.job in self._parents and one.has_succeeded]
         self._successes = sorted(successes, key=lambda one: one.ended)
+        self._repeats = [one for one in runs if one.job in self._parents and one.origin == "repeat"]
 
     def completed(self) -> Iterator[list[Run]]:
         """Yield the unused successes of a round, whenever they include one of each parent."""
@@ -25,7 +26,7 @@ class Joins:
             unused: list[Run] = []
             for one in successes:
                 unused.append(one)
-                if {each.job for each in unused} == set(self._parents):
+                if {each.job for each in unused if not self._is_repeated(each, one)} == set(self._parents):
                     yield unused
                     unused = []
 
@@ -42,6 +43,13 @@ class Joins:
         """Whether some runs of the child can only be explained by using a success of a parent twice."""
         choices = product(*filter(None, map(self.combinations, runs)))
         return all(len(set().union(*choice)) < sum(map(len, choice)) for choice in choices)
+
+    def _is_repeated(self, result: Run, last: Run) -> bool:
+        """Whether the child waits for a repeat of a result when `last` ends."""
+        repeats = [one for one in self._repeats if (one.job, one.time) == (result.job, result.time)]
+        if last.origin == "repeat":
+            return any(one.request.at < last.ended < one.ended for one in repeats)
+        return any(each.at < last.ended < each.ended for one in repeats for each in one.processes)
 
     def _by_round(self) -> Iterator[list[Run]]:
         """A run that ends while the child is disabled does not count, and disabling discards the earlier ones."""

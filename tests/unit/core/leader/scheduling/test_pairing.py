@@ -51,6 +51,45 @@ def test_a_run_counts_once_so_a_finished_round_needs_a_repeat_of_each_parent():
     assert desk.times("child") == [20, 80, 20]
 
 
+@pytest.mark.parametrize(("code", "record"), [(0, ("success", "")), (1, ("skipped", "parent failed: a"))])
+def test_a_round_waits_for_a_running_repeat_of_one_of_its_results(code, record):
+    desk = family(minutely(10), minutely(20))
+    desk.succeed_until(15)
+    desk.repeat(10, "a")
+    desk.finish("b", at=21)
+    desk.finish("a", code, at=30)
+    desk.succeed_until(35)
+    assert desk.records("child") == [(30, *record)]
+
+
+def with_waiting_repeat():
+    """`a` has succeeded, and its repeat waits for the lock of `holder`. Returns the desk and the ID of the repeat."""
+    desk = family(minutely(10), minutely(20))
+    desk.edit("a", lock="db")
+    desk.put("holder", minutely(14), lock="db")
+    desk.finish("a", at=11)
+    desk.advance_to(15)
+    return desk, desk.repeat(10, "a").run_id
+
+
+def test_a_repeat_that_is_cancelled_before_its_start_costs_no_round():
+    desk, run_id = with_waiting_repeat()
+    desk.finish("b", at=21)
+    desk.ask(commands.StopRun(run_id))
+    desk.succeed_until(30)
+    assert (desk.times("a"), desk.times("child")) == ([10], [20])
+
+
+def test_a_round_whose_parents_are_all_repeated_waits_for_a_repeat_that_has_not_started():
+    desk, _ = with_waiting_repeat()
+    desk.finish("b", code=1, at=21)
+    desk.repeat(20, "b")
+    desk.finish("b", at=25)
+    assert desk.times("child") == []
+    desk.succeed_until(30)
+    assert desk.times("child") == [20]
+
+
 def test_a_waiting_result_stays_in_its_round_if_its_schedule_moves_a_little():
     desk = family(minutely(10), minutely(20))
     desk.succeed_until(15)
