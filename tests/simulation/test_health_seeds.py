@@ -129,7 +129,7 @@ def test_a_child_is_overdue_if_a_parent_stops_while_its_run_hangs(stop):
             home.operator.disable(home.works["scan"], 1000)
         else:
             home.operator.expire(home.works["scan"])
-        home.run_for(65)
+        home.run_for(55)
         assert (home.status("upload").status, home.verdicts.events("ops", "upload")) == ("overdue", ["missed"])
 
 
