@@ -14,6 +14,8 @@ from meshcron.core.catalog.state.state import State
 from meshcron.core.schedule.job_schedule import job_schedule
 from meshcron.core.schedule.rounds import Span, rounds_of, shortest_interval_us
 from meshcron.core.schedule.schedule import Schedule
+from meshcron.core.schedule.wall_clock import wall_clock
+from meshcron.domain.constants import SECOND_US
 from meshcron.formats.pending import Join, ParentRun
 
 
@@ -39,12 +41,17 @@ class Parents:
         return {uid for uid, roots in self.roots.items() if uid != parent and roots.keys() == own}
 
     def time_us(self, run: ParentRun) -> int:
-        """Return the time that decides the round of a run. A run of 02:00 follows its schedule to 02:30."""
-        if run.origin != "schedule":
-            return run.time_us
-        ticks = (one.next_after(run.time_us - 1) for one in self.roots[run.parent].values())
-        near = (tick for tick in ticks if tick and 4 * (tick - run.time_us) < self.rounds.interval_us)
-        return min(near, default=run.time_us)
+        """Return the time that decides the round of a run."""
+        ticks = [(one.next_after(run.time_us - 1), one) for one in self.roots[run.parent].values()]
+        return min((tick for tick, one in ticks if tick and self._stands_for(run, tick, one)), default=run.time_us)
+
+    def _stands_for(self, run: ParentRun, tick: int, schedule: Schedule) -> bool:
+        """A run of 02:00 follows its schedule to 02:30. A repeat for 00:00 stands for the first tick of its date."""
+        if run.origin == "repeat" and tick <= run.ended_wall_us:
+            times = schedule.latest_before(run.time_us, 0) or 0, run.time_us, tick
+            before, own, after = (wall_clock(schedule.timezone).text(one // SECOND_US)[:10] for one in times)
+            return before != own == after
+        return run.origin == "schedule" and 4 * (tick - run.time_us) < self.rounds.interval_us
 
     def counting(self, runs: Iterable[ParentRun], span: Span) -> list[ParentRun]:
         """Return the runs that count for a round."""

@@ -90,6 +90,35 @@ def test_a_round_whose_parents_are_all_repeated_waits_for_a_repeat_that_has_not_
     assert desk.times("child") == [20]
 
 
+MIDNIGHT = -8 * 3600
+
+
+@pytest.mark.parametrize(("time", "times"), [(MIDNIGHT, [20]), (MIDNIGHT - 1, []), (15, [20])])
+def test_a_repeat_for_any_time_of_a_date_completes_the_round_of_that_date(time, times):
+    desk = family("10 0 8 * * *", "20 0 8 * * *")
+    desk.finish("a", code=1, at=11)
+    desk.succeed_until(25)
+    desk.repeat(time, "a")
+    desk.succeed_until(30)
+    assert desk.times("child") == times
+
+
+def test_a_repeat_for_midnight_does_not_stand_for_a_run_that_is_still_to_come():
+    desk = family("10 0 8 * * *", "20 0 8 * * *")
+    desk.repeat(MIDNIGHT, "b")
+    desk.succeed_until(25)
+    assert desk.times("child") == [20]
+
+
+def test_a_repeat_between_two_times_of_a_date_counts_for_the_earlier_one():
+    desk = family(minutely(10), minutely(20))
+    desk.edit("a", disabled=True)
+    desk.succeed_until(85)
+    desk.repeat(65, "a")
+    desk.succeed_until(90)
+    assert desk.times("child") == [65]
+
+
 def test_a_waiting_result_stays_in_its_round_if_its_schedule_moves_a_little():
     desk = family(minutely(10), minutely(20))
     desk.succeed_until(15)
