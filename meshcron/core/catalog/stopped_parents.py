@@ -50,10 +50,12 @@ def loses_round(state: State, child: JobState, parent: JobState, wall_us: int) -
     """
     if child.job.when == "failure" or has_own_schedule(child.job, child.next_wall_us):
         return False
+    counted = (one for record in judged_records(state, child) for one in record.triggers if one <= wall_us)
+    counted_us = max(counted, default=0)  # a daily run counts once, and not again with each run of an hourly parent
     round_end_us, is_waiting = max(wall_us + 1, next_run_us(state, parent)), False
     for name in set(child.job.parent_jobs) - {parent.job.name}:
         other = state.named(name)
-        if state.joins[child.uid].has_result(name, other.uid if other else 0, wall_us):
+        if state.joins[child.uid].has_result(name, other.uid if other else 0, wall_us, counted_us):
             continue
         if other is None or not is_stopped(state, other, wall_us):
             return False

@@ -100,6 +100,20 @@ def test_a_round_counts_once_however_many_parents_trigger_the_child(lab):
     assert events(lab) == ["overdue"]
 
 
+@pytest.mark.parametrize(("photos", "mail"), [(MINUTELY, "*/15 * * * * *"), ("@manually", HALF_PAST)])
+def test_the_run_of_an_enabled_parent_counts_for_only_one_lost_round(lab, photos, mail):
+    lab.advance_to(40)
+    lab.put("mail", mail)
+    family(lab, photos)
+    edit(lab, "job", parent_jobs=("db", "mail", "photos"))
+    work_until(lab, 100)
+    edit(lab, "photos", disabled=True)
+    work_until(lab, 200)
+    assert events(lab) == []
+    work_until(lab, 220)
+    assert events(lab) == ["overdue"]
+
+
 @pytest.mark.parametrize(
     "fields", [{"when": "failure"}, {"schedule": RARELY}, {"paused_until": INDEFINITE_US}, {"disabled": True}]
 )
