@@ -19,7 +19,7 @@ from meshcron.core.leader.clock_watch import CLOCKS_MAX
 from meshcron.core.leader.machine_watch import MACHINES_MAX
 from meshcron.core.leader.member_changes import MEMBER_TEXT_MAX
 from meshcron.core.leader.placement import overlap
-from meshcron.core.leader.scheduling import overdue, reboots, scheduler
+from meshcron.core.leader.scheduling import overdue, pairing, reboots, scheduler
 from meshcron.core.leader.standalone import exchange, watch
 from meshcron.core.leader.wake import waker
 from meshcron.core.ledger.voters import SIZES
@@ -33,6 +33,7 @@ from meshcron.domain.notices import NAMES_MAX, Outage
 from meshcron.formats import entries
 from meshcron.formats.entries import ENTRY_BYTES_MAX, Entry, Intent
 from meshcron.formats.messages import JobReports, Report, ResultItem, StartedItem
+from meshcron.formats.pending import ParentRun
 from meshcron.formats.protocol import PROTOCOL
 from meshcron.formats.wake import RUNS_MAX, Wake
 from meshcron.net.codec import CLUSTER_LETTERS_MAX, INTEGER_MAX, MESSAGE_BYTES_MAX
@@ -212,6 +213,16 @@ LARGEST: dict[type[Any], list[Entry]] = {
         )
     ],
     entries.Reseat: [entries.Reseat(((INDEX, INDEX, NUMBER, INSTANT, INSTANT),) * scheduler.SLICE)],
+    entries.Paired: [  # the first one after an upgrade adds a run for each parent
+        entries.Paired(
+            uid=INDEX,
+            run_id=RUN,
+            added=(ParentRun(INDEX, "x" * 28, INSTANT, INSTANT, "schedule", False, INSTANT),) * pairing.RUNS_MAX,
+            dropped=tuple(range(pairing.RUNS_MAX)),
+            due_wall_us=INSTANT,
+            logical_time="x" * 28,
+        )
+    ],
     entries.StopEntry: [
         entries.StopEntry((ID,) * overlap.STOPS_MAX, (RUN,) * overlap.STOPS_MAX, kill=True),
         entries.StopEntry((ID,) * MEMBERS, (RUN,), kill=True, call=CALL, once=ONCE),

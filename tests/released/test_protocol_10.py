@@ -1,0 +1,57 @@
+"""Sample logs of protocol 10, from before its release. `python -m tests.released.test_protocol_10` records them."""
+
+from __future__ import annotations
+
+import pytest
+
+from meshcron.formats import entries
+from meshcron.formats.pending import Join, ParentRun
+from meshcron.formats.pending_rows import row_of, value_of
+from meshcron.formats.protocol import PROTOCOL, Change
+from tests.released import scenes_rounds
+from tests.released.sample import added_by, decoded, effects, logs_of, pending_rows, set_fields, write_logs
+
+SAMPLE = "protocol-10"
+
+EFFECTS = {
+    "SCHEDULED_ROUNDS": "scheduled_rounds",
+    "RECOVERED_WAITS": "recovered_retry",
+    "MOVED_LOSSES": "moved_loss",
+    "MANUAL_FAILURES": "manual_failure",
+}
+"""Changes of protocol 10, each with the scenario in `scenes_rounds.py` whose log depends on it."""
+
+
+def test_each_change_of_protocol_10_has_a_sample():
+    assert {name for name, protocol in vars(Change).items() if protocol == 10} == EFFECTS.keys()
+    assert added_by(10) == ({entries.Paired}, set())
+
+
+@pytest.mark.parametrize("change", EFFECTS)
+def test_a_sample_log_produces_its_recorded_rows_only_with_its_change(change, monkeypatch):
+    steps = logs_of(SAMPLE)[EFFECTS[change]]
+    recorded = [rows for _, rows in steps]
+    assert effects(decoded(steps))[1] == recorded
+    monkeypatch.setattr(Change, change, PROTOCOL + 1)
+    assert effects(decoded(steps))[1] != recorded
+
+
+def test_the_decisions_about_rounds_keep_their_encoding():
+    steps = logs_of(SAMPLE)["scheduled_rounds"]
+    log = decoded(steps)
+    assert [entries.encode(one).decode() for one in log] == [body for body, _ in steps]
+    runs = [run for one in log if isinstance(one, entries.Paired) for run in one.added]
+    assert set_fields(runs) == {(ParentRun, name) for name in ParentRun.__struct_fields__}
+
+
+def test_the_sample_rows_cover_every_new_field_of_a_join():
+    rows = [row for row in pending_rows(logs_of(SAMPLE)["scheduled_rounds"]) if row.kind == "join"]
+    joins = [value_of(row) for row in rows]
+    assert [row_of(one) for one in joins] == rows
+    assert set_fields(joins) >= {(Join, "arrivals"), (Join, "runs"), (Join, "since_wall_us")}
+    origins = {one.parent_run.origin for join in joins for one in join.arrivals or ()}
+    assert origins == {"schedule", "manual", "repeat", "parent"}
+
+
+if __name__ == "__main__":
+    write_logs(SAMPLE, {name: getattr(scenes_rounds, name)() for name in EFFECTS.values()})
