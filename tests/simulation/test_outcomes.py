@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from meshcron.formats.protocol import Change
+from tests.simulation.builds import release
 from tests.simulation.options import OPTIONS
 from tests.simulation.outcomes.bodies import job_body
 from tests.simulation.outcomes.check.exceptions import EXCEPTIONS
@@ -213,3 +215,17 @@ def alert_of_a_success(record):
 )
 def test_the_check_notices_a_wrong_outcome(correct, falsify, rule, job):
     assert {(one.rule, one.job) for one in judge(falsify(correct)).violations} == {(rule, job)}
+
+
+PARENTS = "job a second=10\njob b second=22\njob child parents=a,b"
+
+
+@pytest.mark.parametrize("machines", ["", "machine web role=web"], ids=["alone", "cluster"])
+@pytest.mark.parametrize(
+    "steps", ["23:58:00 slow a 80", "23:58:00 disable child\n23:58:17 enable child"], ids=["late", "enabled between"]
+)
+def test_the_check_notices_the_shifted_rounds_of_the_old_protocol(monkeypatch, machines, steps):
+    story = parse(f"{machines}\n{PARENTS}\n{steps}")
+    assert violations(story) == []
+    monkeypatch.setattr("tests.simulation.host.Agent", release(Change.SCHEDULED_ROUNDS - 1))
+    assert "mixed" in {one.rule for one in violations(story)}

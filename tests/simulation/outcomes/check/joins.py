@@ -9,6 +9,7 @@ from itertools import product
 from tests.simulation.outcomes.check.rounds import rounds_of
 from tests.simulation.outcomes.check.runs import Run
 from tests.simulation.outcomes.check.timeline import Span, Timeline
+from tests.simulation.outcomes.clock import PERIOD
 from tests.simulation.outcomes.story import parents_of
 
 
@@ -32,6 +33,8 @@ class Joins:
 
     def combinations(self, run: Run) -> list[tuple[Run, ...]]:
         """Return the sets of successes, one of each parent and all of one round, that can have started a run."""
+        if not run.parent or abs(run.time - run.parent.time) >= PERIOD:
+            return []
         found = []
         for successes in self._by_round():
             earlier = [one for one in successes if one.ended <= run.began]

@@ -141,9 +141,12 @@ class Work:
                 yield Task(job, run.time, "child", run.origin, self._after_end([run]), runs)
 
     def _rounds(self, job: str) -> Iterator[Task]:
-        for results in self.joins(job).completed():
-            runs = [one for one in self.runs_of(job) if one.parent in results]
+        """A run that has mixed rounds is reported as such, and belongs to the round of its time."""
+        joins, own = self.joins(job), self.runs_of(job)
+        mixed = [one for one in own if one.parent and not joins.combinations(one)]
+        for results in joins.completed():
             time = max(one.time for one in results)
+            runs = [one for one in own if (one.time == time if one in mixed else one.parent in results)]
             yield Task(job, time, "round", results[-1].origin, self._after_end(results), runs)
 
     def _after_end(self, runs) -> Span:
