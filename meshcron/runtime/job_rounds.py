@@ -10,6 +10,8 @@ from meshcron.core.parents import Parents
 from meshcron.core.schedule.rounds import SAMPLE_TICKS
 from meshcron.core.schedule.wall_clock import wall_clock
 from meshcron.domain.constants import DAY_US, SECOND_US
+from meshcron.domain.run_variables import Run, as_of_us, logical_us
+from meshcron.formats.pending import ParentRun
 
 WITHOUT_ROUNDS = "Runs when each parent has triggered it since its last start"
 
@@ -26,6 +28,11 @@ class JobRounds:
         """Return the logical times of the round of a parent's run. None: that parent has no run for each round."""
         rounds = self._parents.rounds
         return range(*rounds.at(logical_us)) if rounds.slowest and parent not in self._parents.frequent else None
+
+    def time_us(self, parent: int, run: Run) -> int:
+        """Return the time that decides the round of a run of a parent, or of the job after that parent."""
+        repeat = ParentRun(parent, "", logical_us(run), run.scheduled_wall_us, "repeat")
+        return self._parents.time_us(repeat) if as_of_us(run.env) else repeat.time_us
 
     def times(self, logical_us: int) -> dict[str, dict[str, int]]:
         """Return, for each parent, the scheduled jobs that lead to its run of that round, with their logical times.
@@ -79,15 +86,10 @@ class JobRounds:
 
     def _ticks(self, logical_us: int) -> list[tuple[int, str, str]]:
         """Return the time, name and zone of each parent in a round, in the order of time."""
-        parents, rounds = self._parents, self._parents.rounds
-        span = rounds.at(logical_us)
-        due = {one: one.next_after(span.begin_us - 1) or span.end_us for one in rounds.slowest}
-        if not due or max(due.values()) >= span.end_us:
-            return []
-        found = []
-        for uid in parents.roots.keys() - parents.frequent:
-            tick, zone = max((due[one], one.timezone) for one in parents.roots[uid].values() if one in due)
-            found.append((tick, self._name(uid), zone))
+        parents, times, found = self._parents, self.times(logical_us), []
+        for uid in parents.roots.keys() - parents.frequent if times else ():
+            name, roots = self._name(uid), parents.roots[uid]
+            found.append(max((times[name][self._name(root)], name, one.timezone) for root, one in roots.items()))
         return sorted(found)
 
     def _name(self, uid: int) -> str:

@@ -111,13 +111,10 @@ def job_response(handler: Handler, view: JobView, warnings: Sequence[str] = ()) 
     """A job as a response. Sets its revision as the ETag."""
     handler.set_header("ETag", etag(view))
     job = handler.context.job_lists.show(view)
+    is_read = handler.request.method == "GET" or "hints" in handler.query
+    if is_read and (rounds := handler.context.service.schedules.rounds(view.job)):
+        job = job | {"pairing": rounds.describe()}
     return job | {"warnings": warnings} if warnings else job
-
-
-def pairing(handler: Handler, job: Job) -> JsonObject:
-    """The key that says how a job combines the runs of several parents. It is too slow for lists."""
-    rounds = handler.context.service.schedules.rounds(job)
-    return {"pairing": rounds.describe()} if rounds else {}
 
 
 def write_response(handler: Handler, response: JobResponse, warnings: Sequence[str] = ()) -> JobJson:
@@ -147,7 +144,6 @@ async def advised_response(
     for one in review.of_write(job, body if is_patch else None):
         (hints if one.level == "hint" else warnings).append(one.message(job.name, "command"))
     result = write_response(handler, response, warnings + more)
-    result |= pairing(handler, job) if "hints" in handler.query else {}
     return result | {"hints": hints} if hints else result
 
 

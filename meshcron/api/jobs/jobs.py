@@ -19,7 +19,6 @@ from meshcron.api.base.job_writes import (
     if_revision,
     job_response,
     not_modified,
-    pairing,
     precondition,
     put,
     write_response,
@@ -124,7 +123,7 @@ class JobHandler(WaitingHandler):
             self.set_header("ETag", etag(view))
             self.set_status(HTTPStatus.NOT_MODIFIED)
             return None
-        return job_response(self, view) | pairing(self, view.job)
+        return job_response(self, view)
 
     @save_operation
     async def put(self, name: str) -> JobJson:

@@ -117,8 +117,8 @@ def _child_run(service: Service, parent: JobView, run: Run, child: JobView) -> R
 def _of_round(service: Service, child: JobView, parent: JobView, run: Run, others: Run) -> Iterable[Execution]:
     """The executions that can belong to a run. Without rounds, a backfill and a live run never do."""
     rounds, time_us = service.schedules.rounds(child.job), logical_us(run[0])
-    if rounds and (period := rounds.period(parent.uid, time_us)):
-        found = (one for one in others if logical_us(one) in period)
+    if rounds and (period := rounds.period(parent.uid, rounds.time_us(parent.uid, run[0]))):
+        found = (one for one in others if rounds.time_us(parent.uid, one) in period)
         return sorted(found, key=lambda one: (one.status is Status.SKIPPED, logical_us(one) != time_us))
     return (one for one in others if one.is_backfill == run[0].is_backfill)
 

@@ -9,18 +9,22 @@ from itertools import count
 from meshcron.domain.commands import JobView
 from meshcron.domain.constants import DAY_US, SECOND_US
 from meshcron.domain.model import Execution, Job, Status, is_scheduled_run, lowest_count, runs_anywhere
-from meshcron.domain.reasons import MERGED
+from meshcron.domain.reasons import MERGED, Reason, reason_of
 from meshcron.domain.results import problem_of
 from meshcron.domain.run_variables import LOGICAL_TIME, logical_us, whole_second_us
 from meshcron.formats.pending import WaitingRun
 from meshcron.pacing import paced
 from meshcron.service.service import Service
+from meshcron.service.sources import RoundSource
 
 PAGE_SIZE = 100
 """How many executions are read at once. That takes about a millisecond."""
 
 EARLIER_MAX = 500
 """How many executions are searched for the record of an outage."""
+
+SUPERSEDED = (Reason.AGENT_DOWN_SUPERSEDED, Reason.MISSED_SUPERSEDED, Reason.SUPERSEDED)
+"""A later run has caught up instead, but not for this time."""
 
 Record = Execution | WaitingRun
 
@@ -63,9 +67,10 @@ class JobRecords:
             before_us = oldest.scheduled_wall_us - SECOND_US if oldest else view.last_success_wall_us
             self._pruned_until(min(before_us, view.last_success_wall_us))
 
-    def within(self, period: range) -> list[Record]:
-        """The records with a logical time in a period."""
-        return [one for at_us, records in self.by_time.items() if at_us in period for one in records]
+    def within(self, period: range, rounds: RoundSource | None, parent: int) -> list[Record]:
+        """The records with a logical time in a period, except for repeats that count for a later round."""
+        found = (one for at_us, records in self.by_time.items() if at_us in period for one in records)
+        return [one for one in found if not rounds or rounds.time_us(parent, one) in period]
 
     def covering(self, wall_us: int) -> list[Execution]:
         """The records of several times that include this one."""
@@ -96,7 +101,7 @@ def missed_machines(service: Service, job: Job, run: Sequence[Execution]) -> set
     if is_scheduled_run(run[0].run_id):  # a longer outage has one record, apart from the runs
         earlier = service.history(filters={"uid": run[0].uid, "until_wall_us": due_us}, limit=EARLIER_MAX)
         records += [one for one in earlier if is_range(one) and due_us <= one.until_wall_us]
-    missed = {one.agent for one in records if problem_of(one) == "missed"}
+    missed = {one.agent for one in records if problem_of(one) == "missed" or reason_of(one.reason) in SUPERSEDED}
     missed -= {one.agent for one in run if one.status is Status.SUCCESS}
     return missed & {one.name for one in service.cluster.member_views()}
 

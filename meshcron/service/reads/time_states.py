@@ -133,35 +133,34 @@ def _children(
     for child in (one for one in map(jobs.get, parent.view.dependents) if one and follows(one.view, "success")):
         rounds = service.schedules.rounds(child.view.job)
         period = rounds.period(parent.view.uid, time.logical_us) if rounds else None
-        alone = range(time.logical_us, time.logical_us + 1 if rounds else time.next_us)
-        found = _of_child(child, ended, first, time, period or alone)
+        span = period or range(time.logical_us, time.logical_us + 1 if rounds else time.next_us)
+        moved_us = max(0, span.start - logical_us(first))  # the parent ran by an earlier schedule
+        span = range(span.start - moved_us, span.stop - moved_us)
+        of_round = child.within(span, rounds, parent.view.uid) if child.view.job.parent_jobs[1:] else []
+        found = _of_child(child, ended, first, time, of_round)
         if not found and child.view.created_wall_us > max(one.finished_wall_us for one in successes):
             continue
-        if rounds and period and all(_is_skip(one, PARENT_FAILED, SEVERAL_PARENTS) for one in found):
+        if rounds and period and all(one.reason.startswith((PARENT_FAILED, SEVERAL_PARENTS)) for one in found):
             is_waiting = parent.view.job.name not in rounds.missing(period.start)
             if found or is_waiting or any(as_of_us(one.env) for one in successes):
                 found = _of_open_round(service, jobs, rounds, period, found, time)
         elif rounds:  # such a skip is no work of its own, because the next complete round starts the child
-            found = [one for one in found if not _is_skip(one, PARENT_FAILED)]
+            found = [one for one in found if not one.reason.startswith(PARENT_FAILED)]
         yield child, found, first.finished_wall_us
 
 
 def _of_child(
-    child: JobRecords, parent: Sequence[Execution], first: Execution, time: PastTime, period: range
+    child: JobRecords, parent: Sequence[Execution], first: Execution, time: PastTime, of_round: list[Record]
 ) -> list[Record]:
     """The records of a child for a time. Its success counts only after `first`, the first success of its parent.
 
-    The link to the parent's run also finds records that have no logical time. `period` is the round of the time.
+    The link to the parent's run also finds records that have no logical time.
     """
-    job, env = child.view.job, given(inherited(child.view.job, first.env))
+    env = given(inherited(child.view.job, first.env))
     run_ids = {one.run_id for one in parent if not is_range(one)}
     found = [one for run_id in run_ids for one in child.by_parent_run.get(run_id, ())]
     found += [one for each in parent for one in child.covering(each.finished_wall_us) if parent_run_of(one)]
-    if len(set(job.parent_jobs)) > 1:
-        moved_us = max(0, period.start - logical_us(first))  # the parent ran by an earlier schedule
-        alike = child.within(range(period.start - moved_us, period.stop - moved_us))
-    else:
-        alike = [one for one in child.by_time.get(time.logical_us, ()) if not parent_run_of(one)]
+    alike = of_round or [one for one in child.by_time.get(time.logical_us, ()) if not parent_run_of(one)]
     alike = [one for one in alike if parent_run_of(one) or as_of_us(one.env)]
     if time.is_daily:
         manual = (one for one in child.by_date[time.date] if is_manual_run(one.run_id) and not parent_run_of(one))
@@ -178,7 +177,7 @@ def _of_open_round(
     times, is_repeated = rounds.times(period.start), False
     for name, ticks in times.items():
         parent, due = jobs[name], {root: _due_us(service, root, tick) for root, tick in ticks.items()}
-        records = parent.within(range(min(period.start, *ticks.values()), period.stop))
+        records = parent.within(range(min(period.start, *ticks.values()), period.stop), rounds, parent.view.uid)
         for root in filter(due.get, due):
             records += _of_date(parent, records, past_time(service, service.job(root).job, due[root]))
         ended = _ended(records)
@@ -205,10 +204,6 @@ def _due_us(service: Service, name: str, tick: int) -> int:
 
 def _ended(records: Sequence[Record]) -> list[Execution]:
     return [one for one in records if isinstance(one, Execution) and one.status.final]
-
-
-def _is_skip(one: Record, *reasons: str) -> bool:
-    return isinstance(one, Execution) and one.reason.startswith(reasons)
 
 
 def _is_success(one: Record) -> bool:

@@ -180,11 +180,13 @@ def test_a_success_from_before_the_child_is_needed_again_only_for_a_repeat():
     assert days.plan("sync") == ["partial, run dump Fri 10:00"]
 
 
-def test_a_repair_for_midnight_fills_the_date_but_not_the_round():
+def test_a_repair_for_midnight_counts_only_for_the_round_of_its_date():
     days = Days().with_report()
-    days.play("Fri 10:00", "Fri 10:30", fails="dump")
-    days.request("dump", "Fri 00:00")
-    assert days.plan() == days.plan("sync") == ["partial, repeat report"]
+    days.play("Fri 10:00", "Fri 10:30", fails="sync")
+    days.play("Sat 10:00", "Sat 10:30", fails="dump sync")
+    days.request("dump", "Sat 00:00")
+    days.request("sync", "Sat 00:00")
+    assert days.plan() == ["partial, fill sync Fri 10:30", "done"]
 
 
 def test_the_skip_of_protocol_9_is_repeated_after_the_upgrade_once_all_parents_have_succeeded():
@@ -200,12 +202,13 @@ def test_the_skip_of_protocol_9_is_repeated_after_the_upgrade_once_all_parents_h
     assert days.plan() == ["partial, repeat report", "done"]
 
 
+@pytest.mark.parametrize("time", ["Fri 10:00", "Fri 00:00"])
 @pytest.mark.parametrize(("name", "number"), [("dump", -1), ("sync", 0), ("report", -1)])
-def test_the_chain_of_a_repaired_round_has_the_runs_of_its_own_day(name, number):
+def test_the_chain_of_a_repaired_round_has_the_runs_of_its_own_day(name, number, time):
     days = Days().with_report()
     days.play("Fri 10:00", "Fri 10:30", fails="dump")
     days.play("Sat 10:00", "Sat 10:30")
-    days.request("dump", "Fri 10:00")
+    days.request("dump", time)
     chain = chain_of(days.service, days.view(name))
     runs = asyncio.run(related_runs(days.service, chain, [days.executions(name)[number]]))
     assert [(run[0].env[LOGICAL_TIME][:10], run[0].status) for run in runs.values()] == [("2027-01-15", "success")] * 3

@@ -107,6 +107,7 @@ OUTAGE = {"run_id": "1-r", "scheduled_wall_us": NOW_US - 3 * DAY_US, "count": 2}
         pytest.param({}, {}, True, id="offline"),
         pytest.param({}, OUTAGE | {"until_wall_us": NOW_US}, True, id="offline for several times"),
         pytest.param({}, OUTAGE | {"until_wall_us": NOW_US - 2 * DAY_US}, False, id="earlier outage"),
+        pytest.param({}, {"reason": "agent down: a later run makes up for it"}, True, id="a later run caught up"),
         pytest.param({}, {"reason": "not needed"}, False, id="not needed"),
         pytest.param({}, {"agent": "former"}, False, id="removed since"),
         pytest.param({"role": "web:1"}, {}, False, id="another machine took over"),
