@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from meshcron.core.catalog.state.job_state import JobState
 from meshcron.core.catalog.state.state import State
 from meshcron.core.schedule.job_schedule import job_schedule
-from meshcron.core.schedule.rounds import Span, rounds_of, shortest_interval_us
+from meshcron.core.schedule.rounds import rounds_of, shortest_interval_us
 from meshcron.core.schedule.schedule import Schedule
 from meshcron.core.schedule.wall_clock import wall_clock
 from meshcron.domain.constants import SECOND_US
@@ -23,12 +23,13 @@ class Parents:
     """The parents of one job, and their rounds."""
 
     def __init__(self, state: State, child: JobState, wall_us: int) -> None:
+        self._state = state
         self._wall_us = wall_us
         self.join = state.joins.get(child.uid) or Join(child.uid, ())
         self.roots = {one.uid: _roots(state, one) for one in filter(None, map(state.named, child.job.parent_jobs))}
         """By the uid of each parent: the jobs whose schedules give it its logical times, by their uids."""
-        schedules = frozenset(one for roots in self.roots.values() for one in roots.values())
-        self.rounds = rounds_of(schedules, self.join.since_wall_us or child.created_wall_us)
+        self._schedules = {uid: one for roots in self.roots.values() for uid, one in roots.items()}
+        self.rounds = rounds_of(frozenset(self._schedules.values()), self.join.since_wall_us or child.created_wall_us)
         slowest = self.rounds.slowest
         self.frequent = {uid for uid, roots in self.roots.items() if slowest and slowest.isdisjoint(roots.values())}
         """The parents that run more often than once in a round."""
@@ -40,7 +41,7 @@ class Parents:
             return set()
         return {uid for uid, roots in self.roots.items() if uid != parent and roots.keys() == own}
 
-    def time_us(self, run: ParentRun) -> int:
+    def _round_time_us(self, run: ParentRun) -> int:
         """Return the time that decides the round of a run."""
         ticks = [(one.next_after(run.time_us - 1), one) for one in self.roots[run.parent].values()]
         return min((tick for tick, one in ticks if tick and self._stands_for(run, tick, one)), default=run.time_us)
@@ -53,19 +54,17 @@ class Parents:
             return before != own == after
         return run.origin == "schedule" and 4 * (tick - run.time_us) < self.rounds.interval_us
 
-    def counting(self, runs: Iterable[ParentRun], span: Span) -> list[ParentRun]:
+    def counting(self, runs: Iterable[ParentRun], span: range) -> list[ParentRun]:
         """Return the runs that count for a round."""
-        previous_us = self.rounds.previous_us(span)
-        return [one for one in runs if one.parent in self.roots and self._counts(one, span, previous_us)]
+        from_us = self.rounds.previous_us(span)
+        return [one for one in runs if one.parent in self.roots and one.time_us >= from_us and self._counts(one, span)]
 
-    def _counts(self, run: ParentRun, span: Span, previous_us: int) -> bool:
-        if run.time_us < previous_us:
-            return False
+    def _counts(self, run: ParentRun, span: range) -> bool:
         if run.parent not in self.frequent:
-            return run.time_us < span.end_us and span.begin_us <= self.time_us(run) < span.end_us
+            return run.time_us < span.stop and self._round_time_us(run) in span
         # Only its newest run is kept. That run stands for the earlier ones, when a past round is completed.
-        is_new = run.time_us >= span.begin_us or not run.is_used
-        return is_new and run.time_us <= max(span.end_us, self._wall_us)
+        is_new = run.time_us >= span.start or not run.is_used
+        return is_new and run.time_us <= max(span.stop, self._wall_us)
 
 
 def _roots(state: State, job: JobState) -> dict[int, Schedule]:

@@ -116,9 +116,7 @@ class Schedules:
     def rounds(self, job: Job) -> JobRounds | None:
         """Return the rounds of a job, which need not be saved yet. None: it has no two parents, or protocol 9 rules."""
         state = self._agent.state
-        if sum(state.named(name) is not None for name in set(job.parent_jobs)) < 2:
-            return None
-        if state.protocol < Change.SCHEDULED_ROUNDS:
+        if state.protocol < Change.SCHEDULED_ROUNDS or len(set(filter(state.named, job.parent_jobs))) < 2:
             return None
         stored = state.named(job.name)
         return JobRounds(state, replace(stored, job=job) if stored else self._draft(job), self._now().wall_us)

@@ -40,9 +40,6 @@ def take_arrival(context: EntryContext, entry: Paired) -> Arrival:
 
 def note_edited_child(context: EntryContext, old: Job, child: JobState, wall_us: int) -> None:
     """Remember when an existing job began to wait for several parents. That can decide which one begins its rounds."""
-    if context.state.protocol >= Change.SCHEDULED_ROUNDS and _has_rounds(child.job) and not _has_rounds(old):
+    had_rounds, has_rounds = (len(set(one.parent_jobs)) > 1 and not one.disabled for one in (old, child.job))
+    if context.state.protocol >= Change.SCHEDULED_ROUNDS and has_rounds and not had_rounds:
         context.add_pending(Join(child.uid, (), since_wall_us=wall_us))
-
-
-def _has_rounds(job: Job) -> bool:
-    return len(set(job.parent_jobs)) > 1 and not job.disabled

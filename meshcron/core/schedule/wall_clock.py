@@ -71,15 +71,15 @@ class WallClock:
     changes since 1970 are 6.96 days apart (Recife, October 2000). A test checks this.
     """
 
-    __slots__ = ("_zone", "name")
+    __slots__ = ("name", "zone")
 
     def __init__(self, name: str, zone: tzinfo) -> None:
         self.name = name
-        self._zone = zone
+        self.zone = zone
 
     def offset(self, instant: int) -> int:
         """Return the UTC offset in seconds at a Unix time, which must lie in the years 1 to 9998."""
-        offset = datetime.fromtimestamp(instant, self._zone).utcoffset()
+        offset = datetime.fromtimestamp(instant, self.zone).utcoffset()
         return 0 if offset is None else offset.days * DAY_S + offset.seconds
 
     def reading(self, instant: int) -> int:
@@ -88,7 +88,7 @@ class WallClock:
 
     def text(self, instant: int) -> str:
         """Format a Unix time as RFC 3339 with the offset of this zone, such as `2030-01-31T02:00:00+01:00`."""
-        return datetime.fromtimestamp(instant, self._zone).isoformat()
+        return datetime.fromtimestamp(instant, self.zone).isoformat()
 
     def near(self, reading: int) -> OffsetChange:
         """Return the UTC offsets a day before and after a local time, and the Unix time at which they change.

@@ -100,7 +100,7 @@ def _hourly(second: int, minute: int, hours: Values) -> str:
 
 def _times(seconds: Values, minutes: Values, hours: Values) -> str:
     shows_seconds = any(seconds)
-    return _joined(
+    return joined(
         f"{hour:02}:{minute:02}" + (f":{second:02}" if shows_seconds else "")
         for hour in hours
         for minute in minutes
@@ -176,7 +176,7 @@ def _days_of_week(days: Values) -> list[str]:
     begins = [day for day in days if (day - 1) % 7 not in days]
     if len(begins) == 1 and len(days) >= RUN_MIN:
         return [f"{WEEKDAYS[begins[0]]} through {WEEKDAYS[(begins[0] + len(days) - 1) % 7]}"]
-    return ["only on " + _joined(WEEKDAYS[day] for day in sorted(days, key=lambda day: day or 7))]
+    return ["only on " + joined(WEEKDAYS[day] for day in sorted(days, key=lambda day: day or 7))]
 
 
 def _month(months: Values) -> str:
@@ -184,7 +184,7 @@ def _month(months: Values) -> str:
         return ""
     if _step(months) == 1 and len(months) >= RUN_MIN:
         return f"{MONTHS[months[0] - 1]} through {MONTHS[months[-1] - 1]}"
-    return "only in " + _joined(MONTHS[month - 1] for month in months)
+    return "only in " + joined(MONTHS[month - 1] for month in months)
 
 
 def _step(values: Values) -> int:
@@ -208,10 +208,11 @@ def _listed(values: Values) -> str:
             parts.append(f"{first} through {last}")
         else:
             parts += map(str, range(first, last + 1))
-    return _joined(parts)
+    return joined(parts)
 
 
-def _joined(words: Iterable[str]) -> str:
+def joined(words: Iterable[str]) -> str:
+    """Format words as `a, b and c`."""
     *others, last = words
     return f"{', '.join(others)} and {last}" if others else last
 

@@ -34,8 +34,7 @@ async def started_by(service: Service, names: Sequence[str]) -> set[str]:
             job, join = child.job, service.catalog.joins.get(child.uid)
             others = service.jobs(job.parent_jobs) if join else ()
             present = {one.job.name for one in others if join and join.has_result(one.job.name, one.uid, now_us)}
-            awaited = set(job.parent_jobs) - present
-            if job.name not in started and follows(child, "success") and awaited <= succeeding:
+            if job.name not in started and follows(child, "success") and set(job.parent_jobs) - present <= succeeding:
                 started.add(job.name)
                 succeeding.add(job.name)
                 queue.append(job.name)

@@ -87,7 +87,6 @@ def decide(service: Service, jobs: Jobs, name: str, time: PastTime, digest: str)
         if job.view.job.name in complete:
             continue
         ended = _ended(records)
-        successes = [one for one in ended if one.status is Status.SUCCESS]
         is_complete = _is_complete(service, job.view.job, ended)
         if due_us < job.complete_from_us and (not is_complete or any(one.run_id == job.cut_run for one in ended)):
             time.history_from_us = max(time.history_from_us, job.complete_from_us)
@@ -97,7 +96,7 @@ def decide(service: Service, jobs: Jobs, name: str, time: PastTime, digest: str)
             complete.add(job.view.job.name)
             time.repeats.pop(job.view.job.name, None)
             queue += _children(service, jobs, job, ended, time)
-        elif job is root and not successes:
+        elif job is root and not any(map(_is_success, ended)):
             time.state = "gap"
         elif not all(map(_was_not_due, ended)):
             time.repeats[job.view.job.name] = _repeat(service, job, ended)

@@ -5,7 +5,7 @@ import pytest
 from meshcron.core.schedule.rounds import shortest_interval_us
 from meshcron.core.schedule.schedule import parse
 from meshcron.domain.constants import DAY_US
-from meshcron.runtime.job_rounds import WITHOUT_ROUNDS, JobRounds
+from meshcron.runtime.job_rounds import JobRounds
 from tests.unit.core.schedule_sets import ZONE, Family, local, wall_us
 
 UNCHANGED = """\
@@ -128,8 +128,8 @@ def test_a_shifted_child_is_realigned_and_the_upgrade_neither_repeats_nor_loses_
         ("0 * * * * | 45 * * * *", "12:50", "Runs after b (for example 01:45), with a of 01:00 that day"),
         ("0 2 * * * | TZ=UTC 0 2 * * *", "12:00", "Runs after b (02:00 UTC), with a of 01:00 that day"),
         ("0 * * * * | 0 2 * * *", "12:00", "Runs after b (02:00), with a run of a since the previous round"),
-        ("0 2 * * 1,2 | 0 2 * * 4,5", "12:00", WITHOUT_ROUNDS),
-        ("0 2 * * * | @manually", "12:00", WITHOUT_ROUNDS),
+        ("0 2 * * 1,2 | 0 2 * * 4,5", "12:00", "Runs when each parent has triggered it since its last start"),
+        ("0 2 * * * | @manually", "12:00", "Runs when each parent has triggered it since its last start"),
     ],
 )
 def test_the_pairing_is_stated_in_words(schedules, added, text):
