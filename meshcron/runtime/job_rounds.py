@@ -30,8 +30,7 @@ class JobRounds(Parents):
 
         It is empty if the job is not due because a parent has no time, as at a weekend.
         """
-        rounds, found = self.rounds, dict[str, dict[str, int]]()
-        span = rounds.at(logical_us)
+        rounds, span, found = self.rounds, self.rounds.at(logical_us), dict[str, dict[str, int]]()
         for parent, roots in self.roots.items():
             for uid, one in roots.items():
                 earlier = None if one in rounds.slowest else one.latest_before(span.start, rounds.previous_us(span))

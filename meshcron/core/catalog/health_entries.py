@@ -11,6 +11,7 @@ from meshcron.domain.health import Health
 from meshcron.domain.notices import OVERDUE, Notice
 from meshcron.domain.reasons import is_wait_for_pause
 from meshcron.formats import entries
+from meshcron.formats.protocol import Change
 
 
 class HealthEntries:
@@ -77,6 +78,7 @@ class HealthEntries:
         elif state.roster_index == context.index:
             changed = state.health.by_node.keys() - {one.node_id for one in state.members.values()}
             is_successor = isinstance(entry, entries.MemberPut) and entry.replaces >= 0  # its tags are not known yet
+            is_successor &= state.protocol >= Change.TAKEN_NAMES
             if isinstance(entry, entries.MemberPut | entries.Recovered | entries.TagsAssigned) and not is_successor:
                 changed.add(entry.node_id if isinstance(entry, entries.TagsAssigned) else entry.member.node_id)
             self._records.members_changed(changed)
