@@ -125,6 +125,7 @@ class Admission:
         is_outsider: Callable[[str], bool] = lambda _node_id: False,
         outsider_pause_us: int = SECOND_US,
         first_hosts: frozenset[str] = frozenset(),
+        sought: frozenset[str] = frozenset(),
         members: int = 0,
         is_replica: bool = False,
     ) -> None:
@@ -133,8 +134,13 @@ class Admission:
         `is_in_touch(node_id, since)` returns whether an agent is reachable. `since` is the time at which the address
         was discovered, or 0 if the address has already been tried. `is_outsider(node_id)` returns whether an agent is
         outside this member's cluster. In a crowd, such agents are contacted every `outsider_pause_us`, those on
-        `first_hosts` first. `members` is the size of the cluster.
+        `first_hosts` first. `members` is the size of the cluster. The new addresses of the agents in `sought` come
+        before all others.
         """
+
+        def can_wait(item: _Placed) -> bool:
+            return not (item[1].is_unconfirmed and item[1].node_id in sought)
+
         now_us = turn.now.boot_us
         if now_us < self._probe_boot_us:
             return
@@ -159,8 +165,10 @@ class Admission:
         due.sort(key=lambda item: item[1].probed_boot_us)
         if hello.cluster:
             due.sort(key=lambda item: not (item[0][0] in first_hosts and is_outsider(item[1].node_id)))
+            due.sort(key=can_wait)
             due = self._limit_unconfirmed(self._limit_outsiders(due, is_outsider, now_us, outsider_pause_us), now_us)
             if members > SMALL:
+                due.sort(key=can_wait)
                 due = self._limit_members(due, is_outsider, now_us, members, is_replica=is_replica)
         else:
             due = self._search_round(due, now_us) if in_rounds else due[:SEARCH_PROBES_MAX]

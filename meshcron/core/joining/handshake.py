@@ -224,6 +224,9 @@ class Handshake:
             hello = replace(hello, cluster=INQUIRY, unused=True)  # admission is requested in `ledger_seen`
         members = len(self._known.roster())
         pause_us = SECOND_US if self._leadership.term is not None else outsider_pause_us(members, is_led=not unled)
+        sought: frozenset[str] = frozenset()
+        if self._settings.node_id in self._ring.closed:  # a voter that has moved cannot tell this agent
+            sought = frozenset(one.node_id for one in self._known.roster() if one.voter)
         self._admission.probe(
             hello,
             is_reachable,
@@ -231,6 +234,7 @@ class Handshake:
             is_outsider=is_outsider,
             outsider_pause_us=pause_us,
             first_hosts=self._replica_hosts() if unled and self._known.is_large else frozenset(),
+            sought=sought,
             members=members,
             is_replica=self._known.is_replica,
         )
