@@ -152,6 +152,9 @@ class Period:
         elif is_unfinished:
             self._screen.note(f"{run} continues. Check with {check} that it succeeds, and wait for its child jobs.")
             left = left[1:]
+        elif any(one["job_name"] in self._plan.joined and one["node_name"] for one in left[0].get("executions", ())):
+            self._screen.note(f"{run} has used other parents' results, so repeat its failed job with --again.")
+            left = left[1:]
         elif "run_id" not in left[0] and failure.exit_code in {INTERRUPTED, NO_AGENT}:
             self._screen.note(f"{run} may have started. Check {check} before you resume.")
         if left:

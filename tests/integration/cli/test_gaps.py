@@ -84,6 +84,17 @@ def test_the_printed_commands_run_a_child_of_two_parents_once_for_each_day(agent
     assert [(tmp_path / job).read_text().split() for job in ("export", "sync", "report")] == [DAYS] * 3
 
 
+def test_a_period_does_not_resume_at_a_failed_child_of_two_parents(agent, cli):
+    """The resumed command would repeat only one parent, and succeed without the child."""
+    agent.add("export", schedule="0 2 * * *", disabled=True)
+    agent.add("sync", schedule="30 2 * * *", disabled=True)
+    agent.add("report", "false", parent_jobs=["export", "sync"])
+    cli("run", "export", "--day", DAYS[0], "--yes")
+    printed = cli("run", "sync", "--day", f"{DAYS[0]}..{DAYS[1]}", "--yes", code=1).stderr
+    assert "repeat its failed job with --again" in printed
+    assert f"To resume: meshcron run sync --since {DAYS[1]}T" in printed
+
+
 def test_the_pairing_is_shown_but_is_no_part_of_the_definition(agent, cli):
     pairing = "Runs after sync (02:30), with dump of 02:00 that day"
     agent.add("dump", schedule="0 2 * * *")

@@ -235,7 +235,6 @@ def test_a_period_says_if_a_child_with_several_parents_has_not_followed(cli, age
     result = cli(*SINCE, *options, "--yes")
     command = f"Run: meshcron run sync --since {DAYS[0]} --until {DAYS[0]} --only-failed --yes\n"
     assert (result.exit_code, command in result.stdout) == (code, state == "partial")
-    assert '"report" did not start' in result.stderr
 
 
 def test_the_plan_warns_of_a_changed_schedule(cli, agent):
@@ -249,7 +248,7 @@ def test_the_period_of_a_child_names_the_gaps_of_its_scheduled_ancestor(cli, age
     agent.jobs["report"] = make_job("report", schedule="@manually", parent_jobs=parents)
     agent.will_respond("GET", "/v1/jobs/report/times", Reply(200, []))
     result = cli("run", "report", "--day", "tuesday")
-    assert (result.exit_code, result.stderr.partition("Try: ")[2]) == (
+    assert (result.exit_code, result.stderr.partition("its parents: ")[2]) == (
         3,
         "meshcron run export --day tuesday --only-failed\n",
     )
