@@ -45,7 +45,7 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.15"
-      - name: Play the first 1,000 stories # docs/releasing.md has the step for new ones
+      - name: Play the first 1,000 stories # CONTRIBUTING.md has the step for new ones
         run: scripts/seeds --stories 1000 0
       - name: Play the first 600 healing stories
         run: scripts/seeds --healing 600 0

@@ -153,7 +153,7 @@ def test_the_readme_of_the_scripts_lists_each_script_once() -> None:
 
 def test_scripts_and_variables_in_the_readme_exist() -> None:
     """The README and the contributors' pages mention only scripts that exist and variables that some code reads."""
-    text = "".join((ROOT / page).read_text() for page in ("README.md", "CONTRIBUTING.md", "docs/releasing.md"))
+    text = "".join((ROOT / page).read_text() for page in ("README.md", "CONTRIBUTING.md"))
     assert set(re.findall(r"\bscripts/([a-z-]+)", text)) <= {path.name for path in SHELL}
     variable = re.compile(r"\bMESHCRON_[A-Z_]+")
     code = "\n".join([*SOURCES.values(), *(script.read_text() for script in SHELL)])

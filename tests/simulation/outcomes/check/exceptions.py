@@ -84,7 +84,11 @@ EXCEPTIONS = {
     "ping after an outage": Citation(
         "monitors.md", "They count as missing unless the sender retries, or the next ping arrives within"
     ),
-    "disabled while lost": Citation("job-rules.md", "**A run stays `lost` if you disable its job** before the result"),
+    "disabled while lost": Citation(
+        "known-limits.md",
+        "You disable a job while its run is `lost` | "
+        "The run stays `lost` when its result arrives, unless the job is standalone",
+    ),
     "missed run with an age": Citation(
         "notifications.md", "Missed runs are recorded, but cause no alert and need no attention"
     ),
@@ -106,11 +110,13 @@ EXCEPTIONS = {
     ),
     "manual run of a disabled job": Citation("jobs.md", "A manual run of a disabled job is not retried."),
     "retry used up": Citation(
-        "job-rules.md",
-        "An attempt that is lost, or whose machine fails just before its start, uses up one of the `retries`.",
+        "known-limits.md",
+        "An attempt is lost, or its machine fails just before the start | It uses up one of the `retries`",
     ),
     "standalone retry overlaps": Citation(
-        "standalone-jobs.md", "With `forbid`, a retry is given up if the machine has meanwhile started the next run."
+        "known-limits.md",
+        "A standalone job with `forbid` starts its next run before a retry | "
+        "The retry is given up, and the failure is notified",
     ),
     "outage ends in a blackout": Citation(
         "schedules.md",
@@ -126,10 +132,14 @@ EXCEPTIONS = {
         "start before it.",
     ),
     "chosen before the check": Citation(
-        "job-rules.md", "With a count above 1, the run waits for a machine whose check fails, and chooses no other."
+        "known-limits.md",
+        "A job has a count above 1, and `--only-if` fails on a chosen machine | "
+        "The run waits for that machine, and chooses no other",
     ),
     "retry waits for a check": Citation(
-        "job-rules.md", "With `--retry-on other`, a retry waits for the check of the machine that it has moved to"
+        "known-limits.md",
+        "`--retry-on other` moves a retry to a machine whose check fails | "
+        "The retry waits there, even if another machine would pass",
     ),
     "queued child": Citation("jobs.md", "| `queue` | waits, a scheduled run until its `start_deadline`."),
     "one machine is woken": Citation("sleeping-machines.md", "A job for one of several machines wakes one"),
@@ -137,7 +147,8 @@ EXCEPTIONS = {
         "job-rules.md", "With `replace`, a run that catches up waits for the previous one instead of killing it"
     ),
     "replacement repeats its check": Citation(
-        "job-rules.md", "**A run that replaces another can start a minute after the kill**, if its check has failed"
+        "known-limits.md",
+        "A run replaces another, and its check has failed on another machine | It can start a minute after the kill",
     ),
     "conditions in a blackout": Citation(
         "job-rules.md",
@@ -158,11 +169,12 @@ EXCEPTIONS = {
         "job-rules.md", "When the machine has caught up, the child jobs of that run start again."
     ),
     "older run catches up too": Citation(
-        "job-rules.md", "If the cluster had no leader when the next run was due, an older waiting run can start too"
+        "known-limits.md",
+        "A run waits, and the cluster has no leader when the next is due | Both can start, despite `catch_up: latest`",
     ),
     "rerun waits for a condition": Citation(
-        "job-rules.md",
-        "**A late success cancels a rerun that has not started**, unless that rerun already waits for a condition",
+        "known-limits.md",
+        "A lost run reports a success while its rerun waits for a condition | The rerun is not cancelled",
     ),
     "lost run overlaps": Citation(
         "how-it-works.md",
@@ -175,14 +187,15 @@ EXCEPTIONS = {
     ),
     # An alert has no cause.
     "standalone job leaves during a run": Citation(
-        "standalone-jobs.md",
-        "If an edit or a tag takes a job off a machine during a run, you get `no report`",
+        "known-limits.md",
+        "An edit or a tag takes a standalone job off a machine during a run | "
+        "You get `no report` if the run outlasts the next scheduled time and the start deadline",
     ),
     # A job needs no attention although its latest time has failed.
     "failure cleared by an older run": Citation(
-        "job-rules.md",
-        "With `concurrency: allow`, a scheduled or manual run that succeeds after a newer one has failed clears that "
-        "failure.",
+        "known-limits.md",
+        "With `concurrency: allow`, a scheduled or manual run succeeds after a newer one has failed | "
+        "The older success clears the failure",
     ),
     "missed run cleared by an older run": Citation(
         "web-ui.md", "The job stays on the list until you acknowledge it, or until a later run ends on that machine."
