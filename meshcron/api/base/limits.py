@@ -60,7 +60,7 @@ def refuse_ignored_limits(limits: Iterable[Limit], query: Query, body: JsonObjec
         if any(body.get(field) for field in limit.fields):
             continue
         for argument in arguments(limit.names, query, body):
-            if _narrows(argument.value):
+            if _narrows(argument.value) and not _is_cache_buster(argument):
                 raise argument.error(limit.hint)
 
 
@@ -74,6 +74,11 @@ def has_other_keys(body: JsonObject, fields: Iterable[str], limits: Iterable[Lim
 def _narrows(value: object) -> bool:
     """Go clients send empty values for unset fields. `{"on": true}` names no machine."""
     return bool(value) and value is not True and value not in ("false", "0")
+
+
+def _is_cache_buster(argument: Argument) -> bool:
+    """Clients add `?time=1893456000` to make a URL unique. The API writes no time that way."""
+    return argument.is_in_query and argument.name == "time" and str(argument.value).replace(".", "", 1).isdigit()
 
 
 def _normalized(name: str) -> str:

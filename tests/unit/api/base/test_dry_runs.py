@@ -30,6 +30,7 @@ BODIES: dict[str, dict[str, object]] = {
         ("apply", {"dry-run": True}, 400, 0),
         ("apply", {"dryRun": "true"}, 400, 0),
         ("apply", {"preview": "true"}, 400, 0),
+        ("apply", {"simulate": True}, 400, 0),
         ("import", {"preview": "true"}, 400, 0),
         ("import?preview=1", {}, 400, 0),
         ("apply", {"preview": True, "dry_run": True}, 200, 0),
