@@ -36,7 +36,9 @@ class PastTimeJson(TypedDict):
     at: Time
     logical_time: Annotated[Time, about("The MESHCRON_LOGICAL_TIME of a run for it.")]
     state: State
-    succeeded: Annotated[bool, about("Whether the history has a successful run for this time, with any variables.")]
+    succeeded: Annotated[
+        bool, about("Whether any run has succeeded, ignoring variables, offline machines and children.")
+    ]
     repeats: Annotated[list[RepeatJson], about("What would complete a partly done time.")]
     missing: NotRequired[Annotated[list[MissingJson], about("The times of other jobs that a descendant waits for.")]]
     rescheduled: NotRequired[Annotated[bool, about("Set if a run of an earlier schedule may have filled this gap.")]]
