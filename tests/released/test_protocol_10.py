@@ -1,4 +1,4 @@
-"""Sample logs of protocol 10, from before its release. `python -m tests.released.test_protocol_10` records them."""
+"""The samples of version 0.7.0 contain what protocol 10 added, and the current build reads it."""
 
 from __future__ import annotations
 
@@ -8,10 +8,11 @@ from meshcron.formats import entries
 from meshcron.formats.pending import Join, ParentRun
 from meshcron.formats.pending_rows import row_of, value_of
 from meshcron.formats.protocol import PROTOCOL, Change
-from tests.released import scenes_rounds
-from tests.released.sample import added_by, decoded, effects, logs_of, pending_rows, set_fields, write_logs
+from tests.integration.agent.real_agent import wait_for
+from tests.released.sample import added_by, decoded, effects, logs_of, pending_rows, sample_of, set_fields
+from tests.released.upgraded import upgraded
 
-SAMPLE = "protocol-10"
+SAMPLE = sample_of("0.7.0", 10)
 
 EFFECTS = {
     "SCHEDULED_ROUNDS": "scheduled_rounds",
@@ -53,5 +54,11 @@ def test_the_sample_rows_cover_every_new_field_of_a_join():
     assert origins == {"schedule", "manual", "repeat", "parent"}
 
 
-if __name__ == "__main__":
-    write_logs(SAMPLE, {name: getattr(scenes_rounds, name)() for name in EFFECTS.values()})
+@pytest.mark.named
+@pytest.mark.parametrize("from_backup", [False, True], ids=["data", "backup"])
+def test_a_result_of_release_0_7_0_still_waits_for_the_other_parent(tmp_path, from_backup):
+    with upgraded(SAMPLE, tmp_path, from_backup=from_backup) as voter:
+        voter.call("POST", "/v1/unpause", {"tag": "meshcron.host=one"})
+        assert voter.executions("child") == []
+        voter.call("POST", "/v1/jobs/twice/run")
+        wait_for(lambda: [one["status"] for one in voter.executions("child")] == ["success"], "the child")

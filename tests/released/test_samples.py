@@ -38,7 +38,9 @@ sys.stdin.read()
 
 @pytest.fixture(
     scope="module",
-    params=[sample_of(*one) for one in (("0.2.0", 5), ("0.3.0", 6), ("0.4.0", 7), ("0.5.0", 8), ("0.6.0", 9))],
+    params=[
+        sample_of(*one) for one in (("0.2.0", 5), ("0.3.0", 6), ("0.4.0", 7), ("0.5.0", 8), ("0.6.0", 9), ("0.7.0", 10))
+    ],
     ids=str,
 )
 def sample(request):
