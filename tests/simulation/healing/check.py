@@ -12,6 +12,7 @@ from __future__ import annotations
 import sys
 from collections import Counter
 from collections.abc import Iterator
+from dataclasses import replace
 from functools import cache
 from pathlib import Path
 
@@ -38,7 +39,7 @@ def failure_of(seed: int, *, with_record: bool = True) -> str:
 
 def violations(story: Story, record: Record) -> Iterator[str]:
     """Yield each violation as `RULE: DETAILS`."""
-    reference = undisturbed(story)
+    reference, record = undisturbed(story), _without_old_defect(story, record)
     if reason := _abort_reason(record) or _abort_reason(reference):
         yield f"aborted: {reason}"
         return
@@ -58,6 +59,14 @@ def undisturbed(story: Story) -> Record:
 @cache
 def _played(text: str) -> Record:
     return play(parse(text), HealingPlayer)
+
+
+def _without_old_defect(story: Story, record: Record) -> Record:
+    """In protocol 9, a clock step erases the times of a round, so that its child starts without a logical time."""
+    last = {step.action: step.at for step in story.steps}
+    upgraded = last.get("upgrade", 0) if "step_clocks" in last else 0
+    kept = [one for one in record.processes if one.at >= upgraded or LOGICAL_TIME in one.variables]
+    return replace(record, processes=kept)
 
 
 def _abort_reason(record: Record) -> str:
