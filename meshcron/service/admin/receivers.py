@@ -48,7 +48,7 @@ class Receivers(Resources):
             old = self._keyring.decrypted(name, stored)
             if old not in variants:  # a repeated request is not a conflict
                 raise Conflict(
-                    "name", f"a receiver named {name!r} already exists", "choose another name, or replace it"
+                    "name", f"a receiver named {name!r} already exists", "choose another name, or use --replace or PUT"
                 )
             variants = [old]
         return await self.put(caller, name, variants, key)

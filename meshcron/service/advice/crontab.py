@@ -24,8 +24,10 @@ EQUIVALENT_FIELDS = {"CRON_TZ": "timezone", "HOME": "cwd", "LOGNAME": "run_as_us
 
 
 def variables(job: Job, names: Collection[str]) -> Iterator[Advice]:
-    """A warning for each of these variables of a job that only cron obeys."""
+    """A warning for each of these variables of a job that only cron obeys, or that only a shell would expand."""
     env = job.env or {}
+    if "PATH" in names and {"$PATH", "${PATH}"} & set(env.get("PATH", "").split(":")):
+        yield Advice("env.PATH", "$PATH is not expanded in a variable; list each directory, such as /usr/bin:/bin")
     for name in (one for one in EFFECTS if one in env and one in names):
         if not _is_in_effect(job, name, env[name]):
             text = f"{name} has no special meaning in meshcron: {EFFECTS[name]}"

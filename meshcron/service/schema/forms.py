@@ -205,6 +205,9 @@ def _suggestion(key: str, names: list[str]) -> str:
     """A hint such as `; did you mean tags?` if the key is close to a known name."""
     if "tags" in names and key.lower() in _PLACEMENTS:
         return f"; {_PLACEMENTS[key.lower()]}"
+    outer, _, inner = key.partition(".")
+    if outer in names and inner in _INNER.get(outer, ()):
+        return f"; write it as {outer}: {{{inner}: VALUE}}"
     of_option = [one.key for one in FIELDS if f"--{key}" in one.flags and one.key in names]
     close = of_option or get_close_matches(printable(key).lower(), names, n=1)
     return f"; did you mean {close[0]}?" if close else ""

@@ -402,6 +402,17 @@ def test_unknown_job_key_is_accepted_with_a_warning_and_a_suggestion(admin: Clie
     assert (many.status, len(many.json["warnings"])) == (201, forms.UNKNOWN_KEYS_MAX)
 
 
+def test_a_key_with_a_dot_gets_its_nested_form(admin):
+    [warning] = admin("POST", "/v1/jobs", JOB | {"history.runs": 500}).json["warnings"]
+    assert warning.endswith("write it as history: {runs: VALUE}")
+
+
+@pytest.mark.parametrize(("path", "warns"), [("$PATH:/opt/bin", True), ("/opt:${PATH}", True), ("/opt:/bin", False)])
+def test_a_path_that_refers_to_itself_gets_a_warning(admin, path, warns):
+    saved = admin("POST", "/v1/jobs", JOB | {"env": {"PATH": path}}).json
+    assert ("is not expanded" in str(saved.get("warnings"))) == warns
+
+
 def test_saving_a_job_with_a_tag_that_no_agent_has_gives_a_warning(admin: Client) -> None:
     """Every run would be skipped, so the response to the write warns and lists the tags that exist."""
     job_warnings = admin("POST", "/v1/jobs", JOB | {"tags": {"role": "dbb:1"}}).json["warnings"]
