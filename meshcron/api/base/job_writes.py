@@ -112,7 +112,7 @@ def job_response(handler: Handler, view: JobView, warnings: Sequence[str] = ()) 
     handler.set_header("ETag", etag(view))
     job = handler.context.job_lists.show(view)
     is_read = handler.request.method == "GET" or "hints" in handler.query
-    if is_read and (rounds := handler.context.service.schedules.rounds(view.job)):
+    if is_read and view.job.parent_jobs and (rounds := handler.context.service.schedules.rounds(view.job)):
         job = job | {"pairing": rounds.describe()}
     return job | {"warnings": warnings} if warnings else job
 

@@ -67,7 +67,7 @@ MISTAKES = {
         "catalog/children.py", "self._children(state) if not one.job.disabled)", "self._children(state))"
     ),
     "one parent completes a round": Mistake(
-        "leader/scheduling/pairing.py", " and chosen.keys() == self._parents.roots.keys()", ""
+        "leader/scheduling/pairing.py", " and chosen.keys() == self.roots.keys()", ""
     ),
     "catch_up all keeps one run": Mistake(
         "catalog/waiting/store.py", 'if job.catch_up == "all" else', 'if job.catch_up == "skip" else'
