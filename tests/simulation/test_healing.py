@@ -31,7 +31,7 @@ def broken_rules(story, record):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [*SEEDS, 121])  # its clock steps before the upgrade
+@pytest.mark.parametrize("seed", [*SEEDS, 121, 486])  # the old rounds misbehave in these two
 def test_a_random_disturbance_leaves_no_trace(seed):
     with replayed(seed, f"scripts/seeds --healing 1 {seed}"):
         failure = failure_of(seed)

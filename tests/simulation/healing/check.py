@@ -1,8 +1,8 @@
 """Checks that a disturbance leaves no lasting trace. It needs no model, because the undisturbed play is the reference.
 
 The same jobs are played twice for 12 periods, once with disturbances in the periods 2 to 4. From period 8 on, both
-plays must start the same processes after the same results of their parents, and show the same statuses. At no time may
-a child start before its parents have succeeded for its logical time.
+plays must start the same processes after the same results of their parents, and show the same statuses. Under the new
+protocol, no child may start before its parents have succeeded for its logical time.
 
 Usage: python -m tests.simulation.healing.check FILE
 """
@@ -39,7 +39,7 @@ def failure_of(seed: int, *, with_record: bool = True) -> str:
 
 def violations(story: Story, record: Record) -> Iterator[str]:
     """Yield each violation as `RULE: DETAILS`."""
-    reference, record = undisturbed(story), _without_old_defect(story, record)
+    reference, record = undisturbed(story), _without_old_defect(record)
     if reason := _abort_reason(record) or _abort_reason(reference):
         yield f"aborted: {reason}"
         return
@@ -61,11 +61,9 @@ def _played(text: str) -> Record:
     return play(parse(text), HealingPlayer)
 
 
-def _without_old_defect(story: Story, record: Record) -> Record:
+def _without_old_defect(record: Record) -> Record:
     """In protocol 9, a clock step erases the times of a round, so that its child starts without a logical time."""
-    last = {step.action: step.at for step in story.steps}
-    upgraded = last.get("upgrade", 0) if "step_clocks" in last else 0
-    kept = [one for one in record.processes if one.at >= upgraded or LOGICAL_TIME in one.variables]
+    kept = [one for one in record.processes if one.at > record.old_protocol_until or LOGICAL_TIME in one.variables]
     return replace(record, processes=kept)
 
 
@@ -113,7 +111,7 @@ def _early_starts(story: Story, record: Record, reference: Record) -> Iterator[s
 
     So may any recent success of a parent that runs more often than its child.
     """
-    for one in (one for one in record.processes if PARENT in one.variables):
+    for one in (one for one in record.processes if PARENT in one.variables and one.at > record.old_protocol_until):
         for parent in parents_of(story.jobs[one.job]):
             scheduled = _successes(reference, parent)
             due = max((time for time in scheduled if time <= logical_time(one)), default=None)

@@ -8,7 +8,7 @@ from meshcron.core.agent import Agent
 from meshcron.domain.constants import SECOND_US
 from meshcron.formats.protocol import UNASKED
 from tests.simulation.builds import release
-from tests.simulation.healing.stories import LAST
+from tests.simulation.healing.stories import LAST, OLD_PROTOCOL
 from tests.simulation.outcomes.clock import PERIOD
 from tests.simulation.outcomes.cluster_player import ClusterPlayer
 from tests.simulation.outcomes.story import Step, Story, Value, names_in
@@ -55,6 +55,8 @@ class HealingPlayer(ClusterPlayer):
             self._commands.failures.clear()
             self._commands.next_seconds.clear()
         super()._run_until(second)
+        if (leader := self._world.leader()) and leader.agent.protocol == OLD_PROTOCOL:
+            self.record.old_protocol_until = self._now
 
     def _read_statuses(self) -> None:
         if self._now >= HEALED and self._now % PERIOD < 1:
