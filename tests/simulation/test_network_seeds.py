@@ -135,7 +135,9 @@ MUTATIONS = (
 )
 
 
-@pytest.mark.parametrize(("seed", "ledger"), [(2, "embedded"), (6, "embedded"), (1, "etcd"), (24, "etcd")])
+@pytest.mark.parametrize(
+    ("seed", "ledger"), [(2, "embedded"), (6, "embedded"), (1, "etcd"), (24, "etcd"), (195, "etcd")]
+)
 def test_the_leader_reaches_every_machine_despite_firewalls_and_faults(seed, ledger):
     with replayed(seed, f"scripts/seeds --networks --ledger {ledger} 1 {seed}"):
         run_network_seed(seed, on_etcd=ledger == "etcd")

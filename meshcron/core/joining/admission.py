@@ -134,12 +134,13 @@ class Admission:
         `is_in_touch(node_id, since)` returns whether an agent is reachable. `since` is the time at which the address
         was discovered, or 0 if the address has already been tried. `is_outsider(node_id)` returns whether an agent is
         outside this member's cluster. In a crowd, such agents are contacted every `outsider_pause_us`, those on
-        `first_hosts` first. `members` is the size of the cluster. The new addresses of the agents in `sought` come
-        before all others.
+        `first_hosts` first. `members` is the size of the cluster. If agents are `sought`, their new addresses and those
+        on `first_hosts` come before all others.
         """
 
         def can_wait(item: _Placed) -> bool:
-            return not (item[1].is_unconfirmed and item[1].node_id in sought)
+            (host, _), one = item
+            return not (sought and one.is_unconfirmed and (one.node_id in sought or host in first_hosts))
 
         now_us = turn.now.boot_us
         if now_us < self._probe_boot_us:
@@ -165,8 +166,8 @@ class Admission:
         due.sort(key=lambda item: item[1].probed_boot_us)
         if hello.cluster:
             due.sort(key=lambda item: not (item[0][0] in first_hosts and is_outsider(item[1].node_id)))
-            due.sort(key=can_wait)
-            due = self._limit_unconfirmed(self._limit_outsiders(due, is_outsider, now_us, outsider_pause_us), now_us)
+            due = self._limit_outsiders(due, is_outsider, now_us, outsider_pause_us)
+            due = self._limit_unconfirmed(sorted(due, key=can_wait), now_us)
             if members > SMALL:
                 due.sort(key=can_wait)
                 due = self._limit_members(due, is_outsider, now_us, members, is_replica=is_replica)

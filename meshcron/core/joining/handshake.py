@@ -240,8 +240,8 @@ class Handshake:
         )
 
     def _replica_hosts(self) -> frozenset[str]:
-        """Return the addresses of the replicas. A new agent there may reveal that this cluster has dissolved."""
-        replicas = self._known.log_holders()
+        """Return the addresses of the open replicas. A new agent there may reveal that this cluster has dissolved."""
+        replicas = self._known.log_holders().difference(self._ring.closed)
         return frozenset(host for one in self._known.roster() if one.node_id in replicas for host in hosts_of(one))
 
     def _is_connecting(self, node_id: str, now: Instant) -> bool:
