@@ -38,7 +38,8 @@ class Waits:
             self._busy = {task: self._busy_spans(task) for task in tasks}
             for duty in self.all_duties():
                 duty.blocks = [span for one in duty.machines for span in self._blocks(duty, one)]
-                duty.free = min((self._free(duty, one) for one in duty.machines), default=fleet.decided(duty.due.end))
+                unlocked = fleet.decided(end_of_wait(duty.due.end, self.lock_holders(duty.task.job)))
+                duty.free = min((self._free(duty, one) for one in duty.machines), default=unlocked)
             if before == [one.free for one in self.all_duties()]:
                 break
 
@@ -72,6 +73,8 @@ class Waits:
     def _limit(self, duty: Duty) -> float:
         job = duty.task.job
         pauses = [*job.possibly_paused, *(span for one in duty.machines for span in self.fleet.paused(one))]
+        if job.concurrency == "queue":  # "queued child"
+            pauses += [Span(one.process.at, one.reported) for task in self.rivals(duty.task) for one in task.attempts]
         at = end_of_wait(duty.due.end, pauses * (duty.task.kind == "child")) + job.deadline
         at = end_of_wait(at, job.possibly_paused)  # nothing is given up while the cluster is paused
         return max(
