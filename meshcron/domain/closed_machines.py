@@ -1,4 +1,4 @@
-"""What users are told about machines that accept no connections, on every page and command."""
+"""Messages about machines that accept no connections, which all pages and commands share."""
 
 from __future__ import annotations
 
