@@ -173,6 +173,80 @@ def test_a_queued_run_whose_order_arrives_after_its_start_deadline_is_recorded_a
     assert records(world, uid) == [SUCCESS, ("skipped", f"{MISSED}; start_deadline is 5 s")]
 
 
+# Machines are paused while a tick is queued
+
+
+def pause_machine(world, name, *, paused=True):
+    ask(world, commands.SetPaused(paused=paused, tag=f"role={name}"))
+
+
+def queued_tick(behind, *, paused_at_tick=(), count="", **job):
+    """A tick of `job` for two machines waits behind a manual run, which ends within 30 s."""
+    world, *workers = cluster(voters=1, workers=("pi", "nas"))
+    for host in workers:
+        ask(world, commands.AssignTags(host.name, {"backup": "yes"}))
+        world.tags[host.node_id] = {"backup": "yes"}
+    for name in paused_at_tick:
+        pause_machine(world, name)
+    due = world.true_wall_us // SECOND_US + 10
+    job |= {"lock": "db"} if behind == "lock" else {"concurrency": "queue"}
+    uid = put(world, "job", f"{due % 60} {due // 60 % 60} * * * *", tags={"backup": f"yes{count}"}, **job)
+    world.lasts_us = 40 * SECOND_US
+    if behind == "lock":
+        start(world, "other", lock="db", tags={"role": "server"})
+    else:
+        run_now(world, "job")
+    world.run_for(15)
+    world.lasts_us = SECOND_US
+    for name in paused_at_tick:
+        pause_machine(world, name, paused=False)
+    return world, uid
+
+
+def tick_after(world, uid, seconds):
+    """Return the status of the scheduled run by machine. It has no machine while it is queued."""
+    world.run_for(seconds)
+    return {one.agent: one.status.value for one in runs_of(world, uid) if one.trigger != "manual"}
+
+
+@pytest.mark.parametrize("behind", ["queue", "lock"])
+def test_a_queued_tick_waits_while_all_of_its_machines_are_paused(behind):
+    world, uid = queued_tick(behind)
+    ask(world, commands.SetPaused(paused=True, tag="backup=yes"))
+    assert (tick_after(world, uid, 40), records(world, uid)[-1]) == ({"": "armed"}, PAUSED)
+    ask(world, commands.SetPaused(paused=False, tag="backup=yes"))
+    assert (tick_after(world, uid, 5), alerts(world)) == ({"pi": "success", "nas": "success"}, [])
+
+
+@pytest.mark.parametrize("behind", ["queue", "lock"])
+@pytest.mark.parametrize(("count", "others"), [("", {"pi": "skipped"}), (":1", {})], ids=["each", "one"])
+def test_a_queued_tick_runs_only_on_the_machines_that_are_not_paused(behind, count, others):
+    world, uid = queued_tick(behind, count=count)
+    pause_machine(world, "pi")
+    assert (tick_after(world, uid, 40), alerts(world)) == ({"nas": "success"} | others, [])
+
+
+def test_a_queued_tick_is_not_lost_if_its_machines_are_paused_one_after_the_other():
+    world, uid = queued_tick("lock", paused_at_tick=["pi"])
+    pause_machine(world, "nas")
+    assert tick_after(world, uid, 40) == {"": "armed"}
+    pause_machine(world, "nas", paused=False)
+    assert tick_after(world, uid, 5) == {"pi": "skipped", "nas": "success"}
+
+
+def test_a_queued_tick_with_a_condition_waits_for_each_paused_machine():
+    world, uid = queued_tick("lock", needs=("host0",))
+    pause_machine(world, "pi")
+    assert tick_after(world, uid, 40) == {"pi": "armed", "nas": "success"}
+
+
+def test_a_queued_tick_that_a_pause_holds_back_leaves_the_lock_to_other_jobs():
+    world, uid = queued_tick("lock")
+    ask(world, commands.SetPaused(paused=True, tag="backup=yes"))
+    third = start(world, "third", lock="db", tags={"role": "server"})
+    assert (tick_after(world, uid, 40), records(world, third)) == ({"": "armed"}, [SUCCESS])
+
+
 # The lock of a retry
 
 

@@ -46,6 +46,11 @@ def _is_exclusive(job: Job) -> bool:
     return job.concurrency != "allow" or bool(job.lock)
 
 
+def starts_from_queue(job: Job, trigger: Trigger) -> bool:
+    """Whether a queued tick starts as soon as it has machines. Other ticks then wait for the pause of each machine."""
+    return trigger == "schedule" and not job.has_conditions
+
+
 class IntentBuilder:
     """Builds intents (decisions to launch a run), selecting the target machines from the current members."""
 
@@ -136,6 +141,8 @@ class IntentBuilder:
         if attempt == 1 and selected is None:
             env = with_logical_time(self._state, state, tick_wall_us, env)
         paused = {} if trigger == "manual" else self._paused(tick_wall_us if scheduled else self._clock.wall_us(now))
+        if pending_key and starts_from_queue(state.job, trigger):
+            paused |= self._paused(self._clock.wall_us(now))
         if selected is None and attempt > 1 and not named and not state.job.container:
             selected = self._for_rerun(state, pending_key, paused) or self._for_retry(state, run_id, node_id)
         elif selected is None:
@@ -191,13 +198,18 @@ class IntentBuilder:
         found = {one.number: self.quiet.of_machine(one, wall_us) for one in self.candidates}
         return {number: quiet for number, quiet in found.items() if quiet}
 
-    def held_of(self, job: Job, wall_us: int) -> list[Quiet | None]:
+    def held_of(self, job: Job, wall_us: int, *, tick_wall_us: int = 0) -> list[Quiet | None]:
         """Return one item for each member that matches the job's tags: its pause at `wall_us`, or None if not paused.
 
-        Returns an empty list if no member of the cluster is paused.
+        Returns an empty list if no member of the cluster is paused. Leaves out the members that were paused at
+        `tick_wall_us`, because they do not run that tick.
         """
-        paused = self._paused(wall_us)
-        return [paused.get(one.number) for one in self.candidates if matches(job.tags, one)] if paused else []
+        if not (paused := self._paused(wall_us)):
+            return []
+        skipped = self._paused(tick_wall_us) if tick_wall_us else {}
+        return [
+            paused.get(one.number) for one in self.candidates if matches(job.tags, one) and one.number not in skipped
+        ]
 
     def held(self, node_id: str, wall_us: int) -> Quiet | None:
         """Return the pause that applies to a machine at `wall_us`; None if there is none or `node_id` is empty."""

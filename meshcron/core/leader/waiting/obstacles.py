@@ -11,7 +11,7 @@ from meshcron.core.catalog.waiting.drains import hold_reason, reboot_waits_for
 from meshcron.core.clocks import ClusterClock
 from meshcron.core.due_ticks import RECENT_US
 from meshcron.core.leader.placement.availability import Availability
-from meshcron.core.leader.placement.intents import IntentBuilder
+from meshcron.core.leader.placement.intents import IntentBuilder, starts_from_queue
 from meshcron.core.leader.placement.overlap import may_run
 from meshcron.core.leader.placement.selector import Candidate
 from meshcron.core.leader.waiting.catch_up_order import CatchUpOrder
@@ -217,6 +217,8 @@ class Obstacles:
         held = [self._intents.held(node_id, wall_us) for node_id in run.node_id.split()]
         if not held and run.trigger == "parent":  # its machines are not chosen yet
             held = self._intents.held_of(state.job, wall_us)
+        elif not held and starts_from_queue(state.job, run.trigger):
+            held = self._intents.held_of(state.job, wall_us, tick_wall_us=run.scheduled_wall_us)
         return held[0] if held and all(held) else quiet
 
     def _quiet(self, state: JobState, run: WaitingRun, machine: Candidate | None, now: Instant) -> Obstacle | None:

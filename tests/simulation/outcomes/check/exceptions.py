@@ -67,8 +67,9 @@ EXCEPTIONS = {
     "paused after dispatch": Citation(
         "how-it-works.md", "Disabling or pausing the job skips it, even if you undo that before the run is due."
     ),
-    "child on a paused machine": Citation(
-        "operating.md", "If only some of its machines are paused, a child job runs on the others, and skips those."
+    "machine paused while waiting": Citation(
+        "operating.md",
+        "If only some of its machines are paused, a child or queued run starts on the others, and skips those.",
     ),
     "deleted": Citation("jobs.md", "`meshcron rm JOB` deletes the job and its history."),
     "killed": Citation("jobs.md", "`meshcron history` shows a run that waits, and `meshcron kill JOB ID` cancels it."),
@@ -174,7 +175,11 @@ EXCEPTIONS = {
     ),
     "rerun waits for a condition": Citation(
         "known-limits.md",
-        "A lost run reports a success while its rerun waits for a condition | The rerun is not cancelled",
+        "A lost run reports a success while its rerun waits for a condition | "
+        "The rerun is not cancelled. If it is given up, the run fails, with an alert",
+    ),
+    "reboot beside a sleeping run": Citation(
+        "job-rules.md", "A run that is asleep and a `@reboot` job with `--overdue-after never` do not count"
     ),
     "lost run overlaps": Citation(
         "how-it-works.md",

@@ -88,10 +88,14 @@ def _is_paused_after_dispatch(waits: Waits, duty: Duty) -> bool:
     return _is_start_of(duty, "scheduled") and touches_any(duty.due, requests)
 
 
-def _is_child_on_a_paused_machine(waits: Waits, duty: Duty) -> bool:
+def _is_machine_paused_while_waiting(waits: Waits, duty: Duty) -> bool:
     """Another of its machines has run it, or can have been free to."""
     task, fleet = duty.task, waits.fleet
-    if not _is_start_of(duty, "child") or task.count:
+    may_queue = (task.job.has("lock") or task.job.concurrency != "allow") and not task.job.has_conditions
+    was_queued = (
+        may_queue and _is_start_of(duty, "scheduled") and all(leg.first.at > task.due.end + 1 for leg in task.legs)
+    )
+    if not (was_queued or _is_start_of(duty, "child")) or task.count:
         return False
     others = [one for one in task.candidates(fleet, duty.wait) if one not in duty.machines]
     is_paused = any(touches_any(duty.wait, fleet.paused(one)) for one in duty.machines)
@@ -273,7 +277,7 @@ SILENT: Excuses = {
     "killed": _is_killed,
     "paused": _is_paused,
     "paused after dispatch": _is_paused_after_dispatch,
-    "child on a paused machine": _is_child_on_a_paused_machine,
+    "machine paused while waiting": _is_machine_paused_while_waiting,
     "blackout": _is_excluded,
     "tags changed": _has_lost_its_tag,
     "not needed": _is_not_needed,

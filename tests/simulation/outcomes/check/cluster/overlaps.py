@@ -30,7 +30,10 @@ def _exclusion(waits: Waits, task: Task, attempt: Attempt, other: Task, earlier:
     job = task.job
     if job.has("lock") and other.job.has("lock"):
         return f"{other.job.name} holds the lock"
-    uses = earlier.machine == attempt.machine or attempt.machine in other.job.needs
+    silences = waits.fleet.silences(earlier.machine)
+    is_asleep = waits.fleet.sleeps(earlier.machine) and touches_any(moment(attempt.process.at), silences)
+    is_needed = attempt.machine in other.job.needs and not is_asleep  # "reboot beside a sleeping run"
+    uses = earlier.machine == attempt.machine or is_needed
     if job.has("reboots") and other.job is not job and uses and not other.job.is_standalone:
         return f"{other.job.name} uses the machine"
     if (

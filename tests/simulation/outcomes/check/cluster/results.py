@@ -92,9 +92,12 @@ class Result:
         return not (touches_any(span, stops) or is_open or has_two_results or self._is_stale(span.end))
 
     def _has_second_result(self, leg: Leg) -> bool:
-        """Whether a lost leg can have timed out in a reboot, or can have a rerun that waits for another machine."""
+        """Whether a lost leg can have timed out in a reboot, or can have a rerun that waits for another machine.
+
+        With conditions, its own machine is enough ("rerun waits for a condition").
+        """
         has_choice = self.task.count and len(self.task.candidates(self._fleet, Span(-inf, inf))) > 1
-        return self._job.has("reboots") or bool(leg.may_rerun(leg.last) and has_choice)
+        return self._job.has("reboots") or bool(leg.may_rerun(leg.last) and (has_choice or self._job.has_conditions))
 
     def _is_stale(self, reported: float) -> bool:
         task = self.task

@@ -77,8 +77,7 @@ class Task:
         return next((leg for leg in self.legs if leg.first.machine == machine), None)
 
     def add(self, fleet: Fleet, processes: list[Process]) -> Task:
-        may_move = self.machines is None and (self.count > 0 or self.job.has("retry_on"))
-        self.legs += legs_of(self.job, fleet, processes, may_move=may_move)
+        self.legs += legs_of(self.job, fleet, processes, may_move=self.count > 0)
         self.runs |= {one.run for one in processes}
         return self
 
