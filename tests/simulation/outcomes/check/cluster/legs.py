@@ -81,6 +81,7 @@ def legs_of(job: Job, fleet: Fleet, processes: list[Process], *, may_move: bool)
         earlier = [
             one for one in legs if number_of(one.last.process) < number_of(process) and may_move and one.may_continue
         ]
+        earlier = [one for one in earlier if one.last.end.start <= process.at]  # catching up also raises the number
         same = [one for one in legs if one.last.machine == process.machine]
         # of several legs that can continue, the one that has waited longest does
         earlier.sort(
