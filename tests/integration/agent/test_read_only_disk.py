@@ -34,7 +34,8 @@ class Ext4:
         subprocess.run(["mount", "-o", "loop,errors=remount-ro", self.image, self.point], check=True)
 
     def unmount(self) -> None:
-        subprocess.run(["umount", self.point], check=True)
+        """The processes of runs outlive their agent, and keep the disk busy until they exit."""
+        wait_for(lambda: subprocess.run(["umount", self.point], check=False).returncode == 0, "the disk is unmounted")
 
     def fail(self) -> None:
         """Report an error to the kernel, which then refuses all writes."""
