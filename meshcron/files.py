@@ -100,6 +100,19 @@ def is_read_only(data_dir: Path) -> bool:
     return False
 
 
+def probe_journal(data_dir: Path) -> None:
+    """Let the file system of a failing disk become read-only now, instead of after the agent has stopped.
+
+    A failed write of data does not change the state of ext4. It becomes read-only at the first change after a failed
+    commit of its journal.
+    """
+    with suppress(OSError):
+        os.utime(data_dir)
+        sync_directory(data_dir)
+    with suppress(OSError):
+        os.utime(data_dir)
+
+
 def sync_directory(directory: Path) -> None:
     """Fsync a directory, so that files created, renamed or removed in it survive a crash. Raises OSError."""
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)

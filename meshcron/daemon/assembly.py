@@ -19,6 +19,7 @@ from meshcron.daemon import etcd_wiring, wiring
 from meshcron.daemon.keys import Keys
 from meshcron.daemon.rpc import RpcRouter
 from meshcron.domain.model import Token
+from meshcron.files import probe_journal
 from meshcron.formats.messages import Endpoint
 from meshcron.formats.rows import Loaded
 from meshcron.net.keys import CurvePair
@@ -141,6 +142,7 @@ def _writer(context: Context, persisted: Callable[[int], None]) -> Writer:
         context.disk_alert.reserve_released(wall_clock_us(), random_id)
 
     def failed(error: BaseException) -> None:
+        probe_journal(context.data_dir)
         context.shutdown.halt(f"cannot write to disk: {describe_error(error, context.data_dir)}")
         context.disk_alert.write_failed(wall_clock_us(), random_id)
 

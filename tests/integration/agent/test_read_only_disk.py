@@ -37,11 +37,20 @@ class Ext4:
         """The processes of runs outlive their agent, and keep the disk busy until they exit."""
         wait_for(lambda: subprocess.run(["umount", self.point], check=False).returncode == 0, "the disk is unmounted")
 
-    def fail(self) -> None:
-        """Report an error to the kernel, which then refuses all writes."""
+    @property
+    def device(self) -> Path:
         device = subprocess.check_output(["findmnt", "-no", "SOURCE", self.point], text=True).strip()
         assert device.startswith("/dev/loop")
-        Path("/sys/fs/ext4", Path(device).name, "trigger_fs_error").write_text("test")
+        return Path(device)
+
+    def fail(self) -> None:
+        """Report an error to the kernel, which then refuses all writes."""
+        Path("/sys/fs/ext4", self.device.name, "trigger_fs_error").write_text("test")
+
+    def disconnect(self) -> None:
+        """Make all I/O of the device fail. The kernel notices that only when it writes."""
+        os.truncate(self.image, 0)
+        subprocess.run(["losetup", "--set-capacity", self.device], check=True)
 
     def repair(self) -> None:
         """Check a copy of the image, because the mount namespace of a parallel test may keep the failed one in use."""
@@ -99,3 +108,13 @@ def test_a_read_only_disk_sends_one_alert_that_advises_a_repair(disk: Ext4, agen
     disk.repair()
     agent.start()
     assert agent.jobs() == ["often"]
+
+
+def test_an_agent_whose_write_is_the_first_to_fail_sends_an_alert(disk: Ext4, agent: RealAgent) -> None:
+    with Hook(respond_slowly) as hook:
+        agent.start()
+        agent.call("POST", "/v1/notify", {"name": "ops", "to": hook.url, "on": ["machine_down"]})
+        disk.disconnect()
+        meshcron("pause", "--data-dir", agent.directory)
+        wait_for(lambda: not agent.running, "the agent stops")
+    assert [json.loads(one.body)["title"] for one in hook.requests] == ["The disk of one is read-only"], agent.log
