@@ -75,7 +75,8 @@ class Reader:
         wait_until(lambda: "nas" not in online(self.machines["server"]), "the NAS is offline")
 
         def boot_when_woken(card):
-            assert bytes.fromhex(nas.mac.replace(":", "")) * 16 in card.recv(2048)
+            while bytes.fromhex(nas.mac.replace(":", "")) * 16 not in card.recv(2048):
+                pass  # a packet for the laptop
             nas.boot()
 
         with wake_listener(self._network.namespace, TIMEOUT_S) as card, ThreadPoolExecutor() as pool:
