@@ -49,6 +49,7 @@ def test_a_random_story_has_the_outcome_that_its_user_expects(seed):
         assert not failure, f"\n{failure}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", STORED, ids=lambda path: path.stem)
 def test_a_stored_story_has_the_outcome_that_its_user_expects(path):
     story = parse(path.read_text())

@@ -8,6 +8,7 @@ from tests.unit.core.disk import second
 
 
 @pytest.mark.parametrize(("options", "times"), [({}, [10]), ({"on_parent": True}, [10]), ({"catch_up": "skip"}, [])])
+@pytest.mark.slow
 def test_a_child_starts_after_the_pause_that_began_during_its_parent(options, times):
     desk = Desk()
     desk.put("job", minutely(10))
