@@ -234,6 +234,18 @@ def test_a_queued_tick_is_not_lost_if_its_machines_are_paused_one_after_the_othe
     assert tick_after(world, uid, 5) == {"pi": "skipped", "nas": "success"}
 
 
+@pytest.mark.parametrize("behind", ["queue", "lock"])
+@pytest.mark.parametrize("tag", ["", "backup=yes"], ids=["cluster", "machines"])
+def test_a_queued_tick_is_missed_if_a_pause_outlasts_its_start_deadline(behind, tag):
+    world, uid = queued_tick(behind, start_deadline_us=60 * SECOND_US)
+    ask(world, commands.SetPaused(paused=True, tag=tag))
+    assert tick_after(world, uid, 40) == {"": "armed"}
+    world.run_for(30)
+    ask(world, commands.SetPaused(paused=False, tag=tag))
+    assert tick_after(world, uid, 5) == {"": "skipped"}
+    assert [event for event, _ in alerts(world)] == ["missed"]
+
+
 def test_a_queued_tick_with_a_condition_waits_for_each_paused_machine():
     world, uid = queued_tick("lock", needs=("host0",))
     pause_machine(world, "pi")
