@@ -92,9 +92,8 @@ def _is_machine_paused_while_waiting(waits: Waits, duty: Duty) -> bool:
     """Another of its machines has run it, or can have been free to."""
     task, fleet = duty.task, waits.fleet
     may_queue = (task.job.has("lock") or task.job.concurrency != "allow") and not task.job.has_conditions
-    was_queued = (
-        may_queue and _is_start_of(duty, "scheduled") and all(leg.first.at > task.due.end + 1 for leg in task.legs)
-    )
+    started_late = bool(task.legs) and all(leg.first.at > task.due.end + 1 for leg in task.legs)
+    was_queued = may_queue and _is_start_of(duty, "scheduled") and started_late
     if not (was_queued or _is_start_of(duty, "child")) or task.count:
         return False
     others = [one for one in task.candidates(fleet, duty.wait) if one not in duty.machines]
