@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from meshcron.domain.excerpts import excerpt_of, last_line
+from meshcron.domain.job_words import what_it_runs
 from meshcron.domain.reasons import reworded
 from meshcron.domain.results import FAILURES, warning_words
 from meshcron.formats.api_constants import MEMBER_STATES
@@ -40,7 +41,7 @@ def job(shown: Json) -> list[str]:
     schedule = shown["schedule"]
     if shown["parent_jobs"] and schedule == "@manually":
         schedule = f"after {','.join(shown['parent_jobs'])}"
-    command = printable(_joined(shown["command"]), COMMAND_CHARS_MAX)
+    command = printable(_joined(what_it_runs(shown)), COMMAND_CHARS_MAX)
     has_problem = health.get("warning") or "warning_exit_code" in health
     detail = _joined(health["reason"]) if has_problem else command
     line = f"{shown['name']:18}  {status:8}  {schedule:14}  {_time(shown['next']):20}  {detail}"

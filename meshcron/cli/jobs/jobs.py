@@ -26,6 +26,7 @@ from meshcron.cli.base.tables import EMPTY, Layout
 from meshcron.cli.base.times import read
 from meshcron.cli.status.standalone import LOCAL_COMMANDS, pointing_to_local
 from meshcron.cli.status.state import has_status, paused_job, state, status_query
+from meshcron.domain.job_words import what_it_runs
 from meshcron.domain.tag_words import ONE_TAG, single_machine
 from meshcron.formats.api_constants import MANUALLY, MEMBER_STATUS
 
@@ -172,10 +173,7 @@ def _row(screen: Screen, job: Job, *, has_agent: bool) -> tuple[object, ...]:
 
 def _command(job: Job) -> str:
     """The first line of a job's command, or its request."""
-    if job.get("executor") == "http":
-        request = job["executor_config"]
-        return f"{request.get('method') or 'GET'} {request['url']}"
-    first, _, rest = str(job["command"]).strip().partition("\n")
+    first, _, rest = what_it_runs(job).strip().partition("\n")
     return f"{first} ..." if rest else first
 
 

@@ -30,3 +30,17 @@ def test_a_write_with_an_idempotency_key_has_no_status(admin):
 @pytest.mark.parametrize("path", ["jobs?short=false", "jobs?short=%ff", "pause?short=true", "executions/no?short=true"])
 def test_other_values_other_routes_and_errors_keep_their_json(admin, path):
     assert admin("GET", f"/v1/{path}").json == admin("GET", f"/v1/{path.partition('?')[0]}").json
+
+
+@pytest.mark.parametrize(
+    ("fields", "shown"),
+    [
+        ({"executor": "http", "executor_config": {"url": "http://nas/scan"}}, "GET http://nas/scan"),
+        ({"executor": "http", "executor_config": {"url": "http://nas/", "method": "POST"}}, "POST http://nas/"),
+        ({"executor": "monitor"}, "(monitor)"),
+        ({"executor": "shell", "executor_config": {"command": "df -h"}}, "df -h"),
+    ],
+)
+def test_the_last_column_says_what_any_kind_of_job_does(admin, fields, shown):
+    assert admin("POST", "/v1/jobs", {"name": "a", "schedule": "@daily", **fields}).status == 201
+    assert admin("GET", "/v1/jobs?short=true").body.decode().endswith(f"  {shown}\n")

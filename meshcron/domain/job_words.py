@@ -1,0 +1,16 @@
+"""Describes a job, as the API returns it, for both the command line and the API's short responses."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+
+def what_it_runs(job: Mapping[str, Any]) -> str:
+    """The command of a job, or the request of an HTTP job. A monitor has neither."""
+    if job.get("executor") == "monitor":
+        return "(monitor)"
+    if job.get("executor") == "http":
+        request = job["executor_config"]
+        return f"{request.get('method') or 'GET'} {request['url']}"
+    return str(job["command"])
