@@ -79,3 +79,14 @@ def test_the_status_has_a_line_for_each_machine_and_warning(script, agent):
     agent.call("POST", "/v1/unpause")
     assert machine == ["db1", "online", "leader", "127.0.0.1", agent.call("GET", "/v1/")["agent"]["version"], "role=db"]
     assert ["warning: the cluster is paused"] in warnings
+
+
+def test_a_saved_list_of_jobs_is_restored_from_a_form_or_a_plain_body(script, agent, tmp_path):
+    agent.add("a")
+    saved = tmp_path / "saved jobs.json"
+    saved.write_text(script("job-list").stdout)
+    form = f"file=@{saved}"
+    for options in ["-F", form], [f"-F{form}"], ["-sF", form], ["--form", form], ["--data-binary", f"@{saved}"]:
+        agent.call("DELETE", "/v1/jobs/a")
+        done = script("api", "POST", "/v1/restore", *options)
+        assert (done.returncode, agent.jobs()) == (0, ["a"]), done
