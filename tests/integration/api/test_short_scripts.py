@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 
 import pytest
@@ -90,3 +91,14 @@ def test_a_saved_list_of_jobs_is_restored_from_a_form_or_a_plain_body(script, ag
         agent.call("DELETE", "/v1/jobs/a")
         done = script("api", "POST", "/v1/restore", *options)
         assert (done.returncode, agent.jobs()) == (0, ["a"]), done
+
+
+def test_replacing_a_job_warns_only_if_it_loses_all_its_tags(script, agent):
+    def warnings(*tags):
+        return json.loads(script("job-add", "a", "@manually", "true", *tags).stdout).get("warnings", [])
+
+    assert warnings("role=db") == []
+    assert warnings("meshcron.host=db1") == []
+    assert warnings() == ["the job was replaced as a whole, so it has lost the fields that were not given: tags"]
+    assert not agent.call("GET", "/v1/jobs/a")["tags"]
+    assert warnings() == []
