@@ -244,7 +244,7 @@ def needs_newer_leader(what: str) -> Iterator[None]:
         if error.code != "no_such_path":
             raise
         why = f"the agent or the leader runs an older version of meshcron, which does not support {what}"
-        raise Failure(f'{why}; upgrade it: "meshcron members" shows the versions', USAGE) from None
+        raise Failure(f'{why}; upgrade it: "meshcron members --wide" shows the versions', USAGE) from None
 
 
 @contextmanager

@@ -48,8 +48,10 @@ class Cell(NamedTuple):
 class Layout(NamedTuple):
     """How a table adapts to a narrow terminal. The default keeps all columns, and wraps long cells."""
 
+    extra: tuple[str, ...] = ()
+    """The titles of the columns that only fill spare room, least important first. No footer names them."""
     optional: tuple[str, ...] = ()
-    """The titles of the columns that may be hidden, least important first."""
+    """The titles of the columns that may be hidden, least important first. A footer names those not in `extra`."""
     detail: str = ""
     """The title of a column of long texts that may move to a separate line below each row."""
     wide: bool = False
@@ -89,7 +91,7 @@ class Table(NamedTuple):
     details: Sequence[str] = ()
     """For each row, the text to print below it."""
     hidden: Sequence[str] = ()
-    """The headings of the hidden columns that have values."""
+    """The headings of the hidden columns that have values, except the extra columns."""
 
     def rows(self) -> Iterator[list[Sequence[str]]]:
         """The lines of the header, then those of each row. A line is a sequence of padded cells."""
@@ -108,8 +110,8 @@ def unlimited(titles: Sequence[str], rows: Sequence[Sequence[Cell]]) -> Table:
 def fitted(titles: Sequence[str], rows: Sequence[Sequence[Cell]], limit: int, layout: Layout) -> Table:
     """A table for a terminal that is `limit` columns wide.
 
-    A table that is too wide first uses short cells, then moves its detail column below the rows, then hides optional
-    columns, and finally wraps the widest columns. No cell is truncated.
+    A table that is too wide first uses short cells, then moves its detail column below the rows, then omits extra
+    columns, then hides optional columns, and finally wraps the widest columns. No cell is truncated.
     """
     full = unlimited(titles, rows).columns
     columns = [one._replace(heading=TERMINAL_TITLES.get(one.title, one.title)) for one in full]
@@ -119,12 +121,21 @@ def fitted(titles: Sequence[str], rows: Sequence[Sequence[Cell]], limit: int, la
     details: list[str] = []
     if layout.detail and _total(one.full_width for one in columns) > limit:
         details = ["" if cell == EMPTY else cell for cell in columns.pop(titles.index(layout.detail)).cells]
-    shown, optional = list(columns), [one for title in layout.optional for one in columns if one.title == title]
-    for column in sorted(optional, key=lambda one: one.has_values):
+    for column in _in_hiding_order(columns, layout.extra):
+        if _total(one.full_width for one in columns) > limit:
+            columns.remove(column)
+    shown = list(columns)
+    for column in _in_hiding_order(columns, layout.optional):
         if _total(one.readable_width for one in shown) > limit:
             shown.remove(column)
     hidden = [one.heading for one in columns if one not in shown and one.has_values]
     return Table(shown, _widths(shown, limit), details, hidden)
+
+
+def _in_hiding_order(columns: Sequence[Column], titles: Sequence[str]) -> list[Column]:
+    """The columns with these titles, in that order, but the empty ones first."""
+    named = [column for title in titles for column in columns if column.title == title]
+    return sorted(named, key=lambda column: column.has_values)
 
 
 def _widths(columns: Sequence[Column], limit: int) -> list[int]:

@@ -34,7 +34,7 @@ Member = dict[str, Any]
 """A member as the API returns it."""
 
 
-LAYOUT = Layout(optional=("CLOCK", "RUNNING", "VERSION", "ADDRESS"))
+LAYOUT = Layout(optional=("RUNNING", "CLOCK", "VERSION", "ADDRESS"))
 
 
 SKEW_MS_NOTED = 2000
@@ -330,7 +330,7 @@ def _print_members(client: Client, screen: Screen, found: list[Member], layout: 
             _row(member, paused=member["Name"] in paused)
             for member in sorted(found, key=lambda member: str(member["Name"]))
         ],
-        layout,
+        layout._replace(extra=_unremarkable_columns(found)),
     )
     for member in found:
         if member.get("refused"):
@@ -346,6 +346,17 @@ def _print_members(client: Client, screen: Screen, found: list[Member], layout: 
         if abs(skew_ms) > SKEW_MS_NOTED and _state(member) == "alive" and not member.get("voter"):
             screen.note(wrong_clock(member["Name"], 1000 * skew_ms, voters))
     _suggest_third_machine(screen, found, lambda: client.get(url_path("")).get("mesh", {}))
+
+
+def _unremarkable_columns(found: list[Member]) -> tuple[str, ...]:
+    """The versions and the clocks matter only if they differ between machines."""
+    titles = []
+    versions = {member["version"] for member in found if member.get("version")}
+    if len(versions) <= 1:
+        titles.append("VERSION")
+    if all(_is_clock_ok(int(member.get("clock_skew_ms", 0))) for member in found):
+        titles.append("CLOCK")
+    return tuple(titles)
 
 
 def _row(member: Member, *, paused: bool) -> tuple[object, ...]:
@@ -382,8 +393,12 @@ def _term(member: Member) -> str:
     return "asleep" if member.get("asleep") else MEMBER_STATES.get(word, word)
 
 
+def _is_clock_ok(skew_ms: int) -> bool:
+    return abs(skew_ms) < SKEW_MS_SHOWN
+
+
 def _clock(skew_ms: int) -> str:
     """Piped output keeps the unit that scripts may parse."""
-    if abs(skew_ms) < SKEW_MS_SHOWN:
+    if _is_clock_ok(skew_ms):
         return "ok"
     return offset(skew_ms) if terminal_width() else f"{skew_ms:+d} ms"

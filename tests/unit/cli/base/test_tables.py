@@ -102,6 +102,27 @@ def test_history_wraps_and_hides_columns_to_fit_80_columns(terminal, cluster):
     ]
 
 
+@pytest.mark.parametrize(
+    ("difference", "titles", "footer"),
+    [
+        ({}, "RUNNING CLOCK", []),
+        ({"version": ""}, "RUNNING CLOCK", []),
+        ({"Tags": {"role": "db", "site": "frankfurt"}}, "RUNNING", []),
+        ({"clock_skew_ms": 900}, "RUNNING CLOCK", []),
+        ({"version": "0.6.0"}, "VERSION", ["Hidden columns: RUNNING. Add --wide to show them."]),
+    ],
+    ids=["alike", "unknown version", "two tags", "wrong clock", "older version"],
+)
+def test_members_needs_room_for_versions_and_clocks_only_if_they_differ(terminal, agent, difference, titles, footer):
+    usual = {"Addr": "192.168.178.20", "version": "0.7.0.post1200+g1a2b3c4", "Tags": {"role": "web"}, "running": 0}
+    agent.members = [make_member("web1", **usual), make_member("web2", **usual), make_member("db1", **usual)]
+    agent.members[-1] |= difference
+    lines = terminal(80, "members").splitlines()
+    assert lines[0].split() == f"NAME STATE ROLE ADDRESS {titles} TAGS".split()
+    assert lines[4:] == footer
+    assert "RUNNING CLOCK VERSION" in " ".join(terminal(80, "members", "--wide").split())
+
+
 @pytest.mark.parametrize("args", [(200, "history"), (80, "history", "--wide")])
 def test_a_wide_table_has_all_columns_and_one_line_per_row(terminal, cluster, args):
     header, failed, _ = terminal(*args).splitlines()
