@@ -374,12 +374,13 @@ class Handler(RequestHandler):
 
     def respond(self, value: object) -> Awaitable[None] | None:
         """Sends the return value of an operation. None means that the method has written its own response."""
+        if value is None:
+            return None
         if format_ := self._short_format:
             return self._send_lines(format_, value if isinstance(value, Listing) else Listing([[value]]))
         if isinstance(value, Listing):
             return self._send_list(value.slices, value.total)
-        if value is not None:
-            self.finish(encode(to_builtins(value) if isinstance(value, Struct) else value, self.pretty))
+        self.finish(encode(to_builtins(value) if isinstance(value, Struct) else value, self.pretty))
         return None
 
     def table(self, rows: Sequence[Item]) -> Listing[Item]:

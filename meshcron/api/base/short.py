@@ -48,10 +48,21 @@ def job(shown: Json) -> list[str]:
     return [line, *_warnings(shown)]
 
 
+def toggled_job(shown: Json) -> list[str]:
+    """Whether a job is now enabled or disabled. Then the warnings."""
+    verb = "Disabled" if shown["disabled"] else "Enabled"
+    return [f'{verb} job "{shown["name"]}".', *_warnings(shown)]
+
+
+def removed_job(shown: Json) -> list[str]:
+    """The confirmation of a deletion. Then the warnings."""
+    return [f'Removed job "{shown["name"]}".', *_warnings(shown)]
+
+
 def execution(shown: Json) -> list[str]:
     """Time, status, machine, duration, and the reason with the error line or the last line of the output.
 
-    `scripts/job-run` reads the status in the second column.
+    `scripts/job-run` reads the status in the second column, and the words of a warning in the fifth.
     """
     time = shown["scheduled_at"] if shown["started_at"] == NEVER else shown["started_at"]
     machine = shown["node_name"] or EMPTY

@@ -114,7 +114,15 @@ class JobsHandler(Handler):
 
 class JobHandler(WaitingHandler):
     @operation(
-        Section.JOBS, "viewer", "Show a job", IF_MATCH, IF_NONE_MATCH, ETAG, statuses=(200, 304), job_tokens=True
+        Section.JOBS,
+        "viewer",
+        "Show a job",
+        IF_MATCH,
+        IF_NONE_MATCH,
+        ETAG,
+        statuses=(200, 304),
+        job_tokens=True,
+        short=short.job,
     )
     def get(self, name: str) -> JobJson | None:
         view = self.context.service.job(fields.name(name, "name"))
@@ -138,7 +146,7 @@ class JobHandler(WaitingHandler):
         behind = edit_warnings(self, stored, result) + await undelivered(self.context.service, [result.view.uid])
         return await advised_response(self, result, body, ignored + behind, is_patch=True)
 
-    @operation(Section.JOBS, "editor", "Delete a job and its history", *JOB_EDIT)
+    @operation(Section.JOBS, "editor", "Delete a job and its history", *JOB_EDIT, short=short.removed_job)
     async def delete(self, name: str) -> JobJson:
         service = self.context.service
         stored = service.find_job(fields.name(name, "name"))
@@ -152,7 +160,7 @@ class JobHandler(WaitingHandler):
 
 
 class ToggleHandler(Handler):
-    @operation(Section.JOBS, "operator", "Disable or enable a job", *JOB_EDIT)
+    @operation(Section.JOBS, "operator", "Disable or enable a job", *JOB_EDIT, short=short.toggled_job)
     async def post(self, name: str) -> JobJson:
         stored = self.context.service.find_job(name)
         result = await edit(self, fields.name(name, "name"), lambda job: replace(job, disabled=not job.disabled))

@@ -102,3 +102,38 @@ def test_replacing_a_job_warns_only_if_it_loses_all_its_tags(script, agent):
     assert warnings() == ["the job was replaced as a whole, so it has lost the fields that were not given: tags"]
     assert not agent.call("GET", "/v1/jobs/a")["tags"]
     assert warnings() == []
+
+
+def test_showing_toggling_and_removing_a_job_print_one_line(script, agent):
+    agent.add("a")
+    assert rows(script("job-show", "--short", "a")) == rows(script("job-list", "--short"))
+    assert rows(script("job-toggle", "--short", "a")) == [['Disabled job "a".']]
+    assert rows(script("job-toggle", "a", "--short")) == [['Enabled job "a".']]
+    assert rows(script("job-rm", "--short", "a")) == [['Removed job "a".']]
+    for name in "job-show", "job-toggle", "job-rm", "job-run":
+        missing = script(name, "--short", "a")
+        assert (missing.returncode, json.loads(missing.stdout)["error"]["code"]) == (22, "unknown_job")
+
+
+def test_the_line_of_a_run_never_has_the_status_of_the_previous_run(script, agent):
+    def run_job(*options):
+        done = script("job-run", "--short", *options, "a")
+        return done.returncode, re.fullmatch(r'Run \S+ of job "a": (.*)\n', done.stdout)[1]
+
+    agent.add("a")
+    assert run_job("--wait") == (0, "success")
+    agent.add("a", command="exit 3")
+    assert run_job() == (0, "requested")
+    assert run_job("--wait") == (3, "failed (exit code 3)")
+    agent.add("a", tags={"role": "none"})
+    assert run_job() == (0, "skipped")
+
+
+def test_a_success_with_a_warning_is_reported_on_standard_error(script, agent):
+    agent.add("a", command="echo some files vanished; exit 24", warning_exit_codes=[24])
+    warned = script("job-run", "--wait", "a")
+    assert (warned.returncode, warned.stdout) == (0, '{"over":true,"status":"success","exit_code":0}\n')
+    assert re.fullmatch(r"\S+  success  db1 .* with a warning \(exit code 24\): some files vanished\n", warned.stderr)
+
+    agent.add("a", warning_exit_codes=[24])
+    assert rows(script("job-run", "--wait", "a")) == [[warned.stdout.strip()]]

@@ -44,3 +44,9 @@ def test_other_values_other_routes_and_errors_keep_their_json(admin, path):
 def test_the_last_column_says_what_any_kind_of_job_does(admin, fields, shown):
     assert admin("POST", "/v1/jobs", {"name": "a", "schedule": "@daily", **fields}).status == 201
     assert admin("GET", "/v1/jobs?short=true").body.decode().endswith(f"  {shown}\n")
+
+
+def test_an_unchanged_job_has_no_line(admin, cluster):
+    cluster.add_job("a")
+    response = admin("GET", "/v1/jobs/a?short=true", None, {"If-None-Match": "*"})
+    assert (response.status, response.body) == (304, b"")
