@@ -24,6 +24,9 @@ from meshcron.domain.constants import (
 )
 from meshcron.domain.notices import NotifyRule, Receiver
 from meshcron.domain.reasons import WAITING
+from meshcron.domain.tag_words import lowest_count as lowest_count  # noqa: PLC0414 - re-export
+from meshcron.domain.tag_words import tag_and_count as tag_and_count  # noqa: PLC0414 - re-export
+from meshcron.domain.tag_words import without_counts as without_counts  # noqa: PLC0414 - re-export
 
 JOB_BYTES_MAX = 64 * 1024
 """The largest size of a job definition as JSON. A larger definition is refused with 413."""
@@ -595,27 +598,9 @@ def has_tags(wanted: Mapping[str, str], tags: Mapping[str, str], facts: Mapping[
     return all((facts if key.startswith(FACT_PREFIX) else tags).get(key) == value for key, value in wanted.items())
 
 
-def without_counts(tags: Mapping[str, str] | None) -> dict[str, str]:
-    """The tags of a job without their counts: `web:2` becomes `web`."""
-    return {key: tag_and_count(value)[0] for key, value in (tags or {}).items()}
-
-
-def tag_and_count(text: str) -> tuple[str, int]:
-    """Splits the value of a job's tag: `web:2` is ("web", 2), and `web` is ("web", 0), which means no limit."""
-    value, colon, count = text.rpartition(":")
-    if colon and count.isascii() and count.isdigit() and int(count) > 0:
-        return value, int(count)
-    return text, 0
-
-
 def named_machines(tags: Mapping[str, str] | None, needs: Iterable[str]) -> set[str]:
     """The machines that a job with these tags and `needs` refers to by name."""
     return {without_counts(tags).get(HOST_TAG, ""), *needs} - {""}
-
-
-def lowest_count(tags: Mapping[str, str] | None) -> int:
-    """The maximum number of machines that run a job with these tags. 0 means all matching machines."""
-    return min((count for _, count in map(tag_and_count, (tags or {}).values()) if count), default=0)
 
 
 def runs_anywhere(job: Job) -> bool:

@@ -26,15 +26,14 @@ from meshcron.cli.base.tables import EMPTY, Layout
 from meshcron.cli.base.times import read
 from meshcron.cli.status.standalone import LOCAL_COMMANDS, pointing_to_local
 from meshcron.cli.status.state import has_status, paused_job, state, status_query
-from meshcron.domain.job_words import what_it_runs
-from meshcron.domain.tag_words import ONE_TAG, single_machine
+from meshcron.domain.job_words import what_it_runs, where_it_runs
 from meshcron.formats.api_constants import MANUALLY, MEMBER_STATUS
 
 Job = dict[str, Any]
 """A job as the API returns it."""
 
 TITLES = ("NAME", "SCHEDULE", "ZONE", "STATE", "NEXT", "LAST RUN", "OK", "FAILED", "WHERE")
-LAYOUT = Layout(optional=("OK", "FAILED", "ZONE", "LAST RUN", "SCHEDULE"))
+LAYOUT = Layout(extra=("OK", "FAILED", "ZONE"), optional=("LAST RUN", "SCHEDULE"))
 
 SWITCH_TRIES = 5
 """The maximum number of attempts to toggle a job that is modified concurrently."""
@@ -49,7 +48,7 @@ UNDO_MAX = 20
 """The maximum number of names in the line that undoes `disable --all`."""
 
 EVERY_AGENT = "every agent"
-"""Where a job without tags runs."""
+"""Where a job without tags runs, in piped output."""
 
 FIRST_JOB = "No jobs yet. Try: meshcron add hello '@every 10s' -- echo hello"
 
@@ -195,13 +194,14 @@ def zone(job: Job) -> str:
 
 
 def where(job: Job) -> str:
-    """The tags of a job, or EVERY_AGENT. A monitor runs on no machine. A terminal gets words for built-in tags."""
+    """Where a job runs. A terminal gets the words of the web UI, and a pipe the tags that scripts may match."""
+    if terminal_width():
+        return where_it_runs(job)
     if job.get("on_parent"):
         return f"where {job['parent_jobs'][0]} ran"
-    words = single_machine(job["tags"]) if terminal_width() else ""
-    if job.get("container") and (not job["tags"] or (words and job["tags"] == dict([ONE_TAG]))):
+    if job.get("container") and not job["tags"]:
         return f"where container {job['container']} runs"
-    return "external (monitor)" if is_monitor(job) else words or pairs(job["tags"]) or EVERY_AGENT
+    return "external (monitor)" if is_monitor(job) else pairs(job["tags"]) or EVERY_AGENT
 
 
 def is_monitor(job: Job) -> bool:

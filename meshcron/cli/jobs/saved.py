@@ -11,7 +11,7 @@ from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import Failure
 from meshcron.cli.base.screen import Screen, listed, pairs, terminal_width
 from meshcron.cli.base.times import local_zone
-from meshcron.cli.jobs.jobs import EVERY_AGENT, Job, is_monitor, when_it_runs, where
+from meshcron.cli.jobs.jobs import Job, is_monitor, when_it_runs, where
 from meshcron.cli.jobs.shell_paths import data_paths
 from meshcron.cli.jobs.typed_schedule import parse_job, shows_local_time, spoken
 from meshcron.cli.status.standalone import note_text, notes_of
@@ -24,6 +24,7 @@ from meshcron.domain.model import (
     lowest_count,
     without_counts,
 )
+from meshcron.domain.tag_words import ALL_MACHINES
 from meshcron.errors import InvalidSchedule
 from meshcron.formats.api_constants import MANUALLY
 from meshcron.text import durations, invisible
@@ -52,7 +53,9 @@ def print_saved(screen: Screen, verb: str, job: Job, holds_from: str = "") -> No
         screen.line(f"Runs on {_machines(job)}" + (", disabled" if job["disabled"] else ""))
     else:
         option = "--on NAME" if job.get("standalone") else "--one"
-        place = _machines(job) + (f" (use {option} for a single machine)" if where(job) == EVERY_AGENT else "")
+        place = _machines(job)
+        if place == ALL_MACHINES:
+            place += f" (use {option} for a single machine)"
         state = "disabled" if job["disabled"] else f"next {screen.when(job['next'])}"
         since = f"; the change takes effect at {screen.when(holds_from)}" if holds_from not in {"", job["next"]} else ""
         screen.line(f'{verb} job "{job["name"]}": {_when(screen, job)}')
@@ -103,7 +106,7 @@ def _machines(job: Job) -> str:
     if HOST_TAG in tags and terminal_width():
         return where(job)
     if not count:
-        return f"machines with {where(job)}" if tags else "all machines"
+        return f"machines with {pairs(tags)}" if tags else ALL_MACHINES
     machines = "one machine" if count == 1 else f"{count} machines"
     return machines if tags == {OS_TAG: "linux"} else f"{machines} with {pairs(tags)}"  # --one adds that tag
 

@@ -51,7 +51,7 @@ MACHINE_OFFLINE = "machine offline"
 """On a terminal, the state of a run whose machine went offline while it was running."""
 
 TITLES = ("WHEN", "JOB", "AGENT", "STATE", "EXIT", "TOOK", "BY", "ID", "REASON")
-LAYOUT = Layout(optional=("BY", "ID", "TOOK"), detail="REASON")
+LAYOUT = Layout(extra=("BY", "ID"), optional=("TOOK",), detail="REASON")
 
 SHOWN = 20
 """The default number of rows in `history`."""

@@ -7,11 +7,10 @@ from collections.abc import Collection, Sequence
 from msgspec.structs import replace
 
 from meshcron.domain.model import FACT_PREFIX, Job, lowest_count, without_counts
-from meshcron.domain.tag_words import machine_of
+from meshcron.domain.tag_words import count_in_words, machine_of, machines_column, tags_in_words
 from meshcron.service.cluster_views import ALIVE, FAILED, MemberView, fitting
 
 HOST = f"{FACT_PREFIX}host"
-SYSTEM = f"{FACT_PREFIX}os"
 
 NAMED_MAX = 4
 """A sentence names at most this many machines. For more, it gives their number."""
@@ -19,16 +18,8 @@ NAMED_MAX = 4
 
 def wanted(job: Job) -> str:
     """For a column: `role=web`, `one of role=db`, `all machines`."""
-    if job.is_monitor:
-        return "external"
-    if job.on_parent and job.parent_jobs:
-        return f"where {job.parent_jobs[0]} ran"
-    tags, count = tags_text(job), lowest_count(job.tags)
-    if job.container:
-        return f"container {job.container} on {tags}" if tags else f"container {job.container}"
-    if tags:
-        return f"{_some(count)} of {tags}" if count else tags
-    return f"any {_some(count)}" if count else "all machines"
+    parent = job.parent_jobs[0] if job.on_parent and job.parent_jobs else ""
+    return machines_column(job.tags or {}, is_monitor=job.is_monitor, on_parent=parent, container=job.container)
 
 
 def available(members: Sequence[MemberView], *, is_standalone: bool = False) -> list[MemberView]:
@@ -55,7 +46,7 @@ def found(job: Job, members: Sequence[MemberView]) -> str:
     if job.container and len(fit) > 1:
         return f"on whichever of {names} has the container"
     if count and count < len(fit):
-        return f"on {_some(count)} of {names}"
+        return f"on {count_in_words(count)} of {names}"
     return f"on all {alive} machines" if len(fit) == alive > 1 else f"on {names}"
 
 
@@ -76,8 +67,7 @@ def named(machines: Collection[str]) -> str:
 
 def tags_text(job: Job) -> str:
     """The job's tags as text, without the operating system tag, which only means "any machine"."""
-    tags = without_counts(job.tags)
-    return " ".join(value if key == HOST else f"{key}={value}" for key, value in tags.items() if key != SYSTEM)
+    return tags_in_words(job.tags)
 
 
 def tag_label(tag: str) -> str:
@@ -90,7 +80,3 @@ def paused(tag: str) -> str:
     if machine := machine_of(tag):
         return f"{machine} is paused"
     return f"Machines with {tag} are paused" if tag else "All schedules are paused"
-
-
-def _some(count: int) -> str:
-    return "one" if count == 1 else str(count)

@@ -7,7 +7,8 @@ import re
 import pytest
 
 from meshcron.cli.status.state import FILTERS
-from meshcron.domain.model import HOST_TAG, on_one_agent
+from meshcron.domain.model import HOST_TAG, Job, on_one_agent
+from meshcron.web.widgets import where
 from tests.unit.cli.conftest import COLUMNS, Reply, make_execution, make_job, make_member
 
 
@@ -85,14 +86,44 @@ def test_the_help_of_ls_names_every_status(terminal):
         ({"tags": on_one_agent({HOST_TAG: "nas"}, [])}, "nas"),
         ({"tags": {HOST_TAG: "nas", "role": "db"}}, "nas with role=db"),
         ({"tags": on_one_agent({}, ["linux"])}, "any one"),
-        ({"tags": on_one_agent({}, ["linux"]), "container": "db"}, "where container db runs"),
-        ({"tags": {"meshcron.os": "linux"}}, "meshcron.os=linux"),
+        pytest.param(
+            {"tags": on_one_agent({}, ["linux"]), "container": "db"},
+            "container db",
+            id="fields4-where container db runs",
+        ),
+        pytest.param({"tags": {"meshcron.os": "linux"}}, "all machines", id="fields5-meshcron.os=linux"),
     ],
 )
 def test_ls_describes_built_in_tags_in_plain_language(terminal, cli, agent, fields, expected):
     agent.jobs["a"] = make_job("a", **fields)
     assert terminal("ls", columns=200).splitlines()[1].endswith(f"  {expected}")
     assert all(f"{key}={value}" in cli("ls").stdout for key, value in fields["tags"].items())
+
+
+@pytest.mark.parametrize(
+    ("fields", "words", "piped"),
+    [
+        ({}, "all machines", "every agent"),
+        ({"tags": {"role": "db:1"}}, "one of role=db", "role=db:1"),
+        ({"tags": {"site": "a", "role": "web:2"}}, "2 of role=web site=a", "role=web:2, site=a"),
+        ({"tags": {"meshcron.os": "linux:2"}}, "any 2", "meshcron.os=linux:2"),
+        ({"tags": {"meshcron.os": "freebsd"}}, "meshcron.os=freebsd", "meshcron.os=freebsd"),
+        ({"tags": {HOST_TAG: "nas:1"}}, "nas", "meshcron.host=nas:1"),
+        ({"tags": {HOST_TAG: "nas"}, "container": "db"}, "container db on nas", "meshcron.host=nas"),
+        ({"container": "db"}, "container db", "where container db runs"),
+        ({"parent_jobs": ("dump",), "on_parent": True}, "where dump ran", "where dump ran"),
+    ],
+)
+def test_ls_and_the_web_ui_name_the_machines_alike(terminal, cli, agent, fields, words, piped):
+    agent.jobs["a"] = make_job("a", **fields)
+    assert where.wanted(Job(name="a", schedule="@daily", **fields)) == words
+    assert terminal("ls", columns=200).endswith(f"  {words}\n")
+    assert cli("ls").stdout.endswith(f"  {piped}\n")
+
+
+def test_add_suggests_a_single_machine_only_for_a_job_without_tags(terminal):
+    assert "Runs on all machines (use --one" in terminal("add", "a", "@hourly", "--all", "--", "true")
+    assert "Runs on machines with role=db, next" in terminal(*"add b @hourly --all --tag role=db -- true".split())
 
 
 @pytest.mark.parametrize("columns", [80, 100])

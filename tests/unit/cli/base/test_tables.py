@@ -80,13 +80,22 @@ def test_skip_reasons_are_reworded_on_a_terminal_but_printed_as_stored_in_a_pipe
 
 def test_ls_wraps_and_hides_columns_to_fit_80_columns(terminal, cluster):
     assert terminal(80, "ls").splitlines() == [
-        "NAME             SCHEDULE    STATE                 NEXT    LAST RUN  MACHINES",
-        "postgres-backup  0 3 * * *   failed                in 18h  1m ago    role=db:1",
-        "report           0 3 * * *   waiting: the lock     in 18h  -         role=db:1",
-        '                             "database" is held',
-        "                             by postgres-backup",
-        "sync             @every 10s  success               in 5s   1m ago    every agent",
-        "Hidden columns: ZONE, OK, FAILED. Add --wide to show them.",
+        "NAME             SCHEDULE    STATE                        NEXT    MACHINES",
+        "postgres-backup  0 3 * * *   failed                       in 18h  one of role=db",
+        "report           0 3 * * *   waiting: the lock            in 18h  one of role=db",
+        '                             "database" is held by',
+        "                             postgres-backup",
+        "sync             @every 10s  success                      in 5s   all machines",
+        "Hidden columns: LAST RUN. Add --wide to show them.",
+    ]
+
+
+def test_ls_with_short_names_fits_80_columns_without_a_footer(terminal, cluster):
+    cluster.jobs = {"dump": cluster.jobs["postgres-backup"] | {"name": "dump"}, "sync": cluster.jobs["sync"]}
+    assert terminal(80, "ls").splitlines() == [
+        "NAME  SCHEDULE    ZONE           STATE    NEXT    LAST RUN  MACHINES",
+        "dump  0 3 * * *   Europe/Berlin  failed   in 18h  1m ago    one of role=db",
+        "sync  @every 10s  -              success  in 5s   1m ago    all machines",
     ]
 
 
@@ -98,7 +107,6 @@ def test_history_wraps_and_hides_columns_to_fit_80_columns(terminal, cluster):
         '  rsync: write failed on "/srv/backup/2027/database.dump": No space left on',
         "  device (28)",
         "Jan 15 07:59:00Z  sync             web1     success     0  1.5s",
-        "Hidden columns: TRIGGER, ID. Add --wide to show them.",
     ]
 
 
