@@ -187,5 +187,5 @@ def _from_flags(flags: Mapping[str, object]) -> Iterator[tuple[str, Setting]]:
 
 def _refuse_unknown(name: str, known: Collection[str], place: str) -> None:
     if name not in known:
-        hint = values.nearest(name.partition(".")[0], known) or "`meshcron up --help` lists all keys"
+        hint = values.nearest(name.partition(".")[0], known) or "`meshcron up --help-all` lists all keys"
         raise InvalidRequest(place, "there is no such key", hint)

@@ -91,3 +91,10 @@ class LongHelp(click.Command):
             if row := option.get_help_record(ctx):
                 sections.setdefault(title, []).append(row)
         return sections
+
+
+class FlatLongHelp(LongHelp):
+    """A `LongHelp` whose complete help is click's own: one list of options, without examples."""
+
+    def _format_all(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        click.Command.format_help(self, ctx, formatter)

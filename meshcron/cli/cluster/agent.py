@@ -11,6 +11,7 @@ import click
 
 from meshcron import config_loader, systemd
 from meshcron.cli.base.failures import USAGE, Failure, from_error
+from meshcron.cli.base.long_help import FlatLongHelp
 from meshcron.cli.base.options import with_screen
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.cluster import shipped
@@ -20,6 +21,24 @@ from meshcron.errors import MeshcronError, WrongConfiguration
 
 RECOVER_KEYS = [*"config data_dir name key_file join no_mdns mdns_interface log_level log_format".split(), *ETCD_KEYS]
 """The keys that an offline recovery reads: the data directory, discovery, logging, and etcd."""
+
+EXAMPLES = """\
+meshcron up                                  # run an agent in the foreground
+MESHCRON_KEY=KEY meshcron up --tag role=db   # join the cluster with this key
+meshcron up --http 0.0.0.0:8080              # open the API to the network
+"""
+
+COMMON = {
+    "--http": f"API and web UI address (default: {KEYS['http'].written_default}).",
+    "--name": "Name of this machine (default: the host name).",
+    "--tag": "Tag by which jobs select this machine (repeatable).",
+    "--key-file": "File with the key of the cluster to join.",
+    "--join": "A machine to join, for networks without multicast.",
+    "--sometimes-offline": "This machine is often offline, like a laptop.",
+    "--data-dir": "Data directory.",
+    "--config": "Configuration file.",
+}
+"""The options that the help of `up` shows on a terminal."""
 
 
 def option(key: Key) -> click.Option:
@@ -43,7 +62,12 @@ def _with_keys(command: click.Command, keys: Iterable[Key]) -> click.Command:
     return command
 
 
-@click.command(epilog="Options are also configuration keys (gate_port) and environment variables (MESHCRON_GATE_PORT).")
+@click.command(
+    cls=FlatLongHelp,
+    examples=EXAMPLES,
+    common=COMMON,
+    epilog="Options are also configuration keys (gate_port) and environment variables (MESHCRON_GATE_PORT).",
+)
 @click.option("--print-unit", is_flag=True, help="Print a systemd unit for this command line, and exit.")
 @click.option("--print-config", is_flag=True, help="Print the default configuration file, and exit.")
 @click.pass_context

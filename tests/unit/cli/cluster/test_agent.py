@@ -59,6 +59,17 @@ def test_up_has_a_flag_for_every_config_key(cli: Any) -> None:
     assert [key.flag for key in KEYS.values() if key.flag not in text] == []
 
 
+def test_the_help_of_up_is_one_screen_on_a_terminal_and_one_list_in_a_pipe(terminal: Any, cli: Any) -> None:
+    lines = terminal("up", "--help").splitlines()
+    assert len(lines) < 24
+    assert max(map(len, lines)) <= 80
+    assert lines[lines.index("Common options:") + 1].startswith("  --http ")
+    assert lines[-1] == "For all options: meshcron up --help-all"
+    piped = cli("up", "--help").stdout
+    assert terminal("up", "--help-all") == piped
+    assert ("Examples:" in piped, "MESHCRON_GATE_PORT" in piped) == (False, True)
+
+
 def test_flags_of_the_up_command_reach_the_agent_configuration(cli: Any, main: FakeDaemon, tmp_path: Path) -> None:
     """The cases are string, number, repeated and boolean flags."""
     result = cli(
