@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, Literal, NamedTuple
 from urllib.parse import urlsplit
 
-from meshcron.domain.constants import ROLES, Role
+from meshcron.domain.constants import GATE_PORT, ROLES, Role
 from meshcron.errors import InvalidRequest
 from meshcron.text import etcd_url, values
 from meshcron.text.etcd_url import EtcdUrl
@@ -24,9 +24,6 @@ DEFAULT_FILE = Path("/etc/meshcron/meshcron.toml")
 
 ROOT_DATA_DIR = Path("/var/lib/meshcron")
 """The data directory of an agent that runs as root (FHS 3.0, 5.8)."""
-
-GATE_PORT = 8946
-"""The default of `gate_port`, also used for a `join` address without a port."""
 
 HORIZON_US_MIN = 1_500_000
 """Lower limit of `horizon`. Runs are scheduled ahead so that they survive a leader failover, which may take 1.3 s."""

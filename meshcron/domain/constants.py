@@ -67,3 +67,6 @@ STOPPED_EXIT_CODES = frozenset({124, *range(129, 160)})
 SHELL_START_ERRORS = frozenset({126, 127})
 ENGINE_START_ERRORS = SHELL_START_ERRORS | {125, 128}
 """The exit codes with which a shell, and Docker or Podman, report that they cannot start a command."""
+
+GATE_PORT = 8946
+"""The default of `gate_port`, also used for a `join` address without a port."""

@@ -102,5 +102,7 @@ def test_a_blocked_invitation_names_the_other_machine_and_all_its_ports(lan, tmp
     output = python(lan, second, "-c", SHORT_JOIN, "join", code, "--data-dir", tmp_path / "new")
     assert "no agent responds at 192.168.7.1:8946;" in output
     assert "TCP ports 8946, 8947 and 8948" in output
+    assert "behind NAT" in output
+    assert "networks.md" in output
     wait_for(lambda: "another cluster is on this network" in second.log, "the warning")
     assert "(at 192.168.7.1)" in second.log

@@ -12,7 +12,9 @@ from meshcron.cli.base.failures import JOB_FAILED, NOT_FOUND, USAGE, ApiFailure,
 from meshcron.cli.base.groups import Group
 from meshcron.cli.base.options import filled, needs_newer_leader, with_client, with_optional_client, with_screen
 from meshcron.cli.base.screen import Screen
-from meshcron.formats.invitation_code import COMMAND
+from meshcron.domain.voter_ports import three_ports
+from meshcron.errors import InvalidRequest
+from meshcron.formats.invitation_code import COMMAND, parse_code
 
 Invitation = dict[str, Any]
 """An invitation as the API returns it."""
@@ -43,6 +45,7 @@ def invite(
         raise Failure(f'{lost}; run "meshcron invite rm {created["id"]}", then invite again', JOB_FAILED)
     machines = "one machine" if created["uses"] == 1 else f"{created['uses']} machines"
     screen.hint(f"Invitation {created['id']} admits {machines} until {screen.when(created['expires_at'])}.")
+    _name_ports(screen, created["code"])
     if "prerequisite" in created:
         screen.note(created["prerequisite"])
     screen.hint("Keep it secret. If the new machine has meshcron, run this there as root:")
@@ -50,6 +53,16 @@ def invite(
     for place, installer in INSTALLERS.items():
         screen.hint(f"Or in {place}:")
         screen.hint(f"sudo {installer} --invite {created['code']}")
+
+
+def _name_ports(screen: Screen, code: str) -> None:
+    """Say which ports must be open, because no machine of the cluster can test that from outside."""
+    try:
+        gates = parse_code(code).gates
+    except InvalidRequest:  # a newer leader may use another format, and its code must still be printed
+        return
+    leader, _ = gates[0]
+    screen.hint(f"The new machine must reach {leader} and any other voter on {three_ports(gates)}.")
 
 
 @invite.command("ls")

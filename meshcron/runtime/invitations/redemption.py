@@ -7,8 +7,8 @@ import time
 from collections.abc import Collection, Iterable
 from contextlib import closing
 
-from meshcron.config import GATE_PORT
-from meshcron.domain.diagnosis import SLOW_LINK_REMEDY, tcp_ports
+from meshcron.domain.diagnosis import SLOW_LINK_REMEDY
+from meshcron.domain.voter_ports import three_ports
 from meshcron.errors import StartRefused
 from meshcron.formats.invitation_code import InvitationCode
 from meshcron.formats.messages import ADDRESSES_MAX, Granted, Message, Redeem, RedeemPending, Refused
@@ -35,10 +35,10 @@ LOOK_SECONDS = 0.02
 GATES_MAX = 3 * ADDRESSES_MAX
 """Maximum number of addresses to contact: those in the invitation code, plus those of two leaders."""
 
-DEFAULT_PORTS = range(GATE_PORT, GATE_PORT + 3)
-"""The defaults of the three ports are consecutive. An invitation contains only the join port."""
-
-PORTS_OPEN = f"no firewall blocks any of its three ports (by default, {tcp_ports(DEFAULT_PORTS)})"
+NAT_REMEDY = (
+    'If that machine is behind NAT, forward its ports, set "advertise" there, and create a new invitation '
+    "(see networks.md in the manual)"
+)
 
 
 class Redemption:
@@ -118,13 +118,14 @@ class Redemption:
         slow = self._client.timed_out
         if slow and (self._leader is None or self._leader & slow):
             return f"the handshake with the agent at {_listed(slow)} timed out; {SLOW_LINK_REMEDY}, {again}"
+        ports_open = f"no firewall blocks any of its {three_ports(self._leader or self.gates)}"
         if self._leader is None:
             where = _listed(self._without_shared(self.gates))
-            return f"no agent responds at {where}; check that it is running and {PORTS_OPEN}, {again}"
+            return f"no agent responds at {where}; check that it is running and {ports_open}, {again}. {NAT_REMEDY}"
         if self._leader:
             where = _listed(self._without_shared(self._leader))
-            remedy = f'check that {PORTS_OPEN}, run "meshcron doctor" there'
-            return f"the leader at {where} did not confirm the invitation; {remedy}, {again}"
+            remedy = f'check that {ports_open}, run "meshcron doctor" there'
+            return f"the leader at {where} did not confirm the invitation; {remedy}, {again}. {NAT_REMEDY}"
         return f'the cluster has no leader; run "meshcron status" on one of its machines, {again}'
 
 

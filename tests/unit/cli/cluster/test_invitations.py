@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
+from meshcron.formats.invitation_code import InvitationCode
 from tests.unit.cli.conftest import Reply
 
 PATH = "/v1/invitations"
@@ -24,6 +27,25 @@ def test_invite_prints_only_the_install_command_on_stdout(cli: Any, agent: Any) 
     commands = [line for line in result.stderr.splitlines() if "mi1-abc" in line]
     assert commands == ["sudo scripts/install --invite mi1-abc", "sudo ./meshcron install --invite mi1-abc"]
     assert agent.requests[-1].body == {"uses": 2, "expires_in": "10m"}
+
+
+@pytest.mark.parametrize(
+    ("join_ports", "expected"),
+    [
+        ([8946], "by default, TCP ports 8946, 8947 and 8948"),
+        ([8946, 8946, 8946], "by default, TCP ports 8946, 8947 and 8948"),
+        ([9001], "TCP port 9001 for joining, and the configured mesh_port and pub_port"),
+        ([9001, 8946], "TCP ports 8946 and 9001 for joining, and the configured mesh_port and pub_port"),
+    ],
+    ids=["one voter", "three voters", "another port", "different ports"],
+)
+def test_invite_names_the_ports_to_open_on_stderr(cli: Any, agent: Any, join_ports: list[int], expected: str) -> None:
+    gates = tuple((f"192.0.2.{number}", port) for number, port in enumerate(join_ports, 1))
+    code = InvitationCode(gate_key=bytes(32), secret=bytes(16), cluster_tag=bytes(4), gates=gates).text
+    agent.will_respond("POST", PATH, Reply(201, INVITATION | {"code": code}))
+    result = cli("invite")
+    assert result.stdout == f"meshcron install --invite {code}\n"
+    assert f"The new machine must reach 192.0.2.1 and any other voter on three ports ({expected}).\n" in result.stderr
 
 
 def test_invite_fails_if_the_response_has_no_code(cli: Any, agent: Any) -> None:
