@@ -12,6 +12,9 @@ TRY_DOCTOR = "Try: meshcron doctor"
 BROKEN_LINK = "these voters have no connection with each other"
 """While a warning begins with this, counting voters does not show which failures the cluster survives."""
 
+SEARCHING = "this agent is looking for"
+"""In every version, `why_no_writes` begins with this while no member has admitted or refused the agent."""
+
 SLOW_LINK_REMEDY = 'on a slow link, set timing = "slow" on every machine'
 
 QUOTA_WARNING_PERCENT = 70

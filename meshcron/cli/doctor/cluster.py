@@ -10,7 +10,7 @@ from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.screen import listed
 from meshcron.cli.cluster.cluster import two_machines_warning
 from meshcron.cli.doctor.findings import Finding, counted, from_text, from_warnings, without_own_name
-from meshcron.cli.doctor.network import others
+from meshcron.cli.doctor.network import others, remedy_for_unheard_voters
 from meshcron.domain.backups import BACKUP_AGE_US_MAX
 from meshcron.domain.diagnosis import BROKEN_LINK, Diagnosis, EtcdHealth, MachineReport
 from meshcron.domain.notices import SWITCHED_OFF_VOTERS
@@ -116,6 +116,8 @@ def check_quorum(report: Diagnosis, *, has_other_problem: bool) -> Iterator[Find
         otherwise = "check again in a few seconds" if on_etcd else "start the other machines"
         first = "fix the problems above first" if has_other_problem else otherwise
         remedy = f"{first}; {see_log()} of the agent"
+        if not on_etcd and (if_running := remedy_for_unheard_voters(report)):
+            remedy += f". {if_running}"
         if not on_etcd and any(one.voter and not (one.online or one.sometimes_offline) for one in report.machines):
             remedy += f". {SWITCHED_OFF_VOTERS}"
         yield Finding("quorum", "problem", f"not ready: {without_own_name(report.why_no_writes)}", remedy)

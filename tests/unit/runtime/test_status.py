@@ -145,6 +145,7 @@ def test_a_restarted_member_without_the_log_reports_that_it_is_looking_for_its_c
     assert why.startswith(
         "this agent is looking for the cluster that it was a member of; if that cluster is permanently gone"
     )
+    assert why.endswith("Try: meshcron doctor")
 
 
 def test_the_member_view_has_the_role_tags_and_load_of_the_agent() -> None:

@@ -85,6 +85,41 @@ def test_closed_ports_are_a_problem_only_for_a_voter_or_on_the_way_to_a_voter(ch
     assert [one.status for one in network.check_ports(with_peer(outbound=BLOCKED, **changes), None)] == statuses
 
 
+WORKER = replace(OWN, voter=False, leader=False, can_vote=False)
+LAST_LEADER = replace(PEER, voter=True, leader=True, online=False, clock_ahead_ms=None, outbound=BLOCKED, inbound=())
+
+
+@pytest.mark.parametrize(
+    ("changes", "cause"),
+    [
+        pytest.param({}, "That machine is offline, or", id="switched off"),
+        pytest.param({"outbound": ports("refused", "refused", "refused")}, "Its agent is stopped, or", id="stopped"),
+        pytest.param({"online": True}, "That agent is running, so", id="still leading"),
+    ],
+)
+def test_doctor_says_that_the_last_leader_is_running_only_while_it_is_online(changes, cause):
+    report = replace(ALONE, machines=(WORKER, replace(LAST_LEADER, **changes)))
+    assert next(network.check_ports(report, None)).message.endswith(f"{cause} a firewall blocks the connection")
+
+
+@pytest.mark.parametrize(
+    ("why", "voter", "expected"),
+    [
+        pytest.param("no majority", LAST_LEADER, ["join"], id="nothing at the last address"),
+        pytest.param("no majority", replace(LAST_LEADER, outbound=()), ["join", "timing"], id="restarted standby"),
+        pytest.param("this agent is looking for the cluster", None, ["join", "timing"], id="restarted worker"),
+        pytest.param("this agent is looking for a cluster", None, ["join", "timing"], id="new machine"),
+        pytest.param("a member refuses this agent", None, [], id="refused"),
+        pytest.param("no leader at the moment", replace(PEER, voter=True), [], id="election"),
+        pytest.param("", LAST_LEADER, [], id="ready"),
+    ],
+)
+def test_doctor_names_the_settings_that_reach_a_moved_or_distant_voter(why, voter, expected):
+    report = replace(ALONE, why_no_writes=why, machines=(WORKER, voter) if voter else ())
+    (finding,) = cluster.check_quorum(report, has_other_problem=False)
+    assert [key for key in ("join", "timing") if f"set {key} = " in finding.remedy] == expected
+
+
 def test_doctor_finds_nothing_wrong_on_a_machine_behind_nat():
     own = replace(OWN, voter=False, leader=False, closed=True)
     other = MachineReport(id="3", name="three", closed=True, outbound=ports("wrong_key", "wrong_key", "wrong_key"))
