@@ -10,6 +10,7 @@ from meshcron.config import Config
 from meshcron.config_loader import this_machine
 from meshcron.core.settings import Settings
 from meshcron.core.timing import LAN, SLOW
+from meshcron.daemon.hosts_file import full_names
 from meshcron.domain.model import FORGET_AFTER_TAG, Token
 from meshcron.domain.notices import SOMETIMES_OFFLINE
 from meshcron.formats.messages import Endpoint
@@ -144,7 +145,10 @@ def machine_names(name: str) -> set[str]:
 def api_names(config: Config) -> set[str]:
     """Return the host names and addresses of this agent's API, excluding the host of `public_url`."""
     names = {"localhost", "127.0.0.1", "::1", config.http.host, config.advertise, *config.api_names}
-    return (names | machine_names(config.name) | machine_names(this_machine().host_name)) - EVERY_ADDRESS
+    host_name = this_machine().host_name
+    names |= machine_names(config.name) | machine_names(host_name)
+    names |= full_names(host_name) - {config.public_host}
+    return names - EVERY_ADDRESS
 
 
 def api_settings(
