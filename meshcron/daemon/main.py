@@ -24,6 +24,7 @@ from meshcron.core.events import Found, PageShared, Stopping, TagsChanged
 from meshcron.daemon import etcd_wiring, wiring
 from meshcron.daemon.assembly import Context, Parts, build
 from meshcron.daemon.checks import Rejoin, open_database, remember_volume, wait_for_volume
+from meshcron.daemon.first_start import next_steps
 from meshcron.daemon.keys import Keys, existing_key
 from meshcron.daemon.rpc import RpcRouter
 from meshcron.daemon.services import start_services
@@ -32,8 +33,9 @@ from meshcron.errors import PortInUse, StartRefused
 from meshcron.net.throttled_log import ThrottledLog
 from meshcron.runtime.absent_addresses import watch_addresses
 from meshcron.runtime.agent_file import prepare, update_config, withdraw
+from meshcron.runtime.credentials import has_had_a_key
 from meshcron.runtime.driver import monotonic_seconds, wall_clock_us
-from meshcron.runtime.logs import configure_logs, print_line
+from meshcron.runtime.logs import configure_logs, print_line, to_terminal
 from meshcron.runtime.notify.disk_alert import DiskAlert
 from meshcron.runtime.processes.host.agent_limits import open_standard_streams, raise_limit, share
 from meshcron.runtime.processes.host.disk import DataDisk
@@ -127,6 +129,7 @@ class AgentProcess:
         self._shutdown: Shutdown
         self._started_wall_us = wall_clock_us()
         self._ping_sockets: Sequence[socket.socket] = ()
+        self._is_first_start = False
 
     @property
     def config(self) -> Config:
@@ -144,6 +147,7 @@ class AgentProcess:
         signal.pthread_sigmask(signal.SIG_UNBLOCK, HANG_UP)  # a pending SIGHUP is delivered now
         try:
             self._store.directory.lock()
+            self._is_first_start = not has_had_a_key(self._data_dir)
             found = existing_key(config)
             secured = tls(config.tls_cert, config.tls_key) if config.tls_cert else None
             sockets = listen(config.http)
@@ -274,6 +278,8 @@ class AgentProcess:
             print_line(f"meshcron: ready at {url}/v1/ (agent {self._config.name}, data in {self._data_dir})")
             if keys.invitation:
                 print_line(keys.invitation)
+            if self._is_first_start and to_terminal():
+                print_line("\n".join(next_steps(self._config, port)))
             reachable(show)  # last, so that the start is complete when agent.json appears
         gc.freeze()  # a garbage collection over 5,000 jobs would block the loop for 50 ms
         code = await self._shutdown.code()

@@ -14,7 +14,7 @@ OFFSET = "X-Meshcron-Offset"
 TAIL_OF = "X-Meshcron-Tail-Of"
 """The response header with the size of the whole output in bytes, if only its stored end is available."""
 
-HOW_TO_GET_TOKEN = "create a token for all agents with: meshcron token add NAME --role ROLE"  # noqa: S105 - no secret
+HOW_TO_GET_TOKEN = "create a token for all agents with: meshcron token add NAME --role editor"  # noqa: S105 - no secret
 """The remedy for a missing or rejected token. An agent's own token is valid only on that agent."""
 
 UNIX_USER = "X-Meshcron-Unix-User"

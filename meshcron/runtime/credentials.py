@@ -64,7 +64,7 @@ def refuse_new_key(data_dir: Path, *, joins: bool) -> None:
     """
     if joins:
         why = "`join` names a cluster, but the cluster key is missing"
-    elif _has_had_a_key(data_dir):
+    elif has_had_a_key(data_dir):
         why = f"{data_dir} belongs to a member of a cluster, but the cluster key is missing"
     else:
         return
@@ -74,7 +74,7 @@ def refuse_new_key(data_dir: Path, *, joins: bool) -> None:
     )
 
 
-def _has_had_a_key(data_dir: Path) -> bool:
+def has_had_a_key(data_dir: Path) -> bool:
     """Whether an agent has run in this data directory with a cluster key before.
 
     The evidence is the local token, which is created once the agent has a key. Replacing the node ID removes that token

@@ -120,7 +120,8 @@ class Authenticator:
             return self._signed_in(session, via or remote_ip)
         if authorization is None:
             raise Unauthenticated(
-                f"no token: send Authorization: Bearer, or the token as Basic password; {HOW_TO_GET_TOKEN}"
+                "no token: send Authorization: Bearer, or the token as Basic password. On the agent's machine, "
+                f"`meshcron token netrc` prints a .netrc file for curl -n; or {HOW_TO_GET_TOKEN}"
             )
         digest = token_hash(secret_of(authorization))
         address = via or _throttle_key(remote_ip)

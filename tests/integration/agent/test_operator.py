@@ -17,6 +17,9 @@ import pytest
 from tests.integration.agent.real_agent import LOOPBACK, READY_SECONDS, RealAgent, environment, refusal, wait_for
 from tests.terminals import drain
 
+NEXT_STEPS = ("meshcron ui", "meshcron token netrc", "--http")
+"""What only a first start on a terminal names."""
+
 
 @pytest.fixture
 def stopped(tmp_path: Path) -> Iterator[RealAgent]:
@@ -154,7 +157,10 @@ def test_the_first_start_on_a_terminal_prints_the_command_to_add_a_machine(stopp
     printed = on_a_terminal(stopped)
     key = (stopped.directory / "cluster.key").read_text().strip()
     assert f"on another machine: MESHCRON_KEY={key} meshcron up" in printed
-    assert "another machine" not in on_a_terminal(stopped)
+    assert printed.startswith("meshcron: ready at ")
+    assert [step for step in NEXT_STEPS if step not in printed] == []
+    (second_start,) = on_a_terminal(stopped).splitlines()
+    assert second_start.startswith("meshcron: ready at ")
     assert "mk1-" not in stopped.log
 
 
@@ -177,6 +183,7 @@ def test_the_cluster_key_is_not_printed_when_stdout_is_a_file(stopped: RealAgent
     stopped.start()
     assert f"meshcron invite --data-dir {stopped.directory}" in stopped.log
     assert (stopped.directory / "cluster.key").read_text().strip() not in stopped.log
+    assert [step for step in NEXT_STEPS if step in stopped.log] == []
 
 
 def test_a_run_without_a_free_slot_is_shown_as_waiting(stopped: RealAgent) -> None:

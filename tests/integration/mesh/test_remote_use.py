@@ -22,7 +22,7 @@ NAMES = ("leader", "follower", "worker")
 ADDRESS = "127.0.0.2"
 """Stands for a LAN address, because an agent listens on it only with the setting `http`."""
 
-REMEDY = "meshcron token add NAME --role ROLE"
+REMEDY = "meshcron token add NAME --role editor"
 
 
 @pytest.fixture(scope="module")

@@ -67,6 +67,12 @@ def test_missing_token_is_refused_but_not_counted_as_a_wrong_guess() -> None:
     assert checker.admit(f"Bearer {SECRETS['viewer']}", LOOPBACK).role == "viewer"
 
 
+def test_a_request_without_a_token_learns_both_ways_to_get_one() -> None:
+    real_role = "|".join(RANKS)
+    with pytest.raises(Unauthenticated, match=rf"meshcron token netrc.*meshcron token add NAME --role ({real_role})$"):
+        authenticator(FakeCluster()).admit(None, LOOPBACK)
+
+
 def test_token_is_refused_from_the_microsecond_of_its_expiry() -> None:
     cluster = FakeCluster()
     cluster.add_token("brief", "s", "viewer", expires_wall_us=NOW_US + 5)
