@@ -16,6 +16,7 @@ from tests.fake_engine import fake_engine
 from tests.integration.agent.commands import cli
 from tests.integration.agent.real_agent import READY_SECONDS, RealAgent, meshcron
 from tests.unit.web.job_form import fields
+from tests.users import OTHER_USER
 
 ON = "--on laptop"
 HERE = {"tags": {"meshcron.host": "laptop"}}
@@ -36,7 +37,7 @@ JOBS = {
     "cannot exclude machines": ("--tag role!=db", {"tags": {"role!": "db"}}),
     "seems to end with a year": ("", {"schedule": "0 9 * * ? *"}),
     "set -e ends": ("--warning-code 24", {"command": "set -e; rsync a b; prune", "warning_exit_codes": [24]}),
-    "needs run_as": ("--user nobody", {"run_as_user": "nobody"}),
+    "needs run_as": (f"--user {OTHER_USER}", {"run_as_user": OTHER_USER}),
 }
 """Maps a phrase of each warning or hint to the options of `add` and the job fields that cause it."""
 

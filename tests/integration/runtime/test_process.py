@@ -26,6 +26,7 @@ from meshcron.runtime.processes.host.table import ProcessStat, Table, children, 
 from meshcron.runtime.processes.output import OutputFile
 from meshcron.runtime.processes.starts import PENDING_SPAWNS_MAX
 from tests.integration.agent.real_agent import until_there
+from tests.users import OTHER_USER
 
 Play = Callable[..., None]
 Stage = Any
@@ -280,7 +281,12 @@ def test_without_a_shell_arguments_are_not_expanded(play: Play) -> None:
         ("echo 'open", {"shell": False}, "quotation"),
         ("  ", {"shell": False}, "empty"),
         ("true", {"run_as_user": "no-such-user"}, "may not run jobs as 'no-such-user'"),
-        ("true", {"run_as_user": "daemon"}, "may not run jobs as 'daemon'"),
+        pytest.param(
+            "true",
+            {"run_as_user": OTHER_USER},
+            f"may not run jobs as '{OTHER_USER}'",
+            id="true-fields16-may not run jobs as 'daemon'",
+        ),
         ("true", {"execution_id": "../x"}, "not an execution id"),
     ],
 )
