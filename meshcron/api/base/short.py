@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from meshcron.domain.excerpts import excerpt_of, last_line
-from meshcron.domain.job_words import what_it_runs
+from meshcron.domain.job_words import what_it_runs, where_it_runs
 from meshcron.domain.reasons import reworded
 from meshcron.domain.results import FAILURES, warning_words
 from meshcron.formats.api_constants import MEMBER_STATES
@@ -35,7 +35,7 @@ def encode(format_: Format, shown: Json) -> bytes:
 
 
 def job(shown: Json) -> list[str]:
-    """Name, status, schedule, next run, and the command or the job's problem. Then the warnings of a write."""
+    """Name, status, schedule, next run, and the command or the job's problem."""
     health = shown.get("health", {})  # a write with an Idempotency-Key has none
     status = health.get("status", EMPTY)
     schedule = shown["schedule"]
@@ -44,8 +44,12 @@ def job(shown: Json) -> list[str]:
     command = printable(_joined(what_it_runs(shown)), COMMAND_CHARS_MAX)
     has_problem = health.get("warning") or "warning_exit_code" in health
     detail = _joined(health["reason"]) if has_problem else command
-    line = f"{shown['name']:18}  {status:8}  {schedule:14}  {_time(shown['next']):20}  {detail}"
-    return [line, *_warnings(shown)]
+    return [f"{shown['name']:18}  {status:8}  {schedule:14}  {_time(shown['next']):20}  {detail}"]
+
+
+def saved_job(shown: Json) -> list[str]:
+    """The line of a job that was created or replaced, where it runs, and the warnings."""
+    return [*job(shown), f"Runs on: {where_it_runs(shown)}", *_warnings(shown)]
 
 
 def toggled_job(shown: Json) -> list[str]:

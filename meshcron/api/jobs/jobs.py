@@ -61,7 +61,7 @@ save_operation = operation(
     RUN_ID,
     body=JobInput,
     statuses=(201,),
-    short=short.job,
+    short=short.saved_job,
 )
 
 

@@ -49,8 +49,8 @@ def rows(done):
 
 def test_a_job_and_its_failure_take_one_line_whatever_their_text(script, agent):
     added = rows(script("job-add", "--short", "a", "@manually", COMMAND))
-    assert added == [["a", "new", "@manually", "-", COMMAND_SHOWN]]
-    assert rows(script("job-list", "--short")) == added
+    assert added == [["a", "new", "@manually", "-", COMMAND_SHOWN], ["Runs on: all machines"]]
+    assert rows(script("job-list", "--short")) == added[:1]
     assert rows(script("executions", "--short", "a")) == []
 
     failed = script("job-run", "--wait", "a")
@@ -66,7 +66,7 @@ def test_a_job_and_its_failure_take_one_line_whatever_their_text(script, agent):
 def test_the_warnings_of_a_job_follow_its_line(script, agent):
     warnings = agent.add("a", tags={"role": "none"})["warnings"]
     added = rows(script("job-add", "--short", "a", "@manually", "true", "role=none"))
-    assert added[1:] == [[f"warning: {text}"] for text in warnings]
+    assert added[1:] == [["Runs on: role=none"], *([f"warning: {text}"] for text in warnings)]
 
 
 def test_an_option_of_an_unquoted_command_is_not_taken_for_ours(script, agent):
