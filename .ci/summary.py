@@ -11,12 +11,18 @@ from __future__ import annotations
 
 import re
 import sys
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from pathlib import Path
 from xml.etree import ElementTree as ET
 
 SLOWEST = 15
+
+DEFAULT_UNIT_TESTS = "default-unit"
+"""The report of the unit tests that a plain `scripts/test` runs."""
+
+EXPENSIVE_SECONDS = 0.5
+"""A test function whose cases take longer together should have the marker `expensive`."""
 
 BACKGROUND = "meanwhile"
 """The lane of the steps that run alongside another lane."""
@@ -44,6 +50,25 @@ def skipped_functions(out: Path) -> list[str]:
     return sorted(found)
 
 
+def print_expensive_defaults(out: Path) -> None:
+    """List the test functions that make a plain `scripts/test` slow. That is no failure, because machines differ."""
+    seconds: defaultdict[str, float] = defaultdict(float)
+    for report, test, case in cases(out):
+        if report == DEFAULT_UNIT_TESTS:
+            function, _, _ = test.partition("[")
+            seconds[function] += float(case.get("time", 0))
+    expensive = [(took, function) for function, took in seconds.items() if took > EXPENSIVE_SECONDS]
+    if expensive:
+        print_slowest(f"expensive tests in the default of scripts/test: {len(expensive)}", expensive)
+
+
+def print_slowest(title: str, durations: list[tuple[float, str]]) -> None:
+    """Print the slowest of these tests below a title."""
+    print("==", title)
+    for duration, test in sorted(durations, reverse=True)[:SLOWEST]:
+        print(f"{duration:6.1f} s  {test}")
+
+
 def main(out: Path, expected: list[str]) -> int:
     """Print the summary, and return the exit code."""
     failures: list[str] = []
@@ -66,9 +91,8 @@ def main(out: Path, expected: list[str]) -> int:
                 failures.append(f"{BAD_OUTCOMES[outcome.tag]} {test}: {message}")
     failures += [f"suite {name}: no test has run" for name in expected if not counts[name]]
 
-    print("== slowest tests")
-    for duration, test in sorted(durations, reverse=True)[:SLOWEST]:
-        print(f"{duration:6.1f} s  {test}")
+    print_expensive_defaults(out)
+    print_slowest("slowest tests", durations)
     print("== tests:", ", ".join(f"{name} {count}" for name, count in counts.items()))
     total = lanes.total() - lanes[BACKGROUND]
     print("== seconds:", ", ".join(f"{lane} {took}" for lane, took in lanes.items()), f"(total {total})")

@@ -88,3 +88,12 @@ def test_a_skipped_test_counts_as_a_failure_until_it_has_run_in_another_suite(tm
     assert skipped == ["tests/test_root.py::TestMounts::test_tmpfs", "tests/test_root.py::test_users"]
     assert "== failures: 1\n" in run("root", *skipped, "-k", "not nobody", ROOT="yes")
     assert run("root", *skipped, ROOT="yes").endswith("== seconds: quick 7, meanwhile 5 (total 7)\n== passed\n")
+
+
+def test_an_expensive_function_is_listed_only_if_it_is_in_the_default(tmp_path):
+    for report, names in {"default-unit": ["many[1]", "many[2]", "cheap"], "quick-cpu": ["b[1]", "b[2]"]}.items():
+        cases = "".join(f'<testcase classname="it" name="{name}" time="0.4"/>' for name in names)
+        (tmp_path / f"{report}.xml").write_text(f"<testsuite>{cases}</testsuite>")
+    code, printed = summary(tmp_path, "quick it 0 7\n", "-k", "good")
+    assert code == 0
+    assert printed.startswith("== expensive tests in the default of scripts/test: 1\n   0.8 s  it::many\n== slowest")

@@ -384,3 +384,26 @@ def test_an_idempotent_write_repeated_after_a_failover_gets_the_same_response(cl
     assert len(cluster.leader.executions("repeated")) == 1
     assert cluster.leader.client("GET", "/v1/jobs/repeated").headers["ETag"] == made.headers["ETag"]
     cluster.leader.call("DELETE", "/v1/jobs/repeated")
+
+
+def test_tags_select_the_same_machines_under_a_new_leader(cluster):
+    """The cluster has two machines with role=web, and the last one has role=db."""
+
+    def machines_that_run(job):
+        leader = cluster.leader
+        run_id = leader.client("POST", f"/v1/jobs/{job}").headers["X-Meshcron-Run"]
+        wait_for(lambda: leader.call("GET", f"/v1/runs/{run_id}/result")["over"], "the end of the run")
+        return sorted(execution["output"].strip() for execution in leader.call("GET", f"/v1/runs/{run_id}"))
+
+    old_leader = cluster.leader
+    expected = {"web": sorted(cluster.names[:-1]), "db": cluster.names[-1:]}
+    for role in expected:
+        old_leader.add(role, "echo $MESHCRON_AGENT", tags={"role": role})
+    assert {role: machines_that_run(role) for role in expected} == expected
+
+    old_leader.kill()
+    until_another_leads(cluster, old_leader.name)
+    cluster.heal()
+    assert {role: machines_that_run(role) for role in expected} == expected
+    for role in expected:
+        cluster.leader.call("DELETE", f"/v1/jobs/{role}")
