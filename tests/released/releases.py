@@ -142,9 +142,21 @@ R_AF91F863 = Release(
 )
 """Version 0.6.0."""
 
-RELEASES = (R_480D0A9, R_8034C91, R_AF03D821, R_4B78B09E, R_47544F77, R_CC49A8D4, R_3BABC4DC, R_AF91F863)
+R_DE51C23F = Release(
+    commit="de51c23f",
+    protocol=10,
+    catalog_modules=R_AF03D821.catalog_modules,
+    restart_at="2027-01-02T19:15:00Z",
+    needs_namespace=True,
+)
+"""Version 0.7.0."""
+
+RELEASES = (R_480D0A9, R_8034C91, R_AF03D821, R_4B78B09E, R_47544F77, R_CC49A8D4, R_3BABC4DC, R_AF91F863, R_DE51C23F)
 
 LAST_RELEASE = RELEASES[-1]
+
+CI_RELEASE = R_AF91F863
+"""The release with which CI runs the long tests. Its older protocol makes them cover a real upgrade."""
 
 OUTDATED = [one for one in RELEASES if one.protocol < UNASKED]
 """The releases that hold the protocol back, and that a cluster of the current build refuses."""
@@ -154,10 +166,11 @@ def releases_since(first: Release) -> tuple[Release, ...]:
     return RELEASES[RELEASES.index(first) :]
 
 
-def last_in_ci(releases: Sequence[Release]) -> pytest.MarkDecorator:
-    """Runs a long test with the last of these releases by default. The cases for the others are marked `named`."""
-    earlier = (pytest.param(one, marks=pytest.mark.named) for one in releases[:-1])
-    return pytest.mark.parametrize("release", [*earlier, releases[-1]], indirect=True, ids=str)
+def long_test_with(releases: Sequence[Release], in_ci: Sequence[Release] = (CI_RELEASE,)) -> pytest.MarkDecorator:
+    """Runs a long test with each of these releases. The cases of those that are not `in_ci` are marked `named`."""
+    assert set(in_ci) <= set(releases), "the test lacks a release that CI must run it with"
+    cases = [pytest.param(one, marks=() if one in in_ci else pytest.mark.named) for one in releases]
+    return pytest.mark.parametrize("release", cases, indirect=True, ids=str)
 
 
 class OldAgent(MeshAgent):

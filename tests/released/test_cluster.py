@@ -16,7 +16,7 @@ from meshcron.domain.constants import SECOND_US
 from meshcron.formats.protocol import JOB_FIELDS
 from tests.integration.agent.real_agent import meshcron, wait_for
 from tests.integration.mesh.real_cluster import FORM_SECONDS, RealCluster, Watch
-from tests.released.releases import R_8034C91, R_AF03D821, RELEASES, OldAgent, Release, last_in_ci
+from tests.released.releases import R_8034C91, R_AF03D821, RELEASES, OldAgent, Release, long_test_with
 
 SOAK_SECONDS = int(os.environ.get("MESHCRON_SOAK_SECONDS", "600"))
 
@@ -117,7 +117,7 @@ def check_no_replica_diverged(cluster: RealCluster) -> None:
 
 
 @pytest.mark.slow
-@last_in_ci(RELEASES)
+@long_test_with(RELEASES)
 def test_old_and_new_agents_work_as_one_cluster_under_either_leader(mixed: RealCluster, release: Release) -> None:
     """The old agent leads first, then it rejoins under a current leader. In both phases, every agent accepts writes.
     No run is missing or doubled, and all agents return the same history."""

@@ -1,4 +1,4 @@
-"""Voters of the last release and of the current build, all with the real timers, go through 20 fail-overs."""
+"""Voters of a recent release and of the current build, all with the real timers, go through 20 fail-overs."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ import pytest
 
 from tests.integration.agent.real_agent import wait_for
 from tests.integration.mesh.real_cluster import FORM_SECONDS, RealCluster, Watch, until_another_leads
-from tests.released.releases import LAST_RELEASE, OldAgent
+from tests.released.releases import CI_RELEASE, OldAgent, releases_since
 
-pytestmark = [pytest.mark.named, pytest.mark.parametrize("release", [LAST_RELEASE], indirect=True, ids=str)]
+pytestmark = [pytest.mark.named, pytest.mark.parametrize("release", releases_since(CI_RELEASE), indirect=True, ids=str)]
 
 KILL, STOP = "kill -9", "SIGSTOP"
 FAULTS = (STOP, KILL, KILL, KILL, STOP, KILL, KILL, STOP, KILL, KILL)

@@ -12,11 +12,11 @@ from meshcron.formats.protocol import UNASKED
 from tests.integration.agent.real_agent import wait_for
 from tests.integration.mesh.real_cluster import FORM_SECONDS, RealCluster
 from tests.ledgers import ETCD
-from tests.released.releases import OUTDATED, R_8034C91, OldAgent, Release, last_in_ci
+from tests.released.releases import OUTDATED, R_8034C91, OldAgent, Release, long_test_with
 
 
 @pytest.mark.slow
-@last_in_ci(OUTDATED)
+@long_test_with(OUTDATED)
 def test_an_agent_with_an_older_protocol_is_refused_and_asked_to_upgrade(
     tmp_path: Path, release: Release, old_build: dict[str, str]
 ) -> None:

@@ -22,7 +22,7 @@ from meshcron.formats import entries
 from meshcron.formats.entries import Entry
 from meshcron.formats.protocol import FIRST, JOB_FIELDS, PROTOCOL_SCHEMA
 from tests.integration.agent.real_agent import environment
-from tests.released.releases import R_3BABC4DC, R_AF03D821, Release, last_in_ci, releases_since
+from tests.released.releases import R_3BABC4DC, R_AF03D821, Release, long_test_with, releases_since
 from tests.released.sample import replay
 from tests.released.scenes import taken_name
 from tests.simulation.combinations import log_at_protocol
@@ -117,7 +117,7 @@ def test_each_log_entry_produces_the_same_rows_as_in_the_release(release: Releas
 
 
 @pytest.mark.slow
-@last_in_ci(releases_since(R_AF03D821))
+@long_test_with(releases_since(R_AF03D821))
 def test_this_build_and_the_release_compute_the_same_rows_for_waiting_runs(release, old_build):
     """Simulated clusters produce logs in which runs wait for conditions, locks, parent jobs and other machines. The
     current build and a released build each apply these logs, and must store the same rows."""

@@ -13,10 +13,13 @@ from typing import Any
 import pytest
 
 from tests.integration.agent.real_agent import RealAgent, until_there, wait_for
-from tests.released.releases import LAST_RELEASE, R_47544F77
+from tests.released.releases import CI_RELEASE, R_47544F77, long_test_with, releases_since
 
 # 0.3.0 cuts a long output differently from later releases.
-pytestmark = [pytest.mark.slow, pytest.mark.parametrize("release", [R_47544F77, LAST_RELEASE], indirect=True, ids=str)]
+pytestmark = [
+    pytest.mark.slow,
+    long_test_with([R_47544F77, *releases_since(CI_RELEASE)], in_ci=[R_47544F77, CI_RELEASE]),
+]
 
 OUTPUT_MAX = 64 * 1024
 

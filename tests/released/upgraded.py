@@ -144,6 +144,16 @@ def assert_ephemeral_job_is_remembered(agent: UpgradedAgent) -> None:
     assert agent.executions("reminder") == []
 
 
+def assert_rounds_are_kept(agent: UpgradedAgent) -> None:
+    """Assert that the children in the data of de51c23f pair their parents as before, and that the times of `dump` have
+    their states. The pairing of `balance` depends on the stored time at which the job was enabled."""
+    pairing = json.loads((agent.unpacked / "pairing.json").read_bytes())
+    assert {name: agent.call("GET", f"/v1/jobs/{name}")["pairing"] for name in pairing} == pairing
+    recorded = json.loads((agent.unpacked / "times.json").read_bytes())
+    times = agent.call("GET", "/v1/jobs/dump/times?since=2026-05-31T00:00:00Z&until=2026-06-04T00:00:00Z")
+    assert known_part(times, recorded) == recorded
+
+
 def device_status(voter: UpgradedAgent, sample: Release) -> int:
     """The HTTP status of a page requested with the cookie of the browser that the release remembered."""
     browser = voter.client
