@@ -56,6 +56,7 @@ from tests.released.sample import (
 )
 from tests.released.scenes import SCENES
 from tests.released.upgraded import claim
+from tests.released.versions import write_schema
 from tests.simulation.combinations import log_at_protocol, whole_log
 from tests.simulation.health_seeds import run_health_seed
 from tests.unit.web.conftest import Browser
@@ -164,6 +165,7 @@ def record(target: Path, work: Path) -> None:
         logs |= {"upgrade": _upgrade(), "home": whole_log(run_health_seed(HEALTH_SEED).leader())}
     logs |= {f"seed {one}": log_at_protocol(one, PROTOCOL) for one in SEEDS}
     write_logs(RELEASE, logs, target)
+    write_schema(RELEASE, target)
 
 
 def _release_build(work: Path) -> dict[str, str]:

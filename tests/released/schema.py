@@ -1,7 +1,7 @@
 """Lists what the log of a build can contain, and the protocol that the build declares for each item.
 
-As a program, it prints that list as JSON. `tests/unit/formats/test_released_protocols.py` runs it with the sources of
-the last release.
+`record.py` stores that list with the samples of a version, and `tests/unit/formats/test_released_protocols.py` compares
+later builds with it. As a program, this module prints the list, so that it can run with the sources of a release.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from msgspec import Struct, structs
 
 from meshcron.domain.notices import Receiver
 from meshcron.formats.entries import Entry
-from meshcron.formats.protocol import FIRST, PROTOCOL_SCHEMA, Change, ProtocolSchema
+from meshcron.formats.protocol import FIRST, PROTOCOL, PROTOCOL_SCHEMA, Change, ProtocolSchema
 
 KINDS = get_args(Entry)
 
@@ -26,6 +26,14 @@ class Item(NamedTuple):
     """The key of the item that contains it, or empty."""
     name: str
     protocol: int
+
+
+class Schema(Struct, frozen=True):
+    """The content of `schema-VERSION.json`."""
+
+    protocol: int
+    """The highest protocol of the build."""
+    items: list[Item]
 
 
 def items(kinds=KINDS, schema: ProtocolSchema = PROTOCOL_SCHEMA, changes: type = Change) -> Iterator[Item]:
@@ -52,5 +60,11 @@ def _fields(annotation: object, parent: str, schema: ProtocolSchema) -> Iterator
             yield from _fields(field.type, key, schema)
 
 
+def as_json() -> str:
+    """The `Schema` of this build, with one item per line."""
+    rows = ",\n".join(json.dumps(item) for item in items())
+    return f'{{"protocol": {PROTOCOL}, "items": [\n{rows}\n]}}\n'
+
+
 if __name__ == "__main__":
-    print(json.dumps(list(items())))
+    print(as_json(), end="")

@@ -24,6 +24,7 @@ from tests.integration.agent.real_agent import wait_for
 from tests.netns.network import enter
 from tests.released.sample import FLAGS, SECRET_OUTPUT, decoded, effects, load, logs_of, sample_of, served_certificate
 from tests.released.upgraded import device_status, known_part, stopped_agents, upgraded
+from tests.released.versions import protocol_of, recorded_versions
 
 HOLD_LOCK = """
 import os, sys
@@ -36,15 +37,9 @@ sys.stdin.read()
 """A program that imitates the release's supervisor: it locks the state file, and writes its own process ID into it."""
 
 
-@pytest.fixture(
-    scope="module",
-    params=[
-        sample_of(*one) for one in (("0.2.0", 5), ("0.3.0", 6), ("0.4.0", 7), ("0.5.0", 8), ("0.6.0", 9), ("0.7.0", 10))
-    ],
-    ids=str,
-)
+@pytest.fixture(scope="module", params=recorded_versions())
 def sample(request):
-    return request.param
+    return sample_of(request.param, protocol_of(request.param))
 
 
 @pytest.fixture(scope="module")
