@@ -109,6 +109,12 @@ def check_secret_live_output_and_kill(lan, directory, first, second):
     wait_for(lambda: statuses(leader, "long") == dict.fromkeys(names, "killed"), "the end of every process")
 
 
+def check_key_rotation(lan, closed):
+    """Without `--yes`, the command fails if it takes the other closed machine for offline."""
+    count = len(lan.machines)
+    assert f"{count} of {count} machines use it" in closed.command("key", "rotate")
+
+
 def test_machines_behind_a_firewall_and_nat_work_through_a_fallback_that_open_machines_do_not_use(tmp_path):
     """Beside three open voters, a default-deny machine joins by mDNS, and a machine behind NAT by invitation."""
     with formed("closed", tmp_path, 3, traced_fallback.__name__) as lan:
@@ -124,6 +130,7 @@ def test_machines_behind_a_firewall_and_nat_work_through_a_fallback_that_open_ma
 
         check_ticks_through_kill_of_leader(lan, tmp_path)
         check_secret_live_output_and_kill(lan, tmp_path, closed, invited)
+        check_key_rotation(lan, closed)
         assert voters(lan.leader()) == set("abc")
 
 

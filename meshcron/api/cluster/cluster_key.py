@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable
+
 from msgspec import Struct
 from msgspec.structs import asdict
 
@@ -41,6 +43,9 @@ class Fingerprint(Struct, frozen=True):
 class NoMachines:
     """The `Rotator` of an API without an agent."""
 
+    def needs_leader(self) -> bool:
+        return False
+
     async def machines(self) -> list[MachineKey]:
         return []
 
@@ -52,6 +57,16 @@ class NoMachines:
 
 
 class ClusterKeyHandler(Handler):
+    def prepare(self) -> Awaitable[None] | None:
+        """Also forwards the request on a replica, if only the leader can ask all machines."""
+        if forwarding := super().prepare():
+            return forwarding
+        forwarder = self.context.forwarder
+        if forwarder is None or self.auth_result.via or not self.context.rotator.needs_leader():
+            return None
+        leader = forwarder.where()
+        return self.forward_to(forwarder, leader, *self.forwarded_request()) if leader else None
+
     @operation(Section.SECRETS, "admin", "Show the cluster key status of each machine")
     async def get(self) -> KeyStatus:
         found = await self.context.rotator.machines()

@@ -148,6 +148,10 @@ class KeyRotation:
 
     # For the API
 
+    def needs_leader(self) -> bool:
+        """Whether `machines` would miss an online member that only the leader reaches. KEY calls are never relayed."""
+        return any(self._calls.needs_relay(one.node_id) for one in self._agent.roster())
+
     async def machines(self) -> list[MachineKey]:
         """Ask every online member which key it uses."""
         return list(await asyncio.gather(*map(self._machine, self._service.cluster.member_views())))
