@@ -31,21 +31,35 @@ def closed_note(names: Sequence[str]) -> str:
     return f"the leader cannot connect to {_listed(names)}. {who} jobs, but cannot get a vote"
 
 
-def lost_votes_warning(candidates: Sequence[Candidate]) -> str:
-    """Warn if only closed ports keep the cluster from having three voters; otherwise return ""."""
+def lost_votes_warning(candidates: Sequence[Candidate], *, on_etcd: bool) -> str:
+    """Warn if only closed ports keep the cluster from having a voter that is always on, or three voters; else ""."""
+    servers = [one for one in candidates if not one.sometimes_offline]
+    # A voter has no `closed_ports`, and a server with open ports is about to take over the votes.
+    # On etcd, a server becomes the leader without a vote.
+    if servers and all(one.closed_ports for one in servers) and not on_etcd:
+        voters = _listed([one.name for one in candidates if one.is_voter])
+        names = _listed([one.name for one in servers])
+        return (
+            f"every voter is sometimes offline ({voters}), and only standalone jobs start meanwhile. "
+            f"Try: allow inbound {_ports(servers)} on {names}, so that the votes move there"
+        )
     if sum(one.is_voter for one in candidates) >= VOTERS_MIN:
         return ""
     # A laptop gets no vote beside a server, whatever its firewall does.
-    able = [one for one in candidates if not one.sometimes_offline] or candidates
+    able = servers or candidates
     closed = [one for one in able if one.closed_ports]
     if not len(able) - len(closed) < VOTERS_MIN <= len(able):
         return ""
     names = _listed([one.name for one in closed])
-    ports = tcp_ports(sorted({port for one in closed for port in one.closed_ports}))
+    ports = _ports(closed)
     return (
         f"the cluster has fewer than {VOTERS_MIN} voters, because the leader cannot connect to {names}. "
         f'Try: allow inbound {ports} there, or end this warning with voter = "never" there, which is permanent'
     )
+
+
+def _ports(closed: Sequence[Candidate]) -> str:
+    return tcp_ports(sorted({port for one in closed for port in one.closed_ports}))
 
 
 def _listed(names: Sequence[str]) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from meshcron.cli.base.screen import Screen
@@ -11,8 +11,11 @@ from meshcron.domain.notices import is_sometimes_offline
 from meshcron.formats.api_constants import MEMBER_STATUS
 
 
-def explain_closed(screen: Screen, members: Sequence[Mapping[str, Any]]) -> None:
-    """`members` is the response of `GET /v1/members`. An older agent reports no closed ports."""
+def explain_closed(screen: Screen, members: Sequence[Mapping[str, Any]], mesh: Callable[[], Mapping[str, Any]]) -> None:
+    """`members` is the response of `GET /v1/members`, and `mesh` returns that field of `GET /v1/`.
+
+    An older agent reports no closed ports.
+    """
     note = closed_note([one["Name"] for one in members if one.get("closed_ports")])
     if not note:
         return
@@ -22,5 +25,5 @@ def explain_closed(screen: Screen, members: Sequence[Mapping[str, Any]]) -> None
         for one in members
         if one["voter"] or (one["role"] != "worker" and MEMBER_STATUS.get(one["Status"]) == "alive")
     ]
-    if warning := lost_votes_warning(candidates):
+    if warning := lost_votes_warning(candidates, on_etcd=mesh().get("ledger") == "etcd"):
         screen.warning(warning)

@@ -337,7 +337,7 @@ def _print_members(client: Client, screen: Screen, found: list[Member], layout: 
             screen.note(refused_warning(member["Name"]))
         if member.get("stays_on"):
             screen.note(f"{member['Name']} stays on when it is idle: {member['stays_on']}.")
-    explain_closed(screen, found)
+    explain_closed(screen, found, lambda: _mesh(client))
     if len(found) == 1:
         screen.note('The cluster has one machine. Add another with "meshcron invite".')
     voters = [member["Name"] for member in found if member.get("voter")]
@@ -345,7 +345,12 @@ def _print_members(client: Client, screen: Screen, found: list[Member], layout: 
         skew_ms = int(member.get("clock_skew_ms", 0))
         if abs(skew_ms) > SKEW_MS_NOTED and _state(member) == "alive" and not member.get("voter"):
             screen.note(wrong_clock(member["Name"], 1000 * skew_ms, voters))
-    _suggest_third_machine(screen, found, lambda: client.get(url_path("")).get("mesh", {}))
+    _suggest_third_machine(screen, found, lambda: _mesh(client))
+
+
+def _mesh(client: Client) -> dict[str, Any]:
+    mesh: dict[str, Any] = client.get(url_path("")).get("mesh", {})
+    return mesh
 
 
 def _unremarkable_columns(found: list[Member]) -> tuple[str, ...]:

@@ -189,7 +189,7 @@ def _report(screen: Screen, client: Client) -> None:
     screen.result({"version": started, "ready": True, "name": name, "machines": machines} | _boot_line())
     cluster = "the only machine of its cluster" if machines == 1 else f"one of {machines} machines in its cluster"
     screen.line(f"Installed meshcron {started}. {name} is ready, and is {cluster}.")
-    explain_closed(screen, members)
+    explain_closed(screen, members, lambda: overview["mesh"])
     for warning in service.waits_for():
         screen.warning(warning)
     steps = [

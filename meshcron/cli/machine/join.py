@@ -54,7 +54,7 @@ def join(screen: Screen, /, code: str, **flags: Any) -> None:
         {"name": name, "member": True, "machines": machines},
         f"{name} is a member of the cluster, which has {machines} machine{'s' * (machines != 1)}.",
     )
-    explain_closed(screen, client.get(url_path("members")))
+    explain_closed(screen, client.get(url_path("members")), lambda: overview["mesh"])
 
 
 def read_code(argument: str) -> InvitationCode:

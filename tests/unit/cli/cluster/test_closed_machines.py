@@ -53,6 +53,42 @@ def test_members_always_explains_but_warns_only_of_lost_failover(cli, agent, kin
     assert ("but cannot get a vote" in stderr, "warning" in stderr) == (True, warns)
 
 
+@pytest.mark.parametrize(
+    ("kinds", "voters", "servers"),
+    [
+        pytest.param([VOTER | LAPTOP, CLOSED], "a", "b", id="one laptop"),
+        pytest.param([VOTER | LAPTOP] * 3 + [CLOSED], "a, b, c", "d", id="three laptops"),
+        pytest.param([VOTER | LAPTOP, CLOSED, CLOSED, CLOSED], "a", "b, c, d", id="three servers"),
+    ],
+)
+def test_members_names_the_ports_of_the_servers_if_only_laptops_vote(cli, agent, kinds, voters, servers):
+    agent.members = members(*kinds)
+    assert (
+        f"warning: every voter is sometimes offline ({voters}), and only standalone jobs start meanwhile. "
+        f"Try: allow inbound TCP ports 8946, 8947 and 8948 on {servers}, so that the votes move there"
+    ) in cli("members").stderr.splitlines()
+
+
+@pytest.mark.parametrize(
+    "others",
+    [
+        pytest.param([CLOSED | LAPTOP], id="another laptop"),
+        pytest.param([CLOSED | {"role": "worker"}], id="worker"),
+        pytest.param([CLOSED | {"Status": 2}], id="leaving server"),
+        pytest.param([CLOSED, OPEN], id="an open server votes soon"),
+    ],
+)
+def test_a_voting_laptop_is_no_warning_unless_closed_ports_are_the_cause(cli, agent, others):
+    agent.members = members(VOTER | LAPTOP, *others)
+    assert "warning" not in cli("members").stderr
+
+
+def test_a_voting_laptop_is_no_warning_on_etcd_where_a_closed_server_can_lead(cli, agent):
+    agent.mesh = {"ledger": "etcd"}
+    agent.members = members(VOTER | LAPTOP, CLOSED)
+    assert "warning" not in cli("members").stderr
+
+
 def test_uninstall_does_not_wait_for_a_closed_machine_to_take_over():
     client = SimpleNamespace(get=lambda _: members(VOTER, CLOSED))
     with pytest.raises(Failure, match=r"none can take over\. Allow inbound TCP ports 8946, 8947 and 8948 on b\."):
