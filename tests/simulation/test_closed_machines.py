@@ -53,6 +53,17 @@ def test_a_closed_machine_shows_another_as_the_leader_does(world):
         assert f"fewer than 3 voters, because the leader cannot connect to {one.name}, {other.name}." in warning.text
 
 
+def test_a_closed_machine_knows_the_tags_of_another_that_is_offline(world):
+    """`members rm` needs them to name the jobs that lose their only machine."""
+    hub, one, other = world.hosts
+    put(world, "backup", "@manually")
+    world.run_for(4)
+    other.crash()
+    world.run_for(10)
+    shown = view(one, other)
+    assert (shown.status, shown.tags, shown.facts) == (FAILED, {"at": "2"}, view(hub, other).facts)
+
+
 def test_a_closed_machine_logs_the_failure_and_the_return_of_another(world):
     _, one, other = world.hosts
     found = effects_of(world, [one])
