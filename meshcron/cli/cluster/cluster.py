@@ -19,6 +19,7 @@ from meshcron.cli.base.screen import Screen, listed, pairs, terminal_width
 from meshcron.cli.base.tables import Layout
 from meshcron.cli.cluster.closed_machines import explain_closed
 from meshcron.cli.cluster.reassign import reassign
+from meshcron.cli.cluster.successors import warn_of_blocked_removal
 from meshcron.cli.jobs.jobs import offline_machines
 from meshcron.cli.jobs.pauses import paused_members, paused_parts
 from meshcron.cli.status.answer import UNKNOWN, print_answer, read_summary
@@ -256,6 +257,7 @@ def remove(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
         jobs = optional_list(client, "standalone") if name in offline_machines(client) else []
         held = listed([job["name"] for job in jobs if name in job["machines"]])
         losing = jobs_losing(client, name, [one["name"] for one in removed])
+        before = optional_list(client, "members")  # a removed agent may be disconnected afterwards
         try:
             removed.append(client.call("DELETE", url_path("members", name)).value)
         except ApiFailure as error:
@@ -267,6 +269,7 @@ def remove(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
         if held:
             screen.warning(f"{name} is offline, and keeps running {held} until it is back or its agent is stopped")
         warn_of_lost_machine(screen, removed[-1]["name"], losing)
+    warn_of_blocked_removal(screen, before, [one["name"] for one in removed])
     screen.result(removed if names[1:] else removed[0])
 
 
@@ -299,6 +302,7 @@ def _with_nearest(client: Client, name: str, error: ApiFailure) -> Failure:
 def leave(client: Client, screen: Screen) -> None:
     """Remove this machine from its cluster permanently."""
     losing = jobs_losing(client, client.get(url_path(""), wait_for_leader=False)["agent"]["name"])
+    before = optional_list(client, "members")
     try:
         with pointing_to_local(client):
             response = client.call("POST", url_path("leave"))
@@ -310,6 +314,7 @@ def leave(client: Client, screen: Screen) -> None:
     screen.result(response.value)
     _left(screen, response.value)
     warn_of_lost_machine(screen, response.value["name"], losing)
+    warn_of_blocked_removal(screen, before, [response.value["name"]])
 
 
 def _left(screen: Screen, response: Member) -> None:
@@ -338,6 +343,7 @@ def _print_members(client: Client, screen: Screen, found: list[Member], layout: 
         if member.get("stays_on"):
             screen.note(f"{member['Name']} stays on when it is idle: {member['stays_on']}.")
     explain_closed(screen, found, lambda: _mesh(client))
+    warn_of_blocked_removal(screen, found)
     if len(found) == 1:
         screen.note('The cluster has one machine. Add another with "meshcron invite".')
     voters = [member["Name"] for member in found if member.get("voter")]

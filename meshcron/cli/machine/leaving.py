@@ -9,8 +9,7 @@ from meshcron.cli.base.client import RETRY_SECONDS, Client, url_path
 from meshcron.cli.base.failures import NO_AGENT, TIMED_OUT, ApiFailure, Failure
 from meshcron.cli.base.screen import progress
 from meshcron.cli.cluster.cluster import Member, why_not_ready
-from meshcron.domain.diagnosis import tcp_ports
-from meshcron.formats.api_constants import MEMBER_STATUS
+from meshcron.cli.cluster.successors import staying, why_no_successor
 from meshcron.formats.messages import REMOVED
 
 LEAVE_SECONDS = 11 * 60
@@ -20,18 +19,13 @@ FORCE = 'To remove the service without leaving the cluster, use "meshcron uninst
 
 
 def is_last(client: Client, name: str) -> bool:
-    """Whether no other machine would remain. Raises Failure if the others are offline, and so cannot take over."""
+    """Whether no other machine would remain. Raises Failure if others remain, but none can take over."""
     members: list[Member] = client.get(url_path("members"))
-    others = {one["Name"]: MEMBER_STATUS.get(one["Status"]) for one in members if one["Name"] != name}
-    staying = sorted(other for other, state in others.items() if state != "leaving")
-    if staying and "alive" not in others.values():
-        message = f"no other machine is online to take over. Start {', '.join(staying)}"
-        raise Failure(f'{message}, or remove each with "meshcron members rm NAME". {FORCE}', NO_AGENT)
-    online = [one for one in members if others.get(one["Name"]) == "alive"]
-    if online and all(one.get("closed_ports") for one in online):
-        remedy = f"Allow inbound {tcp_ports(online[0]['closed_ports'])} on {online[0]['Name']}"
-        raise Failure(f"no other machine accepts connections, so none can take over. {remedy}. {FORCE}", NO_AGENT)
-    return not staying
+    others = staying(members, [name])
+    # Removing the others helps only here, because the last machine is uninstalled without leaving.
+    if why := why_no_successor(others, if_offline=', or remove each with "meshcron members rm NAME"'):
+        raise Failure(f"{why}. {FORCE}", NO_AGENT)
+    return not others
 
 
 def leave(client: Client, name: str) -> None:

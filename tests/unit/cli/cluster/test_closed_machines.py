@@ -7,10 +7,12 @@ import pytest
 from meshcron.cli.base.failures import Failure
 from meshcron.cli.machine import leaving
 from meshcron.domain.notices import SOMETIMES_OFFLINE
-from tests.unit.cli.conftest import make_member
+from tests.unit.cli.conftest import Reply, make_member
 
 OPEN = {"voter": False, "role": "standby", "closed_ports": [], "facts": {}}
 VOTER = OPEN | {"voter": True, "role": "voter"}
+LEADER = VOTER | {"leader": True, "role": "leader"}
+WORKER = {"role": "worker"}
 CLOSED = OPEN | {"closed_ports": [8946, 8947, 8948]}
 LAPTOP = {"facts": {SOMETIMES_OFFLINE: "true"}}
 
@@ -94,3 +96,46 @@ def test_uninstall_does_not_wait_for_a_closed_machine_to_take_over():
     with pytest.raises(Failure, match=r"none can take over\. Allow inbound TCP ports 8946, 8947 and 8948 on b\."):
         leaving.is_last(client, "a")
     assert not leaving.is_last(client, "b")
+
+
+NO_OPEN_MACHINE = (
+    "warning: a cannot finish leaving: no other machine accepts connections, so none can take over. "
+    "Allow inbound TCP ports 8946, 8947 and 8948 on b\n"
+)
+
+
+def accept_removals(agent):
+    agent.will_respond("POST", "/v1/leave", Reply(202, {"name": "a"}))
+    for name in "abc":
+        agent.will_respond("DELETE", f"/v1/members/{name}", Reply(202, {"name": name}))
+
+
+@pytest.mark.parametrize(
+    ("command", "third", "expected"),
+    [
+        pytest.param("members rm a", CLOSED, NO_OPEN_MACHINE, id="the only open machine"),
+        pytest.param("leave", CLOSED, NO_OPEN_MACHINE, id="leave"),
+        pytest.param("members rm c a", OPEN, NO_OPEN_MACHINE, id="both open machines"),
+        pytest.param("members rm a", OPEN | WORKER, NO_OPEN_MACHINE, id="an open worker stays"),
+        pytest.param("members rm a", OPEN, "", id="an open standby stays"),
+        pytest.param("members rm c", OPEN, "", id="the leader stays"),
+    ],
+)
+def test_a_removal_warns_if_only_closed_machines_could_take_over(cli, agent, command, third, expected):
+    agent.members = members(LEADER, CLOSED, third)
+    accept_removals(agent)
+    result = cli(*command.split())
+    assert (result.exit_code, result.stderr) == (0, expected)
+
+
+@pytest.mark.parametrize(
+    ("other", "expected"),
+    [
+        pytest.param(CLOSED, NO_OPEN_MACHINE, id="closed"),
+        pytest.param(CLOSED | WORKER, "are workers, so none can take over. Start or add a machine", id="worker"),
+        pytest.param(OPEN | {"Status": 4}, "no other machine is online to take over. Start b", id="offline"),
+    ],
+)
+def test_members_explains_why_the_leader_is_still_leaving(cli, agent, other, expected):
+    agent.members = members(LEADER | {"Status": 2}, other)
+    assert expected in cli("members").stderr
