@@ -37,7 +37,7 @@ GATES_MAX = 3 * ADDRESSES_MAX
 
 NAT_REMEDY = (
     'If that machine is behind NAT, forward its ports, set "advertise" there, and create a new invitation '
-    "(see networks.md in the manual)"
+    '(see networks.md in the manual, whose path is in "meshcron --help")'
 )
 
 
