@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from meshcron.domain.diagnosis import tcp_ports
+from meshcron.domain.notices import is_sometimes_offline
 
 VOTERS_MIN = 3
 """The smallest number of voters that survives the loss of one."""
@@ -19,7 +20,8 @@ class Candidate(NamedTuple):
 
     name: str
     is_voter: bool
-    sometimes_offline: bool
+    facts: Mapping[str, str]
+    """Its host attributes. Until the cluster has a job, one closed machine may not know those of another."""
     closed_ports: Sequence[int]
 
 
@@ -33,15 +35,16 @@ def closed_note(names: Sequence[str]) -> str:
 
 def lost_votes_warning(candidates: Sequence[Candidate], *, on_etcd: bool) -> str:
     """Warn if only closed ports keep the cluster from having a voter that is always on, or three voters; else ""."""
-    servers = [one for one in candidates if not one.sometimes_offline]
+    servers = [one for one in candidates if not is_sometimes_offline(one.facts)]
+    known_servers = [one for one in servers if one.facts]
     # A voter has no `closed_ports`, and a server with open ports is about to take over the votes.
     # On etcd, a server becomes the leader without a vote.
-    if servers and all(one.closed_ports for one in servers) and not on_etcd:
+    if known_servers and all(one.closed_ports for one in servers) and not on_etcd:
         voters = _listed([one.name for one in candidates if one.is_voter])
-        names = _listed([one.name for one in servers])
+        names = _listed([one.name for one in known_servers])
         return (
             f"every voter is sometimes offline ({voters}), and only standalone jobs start meanwhile. "
-            f"Try: allow inbound {_ports(servers)} on {names}, so that the votes move there"
+            f"Try: allow inbound {_ports(known_servers)} on {names}, so that the votes move there"
         )
     if sum(one.is_voter for one in candidates) >= VOTERS_MIN:
         return ""

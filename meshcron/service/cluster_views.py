@@ -85,7 +85,7 @@ def fitting(tags: Mapping[str, str] | None, members: Iterable[MemberView]) -> li
 def vote_candidates(members: Iterable[MemberView]) -> list[Candidate]:
     """The members that vote, or that could with open ports."""
     able = (one for one in members if one.voter or (one.can_vote and one.status == ALIVE))
-    return [Candidate(one.name, one.voter, is_sometimes_offline(one.facts), one.closed_ports) for one in able]
+    return [Candidate(one.name, one.voter, one.facts, one.closed_ports) for one in able]
 
 
 def available_protocol(agent: AgentView, members: Iterable[MemberView]) -> int:

@@ -7,7 +7,6 @@ from typing import Any
 
 from meshcron.cli.base.screen import Screen
 from meshcron.domain.closed_machines import Candidate, closed_note, lost_votes_warning
-from meshcron.domain.notices import is_sometimes_offline
 from meshcron.formats.api_constants import MEMBER_STATUS
 
 
@@ -21,7 +20,7 @@ def explain_closed(screen: Screen, members: Sequence[Mapping[str, Any]], mesh: C
         return
     screen.note(f"{note[0].upper()}{note[1:]}.")
     candidates = [
-        Candidate(one["Name"], one["voter"], is_sometimes_offline(one["facts"]), one["closed_ports"])
+        Candidate(one["Name"], one["voter"], one["facts"], one["closed_ports"])
         for one in members
         if one["voter"] or (one["role"] != "worker" and MEMBER_STATUS.get(one["Status"]) == "alive")
     ]

@@ -9,7 +9,7 @@ from meshcron.cli.machine import leaving
 from meshcron.domain.notices import SOMETIMES_OFFLINE
 from tests.unit.cli.conftest import Reply, make_member
 
-OPEN = {"voter": False, "role": "standby", "closed_ports": [], "facts": {}}
+OPEN = {"voter": False, "role": "standby", "closed_ports": [], "facts": {"meshcron.os": "linux"}}
 VOTER = OPEN | {"voter": True, "role": "voter"}
 LEADER = VOTER | {"leader": True, "role": "leader"}
 WORKER = {"role": "worker"}
@@ -75,6 +75,7 @@ def test_members_names_the_ports_of_the_servers_if_only_laptops_vote(cli, agent,
     "others",
     [
         pytest.param([CLOSED | LAPTOP], id="another laptop"),
+        pytest.param([CLOSED | {"facts": {}}], id="perhaps another laptop"),
         pytest.param([CLOSED | {"role": "worker"}], id="worker"),
         pytest.param([CLOSED | {"Status": 2}], id="leaving server"),
         pytest.param([CLOSED, OPEN], id="an open server votes soon"),
