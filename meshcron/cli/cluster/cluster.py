@@ -253,7 +253,7 @@ def remove(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
     """
     order = _removal_order(client, names) if names[1:] else list(names)
     removed: list[Member] = []
-    before: list[Member] = []
+    before: list[Json] = []
     for name in order:
         jobs = optional_list(client, "standalone") if name in offline_machines(client) else []
         held = listed([job["name"] for job in jobs if name in job["machines"]])
