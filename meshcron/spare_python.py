@@ -1,0 +1,41 @@
+"""The spare Python: a copy of the distribution's Python that runs meshcron after the original was replaced.
+
+cli/machine/spare.py makes the copy, and the script of cli/machine/launcher.py starts it.
+"""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+
+CHECKOUT_ENVIRONMENT = Path("/opt/meshcron")
+"""The virtual environment of an installation from a checkout."""
+
+VERSION = f"{sys.version_info.major}.{sys.version_info.minor}"
+
+HOME = Path(sys.prefix, f"lib/python{VERSION}/spare")
+"""The copy is beside the packages that need it, so it is deleted with them."""
+
+PROGRAM = HOME / "bin/python"
+
+
+def in_use() -> bool:
+    """Whether this process runs on the spare Python."""
+    return Path(sys.executable) == PROGRAM
+
+
+def remedy() -> str:
+    """How to install meshcron for the machine's new Python."""
+    if Path(sys.prefix) == CHECKOUT_ENVIRONMENT:
+        return 'run "sudo scripts/install" in the checkout again'
+    return 'reinstall meshcron with the tool that installed it, such as pipx or uv, then run "sudo meshcron install"'
+
+
+def warning() -> str:
+    """The request to reinstall, with its command; "" on the system's Python. It is constant while a process runs."""
+    if not in_use():
+        return ""
+    return (
+        f"the system's Python {VERSION} was replaced, so the agent runs on a spare copy that gets no security updates. "
+        f"Try: {remedy()}"
+    )
