@@ -15,7 +15,7 @@ from meshcron.domain.model import Execution, Resource, Token
 from meshcron.domain.notices import DEFAULT_EVENTS, NotifyRule, Receiver
 from meshcron.formats import entries
 from meshcron.formats.messages import AGENT_WAS_AWAY, ResultKind, StartedItem
-from meshcron.formats.protocol import FIRST, PROTOCOL
+from meshcron.formats.protocol import FIRST, PROTOCOL, UNASKED
 from tests.unit.core.book import Book
 from tests.unit.core.disk import START_WALL_US, member, second
 
@@ -32,7 +32,7 @@ class RandomLog:
 
     def __init__(self, data: Draw) -> None:
         self._data = data
-        self.book = Book(members=2, protocol=self._pick((PROTOCOL, PROTOCOL, PROTOCOL, PROTOCOL - 1, FIRST)))
+        self.book = Book(members=2, protocol=self._pick((PROTOCOL, PROTOCOL, PROTOCOL, UNASKED - 1, FIRST)))
 
     def write(self, steps: int) -> None:
         acts = [self._put, self._launch, self._launch, self._launch_pending, self._launch_pending, self._end, self._end]
