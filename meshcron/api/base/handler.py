@@ -435,7 +435,8 @@ class Handler(RequestHandler):
         self._watch_caller()
         self._disconnected = self._disconnected or asyncio.Event()
         try:
-            await asyncio.wait_for(self._disconnected.wait(), seconds)
+            async with asyncio.timeout(seconds):
+                await self._disconnected.wait()
         except TimeoutError:
             return False
         return True

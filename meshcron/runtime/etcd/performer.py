@@ -110,7 +110,8 @@ class Performer:
         self._closed = True
         if revoking := self._workers.get(effects.RevokeLease.__name__):
             with suppress(TimeoutError):
-                await asyncio.wait_for(asyncio.wrap_future(revoking.submit(lambda _: None)), REVOKE_SECONDS)
+                async with asyncio.timeout(REVOKE_SECONDS):
+                    await asyncio.wrap_future(revoking.submit(lambda _: None))
         for worker in self._workers.values():
             worker.close()
 

@@ -49,7 +49,8 @@ class Inventory:
 
         async def report_silence() -> None:
             with suppress(TimeoutError):
-                await asyncio.wait_for(reported.wait(), LISTING_SECONDS)
+                async with asyncio.timeout(LISTING_SECONDS):
+                    await reported.wait()
             if not reported.is_set():
                 reported.set()
                 self._handle(ContainersListed(node_id, self._named(node_id, NO_RESPONSE)))

@@ -80,7 +80,8 @@ class LocalToken:
                     log.warning("cannot replace the local token", why=str(error))
                 pause = retry = min(2 * retry, pause)
             with suppress(TimeoutError):
-                await asyncio.wait_for(self._changed.wait(), pause)
+                async with asyncio.timeout(pause):
+                    await self._changed.wait()
 
     async def _check(self) -> None:
         """Only the leader can say that the token is unknown, because this agent's state may be behind."""
