@@ -23,6 +23,7 @@ from meshcron.files import probe_journal
 from meshcron.formats.messages import Endpoint
 from meshcron.formats.rows import Loaded
 from meshcron.net.keys import CurvePair
+from meshcron.runtime.certificates import ServedCertificates
 from meshcron.runtime.cleanup import Cleanup
 from meshcron.runtime.credentials import (
     admin_token,
@@ -64,6 +65,7 @@ class Context(Struct, frozen=True, kw_only=True):
     shutdown: Shutdown
     disk_alert: DiskAlert
     reload: Reload
+    certificates: ServedCertificates
     rpc: RpcRouter
     started_wall_us: int
     open_files: int | None

@@ -18,10 +18,11 @@ import structlog
 from meshcron import systemd
 from meshcron.api.connection_limit import CONNECTIONS_MAX
 from meshcron.api.routes import make_ping_app
-from meshcron.api.server import ApiServer, close_server, listen, serve_on, tls
+from meshcron.api.server import ApiServer, close_server, listen, serve_on
 from meshcron.config import Config
 from meshcron.core.events import Found, PageShared, Stopping, TagsChanged
 from meshcron.daemon import etcd_wiring, wiring
+from meshcron.daemon.api_tls import load_certificate, reload_certificate
 from meshcron.daemon.assembly import Context, Parts, build
 from meshcron.daemon.checks import Rejoin, open_database, remember_volume, wait_for_volume
 from meshcron.daemon.first_start import next_steps
@@ -33,6 +34,7 @@ from meshcron.errors import PortInUse, StartRefused
 from meshcron.net.throttled_log import ThrottledLog
 from meshcron.runtime.absent_addresses import watch_addresses
 from meshcron.runtime.agent_file import prepare, update_config, withdraw
+from meshcron.runtime.certificates import ServedCertificates
 from meshcron.runtime.credentials import has_had_a_key
 from meshcron.runtime.driver import monotonic_seconds, wall_clock_us
 from meshcron.runtime.logs import configure_logs, print_line, to_terminal
@@ -126,6 +128,7 @@ class AgentProcess:
         self._store = Store(self._data_dir, machine_id())
         self._reload = Reload(config, reread, self._report_config)
         self._disk_alert = DiskAlert(config.name, self._data_dir, DataDisk(self._data_dir).is_full)
+        self._certificates = ServedCertificates()
         self._shutdown: Shutdown
         self._started_wall_us = wall_clock_us()
         self._ping_sockets: Sequence[socket.socket] = ()
@@ -149,7 +152,9 @@ class AgentProcess:
             self._store.directory.lock()
             self._is_first_start = not has_had_a_key(self._data_dir)
             found = existing_key(config)
-            secured = tls(config.tls_cert, config.tls_key) if config.tls_cert else None
+            secured = None
+            if config.tls_cert:
+                secured, self._certificates.api = load_certificate(config.tls_cert, config.tls_key)
             sockets = listen(config.http)
             self._ping_sockets = listen(config.ping_http, "--ping-http") if config.ping_http else ()
             loaded = await open_database(config, self._store, found.key if found else None)
@@ -182,6 +187,7 @@ class AgentProcess:
             shutdown=self._shutdown,
             disk_alert=self._disk_alert,
             reload=self._reload,
+            certificates=self._certificates,
             rpc=RpcRouter(),
             started_wall_us=self._started_wall_us,
             open_files=self._open_files,
@@ -208,8 +214,9 @@ class AgentProcess:
             if self._ping_sockets:
                 most = share(PING_PARTS, PING_CONNECTIONS_MAX)
                 servers.append(serve(make_ping_app(app), self._ping_sockets, connections_max=most))
-            async with aclosing(SharedPage(app, parts.endpoint.host, share(SHARE_PARTS, CONNECTIONS_MAX))) as page:
-                self._reload.start_sharing(partial(_share, page, parts))
+            page = SharedPage(app, parts.endpoint.host, share(SHARE_PARTS, CONNECTIONS_MAX), self._certificates)
+            async with aclosing(page):
+                self._reload.start_sharing(partial(self._update_listeners, servers, page, parts))
                 return await self._serve(parts, context.keys, status, servers[0].port)
         finally:
             await tasks.close()
@@ -217,6 +224,13 @@ class AgentProcess:
                 await close_server(server)
             await self._close(parts)
             await self._disk_alert.close()
+
+    def _update_listeners(
+        self, servers: Sequence[ApiServer], page: SharedPage, parts: Parts, config: Config
+    ) -> dict[str, str]:
+        """Read the certificates again, and apply `share_http`. Returns the description of the shared page."""
+        reload_certificate(config, servers, self._certificates)
+        return _share(page, parts, config)
 
     def _start(self, parts: Parts) -> None:
         parts.driver.start()
@@ -243,7 +257,6 @@ class AgentProcess:
         url, node_id = self._url(port), self._store.identity.node_id
 
         def prepared() -> Callable[[], None]:
-            certificate = self._config.tls_cert
             names = wiring.api_names(self._config) | ({parts.endpoint.host} if self._config.page else set())
             return prepare(
                 self._data_dir,
@@ -252,7 +265,7 @@ class AgentProcess:
                 url,
                 parts.endpoint,
                 keys.found,
-                certificate,
+                self._certificates.api,
                 names,
                 config=self._reload.report(),
             )

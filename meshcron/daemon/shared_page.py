@@ -8,13 +8,16 @@ from collections.abc import Iterable
 from ipaddress import ip_address
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from meshcron.api.application import Api
-from meshcron.api.server import ApiServer, close_server, listen, serve_on, tls
+from meshcron.api.server import ApiServer, close_server, listen, serve_on
 from meshcron.config import EVERYWHERE, Config
+from meshcron.daemon.api_tls import load_certificate
 from meshcron.domain.constants import SECOND_US
 from meshcron.errors import StartRefused
 from meshcron.net.throttled_log import ThrottledLog
-from meshcron.runtime.agent_file import certificate_sha256
+from meshcron.runtime.certificates import Certificate, ServedCertificates
 from meshcron.runtime.credentials import write_private
 from meshcron.runtime.driver import monotonic_seconds, wall_clock_us
 from meshcron.runtime.tasks import Tasks
@@ -22,6 +25,9 @@ from meshcron.text.values import Address
 
 CERTIFICATE_FILE = "share.pem"
 """The self-signed certificate and its private key, in the data directory."""
+
+GENERATED = "the certificate"
+"""Its name in errors, instead of a configuration key."""
 
 CERTIFICATE_DAYS = 825
 """Apple's devices reject a certificate that is valid for longer."""
@@ -36,9 +42,10 @@ OPENSSL_SECONDS = 5.0
 class SharedPage:
     """Keeps the listener as the configuration describes it."""
 
-    def __init__(self, app: Api, own_host: str, connections_max: int) -> None:
+    def __init__(self, app: Api, own_host: str, connections_max: int, served: ServedCertificates) -> None:
         """`own_host` is the address at which other machines reach this one."""
         self._app = app
+        self._served = served
         self._own_host = own_host
         self._connections_max = connections_max
         self._server: ApiServer | None = None
@@ -60,13 +67,15 @@ class SharedPage:
             self._stop()
             return {}
         host = self._host(config, address)
+        has_tls = config.share_tls == "on"
         try:
-            context, sha256 = _certificate(config, {host, self._own_host}) if config.share_tls == "on" else (None, "")
+            context, certificate = _certificate(config, {host, self._own_host}) if has_tls else (None, None)
         except StartRefused as error:
             if self._server is not None and self._address == address and self._shown["sha256"]:
                 return self._shown | {"error": str(error)}
             self._stop()
             raise
+        sha256 = certificate.sha256 if certificate else ""
         if self._server is None or (self._address, self._shown["sha256"]) != (address, sha256):
             self._stop()
             sockets, warn = (
@@ -75,6 +84,7 @@ class SharedPage:
             )
             self._server = serve_on(self._app, sockets, context, connections_max=self._connections_max, warn=warn)
             self._address = address
+        self._served.page = certificate
         place = Address(host, self._server.port)
         self._shown = {"url": f"{'https' if context else 'http'}://{place}", "sha256": sha256}
         return self._shown
@@ -94,28 +104,38 @@ class SharedPage:
         return self._own_host if address.host in EVERYWHERE else address.host
 
     def _stop(self) -> None:
+        self._served.page = None
         if self._server is not None:
             self._server.stop()
             self._tasks.start("close the shared page", self._server.close_all_connections())
             self._server = None
 
 
-def _certificate(config: Config, hosts: Iterable[str]) -> tuple[ssl.SSLContext, str]:
-    """Load the listener's certificate, and return it with its fingerprint. Raises StartRefused.
+def _certificate(config: Config, hosts: Iterable[str]) -> tuple[ssl.SSLContext, Certificate]:
+    """Load the listener's certificate. Raises StartRefused.
 
     A new certificate names `hosts`. An existing one stays even if it does not, because browsers have accepted it.
     """
-    name, chain, key = "share_cert", config.share_cert, config.share_key
-    if chain is None:
-        name, chain, key = "tls_cert", config.tls_cert, config.tls_key
+    if config.share_cert:
+        return load_certificate(config.share_cert, config.share_key, "share_cert")
+    if config.tls_cert:
+        return load_certificate(config.tls_cert, config.tls_key)
+    chain = Path(config.data_dir) / CERTIFICATE_FILE
     try:
-        if chain is None:
-            name, chain = "the certificate", Path(config.data_dir) / CERTIFICATE_FILE
-            if not chain.exists() or wall_clock_us() / SECOND_US - chain.stat().st_mtime > RENEW_SECONDS:
-                write_private(chain, _self_signed(config.name, hosts))
-        return tls(chain, key, name), certificate_sha256(chain)
-    except (OSError, ValueError) as error:
-        raise StartRefused(f"{name} {chain}: cannot be used: {error}") from None
+        if _needs_renewal(chain):
+            write_private(chain, _self_signed(config.name, hosts))
+    except OSError as error:
+        raise StartRefused(f"{GENERATED} {chain}: cannot be used: {error}") from None
+    context, certificate = load_certificate(chain, None, GENERATED)
+    return context, replace(certificate, is_generated=True)
+
+
+def _needs_renewal(chain: Path) -> bool:
+    """Whether the self-signed certificate is missing or old. Raises OSError and StartRefused."""
+    if not chain.exists() or wall_clock_us() / SECOND_US - chain.stat().st_mtime > RENEW_SECONDS:
+        return True
+    _, certificate = load_certificate(chain, None, GENERATED)  # a copied file is younger than its certificate
+    return bool(certificate.expiry_warning(wall_clock_us()))
 
 
 def _alternative_name(host: str) -> str:

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import hashlib
 import json
 import os
-import ssl
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -13,6 +11,7 @@ from pathlib import Path
 from meshcron.files import AGENT_FILE
 from meshcron.formats.messages import Endpoint
 from meshcron.net.keys import VARIABLE, FoundKey
+from meshcron.runtime.certificates import Certificate
 from meshcron.runtime.credentials import prepare_private
 
 
@@ -23,14 +22,14 @@ def prepare(
     url: str,
     endpoint: Endpoint,
     key: FoundKey,
-    tls_cert: Path | None = None,
+    certificate: Certificate | None = None,
     api_names: Collection[str] = (),
     *,
     config: Mapping[str, object] | None = None,
 ) -> Callable[[], None]:
     """Write `agent.json` under a temporary name, and return a function that renames it into place.
 
-    The rename needs no more disk space. Both steps raise OSError. `url`, `tls_cert` and `api_names` describe the
+    The rename needs no more disk space. Both steps raise OSError. `url`, `certificate` and `api_names` describe the
     agent's API. Only the fingerprint and the source of `key` are written. `config` is the result of `Reload.report`.
     """
     record: dict[str, object] = {
@@ -45,8 +44,8 @@ def prepare(
     }
     if api_names:
         record |= {"api_names": sorted(api_names)}
-    if tls_cert is not None:
-        record |= {"tls_sha256": certificate_sha256(tls_cert)}
+    if certificate is not None:
+        record |= {"tls_sha256": certificate.sha256}
     if config is not None:
         record |= {"config": config}
     return prepare_private(data_dir / AGENT_FILE, _text(record))
@@ -55,6 +54,11 @@ def prepare(
 def update_config(data_dir: Path, config: Mapping[str, object]) -> None:
     """Update the configuration in `agent.json`, if this process has already written the file. Raises OSError."""
     _update(data_dir, {"config": config})
+
+
+def update_certificate(data_dir: Path, sha256: str) -> None:
+    """Record a renewed certificate in `agent.json`, if this process has already written the file. Raises OSError."""
+    _update(data_dir, {"tls_sha256": sha256})
 
 
 def _update(data_dir: Path, fields: Mapping[str, object]) -> None:
@@ -82,13 +86,6 @@ def _key_fields(key: FoundKey) -> dict[str, str]:
         "fingerprint": key.key.fingerprint,
         "key_from": source if source == VARIABLE else str(Path(source).absolute()),
     }
-
-
-def certificate_sha256(chain: Path) -> str:
-    """Return the SHA-256 fingerprint of the first certificate in a PEM chain, which is the server's. Raises OSError."""
-    text = chain.read_text(encoding="utf-8", errors="replace")
-    first = text[text.index(ssl.PEM_HEADER) : text.index(ssl.PEM_FOOTER) + len(ssl.PEM_FOOTER)]
-    return hashlib.sha256(ssl.PEM_cert_to_DER_cert(first)).hexdigest()
 
 
 def withdraw(data_dir: Path) -> None:

@@ -12,6 +12,7 @@ from meshcron.files import AGENT_FILE
 from meshcron.formats.messages import Endpoint
 from meshcron.net.keys import ClusterKey, FoundKey
 from meshcron.runtime.agent_file import prepare, withdraw
+from meshcron.runtime.certificates import read_certificate
 
 HERE = Endpoint("192.0.2.1", 1, 2, 3)
 KEY = FoundKey(ClusterKey(bytes(range(100, 116)) + bytes(range(16))), "MESHCRON_KEY")
@@ -63,6 +64,6 @@ def test_agent_json_has_the_fingerprint_of_the_api_certificate(tmp_path: Path) -
     certificates = [b"the server's own", b"its authority's"]
     chain = tmp_path / "chain.pem"
     chain.write_text("Subject: web1\n" + "".join(map(ssl.DER_cert_to_PEM_cert, certificates)))
-    prepare(tmp_path, "one", "ab" * 16, "https://127.0.0.1:9", HERE, KEY, chain)()
+    prepare(tmp_path, "one", "ab" * 16, "https://127.0.0.1:9", HERE, KEY, read_certificate(chain))()
     found = json.loads((tmp_path / AGENT_FILE).read_text())["tls_sha256"]
     assert found == hashlib.sha256(certificates[0]).hexdigest()

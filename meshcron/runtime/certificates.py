@@ -1,0 +1,85 @@
+"""Describes the certificates that this agent serves, and warns before they expire.
+
+A file may have been renewed without a reload. So only what a listener has loaded is judged, and never the file.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+import ssl
+from datetime import datetime
+from pathlib import Path
+
+from msgspec import Struct
+
+from meshcron.domain.constants import DAY_US, SECOND_US
+from meshcron.domain.pauses import time_words
+
+LIFETIME_PARTS = 10
+"""A certificate expires soon in the last tenth of its lifetime. Automatic renewals come at a half or two thirds."""
+
+SOON_MAX_US = 30 * DAY_US
+"""No certificate is reported earlier than this before it expires."""
+
+RELOAD = '"systemctl reload meshcron" (SIGHUP)'
+
+_TIME = rb"(?:\x17\x0d|\x18\x0f)(\d{12}Z|\d{14}Z)"
+_VALIDITY = re.compile(rb"\x30[\x1e\x20\x22]" + _TIME + _TIME)
+"""The DER sequence of notBefore and notAfter (RFC 5280, 4.1.2.5). Python has no public parser for certificates."""
+
+
+class Certificate(Struct, frozen=True, kw_only=True):
+    """A server's certificate, as it was read from `file`."""
+
+    file: Path
+    sha256: str
+    validity_wall_us: tuple[int, int] | None
+    """Its first and last valid instant; None = they are not in the standard form."""
+    is_generated: bool = False
+    """True if the agent has created it, and so replaces it at a reload."""
+
+    def expiry_warning(self, wall_us: int) -> str:
+        """Return a warning if the certificate has expired or expires soon; otherwise ""."""
+        if self.validity_wall_us is None:
+            return ""
+        start_us, end_us = self.validity_wall_us
+        if end_us - wall_us > min((end_us - start_us) // LIFETIME_PARTS, SOON_MAX_US):
+            return ""
+        expiry = f"{'expired' if end_us < wall_us else 'expires'} on {time_words(end_us)}"
+        if self.is_generated:
+            remedy = f"create a new one with {RELOAD}, and accept it in each browser"
+            return f"the self-signed certificate of the shared page {expiry}. Try: {remedy}"
+        return f"the certificate loaded from {self.file} {expiry}. Try: renew it, then run {RELOAD}"
+
+
+class ServedCertificates:
+    """The certificates of this agent's listeners. None = the listener is closed, or has no TLS."""
+
+    def __init__(self) -> None:
+        self.api: Certificate | None = None
+        self.page: Certificate | None = None
+        self.reload_warning = ""
+        """Why the API has kept its certificate at the last reload, or ""."""
+
+    def expiring(self, wall_us: int) -> tuple[str, str]:
+        """Return the expiry warnings of the API and of the shared page. A certificate of both is reported once."""
+        api = self.api.expiry_warning(wall_us) if self.api else ""
+        page = self.page.expiry_warning(wall_us) if self.page and self.page != self.api else ""
+        return api, page
+
+
+def read_certificate(chain: Path) -> Certificate:
+    """Read the first certificate of a PEM chain, which is the server's. Raises OSError and ValueError."""
+    text = chain.read_text(encoding="utf-8", errors="replace")
+    first = text[text.index(ssl.PEM_HEADER) : text.index(ssl.PEM_FOOTER) + len(ssl.PEM_FOOTER)]
+    der = ssl.PEM_cert_to_DER_cert(first)
+    times = _VALIDITY.search(der)
+    validity = (_wall_us(times[1].decode()), _wall_us(times[2].decode())) if times else None
+    return Certificate(file=chain, sha256=hashlib.sha256(der).hexdigest(), validity_wall_us=validity)
+
+
+def _wall_us(time: str) -> int:
+    if len(time) == len("YYMMDDHHMMSSZ"):  # such a year is between 1950 and 2049
+        time = ("19" if time >= "50" else "20") + time
+    return int(datetime.strptime(time, "%Y%m%d%H%M%S%z").timestamp()) * SECOND_US

@@ -1,0 +1,41 @@
+"""The validity of a certificate, and the warning before it expires."""
+
+from __future__ import annotations
+
+import shutil
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+
+from meshcron.domain.constants import DAY_US, HOUR_US, SECOND_US
+from meshcron.runtime.certificates import Certificate, ServedCertificates, read_certificate
+from tests.certificates import dated_certificate
+
+
+@pytest.mark.skipif(shutil.which("openssl") is None, reason="openssl makes the certificate")
+@pytest.mark.parametrize("years", [(1999, 2049), (2030, 2050), (2050, 9999)])
+def test_the_validity_is_read_in_both_time_formats(tmp_path: Path, years: tuple[int, int]) -> None:
+    start, end = (datetime(year, 12, 31, 23, 59, 59, tzinfo=UTC) for year in years)
+    chain, _ = dated_certificate(tmp_path, start, end)
+    assert read_certificate(chain).validity_wall_us == tuple(int(one.timestamp()) * SECOND_US for one in (start, end))
+
+
+@pytest.mark.parametrize(("days", "hours_before"), [(5, 12), (90, 9 * 24), (3650, 30 * 24)])
+def test_the_warning_begins_in_the_last_tenth_of_the_lifetime_and_at_most_30_days_ahead(
+    days: int, hours_before: int
+) -> None:
+    certificate = Certificate(file=Path("a.pem"), sha256="", validity_wall_us=(0, days * DAY_US))
+    first_us = days * DAY_US - hours_before * HOUR_US
+    assert certificate.expiry_warning(first_us - 1) == ""
+    assert " expires on " in certificate.expiry_warning(first_us)
+
+
+def test_the_pages_own_certificate_needs_only_a_reload() -> None:
+    served = ServedCertificates()
+    served.page = Certificate(file=Path("share.pem"), sha256="", validity_wall_us=(0, DAY_US), is_generated=True)
+    warning = (
+        "the self-signed certificate of the shared page expired on 1970-01-02 00:00 UTC. "
+        'Try: create a new one with "systemctl reload meshcron" (SIGHUP), and accept it in each browser'
+    )
+    assert served.expiring(2 * DAY_US) == ("", warning)
