@@ -25,6 +25,7 @@ from meshcron.formats.rows import Loaded
 from meshcron.net.keys import CurvePair
 from meshcron.runtime.certificates import ServedCertificates
 from meshcron.runtime.cleanup import Cleanup
+from meshcron.runtime.crashes import Crashes
 from meshcron.runtime.credentials import (
     admin_token,
     local_token,
@@ -66,6 +67,7 @@ class Context(Struct, frozen=True, kw_only=True):
     disk_alert: DiskAlert
     reload: Reload
     certificates: ServedCertificates
+    crashes: Crashes
     rpc: RpcRouter
     started_wall_us: int
     open_files: int | None

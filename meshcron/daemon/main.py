@@ -35,11 +35,13 @@ from meshcron.net.throttled_log import ThrottledLog
 from meshcron.runtime.absent_addresses import watch_addresses
 from meshcron.runtime.agent_file import prepare, update_config, withdraw
 from meshcron.runtime.certificates import ServedCertificates
+from meshcron.runtime.crashes import Crashes
 from meshcron.runtime.credentials import has_had_a_key
-from meshcron.runtime.driver import monotonic_seconds, wall_clock_us
+from meshcron.runtime.driver import monotonic_seconds, now, wall_clock_us
 from meshcron.runtime.logs import configure_logs, print_line, to_terminal
 from meshcron.runtime.notify.disk_alert import DiskAlert
 from meshcron.runtime.processes.host.agent_limits import open_standard_streams, raise_limit, share
+from meshcron.runtime.processes.host.boot import kernel_boot_id
 from meshcron.runtime.processes.host.disk import DataDisk
 from meshcron.runtime.readiness import Readiness
 from meshcron.runtime.recovery import marker, quarantine, voter_note
@@ -129,6 +131,7 @@ class AgentProcess:
         self._reload = Reload(config, reread, self._report_config)
         self._disk_alert = DiskAlert(config.name, self._data_dir, DataDisk(self._data_dir).is_full)
         self._certificates = ServedCertificates()
+        self._crashes = Crashes(self._data_dir, kernel_boot_id())
         self._shutdown: Shutdown
         self._started_wall_us = wall_clock_us()
         self._ping_sockets: Sequence[socket.socket] = ()
@@ -188,6 +191,7 @@ class AgentProcess:
             disk_alert=self._disk_alert,
             reload=self._reload,
             certificates=self._certificates,
+            crashes=self._crashes,
             rpc=RpcRouter(),
             started_wall_us=self._started_wall_us,
             open_files=self._open_files,
@@ -200,6 +204,7 @@ class AgentProcess:
 
         The process manager and the writer start first, the API last; they close in reverse order.
         """
+        self._crashes.started(now())
         parts.processes.start()
         parts.writer.start()
         parts.cleanup.start()
@@ -296,6 +301,8 @@ class AgentProcess:
             reachable(show)  # last, so that the start is complete when agent.json appears
         gc.freeze()  # a garbage collection over 5,000 jobs would block the loop for 50 ms
         code = await self._shutdown.code()
+        if not self._shutdown.failure:
+            self._crashes.stopping()
         if code == 0:
             await parts.driver.hand_back(lambda: self._shutdown.awaits_jobs and parts.processes.is_busy)
         if self._shutdown.failure:

@@ -13,11 +13,11 @@ JobEvent = Literal["failure", "recovery", "missed", "late", "long", "success", "
 
 MachineEvent = Literal["machine_down", "machine_up", "no_quorum", "clock"]
 
-EventType = Literal[JobEvent, MachineEvent, "disk_full", "digest", "test"]
+EventType = Literal[JobEvent, MachineEvent, "disk_full", "setup", "digest", "test"]
+"""The kinds of events that can cause a notification."""
 
 READ_ONLY = "read_only"
 """The status of a `disk_full` notice about a disk that has become read-only."""
-"""The kinds of events that can cause a notification."""
 
 JOB_EVENTS: tuple[EventType, ...] = get_args(JobEvent)
 
@@ -93,6 +93,17 @@ class Receiver(Struct, frozen=True, omit_defaults=True, kw_only=True):
     def is_plain(self) -> bool:
         """Whether the receiver has unencrypted credentials. Every URL counts as a credential."""
         return not self.sealed and (self.kind != "mail" or bool(self.password))
+
+
+def gets_disk_full(receiver: Receiver) -> bool:
+    """Whether a receiver gets `disk_full`. A ping does not, because no later event would report the recovery."""
+    return "machine_down" in receiver.on and bool(receiver.to) and receiver.kind != "ping"
+
+
+def gets_setup(receiver: Receiver) -> bool:
+    """Whether a receiver gets `setup`. A webhook with only machine events does not: it may power-cycle a machine."""
+    is_machine_hook = receiver.kind == "webhook" and set(receiver.on) <= set(MACHINE_EVENTS)
+    return gets_disk_full(receiver) and not is_machine_hook
 
 
 def masked(receiver: Receiver) -> Receiver:
@@ -242,6 +253,8 @@ class SendResult(Struct, frozen=True):
     """How long to wait before the next request, if the receiver asked for a delay (`Retry-After`)."""
     is_partial: bool = False
     """Only some recipients accepted the message. It is retried until the next message is due."""
+    is_title_delivered: bool = False
+    """The receiver rejected the message, but accepted its title."""
 
 
 class Delivery(Struct, frozen=True, kw_only=True):

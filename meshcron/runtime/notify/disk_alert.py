@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 
 from meshcron.domain.constants import SECOND_US
-from meshcron.domain.notices import READ_ONLY, Message, Notice, Receiver, SendResult
+from meshcron.domain.notices import READ_ONLY, Message, Notice, Receiver, SendResult, gets_disk_full
 from meshcron.files import REPAIR_DISK, is_read_only
 from meshcron.runtime.tasks import Tasks
 
@@ -28,10 +28,7 @@ Deliver = Callable[[Message, Receiver], Awaitable[SendResult]]
 
 
 class DiskAlert:
-    """Notifies the receivers of `machine_down`, because the machine is about to go down.
-
-    A ping receiver is left out, because no later event would report the recovery.
-    """
+    """Notifies the receivers of `machine_down`, because the machine is about to go down."""
 
     def __init__(self, agent: str, data_dir: Path, is_full: Callable[[], bool]) -> None:
         self._agent = agent
@@ -65,7 +62,7 @@ class DiskAlert:
         reason = advice.format(data_dir=self._data_dir)
         notice = Notice(event="disk_full", job="", agent=self._agent, at_wall_us=wall_us, status=status, reason=reason)
         for name, receiver in self._receivers().items():
-            if "machine_down" in receiver.on and receiver.to and receiver.kind != "ping":
+            if gets_disk_full(receiver):
                 message = Message(id=new_id(), receiver=name, notices=(notice,))
                 self._first_attempts.append(attempted := asyncio.get_running_loop().create_future())
                 self._tasks.start(f"disk alert to {name}", self._send(message, receiver, attempted))

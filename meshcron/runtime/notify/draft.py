@@ -45,6 +45,6 @@ class Draft(Struct, frozen=True):
         events = {notice.event for notice in self.message.notices}
         if events & {"failure", "missed", "machine_down", "no_quorum", "disk_full"}:
             return "failure"
-        if events & {"late", "long", "warning", "clock"}:
+        if events & {"late", "long", "warning", "clock", "setup"}:
             return "warning"
         return "success" if events & {"success", "recovery", "machine_up"} else "info"

@@ -67,7 +67,7 @@ class Sender:
         if failure is None:
             return SendResult()
         if failure.is_refused and await self._attempt(replace(draft, is_title_only=True), receiver) is None:
-            return replace(failure.result, error=f"{failure}; only the title was delivered")
+            return replace(failure.result, error=f"{failure}; only the title was delivered", is_title_delivered=True)
         return failure.result
 
     async def send(self, message: Message, receiver: Receiver) -> str:

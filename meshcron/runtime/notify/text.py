@@ -38,6 +38,7 @@ HEADLINES: Mapping[EventType, str] = MappingProxyType(
         "machine_up": "{machine} is back online",
         "no_quorum": "The cluster has no leader",
         "disk_full": "The disk of {machine} is full",
+        "setup": "The meshcron cluster of {machine} needs attention",
         "clock": "Check the clock of {machine}",
     }
 )
@@ -59,6 +60,7 @@ PLURAL_HEADLINES: Mapping[EventType, str] = MappingProxyType(
         "machine_up": "machines are back online",
         "no_quorum": "outages",
         "disk_full": "disks are full",
+        "setup": "lasting problems",
         "clock": "problems with clocks",
     }
 )
@@ -216,6 +218,9 @@ class Formatter:
 
     def _block(self, notice: Notice, zone: tzinfo, output_max: int | None, *, is_alone: bool) -> Iterator[str]:
         """Yield the lines that follow an event's headline."""
+        if notice.event == "setup":
+            yield from _setup_lines(notice)
+            return
         if not notice.job:
             yield from _machine_lines(notice, zone)
             yield f"Read more: {self.url(notice) or 'meshcron status'}"
@@ -353,6 +358,17 @@ def _shared_headline(notices: list[Notice]) -> str:
         status = last.status if all(one.status == last.status for one in notices) else ""
         return headline(replace(last, agent=counted(len(machines), "machine"), status=status))
     return headline(last)
+
+
+def _setup_lines(notice: Notice) -> Iterator[str]:
+    """Yield a paragraph for each lasting problem. They are indented like output, because they may quote a worker."""
+    for line in notice.reason.splitlines():
+        problem, separator, remedy = line.rpartition(". Try: ")
+        yield ""
+        yield f"{INDENT}{problem}.\n{INDENT}Try: {remedy}" if separator else f"{INDENT}{line}"
+    yield ""
+    yield "A lasting problem is reported three times: after a day, a week and a month."
+    yield "Read more: meshcron status, on the machine concerned"
 
 
 def _machine_lines(notice: Notice, zone: tzinfo) -> Iterator[str]:

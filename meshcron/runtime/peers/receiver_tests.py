@@ -81,11 +81,11 @@ class ReceiverTests:
             error = f"the delivery timed out after {SECONDS_MAX:g} s"
         took_ms = round(1000 * (loop.time() - began))
         if not error and self._agent.leading:
-            await self._clear_error(message.receiver, message.to)
+            await self.clear_error(message.receiver, message.to)
         return ReceiverTestResult(agent=name, error=error, took_ms=took_ms)
 
-    async def _clear_error(self, receiver: str, to: str) -> None:
+    async def clear_error(self, receiver: str, to: str = "") -> None:
         """End the warnings about an abandoned message. The next real notification may be months away."""
         if any(one.error and (one.receiver, one.to) == (receiver, to) for one in self._agent.state.deliveries()):
-            with suppress(MeshcronError):  # the test has succeeded anyway
+            with suppress(MeshcronError):  # the delivery has succeeded anyway
                 await self._service.write(type(None), ClearDeliveryError(receiver, to))

@@ -61,6 +61,9 @@ CONTAINERS = "CONTAINERS"
 LOCAL_TOKEN = "TOKEN"  # noqa: S105 - no secret
 """The RPC method that makes the leader check or register the caller's local token (local_token.py)."""
 
+PROBLEMS = "PROBLEMS"
+"""The RPC method that reports the caller's lasting problems to the leader (reminders/watch.py). Since protocol 11."""
+
 RELAY = "RELAY"
 """The RPC method that makes the leader call the member in the header `to`, with the header `method` (relay.py)."""
 
@@ -117,7 +120,7 @@ CALL_DIGITS = 16
 KEY_HEADER = "Idempotency-Key"
 """A write with this header takes effect once, even if the leader changes (core/catalog/state/idempotency.py)."""
 
-READS = frozenset({"GET", "HEAD", OUTPUT, PROBE, KEY, CONTAINERS, RELAY})
+READS = frozenset({"GET", "HEAD", OUTPUT, PROBE, KEY, CONTAINERS, PROBLEMS, RELAY})
 """The methods that are safe to repeat."""
 
 OPEN_MAX = 256

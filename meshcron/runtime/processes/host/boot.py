@@ -28,14 +28,21 @@ class FirstStart(Struct, frozen=True):
     start: int
 
 
+def kernel_boot_id() -> str:
+    """Return the kernel's identifier of the current boot, or "" if it provides none."""
+    try:
+        return BOOT_ID.read_text(encoding="ascii").strip()
+    except OSError:
+        return ""
+
+
 def this_boot() -> str:
     """Return an identifier of the current boot, or "" if the kernel provides none.
 
     A container shares its host's boot ID, so the start time of process 1 is included.
     """
-    try:
-        boot_id = BOOT_ID.read_text(encoding="ascii").strip()
-    except OSError:
+    boot_id = kernel_boot_id()
+    if not boot_id:
         return ""
     first = process_stat(1)
     return f"{boot_id} {first.start if first else 0}"

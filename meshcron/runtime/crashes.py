@@ -1,0 +1,88 @@
+"""Detects a crash loop: an agent that fails or is killed again and again, and is restarted too soon to be missed.
+
+Only exits within one boot of the kernel count. So neither a power cut nor a wrong clock matters, and the file needs no
+fsync.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+from msgspec import Struct
+
+from meshcron.domain.constants import HOUR_US
+from meshcron.domain.model import Instant
+from meshcron.domain.pauses import time_words
+from meshcron.files import PRIVATE_FILE_MODE
+
+FILE = "crashes.json"
+"""The file in the data directory that contains the `Series`."""
+
+LOOP_CRASHES = 5
+LOOP_US = HOUR_US
+"""A series is a loop if it has that many crashes, and spans this time. A user who tries a fail-over causes none."""
+
+CALM_US = 12 * HOUR_US
+"""A series ends after this time without a crash. That is under a day, so a short series causes no notification."""
+
+
+class Series(Struct):
+    """The latest crashes. The time of a crash is that of the next start."""
+
+    boot_id: str
+    is_running: bool = False
+    """True from a start until a clean exit."""
+    count: int = 0
+    first_boot_us: int = 0
+    last_boot_us: int = 0
+
+
+class Crashes:
+    """Counts the unclean exits of the agent on a data directory."""
+
+    def __init__(self, data_dir: Path, boot_id: str) -> None:
+        self._file = data_dir / FILE
+        self._series = Series(boot_id)
+
+    def started(self, now: Instant) -> None:
+        """Record a start, and a crash if the previous process has not called `stopping`."""
+        with suppress(OSError, msgspec.MsgspecError, UnicodeDecodeError):
+            stored = msgspec.json.decode(self._file.read_bytes(), type=Series)
+            if stored.boot_id == self._series.boot_id:
+                self._series = stored
+        series = self._series
+        if series.is_running:
+            if self._is_calm(now):
+                series.count, series.first_boot_us = 0, now.boot_us
+            series.count += 1
+            series.last_boot_us = now.boot_us
+        series.is_running = True
+        self._save()
+
+    def stopping(self) -> None:
+        """Record that the agent exits on purpose."""
+        self._series.is_running = False
+        self._save()
+
+    def warning(self, now: Instant) -> str:
+        """Return a warning during a crash loop; otherwise ""."""
+        series = self._series
+        if self._is_calm(now) or series.count < LOOP_CRASHES or series.last_boot_us - series.first_boot_us < LOOP_US:
+            return ""
+        last = time_words(now.wall_us - (now.boot_us - series.last_boot_us))
+        return (
+            f"the agent has crashed or was killed {series.count} times, most recently on {last}. "
+            'Try: find the cause with "journalctl -u meshcron", and check that the machine has enough memory'
+        )
+
+    def _is_calm(self, now: Instant) -> bool:
+        return not self._series.count or now.boot_us - self._series.last_boot_us >= CALM_US
+
+    def _save(self) -> None:
+        with suppress(OSError):  # the disk has its own warning
+            self._file.touch(PRIVATE_FILE_MODE)
+            with self._file.open("r+b") as stream:  # in place, which needs no free space
+                stream.write(msgspec.json.encode(self._series))
+                stream.truncate()

@@ -1,0 +1,50 @@
+"""Which exits of an agent are a crash loop."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from meshcron.domain.constants import MINUTE_US
+from meshcron.domain.model import Instant
+from meshcron.runtime.crashes import FILE, Crashes
+
+
+def at(minute: int) -> Instant:
+    return Instant(boot_us=minute * MINUTE_US, wall_us=minute * MINUTE_US)
+
+
+@pytest.mark.parametrize(
+    ("ending", "count", "minutes", "is_loop"),
+    [
+        ("crash", 5, 15, True),
+        ("crash", 5, 11 * 60, True),
+        ("crash", 4, 60, False),
+        ("crash", 30, 1, False),
+        ("crash", 30, 24 * 60, False),
+        ("restart", 30, 15, False),
+        ("power cut", 30, 15, False),
+    ],
+)
+def test_only_frequent_unclean_exits_are_a_loop(
+    tmp_path: Path, ending: str, count: int, minutes: int, *, is_loop: bool
+) -> None:
+    for start in range(count + 1):
+        crashes = Crashes(tmp_path, f"boot {start if ending == 'power cut' else 0}")
+        crashes.started(at(start * minutes))
+        if ending == "restart":
+            crashes.stopping()
+    assert bool(crashes.warning(at(count * minutes))) == is_loop
+    assert crashes.warning(at(count * minutes + 12 * 60)) == ""
+
+
+def test_a_stored_series_continues_and_a_damaged_one_does_not(tmp_path: Path) -> None:
+    stored = b'{"boot_id":"a","is_running":true,"count":6,"first_boot_us":0,"last_boot_us":60000000}'
+    warnings = []
+    for content in (stored, stored[:20]):
+        (tmp_path / FILE).write_bytes(content)
+        crashes = Crashes(tmp_path, "a")
+        crashes.started(at(90))
+        warnings.append(crashes.warning(at(100)).partition(". Try")[0])
+    assert warnings == ["the agent has crashed or was killed 7 times, most recently on 1970-01-01 01:30 UTC", ""]
