@@ -5,6 +5,7 @@ cli/machine/spare.py makes the copy, and the script of cli/machine/launcher.py s
 
 from __future__ import annotations
 
+import shlex
 import sys
 from pathlib import Path
 
@@ -26,13 +27,21 @@ def in_use() -> bool:
 
 def remedy() -> str:
     """How to install meshcron for the machine's new Python."""
-    if Path(sys.prefix) == CHECKOUT_ENVIRONMENT:
+    environment = Path(sys.prefix)
+    if environment == CHECKOUT_ENVIRONMENT:
         return 'run "sudo scripts/install" in the checkout again'
+    # Only root's environments have a spare. Another user's pipx must not be run with sudo.
+    if in_use() and (environment / "pipx_metadata.json").exists():
+        settings = f"PIPX_HOME={shlex.quote(str(environment.parent.parent))} PIPX_BIN_DIR=/usr/local/bin"
+        command = f"sudo {settings} pipx reinstall {environment.name} && sudo meshcron install"
+        return f'check that the wheel or checkout that you installed is still there, then run "{command}"'
+    if (environment / "uv-receipt.toml").exists():
+        return 'repeat "uv tool install" with the option --reinstall, then run "sudo meshcron install"'
     return 'reinstall meshcron with the tool that installed it, such as pipx or uv, then run "sudo meshcron install"'
 
 
 def warning() -> str:
-    """The request to reinstall, with its command; "" on the system's Python. It is constant while a process runs."""
+    """The request to reinstall, with its command; "" on the system's Python."""
     if not in_use():
         return ""
     return (

@@ -64,6 +64,16 @@ def waits_for_start() -> bool:
     return bool(os.environ.get("NOTIFY_SOCKET"))
 
 
+def restarts_agent() -> bool:
+    """Whether systemd or the supervisor has started this agent, and so starts another if it exits with an error."""
+    if waits_for_start():
+        return True
+    try:
+        return os.path.samestat(os.fstat(2), BOOT_LOG.stat())
+    except OSError:
+        return False
+
+
 def is_service() -> bool:
     """Whether this agent was started as a service. The unit of the first release shows that only by its journal."""
     return waits_for_start() or is_replaced() or is_journal(2)

@@ -27,6 +27,7 @@ from meshcron.daemon.assembly import Context, Parts, build
 from meshcron.daemon.checks import Rejoin, open_database, remember_volume, wait_for_volume
 from meshcron.daemon.first_start import next_steps
 from meshcron.daemon.keys import Keys, existing_key
+from meshcron.daemon.python_watch import watch_python
 from meshcron.daemon.rpc import RpcRouter
 from meshcron.daemon.services import start_services
 from meshcron.daemon.shared_page import SharedPage
@@ -47,7 +48,7 @@ from meshcron.runtime.readiness import Readiness
 from meshcron.runtime.recovery import marker, quarantine, voter_note
 from meshcron.runtime.recovery.replay import skip_lost_indexes
 from meshcron.runtime.reload import Reload
-from meshcron.runtime.shutdown import START_OVER, Shutdown
+from meshcron.runtime.shutdown import RESTART, START_OVER, Shutdown
 from meshcron.runtime.status import AgentStatus
 from meshcron.runtime.tasks import Tasks
 from meshcron.store.errors import describe_error
@@ -88,7 +89,7 @@ def run(config: Config, reread: Callable[[], Config]) -> int:
     gc.enable()
     open_standard_streams()
     configure_logs(config.log_level, config.log_format)
-    for warning in config.warnings():
+    for warning in wiring.start_warnings(config):
         log.warning(warning)
     open_files = raise_limit()
     wait_for_volume(Path(config.data_dir))
@@ -214,6 +215,7 @@ class AgentProcess:
             self._start(parts)
             app, status = start_services(context, parts, tasks)
             tasks.start("absent addresses", watch_addresses(lambda: self.config, self._report_config))
+            tasks.start("Python", watch_python(self._shutdown.restart))
             serve = partial(serve_on, ssl_context=secured, warn=ThrottledLog(monotonic_seconds).warn)
             servers.append(serve(app, sockets, connections_max=share(HTTP_PARTS, CONNECTIONS_MAX)))
             if self._ping_sockets:
@@ -303,7 +305,7 @@ class AgentProcess:
         code = await self._shutdown.code()
         if not self._shutdown.failure:
             self._crashes.stopping()
-        if code == 0:
+        if code in {0, RESTART}:
             await parts.driver.hand_back(lambda: self._shutdown.awaits_jobs and parts.processes.is_busy)
         if self._shutdown.failure:
             log.error(self._shutdown.failure)

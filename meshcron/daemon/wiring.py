@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 
+from meshcron import spare_python
 from meshcron.api.access.settings import EVERY_ADDRESS, ApiSettings, ProxySettings, allowed_hosts
 from meshcron.config import Config
 from meshcron.config_loader import this_machine
@@ -101,6 +102,12 @@ def mesh_settings(config: Config) -> MeshSettings:
     )
 
 
+def start_warnings(config: Config) -> tuple[str, ...]:
+    """The warnings that hold until the agent restarts."""
+    warnings = tuple(config.warnings())
+    return (*warnings, spare_python.warning()) if spare_python.in_use() else warnings
+
+
 def agent_info(config: Config, node_id: str, fingerprint: str, started_wall_us: int) -> AgentInfo:
     """Build the static information for this agent's status. `fingerprint` identifies the cluster key."""
     return AgentInfo(
@@ -110,7 +117,7 @@ def agent_info(config: Config, node_id: str, fingerprint: str, started_wall_us: 
         slots=config.slots,
         machine=_built_in_tags(config),
         started_wall_us=started_wall_us,
-        warnings=tuple(config.warnings()),
+        warnings=start_warnings(config),
         join=tuple(map(str, config.join)),
     )
 

@@ -10,6 +10,9 @@ from collections.abc import Callable
 START_OVER = -1
 """A pseudo exit code that makes `main.run` restart the agent with a new identity."""
 
+RESTART = os.EX_TEMPFAIL
+"""The exit code of an orderly stop after which the service manager starts the agent again."""
+
 MACHINE_STOPS = signal.Signals(30)
 """SIGPWR on most architectures. conf/meshcron.service sends it at a shutdown, just before it sends TERM to the jobs."""
 
@@ -65,6 +68,11 @@ class Shutdown:
         if not self._code.done():
             self.failure = why
             self._code.set_result(1)
+
+    def restart(self) -> None:
+        """Stop the agent as on SIGTERM, but with the exit code RESTART."""
+        if not self._code.done():
+            self._code.set_result(RESTART)
 
     def start_over(self, why: str) -> None:
         """Request a restart in which the agent sets its database aside (recovery/quarantine.py) and gets a new node

@@ -108,6 +108,22 @@ def wheels():
     return cached("wheels", (wanted, CONSTRAINTS.read_text()), build)
 
 
+def newer_python():
+    """Python 3.13 in /newer, the wheels for it, and those of Apprise. Needs `micromamba`."""
+    wanted = [*requirements(), "apprise"]
+
+    def build(root):
+        create = "micromamba create --quiet --yes --no-rc --override-channels --channel conda-forge python=3.13"
+        options = ["--always-copy", "--no-pyc", "--prefix", root / "newer", "--relocate-prefix", "/newer"]
+        subprocess.run([*create.split(), *options], check=True)
+        (root / "newer/ssl/cert.pem").unlink()
+        (root / "newer/ssl/cert.pem").symlink_to("/etc/ssl/certs/ca-certificates.crt")
+        download_wheels(root / "wheels", "3.13", wanted)
+        download_wheels(root / "wheels", "3.11", ["apprise"])
+
+    return cached("python-3.13", (wanted, CONSTRAINTS.read_text()), build)
+
+
 def dependencies():
     """/opt/meshcron: a virtual environment with the dependencies of meshcron."""
 

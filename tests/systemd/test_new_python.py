@@ -1,15 +1,16 @@
 """An upgrade of the distribution replaces the machine's Python with another minor version."""
 
-import subprocess
-
 import pytest
 
 from tests.integration.agent.real_agent import wait_for
-from tests.systemd import layers
+from tests.systemd import engines, layers, spare_jobs
+from tests.systemd.clusters import INSTALL, online
+from tests.systemd.container_jobs import add, result
+from tests.systemd.spare_jobs import PID, REMOVE, REPLACE
 
 pytestmark = [pytest.mark.systemd, pytest.mark.named]
 
-REPLACE = "ln -s /newer/lib/python3.13 /usr/lib && ln -sf /newer/bin/python3.13 /usr/bin/python3"
+SPARE = "/opt/meshcron/lib/python3.11/spare"
 STATE = "systemctl show -p SubState -p NRestarts -p ExecMainStatus meshcron | sort | xargs"
 ERRORS = "journalctl --sync; journalctl -b -o cat -p err _SYSTEMD_UNIT=meshcron.service"
 
@@ -17,22 +18,13 @@ ERRORS = "journalctl --sync; journalctl -b -o cat -p err _SYSTEMD_UNIT=meshcron.
 @pytest.fixture
 def machine(machines):
     """A machine that also has Python 3.13 in /newer, and its wheels."""
-
-    def build(root):
-        create = "micromamba create --quiet --yes --no-rc --override-channels --channel conda-forge python=3.13 pip"
-        subprocess.run([*create.split(), "--always-copy", "--prefix", root / "newer"], check=True)
-        pip = [root / "newer/bin/python", "-m", "pip", "download", "--quiet", "--dest", root / "wheels"]
-        for version in "3.11", "3.13":
-            options = ["--python-version", version, "--only-binary", ":all:", "--constraint", layers.CONSTRAINTS]
-            subprocess.run([*pip, *options, *wanted], check=True)
-
-    wanted = [*layers.requirements(), "apprise"]
-    return machines.add(layers.cached("newer-python", (wanted, layers.CONSTRAINTS.read_text()), build))
+    return machines.add(layers.newer_python())
 
 
 def check_refusal(machine, cause, remedy):
-    """Reboot, and check that the CLI and the journal report the same error, and that systemd does not restart the
-    agent."""
+    """Reboot without a spare Python, and check that the CLI and the journal report the same error, and that systemd
+    does not restart the agent."""
+    machine.run("rm -rf /opt/meshcron/lib/python*/spare")
     machine.power_off()
     machine.boot()
     done = machine.attempt("meshcron doctor")
@@ -64,3 +56,56 @@ def test_debian_package_keeps_working_when_python3_changes_version(machine):
     machine.run(f"dpkg --install {package} && meshcron install && {REPLACE} && systemctl restart meshcron")
     wait_for(lambda: machine.attempt("meshcron status").returncode == 0, "the agent", 60)
     assert machine.run("dpkg --verify meshcron; dpkg-query -Wf '${Depends}' meshcron").startswith("python3.11, ")
+
+
+def test_a_member_of_a_cluster_runs_container_jobs_on_its_spare_python(machines):
+    first, second = machines.add_with_package(), engines.add_machine(machines, "docker")
+    engines.start_container(second, "docker", "db")
+    first.run(INSTALL)
+    second.run(f"{INSTALL} --invite {first.run('meshcron invite').split()[-1]}")
+    second.run(REMOVE)
+    spare_jobs.wait_for_spare(second)
+    wait_for(lambda: online(first) == ["m1", "m2"], "both machines", 60)
+    add(second, "dump", "--container db --pipe-to 'cat >/root/dump'", "echo rows")
+    add(second, "hung", "--container db --timeout 5s", "sleep 1001")
+    first.run("meshcron run dump --wait && meshcron run hung")
+    assert (second.run("cat /root/dump"), result(first, "hung")[0]) == ("rows\n", "timeout")
+
+
+def test_an_installation_with_uv_has_a_spare_python(machines):
+    uv = layers.cached("uv", (), lambda root: layers.download_wheels(root / "wheels", "3.11", ["uv"]))
+    machine = machines.add(uv, layers.newer_python())
+    machine.run("python3 -m zipfile -e /wheels/uv-*.whl uv && install uv/*/scripts/uv /usr/local/bin")
+    install = "UV_TOOL_DIR=/opt/uv/tools UV_TOOL_BIN_DIR=/usr/local/bin uv tool install --offline -f /wheels /src"
+    machine.run(f"{install} --no-index && meshcron install && meshcron add kept @yearly -- true", timeout=600)
+    machine.run(f"{REPLACE} && {REMOVE}")
+    spare_jobs.wait_for_spare(machine)
+    machine.run("meshcron run kept --wait")
+    assert "--reinstall" in spare_jobs.remedy(machine)
+    machine.run(f"{install} --no-index --reinstall && meshcron install && meshcron run kept --wait", timeout=600)
+    assert spare_jobs.WARNING not in machine.run("meshcron status 2>&1")
+
+
+def test_the_spare_python_is_complete_or_absent_and_goes_only_with_its_environment(machines):
+    machine = machines.add_with_package()
+    machine.run("mv /opt/meshcron /srv && mount -t tmpfs -o size=150m,mode=755 tmpfs /opt && cp -a /srv/meshcron /opt")
+    assert "there is no spare Python" in machine.run(f"{INSTALL} 2>&1 && meshcron status")
+
+    machine.run("mount -o remount,size=600m /opt")
+    machine.run(f"{INSTALL} >/dev/null 2>&1 & until [ -d {SPARE}.new/lib ]; do sleep 0.01; done; kill -9 $!")
+    assert machine.run(f"echo {SPARE}*") == f"{SPARE}.new\n"
+
+    machine.run(f"{INSTALL} && meshcron uninstall")
+    assert machine.run(f"echo {SPARE}*") == f"{SPARE}\n"
+    assert spare_jobs.WARNING in machine.run(f"{REMOVE} && meshcron install 2>&1")
+    machine.run("meshcron status && meshcron uninstall --purge --yes && test ! -e /opt/meshcron")
+
+
+def test_a_security_update_of_python_changes_nothing(machines):
+    """The agent checks its Python every five seconds."""
+    machine = machines.add_with_package()
+    machine.run(INSTALL)
+    agent = machine.run(PID)
+    machine.run("cd /usr/bin && cp python3.11 updated && mv updated python3.11 && sleep 12")
+    assert machine.run(PID) == agent
+    assert machine.run(f"systemctl restart meshcron && readlink /proc/$({PID})/exe") == "/usr/bin/python3.11\n"

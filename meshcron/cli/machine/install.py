@@ -11,13 +11,13 @@ from pathlib import Path
 
 import click
 
-from meshcron import systemd
+from meshcron import spare_python, systemd
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import JOB_FAILED, USAGE, Failure
 from meshcron.cli.base.options import with_screen
 from meshcron.cli.base.screen import Screen, progress
 from meshcron.cli.cluster.closed_machines import explain_closed
-from meshcron.cli.machine import bundle, join, launcher, layout, service, unit
+from meshcron.cli.machine import bundle, join, launcher, layout, service, spare, unit
 from meshcron.cli.machine.boot import control
 from meshcron.version import version
 
@@ -73,6 +73,8 @@ def install(screen: Screen, /, invite: str | None, no_start: bool, replace_unit:
     with _naming_boot_line(), progress("Starting the agent") as update:
         service.restart()
         client = service.wait_until_ready(report=lambda reason: update(f"Waiting for the agent: {reason}"))
+    with layout.optional("the files of the previous Python were not deleted", screen.warning):
+        spare.remove_previous()
     _report(screen, client)
 
 
@@ -118,15 +120,29 @@ def _set_up(screen: Screen, program: Sequence[str], *, with_unit: bool, replace_
 
 def _add_extras(screen: Screen, program: Sequence[str]) -> None:
     """Write the files that the service does not need. /usr may be read-only."""
-    if len(program) == 1 and not bundle.running():
+    if spare_python.in_use():  # the launcher must keep trying the system's Python first
+        screen.warning(spare_python.warning())
+    elif len(program) == 1 and not bundle.running():
         with layout.optional("the program will not be able to report a change of its Python", screen.warning):
             launcher.write(Path(program[0]))
+            _make_spare(screen)  # only that launcher can start it
     with layout.optional("the shell completion was not installed", screen.warning):
         layout.write_completions(click.get_current_context().find_root().command)
     with layout.optional(f"add {Path(program[0]).parent} to your PATH: the command was not linked", screen.warning):
         if not layout.link(program):
             screen.warning(f"{layout.LINK} is another program, and was kept. This one is {program[0]}")
     _check_sudo_path(screen)
+
+
+def _make_spare(screen: Screen) -> None:
+    if not spare.is_needed():
+        return
+    if spare_python.PROGRAM.exists():
+        consequence = "the spare Python was not refreshed"
+    else:
+        consequence = "there is no spare Python, so an upgrade of the distribution will stop the agent"
+    with layout.optional(consequence, screen.warning), progress("Making a spare copy of Python"):
+        spare.make()
 
 
 def _check_sudo_path(screen: Screen) -> None:

@@ -1,4 +1,4 @@
-"""Makes the program's script explain itself after an upgrade of the system has replaced or removed its Python.
+"""Makes the program's script start the spare Python, or explain itself, after the system has replaced its Python.
 
 The packages of an environment belong to one minor version of Python, so only the script itself can still run then.
 """
@@ -10,7 +10,7 @@ import stat
 import sys
 from pathlib import Path
 
-from meshcron.cli.machine import layout
+from meshcron import spare_python
 from meshcron.files import replace_whole
 from meshcron.systemd import EXIT_CONFIGURATION, PRIORITIES
 
@@ -18,6 +18,7 @@ SCRIPT = r"""#!/bin/sh
 # Written by "meshcron install". sh runs the first part, and Python reads that part as a string.
 "true" r'''\'
 [ -x {python} ] && exec {command} "$0" "$@"
+[ -x {quoted_spare} ] && exec {quoted_spare} -E "$0" "$@"
 printf '%s\n' "${{NOTIFY_SOCKET:+{priority}}}"{missing} >&2
 exit {exit_code}
 '''
@@ -26,6 +27,8 @@ import sys
 
 version = "%d.%d" % sys.version_info[:2]
 if version != {version!r}:
+    if os.access({spare!r}, os.X_OK):
+        os.execv({spare!r}, [{spare!r}, "-E", *sys.argv])
     priority = {priority!r} if os.environ.get("NOTIFY_SOCKET") else ""
     sys.stderr.write(priority + {cause!r} + "is now Python " + version + {remedy!r} + "\n")
     sys.exit({exit_code})
@@ -46,11 +49,14 @@ def write(program: Path) -> None:
     """Replace the script that pip, pipx or uv has generated. They replace it again at an upgrade. Raises OSError."""
     version = "{}.{}".format(*sys.version_info)
     cause = f"meshcron: this program was installed for Python {version}, but {sys.executable} "
-    remedy = f". The data is intact. {_remedy()}"
+    advice = spare_python.remedy()
+    remedy = f". The data is intact. {advice[0].upper()}{advice[1:]}"
     options = ["-E"] if sys.flags.ignore_environment else []  # pipx asks for that
     text = SCRIPT.format(
         python=shlex.quote(sys.executable),
         command=shlex.join([sys.executable, *options]),
+        spare=str(spare_python.PROGRAM),
+        quoted_spare=shlex.quote(str(spare_python.PROGRAM)),
         missing=shlex.quote(f"{cause}no longer exists{remedy}"),
         version=version,
         cause=cause,
@@ -60,9 +66,3 @@ def write(program: Path) -> None:
     )
     old = program.stat()
     replace_whole(program, text.encode(), mode=stat.S_IMODE(old.st_mode), owner=(old.st_uid, old.st_gid))
-
-
-def _remedy() -> str:
-    if Path(sys.prefix) == layout.ENVIRONMENT:
-        return 'Run "sudo scripts/install" in the checkout again'
-    return 'Reinstall meshcron with the tool that installed it, such as pipx or uv, then run "sudo meshcron install"'

@@ -13,7 +13,7 @@ from pathlib import Path
 import click
 from click.shell_completion import get_completion_class
 
-from meshcron import config
+from meshcron import config, spare_python
 from meshcron.cli.base.failures import JOB_FAILED, USAGE, Failure
 from meshcron.cli.cluster import shipped
 from meshcron.files import replace_whole, sync_file_system
@@ -24,8 +24,7 @@ PACKAGE_UNITS = (Path("/usr/lib/systemd/system/meshcron.service"), Path("/lib/sy
 """Where a distribution package has its unit. The package also provides the command and its completion."""
 
 LINK = Path("/usr/local/bin/meshcron")
-ENVIRONMENT = Path("/opt/meshcron")
-"""The virtual environment of an installation from a checkout."""
+ENVIRONMENT = spare_python.CHECKOUT_ENVIRONMENT
 
 CONFIGURATION = config.DEFAULT_FILE.parent
 

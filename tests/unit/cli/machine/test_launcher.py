@@ -5,6 +5,7 @@ import sys
 
 import pytest
 
+from meshcron import spare_python
 from meshcron.cli.machine import launcher, layout
 
 
@@ -54,3 +55,17 @@ def test_the_launcher_explains_that_its_python_was_upgraded_or_removed(
         from_checkout,
         not from_checkout,
     )
+
+
+@pytest.mark.parametrize("change", ["none", "upgraded", "removed"])
+def test_the_launcher_starts_the_spare_only_if_its_python_no_longer_fits(program, monkeypatch, change):
+    spare = program.with_name("spare")
+    layout.write(spare, '#!/bin/sh\nprintf "%s," "$@" >&2\n', 0o755)
+    with monkeypatch.context() as patch:
+        patch.setattr(spare_python, "PROGRAM", spare)
+        if change == "upgraded":
+            patch.setattr(sys, "version_info", (3, 10))
+        launcher.write(program)
+    if change == "removed":
+        program.with_name("python").unlink()
+    assert run(program) == (0, "" if change == "none" else f"-E,{program},next,0 2 * * *,")
