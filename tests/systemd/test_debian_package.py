@@ -66,4 +66,12 @@ def test_debian_package_keeps_data_across_upgrade_and_removal_until_purged(machi
     assert (machine.run(PID), machine.attempt("systemctl is-enabled meshcron").stdout) == ("0\n", "disabled\n")
 
     machine.run(f"{APT} purge meshcron")
+    machine.run("mv /var/lib/meshcron.purged-1 /root/data && mv /etc/meshcron.purged-1 /root/configuration")
     assert machine.run(TRACES) == ""
+
+    machine.run(f"{APT} install '{second}'")
+    _, new_cluster, jobs = status(machine)
+    assert (new_cluster != cluster, jobs) == (True, 0)
+    machine.run(f"{APT} purge meshcron && mv -T /root/data /var/lib/meshcron")
+    machine.run(f"mv -T /root/configuration /etc/meshcron && {APT} install '{second}'")
+    assert status(machine) == ("0.1.0.post10", cluster, 1)
