@@ -7,10 +7,13 @@ from collections.abc import Collection, Sequence
 import msgspec
 from msgspec import Struct
 
-from meshcron.domain.constants import DAY_US
+from meshcron.domain.constants import DAY_US, HOUR_US
 
 WAITS_US = (DAY_US, 6 * DAY_US, 23 * DAY_US)
 """The wait before each message. So a problem is sent after a day, a week and a month."""
+
+TOGETHER_US = 6 * HOUR_US
+"""A message also includes the problems that would be due within this time."""
 
 RETRY_US = DAY_US
 """The wait after a message that no receiver has accepted."""
@@ -68,15 +71,19 @@ class ReminderSchedule:
             if not reminder.sent or wall_us - reminder.absent_since_wall_us >= FORGET_US:
                 del self._reminders[key]
 
-        due, earliest_us = [], wall_us + WAITS_US[0]
+        earliest_us = wall_us + WAITS_US[0]
+        waits_us: dict[LastingProblem, int] = {}
         for key, problem in present.items():
             reminder = self._reminders.setdefault(key, Reminder(*key, due_wall_us=earliest_us))
             if reminder.absent_since_wall_us:  # it has returned, and must last for a day again
                 reminder.due_wall_us = max(reminder.due_wall_us, earliest_us)
                 reminder.absent_since_wall_us = 0
-            if reminder.sent < len(WAITS_US) and reminder.due_wall_us <= wall_us:
-                due.append(problem)
-        return due
+            if reminder.sent < len(WAITS_US):
+                waits_us[problem] = reminder.due_wall_us - wall_us
+
+        if all(wait_us > 0 for wait_us in waits_us.values()):
+            return []
+        return [problem for problem, wait_us in waits_us.items() if wait_us <= TOGETHER_US]
 
     def attempted(self, problems: Sequence[LastingProblem], wall_us: int) -> None:
         """Plan the retry of a message that is about to be sent."""

@@ -7,7 +7,7 @@ from collections.abc import Collection
 import msgspec
 import pytest
 
-from meshcron.domain.constants import DAY_US
+from meshcron.domain.constants import DAY_US, HOUR_US
 from meshcron.runtime.reminders.problems import TEXT_BYTES_MAX, MachineReport, describe
 from meshcron.runtime.reminders.schedule import LastingProblem, ReminderSchedule
 
@@ -42,6 +42,16 @@ def test_a_problem_must_last_a_day_and_is_new_after_30_days(absent: Collection[i
 
 def test_the_problem_of_a_silent_machine_is_neither_sent_nor_forgotten() -> None:
     assert sent_days(ReminderSchedule(), silent=range(2, 60)) == [1, 60, 83]
+
+
+def test_problems_that_began_within_six_hours_share_their_messages() -> None:
+    schedule, began, messages = ReminderSchedule(), {"a": 0, "b": 6, "c": 7}, []
+    for hour in range(8 * 24):
+        problems = [LastingProblem(name, "disk", "full") for name, first in began.items() if hour >= first]
+        if due := schedule.observe(problems, [], hour * HOUR_US):
+            schedule.accepted(due, hour * HOUR_US)
+            messages.append((hour, [one.machine for one in due]))
+    assert messages == [(24, ["a", "b"]), (31, ["c"]), (168, ["a", "b"]), (175, ["c"])]
 
 
 def test_a_clock_that_was_years_ahead_delays_no_message() -> None:
