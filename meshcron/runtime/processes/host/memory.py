@@ -2,12 +2,16 @@
 
 processes.py kills such jobs. A limit on the address space (RLIMIT_AS) would not work: Go and Java reserve far more than
 they use, and the kernel counts each process separately.
+
+The cache of mapped files does not count, because the kernel can drop it. Shared memory, including mapped files of a
+tmpfs, and the changed pages of a private mapping do count.
 """
 
 from __future__ import annotations
 
-import os
+import re
 from asyncio import AbstractEventLoop, Future, TimerHandle
+from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 
@@ -22,7 +26,7 @@ LOOK_SECONDS = 1.0
 _MAPPINGS = "smaps_rollup" if (PROC / "self" / "smaps_rollup").exists() else "smaps"
 """The file with a process's proportional set size. Linux before 4.14 has only the slower one, with each mapping."""
 
-_PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
+_SIZE_LINE = re.compile(rb"^(\w+):[ \t]+(\d+) kB$", re.MULTILINE)
 
 _log = structlog.get_logger(__name__)
 
@@ -115,16 +119,31 @@ def memory_of(pids: Sequence[int], enough_bytes: int) -> int:
 
 
 def _resident_bytes(pid: int) -> int:
+    """Return the resident size (RSS) of a process, without the cache of mapped files."""
     try:
-        return int((PROC / str(pid) / "statm").read_bytes().split()[1]) * _PAGE_BYTES
+        sizes = _sizes(pid, "status")
     except OSError:  # the process is gone
         return 0
+    return sizes[b"VmRSS"] - sizes[b"RssFile"]
 
 
 def _share_bytes(pid: int) -> int:
-    """Return the proportional set size (PSS) of a process, which divides each shared page among its users."""
+    """Return the proportional set size (PSS) of a process, without the cache of mapped files.
+
+    The PSS divides each shared page among its users.
+    """
     try:
-        lines = (PROC / str(pid) / _MAPPINGS).read_bytes().splitlines()
+        sizes = _sizes(pid, _MAPPINGS)
     except OSError:  # it belongs to another user
         return _resident_bytes(pid)
-    return sum(int(line.split()[1]) * 1024 for line in lines if line.startswith(b"Pss:"))
+    if b"Pss_File" not in sizes:  # before Linux 5.3; both figures are upper bounds
+        return min(sizes[b"Pss"], _resident_bytes(pid))
+    return sizes[b"Pss"] - sizes[b"Pss_File"]
+
+
+def _sizes(pid: int, file: str) -> Counter[bytes]:
+    """Add up the lines such as `Pss: 12 kB` of a process's file, by name and in bytes. Raises OSError."""
+    sizes: Counter[bytes] = Counter()
+    for name, kib in _SIZE_LINE.findall((PROC / str(pid) / file).read_bytes()):
+        sizes[name] += int(kib) * 1024
+    return sizes
