@@ -111,6 +111,20 @@ def has_exited(pid: int, start: int) -> bool:
     return stat.start != start or stat.state == "Z"
 
 
+def has_reaped_all(pid: int, start: int) -> bool:
+    """Whether a single-threaded process has waited for a child, and has no other. False if /proc does not show that.
+
+    The kernel adds a child's page faults to the parent's `cminflt` at the wait, and every program causes some.
+    """
+    try:
+        data = (PROC / str(pid) / "stat").read_bytes()
+        remaining = (PROC / str(pid) / "task" / str(pid) / "children").read_bytes()
+    except OSError:
+        return False
+    faults_of_children = int(data.rpartition(b")")[2].split()[8])
+    return parse_stat(data).start == start and faults_of_children > 0 and not remaining
+
+
 def is_trampoline(pid: int, directory: str) -> bool:
     """Whether process `pid` is the wrapper shell (trampoline) of the execution that uses `directory`.
 
