@@ -44,6 +44,7 @@ from meshcron.runtime.notify.disk_alert import DiskAlert
 from meshcron.runtime.processes.host.agent_limits import open_standard_streams, raise_limit, share
 from meshcron.runtime.processes.host.boot import kernel_boot_id
 from meshcron.runtime.processes.host.disk import DataDisk
+from meshcron.runtime.processes.host.oom import OOM_SCORES
 from meshcron.runtime.readiness import Readiness
 from meshcron.runtime.recovery import marker, quarantine, voter_note
 from meshcron.runtime.recovery.replay import skip_lost_indexes
@@ -92,6 +93,7 @@ def run(config: Config, reread: Callable[[], Config]) -> int:
     for warning in wiring.start_warnings(config):
         log.warning(warning)
     open_files = raise_limit()
+    OOM_SCORES.protect_agent()
     wait_for_volume(Path(config.data_dir))
     code, first = START_OVER, True
     while code == START_OVER:

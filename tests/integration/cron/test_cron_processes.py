@@ -1,5 +1,5 @@
 """Runs the scripts of `cron_scripts.py` under Debian's cron and, imported, under meshcron, and compares what they see
-and do. Every difference must be a row of the table in docs/migrating.md."""
+and do. Every difference must be a row of the table in docs/migrating.md, or the OOM score that is named below it."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ import pytest
 from tests.integration.agent.real_agent import ROOT, wait_for
 from tests.integration.cron.cron_machine import SYSTEMD, CronMachine, cron_machine
 from tests.integration.cron.cron_scripts import GUARDS, PRELUDE, SCRIPTS
+from tests.oom_scores import assert_is_job_score, may_lower_score
 
 pytestmark = pytest.mark.slow
 
@@ -147,6 +148,10 @@ def test_a_scheduled_job_sees_what_it_sees_under_cron_except_for_the_documented_
         under_cron = original[user].under_cron()
         assert {under_cron[name, "notes"] for name in GUARDS} == {"first worked\nsecond refused"}
         differences = {key: value for key, value in crontab.under_meshcron().items() if value != under_cron[key]}
+        if not may_lower_score() and (notes := differences.pop(("niceness", "notes"), "")):
+            *priorities, score = notes.splitlines()
+            assert priorities == under_cron["niceness", "notes"].splitlines()[:-1]
+            assert_is_job_score(int(score), machine.agent.process.pid)
         undocumented = {key: (under_cron[key], one) for key, one in differences.items() if one != documented.get(key)}
         assert undocumented == {}, (user, kind)
         seen |= differences.keys()

@@ -18,6 +18,7 @@ import structlog
 
 from meshcron.runtime.processes.forks import lifeline
 from meshcron.runtime.processes.host.libc_spawn import FileActions, posix_spawn
+from meshcron.runtime.processes.host.oom import OOM_SCORES
 from meshcron.runtime.processes.host.table import process_stat
 
 IDLE_SECONDS = 90.0
@@ -77,7 +78,7 @@ class _Connection:
             for number in range(3):
                 actions.open(number, os.devnull, os.O_RDWR, 0)
             argv = [sys.executable, "-I", "-S", "-c", _START, str(PACKAGE.parent), str(IDLE_SECONDS)]
-            self.pid = posix_spawn(argv, (), actions)
+            self.pid = posix_spawn(OOM_SCORES.as_job(argv), (), actions)
             lifeline.arm(watched, -self.pid)
             self.close = kept.pop_all().close
         self.started_at = self.progress_at = time.monotonic()

@@ -10,6 +10,7 @@ from collections.abc import Callable
 import structlog
 
 from meshcron.runtime.processes.host.environment import public_environment
+from meshcron.runtime.processes.host.oom import OOM_SCORES
 
 SHOWN_BYTES = 300
 """How much of the output of a failed command is shown."""
@@ -46,7 +47,7 @@ class IdleCommand:
         """Return why the command has failed, or ""."""
         with tempfile.TemporaryFile() as output:  # not a pipe, which a background process would keep open
             process = subprocess.Popen(  # noqa: ASYNC220 - in the agent's session, so the Reaper leaves it alone
-                ["/bin/sh", "-c", self._command],
+                OOM_SCORES.as_job(["/bin/sh", "-c", self._command]),
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,
