@@ -70,6 +70,7 @@ async def open_database(config: Config, store: Store, key: ClusterKey | None) ->
     """Return the content of the database, or the reason to quarantine it. Raises StartRefused and OSError."""
     data_dir = Path(config.data_dir)
     interfaces = None if config.no_mdns else config.mdns_interface
+    marker.refuse_retired(data_dir)
     adopt = config.adopt_data_dir or (data_dir / ADOPT_FILE).exists()
     try:
         loaded = store.open(lambda: marker.create_identity(data_dir), adopt=adopt)

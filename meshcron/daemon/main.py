@@ -331,6 +331,7 @@ class AgentProcess:
 
     async def _close(self, parts: Parts) -> None:
         marker.mark_copy(self._data_dir, parts.agent)
+        marker.mark_retired(self._data_dir, parts.agent)
         await parts.driver.finish()
         await parts.mesh.close()
         if parts.etcd:

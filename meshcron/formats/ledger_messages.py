@@ -15,6 +15,19 @@ class Fence(Struct, frozen=True, order=True, array_like=True):
     term: int = 0
 
 
+class Origin(Struct, frozen=True):
+    """The member on which `meshcron recover` began a generation, and the data from which it continued.
+
+    Since protocol 11. A generation that began under a new node ID, as after a restore, has no origin.
+    """
+
+    node_id: str
+    generation: int
+    """The generation before the recovery."""
+    roster_index: int
+    """The log index of the last membership change before the recovery."""
+
+
 _NUMBER_SHIFT = 32
 
 

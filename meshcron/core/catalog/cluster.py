@@ -12,7 +12,7 @@ from meshcron.core.catalog.pauses import Pauses
 from meshcron.core.catalog.secrets import NAMES_MAX, check_unused
 from meshcron.core.catalog.state import assigned_tags
 from meshcron.core.catalog.state.idempotency import mask_responses
-from meshcron.core.catalog.state.meta_rows import json_text, resource_key
+from meshcron.core.catalog.state.meta_rows import ORIGIN, json_text, resource_key
 from meshcron.core.catalog.state.state import LoggedClock
 from meshcron.core.ledger_traits import TRAITS
 from meshcron.domain.invitations import invitation_of
@@ -91,6 +91,7 @@ class Cluster:
             for one in (join.arrivals or ())[-1:]:  # a lost entry may have paired it, and started the job
                 self._context.add_pending(one.run)
                 self._lose_pending(one.run)
+        self._record_origin(entry.member)
         self._alone(entry.member)
         self._drop_invitations()  # the lost entries may include a use or a revocation
         self._drop_devices()
@@ -99,6 +100,14 @@ class Cluster:
         self._context.rows.append(MetaRow("generation", str(entry.generation)))
         items = tuple(ResultItem(execution_id=id_, kind="lost", reason="recovered") for id_ in sorted(self._state.open))
         return self._outcomes.results(entries.Results(self._state.clock.cluster_us, items))
+
+    def _record_origin(self, member: Member) -> None:
+        origin = self._state.origin_of_recovery(member.node_id)
+        if origin is not None:
+            self._context.rows.append(MetaRow(ORIGIN, json_text(origin)))
+        elif self._state.origin is not None:
+            self._context.rows.append(Drop("meta", (ORIGIN,)))
+        self._state.origin = origin
 
     def _alone(self, member: Member) -> None:
         """Make `member` the only voter, and remove all other members that may hold a copy of the log.

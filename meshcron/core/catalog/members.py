@@ -10,6 +10,7 @@ from meshcron.core.catalog.entry_context import DecideAgain, EntryContext
 from meshcron.core.catalog.outcomes import Outcomes
 from meshcron.core.catalog.state import assigned_tags
 from meshcron.core.catalog.state.job_state import JobState
+from meshcron.core.catalog.state.meta_rows import LAST_REMOVED
 from meshcron.core.catalog.waiting.inheritance import give_waiting_runs, take_waiting_runs
 from meshcron.domain.commands import WakeResponse
 from meshcron.domain.constants import SECOND_US
@@ -207,6 +208,10 @@ class Members:
             raise DecideAgain("a voter leaves in two steps")
         self._drop(member, entry.cluster_us)
         self._context.rows += assigned_tags.forget(self._state, member.name)
+        # On etcd, an agent that has read its own removal can have all later entries too, so its recovery is valid.
+        if self._state.protocol >= Change.ORIGINS and self._state.ledger == "embedded":
+            self._state.last_removed = member.node_id
+            self._context.rows.append(MetaRow(LAST_REMOVED, member.node_id))
         return member
 
     def _drop(self, member: Member, cluster_us: int) -> None:

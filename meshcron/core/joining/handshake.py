@@ -30,6 +30,7 @@ from meshcron.formats import messages
 from meshcron.formats.ledger_messages import Fence
 from meshcron.formats.messages import (
     REMOVED,
+    RETIRED,
     Endpoint,
     GateMessage,
     Hello,
@@ -84,6 +85,8 @@ class Handshake:
         another member has welcomed it."""
         self.is_copy = False
         """True if an older agent is running with a copy of this data directory. This agent must then exit."""
+        self.is_retired = False
+        """True if the running cluster has refused this agent's generation. This agent must then exit."""
         self.refused = ""
         """Why a member rejected this agent; "" if none did. Also "" while the leader is reachable, because a lagging
         member of an older release rejects agents that it does not know yet."""
@@ -197,6 +200,7 @@ class Handshake:
             remembers=self.remembered(),
             roster_index=self._known.roster_index,
             size=len(self._known.roster()),
+            origin=self._known.origin,
         )
 
     def _probe(self, turn: Turn) -> None:
@@ -289,8 +293,8 @@ class Handshake:
         if not ours:
             return self._admission.answer_as_newcomer(profile, hello.profile.node_id, now.boot_us)
         theirs = self._claimed(hello)
-        if theirs == ours and hello.generation > self._fencing.fence.generation:
-            return Wait(profile, ours, "it belongs to a later generation", unused=False)
+        if theirs == ours and (response := self._answer_other_generation(hello, profile, now)):
+            return response
         member = self._known.member(hello.profile.node_id)
         if why := self._rejection_reason(hello, member):
             return Refused(why)
@@ -312,6 +316,19 @@ class Handshake:
         if not self._settings.can_vote:
             return Wait(profile, ours, "another member must admit it", self._state.unused, self._admitting_gates())
         return Wait(profile, ours, BEING_ADMITTED, self._state.unused)
+
+    def _answer_other_generation(self, hello: Hello, profile: Profile, now: Instant) -> Refused | Wait | None:
+        """Return the response to an agent of this cluster if its generation decides it, otherwise None."""
+        cluster, generation = self._known.cluster, self._fencing.fence.generation
+        if hello.generation > generation:
+            # Without a leader, this cluster may really be lost, so the recovered one keeps running.
+            if self._merging.is_rollback(hello.origin) and self._hears_leader(now):
+                return Refused(RETIRED, is_retired=True)
+            return Wait(profile, cluster, "it belongs to a later generation", unused=False)
+        if hello.generation < generation and hello.roster_index and self._known.is_expired:
+            # A sender that has a member list needs the origin, to decide whether to follow.
+            return Wait(profile, cluster, "this agent does not know the recovered cluster yet", unused=False)
+        return None
 
     def _answer_other_cluster(self, profile: Profile, theirs: Party) -> Wait:
         """Only the leader can dissolve this cluster. Without mDNS, the other cluster may not know its address."""
@@ -378,6 +395,7 @@ class Handshake:
             last_index=self._ledger.last_index,
             last_term=self._ledger.last_term,
             may_pause=self._ring.may_pause,
+            origin=self._known.origin,
         )
 
     def _admitting_gates(self, only: str = "") -> tuple[Endpoint, ...]:
@@ -397,7 +415,7 @@ class Handshake:
         generation = self._fencing.fence.generation
         if hello.generation < generation:
             why = "its cluster was recovered without it: start with an empty data directory"
-            return Refused(why, cluster=self._known.cluster, generation=generation)
+            return Refused(why, cluster=self._known.cluster, generation=generation, origin=self._known.origin)
         # After a wipe on etcd, the whole member list may be out of date. Only the leader knows who was removed.
         may_be_wiped = TRAITS[self._known.ledger].survives_wipe and self._leadership.term is None
         if may_be_wiped or hello.roster_index > self._known.roster_index:
@@ -429,15 +447,24 @@ class Handshake:
             if member is not None and self._known.is_replica and why == self._too_old(hello):
                 self._descriptions.heard(profile, 0, self._leadership.protocol, turn)
             return  # the request was rejected
-        if recovered or (member is not None and theirs not in ("", cluster)):
+        if recovered and self._merging.is_rollback(hello.origin):
+            self._merging.report_rollback(hello.origin, turn)
+        elif recovered or (member is not None and theirs not in ("", cluster)):
             # Verify the claim with a join request of our own: only responses are trusted, since a join port has the
             # cluster key.
-            for host in hosts_of(profile):
-                self.found(Found(host, profile.endpoint.gate_port, profile.node_id), turn)
+            self._call_back(profile, turn)
         elif member is not None:
             self._known.learn(profile)
         else:
             self._heard_outsider(hello, theirs, turn)
+        origin = self._known.origin
+        if hello.cluster == cluster and origin is not None and hello.generation == origin.generation:
+            self._call_back(profile, turn)  # only a response can tell that the sender's cluster refuses the recovery
+
+    def _call_back(self, profile: Profile, turn: Turn) -> None:
+        """Send a join request to the sender of one."""
+        for host in hosts_of(profile):
+            self.found(Found(host, profile.endpoint.gate_port, profile.node_id), turn)
 
     def _heard_outsider(self, hello: Hello, theirs: str, turn: Turn) -> None:
         """Handle the join request of a new agent, of another cluster (`theirs`), or of a former member."""
@@ -499,6 +526,9 @@ class Handshake:
         if not cluster and self._etcd is not None and welcome.cluster != self._etcd.cluster:
             return
         if cluster:
+            if self._merging.is_rollback(welcome.origin):
+                self._merging.report_rollback(welcome.origin, turn)
+                return
             if self._merging.outlived(welcome.generation, turn):
                 return
         else:
@@ -510,7 +540,11 @@ class Handshake:
         self.refused = ""
         self._known.learn(welcome.profile, host)
         news = messages.RosterNews(
-            fence=Fence(), cluster=welcome.cluster, roster_index=welcome.roster_index, members=welcome.members
+            fence=Fence(),
+            cluster=welcome.cluster,
+            roster_index=welcome.roster_index,
+            members=welcome.members,
+            origin=welcome.origin,
         )
         self._known.take_news(news)
 
@@ -531,6 +565,11 @@ class Handshake:
         if no.is_copy:
             self.is_copy = True
             turn.at_once(Halt(no.why))
+        elif no.is_retired:
+            self.is_retired = True
+            turn.at_once(Halt(no.why))
+        elif no.cluster == cluster and self._merging.is_rollback(no.origin):
+            self._merging.report_rollback(no.origin, turn)
         elif cluster and no.cluster == cluster and no.generation > self._fencing.fence.generation:
             self._merging.outlived(no.generation, turn, expelled=True)
         elif no.expired and cluster and not self._hears_leader(turn.now):

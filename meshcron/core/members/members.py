@@ -17,7 +17,7 @@ from meshcron.core.settings import Settings
 from meshcron.core.turn import Turn
 from meshcron.domain.model import Instant, LedgerKind, effective_tags
 from meshcron.domain.notices import is_sometimes_offline
-from meshcron.formats.ledger_messages import Fence
+from meshcron.formats.ledger_messages import Fence, Origin
 from meshcron.formats.messages import ADDRESSES_MAX, Endpoint, MemberInfo, Profile, RosterChange, RosterNews
 from meshcron.formats.protocol import Change
 
@@ -97,6 +97,14 @@ class KnownMembers:
     def roster_index(self) -> int:
         """The log index of the last membership change known to this agent."""
         return max(self._state.roster_index, self.news.roster_index if self.news else 0)
+
+    @property
+    def origin(self) -> Origin | None:
+        """The origin of this agent's generation, if it has one."""
+        if self._settings.generation > self._state.generation:  # this agent's own recovery is not applied yet
+            return self._state.origin_of_recovery(self._settings.node_id)
+        news = self._newer_news()
+        return news.origin if news else self._state.origin
 
     def roster(self) -> tuple[MemberInfo, ...]:
         """Return all cluster members known to this agent."""
@@ -302,7 +310,9 @@ class KnownMembers:
 
     def our_news(self, fence: Fence) -> RosterNews:
         """Build the message that sends this agent's member list to an agent that is out of date."""
-        return RosterNews(fence=fence, cluster=self.cluster, roster_index=self.roster_index, members=self.roster())
+        return RosterNews(
+            fence=fence, cluster=self.cluster, roster_index=self.roster_index, members=self.roster(), origin=self.origin
+        )
 
     def take_news(self, news: RosterNews) -> None:
         """Adopt a member list from an agent that is eligible to vote, unless the current list is newer."""
@@ -328,8 +338,14 @@ class KnownMembers:
             return
         self._take_addresses(change.members)
         if change.roster_index > self.roster_index and (members := changed(self.roster(), change)):
-            index = change.roster_index
-            self.take_news(RosterNews(fence=Fence(), cluster=change.cluster, roster_index=index, members=members))
+            news = RosterNews(
+                fence=Fence(),
+                cluster=change.cluster,
+                roster_index=change.roster_index,
+                members=members,
+                origin=change.origin,
+            )
+            self.take_news(news)
 
     def _take_addresses(self, members: tuple[MemberInfo, ...]) -> None:
         for member in members:
@@ -343,7 +359,12 @@ class KnownMembers:
     def expire_news(self) -> None:
         """Mark the received member list as outdated, because a recovery has started a new generation."""
         if self.news is not None:
-            self.news = replace(self.news, roster_index=EXPIRED_ROSTER)
+            self.news = replace(self.news, roster_index=EXPIRED_ROSTER, origin=None)
+
+    @property
+    def is_expired(self) -> bool:
+        """Whether this worker has entered a new generation, and still waits for its member list and origin."""
+        return not self._state.cluster and self.roster_index == EXPIRED_ROSTER
 
     # Addresses
 

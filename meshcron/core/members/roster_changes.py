@@ -19,6 +19,7 @@ def change_since(before: Sequence[MemberInfo], news: RosterNews) -> RosterChange
         members=tuple(one for one in news.members if old.get(one.node_id) != one),
         removed=tuple(sorted(old.keys() - {one.node_id for one in news.members})),
         checksum=_checksum(news.members),
+        origin=news.origin,
     )
 
 

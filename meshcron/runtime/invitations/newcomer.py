@@ -21,7 +21,7 @@ from meshcron.formats.rows import Loaded
 from meshcron.net.keys import FILE_NAME, GATE, SYSTEM_FILE, VARIABLE, ClusterKey, FoundKey, find_key, parse_key, raw_key
 from meshcron.runtime.credentials import new_identity, prepare_private, write_private
 from meshcron.runtime.invitations.redemption import Redemption
-from meshcron.runtime.recovery import clones, old_cluster, quarantine, voter_note
+from meshcron.runtime.recovery import clones, marker, old_cluster, quarantine, voter_note
 from meshcron.runtime.recovery.survivors import Inquiry, held
 from meshcron.store.database import DATABASE
 from meshcron.store.errors import describe_error
@@ -58,7 +58,7 @@ def accept(config: Config, environment: Mapping[str, str], code: InvitationCode)
         found = _own_key(config, environment)
         key = found.key if found and _is_key_of(found.key, code) else None
         own = loaded if code.is_for(cluster) else None
-        if key and own and not _was_removed(own, identity, key, code):
+        if key and own and not _was_removed(data_dir, own, identity, key, code):
             return ""
         if loaded and not own and (what := _use_of(loaded)):
             raise StartRefused(IN_USE.format(what=what))
@@ -67,7 +67,9 @@ def accept(config: Config, environment: Mapping[str, str], code: InvitationCode)
             _refuse_fixed(file, found)
             key, gates = _redeem(config, code, identity)
             put_key = prepare_private(file, key.text + "\n")
-            if own and not _was_removed(own, identity, key, code):  # a member that has missed a change of the key
+            if own and not _was_removed(
+                data_dir, own, identity, key, code
+            ):  # a member that has missed a change of the key
                 put_key()
                 return ""
         elif own:  # an old code in a script must not undo the removal
@@ -93,11 +95,13 @@ def accept(config: Config, environment: Mapping[str, str], code: InvitationCode)
     return warning
 
 
-def _was_removed(loaded: Loaded, identity: Identity, key: ClusterKey, code: InvitationCode) -> bool:
+def _was_removed(data_dir: Path, loaded: Loaded, identity: Identity, key: ClusterKey, code: InvitationCode) -> bool:
     """Whether the machines in the code report that this agent was removed. False if none responds.
 
     Raises StartRefused if another agent runs with its node ID.
     """
+    if marker.is_retired(data_dir):
+        return True  # they have already reported it
     ours = replace(held(loaded, identity.node_id), cluster=loaded.meta.get("cluster", loaded.mark.cluster))
     responses = asyncio.run(Inquiry(ours, identity.public_key, 0, key).ask(code.gates, None))
     if welcomes := [one for one in responses if isinstance(one, Welcome)]:

@@ -1,4 +1,4 @@
-"""Marker files that tell the next start that data may be lost, or that the data directory is a copy.
+"""Marker files that tell the next start that data may be lost, or that the data directory is a copy or retired.
 
 An "adopted" directory is a copied or moved one that is used under a new node ID (--adopt-data-dir). A "salvaged" one
 holds what was intact of a damaged database. The cluster of such a directory may still run on other machines. In that
@@ -17,8 +17,9 @@ from msgspec.structs import replace
 
 from meshcron.core.agent import Agent
 from meshcron.domain.model import LedgerKind
-from meshcron.errors import StartRefused
+from meshcron.errors import StartRefused, WrongConfiguration
 from meshcron.files import ADOPT_FILE, LOCAL_FILE, NODE_FILE
+from meshcron.formats.messages import RETIRED
 from meshcron.formats.rows import Loaded, MarkRow
 from meshcron.runtime.credentials import new_identity, write_private
 from meshcron.runtime.recovery.survivors import held
@@ -26,6 +27,9 @@ from meshcron.store.files.directory import COPY_FILE, Identity
 
 RECOVERED_FILE = "recovered"
 """The marker file that exists from a recovery, salvage or adoption until the agent has recorded what was lost."""
+
+RETIRED_FILE = "retired"
+"""The empty marker file that prevents a start after the running cluster has refused this agent's generation."""
 
 
 class Recovery(Struct, frozen=True):
@@ -124,7 +128,24 @@ def mark_copy(data_dir: Path, agent: Agent) -> None:
         (data_dir / COPY_FILE).touch(mode=0o600)
 
 
+def mark_retired(data_dir: Path, agent: Agent) -> None:
+    """Create RETIRED_FILE if the cluster has stopped this agent. Each restart could run the old jobs again."""
+    if agent.is_retired:
+        (data_dir / RETIRED_FILE).touch(mode=0o600)
+
+
+def is_retired(data_dir: Path) -> bool:
+    """Whether the running cluster has refused the generation of this data directory."""
+    return (data_dir / RETIRED_FILE).exists()
+
+
+def refuse_retired(data_dir: Path) -> None:
+    """Raise WrongConfiguration if the directory is retired, so that the service is not restarted."""
+    if is_retired(data_dir):
+        raise WrongConfiguration(f"{RETIRED}. If that cluster is gone, delete {data_dir / RETIRED_FILE}")
+
+
 def drop(data_dir: Path) -> None:
     """Delete the markers of a copy, an adoption and a recovery, once they have been handled."""
-    for name in (COPY_FILE, ADOPT_FILE, RECOVERED_FILE):
+    for name in (COPY_FILE, ADOPT_FILE, RECOVERED_FILE, RETIRED_FILE):
         (data_dir / name).unlink(missing_ok=True)

@@ -29,6 +29,10 @@ RESOURCE = "resource "
 DOWN = "down "
 """The key prefix of the `meta` rows for machines that were reported as offline. The machine's name follows."""
 
+LAST_REMOVED = "last_removed"
+
+ORIGIN = "origin"
+
 OUTAGE_CLOSED = "outage_closed"
 
 WRONG_CLOCKS = "wrong_clocks"

@@ -22,6 +22,8 @@ from meshcron.core.catalog.state.meta_rows import (
     DESCRIPTION,
     DOWN,
     DRILL,
+    LAST_REMOVED,
+    ORIGIN,
     OUTAGE_CLOSED,
     PAUSED,
     RESOURCE,
@@ -55,6 +57,7 @@ from meshcron.domain.notices import Delivery, Receiver, is_sometimes_offline
 from meshcron.domain.pauses import Paused
 from meshcron.domain.run_variables import SCHEDULED_AT
 from meshcron.formats.entries import Described
+from meshcron.formats.ledger_messages import Origin
 from meshcron.formats.pending import WaitingRun
 from meshcron.formats.pending_rows import value_of
 from meshcron.formats.protocol import FIRST, Change, protocol_of
@@ -140,6 +143,10 @@ class State(PendingIndex):
         """The index of the last entry that changed the members or the voters."""
         self.last_number = 0
         """The highest member number assigned so far. Numbers are never reused."""
+        self.last_removed = ""
+        """The node id of the member that was last removed on the embedded log; "" before protocol 11."""
+        self.origin: Origin | None = None
+        """The origin of the current generation."""
         self.last_execution = 0
         """The highest number assigned to an execution; 0 before protocol 4 (`EntryContext.execution_number`)."""
         self.hand_over: tuple[int, int] = (0, 0)
@@ -205,12 +212,22 @@ class State(PendingIndex):
     def member_of(self, node_id: str) -> Member | None:
         return next((one for one in self.members.values() if one.node_id == node_id), None)
 
+    def origin_of_recovery(self, node_id: str) -> Origin | None:
+        """Return the origin of the generation that the agent `node_id` begins if it recovers from this state."""
+        # The log of a machine that was running when it was removed ends with its own removal.
+        was_member = self.member_of(node_id) is not None or node_id == self.last_removed
+        if self.protocol < Change.ORIGINS or not was_member:
+            return None
+        return Origin(node_id, self.generation, self.roster_index)
+
     def _load_meta(self, meta: dict[str, str]) -> None:
         self.protocol = protocol_of(meta)
         self.ledger = "etcd" if meta.get("ledger") == "etcd" else "embedded"
         self.expired = tuple(meta.get("expired", "").split())
         self.roster_index = int(meta.get("roster", "0"))
         self.last_number = int(meta.get("number", "0"))
+        self.last_removed = meta.get(LAST_REMOVED, "")
+        self.origin = msgspec.json.decode(meta[ORIGIN], type=Origin) if ORIGIN in meta else None
         self.last_execution = int(meta.get("execution", "0"))
         self.unused = "lived_in" not in meta
         self.dissolved = meta.get("dissolved", "")
