@@ -21,16 +21,18 @@ class Undelivered(Exception):
         error: str,
         *,
         is_refused: bool = False,
+        may_be_refused: bool = False,
         is_final: bool = False,
         is_partial: bool = False,
         retry_after_us: int = 0,
     ) -> None:
         """`is_refused` means that the receiver will never accept this message, but may accept a shorter one.
 
+        `may_be_refused` means the same only if it does accept a shorter one. Otherwise the error is temporary.
         For the other arguments see SendResult.
         """
         super().__init__(error)
-        self.is_refused = is_refused
+        self.may_be_refused = is_refused or may_be_refused
         self.result = SendResult(
             error, is_final=is_final or is_refused, retry_after_us=retry_after_us, is_partial=is_partial
         )

@@ -66,8 +66,9 @@ class Sender:
         failure = await self._attempt(draft, receiver)
         if failure is None:
             return SendResult()
-        if failure.is_refused and await self._attempt(replace(draft, is_title_only=True), receiver) is None:
-            return replace(failure.result, error=f"{failure}; only the title was delivered", is_title_delivered=True)
+        if failure.may_be_refused and await self._attempt(replace(draft, is_title_only=True), receiver) is None:
+            error = f"{failure}; only the title was delivered"
+            return replace(failure.result, error=error, is_final=True, is_title_delivered=True)
         return failure.result
 
     async def send(self, message: Message, receiver: Receiver) -> str:

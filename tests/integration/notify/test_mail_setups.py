@@ -107,6 +107,55 @@ def test_mail_is_sent_with_sendmail_if_no_local_server_listens(programs: Path) -
     assert not attempt(Receiver(kind="mail", to=OPS)).is_final  # the relay is down
 
 
+@pytest.mark.parametrize(
+    ("replies", "is_final"),
+    [
+        pytest.param(["550 5.7.1 spam", "250 OK"], True, id="content"),
+        pytest.param(["552-5.3.4 too large\r\n552 5.3.4 see the limits", "250 OK"], True, id="two-lines"),
+        pytest.param(["550 5.4.5 daily quota", "550 5.4.5 daily quota"], False, id="quota"),
+        pytest.param(["451 the next relay said: 550 busy"], False, id="temporary"),
+    ],
+)
+def test_a_mail_that_the_relay_of_msmtp_rejects_is_retried_unless_its_title_is_accepted(
+    programs: Path, replies: list[str], *, is_final: bool
+) -> None:
+    has_output: list[bool] = []
+
+    def reply(content: bytes) -> str:
+        has_output.append(b"pg_dump" in content)
+        return replies[len(has_output) - 1]
+
+    with Mailbox() as box:
+        box.data_reply = reply
+        (programs / ".msmtprc").write_text(f"account default\nhost 127.0.0.1\nport {box.port}\nfrom cron@example.org\n")
+        result = attempt(Receiver(kind="mail", to=OPS))
+    assert has_output == [True, False][: len(replies)]
+    assert [mail["Subject"] for mail in box.mails] == (["backup failed on db1"] if is_final else [])
+    assert (result.is_final, result.error.endswith("; only the title was delivered")) == (is_final, is_final)
+
+
+@pytest.mark.parametrize(
+    ("printed", "attempts"),
+    [
+        ("550 5.7.1 spam", 2),
+        ("Nachricht des Servers: 550 5.7.1 spam", 2),
+        ("451 the next relay said: 550 busy", 1),
+        ("RCPT TO:<ops@example.org> (550 no such user)", 1),
+        ("Authorization failed (535 5.7.8 invalid)", 1),
+        ("server message: 535 5.7.8 invalid", 1),
+        ("Cannot open relay:587", 1),
+    ],
+)
+def test_the_title_is_tried_only_if_sendmail_quotes_a_rejection(programs: Path, printed: str, attempts: int) -> None:
+    """A script prints errors in the forms of ssmtp and msmtp. The real ssmtp would write to the user's dead.letter."""
+    script = programs / "sendmail"
+    script.unlink()
+    script.write_text(f'#!/bin/sh\necho "sendmail: {printed}" >&2\necho >>"$HOME/attempts"\nexit 1\n')
+    script.chmod(0o755)
+    assert attempt(Receiver(kind="mail", to=OPS)) == SendResult(f"{script} exited with code 1: sendmail: {printed}")
+    assert (programs / "attempts").read_text() == "\n" * attempts
+
+
 def test_the_mail_error_suggests_installing_sendmail_or_configuring_a_server_if_both_are_missing(
     programs: Path,
 ) -> None:
