@@ -37,7 +37,7 @@ class Fallback:
 
     @property
     def is_active(self) -> bool:
-        """Whether the peer has renewed the agreement in time."""
+        """Whether the peer has renewed or used the agreement in time."""
         return self._clock() - self._heard_at < self._expire_seconds
 
     @property
@@ -59,6 +59,10 @@ class Fallback:
                 return
             self._route, self._routed_at, self.credit = route, self._clock(), MESSAGES_PER_RENEWAL
         self._request, self._heard_at = request, self._clock()
+
+    def used(self) -> None:
+        """Record that the peer has sent on this agent's connection. Its renewal may be queued behind much data."""
+        self._heard_at = self._clock()
 
     def disconnected(self) -> None:
         """End the agreement, because the peer's connection is closed."""

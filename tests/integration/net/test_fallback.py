@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 
 from meshcron.formats.ledger_messages import TakeOver
 from meshcron.formats.messages import HeartbeatWanted
@@ -105,3 +106,23 @@ async def test_a_copy_of_a_closed_peer_does_not_displace_the_original() -> None:
             assert not copy.heard
         finally:
             await copy.transport.close()
+
+
+async def test_a_closed_peer_keeps_publishing_while_data_arrives_instead_of_renewals() -> None:
+    """On a slow link, the renewals wait behind the log entries. The agreement still ends when nothing arrives."""
+    async with stations("ab", start=False) as (a, b):
+        await one_way(a, b)
+        now = time.monotonic()
+        agreement = b.transport._fallbacks["a"]
+        agreement._clock = lambda: now
+        frozen = a.transport._fallbacks["b"]._sent_at
+        a.transport._fallbacks["b"]._clock = lambda: frozen  # no renewal becomes due
+        for count in range(1, 6):
+            now += 3
+            assert a.transport.send("b", append())
+            await until(lambda count=count: len(b.heard) == count)
+        assert agreement.wants("t")
+        b.transport.publish("t", run(2))
+        await until(lambda: run(2) in a.messages("b"))
+        now += 5
+        assert not agreement.wants("t")
