@@ -137,7 +137,7 @@ def encode(header: Header, message: Message) -> list[bytes]:
     except (ValueError, OverflowError) as error:
         raise Malformed(f"a {fields['type']} cannot be written as JSON: {error}") from None
     frames = [text, *payload]
-    _refuse_size(frames)
+    refuse_size(frames)
     return frames
 
 
@@ -153,7 +153,7 @@ def decode(frames: Sequence[bytes], known: Mapping[str, Kind] = ALL) -> tuple[He
     """Decode a message of one of the `known` types. Raises Malformed, and nothing else, for any invalid input."""
     if not frames:
         raise Malformed("no frames")
-    _refuse_size(frames)
+    refuse_size(frames)
     try:
         text = frames[0].decode()
         envelope = _envelopes.decode(text)
@@ -170,7 +170,8 @@ def decode(frames: Sequence[bytes], known: Mapping[str, Kind] = ALL) -> tuple[He
     return header, replace(message, payload=tuple(frames[1:])) if kind.has_payload else message
 
 
-def _refuse_size(frames: Sequence[bytes]) -> None:
+def refuse_size(frames: Sequence[bytes]) -> None:
+    """Raise Malformed if the frames are too many or too large for one message."""
     if len(frames) > FRAMES_MAX:
         raise Malformed(f"{len(frames)} frames; the limit is {FRAMES_MAX}")
     if (size := sum(map(len, frames))) > MESSAGE_BYTES_MAX:

@@ -31,6 +31,8 @@ class Fallback:
         self._route = b""
         self.credit = 0
         """How many more messages may be sent on `route` before the next renewal."""
+        self.reads_packed = False
+        """Whether the agent at the other end of `route` reads packed messages."""
         self._request = HeartbeatWanted()
         self._heard_at = self._routed_at = self._sent_at = -inf
         self._missed_since = self._lacking_since = inf
@@ -58,6 +60,7 @@ class Fallback:
             if self.route not in (b"", route):
                 return
             self._route, self._routed_at, self.credit = route, self._clock(), MESSAGES_PER_RENEWAL
+            self.reads_packed = request.reads_packed
         self._request, self._heard_at = request, self._clock()
 
     def used(self) -> None:

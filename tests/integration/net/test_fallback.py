@@ -5,9 +5,13 @@ from __future__ import annotations
 import asyncio
 import time
 
+import pytest
+from msgspec.structs import replace
+
 from meshcron.formats.ledger_messages import TakeOver
 from meshcron.formats.messages import HeartbeatWanted
 from meshcron.net.link import PUBLISHED_MESSAGES_MAX, Peer
+from meshcron.net.packing import Unpacker
 from tests.integration.net.net_stage import Station, append, run, stations, subscribed, until
 
 
@@ -126,3 +130,29 @@ async def test_a_closed_peer_keeps_publishing_while_data_arrives_instead_of_rene
         await until(lambda: run(2) in a.messages("b"))
         now += 5
         assert not agreement.wants("t")
+
+
+@pytest.mark.parametrize("reads_packed", [True, False])
+async def test_a_closed_peer_gets_only_single_frames_unless_it_is_too_old_to_read_them(
+    monkeypatch: pytest.MonkeyPatch, *, reads_packed: bool
+) -> None:
+    """libzmq aborts the receiver if its connection closes between two frames of a message."""
+    message = replace(append(), payload=tuple(b"%0300d" % number for number in range(900)))
+    frame_counts = []
+    take = Unpacker.take
+
+    def counted(unpacker: Unpacker, received: list[bytes]) -> list[bytes] | None:
+        frame_counts.append(len(received))
+        return take(unpacker, received)
+
+    monkeypatch.setattr(Unpacker, "take", counted)
+    async with stations("ab", start=False) as (a, b):
+        await one_way(a, b)
+        if not reads_packed:
+            monkeypatch.setattr(b.transport, "_renew", lambda _node_id: None)
+            assert b.transport.send("a", HeartbeatWanted(()))
+            await until(lambda: not a.transport._fallbacks["b"].reads_packed)
+        assert all(a.transport.send("b", message) for _ in range(16))
+        await until(lambda: len(b.heard) == 16)
+        assert b.messages("a") == [message] * 16
+        assert max(frame_counts) == (1 if reads_packed else 901)
