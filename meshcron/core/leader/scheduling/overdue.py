@@ -39,6 +39,8 @@ SEARCHES_PER_CHECK = 60
 ITEMS_MAX = 200
 """The most records in one entry. Each may queue a notice for every receiver."""
 
+STALE_MAX = 100
+"""The queue is rebuilt when it has this many items more than two for each job."""
 
 REMIND_US = DAY_US
 """The least time between two alerts about the same overdue job."""
@@ -155,6 +157,14 @@ class OverdueWatch:
         if wall_us < self._queued.get(uid, INDEFINITE_US):
             self._queued[uid] = wall_us
             heapq.heappush(self._heap, (wall_us, uid))
+            if len(self._heap) > 2 * len(self._state.jobs) + STALE_MAX:
+                self._drop_stale_items()
+
+    def _drop_stale_items(self) -> None:
+        """Forget deleted jobs and outdated times. They would otherwise stay until their time, which can be a year."""
+        self._queued = {uid: wall_us for uid, wall_us in self._queued.items() if uid in self._state.jobs}
+        self._heap = [(wall_us, uid) for uid, wall_us in self._queued.items()]
+        heapq.heapify(self._heap)
 
     def _earliest(self, job: JobState, health: Health) -> int:
         """Return a time before which a record needs no entry for its last success. It is exact for an age."""
