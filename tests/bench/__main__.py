@@ -30,6 +30,7 @@ import idle
 import instant
 import kinds
 import lateness
+import leaks
 import limits
 import loss
 import many_jobs
@@ -85,12 +86,13 @@ TOGETHER: dict[str, Measure] = {
     "loss": loss.measure,
 }
 ALONE_BY_NAME: dict[str, Measure] = {"http": http_instant.measure}
+PAIR_BY_NAME: dict[str, Measure] = {"leaks": leaks.measure}
 COLUMNS: dict[str, tuple[Goals, dict[str, Measure]]] = {
     "one": (ONE_AGENT, SHARED | ALONE | BY_NAME | ALONE_BY_NAME),
-    "two": (TWO_MACHINES, {"idle": idle.measure}),
+    "two": (TWO_MACHINES, {"idle": idle.measure} | PAIR_BY_NAME),
     "three": (THREE_VOTERS, SHARED | TOGETHER | BY_NAME),
 }
-FIGURES = SHARED | ALONE | TOGETHER | BY_NAME | ALONE_BY_NAME
+FIGURES = SHARED | ALONE | TOGETHER | BY_NAME | ALONE_BY_NAME | PAIR_BY_NAME
 
 
 def arguments() -> argparse.Namespace:
@@ -102,7 +104,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument(
         "--column",
         choices=[*COLUMNS, "all"],
-        help="one agent, two machines (only idle), three voters, or all (one; with --against, all)",
+        help="one agent, two machines (only idle and leaks), three voters, or all (one; with --against, all)",
     )
     parser.add_argument(
         "--directory", "--folder", type=Path, help="where to write: a disk, not a tmpfs (default: that of TMPDIR)"
@@ -144,7 +146,7 @@ def column(name: str, chosen: Sequence[str], directory: Path) -> list[Figure]:
     goals, known = COLUMNS[name]
     bench = Bench(directory / name, directory / "bytecode", goals)
     bench.directory.mkdir()
-    wanted = chosen or known.keys() - BY_NAME.keys() - ALONE_BY_NAME.keys()
+    wanted = chosen or known.keys() - BY_NAME.keys() - ALONE_BY_NAME.keys() - PAIR_BY_NAME.keys()
     figures = [row for one in known if one in wanted for row in measured(one, known[one], bench)]
     print(f"{goals.column}: {description()}")
     print(f"machine before: {before}; after: {background_load()}; took {time.perf_counter() - began:.0f} s\n")
