@@ -67,10 +67,8 @@ def accept(config: Config, environment: Mapping[str, str], code: InvitationCode)
             _refuse_fixed(file, found)
             key, gates = _redeem(config, code, identity)
             put_key = prepare_private(file, key.text + "\n")
-            if own and not _was_removed(
-                data_dir, own, identity, key, code
-            ):  # a member that has missed a change of the key
-                put_key()
+            if own and not _was_removed(data_dir, own, identity, key, code):
+                put_key()  # for a member that has missed a change of the key
                 return ""
         elif own:  # an old code in a script must not undo the removal
             _, gates = _redeem(config, code, identity)
