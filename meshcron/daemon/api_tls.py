@@ -12,9 +12,10 @@ from meshcron.api.server import ApiServer, tls
 from meshcron.config import Config
 from meshcron.errors import StartRefused
 from meshcron.runtime.agent_file import update_certificate
-from meshcron.runtime.certificates import Certificate, ServedCertificates, read_certificate
+from meshcron.runtime.certificates import RELOAD, Certificate, ServedCertificates, read_certificate
 
-KEPT = "the API keeps its previous certificate until a restart"
+KEPT = "the API keeps its previous certificate"
+REMEDY = f"repair that, then run {RELOAD}. Do not restart the agent before, because it would not start"
 
 log = structlog.get_logger("meshcron")
 
@@ -41,8 +42,8 @@ def reload_certificate(config: Config, servers: Iterable[ApiServer], served: Ser
         if certificate != served.api:  # the command line accepts only the recorded certificate
             update_certificate(Path(config.data_dir), certificate.sha256)
     except (StartRefused, OSError) as error:
-        log.warning(KEPT, why=str(error))
-        served.reload_warning = f"{KEPT}: {error}"
+        log.warning(KEPT, why=str(error), remedy=REMEDY)
+        served.reload_warning = f"{KEPT}: {error}. Try: {REMEDY}"
         return
     for server in servers:
         server.ssl_options = context

@@ -141,7 +141,11 @@ def _make_spare(screen: Screen) -> None:
         consequence = "the spare Python was not refreshed"
     else:
         consequence = "there is no spare Python, so an upgrade of the distribution will stop the agent"
-    with layout.optional(consequence, screen.warning), progress("Making a spare copy of Python"):
+
+    def warn(problem: str) -> None:
+        screen.warning(f'{problem}. Try: remove the cause, then run "sudo meshcron install" again')
+
+    with layout.optional(consequence, warn), progress("Making a spare copy of Python"):
         spare.make()
 
 

@@ -32,7 +32,8 @@ OTHER_PREFIX = (
 
 NOT_FOLLOWED = (
     '"meshcron recover" was run on a machine that this cluster had removed, so this agent does not follow it. If that '
-    "was a mistake, keep that machine's agent stopped. To join it instead, start with an empty data directory here"
+    "was a mistake, keep that machine's agent stopped, and change nothing here. Empty the data directory here only to "
+    "give up this cluster's jobs and history for that machine's older copy"
 )
 
 

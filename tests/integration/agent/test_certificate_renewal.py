@@ -67,7 +67,8 @@ def test_a_reload_serves_a_renewed_certificate_on_each_port_but_no_broken_one(ag
     reload(agent)
     assert served() == {old_chain}
     _, kept, still_expiring = warnings(agent)
-    assert kept.startswith("the API keeps its previous certificate until a restart: ")
+    assert kept.startswith("the API keeps its previous certificate: ")
+    assert "Do not restart the agent" in kept.partition(". Try: ")[2]
     assert "is the key of another certificate" in kept
     assert still_expiring == expiring
 

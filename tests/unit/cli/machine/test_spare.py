@@ -64,7 +64,8 @@ def test_a_disk_that_fills_up_during_the_copy_leaves_the_previous_spare(home, mo
 
     layout.write(spare_python.PROGRAM, "previous")
     monkeypatch.setattr(spare, "_build", fail)
-    assert warnings_of_install() == [f"the spare Python was not refreshed ({home}.new: No space left on device)"]
+    problem = f"the spare Python was not refreshed ({home}.new: No space left on device)"
+    assert warnings_of_install() == [f'{problem}. Try: remove the cause, then run "sudo meshcron install" again']
     assert (list(home.parent.iterdir()), spare_python.PROGRAM.read_text()) == ([home], "previous")
 
 
