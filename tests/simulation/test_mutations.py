@@ -666,8 +666,8 @@ MUTATIONS = (
         "a member's word makes no other cluster",
         Handshake,
         "heard",
-        "self.found(Found(host, profile.endpoint.gate_port, profile.node_id), turn)",
-        "self._merging.met(Party(hello.cluster, hello.unused, 0), turn)",
+        "self._call_back(profile, turn)\n    elif",
+        "self._merging.met(Party(hello.cluster, hello.unused, 0), turn)\n    elif",
         partial(
             senders.test_a_member_cannot_dissolve_its_cluster_by_pretending_to_belong_to_another_cluster,
             "",

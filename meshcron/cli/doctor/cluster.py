@@ -200,7 +200,7 @@ def check_receivers(report: Diagnosis, client: Client) -> Iterator[Finding]:
     for one in receivers:
         last, test = one["last"], f"meshcron notify test {shlex.quote(one['name'])}"
         if not last:
-            unused = f"{one['name']} has had no notification yet (tests and the event setup do not count)"
+            unused = f"{one['name']} has had no notification yet (tests do not count, nor does the event setup)"
             yield Finding("receivers", "not_checked", unused)
         elif not last["error"]:
             yield Finding("receivers", "ok", f"{one['name']} accepted its last notification")

@@ -72,7 +72,9 @@ EXCEPTIONS = {
         "If only some of its machines are paused, a child or queued run starts on the others, and skips those.",
     ),
     "deleted": Citation("jobs.md", "`meshcron rm JOB` deletes the job and its history."),
-    "killed": Citation("jobs.md", "`meshcron history` shows a run that waits, and `meshcron kill JOB ID` cancels it."),
+    "killed": Citation(
+        "jobs.md", "`meshcron history --wide` shows a run that waits, and `meshcron kill JOB ID` cancels it."
+    ),
     "tags changed": Citation("configuration.md", "Jobs select machines by their tags."),
     "not needed": Citation(
         "jobs.md", "An exit code from 1 to 125 then skips the machine as `not needed`, without an alert"
