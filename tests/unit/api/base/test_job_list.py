@@ -165,9 +165,10 @@ def test_sorting_many_jobs_does_not_block_the_event_loop() -> None:
     assert turns >= 20
 
 
-def test_concurrent_requests_for_a_large_job_list_share_one_cached_result() -> None:
+def test_concurrent_requests_for_a_large_job_list_share_one_cached_result(monkeypatch) -> None:
     """A hundred clients request the same sorted job list, and the agent sorts the jobs only once. The cached result is
     discarded when a job is added, or after a few seconds."""
+    monkeypatch.setattr(pacing, "BUDGET_SECONDS", 0)  # the requests overlap only if the sort yields to the event loop
     cluster = FakeCluster()
     for number in range(job_list.UNCACHED_MAX + 1):
         cluster.add_job(f"{number:05d}", retries=number % 7)
