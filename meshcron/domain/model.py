@@ -248,6 +248,11 @@ class Job(Struct, frozen=True, omit_defaults=True, kw_only=True):
         return "@reboot" in self.schedule.lower()
 
     @property
+    def has_several_parents(self) -> bool:
+        """Whether the job waits for more than one parent, so that their runs must be paired."""
+        return len(set(self.parent_jobs)) > 1
+
+    @property
     def is_rollout(self) -> bool:
         """Whether a run goes through its machines in steps."""
         return bool(self.max_parallel or self.reboots)

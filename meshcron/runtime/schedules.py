@@ -116,7 +116,9 @@ class Schedules:
     def rounds(self, job: Job) -> JobRounds | None:
         """Return the rounds of a job, which need not be saved yet. None: it has no two parents, or protocol 9 rules."""
         state = self._agent.state
-        if state.protocol < Change.SCHEDULED_ROUNDS or len(set(filter(state.named, job.parent_jobs))) < 2:
+        # A job that is not saved yet can name a parent that does not exist.
+        with_existing_parents = replace(job, parent_jobs=tuple(filter(state.named, job.parent_jobs)))
+        if state.protocol < Change.SCHEDULED_ROUNDS or not with_existing_parents.has_several_parents:
             return None
         stored = state.named(job.name)
         return JobRounds(state, replace(stored, job=job) if stored else self._draft(job), self._now().wall_us)

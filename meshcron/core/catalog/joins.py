@@ -40,6 +40,7 @@ def take_arrival(context: EntryContext, entry: Paired) -> Arrival:
 
 def note_edited_child(context: EntryContext, old: Job, child: JobState, wall_us: int) -> None:
     """Remember when an existing job began to wait for several parents. That can decide which one begins its rounds."""
-    had_rounds, has_rounds = (len(set(one.parent_jobs)) > 1 and not one.disabled for one in (old, child.job))
+    had_rounds = old.has_several_parents and not old.disabled
+    has_rounds = child.job.has_several_parents and not child.job.disabled
     if context.state.protocol >= Change.SCHEDULED_ROUNDS and has_rounds and not had_rounds:
         context.add_pending(Join(child.uid, (), since_wall_us=wall_us))

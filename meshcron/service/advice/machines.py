@@ -62,7 +62,7 @@ def child_on_all(job: Job, members: Sequence[MemberView]) -> Iterator[Advice]:
     """A warning if a job with parents runs on several machines only because it does not say where."""
     if not (job.tags or job.on_parent or job.container) and len(members) > 1:
         text = f'"{job.name}" has no tags, so it runs on all {len(members)} machines, wherever its parent ran'
-        yield Advice("parent_jobs", text, ({"on_parent": True} if len(job.parent_jobs) == 1 else {HOST: "NAME"},))
+        yield Advice("parent_jobs", text, ({HOST: "NAME"} if job.has_several_parents else {"on_parent": True},))
 
 
 def child_of_several(job: Job, parent: Job, members: Sequence[MemberView]) -> Iterator[Advice]:

@@ -19,6 +19,6 @@ def year_field(job: Job) -> Iterator[Advice]:
 def scheduled_child(job: Job, *, is_schedule_given: bool) -> Iterator[Advice]:
     """A warning if a job gets parents and keeps a recurring schedule. A request that gives both gets only a hint."""
     if {MANUALLY, "@at"}.isdisjoint(job.schedule.lower().split()):
-        parents = "parent" if len(job.parent_jobs) == 1 else "parents"
+        parents = "parents" if job.has_several_parents else "parent"
         text = f'"{job.name}" runs after its {parents}, and also on its own schedule ({job.schedule})'
         yield Advice("schedule", text, ({"schedule": MANUALLY},), "hint" if is_schedule_given else "warning")

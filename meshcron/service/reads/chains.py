@@ -86,7 +86,7 @@ def _parent_run(service: Service, child: JobView, run: Run, parent: JobView) -> 
         return _read(service, recorded[1])
     earlier = service.history(filters={"uid": parent.uid, "until_wall_us": due_us}, limit=EXECUTIONS_MAX)
     for candidate in _runs(service, _of_round(service, child, parent, run, earlier)):
-        if len(child.job.parent_jobs) == 1:  # a skipped run records no parent, but is due when its parent ends
+        if not child.job.has_several_parents:  # a skipped run records no parent, but is due when its parent ends
             if any(one.finished_wall_us == due_us for one in candidate):
                 return candidate
             continue
@@ -103,7 +103,7 @@ def _child_run(service: Service, parent: JobView, run: Run, child: JobView) -> R
     if not ends:
         return ()
     filters = {"uid": child.uid, "since_wall_us": min(ends)}
-    if len(child.job.parent_jobs) == 1:  # otherwise it may have waited for another parent
+    if not child.job.has_several_parents:  # otherwise it may have waited for another parent
         filters["until_wall_us"] = max(ends)
     later = [one for one in service.history(filters=filters, limit=EXECUTIONS_MAX) if one.trigger == "parent"]
     for candidate in _runs(service, _of_round(service, child, parent, run, later[::-1])):

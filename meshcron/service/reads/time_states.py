@@ -135,7 +135,7 @@ def _children(
         span = period or range(time.logical_us, time.logical_us + 1 if rounds else time.next_us)
         moved_us = max(0, span.start - logical_us(first))  # the parent ran by an earlier schedule
         span = range(span.start - moved_us, span.stop - moved_us)
-        of_round = child.within(span, rounds, parent.view.uid) if child.view.job.parent_jobs[1:] else []
+        of_round = child.within(span, rounds, parent.view.uid) if child.view.job.has_several_parents else []
         found = _of_child(child, ended, first, time, of_round)
         if not found and child.view.created_wall_us > max(one.finished_wall_us for one in successes):
             continue
