@@ -26,7 +26,7 @@ from meshcron.formats.protocol import Change
 Value = TypeVar("Value")
 
 
-class Rounds:
+class OldProtocolRounds:
     """Keeps the `Join` of each job that has several parents."""
 
     def __init__(self, context: EntryContext) -> None:
