@@ -43,30 +43,31 @@ class Period:
             self._screen.result(times, "Nothing was started.")
             return
         chosen = self._plan.chosen(times)
-        if chosen and not yes and (sys.stdin is None or not sys.stdin.isatty()):
-            raise Failure("nothing was started: without a terminal, confirm the plan with --yes", USAGE)
-        if chosen and not yes and not click.confirm("Start?", err=True):
-            raise Failure("nothing was started", INTERRUPTED)
+        if chosen and not yes:
+            _confirm()
+
         try:
-            for done, one in enumerate(chosen):
-                label = f"[{done + 1}/{len(chosen)}] {self._shown(one)}"
-                try:
-                    if not (self._is_gap(chosen[done:]) and self._start(one)):
-                        self._say(f"{label}: not started, {self._plan.state_text(one)}")
-                        continue
-                    self._finish(one, label)
-                except KeyboardInterrupt:
-                    raise self._stopped(Failure("interrupted", INTERRUPTED), chosen[done:]) from None
-                except Failure as failure:
-                    raise self._stopped(failure, chosen[done:]) from None
+            self._run_in_order(chosen)
         finally:
-            self._screen.result(times)
-        if self._plan.only_failed and (partial := [one for one in times if one["state"] == "partial"]):
-            message = f"partly done: {len(partial)} of {len(times)} times. Complete them with the commands above"
-            raise Failure(message, JOB_FAILED)
-        if self._plan.only_failed and (unknown := [one for one in chosen if one["state"] == "open"]):
-            message = f"the result of {len(unknown)} of {len(times)} times is unknown, because their runs are open"
-            raise Failure(f"{message}. Repeat this command when they have ended", JOB_FAILED)
+            self._screen.result(times)  # also after a failure, so that --json shows the runs up to there
+        if self._plan.only_failed:
+            _check_complete(times, chosen)
+
+    def _run_in_order(self, chosen: list[Time]) -> None:
+        """Run each time after the previous one has ended. At a failure or Ctrl-C, print how to resume, and raise."""
+        for position, scheduled in enumerate(chosen):
+            label = f"[{position + 1}/{len(chosen)}] {self._shown(scheduled)}"
+            left = chosen[position:]
+            try:
+                if self._is_gap(left) and self._start(scheduled):
+                    self._finish(scheduled, label)
+                else:
+                    # Only with --only-failed: for example, another user has started this time since the plan was made.
+                    self._say(f"{label}: not started, {self._plan.state_text(scheduled)}")
+            except KeyboardInterrupt:
+                raise self._stopped(Failure("interrupted", INTERRUPTED), left) from None
+            except Failure as failure:
+                raise self._stopped(failure, left) from None
 
     def _is_gap(self, left: list[Time]) -> bool:
         """Whether to start the first of these times. With --only-failed, all their states are read again."""
@@ -163,6 +164,29 @@ class Period:
             resume = run_command(*args) + " --yes" * click.get_current_context().params["yes"]
             click.echo(f"To resume: {resume}", err=True)  # `note` would replace a line break in a variable
         return failure
+
+
+def _confirm() -> None:
+    """Ask whether to start. Raises Failure if the user declines, or cannot be asked."""
+    if sys.stdin is None or not sys.stdin.isatty():
+        raise Failure("nothing was started: without a terminal, confirm the plan with --yes", USAGE)
+    if not click.confirm("Start?", err=True):
+        raise Failure("nothing was started", INTERRUPTED)
+
+
+def _check_complete(times: list[Time], chosen: list[Time]) -> None:
+    """Raise Failure if --only-failed leaves a time undone, although none of its own runs has failed."""
+    # For example, the job has succeeded for a time, but its child has failed. The plan shows how to repeat the child.
+    partly_done = sum(scheduled["state"] == "partial" for scheduled in times)
+    if partly_done:
+        message = f"partly done: {partly_done} of {len(times)} times. Complete them with the commands above"
+        raise Failure(message, JOB_FAILED)
+
+    # For example, a run that this command did not start was still running when the turn of its time came.
+    still_open = sum(scheduled["state"] == "open" for scheduled in chosen)
+    if still_open:
+        message = f"the result of {still_open} of {len(times)} times is unknown, because their runs are open"
+        raise Failure(f"{message}. Repeat this command when they have ended", JOB_FAILED)
 
 
 def _first_problem(executions: list[Execution]) -> Execution | None:
