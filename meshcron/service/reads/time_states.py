@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import chain
-from typing import Literal
+from typing import Literal, NamedTuple
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -61,6 +61,16 @@ class PastTime(Struct):
     """Set if its state is uncertain, because its records may have been pruned: the time from which none were."""
 
 
+class _Work(NamedTuple):
+    """What one job has done for the time that is being decided."""
+
+    job: JobRecords
+    records: list[Record]
+    """Its executions and waiting runs for that time."""
+    due_us: int
+    """The scheduled time. For a descendant, the end of its parent's first success."""
+
+
 def past_time(service: Service, job: Job, at_us: int) -> PastTime:
     """A scheduled time whose state is yet to be decided."""
     text, plain = service.schedules.logical_text(job, at_us), replace(job, jitter=0)
@@ -73,41 +83,108 @@ def past_time(service: Service, job: Job, at_us: int) -> PastTime:
 
 
 def decide(service: Service, jobs: Jobs, name: str, time: PastTime, digest: str) -> None:
-    """Sets the state of a time. `jobs` has the job, its descendants and their parents. `digest` selects variables."""
+    """Sets the state of a time of the job `name`, and what would complete it. The first state that applies wins:
+
+    - open: the job or a descendant has an unfinished run for it, or a standalone job's machine has yet to report it.
+    - gap: the job has succeeded on no machine.
+    - partial: the job has succeeded on only some of its machines, or a descendant that was due is not complete, or
+      lacks the run of another parent.
+    - done: otherwise. This is the state with which `time` arrives.
+
+    `jobs` has the job, its descendants and their parents. Only the job's runs with the variables `digest` count
+    ("" = without variables), so a run with DRY_RUN=1 fills no gap. It does set `has_success`.
+    """
     root = jobs[name]
-    own = [one for at_us in {time.at_us, time.logical_us} for one in root.by_time.get(at_us, ())]
-    own += _of_date(root, own, time)
-    runs = _runs([one for one in own if isinstance(one, Execution)]).values()
-    time.has_success = any(run_of(run, time.at_us).status == "success" for run in runs)
-    own = [one for one in (*own, *root.covering(time.at_us)) if env_digest(given(one.env)) == digest]
-    holders = () if digest else service.catalog.holders.of(root.view.uid)
-    is_open = any(0 < one.due_wall_us <= time.at_us for one in holders)  # a standalone job's machine may have run it
-    queue, complete = [(root, own, time.at_us)], set[str]()
-    for job, records, due_us in queue:
-        if job.view.job.name in complete:
-            continue
-        ended = _ended(records)
-        is_complete = _is_complete(service, job.view.job, ended)
-        if due_us < job.complete_from_us and (not is_complete or any(one.run_id == job.cut_run for one in ended)):
-            time.history_from_us = max(time.history_from_us, job.complete_from_us)
-        if len(ended) < len(records):
-            is_open = True
-        elif is_complete:
-            complete.add(job.view.job.name)
-            time.repeats.pop(job.view.job.name, None)
-            queue += _children(service, jobs, job, ended, time)
-        elif job is root and not any(map(_is_success, ended)):
-            time.state = "gap"
-        elif not all(map(_was_not_due, ended)):
-            time.repeats[job.view.job.name] = _repeat(service, job, ended)
-        elif not ended and due_us < job.complete_from_us:
-            time.state = "partial"
-    if name in time.missing and time.missing[name][1]:
-        del time.missing[name]  # a branch of a diamond, which is among the repeats if it was due
-    if is_open:
+    records = _of_root(root, time)
+    time.has_success = _has_successful_run(records, time)
+
+    records += root.covering(time.at_us)  # such as one skip for all times of a pause
+    records = [record for record in records if env_digest(given(record.env)) == digest]
+    is_unreported = not digest and _is_unreported(service, root, time)
+    has_open_run = _check_family(service, jobs, _Work(root, records, time.at_us), time)
+
+    # A diamond: `dump` triggers `left` and `right`, which are the parents of `report`. If `right` has failed, `report`
+    # seems to lack a success of `dump` itself. But the remedy is to repeat `right`, which is among the repeats.
+    if name in time.missing:
+        _, has_yet_to_succeed = time.missing[name]
+        if has_yet_to_succeed:
+            del time.missing[name]
+
+    if has_open_run or is_unreported:
         time.state = "open"
     elif time.repeats or time.missing:
         time.state = "partial"
+
+
+def _check_family(service: Service, jobs: Jobs, root: _Work, time: PastTime) -> bool:
+    """Notes in `time` what a job and its descendants have left undone. Returns whether one of them has an open run.
+
+    The children of a job are checked only if it is complete, and has no open run. So if `dump` triggers `load`, which
+    triggers `report`, and `load` has failed, only `load` needs a repeat.
+    """
+    has_open_run = False
+    complete_jobs = set[str]()
+    queue = [root]
+    for work in queue:  # it grows by the children; a job with several parents can be in it once for each
+        job = work.job.view.job
+        if job.name in complete_jobs:
+            continue
+        ended = _ended(work.records)
+        is_complete = _is_complete(service, job, ended)
+        if _is_uncertain(work, ended, is_complete=is_complete):
+            time.history_from_us = max(time.history_from_us, work.job.complete_from_us)
+
+        if len(ended) < len(work.records):
+            has_open_run = True
+        elif is_complete:
+            complete_jobs.add(job.name)
+            time.repeats.pop(job.name, None)  # the records found through another parent may have lacked the success
+            queue += _children(service, jobs, work.job, ended, time)
+        elif work is root and not any(map(_is_success, ended)):
+            time.state = "gap"
+        elif not ended:
+            # A child that was never triggered leaves the time done, unless its record may have been pruned.
+            if _may_be_pruned(work):
+                time.state = "partial"
+        elif not all(map(_was_not_due, ended)):
+            # It has failed or was skipped, on some machines or on all. A skip such as "not needed" needs no repeat.
+            time.repeats[job.name] = _repeat(service, work.job, ended)
+    return has_open_run
+
+
+def _may_be_pruned(work: _Work) -> bool:
+    """Whether the work was due before the time from which the job's history is complete."""
+    return work.due_us < work.job.complete_from_us
+
+
+def _is_uncertain(work: _Work, ended: Sequence[Execution], *, is_complete: bool) -> bool:
+    """Whether pruned records could change the conclusion about a job."""
+    if not _may_be_pruned(work):
+        return False
+    if not is_complete:
+        return True  # a failure is kept longer than its successful repeat
+    # A run on web1 and web2 looks complete if only the success on web1 is left.
+    return any(execution.run_id == work.job.cut_run for execution in ended)
+
+
+def _is_unreported(service: Service, job: JobRecords, time: PastTime) -> bool:
+    """Whether a machine of a standalone job may have run this time, but has not reported that far."""
+    holders = service.catalog.holders.of(job.view.uid)
+    return any(0 < holder.due_wall_us <= time.at_us for holder in holders)
+
+
+def _has_successful_run(records: Sequence[Record], time: PastTime) -> bool:
+    """Whether a run has succeeded as a whole. Of its attempts on a machine, only the last one counts."""
+    executions = [record for record in records if isinstance(record, Execution)]
+    return any(run_of(run, time.at_us).status == "success" for run in _runs(executions).values())
+
+
+def _of_root(root: JobRecords, time: PastTime) -> list[Record]:
+    """The records of the scheduled job for a time, with any variables, except for those that cover several times."""
+    records: list[Record] = []
+    for at_us in {time.at_us, time.logical_us}:  # with and without jitter; before protocol 9, a run has only the first
+        records += root.by_time.get(at_us, ())
+    return records + _of_date(root, records, time)
 
 
 def _of_date(job: JobRecords, own: Sequence[Record], time: PastTime) -> list[Record]:
@@ -125,47 +202,120 @@ def _of_date(job: JobRecords, own: Sequence[Record], time: PastTime) -> list[Rec
 
 def _children(
     service: Service, jobs: Jobs, parent: JobRecords, ended: Sequence[Execution], time: PastTime
-) -> Iterator[tuple[JobRecords, list[Record], int]]:
-    """Yields each child of a job that has succeeded, with its records and the time at which it was due."""
-    successes = [one for one in ended if _is_success(one)]
-    first = min(successes, key=lambda one: one.index)
-    for child in (one for one in map(jobs.get, parent.view.dependents) if one and follows(one.view, "success")):
+) -> Iterator[_Work]:
+    """Yields the work of each child of a complete job. `ended` has the job's executions, at least one a success.
+
+    A child with several parents runs once for each round, such as a day with `dump` at 10:00 and `sync` at 10:30. If
+    it still waits for another parent, this notes that parent in `time.missing`, or yields that parent's open records.
+    """
+    successes = [execution for execution in ended if _is_success(execution)]
+    first_success = min(successes, key=lambda execution: execution.index)
+    last_end_us = max(execution.finished_wall_us for execution in successes)
+
+    for name in parent.view.dependents:
+        child = jobs.get(name)
+        if not child or not follows(child.view, "success"):
+            continue  # it is disabled, or runs only after a failure
+
+        # `rounds` is None for a child with one parent, and up to protocol 9. `period` has the logical times of the
+        # round. It is also None if this parent has no run for each round, such as an hourly one beside a daily one.
         rounds = service.schedules.rounds(child.view.job)
         period = rounds.period(parent.view.uid, time.logical_us) if rounds else None
-        span = period or range(time.logical_us, time.logical_us + 1 if rounds else time.next_us)
-        moved_us = max(0, span.start - logical_us(first))  # the parent ran by an earlier schedule
-        span = range(span.start - moved_us, span.stop - moved_us)
-        of_round = child.within(span, rounds, parent.view.uid) if child.view.job.has_several_parents else []
-        found = _of_child(child, ended, first, time, of_round)
-        if not found and child.view.created_wall_us > max(one.finished_wall_us for one in successes):
-            continue
-        if rounds and period and all(one.reason.startswith((PARENT_FAILED, SEVERAL_PARENTS)) for one in found):
+        of_round: list[Record] = []
+        if child.view.job.has_several_parents:
+            span = _round_span(time, first_success, period, has_rounds=rounds is not None)
+            of_round = child.within(span, rounds, parent.view.uid)
+
+        records = _of_child(child, ended, first_success, time, of_round)
+        if not records and child.view.created_wall_us > last_end_us:
+            continue  # a child that was added on Tuesday was not due on Monday
+
+        # This also holds if there are no records.
+        has_not_run = all(record.reason.startswith((PARENT_FAILED, SEVERAL_PARENTS)) for record in records)
+        if rounds and period and has_not_run:
+            # The other parents are examined if the child was skipped because of a parent, if this parent's result still
+            # waits for theirs, or if this parent was run for a past time. Otherwise the child was never triggered.
             is_waiting = parent.view.job.name not in rounds.missing(period.start)
-            if found or is_waiting or any(as_of_us(one.env) for one in successes):
-                found = _of_open_round(service, jobs, rounds, period, found, time)
-        elif rounds:  # such a skip is no work of its own, because the next complete round starts the child
-            found = [one for one in found if not one.reason.startswith(PARENT_FAILED)]
-        yield child, found, first.finished_wall_us
+            is_repeated = any(as_of_us(execution.env) for execution in successes)
+            if records or is_waiting or is_repeated:
+                records = _of_open_round(service, jobs, rounds, period, records, time)
+        elif rounds:
+            # The skip "parent failed" is no work of its own, because the next complete round starts the child.
+            records = [record for record in records if not record.reason.startswith(PARENT_FAILED)]
+        yield _Work(child, records, first_success.finished_wall_us)
+
+
+def _round_span(time: PastTime, first_success: Execution, period: range | None, *, has_rounds: bool) -> range:
+    """The logical times that the run of a child with several parents can have, if it follows this time of a parent."""
+    if period:
+        span = period
+    elif has_rounds:
+        span = range(time.logical_us, time.logical_us + 1)  # this parent has no run for each round: only its own time
+    else:
+        # Up to protocol 9, the child has the time of its latest parent: 10:30, if they run at 10:00 and 10:30.
+        span = range(time.logical_us, time.next_us)
+
+    # The parent may have run by an earlier schedule. If the span begins at 11:00, but the parent's success for that
+    # date has the time 10:00, the whole span moves back by an hour. It never moves forward.
+    moved_us = max(0, span.start - logical_us(first_success))
+    return range(span.start - moved_us, span.stop - moved_us)
 
 
 def _of_child(
-    child: JobRecords, parent: Sequence[Execution], first: Execution, time: PastTime, of_round: list[Record]
+    child: JobRecords,
+    parent_executions: Sequence[Execution],
+    first_success: Execution,
+    time: PastTime,
+    of_round: list[Record],
 ) -> list[Record]:
-    """The records of a child for a time. Its success counts only after `first`, the first success of its parent.
+    """The records of a child for a time: those that its parent's runs have triggered, and others for the same work.
 
-    The link to the parent's run also finds records that have no logical time.
+    `first_success` is the parent's first success for the time. `of_round` has the child's records in the time's round,
+    if it has several parents.
     """
-    env = given(inherited(child.view.job, first.env))
-    run_ids = {one.run_id for one in parent if not is_range(one)}
-    found = [one for run_id in run_ids for one in child.by_parent_run.get(run_id, ())]
-    found += [one for each in parent for one in child.covering(each.finished_wall_us) if parent_run_of(one)]
-    alike = of_round or [one for one in child.by_time.get(time.logical_us, ()) if not parent_run_of(one)]
-    alike = [one for one in alike if parent_run_of(one) or as_of_us(one.env)]
-    if time.is_daily:
-        manual = (one for one in child.by_date[time.date] if is_manual_run(one.run_id) and not parent_run_of(one))
-        alike += [one for one in manual if found + alike and one.scheduled_wall_us >= first.finished_wall_us]
-    found += [one for one in alike if given(one.env) == env]
-    return [one for one in found if not (_is_success(one) and one.index < first.index)]
+    triggered = _triggered_by(child, parent_executions)
+    others = _for_same_time(child, time, of_round)
+    if time.is_daily and (triggered or others):
+        # `load` has failed after Saturday's `dump`. A plain `meshcron run load` later that Saturday repairs it.
+        others += _manual_runs(child, time.date, since_us=first_success.finished_wall_us)
+
+    # The others count only with the variables that the child would inherit from the parent, so a dry run does not.
+    variables = given(inherited(child.view.job, first_success.env))
+    records = triggered + [record for record in others if given(record.env) == variables]
+
+    # A child with `when: always` may have succeeded after the parent's failure. It must succeed again after the
+    # parent's successful repeat. `index` orders the executions. Earlier failures and skips stay.
+    return [record for record in records if not (_is_success(record) and record.index < first_success.index)]
+
+
+def _triggered_by(child: JobRecords, parent_executions: Sequence[Execution]) -> list[Record]:
+    """The records that these executions have caused in a child, with their repeats. They need no logical time."""
+    # A parent's record of several times, such as the skip for a whole pause, links the child to none of those times.
+    run_ids = {execution.run_id for execution in parent_executions if not is_range(execution)}
+    records: list[Record] = []
+    for run_id in run_ids:
+        records += child.by_parent_run.get(run_id, ())
+
+    # One record of the child can cover several triggers. It counts if the parent has ended within its range.
+    for execution in parent_executions:
+        records += [record for record in child.covering(execution.finished_wall_us) if parent_run_of(record)]
+    return records
+
+
+def _for_same_time(child: JobRecords, time: PastTime, of_round: list[Record]) -> list[Record]:
+    """The records of a child that belong to a time by their logical time. A run of its own schedule never does."""
+    if of_round:
+        # Another parent may have triggered the run of this round, or a user has requested it with `--as-of`.
+        return [record for record in of_round if parent_run_of(record) or as_of_us(record.env)]
+    # Only `meshcron run CHILD --as-of TIME` remains.
+    same_time = child.by_time.get(time.logical_us, ())
+    return [record for record in same_time if as_of_us(record.env) and not parent_run_of(record)]
+
+
+def _manual_runs(child: JobRecords, date: str, since_us: int) -> list[Record]:
+    """A child's manual runs with this logical date, from a wall time on, except for repeats of triggered runs."""
+    manual = [record for record in child.by_date[date] if is_manual_run(record.run_id) and not parent_run_of(record)]
+    return [record for record in manual if record.scheduled_wall_us >= since_us]
 
 
 def _of_open_round(
