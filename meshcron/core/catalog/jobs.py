@@ -38,8 +38,28 @@ class Jobs:
         self._state = context.state
 
     def put(self, entry: entries.JobPut) -> JobResponse:
-        """Create or replace a job. Raises DecideAgain if the job changed after the entry was proposed."""
+        """Create or replace a job. Raises DecideAgain or InvalidRequest, and then changes nothing."""
         old = self._state.named(entry.job.name)
+        self._check_put(entry, old)
+
+        self._context.use()
+        if old and entry.job.disabled and not old.job.disabled:
+            note_disabled_parent(self._context, old)  # this needs the next run of the old definition
+        state = self._replaced(old, entry) if old else self._created(entry)
+        self._state.add_job(state)
+        self._context.rows += [job_row(state), state.state_row()]
+
+        self._follow_put(entry, old, state)
+        self._context.applied.touched.add(state.uid)
+        return JobResponse(
+            self._state.view(state),
+            created=old is None,
+            holds_from_wall_us=entry.next_wall_us,
+            open_executions=self._named_open(state) if state.job.disabled else (),
+        )
+
+    def _check_put(self, entry: entries.JobPut, old: JobState | None) -> None:
+        """Raise DecideAgain if the state changed after the proposal, or InvalidRequest if a resource is missing."""
         if (old.revision if old else 0) != entry.seen_revision:
             raise DecideAgain("the job changed meanwhile")
         if old and old.cursor_wall_us != entry.seen_cursor_wall_us:
@@ -50,31 +70,26 @@ class Jobs:
         for name in entry.job.skip:
             if ("calendar", name) not in self._state.resources:
                 raise InvalidRequest("skip", f"no calendar named {name!r}", f"meshcron calendar set {name} FILE")
-        self._context.use()
-        if old and entry.job.disabled and not old.job.disabled:
-            note_disabled_parent(self._context, old)
-        state = self._replaced(old, entry) if old else self._created(entry)
-        self._state.add_job(state)
-        self._context.rows += [job_row(state), state.state_row()]
+
+    def _follow_put(self, entry: entries.JobPut, old: JobState | None, state: JobState) -> None:
+        """Adjust the runs, the rounds and the health of a job to its new definition, which is `state`."""
+        # Only the edit that disables a job cancels its runs that have not started: later runs are manual, and must
+        # survive an edit. Before protocol 5, every edit of a disabled job cancels them.
         was_disabled = old is not None and old.job.disabled and self._state.has_one_waiting_model
-        if state.job.disabled and not was_disabled:  # later runs are manual, and an edit does not cancel them
+        gets_disabled = state.job.disabled and not was_disabled
+        gets_enabled = was_disabled and not state.job.disabled
+
+        if gets_disabled:
             self._stops.stop_armed(state)
             self._stops.drop_pending_of(state)
         if old:
             note_edited_child(self._context, old.job, state, entry.wall_us)
-        if entry.has_new_time:
+        if entry.has_new_time:  # an `@at` job was moved, so the attempts for its old time are cancelled
             self._stops.reschedule(state)
-        if entry.lost_wall_us or (was_disabled and not state.job.disabled):
+        if gets_enabled or entry.lost_wall_us:
             note_edited_parent(self._context, state, entry.lost_wall_us)
         if self._state.has_health and state.job.listed:
             self._context.health.edited(state, old.job if old else None)
-        self._context.applied.touched.add(state.uid)
-        return JobResponse(
-            self._state.view(state),
-            created=old is None,
-            holds_from_wall_us=entry.next_wall_us,
-            open_executions=self._named_open(state) if state.job.disabled else (),
-        )
 
     def _created(self, entry: entries.JobPut) -> JobState:
         return JobState(

@@ -27,6 +27,7 @@ from meshcron.core.leader.wake.waker import Waker
 from meshcron.core.one_shots import has_already_run, has_new_time
 from meshcron.core.schedule import schedule as grammar
 from meshcron.core.schedule.job_schedule import job_schedule, without_jitter_us
+from meshcron.core.schedule.schedule import Schedule
 from meshcron.core.tick_rules import Decided, overtaken_until, repeated_until
 from meshcron.domain import commands
 from meshcron.domain.model import Instant, Job, Member
@@ -45,6 +46,23 @@ def _is_decided(state: JobState, tick: int, wall_us: int) -> bool:
     """Whether a job was past the time `tick` before the clock was set back, and would not run for it."""
     ranges = state.decided.ranges
     return bool(repeated_until(ranges, tick, is_fixed=True, landed_wall_us=0) or overtaken_until(ranges, tick, wall_us))
+
+
+def _one_shot_cursor(job: Job, old: JobState | None, schedule: Schedule, wall_us: int) -> int:
+    """Return the cursor of a job that gets a new `@at` schedule. Raises InvalidRequest if its time is already decided.
+
+    A time in the past still runs if it is within `start_deadline`. With a deadline of an hour, a job that is created at
+    12:00 gets the cursor 11:00, so it runs for 11:30, but not for 10:30.
+    """
+    earliest_us = wall_us - job.start_deadline_us
+    if old is None:
+        return max(0, earliest_us)
+    # The cursor must not move back over processed ticks: a run for that time may have happened, and would be repeated.
+    at_us = schedule.next_after(old.cursor_wall_us)
+    if at_us is None or _is_decided(old, at_us, wall_us):
+        why = "runs up to that time were already scheduled"
+        raise InvalidRequest("schedule", why, "choose a later time, or run the job manually")
+    return max(old.cursor_wall_us, earliest_us)
 
 
 class Proposals:
@@ -178,8 +196,13 @@ class Proposals:
     # Jobs
 
     def _put_job(self, command: commands.PutJob, now: Instant, call: str) -> list[Entry]:
-        job, old, wall_us = command.job, self._state.named(command.job.name), self._clock.wall_us(now)
+        """Return the entries that create or replace a job: those that must precede it, then the JobPut."""
+        job, wall_us = command.job, self._clock.wall_us(now)
+        old = self._state.named(job.name)
         revision = old.revision if old else 0
+        created_wall_us = old.created_wall_us if old else wall_us
+
+        # Validate the definition.
         if command.if_revision is not None and command.if_revision != revision:
             what = f"is at revision {revision}" if old else "does not exist"
             raise PreconditionFailed(f"{job.name!r} {what}")
@@ -191,50 +214,63 @@ class Proposals:
             job.schedule,
             timezone=job.timezone,
             name=job.seed,
-            anchor_us=old.created_wall_us if old else wall_us,
+            anchor_us=created_wall_us,
             crontab_days=job.crontab_days,
         )
         check_monitor(command, old.job if old else None, schedule)
+
+        # Find the job's place in its new schedule.
         if job.crontab_days and not grammar.crontab_days_matter(schedule):
             job = replace(job, crontab_days=False)  # so that only schedules that need it require a newer protocol
         if job.weeks > 1 or job.jitter:
-            schedule = job_schedule(job, old.created_wall_us if old else wall_us)
-        cursor = max(wall_us, old.cursor_wall_us) if old else wall_us
-        if schedule.kind == "at" and (old is None or old.job.schedule != job.schedule):
-            # A time in the past still runs if it is within start_deadline. But the cursor must not move back over
-            # processed ticks: a run for that time may have happened, and would be repeated.
-            decided = old.cursor_wall_us if old else 0
-            cursor = max(decided, wall_us - job.start_deadline_us)
-            at_us = schedule.next_after(decided)
-            if old and (at_us is None or _is_decided(old, at_us, wall_us)):
-                why = "runs up to that time were already scheduled"
-                raise InvalidRequest("schedule", why, "choose a later time, or run the job manually")
-        tick = next_new_tick(schedule, job, cursor, old.decided if old else Decided(), wall_us)
-        if has_already_run(self._state, job):
-            cursor, tick = max(cursor, wall_us, tick), 0
-        if job.is_monitor:
-            cursor, tick = position_after_edit(old, job, self._intents.quiet, cursor)
-        found: list[Entry] = []
+            schedule = job_schedule(job, created_wall_us)
+        cursor_wall_us, next_wall_us = self._position(job, old, schedule, wall_us)
+
+        preceding: list[Entry] = []
         if job.standalone and (tags := self._unrecorded_tags()):  # its holders follow from the tags in the log
-            found.append(tags)
-        seen_cursor = old.cursor_wall_us if old else 0
+            preceding.append(tags)
+        seen_cursor_wall_us = old.cursor_wall_us if old else 0
         if old and self._intents.quiet.rests and 0 < old.next_wall_us <= wall_us:
             # Record the old definition's ticks that fell into the pause, before the definition is replaced.
-            paused = self._scheduler.skip_paused(old, wall_us)
-            seen_cursor = paused.to_wall_us
-            found.append(paused)
+            skip = self._scheduler.skip_paused(old, wall_us)
+            preceding.append(skip)
+            seen_cursor_wall_us = skip.to_wall_us  # the JobPut finds the cursor where this entry leaves it
+
         put = entries.JobPut(
             job=job,
             seen_revision=revision,
-            seen_cursor_wall_us=seen_cursor,
+            seen_cursor_wall_us=seen_cursor_wall_us,
             wall_us=wall_us,
-            cursor_wall_us=cursor,
-            next_wall_us=tick,
+            cursor_wall_us=cursor_wall_us,
+            next_wall_us=next_wall_us,
             call=call,
             has_new_time=self._state.protocol >= Change.ONE_SHOTS and old is not None and has_new_time(old.job, job),
             lost_wall_us=self._last_lost_us(old, job, wall_us) if old else 0,
         )
-        return [*found, put]
+        return [*preceding, put]
+
+    def _position(self, job: Job, old: JobState | None, schedule: Schedule, wall_us: int) -> tuple[int, int]:
+        """Return the cursor and the next tick (0 = none) of a job that is saved at `wall_us`. Raises InvalidRequest.
+
+        Only ticks after the cursor run.
+        """
+        has_new_schedule = old is None or old.job.schedule != job.schedule
+        if schedule.kind == "at" and has_new_schedule:
+            cursor_wall_us = _one_shot_cursor(job, old, schedule, wall_us)
+        elif old:
+            # The cursor is ahead of the clock if the next tick is already armed. That tick must not run twice.
+            cursor_wall_us = max(wall_us, old.cursor_wall_us)
+        else:
+            cursor_wall_us = wall_us
+        next_wall_us = next_new_tick(schedule, job, cursor_wall_us, old.decided if old else Decided(), wall_us)
+
+        if has_already_run(self._state, job):
+            # For example, an ephemeral `@at` job has succeeded and was deleted, and is now saved again with that time.
+            cursor_wall_us = max(cursor_wall_us, wall_us, next_wall_us)
+            next_wall_us = 0
+        if job.is_monitor:
+            return position_after_edit(old, job, self._intents.quiet, cursor_wall_us)
+        return cursor_wall_us, next_wall_us
 
     def _last_lost_us(self, old: JobState, job: Job, wall_us: int) -> int:
         """Return the last time that a parent job has lost without a record; 0 = none.
