@@ -4,6 +4,8 @@ import pytest
 
 from meshcron.core.leader.scheduling import pairing
 from meshcron.domain import commands
+from meshcron.domain.constants import SECOND_US
+from meshcron.domain.model import is_backfill_run
 from tests.unit.core.desk import Desk, minutely
 
 
@@ -27,6 +29,22 @@ def run(desk, name, *, at):
     desk.advance_to(at)
     desk.ask(commands.RunJob(name, {}))
     desk.finish(name, at=at + 1)
+
+
+def overtake(desk, name, *, at):
+    """Let a manual run succeed while an earlier run of the job continues."""
+    desk.advance_to(at)
+    desk.ask(commands.RunJob(name, {}))
+    desk.end(desk.processes(name)[-1].execution_id, 0)
+
+
+def backfill(desk, name, *, time, at):
+    """Run a job for a past time. A failed run for a later time comes first, which makes this one a backfill."""
+    desk.advance_to(at)
+    desk.ask(commands.RunJob(name, {}))
+    desk.finish(name, code=1)
+    assert is_backfill_run(desk.repeat(time, name).run_id)
+    desk.finish(name)
 
 
 def test_a_parent_that_overruns_completes_its_own_round_and_shifts_no_other():
@@ -146,6 +164,110 @@ def test_the_repair_of_an_old_round_keeps_its_time_and_leaves_the_frequent_paren
     desk.repeat(20, "b")
     desk.succeed_until(145)
     assert desk.times("child") == [80, 20, 140]
+
+
+def test_a_frequent_parent_does_not_move_the_child_to_the_next_date():
+    """Second 0 is midnight in Los Angeles. `b` is due ten seconds before, and ends after the first run of `a`."""
+    desk = Desk()
+    desk.wall_shift_us -= 20 * SECOND_US
+    desk.crash()
+    desk.put("a", minutely(5), timezone="America/Los_Angeles")
+    desk.put("b", "50 59 23 * * *", timezone="America/Los_Angeles")
+    desk.put("child", "@manually", parent_jobs=("a", "b"))
+    desk.finish("a", at=6)
+    desk.finish("b", at=10)
+    assert desk.texts("child") == ["2027-01-14T23:59:50-08:00"]
+
+
+def test_a_frequent_parent_that_ends_after_a_round_has_begun_completes_that_round():
+    desk = family("5,35 * * * * *", minutely(20))
+    desk.finish("b", at=21)
+    assert desk.times("child") == []
+    desk.finish("a", at=25)
+    assert desk.times("child") == [20]
+
+
+def test_the_first_success_of_a_frequent_parent_may_follow_the_other_parent():
+    desk = family("5,35 * * * * *", minutely(20))
+    desk.finish("a", code=1, at=6)
+    desk.finish("b", at=21)
+    desk.finish("a", at=36)
+    assert desk.times("child") == [35]
+
+
+def test_a_running_repeat_of_an_earlier_round_does_not_hold_up_the_current_one():
+    desk = family(minutely(10), minutely(20))
+    desk.succeed_until(75)
+    desk.repeat(10, "a")
+    desk.finish("b", at=81)
+    assert desk.times("child") == [20, 80]
+
+
+def test_parents_that_are_no_diamond_do_not_wait_for_a_run_that_a_manual_one_has_overtaken():
+    desk = family(minutely(10), minutely(10))
+    desk.edit("a", concurrency="allow")
+    overtake(desk, "a", at=15)
+    desk.finish("b", at=20)
+    assert desk.times("child") == [15]
+
+
+def test_a_backfill_without_rounds_leaves_a_live_result_for_the_next_live_one():
+    desk = family("@manually", "@manually")
+    run(desk, "a", at=10)
+    backfill(desk, "a", time=15, at=20)
+    backfill(desk, "b", time=15, at=30)
+    assert desk.times("child") == [15]
+    run(desk, "b", at=40)
+    assert desk.times("child") == [15, 40]
+
+
+def test_a_live_start_without_rounds_leaves_a_backfill_for_that_of_the_other_parent():
+    desk = family("@manually", "@manually")
+    backfill(desk, "a", time=5, at=10)
+    run(desk, "a", at=20)
+    run(desk, "b", at=30)
+    assert desk.times("child") == [30]
+    backfill(desk, "b", time=5, at=40)
+    assert desk.times("child") == [30, 5]
+
+
+def test_a_diamond_waits_for_the_branch_that_is_still_running_although_it_has_a_manual_result():
+    desk = diamond()
+    desk.edit("a", concurrency="allow")
+    run(desk, "root", at=10)
+    desk.finish("middle")
+    overtake(desk, "a", at=15)
+    desk.finish("b", at=20)
+    assert desk.times("child") == []
+    desk.finish("a", at=25)
+    assert desk.times("child") == [10]
+
+
+def test_the_repair_of_a_diamond_does_not_wait_for_a_branch_that_is_running_for_another_time():
+    desk = diamond()
+    run(desk, "root", at=10)
+    desk.finish("middle")
+    desk.finish("a")
+    desk.finish("b", code=1)
+    desk.advance_to(15)
+    desk.ask(commands.RunJob("a", {}))
+    run(desk, "b", at=20)
+    assert desk.times("child") == [20]
+
+
+def test_the_start_for_an_earlier_time_leaves_the_later_result_of_a_branch_unused():
+    """`a` is a whole run ahead of `b`, whose second run fails and is repaired manually."""
+    desk = diamond()
+    desk.edit("b", concurrency="allow")
+    for time in (10, 20):
+        run(desk, "root", at=time)
+        desk.finish("middle")
+        desk.finish("a")
+    desk.finish("b", at=25)
+    desk.finish("child")
+    desk.finish("b", code=1)
+    run(desk, "b", at=30)
+    assert desk.times("child") == [10, 30]
 
 
 def test_a_diamond_does_not_combine_two_runs_of_its_first_job():
